@@ -23,7 +23,7 @@ export PROPTEST_MAX_SHRINK_TIME ?= 60000
 
 .PHONY: help
 help: ## list the targets
-	@awk -F':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 include plugins/guests.mk
 
@@ -48,7 +48,7 @@ test: fmt lint deny clippy doc guests python java rocketmq go s3 azure promtool 
 .PHONY: test-full
 test-full: test ## run `make test`, then the subscription model tests with many more cases
 	PROPTEST_CASES=$(or $(CASES),400) cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --lib -- \
-		tests::model:: tests::several::
+		tests::model:: tests::shared_model::
 
 # The other test drivers in Python, Go and Java are not linted.
 LINTED_PYTHON := tests/python/rocketmq_client.py
@@ -229,7 +229,7 @@ bench-rocketmq: guests rocketmq ## compare weir with RocketMQ's own filter serve
 
 # Uses the same package selection as `make test`, so that wasmtime is built only once. A missed target fails
 # the run after all results have been printed.
-BENCHES := judge chain evaluate register append archive object listing loopback many neighbour siblings start swaps
+BENCHES := call chain evaluate register append archive object listing loopback many neighbour siblings start swaps
 
 .PHONY: bench
 bench: bench-guests python s3 ## run the benchmarks, which report ratios measured within one run
@@ -239,4 +239,4 @@ bench: bench-guests python s3 ## run the benchmarks, which report ratios measure
 .PHONY: bench-pulsar
 bench-pulsar: bench-guests pulsar-broker ## start a real Pulsar and compare weir with it (ten minutes)
 	cargo build --locked --release -p weir
-	cargo bench --locked --workspace $(WITHOUT_GUESTS) --bench beside
+	cargo bench --locked --workspace $(WITHOUT_GUESTS) --bench vs_pulsar

@@ -4,46 +4,46 @@
 //! Each group of routes has its own file. As in Pulsar, every error body is `{"reason": "…"}`. The [`errors`]
 //! module maps errors to status codes.
 
-mod api;
 mod auth;
-mod backlogs;
 mod bindings;
 mod brokers;
-mod brought;
 mod candidate;
-mod carried;
 mod deduplication;
+mod drain_body;
 mod entry_filters;
 mod errors;
 mod extensions;
+mod extractors;
 mod ledgers;
-mod linger;
 mod listener;
 mod logs;
+mod message_diagnosis;
 mod message_ttl;
+mod messages;
 mod metrics;
-mod names;
+mod namespace_operations;
+mod namespace_policies;
 mod namespaces;
 mod no_body;
 mod offload;
-mod parameters;
 mod paths;
 mod policies;
 mod properties;
 mod quarantine;
+mod query_validation;
 mod replay;
 mod responses;
 mod retention;
 mod rocketmq;
+mod route_builder;
 mod schemas;
-mod starting;
+mod startup_gate;
 mod status;
-mod stored;
 mod subscriptions;
 mod topics;
 mod trace;
-mod unserved;
-mod why;
+mod unsupported;
+mod upload_config;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -60,23 +60,23 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 use weir_broker::queues::Queues;
 use weir_broker::{Bindings, Broker, Domain, Listing};
-use weir_extension::Extensions;
+use weir_extension::Registry;
 
 use crate::buffers::BufferBudget;
 use crate::config::{Config, Limits};
 use crate::metrics::Metrics;
-use crate::pulsar::Advertised;
+use crate::pulsar::AdvertisedAddress;
 use crate::token::Token;
 
-use api::{Api, get};
-use errors::Refusal;
-use listener::Bounded;
-pub(crate) use starting::Start;
+use errors::ApiError;
+use listener::LimitedListener;
+use route_builder::{Api, get};
+pub(crate) use startup_gate::StartupGate;
 
 /// State shared by all admin request handlers.
 pub(crate) struct Admin {
     pub(crate) broker: Arc<Broker>,
-    pub(crate) extensions: Arc<Extensions>,
+    pub(crate) extensions: Arc<Registry>,
     pub(crate) listing: Arc<Listing>,
     pub(crate) bindings: Arc<Bindings>,
     /// Topics used by RocketMQ clients.
@@ -86,7 +86,7 @@ pub(crate) struct Admin {
     pub(crate) config: Config,
     /// Bearer token required for registrations, or `None` if they need no authentication.
     pub(crate) token: Option<Token>,
-    pub(crate) advertised: Advertised,
+    pub(crate) advertised: AdvertisedAddress,
     /// Local address of the Pulsar listener.
     pub(crate) pulsar: SocketAddr,
     pub(crate) metrics: Metrics,
@@ -121,14 +121,15 @@ type Shared = axum::extract::State<Arc<Admin>>;
 pub(crate) async fn serve(
     listener: TcpListener,
     limits: Limits,
-    start: Arc<Start>,
+    start: Arc<StartupGate>,
     stop: CancellationToken,
 ) -> std::io::Result<()> {
-    let listener = Bounded::new(listener, limits.admin_connections, limits.admin_idle, start.blocks_others());
+    let listener =
+        LimitedListener::new(listener, limits.admin_connections, limits.admin_idle, start.blocks_others());
     let service = Router::new()
-        .fallback(starting::answer)
+        .fallback(startup_gate::handle)
         .layer(middleware::from_fn(log))
-        .layer(middleware::from_fn(linger::read_to_the_end))
+        .layer(middleware::from_fn(drain_body::drain_unread_body))
         .with_state(start);
     let service = service.into_make_service_with_connect_info::<SocketAddr>();
     // Axum provides the peer address of a custom listener only through its `tap_io` wrapper.
@@ -136,48 +137,51 @@ pub(crate) async fn serve(
 }
 
 /// Opens the startup gate so that requests reach the admin routes.
-pub(crate) fn open(start: &Start, admin: Arc<Admin>) {
+pub(crate) fn open(start: &StartupGate, admin: Arc<Admin>) {
     let (listing, broker) = (Arc::clone(&admin.listing), Arc::clone(&admin.broker));
     start.serve(router(admin, start.budget()), broker, listing);
 }
 
 /// Builds the router with all routes and middleware.
 fn router(admin: Arc<Admin>, budget: Arc<BufferBudget>) -> Router {
-    let body = admin.config.limits.admin_body.bytes();
-    let with_token = middleware::from_fn_with_state(Arc::clone(&admin), auth::registrations);
-    let api = served(extending().map(|routes| routes.route_layer(with_token)));
-    let calls: Arc<[api::Call]> = api.calls().into();
-    let response_limits = Arc::new(responses::ResponseLimits::new(&calls, budget));
-    api.with_page()
-        .fallback(unserved::answer)
-        .method_not_allowed_fallback(no_such_method)
-        .layer(DefaultBodyLimit::max(body))
+    let body_limit = admin.config.limits.admin_body.bytes();
+    let require_token = middleware::from_fn_with_state(Arc::clone(&admin), auth::require_token_for_writes);
+    let api = all_routes(extension_routes().map(|routes| routes.route_layer(require_token)));
+    let operations: Arc<[route_builder::Operation]> = api.operations().into();
+    let response_limits = Arc::new(responses::ResponseLimits::new(&operations, budget));
+    api.with_openapi()
+        .fallback(unsupported::handle)
+        .method_not_allowed_fallback(method_not_allowed)
+        .layer(DefaultBodyLimit::max(body_limit))
         .layer(middleware::from_fn_with_state(response_limits, responses::limit))
-        .layer(middleware::from_fn_with_state(calls, parameters::are_known))
-        .layer(middleware::map_response(errors::in_json))
+        .layer(middleware::from_fn_with_state(operations, query_validation::validate_query))
+        .layer(middleware::map_response(errors::to_json_error))
         .with_state(admin)
 }
 
 /// Returns weir's extension management routes. The mutating ones may require a token.
-fn extending() -> Api {
+fn extension_routes() -> Api {
     Api::new()
         .merge(extensions::routes())
         .merge(candidate::routes())
         .merge(logs::routes())
         .merge(bindings::routes())
         .merge(quarantine::routes())
-        .merge(why::routes())
+        .merge(message_diagnosis::routes())
         .merge(trace::routes())
 }
 
 /// Returns the complete route table.
-fn served(extending: Api) -> Api {
+fn all_routes(extension_routes: Api) -> Api {
     Api::new()
         .nest(
             "/weir/v1",
-            extending.merge(status::routes()).merge(rocketmq::routes()).merge(namespaces::all_topics()),
+            extension_routes
+                .merge(status::routes())
+                .merge(rocketmq::routes())
+                .merge(namespaces::all_topics_routes()),
         )
-        .route("/metrics", get(metrics::show, "Get Prometheus metrics"))
+        .route("/metrics", get(metrics::scrape, "Get Prometheus metrics"))
         .nest("/admin/v2", namespaces::routes().merge(brokers::routes()))
         .nest("/admin/v2/persistent", topics::routes(Domain::Persistent))
         .nest("/admin/v2/non-persistent", topics::routes(Domain::NonPersistent))
@@ -185,8 +189,8 @@ fn served(extending: Api) -> Api {
         .nest("/lookup/v2", topics::lookup_routes())
 }
 
-async fn no_such_method(request: Request) -> Refusal {
-    Refusal::new(
+async fn method_not_allowed(request: Request) -> ApiError {
+    ApiError::new(
         axum::http::StatusCode::METHOD_NOT_ALLOWED,
         format!("{} does not support the method {}", request.uri().path(), request.method()),
     )

@@ -11,12 +11,12 @@ mod config;
 mod consume;
 mod extension;
 mod filter;
+mod key_value;
 mod logging;
 mod message;
-mod object;
 mod offload;
+mod offload_object;
 pub(crate) mod output;
-mod pairs;
 mod produce;
 mod quarantine;
 mod rocketmq;
@@ -32,7 +32,7 @@ use anyhow::anyhow;
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use weir_client::{Admin, Client, ClientOptions};
 
-use crate::config::mistaken_for_the_command_line;
+use crate::config::misspelled_cli_variable;
 
 /// A plugin host for message brokers: extensions decide which topics a client can see and which messages a
 /// subscription receives.
@@ -46,7 +46,7 @@ use crate::config::mistaken_for_the_command_line;
 )]
 struct Cli {
     #[command(flatten)]
-    global: Global,
+    global: GlobalOptions,
     #[command(subcommand)]
     command: Command,
 }
@@ -54,7 +54,7 @@ struct Cli {
 /// Options accepted by every command.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Global options")]
-struct Global {
+struct GlobalOptions {
     /// Output format.
     #[arg(short = 'o', long = "output", global = true, value_enum, default_value_t = Format::Table)]
     output: Format,
@@ -70,8 +70,8 @@ struct Global {
 }
 
 /// URLs of a server that uses the default listen addresses.
-const URL: &str = "http://127.0.0.1:8080";
-const SERVICE_URL: &str = "pulsar://127.0.0.1:6650";
+const DEFAULT_URL: &str = "http://127.0.0.1:8080";
+const DEFAULT_SERVICE_URL: &str = "pulsar://127.0.0.1:6650";
 
 /// Output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -110,7 +110,7 @@ enum Command {
     Consume(consume::Consume),
     /// Inspect offloaded ledgers.
     #[command(subcommand)]
-    Object(object::Object),
+    Object(offload_object::Object),
     /// Check a configuration file, or print the effective configuration.
     #[command(subcommand)]
     Config(config::Config),
@@ -130,15 +130,15 @@ pub(crate) fn main() -> ExitCode {
     let Cli { global, command } = match Cli::try_parse() {
         Ok(cli) => cli,
         // Usage errors exit with code 2, and help requests with 0.
-        Err(error) if error.use_stderr() && asks_for_json() => return output::wrong_usage(&error),
+        Err(error) if error.use_stderr() && requests_json() => return output::usage_error(&error),
         Err(error) => output::escape_arguments(error).exit(),
     };
-    let asks = !matches!(
+    let is_client_command = !matches!(
         command,
         Command::Serve(_) | Command::Config(_) | Command::Completions { .. } | Command::Child
     );
     let result = match command {
-        _ if asks && let Some(reason) = mistaken_variable(&global) => Err(anyhow!(reason)),
+        _ if is_client_command && let Some(reason) = misspelled_variable(&global) => Err(anyhow!(reason)),
         Command::Child => return weir_extension::child_main(),
         Command::Completions { shell } => {
             let mut text = Vec::new();
@@ -168,18 +168,20 @@ pub(crate) fn main() -> ExitCode {
 }
 
 /// Returns whether arguments that failed to parse request JSON output.
-fn asks_for_json() -> bool {
+fn requests_json() -> bool {
     let arguments: Vec<String> =
         std::env::args_os().map(|argument| argument.to_string_lossy().into_owned()).collect();
-    let pairs = arguments.windows(2).any(|pair| matches!(&*pair[0], "-o" | "--output") && pair[1] == "json");
-    pairs || arguments.iter().any(|argument| matches!(&**argument, "-ojson" | "-o=json" | "--output=json"))
+    let has_separate_value =
+        arguments.windows(2).any(|pair| matches!(&*pair[0], "-o" | "--output") && pair[1] == "json");
+    has_separate_value
+        || arguments.iter().any(|argument| matches!(&**argument, "-ojson" | "-o=json" | "--output=json"))
 }
 
 /// Returns an error message if an environment variable looks like a misspelled CLI variable. Failing is safer
 /// than contacting the wrong server.
-fn mistaken_variable(global: &Global) -> Option<String> {
+fn misspelled_variable(global: &GlobalOptions) -> Option<String> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    mistaken_for_the_command_line(names, &global.left_to_the_environment())
+    misspelled_cli_variable(names, &global.fallback_variables())
 }
 
 /// Runs a client command on a single-threaded runtime.
@@ -191,9 +193,9 @@ fn on_runtime(command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Resu
     result
 }
 
-impl Global {
+impl GlobalOptions {
     /// Returns the environment variables of the options that were not given.
-    fn left_to_the_environment(&self) -> Vec<&'static str> {
+    fn fallback_variables(&self) -> Vec<&'static str> {
         [("WEIR_URL", &self.url), ("WEIR_SERVICE_URL", &self.service_url), ("WEIR_TOKEN", &self.token)]
             .into_iter()
             .filter(|(_, option)| option.is_none())
@@ -202,36 +204,36 @@ impl Global {
     }
 
     fn admin(&self) -> anyhow::Result<Admin> {
-        let url = given(self.url.as_ref(), "WEIR_URL")?.unwrap_or_else(|| URL.to_owned());
+        let url = option_or_env(self.url.as_ref(), "WEIR_URL")?.unwrap_or_else(|| DEFAULT_URL.to_owned());
         // `$(cat FILE)` keeps the file's byte order mark and carriage return.
         let trimmed = |token: String| token.trim_start_matches('\u{feff}').trim().to_owned();
-        Ok(Admin::new(&url, given(self.token.as_ref(), "WEIR_TOKEN")?.map(trimmed))?)
+        Ok(Admin::new(&url, option_or_env(self.token.as_ref(), "WEIR_TOKEN")?.map(trimmed))?)
     }
 
     async fn client(&self) -> anyhow::Result<Client> {
-        let url = given(self.service_url.as_ref(), "WEIR_SERVICE_URL")?;
-        let url = url.unwrap_or_else(|| SERVICE_URL.to_owned());
+        let url = option_or_env(self.service_url.as_ref(), "WEIR_SERVICE_URL")?;
+        let url = url.unwrap_or_else(|| DEFAULT_SERVICE_URL.to_owned());
         Ok(Client::connect(&url, ClientOptions::default()).await?)
     }
 }
 
 /// Returns the option's value, falling back to the environment variable `name` if it is not empty.
-fn given(option: Option<&String>, name: &str) -> anyhow::Result<Option<String>> {
+fn option_or_env(option: Option<&String>, name: &str) -> anyhow::Result<Option<String>> {
     if let Some(option) = option {
         return Ok(Some(option.clone()));
     }
     let text = |value: OsString| value.into_string().map_err(|_value| anyhow!("{name} is not valid UTF-8"));
-    variable(name).map(text).transpose()
+    env_var(name).map(text).transpose()
 }
 
 /// Returns an environment variable unless it is empty. Variables are not read through clap, which would show
 /// an option set by a variable as part of the command's required usage.
-fn variable(name: &str) -> Option<OsString> {
+fn env_var(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
 /// Returns whether standard error is a terminal, so that progress can be shown.
-fn watched() -> bool {
+fn stderr_is_terminal() -> bool {
     std::io::stderr().is_terminal()
 }
 
@@ -264,12 +266,12 @@ mod tests {
 
     #[test]
     fn explicit_option_overrides_its_variable() {
-        let left = |arguments: &[&str]| {
+        let fallbacks = |arguments: &[&str]| {
             let all = [&["weir", "extension", "list"][..], arguments].concat();
-            Cli::try_parse_from(all).unwrap().global.left_to_the_environment()
+            Cli::try_parse_from(all).unwrap().global.fallback_variables()
         };
-        assert_eq!(left(&[]), ["WEIR_URL", "WEIR_SERVICE_URL", "WEIR_TOKEN"]);
-        assert_eq!(left(&["--url", "http://x:1", "--token", "t"]), ["WEIR_SERVICE_URL"]);
+        assert_eq!(fallbacks(&[]), ["WEIR_URL", "WEIR_SERVICE_URL", "WEIR_TOKEN"]);
+        assert_eq!(fallbacks(&["--url", "http://x:1", "--token", "t"]), ["WEIR_SERVICE_URL"]);
     }
 
     /// Splits a shell line such as `a | weir b 'c d'; weir e > f &` into the words of each command.
@@ -294,7 +296,7 @@ mod tests {
 
     /// Returns whether a file named in an example exists after `make run`, which puts the samples in the
     /// plugin directory.
-    fn is_there(file: &str) -> bool {
+    fn example_file_exists(file: &str) -> bool {
         let workspace = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let samples = std::fs::read_to_string(workspace.join("plugins/guests.mk")).unwrap();
         workspace.join(file).exists()
@@ -312,10 +314,11 @@ mod tests {
                         panic!("{line}: {error}");
                     }
                     for word in &words[1..end] {
-                        let ending =
-                            std::path::Path::new(word).extension().and_then(|ending| ending.to_str());
-                        if matches!(ending, Some("toml" | "wasm" | "so" | "json" | "jsonl" | "md" | "txt")) {
-                            assert!(is_there(word), "{line}: {word} does not exist");
+                        let extension =
+                            std::path::Path::new(word).extension().and_then(|extension| extension.to_str());
+                        if matches!(extension, Some("toml" | "wasm" | "so" | "json" | "jsonl" | "md" | "txt"))
+                        {
+                            assert!(example_file_exists(word), "{line}: {word} does not exist");
                         }
                     }
                     run.push(words.join(" "));
@@ -326,6 +329,6 @@ mod tests {
         let mut run = Vec::new();
         check(&Cli::command(), &mut run);
         assert!(run.len() > 20, "{run:?}");
-        assert!(!is_there("plugins/nothing.wasm"));
+        assert!(!example_file_exists("plugins/nothing.wasm"));
     }
 }

@@ -6,12 +6,12 @@
 //! `env.rs` maps variable names to keys, `document.rs` finds values that do not parse, and `validate.rs`
 //! validates the result before anything is opened.
 
-mod check;
 mod document;
+mod env;
 mod load;
 mod retention;
 mod rocketmq;
-mod variables;
+mod validate;
 
 #[cfg(test)]
 mod tests;
@@ -25,15 +25,15 @@ use serde_json::Value;
 use weir_broker::Compatibility;
 use weir_extension::{ClassName, Grant, TopicName};
 use weir_filter::{Binding, FilterRef, OnFailure, Origin, Target};
-use weir_store::ReadFirst;
+use weir_store::ReadPriority;
 use weir_store::object::Compression;
-pub(crate) use weir_units::{ByteSize, Share};
+pub(crate) use weir_units::{ByteSize, Percentage};
 
-pub(crate) use check::{LARGEST_ARTIFACT, log_filter};
 pub(crate) use document::nearest;
-pub(crate) use load::{ConfigError, Places, Read, Sources, is_at_or_below, read};
-pub(crate) use rocketmq::{DelayLevels, Upload};
-pub(crate) use variables::{foreign as foreign_variables, mistaken_for_the_command_line};
+pub(crate) use env::{foreign as foreign_variables, misspelled_cli_variable};
+pub(crate) use load::{ConfigError, KeyOrigins, LoadedConfig, Sources, is_at_or_below, read};
+pub(crate) use rocketmq::{DelayLevels, UploadPolicy};
+pub(crate) use validate::{MAX_ARTIFACT_SIZE, log_filter};
 
 /// The complete server configuration.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -147,7 +147,7 @@ pub(crate) struct Offload {
     #[serde(with = "retention::time")]
     pub(crate) deletion_lag: Option<Duration>,
     /// Preferred source for a ledger that is both on disk and in the object store. Default: "disk".
-    pub(crate) read_first: ReadFirst,
+    pub(crate) read_first: ReadPriority,
     /// Number of topics offloaded concurrently. Default: 2.
     pub(crate) concurrent_topics: usize,
     /// Size of the in-memory cache of offloaded data. Default: "64MiB".
@@ -205,7 +205,7 @@ pub(crate) struct Rocketmq {
     pub(crate) max_queues: u32,
     /// Whether consumers may upload their own filters. Otherwise they can only name installed classes.
     /// Default: "loopback", which allows uploads if RocketMQ is served only on loopback.
-    pub(crate) upload: Upload,
+    pub(crate) upload: UploadPolicy,
     /// Delay of each delay level, starting at level 1, for delayed and retried messages. RocketMQ:
     /// `messageDelayLevel`. Default: "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h".
     pub(crate) delay_levels: DelayLevels,
@@ -255,11 +255,11 @@ pub(crate) struct Plugins {
     /// automatically. Default: 100.
     pub(crate) trial_minimum: u64,
     /// Failure rate above which a version on trial is rolled back. Default: "1%".
-    pub(crate) trial_broken: Share,
+    pub(crate) trial_broken: Percentage,
     /// Share of one CPU that all candidates together may use in shadow mode. Default: "10%".
-    pub(crate) shadow_share: Share,
+    pub(crate) shadow_share: Percentage,
     /// Share of one CPU that a replay may use. Default: "25%".
-    pub(crate) replay_share: Share,
+    pub(crate) replay_share: Percentage,
     /// Maximum duration of a replay. Default: "10m".
     #[serde(with = "weir_units::duration")]
     pub(crate) replay_longest: Duration,
@@ -421,7 +421,7 @@ impl Default for Offload {
             threshold_size: None,
             threshold_time: None,
             deletion_lag: Some(Duration::from_secs(4 * 3600)),
-            read_first: ReadFirst::Disk,
+            read_first: ReadPriority::Disk,
             concurrent_topics: 2,
             cache: ByteSize(64 << 20),
             compression: Compression::default(),
@@ -454,7 +454,7 @@ impl Default for Rocketmq {
             broker_name: "weir".into(),
             default_queues: 8,
             max_queues: 1024,
-            upload: Upload::Loopback,
+            upload: UploadPolicy::Loopback,
             delay_levels: DelayLevels::default(),
             retention_time: Some(Duration::from_secs(3 * 24 * 3600)),
             retention_size: None,
@@ -473,9 +473,9 @@ impl Default for Plugins {
             keep_versions: 3,
             trial_messages: 1000,
             trial_minimum: 100,
-            trial_broken: Share(10_000),
-            shadow_share: Share(100_000),
-            replay_share: Share(250_000),
+            trial_broken: Percentage(10_000),
+            shadow_share: Percentage(100_000),
+            replay_share: Percentage(250_000),
             replay_longest: Duration::from_secs(600),
         }
     }
@@ -531,10 +531,10 @@ impl Config {
     /// # Errors
     /// Fails if a binding does not set exactly one of topic, pattern and group.
     pub(crate) fn bindings(&self) -> Result<Vec<Binding>, String> {
-        let of = |(i, entry): (usize, &BindingEntry)| {
+        let convert = |(i, entry): (usize, &BindingEntry)| {
             entry.binding().map_err(|reason| format!("bindings[{i}] {reason}"))
         };
-        self.bindings.iter().enumerate().map(of).collect()
+        self.bindings.iter().enumerate().map(convert).collect()
     }
 }
 

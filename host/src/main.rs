@@ -20,7 +20,7 @@ mod admin;
 mod buffers;
 mod cli;
 mod config;
-mod kept;
+mod guarded_bytes;
 mod metrics;
 mod pulsar;
 mod rocketmq;

@@ -46,7 +46,7 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     /// Returns the subset of metrics that the gateway also updates.
-    pub(crate) fn of_gateway(&self) -> weir_gateway::Metrics {
+    pub(crate) fn for_gateway(&self) -> weir_gateway::Metrics {
         weir_gateway::Metrics {
             connections: self.rocketmq_connections.clone(),
             connections_refused: self.rocketmq_connections_refused.clone(),

@@ -12,18 +12,18 @@ mod decoder;
 mod errors;
 mod frames;
 mod handshake;
-mod http;
-mod lane;
 mod lookup;
 mod memory;
+mod message_view;
 pub(crate) mod outbox;
 mod producer;
 mod reader;
+mod response_queue;
+mod rest_entry;
 mod schema;
 mod seek;
 mod send;
-mod shown;
-mod topics;
+mod topic_list;
 mod transactions;
 mod watch;
 
@@ -46,11 +46,11 @@ use crate::buffers::BufferBudget;
 use crate::config::Limits;
 use crate::metrics::Metrics;
 
-pub(crate) use decoder::{MOST_UNPACKED, PulsarEntries};
-pub(crate) use http::as_http;
+pub(crate) use decoder::{MAX_DECOMPRESSION_RATIO, PulsarEntryDecoder};
 pub(crate) use lookup::check_listener_name;
+pub(crate) use message_view::view_message;
+pub(crate) use rest_entry::as_http;
 pub(crate) use seek::last_batch_index;
-pub(crate) use shown::show;
 
 /// State shared by all connections.
 pub(crate) struct Service {
@@ -61,21 +61,21 @@ pub(crate) struct Service {
     /// Resource limits for peers.
     pub(crate) limits: Limits,
     /// The address that lookups return.
-    pub(crate) advertised: Advertised,
+    pub(crate) advertised: AdvertisedAddress,
     /// The metrics to update.
     pub(crate) metrics: Metrics,
 }
 
 /// The address that is advertised to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Advertised {
+pub(crate) struct AdvertisedAddress {
     /// `host`, `host:port`, or empty.
     configured: String,
     /// The port of the listener.
     port: u16,
 }
 
-impl Advertised {
+impl AdvertisedAddress {
     /// Creates the address from the value of `listen.advertised` and the bound port.
     pub(crate) fn new(configured: &str, port: u16) -> Self {
         Self { configured: configured.to_owned(), port }
@@ -118,7 +118,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// responses.
 pub(crate) async fn serve(listener: TcpListener, service: Arc<Service>, stop: CancellationToken) {
     let connections = TaskTracker::new();
-    let free = Arc::new(Semaphore::new(service.limits.connections));
+    let connection_permits = Arc::new(Semaphore::new(service.limits.connections));
     let budget = Arc::new(BufferBudget::default());
     loop {
         let accepted = tokio::select! {
@@ -133,8 +133,8 @@ pub(crate) async fn serve(listener: TcpListener, service: Arc<Service>, stop: Ca
                 continue;
             }
         };
-        let Ok(permit) = Arc::clone(&free).try_acquire_owned() else {
-            refuse(&socket, &service);
+        let Ok(permit) = Arc::clone(&connection_permits).try_acquire_owned() else {
+            reject_connection(&socket, &service);
             continue;
         };
         service.metrics.connections_opened.inc();
@@ -156,7 +156,7 @@ pub(crate) async fn serve(listener: TcpListener, service: Arc<Service>, stop: Ca
 }
 
 /// Sends a "too many connections" error if that is possible without blocking. The caller closes the socket.
-fn refuse(socket: &TcpStream, service: &Service) {
+fn reject_connection(socket: &TcpStream, service: &Service) {
     service.metrics.connections_refused.inc();
     let text = format!("too many connections; the limit is {}", service.limits.connections);
     let frame = frames::error(NO_REQUEST, ServerError::NotAllowedError, text);

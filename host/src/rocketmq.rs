@@ -5,24 +5,24 @@
 //! request's handler in its own task, so requests do not wait for each other and a long-polling pull blocks
 //! nothing. Only [`errors`] maps failures to response codes.
 
-mod classes;
-mod clients;
+mod class_filter;
 mod connection;
+mod consumer_admin;
+mod delay;
 mod deletion;
 mod diagnosis;
 mod errors;
-mod finding;
+mod evaluate;
 mod groups;
+mod heartbeat;
 mod inventory;
-mod judging;
-mod later;
 mod locks;
+mod message_selector;
 mod offsets;
 mod producers;
-mod progress;
 mod pull;
+mod query_message;
 mod route;
-mod selection;
 mod send;
 mod traffic;
 mod verdicts;
@@ -42,18 +42,18 @@ use weir_broker::decisions::GroupDecisions;
 use weir_broker::queues::Queues;
 use weir_filter::GroupFilters;
 use weir_gateway::memory::Memory;
-use weir_gateway::rocketmq::{classes as registration, large};
+use weir_gateway::rocketmq::{class_filter as registration, oversized_request};
 
 use crate::config::{Limits, Rocketmq};
 use crate::metrics::Metrics;
-use crate::pulsar::{Advertised, MOST_UNPACKED};
+use crate::pulsar::{AdvertisedAddress, MAX_DECOMPRESSION_RATIO};
 
+use delay::DelayService;
 pub(crate) use diagnosis::{Diagnosis, is_message_id};
 use groups::Groups;
-use later::Later;
 use locks::Locks;
+use message_selector::ExpressionCache;
 use producers::Producers;
-use selection::Compiled;
 use traffic::Traffic;
 pub(crate) use verdicts::trace_gateway;
 
@@ -75,7 +75,7 @@ pub(crate) struct Service {
     /// Memory budgets for the requests and responses of all connections.
     memory: Memory,
     /// See [`MAX_DECOMPRESSIONS`].
-    decompressing: Semaphore,
+    decompression_permits: Semaphore,
     /// Queue locks of orderly consumers.
     locks: Locks,
     /// The filters that groups have registered.
@@ -83,19 +83,19 @@ pub(crate) struct Service {
     /// The filter worker threads.
     workers: Arc<Workers>,
     /// Cache of compiled subscription expressions.
-    compiled: Compiled,
+    expression_cache: ExpressionCache,
     /// One permit per concurrent filter registration.
-    registering: Semaphore,
+    registration_permits: Semaphore,
     /// One permit per oversized request in memory.
-    large: Arc<Semaphore>,
+    oversized_permits: Arc<Semaphore>,
     /// One permit per concurrent message query.
-    finding: Semaphore,
+    query_permits: Semaphore,
     /// Delayed and retried messages.
-    later: Later,
+    delay: DelayService,
     /// Resource limits for peers.
     limits: Limits,
     /// Maximum size in bytes of a filter that a consumer registers.
-    largest_filter: usize,
+    max_filter_size: usize,
     /// RocketMQ-specific configuration.
     config: Rocketmq,
     /// Whether topics are auto-created on first use.
@@ -103,28 +103,28 @@ pub(crate) struct Service {
     /// The cluster name.
     cluster: String,
     /// The broker address in route responses.
-    advertised: Advertised,
+    advertised: AdvertisedAddress,
     /// The filter server address in route responses; `None` to use the broker's.
-    filter_server: Option<Advertised>,
+    filter_server: Option<AdvertisedAddress>,
     /// The broker's port.
     port: u16,
     /// Number of filter failures after which a message is dead-lettered; 0 means unlimited.
-    tries: u32,
+    max_attempts: u32,
     /// The metrics to update.
     metrics: Metrics,
 }
 
 /// Settings for [`Service::new`].
-pub(crate) struct Setting {
+pub(crate) struct ServiceOptions {
     pub(crate) limits: Limits,
-    pub(crate) largest_filter: usize,
+    pub(crate) max_filter_size: usize,
     pub(crate) config: Rocketmq,
     pub(crate) auto_create_topics: bool,
     pub(crate) cluster: String,
-    pub(crate) advertised: Advertised,
-    pub(crate) filter_server: Option<Advertised>,
+    pub(crate) advertised: AdvertisedAddress,
+    pub(crate) filter_server: Option<AdvertisedAddress>,
     pub(crate) port: u16,
-    pub(crate) tries: u32,
+    pub(crate) max_attempts: u32,
     pub(crate) metrics: Metrics,
     pub(crate) decisions: GroupDecisions,
 }
@@ -134,46 +134,46 @@ impl Service {
         queues: Arc<Queues>,
         filters: Arc<GroupFilters>,
         workers: Arc<Workers>,
-        setting: Setting,
+        options: ServiceOptions,
     ) -> Self {
-        let Setting {
+        let ServiceOptions {
             limits,
-            largest_filter,
+            max_filter_size,
             config,
             auto_create_topics,
             cluster,
             advertised,
             filter_server,
             port,
-            tries,
+            max_attempts,
             metrics,
             decisions,
-        } = setting;
-        let later = Later::new(&queues, config.delay_levels.0.clone());
+        } = options;
+        let delay = DelayService::new(&queues, config.delay_levels.0.clone());
         Self {
             filters,
             workers,
-            compiled: Compiled::default(),
-            registering: Semaphore::new(registration::MAX_AT_ONCE),
-            large: Arc::new(Semaphore::new(large::MAX_AT_ONCE)),
-            finding: Semaphore::new(finding::MAX_AT_ONCE),
-            later,
+            expression_cache: ExpressionCache::default(),
+            registration_permits: Semaphore::new(registration::MAX_CONCURRENT_REGISTRATIONS),
+            oversized_permits: Arc::new(Semaphore::new(oversized_request::MAX_CONCURRENT_OVERSIZED)),
+            query_permits: Semaphore::new(query_message::MAX_CONCURRENT_QUERIES),
+            delay,
             filter_server,
-            tries,
+            max_attempts,
             queues,
             groups: Groups::default(),
             producers: Producers::default(),
-            traffic: Traffic::new(later::now()),
+            traffic: Traffic::new(delay::now()),
             decisions,
             memory: Memory::new(
                 limits.pending_publish.bytes(),
                 limits.pending_deliveries.bytes(),
                 limits.all_deliveries.bytes(),
             ),
-            decompressing: Semaphore::new(MAX_DECOMPRESSIONS),
+            decompression_permits: Semaphore::new(MAX_DECOMPRESSIONS),
             locks: Locks::default(),
             limits,
-            largest_filter,
+            max_filter_size,
             config,
             auto_create_topics,
             cluster,
@@ -186,16 +186,16 @@ impl Service {
 
 impl Service {
     /// Returns the maximum decompressed size of a message in bytes, for filters that read it.
-    fn largest_unpacked(&self) -> usize {
-        self.limits.max_message_size.bytes().saturating_mul(MOST_UNPACKED)
+    fn max_decompressed_size(&self) -> usize {
+        self.limits.max_message_size.bytes().saturating_mul(MAX_DECOMPRESSION_RATIO)
     }
 
     /// Runs `work`, which decompresses bodies one at a time, on a blocking thread.
     async fn decompress<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, errors::Refused> {
-        let _permit = self.decompressing.acquire().await;
+    ) -> Result<T, errors::RequestError> {
+        let _permit = self.decompression_permits.acquire().await;
         offsets::blocking(|| Ok(work())).await
     }
 }
@@ -206,13 +206,13 @@ pub(crate) struct Listeners {
     broker: TcpListener,
     /// The VIP channel at the broker's port minus two, which clients before 4.5.1 use for latency-sensitive
     /// requests.
-    second: TcpListener,
+    vip: TcpListener,
     /// `None` if the broker listener is also the filter server.
     filter_server: Option<TcpListener>,
 }
 
 /// Maximum number of attempts to find a free pair of ports.
-const TRIES: usize = 100;
+const MAX_BIND_ATTEMPTS: usize = 100;
 
 impl Listeners {
     /// Binds the listeners. If the broker's port is 0, retries until the VIP port is free too.
@@ -239,23 +239,23 @@ impl Listeners {
                 Some(bound.map_err(failed("listen.rocketmq-filter-server", address))?)
             }
         };
-        let mut tries = 0;
+        let mut attempts = 0;
         loop {
             let listener = TcpListener::bind(broker).await.map_err(failed(key, broker))?;
             let address = listener.local_addr().map_err(failed(key, broker))?;
-            let second = SocketAddr::new(address.ip(), address.port().saturating_sub(2));
-            tries += 1;
-            match TcpListener::bind(second).await {
-                Ok(second) => {
+            let vip = SocketAddr::new(address.ip(), address.port().saturating_sub(2));
+            attempts += 1;
+            match TcpListener::bind(vip).await {
+                Ok(vip) => {
                     return Ok(Self {
                         name_server: name_server_listener,
                         broker: listener,
-                        second,
+                        vip,
                         filter_server,
                     });
                 }
-                Err(_) if broker.ends_with(":0") && tries < TRIES => {}
-                Err(error) => return Err((key, second.to_string(), error)),
+                Err(_) if broker.ends_with(":0") && attempts < MAX_BIND_ATTEMPTS => {}
+                Err(error) => return Err((key, vip.to_string(), error)),
             }
         }
     }
@@ -289,28 +289,28 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// responses.
 pub(crate) async fn serve(listeners: Listeners, service: Arc<Service>, stop: CancellationToken) {
     let connections = TaskTracker::new();
-    let free = Arc::new(Semaphore::new(service.limits.connections));
+    let connection_permits = Arc::new(Semaphore::new(service.limits.connections));
     service.restore_subscriptions().await;
-    service.later.go_on(&service);
-    let accept = |listener| accept(listener, &service, &free, &connections, &stop);
-    let accepting = [listeners.name_server, listeners.broker, listeners.second].map(accept);
-    let [name_server, broker, second] = accepting;
+    service.delay.resume(&service);
+    let accept = |listener| accept(listener, &service, &connection_permits, &connections, &stop);
+    let accepting = [listeners.name_server, listeners.broker, listeners.vip].map(accept);
+    let [name_server, broker, vip] = accepting;
     let filter_server = async {
         if let Some(listener) = listeners.filter_server {
             accept(listener).await;
         }
     };
     let expiry = stop.run_until_cancelled(service.expire_subscriptions());
-    tokio::join!(name_server, broker, second, filter_server, expiry);
+    tokio::join!(name_server, broker, vip, filter_server, expiry);
     connections.close();
     connections.wait().await;
-    service.later.end().await;
+    service.delay.shutdown().await;
 }
 
 async fn accept(
     listener: TcpListener,
     service: &Arc<Service>,
-    free: &Arc<Semaphore>,
+    connection_permits: &Arc<Semaphore>,
     connections: &TaskTracker,
     stop: &CancellationToken,
 ) {
@@ -327,7 +327,7 @@ async fn accept(
                 continue;
             }
         };
-        let Ok(permit) = Arc::clone(free).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(connection_permits).try_acquire_owned() else {
             // Close without a response: the protocol has no way to report an error before a request.
             debug!(%peer, "connection limit reached; closing the new connection");
             service.metrics.rocketmq_connections_refused.inc();

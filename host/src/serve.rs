@@ -3,11 +3,11 @@
 
 mod banner;
 mod credentials;
-mod files;
-mod folder;
+mod fd_limit;
 mod gateway;
-pub(crate) mod named;
 pub(crate) mod offload;
+mod startup_dirs;
+pub(crate) mod validate_classes;
 
 #[cfg(test)]
 mod tests;
@@ -27,36 +27,36 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 use weir_broker::queues::{QueueOptions, Queues};
 use weir_broker::{Bindings, Broker, BrokerOptions, Index, Listing, Retention, Store, TopicRule, Workers};
-use weir_extension::{ClassOptions, Extensions, Kind, TrialRule, Usage, WatchOptions, Watcher};
+use weir_extension::{ClassOptions, ClassUsage, Kind, Registry, TrialRule, WatchOptions, Watcher};
 use weir_filter::{Binding, GroupFilters, Shadows, usage_in};
-use weir_store::Rolling;
+use weir_store::RolloverPolicy;
 use weir_wire::pulsar::FRAME_PADDING;
 
 use crate::admin::{self, Admin};
 use crate::config::{self, Config};
 use crate::metrics::Metrics;
-use crate::pulsar::{self, Advertised, PulsarEntries, Service};
+use crate::pulsar::{self, AdvertisedAddress, PulsarEntryDecoder, Service};
 use crate::rocketmq;
 use crate::token::{self, Token};
-use folder::Folder;
+use startup_dirs::StartupDir;
 
 /// Signals within this time of the first are duplicates, because a supervisor and a shell may both forward
 /// the same one. A later signal forces an immediate exit.
-const SAME_WISH: Duration = Duration::from_secs(1);
+const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
 
 /// Entries that weir creates in the data directory. The store comes last because it holds the lock against
 /// other instances.
-const OF_DATA: [&str; 3] = [token::FILE, EXTENSIONS, STORE];
-const EXTENSIONS: &str = "extensions";
-const STORE: &str = "store";
+const DATA_DIR_ENTRIES: [&str; 3] = [token::FILE_NAME, EXTENSIONS_DIR, STORE_DIR];
+const EXTENSIONS_DIR: &str = "extensions";
+const STORE_DIR: &str = "store";
 
 /// The components of a running server, from the store up to the services that the listeners use.
-struct House {
+struct Server {
     broker: Arc<Broker>,
     queues: Arc<Queues>,
     /// Filter worker threads.
     workers: Arc<Workers>,
-    extensions: Arc<Extensions>,
+    extensions: Arc<Registry>,
     listing: Arc<Listing>,
     bindings: Arc<Bindings>,
     /// Plugin directory watcher, stopped on drop.
@@ -71,10 +71,10 @@ struct House {
 /// # Errors
 /// Fails if a component cannot be opened or an address cannot be bound. No token is generated in that case,
 /// and directories created by this startup are removed unless another process has put files in them.
-pub(crate) async fn run(config: Config, places: config::Places) -> anyhow::Result<()> {
+pub(crate) async fn run(config: Config, origins: config::KeyOrigins) -> anyhow::Result<()> {
     // Install the handlers first, so that a signal during startup is also handled.
     let mut signals = Signals::new().context("cannot install signal handlers")?;
-    files::allow_all();
+    fd_limit::raise_to_maximum();
     let pulsar_listener = bind("listen.pulsar", &config.listen.pulsar).await?;
     let admin_listener = bind("listen.admin", &config.listen.admin).await?;
     let gateway_listeners = gateway::bind(&config).await?;
@@ -87,27 +87,27 @@ pub(crate) async fn run(config: Config, places: config::Places) -> anyhow::Resul
     let admin_address = admin_listener.local_addr()?;
     let loopback = admin_address.ip().is_loopback();
     // Report an invalid token file before creating anything.
-    Token::look(&config.listen, &config.storage.data, loopback)?;
-    let mut data = Folder::make(&config.storage.data)
+    Token::find(&config.listen, &config.storage.data, loopback)?;
+    let mut data = StartupDir::create(&config.storage.data)
         .with_context(|| format!("cannot create data directory {}", config.storage.data.display()))?;
 
     let (stop_clients, stop_admin) = (CancellationToken::new(), CancellationToken::new());
-    let start = admin::Start::new();
-    let serving = admin::serve(admin_listener, config.limits.clone(), Arc::clone(&start), stop_admin.clone());
-    let mut calls = tokio::spawn(serving);
+    let gate = admin::StartupGate::new();
+    let serving = admin::serve(admin_listener, config.limits.clone(), Arc::clone(&gate), stop_admin.clone());
+    let mut admin_task = tokio::spawn(serving);
     info!(admin = %admin_address, "starting");
     let opening = {
-        let (config, start) = (config.clone(), Arc::clone(&start));
+        let (config, gate) = (config.clone(), Arc::clone(&gate));
         // Open on a blocking thread inside the runtime context, because the broker spawns tasks.
         let runtime = tokio::runtime::Handle::current();
         tokio::task::spawn_blocking(move || {
-            let _inside = runtime.enter();
-            let opened = House::open(&config, &places, loopback, &mut data, &start)?;
+            let _runtime_guard = runtime.enter();
+            let opened = Server::open(&config, &origins, loopback, &mut data, &gate)?;
             data.keep();
             anyhow::Ok(opened)
         })
     };
-    let (house, token) = tokio::select! {
+    let (server, token) = tokio::select! {
         opened = opening => opened.context("startup was aborted")??,
         name = signals.next() => {
             // Startup may be blocked on an extension, so do not wait for it. The next startup recovers as
@@ -118,16 +118,16 @@ pub(crate) async fn run(config: Config, places: config::Places) -> anyhow::Resul
     };
 
     let metrics = Metrics::default();
-    let advertised = Advertised::new(&config.listen.advertised, pulsar_address.port());
+    let advertised = AdvertisedAddress::new(&config.listen.advertised, pulsar_address.port());
     let service = Arc::new(Service {
-        broker: Arc::clone(&house.broker),
-        listing: Arc::clone(&house.listing),
+        broker: Arc::clone(&server.broker),
+        listing: Arc::clone(&server.listing),
         limits: config.limits.clone(),
         advertised: advertised.clone(),
         metrics: metrics.clone(),
     });
     let gateway = gateway_listeners.map(|listeners| {
-        tokio::spawn(gateway::serve(&house, &config, &advertised, &metrics, listeners, stop_clients.clone()))
+        tokio::spawn(gateway::serve(&server, &config, &advertised, &metrics, listeners, stop_clients.clone()))
     });
     let mut rocketmq_service = None;
     let rocketmq_clients = match rocketmq_listeners {
@@ -137,33 +137,33 @@ pub(crate) async fn run(config: Config, places: config::Places) -> anyhow::Resul
             let advertised = advertised.with_port(port);
             let filter_server = listeners.filter_server()?;
             let uploads = config.rocketmq.upload.is_allowed(listeners.are_loopback()?);
-            let setting = rocketmq::Setting {
+            let setting = rocketmq::ServiceOptions {
                 filter_server: filter_server.map(|address| advertised.with_port(address.port())),
-                tries: config.broker.quarantine_after,
+                max_attempts: config.broker.quarantine_after,
                 limits: config.limits.clone(),
-                largest_filter: config.plugins.max_artifact_size.bytes(),
+                max_filter_size: config.plugins.max_artifact_size.bytes(),
                 config: config.rocketmq.clone(),
                 auto_create_topics: config.broker.auto_create_topics,
                 cluster: config.broker.cluster.clone(),
                 advertised,
                 port,
                 metrics: metrics.clone(),
-                decisions: house.broker.group_decisions(),
+                decisions: server.broker.group_decisions(),
             };
-            let filters = GroupFilters::new(Arc::clone(&house.bindings), uploads);
-            let (queues, workers) = (Arc::clone(&house.queues), Arc::clone(&house.workers));
+            let filters = GroupFilters::new(Arc::clone(&server.bindings), uploads);
+            let (queues, workers) = (Arc::clone(&server.queues), Arc::clone(&server.workers));
             let service = Arc::new(rocketmq::Service::new(queues, filters, workers, setting));
             rocketmq_service = Some(Arc::clone(&service));
             Some(tokio::spawn(rocketmq::serve(listeners, service, stop_clients.clone())))
         }
     };
     let admin = Arc::new(Admin {
-        queues: Arc::clone(&house.queues),
+        queues: Arc::clone(&server.queues),
         rocketmq: rocketmq_service,
-        broker: Arc::clone(&house.broker),
-        extensions: Arc::clone(&house.extensions),
-        listing: Arc::clone(&house.listing),
-        bindings: Arc::clone(&house.bindings),
+        broker: Arc::clone(&server.broker),
+        extensions: Arc::clone(&server.extensions),
+        listing: Arc::clone(&server.listing),
+        bindings: Arc::clone(&server.bindings),
         config: config.clone(),
         token: token.clone(),
         advertised,
@@ -178,23 +178,23 @@ pub(crate) async fn run(config: Config, places: config::Places) -> anyhow::Resul
 
     let clients = tokio::spawn(pulsar::serve(pulsar_listener, service, stop_clients.clone()));
     admin.ready.store(true, Ordering::Relaxed);
-    admin::open(&start, Arc::clone(&admin));
-    banner::print(&banner::Facts {
+    admin::open(&gate, Arc::clone(&admin));
+    banner::print(&banner::BannerInfo {
         pulsar: pulsar_address,
         admin: admin_address,
         rocketmq: name_server,
         data: absolute(&config.storage.data),
         plugins: absolute(&config.plugins.folder),
         token: token.as_ref(),
-        extensions: &house.extensions.list(),
-        refused: &house.extensions.refused(),
+        extensions: &server.extensions.list(),
+        rejected: &server.extensions.rejected_files(),
     });
 
     tokio::select! {
         name = signals.next() => info!(signal = name, "stopping"),
-        ended = &mut calls => return Err(anyhow!("the admin listener stopped unexpectedly: {ended:?}")),
+        ended = &mut admin_task => return Err(anyhow!("the admin listener stopped unexpectedly: {ended:?}")),
     }
-    let asked = Instant::now();
+    let shutdown_started = Instant::now();
     admin.ready.store(false, Ordering::Relaxed);
     let drained = async {
         // Disconnect clients first, so that the admin API stays available during the drain.
@@ -207,12 +207,12 @@ pub(crate) async fn run(config: Config, places: config::Places) -> anyhow::Resul
         {
             error!(%error, "the RocketMQ listeners failed");
         }
-        house.queues.drain().await;
+        server.queues.drain().await;
         // Slow clients have been disconnected by now, so the cursors are always persisted.
-        house.broker.drain().await;
+        server.broker.drain().await;
         stop_admin.cancel();
         // Abandoning slow admin requests loses no data.
-        if tokio::time::timeout(config.limits.drain_timeout / 4, calls).await.is_err() {
+        if tokio::time::timeout(config.limits.drain_timeout / 4, admin_task).await.is_err() {
             info!("abandoned admin requests that were still in flight");
         }
     };
@@ -221,32 +221,32 @@ pub(crate) async fn run(config: Config, places: config::Places) -> anyhow::Resul
             warn!("shutdown timed out with work still in flight (limits.drain-timeout)");
         }
         _ended = drained => info!("stopped"),
-        name = signals.next_after(asked + SAME_WISH) => {
+        name = signals.next_after(shutdown_started + DUPLICATE_SIGNAL_WINDOW) => {
             warn!(signal = name, "received a second signal; exiting immediately");
         }
     }
     Ok(())
 }
 
-impl House {
+impl Server {
     /// Opens all components, starting with the store, and then obtains the token. Blocks. On failure, removes
     /// weir's files from a newly created data directory.
     fn open(
         config: &Config,
-        places: &config::Places,
+        origins: &config::KeyOrigins,
         loopback: bool,
-        data: &mut Folder,
-        start: &admin::Start,
+        data: &mut StartupDir,
+        gate: &admin::StartupGate,
     ) -> anyhow::Result<(Self, Option<Token>)> {
-        let folder = &config.plugins.folder;
-        let was_missing = !folder.exists();
-        let plugins = Folder::make(folder)
-            .with_context(|| format!("cannot create plugins.folder {}", folder.display()))?;
-        start.step("opening the store (storage.data)");
+        let dir = &config.plugins.folder;
+        let was_missing = !dir.exists();
+        let plugins = StartupDir::create(dir)
+            .with_context(|| format!("cannot create plugins.folder {}", dir.display()))?;
+        gate.step("opening the store (storage.data)");
         let store = open_store(config)?;
-        let opened = Self::open_on(&store, config, places, start, was_missing).and_then(|house| {
+        let opened = Self::open_with_store(&store, config, origins, gate, was_missing).and_then(|server| {
             let token = Token::obtain(&config.listen, &config.storage.data, loopback)?;
-            Ok((house, token))
+            Ok((server, token))
         });
         match opened {
             Ok(opened) => {
@@ -256,23 +256,23 @@ impl House {
             Err(error) => {
                 // The plugin directory may be inside the data directory.
                 drop(plugins);
-                data.set_aside(&OF_DATA);
+                data.discard(&DATA_DIR_ENTRIES);
                 Err(error)
             }
         }
     }
 
-    fn open_on(
+    fn open_with_store(
         store: &Store,
         config: &Config,
-        places: &config::Places,
-        start: &admin::Start,
+        origins: &config::KeyOrigins,
+        gate: &admin::StartupGate,
         was_missing: bool,
     ) -> anyhow::Result<Self> {
-        start.step("loading registered extensions");
+        gate.step("loading registered extensions");
         let extensions = open_extensions(config)?;
         if was_missing {
-            extensions.folder_was_missing(&config.plugins.folder);
+            extensions.directory_was_missing(&config.plugins.folder);
         }
         let shadows = Shadows::new(Arc::clone(&extensions), config.plugins.shadow_share.0);
         let bindings = Arc::new(Bindings::with_shadows(shadows));
@@ -283,29 +283,34 @@ impl House {
         // Set this before scanning the plugin directory: a file that changed while weir was stopped may no
         // longer be the kind of extension that its class is used as.
         extensions.set_usage({
-            let soon: Vec<Binding> = from_file.iter().chain(&stored).cloned().collect();
+            let initial_bindings: Vec<Binding> = from_file.iter().chain(&stored).cloned().collect();
             let (bound, opened, class) = (Arc::downgrade(&bindings), Arc::clone(&opened), class.clone());
             let configs: Vec<_> = config.listing.config.iter().cloned().collect();
-            move |asked| {
-                if *asked == class {
-                    return Some(Usage { configs: configs.clone(), ..Kind::Lister.into() });
+            move |queried| {
+                if *queried == class {
+                    return Some(ClassUsage { configs: configs.clone(), ..Kind::Lister.into() });
                 }
                 // During startup the bindings are still being added one at a time.
                 if !opened.load(Ordering::Acquire)
-                    && let Some(usage) = usage_in(&soon, asked)
+                    && let Some(usage) = usage_in(&initial_bindings, queried)
                 {
                     return Some(usage);
                 }
-                bound.upgrade()?.usage(asked)
+                bound.upgrade()?.usage(queried)
             }
         });
         // Load the plugin directory first, because the lister and bindings with a configuration depend on it.
-        start.step("loading the plugin directory (plugins.folder)");
+        gate.step("loading the plugin directory (plugins.folder)");
         let watcher = watch(config, &extensions)?;
-        let wrong = named::Named::look(config, &extensions, named::Seen::Whole).wrong;
-        if !wrong.is_empty() {
-            let wrong = wrong.into_iter().map(|(key, reason)| places.wrong(key, reason));
-            return Err(config::ConfigError::Wrong(wrong.collect()).into());
+        let issues = validate_classes::ClassReport::validate(
+            config,
+            &extensions,
+            validate_classes::Coverage::Complete,
+        )
+        .invalid;
+        if !issues.is_empty() {
+            let issues = issues.into_iter().map(|(key, reason)| origins.issue(key, reason));
+            return Err(config::ConfigError::Invalid(issues.collect()).into());
         }
         bindings
             .put_all(from_file)
@@ -349,9 +354,9 @@ impl House {
                 retention: None,
             },
         };
-        start.step("loading topics");
+        gate.step("loading topics");
         offload::open(config, store)?;
-        let decoder = Arc::new(PulsarEntries::new(max_entry));
+        let decoder = Arc::new(PulsarEntryDecoder::new(max_entry));
         let workers = Arc::new(Workers::new(threads));
         let broker =
             Broker::open(store, index, Arc::clone(&bindings), Arc::clone(&workers), decoder, options)
@@ -367,20 +372,20 @@ impl House {
         };
         let queues = Queues::open(store, queues).context("cannot read the queues of RocketMQ topics")?;
         opened.store(true, Ordering::Release);
-        info!(directory = %config.storage.data.display(), topics = broker.figures().topics, "store opened");
+        info!(directory = %config.storage.data.display(), topics = broker.metrics().topics, "store opened");
         Ok(Self { broker, queues, workers, extensions, listing, bindings, _watcher: watcher })
     }
 }
 
 fn open_store(config: &Config) -> anyhow::Result<Store> {
-    let folder = config.storage.data.join(STORE);
+    let dir = config.storage.data.join(STORE_DIR);
     let options = weir_store::Options {
         max_entries_per_ledger: config.storage.max_entries_per_ledger,
         sync_appends: config.storage.sync,
     };
     // The store has already logged any repairs.
-    let (store, _) = Store::open(&folder, options).context("cannot open the store")?;
-    store.set_rolling(Rolling {
+    let (store, _) = Store::open(&dir, options).context("cannot open the store")?;
+    store.set_rollover_policy(RolloverPolicy {
         max_bytes: config.storage.max_ledger_size.0,
         max_age: config.storage.max_ledger_age,
         min_age: config.storage.min_ledger_age,
@@ -388,14 +393,14 @@ fn open_store(config: &Config) -> anyhow::Result<Store> {
     Ok(store)
 }
 
-fn open_extensions(config: &Config) -> anyhow::Result<Arc<Extensions>> {
-    Extensions::open(options(config, extensions_folder(config)), builtins())
+fn open_extensions(config: &Config) -> anyhow::Result<Arc<Registry>> {
+    Registry::open(options(config, extensions_dir(config)), builtins())
         .context("cannot read the registered extensions")
 }
 
 /// Returns the directory that stores registrations and their artifacts.
-pub(crate) fn extensions_folder(config: &Config) -> PathBuf {
-    config.storage.data.join(EXTENSIONS)
+pub(crate) fn extensions_dir(config: &Config) -> PathBuf {
+    config.storage.data.join(EXTENSIONS_DIR)
 }
 
 /// Returns the built-in extensions.
@@ -406,7 +411,7 @@ pub(crate) fn builtins() -> Vec<weir_extension::Builtin> {
 }
 
 /// Builds the registry options from `[plugins]` and `[extensions]`, for extensions stored in `dir`.
-pub(crate) fn options(config: &Config, folder: PathBuf) -> weir_extension::Options {
+pub(crate) fn options(config: &Config, dir: PathBuf) -> weir_extension::Options {
     let limits = |extension: &config::Extension| weir_extension::Limits {
         deadline: extension.deadline,
         memory: extension.memory.bytes(),
@@ -421,7 +426,7 @@ pub(crate) fn options(config: &Config, folder: PathBuf) -> weir_extension::Optio
         trial: TrialRule {
             messages: config.plugins.trial_messages,
             minimum: config.plugins.trial_minimum,
-            broken_of_million: config.plugins.trial_broken.0,
+            max_failures_per_million: config.plugins.trial_broken.0,
         },
         max_native_libraries: config.plugins.max_native_libraries,
         classes: config
@@ -432,15 +437,15 @@ pub(crate) fn options(config: &Config, folder: PathBuf) -> weir_extension::Optio
                 (class.clone(), options)
             })
             .collect(),
-        ..weir_extension::Options::new(folder, limits(&config::Extension::default()))
+        ..weir_extension::Options::new(dir, limits(&config::Extension::default()))
     }
 }
 
-fn watch(config: &Config, extensions: &Arc<Extensions>) -> anyhow::Result<Watcher> {
-    let folder = &config.plugins.folder;
+fn watch(config: &Config, extensions: &Arc<Registry>) -> anyhow::Result<Watcher> {
+    let dir = &config.plugins.folder;
     let options = WatchOptions { poll: config.plugins.poll, ..WatchOptions::default() };
-    let started = Watcher::start(Arc::clone(extensions), folder.clone(), options);
-    started.with_context(|| format!("cannot watch plugins.folder {}", folder.display()))
+    let started = Watcher::start(Arc::clone(extensions), dir.clone(), options);
+    started.with_context(|| format!("cannot watch plugins.folder {}", dir.display()))
 }
 
 async fn bind_rocketmq(config: &Config) -> anyhow::Result<Option<rocketmq::Listeners>> {
@@ -451,13 +456,13 @@ async fn bind_rocketmq(config: &Config) -> anyhow::Result<Option<rocketmq::Liste
     let filter_server = &config.listen.rocketmq_filter_server;
     rocketmq::Listeners::bind(name_server, broker, filter_server).await.map(Some).map_err(
         |(key, address, error)| {
-            let second = if key == "listen.rocketmq-broker" {
+            let second_port_note = if key == "listen.rocketmq-broker" {
                 " (the broker also listens two ports lower)"
             } else {
                 ""
             };
             anyhow::Error::from(error).context(format!(
-                "{key}: cannot listen on {address}{second}; is another weir or RocketMQ running? \
+                "{key}: cannot listen on {address}{second_port_note}; is another weir or RocketMQ running? \
                      (choose another address with --set {key}=HOST:PORT, or disable RocketMQ by leaving \
                      both listen.rocketmq-name-server and listen.rocketmq-broker empty)"
             ))

@@ -15,29 +15,29 @@ use crate::config::Listen;
 pub(crate) struct Token {
     secret: String,
     /// The file written, if this startup generated the token.
-    pub(crate) made: Option<PathBuf>,
+    pub(crate) generated_file: Option<PathBuf>,
 }
 
 /// An error reading or creating the token file.
 #[derive(Debug, thiserror::Error)]
-#[error("token file {file} cannot be {what}: {source}")]
+#[error("token file {file} cannot be {action}: {source}")]
 pub(crate) struct TokenError {
     file: PathBuf,
-    what: &'static str,
+    action: &'static str,
     source: std::io::Error,
 }
 
 /// Name of the token file in the data directory.
-pub(crate) const FILE: &str = "token";
+pub(crate) const FILE_NAME: &str = "token";
 const RANDOM_BYTES: usize = 32;
 
 /// Result of looking for an existing token.
 #[derive(Debug)]
-pub(crate) enum Found {
+pub(crate) enum TokenLookup {
     /// No token is required.
     NotNeeded,
     /// A token already exists.
-    There(Token),
+    Existing(Token),
     /// A token must be generated and written to this file.
     Missing(PathBuf),
 }
@@ -50,10 +50,10 @@ impl Token {
     /// # Errors
     /// Fails if the token file cannot be read or created.
     pub(crate) fn obtain(listen: &Listen, data: &Path, loopback: bool) -> Result<Option<Self>, TokenError> {
-        match Self::look(listen, data, loopback)? {
-            Found::NotNeeded => Ok(None),
-            Found::There(token) => Ok(Some(token)),
-            Found::Missing(file) => Self::make(file).map(Some),
+        match Self::find(listen, data, loopback)? {
+            TokenLookup::NotNeeded => Ok(None),
+            TokenLookup::Existing(token) => Ok(Some(token)),
+            TokenLookup::Missing(file) => Self::generate(file).map(Some),
         }
     }
 
@@ -61,49 +61,53 @@ impl Token {
     ///
     /// # Errors
     /// Fails if the token file is unreadable or empty.
-    pub(crate) fn look(listen: &Listen, data: &Path, loopback: bool) -> Result<Found, TokenError> {
+    pub(crate) fn find(listen: &Listen, data: &Path, loopback: bool) -> Result<TokenLookup, TokenError> {
         if !listen.token.is_empty() {
-            return Ok(Found::There(Self { secret: listen.token.clone(), made: None }));
+            return Ok(TokenLookup::Existing(Self { secret: listen.token.clone(), generated_file: None }));
         }
         let configured = !listen.token_file.as_os_str().is_empty();
         if !configured && loopback {
-            return Ok(Found::NotNeeded);
+            return Ok(TokenLookup::NotNeeded);
         }
-        let file = if configured { listen.token_file.clone() } else { data.join(FILE) };
+        let file = if configured { listen.token_file.clone() } else { data.join(FILE_NAME) };
         match weir_text::read(&file) {
             Ok(text) => {
                 let reason = match text.trim() {
                     "" => "it is empty",
                     secret if secret.bytes().all(|b| b == b' ' || b.is_ascii_graphic()) => {
-                        return Ok(Found::There(Self { secret: secret.to_owned(), made: None }));
+                        return Ok(TokenLookup::Existing(Self {
+                            secret: secret.to_owned(),
+                            generated_file: None,
+                        }));
                     }
                     _ => "it contains several lines or a non-ASCII character, which clients cannot send",
                 };
                 let source = std::io::Error::new(std::io::ErrorKind::InvalidData, reason);
-                Err(TokenError { file, what: "used", source })
+                Err(TokenError { file, action: "used", source })
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && !configured => {
-                Ok(Found::Missing(file))
+                Ok(TokenLookup::Missing(file))
             }
-            Err(source) => Err(TokenError { file, what: "read", source }),
+            Err(source) => Err(TokenError { file, action: "read", source }),
         }
     }
 
-    fn make(file: PathBuf) -> Result<Self, TokenError> {
-        let refuse = |what| {
+    fn generate(file: PathBuf) -> Result<Self, TokenError> {
+        let error_for = |action| {
             let file = file.clone();
-            move |source| TokenError { file, what, source }
+            move |source| TokenError { file, action, source }
         };
-        let secret = random().map_err(refuse("generated"))?;
-        write(&file, &secret).map_err(refuse("written"))?;
-        Ok(Self { secret, made: Some(file) })
+        let secret = random().map_err(error_for("generated"))?;
+        write(&file, &secret).map_err(error_for("written"))?;
+        Ok(Self { secret, generated_file: Some(file) })
     }
 
     /// Returns whether `offered` is the token. The comparison time does not depend on the position of the
     /// first difference.
     pub(crate) fn matches(&self, offered: &str) -> bool {
-        let (ours, theirs) = (self.secret.as_bytes(), offered.as_bytes());
-        ours.len() == theirs.len() && ours.iter().zip(theirs).fold(0, |sum, (a, b)| sum | (a ^ b)) == 0
+        let (expected, actual) = (self.secret.as_bytes(), offered.as_bytes());
+        expected.len() == actual.len()
+            && expected.iter().zip(actual).fold(0, |sum, (a, b)| sum | (a ^ b)) == 0
     }
 
     /// Returns the secret, for the startup banner.
@@ -152,15 +156,15 @@ mod tests {
     #[test]
     fn token_is_generated_once_and_reused() {
         let data = tempfile::tempdir().unwrap();
-        let looked = Token::look(&listen("", Path::new("")), data.path(), false).unwrap();
-        assert!(matches!(looked, Found::Missing(file) if !file.exists()));
+        let lookup = Token::find(&listen("", Path::new("")), data.path(), false).unwrap();
+        assert!(matches!(lookup, TokenLookup::Missing(file) if !file.exists()));
         let first = Token::obtain(&listen("", Path::new("")), data.path(), false).unwrap().unwrap();
-        let file = first.made.clone().unwrap();
+        let file = first.generated_file.clone().unwrap();
         assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(first.reveal().len(), 2 * RANDOM_BYTES);
 
         let second = Token::obtain(&listen("", Path::new("")), data.path(), false).unwrap().unwrap();
-        assert!(second.made.is_none() && second.matches(first.reveal()));
+        assert!(second.generated_file.is_none() && second.matches(first.reveal()));
     }
 
     #[test]

@@ -239,15 +239,15 @@ impl Fields {
         for (slot, field) in self.declared[..self.len].iter().enumerate() {
             if let Some((of, declared)) = field.chosen()
                 && of == named
-                && same(declared.as_bytes(), name.as_bytes())
+                && names_equal(declared.as_bytes(), name.as_bytes())
             {
                 return Some(slot);
             }
         }
-        let is_called = |(of, configured): &(Named, Box<str>)| {
-            *of == named && same(configured.as_bytes(), name.as_bytes())
+        let has_name = |(of, configured): &(Named, Box<str>)| {
+            *of == named && names_equal(configured.as_bytes(), name.as_bytes())
         };
-        Some(self.len + self.configured.iter().position(is_called)?)
+        Some(self.len + self.configured.iter().position(has_name)?)
     }
 
     /// Returns the slot of a field whose name the contract defines.
@@ -292,7 +292,7 @@ fn push_pair(json: &mut String, key: &str, value: &str, end: &str) {
 /// Compares two names. The loop is written out because `==` compiles to a function call on wasm, and names
 /// are short.
 #[inline(always)]
-fn same(one: &[u8], other: &[u8]) -> bool {
+fn names_equal(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && {
         let mut difference = 0;
         for (a, b) in one.iter().zip(other) {

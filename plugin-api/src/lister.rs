@@ -214,7 +214,7 @@ impl Set<'_> {
     pub(crate) fn into_handle(self) -> u32 {
         let handle = self.handle;
         // Dropping `self` would release the set in the host.
-        let _kept = std::mem::ManuallyDrop::new(self);
+        let _not_dropped = std::mem::ManuallyDrop::new(self);
         handle
     }
 }

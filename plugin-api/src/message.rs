@@ -53,7 +53,7 @@ impl<'a> Message<'a> {
         match text.as_bytes() {
             [b'0'..=b'9'] => text[..1].parse().ok(),
             [b'0'..=b'9', b'0'..=b'9'] => text[..2].parse().ok(),
-            _ => parsed(text),
+            _ => parse_outlined(text),
         }
     }
 
@@ -228,7 +228,7 @@ impl<'a> Message<'a> {
 
 /// Parses `text` out of line, to keep the loop over messages small.
 #[inline(never)]
-fn parsed<T: FromStr>(text: &str) -> Option<T> {
+fn parse_outlined<T: FromStr>(text: &str) -> Option<T> {
     text.parse().ok()
 }
 

@@ -37,9 +37,9 @@ fn check(wit: &str, world: &str, file: &str) {
     if std::env::var_os("WEIR_BLESS").is_some() {
         std::fs::write(&path, &encoded).unwrap();
     }
-    let held = std::fs::read(&path).unwrap();
+    let stored = std::fs::read(&path).unwrap();
     assert!(
-        held == encoded,
+        stored == encoded,
         "{file} does not match wit/weir.wit; run the test with WEIR_BLESS=1 to regenerate it"
     );
 }

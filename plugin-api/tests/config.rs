@@ -49,9 +49,9 @@ fn schema<T: Config>() -> Value {
 }
 
 #[track_caller]
-fn refused(json: &str, because: &str) {
+fn assert_rejected(json: &str, expected: &str) {
     let error = Late::parse(json).unwrap_err().to_string();
-    assert!(error.contains(because), "{error}");
+    assert!(error.contains(expected), "{error}");
 }
 
 #[test]
@@ -111,13 +111,13 @@ fn given_fields_are_parsed() {
 
 #[test]
 fn invalid_fields_are_rejected_by_name() {
-    refused("{}", "missing field `minutes`");
-    refused(r#"{"minutes": 60, "hours": 1}"#, "unknown field `hours`");
-    refused(r#"{"minutes": "60"}"#, "invalid type: string");
-    refused(r#"{"minutes": 1, "least": 200}"#, "invalid value: integer `200`");
-    refused(r#"{"minutes": 1, "rules": [{}]}"#, "missing field `property`");
-    refused(r#"{"minutes": 1, "action": "keep"}"#, "unknown variant `keep`");
-    refused("", "EOF");
+    assert_rejected("{}", "missing field `minutes`");
+    assert_rejected(r#"{"minutes": 60, "hours": 1}"#, "unknown field `hours`");
+    assert_rejected(r#"{"minutes": "60"}"#, "invalid type: string");
+    assert_rejected(r#"{"minutes": 1, "least": 200}"#, "invalid value: integer `200`");
+    assert_rejected(r#"{"minutes": 1, "rules": [{}]}"#, "missing field `property`");
+    assert_rejected(r#"{"minutes": 1, "action": "keep"}"#, "unknown variant `keep`");
+    assert_rejected("", "EOF");
 }
 
 #[test]

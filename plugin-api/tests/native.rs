@@ -74,13 +74,13 @@ impl Payloads for Held {
     }
 }
 
-fn made(config: &str) -> Result<native::FilterBox, Failure> {
+fn new_filter(config: &str) -> Result<native::FilterBox, Failure> {
     native::constructed();
     native::filter::<Told>(config.into()).into_result()
 }
 
 /// Evaluates `rows` of a view with the given columns.
-fn judged(
+fn evaluate(
     filter: &mut native::FilterBox,
     columns: &[&[Slot<'_>]],
     rows: &[u32],
@@ -93,13 +93,13 @@ fn judged(
 
 /// Evaluates the last of three rows and checks its verdict.
 #[track_caller]
-fn check(told: &str, event_time: Option<i64>, expected: u64) {
+fn check(action: &str, event_time: Option<i64>, expected: u64) {
     let event_time = event_time.map_or(Slot::MISSING, Slot::number);
-    let told = [Slot::text("reject"), Slot::text("?"), Slot::text(told)];
+    let action = [Slot::text("reject"), Slot::text("?"), Slot::text(action)];
     let payload = [Slot::MISSING, Slot::MISSING, Slot::bytes(b"yes")];
     let mut verdicts = [u64::MAX; 1];
-    let columns: [&[_]; 3] = [&told, &[Slot::MISSING, Slot::MISSING, event_time], &payload];
-    assert_eq!(judged(&mut made("{}").unwrap(), &columns, &[2], &mut verdicts), None);
+    let columns: [&[_]; 3] = [&action, &[Slot::MISSING, Slot::MISSING, event_time], &payload];
+    assert_eq!(evaluate(&mut new_filter("{}").unwrap(), &columns, &[2], &mut verdicts), None);
     assert_eq!(verdicts, [expected]);
 }
 
@@ -116,10 +116,10 @@ fn verdicts_are_encoded_as_words() {
 
 #[test]
 fn only_requested_rows_are_evaluated_in_order() {
-    let told = [Slot::text("later"), Slot::MISSING, Slot::text("?")];
+    let action = [Slot::text("later"), Slot::MISSING, Slot::text("?")];
     let mut verdicts = [9; 2];
-    let columns: [&[_]; 3] = [&told, &[Slot::MISSING; 3], &[Slot::MISSING; 3]];
-    assert_eq!(judged(&mut made("{}").unwrap(), &columns, &[1, 2], &mut verdicts), None);
+    let columns: [&[_]; 3] = [&action, &[Slot::MISSING; 3], &[Slot::MISSING; 3]];
+    assert_eq!(evaluate(&mut new_filter("{}").unwrap(), &columns, &[1, 2], &mut verdicts), None);
     assert_eq!(verdicts, [0, 3]);
 }
 
@@ -127,34 +127,34 @@ fn only_requested_rows_are_evaluated_in_order() {
 fn payload_missing_from_the_view_is_fetched() {
     let columns: [&[_]; 3] = [&[Slot::text("payload"); 3], &[Slot::MISSING; 3], &[Slot::MISSING; 3]];
     let mut verdicts = [9; 2];
-    assert_eq!(judged(&mut made("{}").unwrap(), &columns, &[1, 2], &mut verdicts), None);
+    assert_eq!(evaluate(&mut new_filter("{}").unwrap(), &columns, &[1, 2], &mut verdicts), None);
     assert_eq!(verdicts, [3, 0], "fetching the payload of row 1 must fail");
 }
 
 #[test]
 fn configured_property_is_read() {
-    let mut filter = made(r#"{"property": "p"}"#).unwrap();
+    let mut filter = new_filter(r#"{"property": "p"}"#).unwrap();
     let reads = r#"[{"property":"do"},{"field":"event-time"},{"field":"payload"},{"property":"p"}]"#;
     assert_eq!(filter.reads(), reads);
     let columns: [&[_]; 4] =
         [&[Slot::text("configured")], &[Slot::MISSING], &[Slot::MISSING], &[Slot::text("x")]];
     let mut verdicts = [9];
-    assert_eq!(judged(&mut filter, &columns, &[0], &mut verdicts), None);
+    assert_eq!(evaluate(&mut filter, &columns, &[0], &mut verdicts), None);
     assert_eq!(verdicts, [0]);
 }
 
 #[test]
 fn panic_is_caught_with_its_message_and_location() {
-    for (told, says) in [("panic", "in judge"), ("undeclared", "Field::Key is not among the fields")] {
-        let columns: [&[_]; 3] = [&[Slot::text(told)], &[Slot::MISSING], &[Slot::MISSING]];
-        let text = judged(&mut made("{}").unwrap(), &columns, &[0], &mut [0]).unwrap();
-        assert!(text.contains(says) && text.contains(".rs:"), "{text}");
+    for (action, expected) in [("panic", "in judge"), ("undeclared", "Field::Key is not among the fields")] {
+        let columns: [&[_]; 3] = [&[Slot::text(action)], &[Slot::MISSING], &[Slot::MISSING]];
+        let text = evaluate(&mut new_filter("{}").unwrap(), &columns, &[0], &mut [0]).unwrap();
+        assert!(text.contains(expected) && text.contains(".rs:"), "{text}");
     }
 }
 
 #[test]
 fn configuration_errors_and_panics_are_reported() {
-    let error = |config| made(config).map(drop).unwrap_err();
+    let error = |config| new_filter(config).map(drop).unwrap_err();
     assert_eq!(error(r#"{"property": "error"}"#), Failure::Error("refused".into()));
     assert!(matches!(error("{"), Failure::Error(text) if text.contains("EOF")));
     assert!(matches!(error(r#"{"property": "panic"}"#), Failure::Panic(text) if text.contains("in new")));
@@ -162,7 +162,7 @@ fn configuration_errors_and_panics_are_reported() {
 
 #[test]
 fn panic_in_drop_is_caught() {
-    drop(made(r#"{"panic_in_drop": true}"#).unwrap());
+    drop(new_filter(r#"{"panic_in_drop": true}"#).unwrap());
 }
 
 #[test]
@@ -210,9 +210,9 @@ impl TopicLister for Seen {
 struct Noted(RefCell<Vec<String>>);
 
 impl Noted {
-    fn note(&self, what: String) -> u32 {
+    fn note(&self, operation: String) -> u32 {
         let mut notes = self.0.borrow_mut();
-        notes.push(what);
+        notes.push(operation);
         u32::try_from(notes.len()).unwrap()
     }
 }
@@ -248,18 +248,18 @@ impl TopicSets for Noted {
     }
 }
 
-fn answer(key: &str, noted: &Noted) -> Result<u32, Failure> {
+fn answer(key: &str, sets: &Noted) -> Result<u32, Failure> {
     native::constructed();
     let request = format!(r#"{{"namespace":"a/b","mode":"ALL","properties":{{"key":"{key}"}},"later":1}}"#);
-    let topics = v1_0::TopicSets_TO::from_ptr(RRef::new(noted), TD_Opaque);
+    let topics = v1_0::TopicSets_TO::from_ptr(RRef::new(sets), TD_Opaque);
     let mut lister = native::lister::<Seen>("{}".into()).unwrap();
     lister.answer(request.as_str().into(), topics).into_result()
 }
 
 #[test]
 fn lister_returns_one_set_and_releases_the_others() {
-    let noted = Noted::default();
-    assert_eq!(answer("team", &noted), Ok(4));
+    let sets = Noted::default();
+    assert_eq!(answer("team", &sets), Ok(4));
     let expected = [
         r#"named "persistent://a/b/x\npersistent://a/b/y""#,
         "names of 1",
@@ -268,7 +268,7 @@ fn lister_returns_one_set_and_releases_the_others() {
         "forget 3",
         "forget 1",
     ];
-    assert_eq!(*noted.0.borrow(), expected);
+    assert_eq!(*sets.0.borrow(), expected);
 }
 
 #[test]

@@ -33,16 +33,16 @@ const BATCHES: usize = 200;
 const BATCH: usize = 500;
 
 /// Maximum ratio of weir's CPU time to that of RocketMQ's filter server.
-const BAR: f64 = 0.1;
+const CPU_TARGET: f64 = 0.1;
 /// Minimum ratio of the scan rate of weir's embedded broker to that of RocketMQ's filter server.
-const EMBEDDED_BAR: f64 = 10.0;
+const EMBEDDED_TARGET: f64 = 10.0;
 /// Minimum ratio of weir's SQL92 scan rate to that of RocketMQ's broker.
-const SQL_BAR: f64 = 3.0;
+const SQL_TARGET: f64 = 3.0;
 
 /// Maximum time from uploading a new class version to its first evaluated message, in milliseconds. The
 /// median of `UPDATES` uploads is compared with it.
-const CHANGE_BAR: f64 = 250.0;
-const CHANGES: u64 = 9;
+const UPDATE_TARGET_MS: f64 = 250.0;
+const UPDATES: u64 = 9;
 
 /// SQL92 expression that selects the same test messages as the filter class.
 const EXPRESSION: &str = "region = 'us-west' AND priority = '7'";
@@ -62,7 +62,7 @@ public class UrgentWest implements MessageFilter {
 
 /// The kind of filter that a pull request uses.
 #[derive(Clone, Copy)]
-enum By {
+enum FilterKind {
     Class,
     Expression,
 }
@@ -70,7 +70,7 @@ enum By {
 /// A filtering server under test.
 struct Server {
     name: &'static str,
-    by: By,
+    filter_kind: FilterKind,
     address: SocketAddr,
     process: u32,
     /// Messages per second in each round.
@@ -84,27 +84,27 @@ impl Server {
         let fields = json!({
             "consumerGroup": "G", "topic": "T", "className": "demo.UrgentWest", "classCRC": "1",
         });
-        let registered = Remoting::connect(address).ask(302, &fields, body);
+        let registered = Remoting::connect(address).request(302, &fields, body);
         assert_eq!(registered.code, 0, "{name}: {registered:?}");
-        Self { by: By::Class, ..Self::by_expression(name, address, process) }
+        Self { filter_kind: FilterKind::Class, ..Self::by_expression(name, address, process) }
     }
 
     fn by_expression(name: &'static str, address: SocketAddr, process: u32) -> Self {
-        Self { name, by: By::Expression, address, process, rates: Vec::new(), cpu: 0.0 }
+        Self { name, filter_kind: FilterKind::Expression, address, process, rates: Vec::new(), cpu: 0.0 }
     }
 
     /// Scans all messages, with one connection per queue.
-    fn scan(&mut self, counts: bool) {
-        let (begun, cpu) = (Instant::now(), weir_tests::process::cpu(self.process));
-        let (address, by) = (self.address, self.by);
+    fn scan(&mut self, counted: bool) {
+        let (start, cpu) = (Instant::now(), weir_tests::process::cpu(self.process));
+        let (address, filter_kind) = (self.address, self.filter_kind);
         let passed: usize = thread::scope(|scope| {
             let queues: Vec<_> =
-                (0..QUEUES).map(|queue| scope.spawn(move || pull_all(address, queue, by))).collect();
+                (0..QUEUES).map(|queue| scope.spawn(move || pull_all(address, queue, filter_kind))).collect();
             queues.into_iter().map(|queue| queue.join().expect("the pull thread succeeds")).sum()
         });
         assert_eq!(passed, total() / 10, "{}: one message in ten should pass", self.name);
-        if counts {
-            self.rates.push(float(total()) / begun.elapsed().as_secs_f64());
+        if counted {
+            self.rates.push(float(total()) / start.elapsed().as_secs_f64());
             self.cpu += weir_tests::process::cpu(self.process) - cpu;
         }
     }
@@ -114,7 +114,7 @@ impl Server {
         self.rates[self.rates.len() / 2]
     }
 
-    fn cpu_of_a_million(&self) -> f64 {
+    fn cpu_per_million(&self) -> f64 {
         self.cpu * 1e6 / float(total() * self.rates.len())
     }
 }
@@ -132,34 +132,35 @@ fn float(n: usize) -> f64 {
 ///
 /// To keep client overhead out of the measurement, it reuses one request, patching only the offset, and
 /// parses only the next offset from each response header.
-fn pull_all(server: SocketAddr, queue: i64, by: By) -> usize {
+fn pull_all(server: SocketAddr, queue: i64, filter_kind: FilterKind) -> usize {
     /// Offset placeholder, wide enough for any offset.
     const OFFSET: &str = "00000000000000000000";
     const NEXT: &str = "\"nextBeginOffset\":\"";
     let end = i64::try_from(BATCHES * BATCH).expect("the message count fits in i64");
     let header = json!({
-        "code": 11, "flag": 0, "language": "JAVA", "opaque": 1, "version": 401, "extFields": pulling(queue, OFFSET, by),
+        "code": 11, "flag": 0, "language": "JAVA", "opaque": 1, "version": 401, "extFields": pull_fields(queue, OFFSET, filter_kind),
     });
     let header = header.to_string();
     let mut request = frame(header.as_bytes(), b"");
     // The header follows the two length fields.
-    let place = 8 + header.find(OFFSET).expect("the header contains the placeholder");
+    let offset_position = 8 + header.find(OFFSET).expect("the header contains the placeholder");
     let mut socket =
         BufReader::with_capacity(1 << 18, TcpStream::connect(server).expect("the server is listening"));
     socket.get_ref().set_nodelay(true).expect("TCP_NODELAY can be set");
-    let (mut next, mut passed, mut answer) = (0, 0, Vec::new());
+    let (mut next, mut passed, mut response) = (0, 0, Vec::new());
     while next < end {
-        request[place..place + OFFSET.len()].copy_from_slice(format!("{next:020}").as_bytes());
+        request[offset_position..offset_position + OFFSET.len()]
+            .copy_from_slice(format!("{next:020}").as_bytes());
         socket.get_mut().write_all(&request).expect("the request is sent");
         let mut size = [0; 4];
         socket.read_exact(&mut size).expect("the server responds");
-        answer.resize(u32::from_be_bytes(size) as usize, 0);
-        socket.read_exact(&mut answer).expect("the response is complete");
-        let body = 4 + u32::from_be_bytes([0, answer[1], answer[2], answer[3]]) as usize;
-        let (header, mut rest) = answer.split_at(body);
+        response.resize(u32::from_be_bytes(size) as usize, 0);
+        socket.read_exact(&mut response).expect("the response is complete");
+        let body = 4 + u32::from_be_bytes([0, response[1], response[2], response[3]]) as usize;
+        let (header, mut rest) = response.split_at(body);
         let header = str::from_utf8(&header[4..]).expect("JSON");
-        let told = header.split_once(NEXT).and_then(|(_, rest)| rest.split_once('"')?.0.parse().ok());
-        next = told.unwrap_or_else(|| panic!("{header}"));
+        let parsed = header.split_once(NEXT).and_then(|(_, rest)| rest.split_once('"')?.0.parse().ok());
+        next = parsed.unwrap_or_else(|| panic!("{header}"));
         while let Some(size) = rest.first_chunk() {
             rest = &rest[u32::from_be_bytes(*size) as usize..];
             passed += 1;
@@ -169,12 +170,12 @@ fn pull_all(server: SocketAddr, queue: i64, by: By) -> usize {
 }
 
 /// Builds the header fields of a pull request.
-fn pulling(queue: i64, from: &str, by: By) -> Value {
+fn pull_fields(queue: i64, from: &str, filter_kind: FilterKind) -> Value {
     let mut fields = json!({
         "consumerGroup": "G", "topic": "T", "queueId": queue.to_string(), "queueOffset": from,
         "maxMsgNums": "32", "sysFlag": "10", "commitOffset": "0", "suspendTimeoutMillis": "15000", "subVersion": "0",
     });
-    if let By::Expression = by {
+    if let FilterKind::Expression = filter_kind {
         fields["consumerGroup"] = json!("E");
         // Flags: the broker may suspend the pull, and the request carries its subscription.
         fields["sysFlag"] = json!("6");
@@ -184,38 +185,38 @@ fn pulling(queue: i64, from: &str, by: By) -> Value {
     fields
 }
 
-fn pull(connection: &mut Remoting, queue: i64, from: i64, by: By) -> Response {
-    let pulled = connection.ask(11, &pulling(queue, &from.to_string(), by), b"");
+fn pull(connection: &mut Remoting, queue: i64, from: i64, filter_kind: FilterKind) -> Response {
+    let pulled = connection.request(11, &pull_fields(queue, &from.to_string(), filter_kind), b"");
     assert!([0, 20].contains(&pulled.code), "{pulled:?}");
     pulled
 }
 
 /// Returns the median time in milliseconds from uploading a new class version until it has evaluated a
 /// message. Every upload has unique bytes, so none is found in the compile cache.
-fn change(server: SocketAddr, component: &[u8]) -> f64 {
+fn measure_update(server: SocketAddr, component: &[u8]) -> f64 {
     let mut connection = Remoting::connect(server);
     let mut register = |artifact: &[u8]| {
         let fields =
             json!({ "consumerGroup": "G", "topic": "T", "className": "demo.UrgentWest", "classCRC": "1" });
         let registered =
-            connection.ask(302, &fields, base64::prelude::BASE64_STANDARD.encode(artifact).as_bytes());
+            connection.request(302, &fields, base64::prelude::BASE64_STANDARD.encode(artifact).as_bytes());
         assert_eq!(registered.code, 0, "{registered:?}");
     };
     let accepting = artifacts::accepting("demo.UrgentWest");
-    let mut pulling = Remoting::connect(server);
+    let mut pull_connection = Remoting::connect(server);
     // One version passes every tenth message, starting with the first. The other passes all messages.
     let mut second_passes = || {
-        let pulled = pull(&mut pulling, 0, 1, By::Class);
+        let pulled = pull(&mut pull_connection, 0, 1, FilterKind::Class);
         pulled.body.get(20..28).is_some_and(|offset| offset == 1_i64.to_be_bytes())
     };
-    let mut times: Vec<f64> = (0..CHANGES)
+    let mut times: Vec<f64> = (0..UPDATES)
         .map(|salt| {
             register(&artifacts::salted(component, salt));
             assert!(!second_passes(), "the second message should be filtered out");
-            let begun = Instant::now();
+            let start = Instant::now();
             register(&artifacts::salted(&accepting, salt));
             while !second_passes() {}
-            begun.elapsed().as_secs_f64() * 1e3
+            start.elapsed().as_secs_f64() * 1e3
         })
         .collect();
     times.sort_by(f64::total_cmp);
@@ -230,7 +231,7 @@ fn publish(broker: SocketAddr) {
         "writeQueueNums": QUEUES.to_string(), "perm": "6", "topicFilterType": "SINGLE_TAG", "topicSysFlag": "0",
         "order": "false",
     });
-    assert_eq!(connection.ask(17, &topic, b"").code, 0);
+    assert_eq!(connection.request(17, &topic, b"").code, 0);
     let batch: Vec<u8> = (0..BATCH)
         .flat_map(|n| {
             let region = if n % 10 == 0 { "us-west" } else { "eu-west" };
@@ -243,7 +244,7 @@ fn publish(broker: SocketAddr) {
                 "a": "producers", "b": "T", "c": "TBW102", "d": "4", "e": queue.to_string(), "f": "0", "g": "1",
                 "h": "0", "i": "WAIT\u{1}true\u{2}", "j": "0", "k": "false", "m": "true",
             });
-            let sent = connection.ask(320, &fields, &batch);
+            let sent = connection.request(320, &fields, &batch);
             assert_eq!(sent.code, 0, "batch {n}: {sent:?}");
         }
     }
@@ -253,8 +254,8 @@ fn publish(broker: SocketAddr) {
 fn filter_servers(cluster: &mut Cluster) -> Vec<SocketAddr> {
     until("both filter servers in the route", || {
         // The broker reports its filter servers when a topic is created.
-        cluster.tell();
-        let route = Remoting::connect(cluster.name_server()).ask(105, &json!({ "topic": "T" }), b"");
+        cluster.force_registration();
+        let route = Remoting::connect(cluster.name_server()).request(105, &json!({ "topic": "T" }), b"");
         let text = String::from_utf8_lossy(&route.body).into_owned();
         let table =
             text.split("\"filterServerTable\":{").nth(1).and_then(|rest| rest.split(['[', ']']).nth(1));
@@ -264,7 +265,7 @@ fn filter_servers(cluster: &mut Cluster) -> Vec<SocketAddr> {
     })
 }
 
-fn beside(cluster: &Cluster) -> (Weir, SocketAddr) {
+fn start_as_filter_server(cluster: &Cluster) -> (Weir, SocketAddr) {
     let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port");
     let weir = Home::new()
         .set(&format!("gateway.rocketmq-name-servers=['{}']", cluster.name_server()))
@@ -284,19 +285,19 @@ fn main() -> ExitCode {
     };
     publish(cluster.broker);
     cluster.start_filter_server();
-    let (weir, at) = beside(&cluster);
-    let of_rocketmq = filter_servers(&mut cluster).into_iter().find(|address| *address != at);
-    let of_rocketmq = of_rocketmq.expect("RocketMQ's filter server is registered");
+    let (weir, at) = start_as_filter_server(&cluster);
+    let rocketmq_address = filter_servers(&mut cluster).into_iter().find(|address| *address != at);
+    let rocketmq_address = rocketmq_address.expect("RocketMQ's filter server is registered");
     let embedded = Home::new().start();
     let broker = embedded_broker(&embedded);
     publish(broker);
 
-    let [of_broker, process] = cluster.processes();
+    let [broker_pid, process] = cluster.pids();
     let mut servers = [
-        Server::new("RocketMQ's filter server", of_rocketmq, process, SOURCE.as_bytes()),
+        Server::new("RocketMQ's filter server", rocketmq_address, process, SOURCE.as_bytes()),
         Server::new("weir as filter server", at, weir.pid(), component.as_bytes()),
         Server::new("weir's embedded broker", broker, embedded.pid(), component.as_bytes()),
-        Server::by_expression("RocketMQ's broker, SQL92", cluster.broker, of_broker),
+        Server::by_expression("RocketMQ's broker, SQL92", cluster.broker, broker_pid),
         Server::by_expression("weir's broker, SQL92", broker, embedded.pid()),
     ];
     for round in 0..=ROUNDS {
@@ -308,31 +309,38 @@ fn main() -> ExitCode {
     println!("{} messages of 100 B, 10% pass; {ROUNDS} rounds\n", total());
     println!("{:<28}{:>18}{:>18}", "", "scanned msg/s", "CPU s per 1M msg");
     for server in &mut servers {
-        let (rate, cpu) = (server.rate(), server.cpu_of_a_million());
+        let (rate, cpu) = (server.rate(), server.cpu_per_million());
         println!("{:<28}{rate:>18.0}{cpu:>18.2}", server.name);
     }
-    let [theirs, ours, own, their_sql, own_sql] = &mut servers;
-    let (cpu, rate) = (ours.cpu_of_a_million() / theirs.cpu_of_a_million(), own.rate() / theirs.rate());
-    let said = |held: bool| if held { "met" } else { "MISSED" };
-    let sql = own_sql.rate() / their_sql.rate();
-    let changed = [at, broker].map(|server| change(server, &artifact));
-    let held =
-        [cpu <= BAR, rate >= EMBEDDED_BAR, sql >= SQL_BAR, changed.iter().all(|took| *took <= CHANGE_BAR)];
-    println!("\nCPU time as filter server {cpu:.2}x  target {BAR}x {}", said(held[0]));
-    println!("scan rate of the embedded broker {rate:.1}x  target {EMBEDDED_BAR}x {}", said(held[1]));
-    println!("scan rate with SQL92 {sql:.1}x  target {SQL_BAR}x {}", said(held[2]));
-    let [beside, own] = changed;
-    println!(
-        "time from upload to first evaluated message: {beside:.0} ms as filter server, {own:.0} ms \
-             in the embedded broker; target {CHANGE_BAR} ms {}",
-        said(held[3])
+    let [rocketmq_server, weir_server, weir_broker, rocketmq_sql, weir_sql] = &mut servers;
+    let (cpu, rate) = (
+        weir_server.cpu_per_million() / rocketmq_server.cpu_per_million(),
+        weir_broker.rate() / rocketmq_server.rate(),
     );
-    if held == [true; 4] { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let outcome = |met: bool| if met { "met" } else { "MISSED" };
+    let sql = weir_sql.rate() / rocketmq_sql.rate();
+    let update_times = [at, broker].map(|server| measure_update(server, &artifact));
+    let met = [
+        cpu <= CPU_TARGET,
+        rate >= EMBEDDED_TARGET,
+        sql >= SQL_TARGET,
+        update_times.iter().all(|took| *took <= UPDATE_TARGET_MS),
+    ];
+    println!("\nCPU time as filter server {cpu:.2}x  target {CPU_TARGET}x {}", outcome(met[0]));
+    println!("scan rate of the embedded broker {rate:.1}x  target {EMBEDDED_TARGET}x {}", outcome(met[1]));
+    println!("scan rate with SQL92 {sql:.1}x  target {SQL_TARGET}x {}", outcome(met[2]));
+    let [as_filter_server, weir_broker] = update_times;
+    println!(
+        "time from upload to first evaluated message: {as_filter_server:.0} ms as filter server, {weir_broker:.0} ms \
+             in the embedded broker; target {UPDATE_TARGET_MS} ms {}",
+        outcome(met[3])
+    );
+    if met == [true; 4] { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Queries weir's name server for the address of the embedded broker.
 fn embedded_broker(weir: &Weir) -> SocketAddr {
-    let route = Remoting::connect(weir.name_server()).ask(105, &json!({ "topic": "TBW102" }), b"").json();
+    let route = Remoting::connect(weir.name_server()).request(105, &json!({ "topic": "TBW102" }), b"").json();
     route["brokerDatas"][0]["brokerAddrs"]["0"]
         .as_str()
         .and_then(|text| text.parse().ok())

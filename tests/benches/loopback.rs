@@ -21,7 +21,7 @@ const MESSAGES: usize = 20_000;
 const CLASS: &str = "demo.UrgentWest";
 
 /// One of the three weir instances and its results.
-struct Side {
+struct Instance {
     name: &'static str,
     weir: Weir,
     filtered: bool,
@@ -32,33 +32,33 @@ struct Side {
     consume_quarter: Vec<f64>,
 }
 
-fn side(name: &'static str, form: Option<Form>) -> Option<Side> {
+fn instance(name: &'static str, form: Option<Form>) -> Option<Instance> {
     let weir = Home::new().set("plugins.poll=100ms").start();
     if let Some(form) = form {
         let artifact = artifacts::read("urgent-west", form)?;
-        weir.home().drop_file(&format!("urgent-west.{}", form.ending()), &artifact);
-        weir.wait_in_force(CLASS, &artifact);
+        weir.home().install_plugin(&format!("urgent-west.{}", form.file_extension()), &artifact);
+        weir.wait_until_active(CLASS, &artifact);
     }
     let (publish, consume_all, consume_quarter) = (Vec::new(), Vec::new(), Vec::new());
-    Some(Side { name, weir, filtered: form.is_some(), publish, consume_all, consume_quarter })
+    Some(Instance { name, weir, filtered: form.is_some(), publish, consume_all, consume_quarter })
 }
 
 /// Runs the Python driver and returns its final report.
-fn script(weir: &Weir, what: &str, topic: &str, more: &[&str]) -> Option<Value> {
+fn script(weir: &Weir, command: &str, topic: &str, options: &[&str]) -> Option<Value> {
     let url = weir.service_url();
-    let mut arguments = vec![what, &url, topic];
-    arguments.extend_from_slice(more);
+    let mut arguments = vec![command, &url, topic];
+    arguments.extend_from_slice(options);
     python::start("throughput.py", &arguments)?.rest().pop()
 }
 
-fn rate(said: &Value) -> Option<f64> {
-    Some(MESSAGES as f64 / said["seconds"].as_f64()?)
+fn rate(report: &Value) -> Option<f64> {
+    Some(MESSAGES as f64 / report["seconds"].as_f64()?)
 }
 
-impl Side {
+impl Instance {
     /// Publishes to a topic and consumes it. Returns both rates in messages per second, counting filtered-out
     /// messages too.
-    fn turn(&self, round: usize, passing: &str) -> Option<(f64, f64)> {
+    fn publish_and_consume(&self, round: usize, passing: &str) -> Option<(f64, f64)> {
         let topic = format!("persistent://public/default/{passing}-{round}");
         if self.filtered {
             self.weir.bind(&topic, "bench", CLASS, &Value::Null, "withhold");
@@ -72,43 +72,43 @@ impl Side {
     }
 
     fn round(&mut self, round: usize) -> Option<()> {
-        let (publish, consume) = self.turn(round, "all")?;
+        let (publish, consume) = self.publish_and_consume(round, "all")?;
         self.consume_all.push(consume);
         self.publish.push(publish);
-        self.consume_quarter.push(self.turn(round, "quarter")?.1);
+        self.consume_quarter.push(self.publish_and_consume(round, "quarter")?.1);
         Some(())
     }
 }
 
 /// Formats the message rate and its ratio to the unfiltered instance, such as `49210  0.98x`.
-fn cell(own: &[f64], first: &[f64]) -> String {
-    let ratio = median(own.iter().zip(first).map(|(own, first)| own / first));
-    format!("{:>8.0} {ratio:>6.2}x", median(own.iter().copied()))
+fn cell(rates: &[f64], baseline: &[f64]) -> String {
+    let ratio = median(rates.iter().zip(baseline).map(|(rates, baseline)| rates / baseline));
+    format!("{:>8.0} {ratio:>6.2}x", median(rates.iter().copied()))
 }
 
 #[expect(clippy::print_stdout, reason = "benchmarks print their results")]
 fn measure() -> Option<()> {
-    let mut sides = vec![
-        side("none", None)?,
-        side("native", Some(Form::Native))?,
-        side("component", Some(Form::Component))?,
+    let mut instances = vec![
+        instance("none", None)?,
+        instance("native", Some(Form::Native))?,
+        instance("component", Some(Form::Component))?,
     ];
     for round in 0..ROUNDS {
-        for side in &mut sides {
-            side.round(round)?;
+        for instance in &mut instances {
+            instance.round(round)?;
         }
     }
     println!("messages per second with the stock Python client, and ratio to no filter; higher is better");
     println!("{MESSAGES} messages per topic, 1 KiB and six properties each; medians of {ROUNDS} rounds\n");
     println!("{:<12}{:>18}{:>22}{:>24}", "filter", "publish", "consume, all pass", "consume, 25% pass");
-    let first = &sides[0];
-    for side in &sides {
+    let baseline = &instances[0];
+    for instance in &instances {
         println!(
             "{:<12}{:>18}{:>22}{:>24}",
-            side.name,
-            cell(&side.publish, &first.publish),
-            cell(&side.consume_all, &first.consume_all),
-            cell(&side.consume_quarter, &first.consume_quarter),
+            instance.name,
+            cell(&instance.publish, &baseline.publish),
+            cell(&instance.consume_all, &baseline.consume_all),
+            cell(&instance.consume_quarter, &baseline.consume_quarter),
         );
     }
     Some(())

@@ -18,7 +18,7 @@
 
 #![expect(clippy::unwrap_used, reason = "shares the load generator with a test")]
 
-#[path = "../tests/it/many/crowd.rs"]
+#[path = "../tests/it/scale/crowd.rs"]
 mod crowd;
 
 use std::process::ExitCode;
@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
-use weir_tests::load::{self, Ends, median, percentile};
+use weir_tests::load::{self, LatencyProbe, median, percentile};
 use weir_tests::pulsar::{Connection, Fields, Properties, batch_entry, kind};
 use weir_tests::weir::{Home, Weir};
 
@@ -36,27 +36,27 @@ use crowd::{Crowd, LATE, TARGET_LOAD};
 
 const QUIET: &str = "persistent://public/default/quiet";
 const BUSY: &str = "persistent://public/default/busy";
-const JUDGED: &str = "persistent://public/default/judged";
+const FILTERED: &str = "persistent://public/default/judged";
 const COSTLY: &str = "demo.Costly";
 
 const UNFILTERED: &str = "persistent://public/default/unfiltered";
 
 const ROUNDS: usize = 9;
-const ROUND: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_millis(1);
+const ROUND_DURATION: Duration = Duration::from_secs(2);
+const SEND_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Idle period, longer than weir reserves capacity for a topic after its last message.
-const SILENCE: Duration = Duration::from_millis(1200);
+const IDLE_PERIOD: Duration = Duration::from_millis(1200);
 
 /// Messages per batch. The neighbour receives 50,000 messages per second, batched to keep the producer cheap.
 const BATCH: usize = 500;
-const BATCH_PAUSE: Duration = Duration::from_millis(10);
+const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Maximum ratio of the p99 latency with the busy filter to that without it.
-const BAR: f64 = 1.5;
+const P99_TARGET: f64 = 1.5;
 
 /// Maximum resident memory of weir, in MiB.
-const MEMORY: u64 = 4096;
+const MEMORY_TARGET_MIB: u64 = 4096;
 
 /// Publishes to a neighbour topic at a steady rate until `stop` is set. Returns the number of messages.
 fn publish(weir: &Weir, topic: &str, stop: &AtomicBool) -> u64 {
@@ -64,12 +64,12 @@ fn publish(weir: &Weir, topic: &str, stop: &AtomicBool) -> u64 {
     assert_eq!(producer.producer(topic, 1, 2).kind, kind::PRODUCER_SUCCESS);
     let early: (Properties<'_>, &[u8]) = (&[("delay", "5")], &[b'x'; 100]);
     let batch = batch_entry("p", 0, &[early; BATCH]);
-    let begun = Instant::now();
+    let start = Instant::now();
     let mut sent = 0;
     while !stop.load(Ordering::Relaxed) {
         assert_eq!(producer.publish(1, sent.into(), &batch).kind, kind::SEND_RECEIPT);
         sent += 1;
-        thread::park_timeout((BATCH_PAUSE * sent).saturating_sub(begun.elapsed()));
+        thread::park_timeout((BATCH_INTERVAL * sent).saturating_sub(start.elapsed()));
     }
     u64::from(sent) * BATCH as u64
 }
@@ -94,8 +94,8 @@ fn rejected(weir: &Weir, subscriptions: &[String]) -> u64 {
 /// Latency percentiles of one round, in microseconds.
 #[derive(Clone, Copy)]
 struct Round {
-    middle: f64,
-    tail: f64,
+    p50: f64,
+    p99: f64,
 }
 
 fn median_of(rounds: &[Round], part: fn(&Round) -> f64) -> f64 {
@@ -103,58 +103,60 @@ fn median_of(rounds: &[Round], part: fn(&Round) -> f64) -> f64 {
 }
 
 /// Returns the median of the ratios of adjacent rounds.
-fn ratio(these: &[Round], those: &[Round], part: fn(&Round) -> f64) -> f64 {
-    median(these.iter().zip(those).map(|(this, that)| part(this) / part(that)))
+fn ratio(rounds: &[Round], baseline: &[Round], part: fn(&Round) -> f64) -> f64 {
+    median(rounds.iter().zip(baseline).map(|(this, that)| part(this) / part(that)))
 }
 
 #[expect(clippy::print_stdout, reason = "benchmarks print their results")]
 fn measure() -> Option<bool> {
     let late = artifacts::read("late-flights", Form::Component)?;
     // The neighbour's consumers receive nothing; a long keep-alive interval avoids pinging them.
-    let weir = Home::new().set("limits.keep-alive=10m").patient_with(LATE).patient_with(COSTLY).start();
+    let weir =
+        Home::new().set("limits.keep-alive=10m").with_long_deadline(LATE).with_long_deadline(COSTLY).start();
     let _ = weir.register(LATE, &late).ok();
     let empty = weir.resident() >> 20;
-    let begun = Instant::now();
+    let start = Instant::now();
     let mut crowd = Crowd::gather(&weir, TARGET_LOAD);
-    let (gathered, idle) = (begun.elapsed(), weir.resident() >> 20);
-    let begun = Instant::now();
+    let (setup_time, idle) = (start.elapsed(), weir.resident() >> 20);
+    let start = Instant::now();
     crowd.exchange();
-    let exchanged = begun.elapsed();
+    let exchange_time = start.elapsed();
     assert_eq!(weir.metric("weir_delivered_messages_total"), TARGET_LOAD.deliveries() as u64);
     println!("{TARGET_LOAD:?}");
     println!(
         "seconds: {:.1} to connect all clients, {:.1} to exchange messages on all topics",
-        gathered.as_secs_f64(),
-        exchanged.as_secs_f64()
+        setup_time.as_secs_f64(),
+        exchange_time.as_secs_f64()
     );
 
     let binding = json!({ "topic": BUSY, "filters": [{ "class": LATE, "config": { "minutes": 60 } }] });
     let _ = weir.put("/weir/v1/bindings", &binding).ok();
     let _first = subscribe(&weir, &["s".to_owned()]);
     let _ = weir.register(COSTLY, &artifacts::costly(COSTLY)).ok();
-    weir.bind(JUDGED, "s", LATE, &json!({ "minutes": 60 }), "withhold");
-    let (mut quiet, mut judged) = (Ends::new(weir.pulsar, QUIET), Ends::new(weir.pulsar, JUDGED));
-    let round_of = |ends: &mut Ends, time, properties: &[(&str, &str)]| {
-        let mut times = ends.times(time, PAUSE, properties);
-        Round { middle: percentile(&mut times, 0.5), tail: percentile(&mut times, 0.99) }
+    weir.bind(FILTERED, "s", LATE, &json!({ "minutes": 60 }), "withhold");
+    let (mut quiet, mut filtered) =
+        (LatencyProbe::new(weir.pulsar, QUIET), LatencyProbe::new(weir.pulsar, FILTERED));
+    let round_of = |ends: &mut LatencyProbe, time, properties: &[(&str, &str)]| {
+        let mut times = ends.measure(time, SEND_INTERVAL, properties);
+        Round { p50: percentile(&mut times, 0.5), p99: percentile(&mut times, 0.99) }
     };
-    let mut round = || round_of(&mut quiet, ROUND, &[]);
+    let mut round = || round_of(&mut quiet, ROUND_DURATION, &[]);
     // Measures a steady stream, then a single message after an idle period.
-    let mut judged_rounds = || {
-        let steady = round_of(&mut judged, ROUND, &[("delay", "90")]);
+    let mut filtered_rounds = || {
+        let steady = round_of(&mut filtered, ROUND_DURATION, &[("delay", "90")]);
         #[expect(clippy::disallowed_methods, reason = "latency is measured after an idle period")]
-        thread::sleep(SILENCE);
-        (steady, round_of(&mut judged, PAUSE, &[("delay", "90")]))
+        thread::sleep(IDLE_PERIOD);
+        (steady, round_of(&mut filtered, SEND_INTERVAL, &[("delay", "90")]))
     };
     // Warm-up round.
     round();
-    judged_rounds();
+    filtered_rounds();
     let [mut alone, mut stored, mut flood, mut backlog] = [const { Vec::new() }; 4];
-    let [mut judged_alone, mut costly] = [const { (Vec::new(), Vec::new()) }; 2];
+    let [mut filtered_alone, mut costly] = [const { (Vec::new(), Vec::new()) }; 2];
     let (mut flooded, mut costly_rates) = (0, Vec::new());
     for n in 0..ROUNDS {
         alone.push(round());
-        let mut beside = |topic, rounds: &mut Vec<Round>| {
+        let mut with_flood = |topic, rounds: &mut Vec<Round>| {
             let stop = AtomicBool::new(false);
             thread::scope(|scope| {
                 let flooding = scope.spawn(|| publish(&weir, topic, &stop));
@@ -163,62 +165,64 @@ fn measure() -> Option<bool> {
                 flooding.join().expect("the flood is published")
             })
         };
-        beside(UNFILTERED, &mut stored);
-        flooded += beside(BUSY, &mut flood);
+        with_flood(UNFILTERED, &mut stored);
+        flooded += with_flood(BUSY, &mut flood);
         // These subscriptions keep scanning for as long as their connection is open.
         let names = [1, 2, 3, 4].map(|k| format!("again-{n}-{k}"));
-        let again = subscribe(&weir, &names);
+        let scanners = subscribe(&weir, &names);
         backlog.push(round());
         assert_eq!(rejected(&weir, &names), 4 * flooded, "the backlog scans should be complete");
-        drop(again);
-        judged_alone.extend([judged_rounds()]);
+        drop(scanners);
+        filtered_alone.extend([filtered_rounds()]);
         let names = [1, 2, 3, 4].map(|k| format!("costly-{n}-{k}"));
         names.iter().for_each(|name| weir.bind(BUSY, name, COSTLY, &Value::Null, "withhold"));
-        let again = subscribe(&weir, &names);
-        costly.extend([judged_rounds()]);
-        let judged = rejected(&weir, &names);
-        assert!(judged > 0, "invalid measurement: the expensive filter evaluated no messages");
+        let scanners = subscribe(&weir, &names);
+        costly.extend([filtered_rounds()]);
+        let filtered = rejected(&weir, &names);
+        assert!(filtered > 0, "invalid measurement: the expensive filter evaluated no messages");
         // The backlog grows with each round.
         assert!(
-            judged < 4 * flooded || n < ROUNDS / 2,
+            filtered < 4 * flooded || n < ROUNDS / 2,
             "invalid measurement: the expensive filter finished its backlog"
         );
-        costly_rates.push(judged as f64 / (ROUND + SILENCE).as_secs_f64());
-        drop(again);
+        costly_rates.push(filtered as f64 / (ROUND_DURATION + IDLE_PERIOD).as_secs_f64());
+        drop(scanners);
         // An uncounted round lets their pending evaluations finish.
         round();
     }
     let left = weir.backlog("public/default/busy", "s");
-    let held = weir.most_resident() >> 20;
-    println!("resident MiB: {empty} at start, {idle} with all clients, {held} peak; target {MEMORY}\n");
+    let peak = weir.peak_resident() >> 20;
+    println!(
+        "resident MiB: {empty} at start, {idle} with all clients, {peak} peak; target {MEMORY_TARGET_MIB}\n"
+    );
 
     println!("publish-to-delivery latency of a quiet topic in microseconds, at 1000 msg/s, while a");
     println!("neighbour's filter discards a flood ({flooded} messages, {left} left) or a backlog");
     println!("the expensive filter evaluates {:.0} msg/s meanwhile", median(costly_rates));
     println!("medians of {ROUNDS} rounds each; ratios are to the preceding round without load\n");
     println!("{:<20}{:>10}{:>10}", "", "p50", "p99");
-    let mut is_held = held <= MEMORY;
-    for (name, rounds, alone, has_bar) in [
+    let mut all_met = peak <= MEMORY_TARGET_MIB;
+    for (name, rounds, alone, has_target) in [
         ("alone", &alone, &alone, false),
         ("flood, unfiltered", &stored, &alone, false),
         ("flood", &flood, &alone, true),
         ("backlog", &backlog, &alone, true),
-        ("filtered, alone", &judged_alone.0, &judged_alone.0, false),
-        ("filtered, expensive", &costly.0, &judged_alone.0, true),
-        ("single, alone", &judged_alone.1, &judged_alone.1, false),
-        ("single, expensive", &costly.1, &judged_alone.1, true),
+        ("filtered, alone", &filtered_alone.0, &filtered_alone.0, false),
+        ("filtered, expensive", &costly.0, &filtered_alone.0, true),
+        ("single, alone", &filtered_alone.1, &filtered_alone.1, false),
+        ("single, expensive", &costly.1, &filtered_alone.1, true),
     ] {
-        let (middle, tail) = (median_of(rounds, |round| round.middle), median_of(rounds, |round| round.tail));
-        print!("{name:<20}{middle:>10.0}{tail:>10.0}");
-        let tail = ratio(rounds, alone, |round| round.tail);
-        print!("{:>9.2}x{tail:>9.2}x", ratio(rounds, alone, |round| round.middle));
-        if has_bar {
-            print!("  target {BAR}x {}", if tail <= BAR { "met" } else { "MISSED" });
-            is_held &= tail <= BAR;
+        let (p50, p99) = (median_of(rounds, |round| round.p50), median_of(rounds, |round| round.p99));
+        print!("{name:<20}{p50:>10.0}{p99:>10.0}");
+        let p99 = ratio(rounds, alone, |round| round.p99);
+        print!("{:>9.2}x{p99:>9.2}x", ratio(rounds, alone, |round| round.p50));
+        if has_target {
+            print!("  target {P99_TARGET}x {}", if p99 <= P99_TARGET { "met" } else { "MISSED" });
+            all_met &= p99 <= P99_TARGET;
         }
         println!();
     }
-    Some(is_held)
+    Some(all_met)
 }
 
 fn main() -> ExitCode {

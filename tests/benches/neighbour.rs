@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use weir_tests::artifacts::{self, Form};
-use weir_tests::load::{Ends, median, percentile};
+use weir_tests::load::{LatencyProbe, median, percentile};
 use weir_tests::weir::Home;
 
 const TOPIC: &str = "persistent://public/default/steady";
@@ -28,27 +28,27 @@ const HARD: &str = "demo.Hard";
 
 const PAIRS: usize = 15;
 /// Length of the measurement intervals that make up a round.
-const PART: Duration = Duration::from_secs(1);
-const PAUSE: Duration = Duration::from_millis(1);
+const INTERVAL: Duration = Duration::from_secs(1);
+const SEND_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Maximum ratio of the p99 latency during compilation to that without it.
-const BAR: f64 = 1.5;
+const P99_TARGET: f64 = 1.5;
 
 /// Returns the median of the ratios of adjacent rounds.
-fn ratio(these: &[f64], those: &[f64]) -> f64 {
-    median(these.iter().zip(those).map(|(this, that)| this / that))
+fn ratio(values: &[f64], baseline: &[f64]) -> f64 {
+    median(values.iter().zip(baseline).map(|(this, that)| this / that))
 }
 
 /// Latency percentiles per round, in microseconds.
 struct Row {
     name: &'static str,
-    middles: Vec<f64>,
-    tails: Vec<f64>,
+    p50s: Vec<f64>,
+    p99s: Vec<f64>,
 }
 
 impl Row {
     fn new(name: &'static str) -> Self {
-        Self { name, middles: Vec::new(), tails: Vec::new() }
+        Self { name, p50s: Vec::new(), p99s: Vec::new() }
     }
 }
 
@@ -57,36 +57,37 @@ fn measure() -> Option<bool> {
     let artifact = artifacts::read("urgent-west", Form::Component)?;
     let hard = artifacts::hard_to_compile(HARD);
     let weir = Home::new().set("plugins.poll=100ms").start();
-    weir.home().drop_file("urgent-west.wasm", &artifact);
-    weir.wait_in_force(CLASS, &artifact);
+    weir.home().install_plugin("urgent-west.wasm", &artifact);
+    weir.wait_until_active(CLASS, &artifact);
     weir.bind(TOPIC, "s", CLASS, &Value::Null, "withhold");
-    let mut ends = Ends::new(weir.pulsar, TOPIC);
-    let mut part = || ends.times(PART, PAUSE, &[("region", "us-west"), ("priority", "7")]);
+    let mut ends = LatencyProbe::new(weir.pulsar, TOPIC);
+    let mut measure_interval =
+        || ends.measure(INTERVAL, SEND_INTERVAL, &[("region", "us-west"), ("priority", "7")]);
 
     // Warm up both the client and the server.
-    part();
+    measure_interval();
     let mut rows = ["alone", "compiling", "two seconds before", "first two seconds"].map(Row::new);
     let mut seconds = 0;
     for salt in (1..).take(PAIRS) {
         // Unique bytes for each round avoid the compile cache.
         let salted = artifacts::salted(&hard, salt);
-        let mut alone = vec![part(), part()];
-        let mut beside = thread::scope(|scope| {
+        let mut alone = vec![measure_interval(), measure_interval()];
+        let mut compiling = thread::scope(|scope| {
             scope.spawn(|| weir.register(HARD, &salted).ok());
-            vec![part(), part()]
+            vec![measure_interval(), measure_interval()]
         });
-        while weir.extension(HARD).is_some_and(|said| said["code"] == "winch") {
-            assert!(beside.len() < 120, "the Cranelift compilation did not finish");
-            beside.push(part());
+        while weir.extension(HARD).is_some_and(|status| status["code"] == "winch") {
+            assert!(compiling.len() < 120, "the Cranelift compilation did not finish");
+            compiling.push(measure_interval());
         }
-        assert!(beside.len() > 2, "invalid measurement: compilation finished within two seconds");
+        assert!(compiling.len() > 2, "invalid measurement: compilation finished within two seconds");
         let _ = weir.call("DELETE", &format!("/weir/v1/extensions/{HARD}"), b"").ok();
-        alone.resize_with(beside.len(), &mut part);
-        seconds += beside.len();
-        for (row, parts) in rows.iter_mut().zip([&alone[..], &beside[..], &alone[..2], &beside[..2]]) {
+        alone.resize_with(compiling.len(), &mut measure_interval);
+        seconds += compiling.len();
+        for (row, parts) in rows.iter_mut().zip([&alone[..], &compiling[..], &alone[..2], &compiling[..2]]) {
             let mut times = parts.concat();
-            row.middles.push(percentile(&mut times, 0.5));
-            row.tails.push(percentile(&mut times, 0.99));
+            row.p50s.push(percentile(&mut times, 0.5));
+            row.p99s.push(percentile(&mut times, 0.99));
         }
     }
     println!("publish-to-delivery latency through a component in microseconds, at 1000 msg/s");
@@ -96,17 +97,17 @@ fn measure() -> Option<bool> {
         seconds / PAIRS
     );
     println!("{:<24}{:>10}{:>10}", "", "p50", "p99");
-    let mut held = true;
+    let mut target_met = true;
     for pair @ [alone, _] in rows.as_chunks().0 {
-        for Row { name, middles, tails } in pair {
-            let (middle, tail) = (median(middles.iter().copied()), median(tails.iter().copied()));
-            let (of_middles, of_tails) = (ratio(middles, &alone.middles), ratio(tails, &alone.tails));
-            println!("{name:<24}{middle:>10.0}{tail:>10.0}{of_middles:>9.2}x{of_tails:>9.2}x");
-            held &= of_tails <= BAR;
+        for Row { name, p50s: middles, p99s: tails } in pair {
+            let (p50, p99) = (median(middles.iter().copied()), median(tails.iter().copied()));
+            let (p50_ratio, p99_ratio) = (ratio(middles, &alone.p50s), ratio(tails, &alone.p99s));
+            println!("{name:<24}{p50:>10.0}{p99:>10.0}{p50_ratio:>9.2}x{p99_ratio:>9.2}x");
+            target_met &= p99_ratio <= P99_TARGET;
         }
     }
-    println!("p99 of both comparisons: target {BAR}x {}", if held { "met" } else { "MISSED" });
-    Some(held)
+    println!("p99 of both comparisons: target {P99_TARGET}x {}", if target_met { "met" } else { "MISSED" });
+    Some(target_met)
 }
 
 fn main() -> ExitCode {

@@ -26,15 +26,15 @@ const ROUNDS: usize = 7;
 const MESSAGES: u64 = 400_000;
 
 /// Messages per batch. One message in each group of this size passes.
-const HUNDRED: u64 = 100;
+const BATCH_SIZE: u64 = 100;
 
 /// Consumes each topic with a new subscription and returns weir's CPU seconds per million evaluations.
 fn round(weir: &Weir, topics: &[&String], name: &str) -> f64 {
     let before = process::cpu(weir.pid());
     thread::scope(|scope| {
-        for (nth, topic) in topics.iter().enumerate() {
+        for (index, topic) in topics.iter().enumerate() {
             scope.spawn(move || {
-                load::consume(weir.pulsar, topic, &format!("{name}{nth}"), MESSAGES / HUNDRED, 1)
+                load::consume(weir.pulsar, topic, &format!("{name}{index}"), MESSAGES / BATCH_SIZE, 1)
             });
         }
     });
@@ -42,9 +42,9 @@ fn round(weir: &Weir, topics: &[&String], name: &str) -> f64 {
 }
 
 /// Returns a consumer that has received one message and grants no further permits.
-fn stalled(weir: &Weir, topic: &str, nth: usize) -> Connection {
+fn stalled(weir: &Weir, topic: &str, index: usize) -> Connection {
     let mut connection = load::open(weir.pulsar, topic);
-    assert_eq!(connection.subscribe(topic, &format!("stalled{nth}"), 1, 2).kind, kind::SUCCESS);
+    assert_eq!(connection.subscribe(topic, &format!("stalled{index}"), 1, 2).kind, kind::SUCCESS);
     connection.send(kind::FLOW, Fields::new().int(1, 1).int(2, 1));
     connection.read_kind(kind::MESSAGE);
     connection
@@ -55,17 +55,18 @@ fn main() {
     // If the guests are missing, `read` has already reported it.
     let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
     let properties = |delay| [("carrier", "UA"), ("origin", "EWR"), ("dest", "IAH"), ("delay", delay)];
-    let lists: Vec<_> = (1..=HUNDRED).map(|n| properties(if n == HUNDRED { "90" } else { "5" })).collect();
+    let lists: Vec<_> =
+        (1..=BATCH_SIZE).map(|n| properties(if n == BATCH_SIZE { "90" } else { "5" })).collect();
     let messages: Vec<(Properties<'_>, &[u8])> =
         lists.iter().map(|list| (&list[..], &[b'x'; 100][..])).collect();
     let single = messages.iter().map(|(properties, payload)| entry("p", 0, properties, payload)).collect();
 
     println!("CPU seconds per million evaluations, {SUBSCRIPTIONS} subscriptions\n");
     println!("{:<14}{:>14}{:>12}{:>12}", "", "own topic", "same topic", "stalled");
-    for (sent, given, each) in
-        [("unbatched", single, 1), ("batched", vec![batch_entry("p", 0, &messages)], HUNDRED)]
+    for (label, given, per_entry) in
+        [("unbatched", single, 1), ("batched", vec![batch_entry("p", 0, &messages)], BATCH_SIZE)]
     {
-        let weir = Home::new().set("limits.keep-alive=10m").patient_with(LATE).start();
+        let weir = Home::new().set("limits.keep-alive=10m").with_long_deadline(LATE).start();
         let _ = weir.register(LATE, &late).ok();
         let topics: Vec<String> =
             (0..SUBSCRIPTIONS).map(|n| format!("persistent://public/default/t{n}")).collect();
@@ -78,19 +79,20 @@ fn main() {
             let _ = load::publish(
                 weir.pulsar,
                 topic,
-                Entries { given: &given, messages: each, count: MESSAGES / each },
+                Entries { templates: &given, messages: per_entry, count: MESSAGES / per_entry },
             );
         }
-        let own: Vec<&String> = topics.iter().collect();
-        let all = |nth| {
-            let apart = round(&weir, &own, &format!("apart{nth}-"));
-            let together = round(&weir, &[&topics[0]; SUBSCRIPTIONS], &format!("together{nth}-"));
-            let _siblings: Vec<_> = topics.iter().map(|topic| stalled(&weir, topic, nth)).collect();
-            [apart, together, round(&weir, &own, &format!("beside{nth}-"))]
+        let separate: Vec<&String> = topics.iter().collect();
+        let all = |index| {
+            let apart = round(&weir, &separate, &format!("apart{index}-"));
+            let together = round(&weir, &[&topics[0]; SUBSCRIPTIONS], &format!("together{index}-"));
+            let _siblings: Vec<_> = topics.iter().map(|topic| stalled(&weir, topic, index)).collect();
+            [apart, together, round(&weir, &separate, &format!("beside{index}-"))]
         };
         let rounds: Vec<[f64; 3]> = (0..ROUNDS).map(all).collect();
-        let [together, in_vain] = [1, 2].map(|nth| median(rounds.iter().map(|round| round[nth] / round[0])));
+        let [together, with_stalled] =
+            [1, 2].map(|index| median(rounds.iter().map(|round| round[index] / round[0])));
         let apart = median(rounds.iter().map(|round| round[0]));
-        println!("{sent:<14}{apart:>14.3}{together:>11.2}x{in_vain:>11.2}x");
+        println!("{label:<14}{apart:>14.3}{together:>11.2}x{with_stalled:>11.2}x");
     }
 }

@@ -24,31 +24,26 @@ const SWAPS: usize = 1000;
 const PAIRS: usize = 3;
 /// Warm-up swaps on both instances before any traffic. They start threads and let the allocators reserve
 /// memory that is reused later.
-const FIRST: usize = 200;
+const WARMUP_SWAPS: usize = 200;
 const BATCH: u64 = 100;
 /// Interval between batches, which gives 50,000 messages per second.
-const PAUSE: Duration = Duration::from_millis(2);
+const BATCH_INTERVAL: Duration = Duration::from_millis(2);
 
 const PERMITS: u64 = 100_000;
 
 /// Maximum ratio of the memory after the swaps to that of the instance without swaps, as the median over all
 /// pairs.
-const BAR: f64 = 1.05;
+const MEMORY_TARGET: f64 = 1.05;
 
 /// Publishes until `stop` is set, advancing `sequence` for each batch. Returns the elapsed time.
-fn publish(
-    producer: &mut Connection,
-    sequence: &mut u64,
-    enough: &AtomicBool,
-    sent: &dyn Fn(u64),
-) -> Duration {
+fn publish(producer: &mut Connection, sequence: &mut u64, stop: &AtomicBool, sent: &dyn Fn(u64)) -> Duration {
     let passing: &[(&str, &str)] = &[("region", "us-west"), ("priority", "7")];
     let messages: Vec<_> = (0..BATCH).map(|_| (passing, b"0123456789".as_slice())).collect();
-    let begun = Instant::now();
+    let start = Instant::now();
     let first = *sequence;
-    while !enough.load(Ordering::Relaxed) {
-        let due = PAUSE * u32::try_from(*sequence - first).expect("the batch count fits in u32");
-        thread::park_timeout(due.saturating_sub(begun.elapsed()));
+    while !stop.load(Ordering::Relaxed) {
+        let due = BATCH_INTERVAL * u32::try_from(*sequence - first).expect("the batch count fits in u32");
+        thread::park_timeout(due.saturating_sub(start.elapsed()));
         let message = batch_entry("p", *sequence, &messages);
         let body = Fields::new().int(1, 1).int(2, *sequence).int(3, BATCH);
         producer.write(&frame_with(kind::SEND, body, &message));
@@ -58,14 +53,14 @@ fn publish(
     for _ in first..*sequence {
         producer.read_kind(kind::SEND_RECEIPT);
     }
-    begun.elapsed()
+    start.elapsed()
 }
 
 /// Receives and acknowledges the batch with the expected sequence number.
 ///
 /// # Panics
 /// Panics if a different batch arrives.
-fn take(consumer: &mut Connection, expected: u64) {
+fn receive_batch(consumer: &mut Connection, expected: u64) {
     let received = consumer.read_kind(kind::MESSAGE);
     // The entry starts with the magic number, the checksum and the metadata size.
     let size = received.entry[6..10].iter().fold(0, |size, byte| size << 8 | usize::from(*byte));
@@ -85,13 +80,13 @@ fn take(consumer: &mut Connection, expected: u64) {
 }
 
 /// The producer and the consumer of the topic.
-struct Ends {
+struct Clients {
     producer: Connection,
     consumer: Connection,
     sequence: u64,
 }
 
-impl Ends {
+impl Clients {
     fn new(weir: &Weir) -> Self {
         let mut producer = Connection::open(weir.pulsar);
         assert_eq!(producer.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
@@ -102,21 +97,21 @@ impl Ends {
     }
 
     /// Runs traffic while `work` executes and returns the rate in messages per second.
-    fn while_doing(&mut self, work: impl FnOnce()) -> f64 {
-        let enough = AtomicBool::new(false);
+    fn run_during(&mut self, work: impl FnOnce()) -> f64 {
+        let stop = AtomicBool::new(false);
         let first = self.sequence;
         let (sender, sent) = crossbeam_channel::unbounded();
         let Self { producer, consumer, sequence } = self;
         let time = thread::scope(|scope| {
             let publishing = scope.spawn(|| {
-                let told = sender;
-                publish(producer, sequence, &enough, &|next| {
-                    told.send(next).expect("the consumer is running")
+                let progress = sender;
+                publish(producer, sequence, &stop, &|next| {
+                    progress.send(next).expect("the consumer is running")
                 })
             });
-            scope.spawn(move || sent.iter().for_each(|next| take(consumer, next - 1)));
+            scope.spawn(move || sent.iter().for_each(|next| receive_batch(consumer, next - 1)));
             work();
-            enough.store(true, Ordering::Relaxed);
+            stop.store(true, Ordering::Relaxed);
             publishing.join().expect("the producer thread succeeds")
         });
         #[expect(clippy::cast_precision_loss, reason = "benchmark counts are small")]
@@ -133,7 +128,7 @@ fn swap(weir: &Weir, artifacts: [&[u8]; 2], times: usize) {
 
 /// Result of one run.
 struct Row {
-    taken: Duration,
+    elapsed: Duration,
     rate: f64,
     resident: f64,
 }
@@ -141,18 +136,18 @@ struct Row {
 /// Runs traffic for the duration of `work` on a new weir instance that has compiled both components.
 fn run(artifacts: [&[u8]; 2], work: impl FnOnce(&Weir)) -> Row {
     let weir = Home::new().start();
-    swap(&weir, artifacts, FIRST);
+    swap(&weir, artifacts, WARMUP_SWAPS);
     weir.bind(TOPIC, "s", CLASS, &Value::Null, "withhold");
-    let mut ends = Ends::new(&weir);
-    let begun = Instant::now();
-    let mut taken = Duration::ZERO;
-    let rate = ends.while_doing(|| {
+    let mut clients = Clients::new(&weir);
+    let start = Instant::now();
+    let mut elapsed = Duration::ZERO;
+    let rate = clients.run_during(|| {
         work(&weir);
-        taken = begun.elapsed();
+        elapsed = start.elapsed();
         // Old versions are released when their last batch finishes.
         thread::park_timeout(Duration::from_secs(1));
     });
-    Row { taken, rate, resident: weir.resident() as f64 / 1_048_576.0 }
+    Row { elapsed, rate, resident: weir.resident() as f64 / 1_048_576.0 }
 }
 
 #[expect(clippy::print_stdout, reason = "benchmarks print their results")]
@@ -171,26 +166,26 @@ fn measure() -> Option<bool> {
     let mut ratios: Vec<f64> = (0..PAIRS)
         .map(|_| {
             let swapped = run(both, |weir| swap(weir, both, SWAPS));
-            let untouched = run(both, |_| thread::park_timeout(swapped.taken));
+            let baseline = run(both, |_| thread::park_timeout(swapped.elapsed));
             println!(
                 "{:>10.1}{:>16.0}{:>16.0}{:>16.1}{:>16.1}",
-                swapped.taken.as_secs_f64(),
+                swapped.elapsed.as_secs_f64(),
                 swapped.rate,
-                untouched.rate,
+                baseline.rate,
                 swapped.resident,
-                untouched.resident
+                baseline.resident
             );
-            swapped.resident / untouched.resident
+            swapped.resident / baseline.resident
         })
         .collect();
     ratios.sort_by(f64::total_cmp);
     let ratio = ratios[PAIRS / 2];
-    let held = ratio <= BAR;
+    let target_met = ratio <= MEMORY_TARGET;
     println!(
-        "memory relative to the baseline: {ratio:.2}x  target {BAR}x {}",
-        if held { "met" } else { "MISSED" }
+        "memory relative to the baseline: {ratio:.2}x  target {MEMORY_TARGET}x {}",
+        if target_met { "met" } else { "MISSED" }
     );
-    Some(held)
+    Some(target_met)
 }
 
 fn main() -> ExitCode {

@@ -15,7 +15,7 @@ pub enum Form {
 impl Form {
     /// Returns the file extension of this form.
     #[must_use]
-    pub fn ending(self) -> &'static str {
+    pub fn file_extension(self) -> &'static str {
         match self {
             Self::Component => "wasm",
             Self::Native => "so",
@@ -26,7 +26,7 @@ impl Form {
 /// Returns the path of the artifact built from the crate `name`.
 #[must_use]
 pub fn path(name: &str, form: Form) -> PathBuf {
-    crate::target().join("guests").join(format!("{name}.{}", form.ending()))
+    crate::target().join("guests").join(format!("{name}.{}", form.file_extension()))
 }
 
 /// Reads a built artifact. Returns `None`, with a warning, if it is missing and skipping is allowed.
@@ -36,7 +36,8 @@ pub fn path(name: &str, form: Form) -> PathBuf {
 #[must_use]
 pub fn read(name: &str, form: Form) -> Option<Vec<u8>> {
     let path = path(name, form);
-    crate::is_there(&path, "guests").then(|| std::fs::read(&path).expect("the built artifact is readable"))
+    crate::is_available(&path, "guests")
+        .then(|| std::fs::read(&path).expect("the built artifact is readable"))
 }
 
 /// Returns the checksum that identifies an artifact in weir: CRC32 as eight hex digits.
@@ -48,7 +49,7 @@ pub fn crc32(artifact: &[u8]) -> String {
 /// Returns invalid artifacts, each with a label for its fault. `component` and `library` are valid artifacts
 /// of the class `class`, from which some of them are derived.
 #[must_use]
-pub fn bad(class: &str, component: &[u8], library: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
+pub fn invalid(class: &str, component: &[u8], library: &[u8]) -> Vec<(&'static str, Vec<u8>)> {
     vec![
         ("empty", Vec::new()),
         ("cut in half", component[..component.len() / 2].to_vec()),
@@ -60,16 +61,18 @@ pub fn bad(class: &str, component: &[u8], library: &[u8]) -> Vec<(&'static str, 
             "of another world",
             component_text("(component (core module $m) (core instance $i (instantiate $m)))"),
         ),
-        ("of another contract", described(class, "2.0.0", "(i32.const 0)")),
-        ("trapping in describe", described(class, "1.0.0", "unreachable")),
-        ("looping in describe", described(class, "1.0.0", "(loop $for_ever (br $for_ever)) unreachable")),
+        ("of another contract", with_describe(class, "2.0.0", "(i32.const 0)")),
+        ("trapping in describe", with_describe(class, "1.0.0", "unreachable")),
+        ("looping in describe", with_describe(class, "1.0.0", "(loop $for_ever (br $for_ever)) unreachable")),
         ("looping in configure", looping_in_configure(class)),
     ]
 }
 
 fn looping_in_configure(class: &str) -> Vec<u8> {
-    let answer = "(i32.const 8192))\n";
-    component_text(&text_of(class, 0).replace(answer, &format!("(loop $for_ever (br $for_ever)) {answer}")))
+    let result = "(i32.const 8192))\n";
+    component_text(
+        &constant_filter_wat(class, 0).replace(result, &format!("(loop $for_ever (br $for_ever)) {result}")),
+    )
 }
 
 /// Returns deterministic pseudo-random bytes.
@@ -97,7 +100,7 @@ fn for_another_cpu(library: &[u8]) -> Vec<u8> {
 /// # Panics
 /// Never panics: the generated text is a valid component.
 #[must_use]
-pub fn in_need_of_minutes(class: &str) -> Vec<u8> {
+pub fn requiring_minutes(class: &str) -> Vec<u8> {
     let description = format!(
         r#"{{"class":"{class}","kinds":["filter"],"version":"1","contract":"1.0","schema":{{"type":"object","required":["minutes"]}}}}"#
     );
@@ -152,14 +155,14 @@ pub fn growing_a_table(class: &str) -> Vec<u8> {
 /// # Panics
 /// Never panics: the generated text is a valid component.
 #[must_use]
-pub fn answering(class: &str, bytes: u32) -> Vec<u8> {
-    let answer = format!(
+pub fn returning_bytes(class: &str, bytes: u32) -> Vec<u8> {
+    let result = format!(
         "(i32.store (i32.const 12288) (i32.const 0))
          (i32.store (i32.const 12292) (i32.const 65536))
          (i32.store (i32.const 12296) (i32.const {bytes}))
          (i32.const 12288)"
     );
-    filter(class, "answering", "[]", &answer, "")
+    filter(class, "answering", "[]", &result, "")
 }
 
 /// Builds a filter that requires 4 GiB of memory at instantiation.
@@ -176,7 +179,7 @@ pub fn starting_with_4_gib(class: &str) -> Vec<u8> {
 /// # Panics
 /// Panics if its source file is missing.
 #[must_use]
-pub fn wanting_more() -> Vec<u8> {
+pub fn with_unknown_import() -> Vec<u8> {
     let text = crate::workspace().join("tests/wat/unknown-import.wat");
     wat::parse_file(text).expect("the text is a valid component")
 }
@@ -267,7 +270,7 @@ pub fn salted(component: &[u8], salt: u64) -> Vec<u8> {
 /// # Panics
 /// Never panics: the generated text is a valid component.
 #[must_use]
-pub fn answering_badly(class: &str) -> Vec<u8> {
+pub fn returning_extra_verdicts(class: &str) -> Vec<u8> {
     let judge = r#"(local $at i32) (local $end i32) (local $excess i32)
         ;; Scan the strings from the first column to the end of the batch.
         (local.set $at (i32.add (local.get 0) (i32.load (i32.add (local.get 0) (i32.const 28)))))
@@ -291,7 +294,7 @@ pub fn answering_badly(class: &str) -> Vec<u8> {
 /// Returns the WAT source of a filter that gives every message the same verdict: 0 accepts, 1 filters out, 3
 /// returns an error.
 #[must_use]
-pub fn text_of(class: &str, verdict: u8) -> String {
+pub fn constant_filter_wat(class: &str, verdict: u8) -> String {
     // The second word of a batch is the message count. The result holds the address and the number of the
     // verdicts.
     let judge = format!(
@@ -347,7 +350,7 @@ fn little_endian(length: usize) -> String {
 }
 
 /// Builds a component that exports the filter interfaces at `version`, with `body` as the body of `describe`.
-fn described(class: &str, version: &str, body: &str) -> Vec<u8> {
+fn with_describe(class: &str, version: &str, body: &str) -> Vec<u8> {
     with_memory(class, version, "", body)
 }
 

@@ -28,30 +28,31 @@ impl Azure {
     /// # Panics
     /// Panics if it fails to start.
     #[must_use]
-    pub fn start(folder: &Path) -> Option<Self> {
+    pub fn start(directory: &Path) -> Option<Self> {
         let emulator = crate::target().join("tools/azurite");
-        if !crate::is_there(&emulator.join(".ready"), "azure") {
+        if !crate::is_available(&emulator.join(".ready"), "azure") {
             return None;
         }
         let mut child = Command::new(emulator.join("node_modules/.bin/azurite-blob"))
             .args(["--silent", "--disableTelemetry", "--skipApiVersionCheck", "--blobHost", "127.0.0.1"])
             .args(["--blobPort", "0", "--location"])
-            .arg(folder)
+            .arg(directory)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
             .expect("the emulator starts");
-        let said = BufReader::new(child.stdout.as_mut().expect("stdout is piped")).lines();
-        let address =
-            said.map_while(Result::ok).find_map(|line| line.split_once("listens on http://")?.1.parse().ok());
+        let output = BufReader::new(child.stdout.as_mut().expect("stdout is piped")).lines();
+        let address = output
+            .map_while(Result::ok)
+            .find_map(|line| line.split_once("listens on http://")?.1.parse().ok());
         let address = address.expect("the emulator prints its address");
         let azure = Self { child, address };
-        let made = Command::new("node")
+        let created = Command::new("node")
             .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/azure/container.mjs"))
             .args([&azure.url(), CONTAINER, ACCOUNT, KEY])
             .status();
-        assert!(made.is_ok_and(|status| status.success()), "failed to create the container");
+        assert!(created.is_ok_and(|status| status.success()), "failed to create the container");
         Some(azure)
     }
 

@@ -17,21 +17,21 @@ use crate::wait::until;
 /// Process names, also used for their configuration and log files.
 const NAME_SERVER: &str = "namesrv";
 const BROKER: &str = "broker";
-const SECOND: &str = "second";
+const SECOND_BROKER: &str = "second";
 const FILTER_SERVER: &str = "filtersrv";
 
 /// JVM options for a small heap and fast startup, since a test runs several JVMs.
-const SMALL: &[&str] = &["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xms64m", "-Xmx512m"];
+const SMALL_JVM_OPTIONS: &[&str] = &["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xms64m", "-Xmx512m"];
 
 /// Request codes.
 const CREATE_TOPIC: i64 = 17;
-const CLUSTER: i64 = 106;
+const GET_CLUSTER_INFO: i64 = 106;
 
 /// A running cluster. Killed when dropped.
 pub struct Cluster {
     jars: PathBuf,
     options: Vec<String>,
-    folder: TempDir,
+    directory: TempDir,
     name_server: SocketAddr,
     /// The broker's address.
     pub broker: SocketAddr,
@@ -65,10 +65,10 @@ fn free() -> SocketAddr {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     until("free ports", || {
         // Each test process starts at a different position in the range.
-        let nth = std::process::id() * 100 + NEXT.fetch_add(1, Ordering::Relaxed);
-        let places = (PORTS.end - PORTS.start) / 4;
+        let index = std::process::id() * 100 + NEXT.fetch_add(1, Ordering::Relaxed);
+        let slots = (PORTS.end - PORTS.start) / 4;
         let port =
-            u16::try_from(PORTS.start + 2 + nth % places * 4).expect("the range contains only valid ports");
+            u16::try_from(PORTS.start + 2 + index % slots * 4).expect("the range contains only valid ports");
         let bound = [port, port - 2, port + 1].map(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)));
         bound.into_iter().collect::<Result<Vec<_>, _>>()?;
         Ok::<_, std::io::Error>(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
@@ -82,7 +82,7 @@ impl Cluster {
     /// Panics if it fails to start.
     #[must_use]
     pub fn start(version: &str) -> Option<Self> {
-        Self::start_with(version, SMALL)
+        Self::start_with(version, SMALL_JVM_OPTIONS)
     }
 
     /// Starts a cluster like [`Self::start`], with the given JVM options.
@@ -92,13 +92,14 @@ impl Cluster {
     #[must_use]
     pub fn start_with(version: &str, options: &[&str]) -> Option<Self> {
         let jars = crate::target().join("rocketmq").join(version);
-        if !crate::is_there(&jars.join(".ready"), "rocketmq") {
+        if !crate::is_available(&jars.join(".ready"), "rocketmq") {
             return None;
         }
-        let folder = tempfile::tempdir().expect("the cluster directory is created");
+        let directory = tempfile::tempdir().expect("the cluster directory is created");
         let (name_server, broker) = (free(), free());
         let options = options.iter().map(|option| (*option).to_owned()).collect();
-        let mut cluster = Self { jars, options, folder, name_server, broker, running: Vec::new(), topics: 0 };
+        let mut cluster =
+            Self { jars, options, directory, name_server, broker, running: Vec::new(), topics: 0 };
         cluster.run(NAME_SERVER, "namesrv.NamesrvStartup", &format!("listenPort={}\n", name_server.port()));
         cluster.start_broker();
         Some(cluster)
@@ -109,7 +110,7 @@ impl Cluster {
     /// # Panics
     /// Panics if the name server does not remove it in time.
     pub fn kill_broker(&mut self) {
-        self.running.retain(|(what, _)| *what != BROKER);
+        self.running.retain(|(process_name, _)| *process_name != BROKER);
         self.wait_for_name_server(self.broker, false);
     }
 
@@ -132,12 +133,12 @@ impl Cluster {
     /// Panics if it fails to start.
     pub fn start_second_broker(&mut self) -> SocketAddr {
         let address = free();
-        self.run_broker(SECOND, address);
+        self.run_broker(SECOND_BROKER, address);
         address
     }
 
     fn run_broker(&mut self, name: &'static str, address: SocketAddr) {
-        let store = self.folder.path().join(format!("store-{name}"));
+        let store = self.directory.path().join(format!("store-{name}"));
         let (store, port) = (store.display(), address.port());
         let config = format!(
             "brokerClusterName=real\nbrokerName={name}\nbrokerId=0\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\n\
@@ -152,12 +153,13 @@ impl Cluster {
         self.wait_for_name_server(address, true);
     }
 
-    fn wait_for_name_server(&self, broker: SocketAddr, knows_broker: bool) {
+    fn wait_for_name_server(&self, broker: SocketAddr, registered: bool) {
         let broker = broker.to_string();
         until("the name server to reflect the broker's state", || {
-            let answer = Remoting::try_connect(self.name_server)?.ask(CLUSTER, &json!({}), b"");
-            let text = String::from_utf8_lossy(&answer.body).into_owned();
-            if text.contains(&broker) == knows_broker { Ok(()) } else { Err(std::io::Error::other(text)) }
+            let response =
+                Remoting::try_connect(self.name_server)?.request(GET_CLUSTER_INFO, &json!({}), b"");
+            let text = String::from_utf8_lossy(&response.body).into_owned();
+            if text.contains(&broker) == registered { Ok(()) } else { Err(std::io::Error::other(text)) }
         });
     }
 
@@ -176,9 +178,9 @@ impl Cluster {
     /// # Panics
     /// Panics if either is not running.
     #[must_use]
-    pub fn processes(&self) -> [u32; 2] {
-        [BROKER, FILTER_SERVER].map(|wanted| {
-            let found = self.running.iter().find(|(what, _)| *what == wanted);
+    pub fn pids(&self) -> [u32; 2] {
+        [BROKER, FILTER_SERVER].map(|name| {
+            let found = self.running.iter().find(|(process_name, _)| *process_name == name);
             found.expect("the process is running").1.0.id()
         })
     }
@@ -188,25 +190,25 @@ impl Cluster {
     ///
     /// # Panics
     /// Panics if the topic cannot be created.
-    pub fn tell(&mut self) {
+    pub fn force_registration(&mut self) {
         self.topics += 1;
         let fields = json!({
             "topic": format!("told{}", self.topics), "defaultTopic": "TBW102", "readQueueNums": "1", "writeQueueNums": "1",
             "perm": "6", "topicFilterType": "SINGLE_TAG", "topicSysFlag": "0", "order": "false",
         });
-        let made = Remoting::connect(self.broker).ask(CREATE_TOPIC, &fields, b"");
-        assert_eq!(made.code, 0, "{made:?}");
+        let created = Remoting::connect(self.broker).request(CREATE_TOPIC, &fields, b"");
+        assert_eq!(created.code, 0, "{created:?}");
     }
 
-    fn run(&mut self, what: &'static str, class: &str, config: &str) {
-        let folder = self.folder.path();
-        let (conf, logs) = (folder.join("conf"), folder.join(format!("{what}.log")));
+    fn run(&mut self, process_name: &'static str, class: &str, config: &str) {
+        let directory = self.directory.path();
+        let (conf, logs) = (directory.join("conf"), directory.join(format!("{process_name}.log")));
         fs::create_dir_all(&conf).expect("the configuration directory is created");
-        let file = conf.join(format!("{what}.conf"));
+        let file = conf.join(format!("{process_name}.conf"));
         fs::write(&file, config).expect("the configuration is written");
         // 4.2.0 loads its logging configuration by name and does not start without it.
         let quiet = "<configuration><root level=\"OFF\"/></configuration>";
-        fs::write(conf.join(format!("logback_{what}.xml")), quiet)
+        fs::write(conf.join(format!("logback_{process_name}.xml")), quiet)
             .expect("the logging configuration is written");
         let log = fs::File::create(&logs).expect("the log file is created");
         let mut command = Command::new("java");
@@ -215,8 +217,8 @@ impl Cluster {
             command.arg(format!("--add-opens=java.base/{package}=ALL-UNNAMED"));
         }
         command
-            .arg(format!("-Drocketmq.home.dir={}", folder.display()))
-            .arg(format!("-Duser.home={}", folder.display()))
+            .arg(format!("-Drocketmq.home.dir={}", directory.display()))
+            .arg(format!("-Duser.home={}", directory.display()))
             // By default, the 4.2.0 filter server has a 1 KiB receive buffer and is very slow.
             .arg("-Dcom.rocketmq.remoting.socket.rcvbuf.size=131072")
             .arg("-Dcom.rocketmq.remoting.socket.sndbuf.size=131072")
@@ -231,6 +233,6 @@ impl Cluster {
             .stdout(log.try_clone().expect("the log file handle is cloned"))
             .stderr(log);
         let child = command.spawn().expect("java starts");
-        self.running.push((what, Java(child)));
+        self.running.push((process_name, Java(child)));
     }
 }

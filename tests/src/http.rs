@@ -6,18 +6,18 @@ use std::net::{SocketAddr, TcpStream};
 
 use serde_json::Value;
 
-use crate::wait::PATIENCE;
+use crate::wait::TEST_TIMEOUT;
 
 /// An HTTP response.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     /// Status code, such as `200`.
     pub status: u16,
     /// Response body.
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpResponse {
     /// Parses the body as JSON. An empty body gives `null`.
     ///
     /// # Panics
@@ -50,7 +50,7 @@ impl Answer {
     }
 }
 
-impl std::fmt::Display for Answer {
+impl std::fmt::Display for HttpResponse {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {}", self.status, String::from_utf8_lossy(&self.body))
     }
@@ -66,7 +66,7 @@ pub fn call(
     path: &str,
     headers: &[(&str, &str)],
     body: &[u8],
-) -> io::Result<Answer> {
+) -> io::Result<HttpResponse> {
     let length = body.len().to_string();
     let mut all = vec![("Content-Length", length.as_str())];
     all.extend_from_slice(headers);
@@ -74,8 +74,8 @@ pub fn call(
     // A server that rejects the request early may stop reading. Its response takes precedence over the write
     // error.
     let sent = stream.write_all(body);
-    match read_answer(stream) {
-        Ok(answer) => Ok(answer),
+    match read_response(stream) {
+        Ok(response) => Ok(response),
         Err(error) => Err(sent.err().unwrap_or(error)),
     }
 }
@@ -87,8 +87,8 @@ pub fn call(
 #[track_caller]
 pub fn send(address: SocketAddr, method: &str, path: &str, body: &Value) {
     let headers = [("Content-Type", "application/json")];
-    let answer = call(address, method, path, &headers, body.to_string().as_bytes());
-    let _ = answer.unwrap_or_else(|error| panic!("{method} {path}: {error}")).ok();
+    let response = call(address, method, path, &headers, body.to_string().as_bytes());
+    let _ = response.unwrap_or_else(|error| panic!("{method} {path}: {error}")).ok();
 }
 
 /// Sends only the request head and returns the connection, for tests that withhold the body.
@@ -102,8 +102,8 @@ pub fn send_head(
     headers: &[(&str, &str)],
 ) -> io::Result<TcpStream> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TEST_TIMEOUT))?;
+    stream.set_write_timeout(Some(TEST_TIMEOUT))?;
     let mut head = format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n");
     for (name, value) in headers {
         head.push_str(&format!("{name}: {value}\r\n"));
@@ -117,13 +117,13 @@ pub fn send_head(
 ///
 /// # Errors
 /// Fails on a timeout, or if the response is not HTTP.
-pub fn read_answer(stream: TcpStream) -> io::Result<Answer> {
-    let broken = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
+pub fn read_response(stream: TcpStream) -> io::Result<HttpResponse> {
+    let invalid = |message: &str| io::Error::new(io::ErrorKind::InvalidData, message.to_owned());
     let mut input = BufReader::new(stream);
     let mut line = String::new();
     input.read_line(&mut line)?;
     let status = line.split(' ').nth(1).and_then(|status| status.parse().ok());
-    let status = status.ok_or_else(|| broken(&format!("not a status line: {line:?}")))?;
+    let status = status.ok_or_else(|| invalid(&format!("not a status line: {line:?}")))?;
     let (mut chunked, mut length) = (false, None);
     loop {
         line.clear();
@@ -141,7 +141,7 @@ pub fn read_answer(stream: TcpStream) -> io::Result<Answer> {
             line.clear();
             input.read_line(&mut line)?;
             let size =
-                usize::from_str_radix(line.trim(), 16).map_err(|_not_hex| broken("invalid chunk size"))?;
+                usize::from_str_radix(line.trim(), 16).map_err(|_not_hex| invalid("invalid chunk size"))?;
             let mut chunk = vec![0; size + 2];
             input.read_exact(&mut chunk)?;
             if size == 0 {
@@ -157,5 +157,5 @@ pub fn read_answer(stream: TcpStream) -> io::Result<Answer> {
             input.read_to_end(&mut body)?;
         }
     }
-    Ok(Answer { status, body })
+    Ok(HttpResponse { status, body })
 }

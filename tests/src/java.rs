@@ -30,8 +30,8 @@ pub fn start(version: &str, arguments: &[&str]) -> Option<Script> {
     }
     if version == GO {
         let client = crate::target().join("go/client");
-        let there = crate::is_there(&client, "go");
-        return there.then(|| {
+        let available = crate::is_available(&client, "go");
+        return available.then(|| {
             let mut command = Command::new(client);
             command.args(arguments);
             Script::spawn("the Go client", command)
@@ -44,8 +44,8 @@ pub fn start(version: &str, arguments: &[&str]) -> Option<Script> {
 /// as [`start`].
 #[must_use]
 pub fn start_java(version: &str, main: &str, arguments: &[&str]) -> Option<Script> {
-    let folder = crate::target().join("java").join(version);
-    if !crate::is_there(&folder.join(".ready"), "java") {
+    let directory = crate::target().join("java").join(version);
+    if !crate::is_available(&directory.join(".ready"), "java") {
         return None;
     }
     let mut command = Command::new("java");
@@ -55,17 +55,17 @@ pub fn start_java(version: &str, main: &str, arguments: &[&str]) -> Option<Scrip
         .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx128m"])
         // 4.2.0 accesses internals that later Java versions encapsulate.
         .arg("--add-opens=java.base/java.nio=ALL-UNNAMED")
-        .arg(format!("-Duser.home={}", folder.display()))
+        .arg(format!("-Duser.home={}", directory.display()))
         .arg("-cp")
-        .arg(class_path(&folder))
+        .arg(class_path(&directory))
         .arg(main)
         .args(arguments);
     Some(Script::spawn(&format!("the Java client {version}"), command))
 }
 
 /// Returns the class path of a driver: its own classes and the client jars.
-pub(crate) fn class_path(folder: &Path) -> String {
-    format!("{0}/classes:{0}/*", folder.display())
+pub(crate) fn class_path(directory: &Path) -> String {
+    format!("{0}/classes:{0}/*", directory.display())
 }
 
 /// A message as reported by a consumer driver.
@@ -100,21 +100,21 @@ impl NameServer for Weir {
 #[track_caller]
 #[must_use]
 pub fn produce(
-    at: &impl NameServer,
+    server: &impl NameServer,
     version: &str,
     topic: &str,
-    how: &str,
+    mode: &str,
     lines: &[String],
 ) -> Option<Vec<String>> {
-    let mut producer = start(version, &["produce", &at.name_server().to_string(), topic, how])?;
+    let mut producer = start(version, &["produce", &server.name_server().to_string(), topic, mode])?;
     lines.iter().for_each(|line| producer.send(line));
     producer.end_input();
-    let mut said = Vec::new();
+    let mut reported = Vec::new();
     loop {
         match producer.line() {
-            Some(line) if line == "done" => return Some(said),
-            Some(line) => said.push(line),
-            None => panic!("producer {version} exited after printing {said:?}"),
+            Some(line) if line == "done" => return Some(reported),
+            Some(line) => reported.push(line),
+            None => panic!("producer {version} exited after printing {reported:?}"),
         }
     }
 }
@@ -125,8 +125,8 @@ pub fn produce(
 /// Panics if it fails to start.
 #[track_caller]
 #[must_use]
-pub fn consume(at: &impl NameServer, version: &str, arguments: &[&str]) -> Option<Script> {
-    let name_server = at.name_server().to_string();
+pub fn consume(server: &impl NameServer, version: &str, arguments: &[&str]) -> Option<Script> {
+    let name_server = server.name_server().to_string();
     let arguments: Vec<&str> = ["consume", &name_server].iter().chain(arguments).copied().collect();
     let consumer = start(version, &arguments)?;
     assert_eq!(consumer.line().as_deref(), Some("ready"));
@@ -139,17 +139,17 @@ pub fn consume(at: &impl NameServer, version: &str, arguments: &[&str]) -> Optio
 /// # Panics
 /// Panics if it cannot be run.
 #[must_use]
-pub fn admin_tool(at: &impl NameServer, arguments: &[&str]) -> Option<String> {
+pub fn admin_tool(server: &impl NameServer, arguments: &[&str]) -> Option<String> {
     let jars = crate::target().join("rocketmq/5.4.0");
-    if !crate::is_there(&jars.join(".ready"), "rocketmq") {
+    if !crate::is_available(&jars.join(".ready"), "rocketmq") {
         return None;
     }
     // The tool requires a logging configuration file.
     let home = tempfile::tempdir().expect("the tool's home directory is created");
     let configuration = home.path().join("conf");
     std::fs::create_dir(&configuration).expect("the configuration directory is created");
-    let nothing = "<configuration><root level=\"OFF\"/></configuration>";
-    std::fs::write(configuration.join("logback_tools.xml"), nothing)
+    let no_logging = "<configuration><root level=\"OFF\"/></configuration>";
+    std::fs::write(configuration.join("logback_tools.xml"), no_logging)
         .expect("the logging configuration is written");
     let output = Command::new("java")
         .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx128m"])
@@ -159,12 +159,12 @@ pub fn admin_tool(at: &impl NameServer, arguments: &[&str]) -> Option<String> {
         .arg(jars.join("*"))
         .arg("org.apache.rocketmq.tools.command.MQAdminStartup")
         .args(arguments)
-        .args(["-n", &at.name_server().to_string()])
+        .args(["-n", &server.name_server().to_string()])
         .output()
         .expect("java runs");
     // The tool reports rejected requests on stderr and continues.
-    let said = [output.stdout, output.stderr].concat();
-    Some(String::from_utf8_lossy(&said).into_owned())
+    let reported = [output.stdout, output.stderr].concat();
+    Some(String::from_utf8_lossy(&reported).into_owned())
 }
 
 /// Returns the next message that a consumer receives.
@@ -226,12 +226,12 @@ pub fn check_bodies(received: &[Received], expected: impl Iterator<Item = u32>) 
 /// # Panics
 /// Panics on a timeout.
 #[track_caller]
-pub fn until_passed(weir: &Weir, group: &str, topic: &str) {
+pub fn wait_until_committed(weir: &Weir, group: &str, topic: &str) {
     let mut connection = Remoting::connect(weir.rocketmq.expect("the RocketMQ listener is enabled"));
     // The lag is GET_MAX_OFFSET minus QUERY_CONSUMER_OFFSET, summed over all queues.
     let queue = |id: u32| json!({ "topic": topic, "queueId": id.to_string(), "consumerGroup": group });
-    let mut ask = |code, id| connection.ask(code, &queue(id), b"").number("offset");
-    let mut lag = || (0..4).map(|id| ask(30, id) - ask(14, id)).sum::<i64>();
+    let mut query = |code, id| connection.request(code, &queue(id), b"").number("offset");
+    let mut lag = || (0..4).map(|id| query(30, id) - query(14, id)).sum::<i64>();
     wait::until("the group to commit all offsets", || match lag() {
         0 => Ok(()),
         lag => Err(lag),

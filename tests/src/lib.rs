@@ -26,6 +26,7 @@ pub mod artifacts;
 pub mod azure;
 pub mod cluster;
 pub mod flights;
+pub mod golden_files;
 pub mod http;
 pub mod java;
 pub mod load;
@@ -39,7 +40,6 @@ pub mod standalone;
 pub mod stock;
 pub mod wait;
 pub mod weir;
-pub mod written;
 
 use std::path::{Path, PathBuf};
 
@@ -72,7 +72,7 @@ pub fn workspace() -> &'static Path {
 /// Panics if it is missing and skipping is not allowed.
 #[must_use]
 #[expect(clippy::print_stderr, reason = "a skipped test must be visible in the output")]
-pub fn is_there(path: &Path, make: &str) -> bool {
+pub fn is_available(path: &Path, make: &str) -> bool {
     if path.exists() {
         return true;
     }

@@ -12,10 +12,10 @@ use crate::pulsar::{Connection, Fields, Message, entry, frame_with, kind};
 use crate::wait;
 
 /// Maximum number of unacknowledged entries, like a stock client's pending message queue.
-const PENDING: usize = 1000;
+const MAX_PENDING: usize = 1000;
 
 /// Bytes buffered before each write.
-const WRITE: usize = 64 * 1024;
+const WRITE_BUFFER_SIZE: usize = 64 * 1024;
 
 /// Flow permits of a consumer. They are replenished when half are used.
 const PERMITS: u64 = 1000;
@@ -24,7 +24,7 @@ const PERMITS: u64 = 1000;
 #[derive(Clone, Copy)]
 pub struct Entries<'a> {
     /// Encoded entries, starting at the checksum magic. They are sent in rotation.
-    pub given: &'a [Vec<u8>],
+    pub templates: &'a [Vec<u8>],
     /// Messages per entry.
     pub messages: u64,
     /// Total number of entries to send.
@@ -33,7 +33,7 @@ pub struct Entries<'a> {
 
 /// Frame reader that parses only the command type.
 struct Frames {
-    from: BufReader<std::net::TcpStream>,
+    reader: BufReader<std::net::TcpStream>,
     frame: Vec<u8>,
 }
 
@@ -41,18 +41,18 @@ impl Frames {
     /// Reads the next frame and returns its command type.
     fn next(&mut self) -> io::Result<u64> {
         let mut size = [0; 4];
-        self.from.read_exact(&mut size)?;
+        self.reader.read_exact(&mut size)?;
         self.frame.resize(u32::from_be_bytes(size) as usize, 0);
-        self.from.read_exact(&mut self.frame)?;
+        self.reader.read_exact(&mut self.frame)?;
         // The type follows the command length and the tag of the first field.
         Ok(self.frame[5].into())
     }
 
     /// Reads until a command of the given type arrives.
-    fn until(&mut self, wanted: u64) {
+    fn until(&mut self, expected: u64) {
         loop {
             match self.next().expect("the server responds") {
-                found if found == wanted => return,
+                found if found == expected => return,
                 kind::ERROR | kind::SEND_ERROR | kind::CLOSE_PRODUCER | kind::CLOSE_CONSUMER => {
                     panic!("the server returned an error: {}", String::from_utf8_lossy(&self.frame))
                 }
@@ -82,9 +82,9 @@ pub fn open(address: SocketAddr, topic: &str) -> Connection {
     let mut connection = Connection::open(address);
     wait::until("the topic to be served", || {
         connection.send(kind::LOOKUP, Fields::new().bytes(1, topic).int(2, 1));
-        let answer = connection.read_kind(kind::LOOKUP_RESPONSE);
+        let response = connection.read_kind(kind::LOOKUP_RESPONSE);
         // LookupType: Redirect, Connect, Failed.
-        if answer.body.int(3) == Some(1) { Ok(()) } else { Err(format!("{answer:?}")) }
+        if response.body.int(3) == Some(1) { Ok(()) } else { Err(format!("{response:?}")) }
     });
     connection
 }
@@ -96,19 +96,19 @@ pub fn open(address: SocketAddr, topic: &str) -> Connection {
 #[must_use]
 pub fn publish(address: SocketAddr, topic: &str, entries: Entries<'_>) -> Duration {
     let mut connection = open(address, topic);
-    let answer = connection.producer(topic, 1, 2);
-    assert_eq!(answer.kind, kind::PRODUCER_SUCCESS, "{answer:?}");
-    let (mut to, from) = connection.split();
-    let mut frames = Frames { from, frame: Vec::new() };
-    let (pending, done) = crossbeam_channel::bounded(PENDING);
-    let begun = Instant::now();
+    let response = connection.producer(topic, 1, 2);
+    assert_eq!(response.kind, kind::PRODUCER_SUCCESS, "{response:?}");
+    let (mut writer, reader) = connection.split();
+    let mut frames = Frames { reader, frame: Vec::new() };
+    let (pending, done) = crossbeam_channel::bounded(MAX_PENDING);
+    let start = Instant::now();
     thread::scope(|scope| {
         scope.spawn(move || {
-            let mut buffer = Vec::with_capacity(2 * WRITE);
-            for (sequence, entry) in (0..entries.count).zip(entries.given.iter().cycle()) {
+            let mut buffer = Vec::with_capacity(2 * WRITE_BUFFER_SIZE);
+            for (sequence, entry) in (0..entries.count).zip(entries.templates.iter().cycle()) {
                 let full = pending.try_send(()).is_err();
-                if full || buffer.len() > WRITE {
-                    to.write_all(&buffer).expect("the write succeeds");
+                if full || buffer.len() > WRITE_BUFFER_SIZE {
+                    writer.write_all(&buffer).expect("the write succeeds");
                     buffer.clear();
                 }
                 if full {
@@ -117,14 +117,14 @@ pub fn publish(address: SocketAddr, topic: &str, entries: Entries<'_>) -> Durati
                 let body = Fields::new().int(1, 1).int(2, sequence).int(3, entries.messages);
                 buffer.extend_from_slice(&frame_with(kind::SEND, body, entry));
             }
-            to.write_all(&buffer).expect("the write succeeds");
+            writer.write_all(&buffer).expect("the write succeeds");
         });
         for _ in 0..entries.count {
             frames.until(kind::SEND_RECEIPT);
             done.recv().expect("every receipt matches a sent entry");
         }
     });
-    begun.elapsed()
+    start.elapsed()
 }
 
 /// Consumes a topic from the earliest position and returns the time to receive `count` entries of `messages`
@@ -135,42 +135,42 @@ pub fn publish(address: SocketAddr, topic: &str, entries: Entries<'_>) -> Durati
 #[must_use]
 pub fn consume(address: SocketAddr, topic: &str, subscription: &str, count: u64, messages: u64) -> Duration {
     let mut connection = open(address, topic);
-    let begun = Instant::now();
-    let answer = connection.subscribe(topic, subscription, 1, 2);
-    assert_eq!(answer.kind, kind::SUCCESS, "{answer:?}");
-    let (mut to, from) = connection.split();
-    let mut frames = Frames { from, frame: Vec::new() };
+    let start = Instant::now();
+    let response = connection.subscribe(topic, subscription, 1, 2);
+    assert_eq!(response.kind, kind::SUCCESS, "{response:?}");
+    let (mut writer, reader) = connection.split();
+    let mut frames = Frames { reader, frame: Vec::new() };
     let permits = PERMITS.max(2 * messages);
-    let mut ask = |permits: u64| {
+    let mut grant = |permits: u64| {
         let flow = crate::pulsar::frame(kind::FLOW, Fields::new().int(1, 1).int(2, permits));
-        to.write_all(&flow).expect("the write succeeds");
+        writer.write_all(&flow).expect("the write succeeds");
     };
-    ask(permits);
+    grant(permits);
     let mut used = 0;
     for n in 1..=count {
         frames.until(kind::MESSAGE);
         used += messages;
         if used * 2 >= permits || n == count {
-            ask(std::mem::take(&mut used));
+            grant(std::mem::take(&mut used));
             let all = Fields::new().int(1, 1).int(2, 1).bytes(3, frames.position().done());
             frames
-                .from
+                .reader
                 .get_ref()
                 .write_all(&crate::pulsar::frame(kind::ACK, all))
                 .expect("the write succeeds");
         }
     }
-    begun.elapsed()
+    start.elapsed()
 }
 
 /// A producer and a consumer on one topic that measure the latency of individual messages.
-pub struct Ends {
+pub struct LatencyProbe {
     producer: Connection,
     consumer: Connection,
     sequence: u64,
 }
 
-impl Ends {
+impl LatencyProbe {
     /// Creates the producer and the consumer on separate connections.
     ///
     /// # Panics
@@ -190,17 +190,22 @@ impl Ends {
     ///
     /// # Panics
     /// Panics if a message does not arrive.
-    pub fn times(&mut self, time: Duration, pause: Duration, properties: &[(&str, &str)]) -> Vec<Duration> {
+    pub fn measure(
+        &mut self,
+        duration: Duration,
+        interval: Duration,
+        properties: &[(&str, &str)],
+    ) -> Vec<Duration> {
         let base = Instant::now();
-        let count =
-            u64::try_from(time.as_micros() / pause.as_micros()).expect("the message count fits in u64");
+        let count = u64::try_from(duration.as_micros() / interval.as_micros())
+            .expect("the message count fits in u64");
         let first = self.sequence;
         self.sequence += count;
         let Self { producer, consumer, .. } = self;
         thread::scope(|scope| {
             scope.spawn(move || {
                 for n in first..first + count {
-                    let due = pause * u32::try_from(n - first).expect("the message count fits in u32");
+                    let due = interval * u32::try_from(n - first).expect("the message count fits in u32");
                     thread::park_timeout(due.saturating_sub(base.elapsed()));
                     let sent =
                         u64::try_from(base.elapsed().as_nanos()).expect("the elapsed time fits in u64");
@@ -236,11 +241,11 @@ fn delivery(consumer: &mut Connection, base: Instant, n: u64) -> Duration {
 ///
 /// # Panics
 /// Panics if `times` is empty.
-pub fn percentile(times: &mut [Duration], share: f64) -> f64 {
+pub fn percentile(times: &mut [Duration], quantile: f64) -> f64 {
     times.sort();
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "an index, rounded down")]
     #[expect(clippy::cast_precision_loss, reason = "sample counts are small")]
-    let at = ((times.len() - 1) as f64 * share) as usize;
+    let at = ((times.len() - 1) as f64 * quantile) as usize;
     times[at].as_secs_f64() * 1e6
 }
 

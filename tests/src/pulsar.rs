@@ -6,7 +6,7 @@
 use std::io::{self, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use crate::wait::PATIENCE;
+use crate::wait::TEST_TIMEOUT;
 
 /// Command types, which are also their field numbers in `BaseCommand`.
 pub mod kind {
@@ -262,7 +262,7 @@ pub fn frame_with(kind: u64, body: Fields, entry: &[u8]) -> Vec<u8> {
 /// Panics if the size does not fit in the length field.
 #[must_use]
 pub fn entry(producer: &str, sequence: u64, properties: &[(&str, &str)], payload: &[u8]) -> Vec<u8> {
-    entry_of(properties_of(producer, sequence, properties), payload)
+    entry_of(base_metadata(producer, sequence, properties), payload)
 }
 
 /// Message properties as key-value pairs.
@@ -286,7 +286,7 @@ pub fn batch_entry(producer: &str, sequence: u64, messages: &[(Properties<'_>, &
 pub fn batch_entry_with(
     producer: &str,
     sequence: u64,
-    own: Properties<'_>,
+    entry_properties: Properties<'_>,
     messages: &[(Properties<'_>, &[u8])],
 ) -> Vec<u8> {
     let size = |n: usize| u32::try_from(n).expect("the size fits in u32");
@@ -301,7 +301,7 @@ pub fn batch_entry_with(
         all.extend_from_slice(&metadata);
         all.extend_from_slice(payload);
     }
-    entry_of(properties_of(producer, sequence, own).int(11, size(messages.len()).into()), &all)
+    entry_of(base_metadata(producer, sequence, entry_properties).int(11, size(messages.len()).into()), &all)
 }
 
 /// Encodes a single-message entry whose metadata marks it as encrypted.
@@ -309,12 +309,12 @@ pub fn batch_entry_with(
 /// # Panics
 /// Panics if the size does not fit in the length field.
 #[must_use]
-pub fn sealed_entry(producer: &str, sequence: u64, payload: &[u8]) -> Vec<u8> {
+pub fn encrypted_entry(producer: &str, sequence: u64, payload: &[u8]) -> Vec<u8> {
     let key = Fields::new().bytes(1, "key-1").bytes(2, [1, 2, 3]);
-    entry_of(properties_of(producer, sequence, &[]).bytes(13, key.done()).bytes(15, [7; 12]), payload)
+    entry_of(base_metadata(producer, sequence, &[]).bytes(13, key.done()).bytes(15, [7; 12]), payload)
 }
 
-fn properties_of(producer: &str, sequence: u64, properties: &[(&str, &str)]) -> Fields {
+fn base_metadata(producer: &str, sequence: u64, properties: &[(&str, &str)]) -> Fields {
     let mut metadata = Fields::new().bytes(1, producer).int(2, sequence).int(3, 1_700_000_000_000);
     for (key, value) in properties {
         metadata = metadata.bytes(4, Fields::new().bytes(1, key).bytes(2, value).done());
@@ -361,8 +361,8 @@ impl Connection {
     #[must_use]
     pub fn raw(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).expect("the Pulsar port accepts connections");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
-        stream.set_write_timeout(Some(PATIENCE)).expect("a timeout can be set");
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("a timeout can be set");
+        stream.set_write_timeout(Some(TEST_TIMEOUT)).expect("a timeout can be set");
         stream.set_nodelay(true).expect("TCP_NODELAY can be set");
         Self { stream }
     }
@@ -376,8 +376,8 @@ impl Connection {
     pub fn open(address: SocketAddr) -> Self {
         let mut connection = Self::raw(address);
         connection.write(&connect());
-        let answer = connection.read();
-        assert_eq!(answer.kind, kind::CONNECTED, "{answer:?}");
+        let response = connection.read();
+        assert_eq!(response.kind, kind::CONNECTED, "{response:?}");
         connection
     }
 
@@ -435,18 +435,18 @@ impl Connection {
     /// Fails on a timeout or an invalid frame.
     pub fn receive(&mut self) -> io::Result<Option<Received>> {
         loop {
-            let Some(size) = self.number()? else { return Ok(None) };
-            let broken = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
+            let Some(size) = self.read_frame_size()? else { return Ok(None) };
+            let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidData, message);
             if !(4..=MAX_FRAME).contains(&size) {
-                return Err(broken(format!("invalid frame size {size}")));
+                return Err(invalid(format!("invalid frame size {size}")));
             }
             let mut frame = vec![0; size];
             self.stream.read_exact(&mut frame)?;
             let (head, rest) = frame.split_at(4);
             let length = head.iter().fold(0_usize, |length, byte| length << 8 | usize::from(*byte));
             let command = rest.get(..length).and_then(Message::read);
-            let command = command.ok_or_else(|| broken(format!("not a command: {frame:02x?}")))?;
-            let kind = command.int(1).ok_or_else(|| broken("a command without a type".to_owned()))?;
+            let command = command.ok_or_else(|| invalid(format!("not a command: {frame:02x?}")))?;
+            let kind = command.int(1).ok_or_else(|| invalid("a command without a type".to_owned()))?;
             if kind == kind::PING {
                 self.send(kind::PONG, Fields::new());
                 continue;
@@ -456,7 +456,7 @@ impl Connection {
         }
     }
 
-    fn number(&mut self) -> io::Result<Option<usize>> {
+    fn read_frame_size(&mut self) -> io::Result<Option<usize>> {
         let mut bytes = [0; 4];
         let mut filled = 0;
         while filled < 4 {
@@ -491,14 +491,14 @@ impl Connection {
     ///
     /// # Panics
     /// Panics if the socket cannot be cloned.
-    pub fn hang_up(&self) -> impl FnOnce() + use<> {
+    pub fn shutdown_handle(&self) -> impl FnOnce() + use<> {
         let stream = self.stream.try_clone().expect("the socket is cloned");
         // The server may have closed the connection already.
         move || drop(stream.shutdown(std::net::Shutdown::Both))
     }
 
     /// Shuts down the write side. Responses can still be read.
-    pub fn shut(&self) {
+    pub fn shutdown_write(&self) {
         // The server may have closed the connection already.
         let _ = self.stream.shutdown(std::net::Shutdown::Write);
     }

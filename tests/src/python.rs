@@ -9,7 +9,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, unbounded};
 use serde_json::Value;
 
-use crate::wait::PATIENCE;
+use crate::wait::TEST_TIMEOUT;
 
 /// A running script. Killed when dropped.
 pub struct Script {
@@ -24,7 +24,7 @@ pub struct Script {
 #[must_use]
 pub fn interpreter() -> Option<PathBuf> {
     let path = crate::target().join("python/bin/python");
-    crate::is_there(&path, "python").then_some(path)
+    crate::is_available(&path, "python").then_some(path)
 }
 
 /// Starts a script from `tests/python`. Returns `None` if there is no interpreter.
@@ -69,17 +69,17 @@ impl Script {
     /// Panics on a timeout.
     #[track_caller]
     pub fn line(&self) -> Option<String> {
-        match self.lines.recv_timeout(PATIENCE) {
+        match self.lines.recv_timeout(TEST_TIMEOUT) {
             Ok(line) => Some(line),
             Err(RecvTimeoutError::Disconnected) => None,
-            Err(RecvTimeoutError::Timeout) => panic!("{} printed nothing for {PATIENCE:?}", self.name),
+            Err(RecvTimeoutError::Timeout) => panic!("{} printed nothing for {TEST_TIMEOUT:?}", self.name),
         }
     }
 
     /// Returns the next line if it arrives within `timeout`.
     #[must_use]
-    pub fn line_within(&self, time: Duration) -> Option<String> {
-        self.lines.recv_timeout(time).ok()
+    pub fn line_within(&self, timeout: Duration) -> Option<String> {
+        self.lines.recv_timeout(timeout).ok()
     }
 
     /// Returns the next line as JSON.
@@ -98,7 +98,7 @@ impl Script {
     /// Panics if a line is not JSON.
     #[track_caller]
     #[must_use]
-    pub fn so_far(&self) -> Vec<Value> {
+    pub fn drain(&self) -> Vec<Value> {
         let value = |line: String| {
             serde_json::from_str(&line)
                 .unwrap_or_else(|error| panic!("{} printed {line:?}: {error}", self.name))

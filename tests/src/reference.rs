@@ -32,7 +32,7 @@ pub const BROKER: &str = "WEIR_TESTS_BROKER";
 
 /// The addresses of a broker.
 #[derive(Clone, Copy, Debug)]
-pub struct Place {
+pub struct BrokerAddresses {
     /// Binary protocol address.
     pub pulsar: SocketAddr,
     /// Admin API address.
@@ -44,26 +44,26 @@ pub struct Place {
 /// # Panics
 /// Panics if the variable does not hold two addresses.
 #[must_use]
-pub fn broker() -> Option<Place> {
+pub fn broker() -> Option<BrokerAddresses> {
     let text = std::env::var(BROKER).ok()?;
     let (pulsar, admin) = text.split_once(' ').expect("the variable holds two addresses");
     let address = |text: &str| text.parse().unwrap_or_else(|error| panic!("{text:?}: {error}"));
-    Some(Place { pulsar: address(pulsar), admin: address(admin) })
+    Some(BrokerAddresses { pulsar: address(pulsar), admin: address(admin) })
 }
 
 /// A request and its recorded responses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Exchange {
     /// Comment and blank lines that precede the request, verbatim.
-    pub before: String,
+    pub preamble: String,
     /// The request line.
-    pub question: String,
+    pub request: String,
     /// Pulsar's response.
     pub pulsar: String,
     /// weir's response if it differs, otherwise empty.
     pub weir: String,
     /// Reason for the difference.
-    pub why: String,
+    pub reason: String,
 }
 
 /// Parses the reference file.
@@ -79,12 +79,12 @@ pub fn read(text: &str) -> Vec<Exchange> {
         let last = exchanges.last_mut();
         match (kind, last) {
             (">", _) => {
-                let before = std::mem::take(&mut before);
-                exchanges.push(Exchange { before, question: rest, ..Exchange::default() });
+                let preamble = std::mem::take(&mut before);
+                exchanges.push(Exchange { preamble, request: rest, ..Exchange::default() });
             }
             ("pulsar", Some(last)) => last.pulsar = rest,
             ("weir", Some(last)) => last.weir = rest,
-            ("why", Some(last)) => last.why = rest,
+            ("why", Some(last)) => last.reason = rest,
             ("" | "#", _) => writeln!(before, "{line}").expect("writing to a String cannot fail"),
             _ => panic!("neither a request nor a response: {line:?}"),
         }
@@ -96,7 +96,7 @@ pub fn read(text: &str) -> Vec<Exchange> {
 #[must_use]
 pub fn write(exchanges: &[Exchange]) -> String {
     let mut text = String::new();
-    for Exchange { before, question, pulsar, weir, why } in exchanges {
+    for Exchange { preamble: before, request: question, pulsar, weir, reason: why } in exchanges {
         write!(text, "{before}> {question}\npulsar {pulsar}\n").expect("writing to a String cannot fail");
         if !weir.is_empty() {
             write!(text, "weir   {weir}\nwhy    {why}\n").expect("writing to a String cannot fail");
@@ -108,12 +108,12 @@ pub fn write(exchanges: &[Exchange]) -> String {
 /// Returns whether two responses are equivalent for a client. Errors are compared by code only, because the
 /// text is informational and differs between brokers.
 #[must_use]
-pub fn agree(one: &str, other: &str) -> bool {
+pub fn equivalent(one: &str, other: &str) -> bool {
     one == other || code(one).is_some_and(|code_of_one| Some(code_of_one) == code(other))
 }
 
-fn code(answer: &str) -> Option<&str> {
-    let (word, _) = answer.split_once([' ', ':']).unwrap_or((answer, ""));
+fn code(response: &str) -> Option<&str> {
+    let (word, _) = response.split_once([' ', ':']).unwrap_or((response, ""));
     let is_error = ERRORS.contains(&word) || word.parse::<u16>().is_ok_and(|status| status >= 400);
     is_error.then_some(word)
 }
@@ -123,18 +123,18 @@ fn code(answer: &str) -> Option<&str> {
 /// # Panics
 /// Panics if the request is invalid or there is no response.
 #[must_use]
-pub fn ask(place: Place, question: &str) -> String {
-    let (verb, rest) = question.split_once(' ').expect("the request has a verb and arguments");
+pub fn send_request(addresses: BrokerAddresses, request: &str) -> String {
+    let (verb, rest) = request.split_once(' ').expect("the request has a verb and arguments");
     match verb {
-        "GET" | "PUT" | "POST" | "DELETE" => call(place.admin, verb, rest),
+        "GET" | "PUT" | "POST" | "DELETE" => call(addresses.admin, verb, rest),
         // Use the hash that the same request returns without one.
         "LIST" if rest.contains(" hash=same") => {
-            let first = list(place.pulsar, &rest.replace(" hash=same", ""));
+            let first = list(addresses.pulsar, &rest.replace(" hash=same", ""));
             let hash = first.split(' ').find(|word| *word != "filtered").unwrap_or_default();
-            list(place.pulsar, &rest.replace("=same", &format!("={hash}")))
+            list(addresses.pulsar, &rest.replace("=same", &format!("={hash}")))
         }
-        "LIST" => list(place.pulsar, rest),
-        _ => about_topic(place.pulsar, verb, rest),
+        "LIST" => list(addresses.pulsar, rest),
+        _ => topic_command(addresses.pulsar, verb, rest),
     }
 }
 
@@ -144,18 +144,18 @@ fn call(admin: SocketAddr, method: &str, rest: &str) -> String {
         true => "application/vnd.partitioned-topic-metadata+json",
         false => "application/json",
     };
-    let answer = http::call(admin, method, path, &[("Content-Type", kind)], body.as_bytes());
-    let answer = answer.unwrap_or_else(|error| panic!("{method} {path}: {error}"));
-    let said = match serde_json::from_slice(&answer.body) {
+    let response = http::call(admin, method, path, &[("Content-Type", kind)], body.as_bytes());
+    let response = response.unwrap_or_else(|error| panic!("{method} {path}: {error}"));
+    let summary = match serde_json::from_slice(&response.body) {
         // The lines after the first are a stack trace.
         Ok(Value::Object(body)) if body.contains_key("reason") => {
             first_line(&text(&body["reason"])).to_owned()
         }
         Ok(Value::Array(all)) => names(&all.iter().map(text).collect::<Vec<_>>()),
         Ok(body) => body.to_string(),
-        Err(_not_json) => first_line(&String::from_utf8_lossy(&answer.body)).to_owned(),
+        Err(_not_json) => first_line(&String::from_utf8_lossy(&response.body)).to_owned(),
     };
-    format!("{} {said}", answer.status).trim_end().to_owned()
+    format!("{} {summary}", response.status).trim_end().to_owned()
 }
 
 fn text(value: &Value) -> String {
@@ -189,22 +189,22 @@ fn list(pulsar: SocketAddr, rest: &str) -> String {
             None => body.bytes(5, value),
         };
     }
-    answer(pulsar, kind::GET_TOPICS_OF_NAMESPACE, body, |_connection, received| {
+    run_command(pulsar, kind::GET_TOPICS_OF_NAMESPACE, body, |_connection, received| {
         let Received { body, .. } = received;
-        let mut said = Vec::new();
+        let mut summary = Vec::new();
         if body.int(3) == Some(1) {
-            said.push("filtered".to_owned());
+            summary.push("filtered".to_owned());
         }
         if body.int(5) == Some(0) {
-            said.push("unchanged".to_owned());
+            summary.push("unchanged".to_owned());
         }
-        said.push(body.text(4));
-        said.push(names(&body.texts(2)));
-        said.join(" ").trim_end().to_owned()
+        summary.push(body.text(4));
+        summary.push(names(&body.texts(2)));
+        summary.join(" ").trim_end().to_owned()
     })
 }
 
-fn about_topic(pulsar: SocketAddr, verb: &str, topic: &str) -> String {
+fn topic_command(pulsar: SocketAddr, verb: &str, topic: &str) -> String {
     let subscribe = || Fields::new().bytes(1, topic).bytes(2, "asked").int(3, 1).int(4, 1).int(5, 1);
     let (kind, body) = match verb {
         "PARTITIONS" => (kind::PARTITIONED_METADATA, Fields::new().bytes(1, topic).int(2, 1)),
@@ -214,21 +214,21 @@ fn about_topic(pulsar: SocketAddr, verb: &str, topic: &str) -> String {
         "JOIN" => (kind::SUBSCRIBE, subscribe().int(15, 0)),
         _ => panic!("unknown request verb: {verb}"),
     };
-    let opened = |connection: &mut Connection, close| {
+    let close_handle = |connection: &mut Connection, close| {
         // Close explicitly so that the next request finds no producer or consumer attached.
         connection.send(close, Fields::new().int(1, 1).int(2, 2));
         let _ = connection.read_kind(kind::SUCCESS);
         "ok".to_owned()
     };
-    answer(pulsar, kind, body, |connection, received| match received.kind {
+    run_command(pulsar, kind, body, |connection, received| match received.kind {
         kind::PARTITIONED_METADATA_RESPONSE if received.body.int(3) == Some(0) => {
             format!("partitions {}", received.body.int(1).unwrap_or(0))
         }
         kind::LOOKUP_RESPONSE if received.body.int(3) == Some(1) => "connect".to_owned(),
         kind::PARTITIONED_METADATA_RESPONSE => failure(received.body.int(4), &received.body.text(5)),
         kind::LOOKUP_RESPONSE => failure(received.body.int(6), &received.body.text(7)),
-        kind::PRODUCER_SUCCESS => opened(connection, kind::CLOSE_PRODUCER),
-        _ => opened(connection, kind::CLOSE_CONSUMER),
+        kind::PRODUCER_SUCCESS => close_handle(connection, kind::CLOSE_PRODUCER),
+        _ => close_handle(connection, kind::CLOSE_CONSUMER),
     })
 }
 
@@ -246,11 +246,11 @@ fn names(all: &[String]) -> String {
 }
 
 /// Sends one command on a new connection and formats the response.
-fn answer(
+fn run_command(
     pulsar: SocketAddr,
     kind: u64,
     body: Fields,
-    say: impl Fn(&mut Connection, &Received) -> String,
+    describe: impl Fn(&mut Connection, &Received) -> String,
 ) -> String {
     let mut connection = Connection::open(pulsar);
     connection.send(kind, body);
@@ -259,7 +259,7 @@ fn answer(
         Some(received) if received.kind == kind::ERROR => {
             failure(received.body.int(2), &received.body.text(3))
         }
-        Some(received) => say(&mut connection, &received),
+        Some(received) => describe(&mut connection, &received),
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use crate::wait::PATIENCE;
+use crate::wait::TEST_TIMEOUT;
 
 /// A connection to a name server or broker.
 pub struct Remoting {
@@ -16,9 +16,9 @@ pub struct Remoting {
     socket: TcpStream,
     next: i64,
     /// Responses that were read but not yet claimed, by request ID.
-    early: BTreeMap<i64, Response>,
+    unclaimed: BTreeMap<i64, Response>,
     /// Requests received from the server.
-    pub told: Vec<Response>,
+    pub server_requests: Vec<Response>,
 }
 
 /// A frame received from the server.
@@ -77,9 +77,9 @@ impl Remoting {
     /// Fails if nothing is listening at the address.
     pub fn try_connect(address: SocketAddr) -> std::io::Result<Self> {
         let socket = TcpStream::connect(address)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(TEST_TIMEOUT))?;
         socket.set_nodelay(true)?;
-        Ok(Self { version: 401, socket, next: 1, early: BTreeMap::new(), told: Vec::new() })
+        Ok(Self { version: 401, socket, next: 1, unclaimed: BTreeMap::new(), server_requests: Vec::new() })
     }
 
     /// Writes raw bytes.
@@ -102,16 +102,16 @@ impl Remoting {
 
     /// Sends a request and waits for its response.
     #[track_caller]
-    pub fn ask(&mut self, code: i64, fields: &Value, body: &[u8]) -> Response {
+    pub fn request(&mut self, code: i64, fields: &Value, body: &[u8]) -> Response {
         let opaque = self.send(code, fields, body);
-        self.answer(opaque)
+        self.wait_for_response(opaque)
     }
 
     /// Waits for the response to a request.
     #[track_caller]
-    pub fn answer(&mut self, opaque: i64) -> Response {
+    pub fn wait_for_response(&mut self, opaque: i64) -> Response {
         loop {
-            if let Some(response) = self.early.remove(&opaque) {
+            if let Some(response) = self.unclaimed.remove(&opaque) {
                 return response;
             }
             self.read_one();
@@ -120,16 +120,16 @@ impl Remoting {
 
     /// Returns `true` if no response to the request arrives within `timeout`.
     #[must_use]
-    pub fn is_silent(&mut self, opaque: i64, time: Duration) -> bool {
-        if self.early.contains_key(&opaque) {
+    pub fn is_silent(&mut self, opaque: i64, timeout: Duration) -> bool {
+        if self.unclaimed.contains_key(&opaque) {
             return false;
         }
-        self.socket.set_read_timeout(Some(time)).expect("the timeout can be set");
+        self.socket.set_read_timeout(Some(timeout)).expect("the timeout can be set");
         let silent = self.socket.peek(&mut [0]).is_err();
-        self.socket.set_read_timeout(Some(PATIENCE)).expect("the timeout can be set");
+        self.socket.set_read_timeout(Some(TEST_TIMEOUT)).expect("the timeout can be set");
         if !silent {
             self.read_one();
-            return self.is_silent(opaque, time);
+            return self.is_silent(opaque, timeout);
         }
         true
     }
@@ -166,16 +166,16 @@ impl Remoting {
             body: rest[4 + length..].to_vec(),
         };
         if response.is_response {
-            self.early.insert(response.opaque, response);
+            self.unclaimed.insert(response.opaque, response);
         } else {
-            self.told.push(response);
+            self.server_requests.push(response);
         }
     }
 }
 
 /// Builds the header of a send request (310) with a tag and a property `n` equal to the body.
 #[must_use]
-pub fn sending(topic: &str, tag: &str, body: &str) -> Value {
+pub fn send_header(topic: &str, tag: &str, body: &str) -> Value {
     json!({
         "a": "producers", "b": topic, "c": "TBW102", "d": "1", "e": "0", "f": "0", "g": "1", "h": "0",
         "i": format!("TAGS\u{1}{tag}\u{2}n\u{1}{body}\u{2}"), "j": "0", "k": "false", "m": "false",
@@ -187,8 +187,8 @@ pub fn sending(topic: &str, tag: &str, body: &str) -> Value {
 /// # Panics
 /// Panics if `overrides` is not an object.
 #[must_use]
-pub fn with(mut fields: Value, more: &Value) -> Value {
-    for (name, value) in more.as_object().expect("an object") {
+pub fn with(mut fields: Value, overrides: &Value) -> Value {
+    for (name, value) in overrides.as_object().expect("an object") {
         fields[name] = value.clone();
     }
     fields
@@ -197,7 +197,7 @@ pub fn with(mut fields: Value, more: &Value) -> Value {
 /// Builds the header of a pull request (11) for group `G` that matches all messages of queue 0 and does not
 /// wait.
 #[must_use]
-pub fn pulling(topic: &str, offset: i64) -> Value {
+pub fn pull_header(topic: &str, offset: i64) -> Value {
     json!({
         "consumerGroup": "G", "topic": topic, "queueId": 0, "queueOffset": offset, "maxMsgNums": 32, "sysFlag": 4,
         "commitOffset": 0, "suspendTimeoutMillis": 0, "subVersion": 0, "subscription": "*",
@@ -221,7 +221,7 @@ pub fn zstd_zeros(mebibytes: usize) -> Vec<u8> {
 #[must_use]
 pub fn broker_of(name_server: SocketAddr, topic: &str) -> SocketAddr {
     crate::wait::until("a route", || {
-        let route = Remoting::connect(name_server).ask(105, &json!({ "topic": topic }), b"");
+        let route = Remoting::connect(name_server).request(105, &json!({ "topic": topic }), b"");
         if route.code != 0 {
             return Err(route.remark);
         }

@@ -23,7 +23,7 @@ pub const BUCKET: &str = "archive";
 
 /// A running server. Dropping it kills the process and leaves the directory in place.
 pub struct S3 {
-    folder: PathBuf,
+    directory: PathBuf,
     child: Child,
     /// The server's address.
     pub address: SocketAddr,
@@ -36,18 +36,18 @@ impl S3 {
     /// # Panics
     /// Panics if it fails to start.
     #[must_use]
-    pub fn start(folder: &Path) -> Option<Self> {
+    pub fn start(directory: &Path) -> Option<Self> {
         let binary = crate::target().join("tools/bin/versitygw");
-        if !crate::is_there(&binary, "s3") {
+        if !crate::is_available(&binary, "s3") {
             return None;
         }
-        fs::create_dir_all(folder.join(BUCKET)).expect("the bucket directory is created");
+        fs::create_dir_all(directory.join(BUCKET)).expect("the bucket directory is created");
         // The server does not support port 0. A port that was just free is very likely still free.
         let address =
             TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port");
         let child = Command::new(binary)
             .args(["--port", &address.to_string(), "posix"])
-            .arg(folder)
+            .arg(directory)
             .env("ROOT_ACCESS_KEY_ID", KEY)
             .env("ROOT_SECRET_ACCESS_KEY", SECRET)
             .stdin(Stdio::null())
@@ -55,7 +55,7 @@ impl S3 {
             .stderr(Stdio::null())
             .spawn()
             .expect("the S3 server starts");
-        let s3 = Self { folder: folder.to_owned(), child, address };
+        let s3 = Self { directory: directory.to_owned(), child, address };
         wait::until("the S3 server to listen", || TcpStream::connect(address).map(drop));
         Some(s3)
     }
@@ -65,7 +65,7 @@ impl S3 {
     ///
     /// # Panics
     /// Panics if the priority cannot be changed.
-    pub fn stand_back(&self) {
+    pub fn lower_priority(&self) {
         let id = self.child.id().to_string();
         let set = Command::new("chrt").args(["--idle", "--all-tasks", "--pid", "0", &id]).status();
         assert!(
@@ -82,7 +82,7 @@ impl S3 {
     pub fn restart(mut self) -> Self {
         self.child.kill().expect("the S3 server is killed");
         self.child.wait().expect("the S3 server exits");
-        Self::start(&self.folder).expect("the server binary still exists")
+        Self::start(&self.directory).expect("the server binary still exists")
     }
 
     /// Returns the paths of all objects.
@@ -91,7 +91,7 @@ impl S3 {
     /// Panics if the directory cannot be read.
     #[must_use]
     pub fn objects(&self) -> Vec<PathBuf> {
-        files(&self.folder.join(BUCKET))
+        files(&self.directory.join(BUCKET))
     }
 }
 
@@ -108,18 +108,18 @@ impl Drop for S3 {
 /// # Panics
 /// Panics if a directory cannot be read.
 #[must_use]
-pub fn files(folder: &Path) -> Vec<PathBuf> {
-    let (mut found, mut folders) = (Vec::new(), vec![folder.to_owned()]);
-    while let Some(folder) = folders.pop() {
-        let entries = match fs::read_dir(&folder) {
+pub fn files(directory: &Path) -> Vec<PathBuf> {
+    let (mut found, mut directories) = (Vec::new(), vec![directory.to_owned()]);
+    while let Some(directory) = directories.pop() {
+        let entries = match fs::read_dir(&directory) {
             Ok(entries) => entries,
             // An empty directory may be removed during the walk.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(error) => panic!("{}: {error}", folder.display()),
+            Err(error) => panic!("{}: {error}", directory.display()),
         };
         for entry in entries {
             let path = entry.expect("the directory entry is readable").path();
-            if path.is_dir() { folders.push(path) } else { found.push(path) }
+            if path.is_dir() { directories.push(path) } else { found.push(path) }
         }
     }
     found.sort();
@@ -136,17 +136,17 @@ pub fn offload_to(home: Home, address: SocketAddr) -> Home {
 }
 
 const OPEN: u8 = 0;
-const HELD: u8 = 1;
+const STALLED: u8 = 1;
 const CUT: u8 = 2;
 
 /// TCP proxy for fault injection. It runs until the test process exits.
-pub struct Line {
+pub struct FaultProxy {
     /// The address that the proxy listens on.
     pub address: SocketAddr,
     state: Arc<AtomicU8>,
 }
 
-impl Line {
+impl FaultProxy {
     /// Starts a proxy to `server`.
     ///
     /// # Panics
@@ -156,18 +156,18 @@ impl Line {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("the listener has an address");
         let state = Arc::new(AtomicU8::new(OPEN));
-        let own = state.clone();
+        let shared_state = state.clone();
         thread::spawn(move || {
-            for near in listener.incoming().map_while(Result::ok) {
-                let Ok(far) = TcpStream::connect(server) else { continue };
-                for (from, to) in [(&near, &far), (&far, &near)] {
+            for downstream in listener.incoming().map_while(Result::ok) {
+                let Ok(upstream) = TcpStream::connect(server) else { continue };
+                for (from, to) in [(&downstream, &upstream), (&upstream, &downstream)] {
                     let (Ok(from), Ok(to)) = (from.try_clone(), to.try_clone()) else { continue };
                     let state = state.clone();
-                    thread::spawn(move || carry(from, to, &state));
+                    thread::spawn(move || forward(from, to, &state));
                 }
             }
         });
-        Self { address, state: own }
+        Self { address, state: shared_state }
     }
 
     /// Forwards all traffic.
@@ -176,8 +176,8 @@ impl Line {
     }
 
     /// Stops forwarding without closing any connection.
-    pub fn hold(&self) {
-        self.state.store(HELD, Ordering::SeqCst);
+    pub fn stall(&self) {
+        self.state.store(STALLED, Ordering::SeqCst);
     }
 
     /// Closes all current and future connections.
@@ -187,14 +187,14 @@ impl Line {
 }
 
 /// Forwards bytes in one direction until either side closes or the proxy is cut.
-fn carry(mut from: TcpStream, mut to: TcpStream, state: &AtomicU8) {
+fn forward(mut from: TcpStream, mut to: TcpStream, state: &AtomicU8) {
     let mut bytes = vec![0; 64 * 1024];
     // The timeout lets the loop notice when the proxy is cut.
     let _ = from.set_read_timeout(Some(Duration::from_millis(20)));
     loop {
         match state.load(Ordering::SeqCst) {
             OPEN => {}
-            HELD => {
+            STALLED => {
                 thread::park_timeout(Duration::from_millis(5));
                 continue;
             }
@@ -203,7 +203,7 @@ fn carry(mut from: TcpStream, mut to: TcpStream, state: &AtomicU8) {
         match from.read(&mut bytes) {
             Ok(0) => break,
             Ok(read) => {
-                while state.load(Ordering::SeqCst) == HELD {
+                while state.load(Ordering::SeqCst) == STALLED {
                     thread::park_timeout(Duration::from_millis(5));
                 }
                 if to.write_all(&bytes[..read]).is_err() {

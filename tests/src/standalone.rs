@@ -7,7 +7,7 @@ use std::{fs, path::PathBuf};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::{is_there, target, workspace};
+use crate::{is_available, target, workspace};
 
 /// A running Pulsar standalone. Killed when dropped.
 pub struct Standalone {
@@ -29,19 +29,19 @@ impl Standalone {
     /// # Panics
     /// Panics if it fails to start.
     #[must_use]
-    pub fn start(more: &[&str]) -> Option<Self> {
-        let folder: PathBuf = target().join("pulsar/broker");
-        if !is_there(&folder.join("classpath"), "pulsar-broker") {
+    pub fn start(options: &[&str]) -> Option<Self> {
+        let directory: PathBuf = target().join("pulsar/broker");
+        if !is_available(&directory.join("classpath"), "pulsar-broker") {
             return None;
         }
         let start = workspace().join("tests/pulsar/broker/start");
-        let started = Command::new(start).arg(&folder).args(more).stderr(Stdio::inherit()).output();
+        let started = Command::new(start).arg(&directory).args(options).stderr(Stdio::inherit()).output();
         let started = started.expect("the start script runs");
         assert!(started.status.success(), "Pulsar did not start");
-        let said = String::from_utf8(started.stdout).expect("addresses");
-        let (pulsar, admin) = said.trim().split_once(' ').expect("two addresses");
+        let stdout = String::from_utf8(started.stdout).expect("addresses");
+        let (pulsar, admin) = stdout.trim().split_once(' ').expect("two addresses");
         let address = |text: &str| text.parse().expect("an address");
-        let pid = fs::read_to_string(folder.join("pid"))
+        let pid = fs::read_to_string(directory.join("pid"))
             .expect("the PID file exists")
             .trim()
             .parse()

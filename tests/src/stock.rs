@@ -29,7 +29,7 @@ use std::process::Command;
 
 use crate::java::class_path;
 use crate::python::{self, Script};
-use crate::wait::PATIENCE;
+use crate::wait::TEST_TIMEOUT;
 
 /// A stock client and its version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +116,7 @@ pub fn pulsar_admin(version: &str, url: &str) -> Option<Session> {
     Some(Session { script: Script::spawn("pulsar-admin", command) })
 }
 
-/// Starts the schema driver of the stock Java client. `tests/pulsar/java/Schemas.java` documents its
+/// Starts the schema driver of the stock Java client. `tests/pulsar/java/SchemaRegistry.java` documents its
 /// commands.
 ///
 /// # Panics
@@ -129,23 +129,23 @@ pub fn schemas(service_url: &str) -> Option<Session> {
 }
 
 /// Returns the version that follows `prefix` in a manifest.
-fn pinned<'a>(manifest: &'a str, before: &str) -> &'a str {
-    let (_, after) = manifest.split_once(before).expect("the manifest names the client");
+fn pinned<'a>(manifest: &'a str, prefix: &str) -> &'a str {
+    let (_, after) = manifest.split_once(prefix).expect("the manifest names the client");
     after.split(['"', '\n']).next().unwrap_or_default()
 }
 
 fn built(name: &str) -> Option<PathBuf> {
     let path = crate::target().join("pulsar").join(name);
-    crate::is_there(&path, "pulsar-clients").then_some(path)
+    crate::is_available(&path, "pulsar-clients").then_some(path)
 }
 
-fn java(folder: &str, class: &str) -> Option<Command> {
-    let folder = built(folder)?;
+fn java(directory: &str, class: &str) -> Option<Command> {
+    let directory = built(directory)?;
     let mut command = Command::new("java");
     // Use a small heap and fast startup, since a test runs several JVMs.
     command
         .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m", "-cp"])
-        .arg(class_path(&folder))
+        .arg(class_path(&directory))
         .arg(class);
     Some(command)
 }
@@ -157,13 +157,13 @@ pub struct Session {
 
 /// Failure of a driver command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refused {
+pub enum DriverError {
     /// The client returned this error.
     Error(String),
     /// The client does not support the feature.
-    Unable,
+    Unsupported,
     /// The driver no longer responds and must be restarted.
-    Silent,
+    Unresponsive,
 }
 
 /// Fields of a reply. Property names start with a dot.
@@ -179,15 +179,17 @@ impl Session {
     /// # Panics
     /// Panics if the driver has exited.
     #[track_caller]
-    pub fn ask(&mut self, line: &str) -> Result<Option<Fields>, Refused> {
+    pub fn request(&mut self, line: &str) -> Result<Option<Fields>, DriverError> {
         self.script.send(line);
-        let Some(said) = self.script.line_within(PATIENCE) else { return Err(Refused::Silent) };
-        let (kind, rest) = said.split_once('\t').unwrap_or((&said, ""));
+        let Some(reply) = self.script.line_within(TEST_TIMEOUT) else {
+            return Err(DriverError::Unresponsive);
+        };
+        let (kind, rest) = reply.split_once('\t').unwrap_or((&reply, ""));
         match kind {
             "ok" => Ok(Some(fields(rest))),
             "nothing" => Ok(None),
-            "unable" => Err(Refused::Unable),
-            _ => Err(Refused::Error(rest.to_owned())),
+            "unable" => Err(DriverError::Unsupported),
+            _ => Err(DriverError::Error(rest.to_owned())),
         }
     }
 }

@@ -6,19 +6,19 @@ use std::time::{Duration, Instant};
 
 /// Timeout for anything that a test waits for. It allows for a busy machine and for the stock client's
 /// one-minute topic discovery interval.
-pub const PATIENCE: Duration = Duration::from_secs(150);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(150);
 
-const BETWEEN_LOOKS: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Polls `check` until it succeeds and returns its value.
 ///
 /// # Panics
 /// Panics with the last error if it does not succeed within [`TEST_TIMEOUT`].
 #[track_caller]
-pub fn until<T, E: Display>(what: &str, look: impl FnMut() -> Result<T, E>) -> T {
-    match within(PATIENCE, look) {
+pub fn until<T, E: Display>(description: &str, check: impl FnMut() -> Result<T, E>) -> T {
+    match within(TEST_TIMEOUT, check) {
         Ok(value) => value,
-        Err(not_yet) => panic!("timed out after {PATIENCE:?} waiting for {what}: {not_yet}"),
+        Err(last_error) => panic!("timed out after {TEST_TIMEOUT:?} waiting for {description}: {last_error}"),
     }
 }
 
@@ -26,12 +26,12 @@ pub fn until<T, E: Display>(what: &str, look: impl FnMut() -> Result<T, E>) -> T
 ///
 /// # Errors
 /// Returns the last error on a timeout.
-pub fn within<T, E>(time: Duration, mut look: impl FnMut() -> Result<T, E>) -> Result<T, E> {
-    let deadline = Instant::now() + time;
+pub fn within<T, E>(timeout: Duration, mut check: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    let deadline = Instant::now() + timeout;
     loop {
-        match look() {
-            Err(_not_yet) if Instant::now() < deadline => thread::park_timeout(BETWEEN_LOOKS),
-            seen => return seen,
+        match check() {
+            Err(_not_yet) if Instant::now() < deadline => thread::park_timeout(POLL_INTERVAL),
+            result => return result,
         }
     }
 }

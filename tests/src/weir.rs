@@ -17,18 +17,18 @@ use tempfile::TempDir;
 
 mod starting;
 
-pub use starting::Starting;
+pub use starting::StartingWeir;
 
 use crate::artifacts;
-use crate::http::{self, Answer};
-use crate::wait::{self, PATIENCE};
+use crate::http::{self, HttpResponse};
+use crate::wait::{self, TEST_TIMEOUT};
 
 /// Number of log lines that a failed test prints.
-const LOG_SHOWN: usize = 60;
+const PRINTED_LOG_LINES: usize = 60;
 
 /// The directories and settings of one weir instance, preserved across restarts.
 pub struct Home {
-    folder: TempDir,
+    directory: TempDir,
     settings: Vec<String>,
     environment: Vec<(String, String)>,
     config: Option<PathBuf>,
@@ -42,9 +42,9 @@ impl Home {
     /// Panics if they cannot be created.
     #[must_use]
     pub fn new() -> Self {
-        let folder = tempfile::tempdir().expect("the test directory is created");
-        fs::create_dir(folder.path().join("plugins")).expect("the plugin directory is created");
-        Self { folder, settings: Vec::new(), environment: Vec::new(), config: None, open_files: None }
+        let directory = tempfile::tempdir().expect("the test directory is created");
+        fs::create_dir(directory.path().join("plugins")).expect("the plugin directory is created");
+        Self { directory, settings: Vec::new(), environment: Vec::new(), config: None, open_files: None }
     }
 
     /// Adds a setting, such as `limits.connections=3`.
@@ -57,14 +57,14 @@ impl Home {
     /// Raises an extension's deadline to ten seconds per message. On a busy machine, a thread can be
     /// descheduled for longer than the default 50 ms, which would count as a filter failure.
     #[must_use]
-    pub fn patient_with(self, class: &str) -> Self {
+    pub fn with_long_deadline(self, class: &str) -> Self {
         self.set(&format!("extensions.\"{class}\".deadline=10s"))
     }
 
     /// Sets an environment variable, replacing any earlier value.
     #[must_use]
     pub fn env(mut self, name: &str, value: &str) -> Self {
-        self.environment.retain(|(known, _)| known != name);
+        self.environment.retain(|(existing, _)| existing != name);
         self.environment.push((name.to_owned(), value.to_owned()));
         self
     }
@@ -89,7 +89,7 @@ impl Home {
     /// Panics if the file cannot be written.
     #[must_use]
     pub fn config(mut self, toml: &str) -> Self {
-        let path = self.folder.path().join("host.toml");
+        let path = self.directory.path().join("host.toml");
         fs::write(&path, toml).expect("the configuration is written");
         self.config = Some(path);
         self
@@ -98,29 +98,29 @@ impl Home {
     /// Returns the plugin directory.
     #[must_use]
     pub fn plugins(&self) -> PathBuf {
-        self.folder.path().join("plugins")
+        self.directory.path().join("plugins")
     }
 
     /// Installs a file in the plugin directory atomically, by writing it elsewhere and renaming it.
     ///
     /// # Panics
     /// Panics if it cannot be written.
-    pub fn drop_file(&self, name: &str, bytes: &[u8]) {
-        let beside = self.folder.path().join(format!("{name}.beside"));
-        fs::write(&beside, bytes).expect("the artifact is written");
-        fs::rename(&beside, self.plugins().join(name)).expect("the artifact is renamed");
+    pub fn install_plugin(&self, name: &str, bytes: &[u8]) {
+        let temporary = self.directory.path().join(format!("{name}.beside"));
+        fs::write(&temporary, bytes).expect("the artifact is written");
+        fs::rename(&temporary, self.plugins().join(name)).expect("the artifact is renamed");
     }
 
     /// Returns the data directory.
     #[must_use]
     pub fn data(&self) -> PathBuf {
-        self.folder.path().join("data")
+        self.directory.path().join("data")
     }
 
     /// Returns the root directory, where a test may put its own files.
     #[must_use]
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn directory(&self) -> &Path {
+        self.directory.path()
     }
 
     /// Starts weir and waits until it is ready.
@@ -132,7 +132,7 @@ impl Home {
     pub fn start(self) -> Weir {
         match self.try_start() {
             Ok(weir) => weir,
-            Err(refused) => panic!("weir did not start ({}):\n{}", refused.status, refused.log),
+            Err(failure) => panic!("weir did not start ({}):\n{}", failure.status, failure.log),
         }
     }
 
@@ -171,7 +171,7 @@ impl Home {
     /// # Panics
     /// Panics if it neither exits nor becomes ready in time.
     #[track_caller]
-    pub fn try_start(self) -> Result<Weir, Refused> {
+    pub fn try_start(self) -> Result<Weir, StartupFailure> {
         let mut child = self.serve().spawn().expect("weir starts");
         let log = Arc::new(Mutex::new(Vec::new()));
         let stderr = BufReader::new(child.stderr.take().expect("stderr is piped"));
@@ -191,10 +191,10 @@ impl Home {
                 let _ = sender.send(line);
             }
         });
-        let (mut pulsar, mut admin, mut rocketmq, mut said) = (None, None, None, String::new());
+        let (mut pulsar, mut admin, mut rocketmq, mut banner) = (None, None, None, String::new());
         // The banner lists all addresses, followed by the data directory.
-        while pulsar.is_none() || admin.is_none() || !said.contains("\ndata ") {
-            match lines.recv_timeout(PATIENCE) {
+        while pulsar.is_none() || admin.is_none() || !banner.contains("\ndata ") {
+            match lines.recv_timeout(TEST_TIMEOUT) {
                 Ok(line) => {
                     let address =
                         |scheme: &str| line.split(scheme).nth(1).and_then(|rest| rest.trim().parse().ok());
@@ -204,28 +204,31 @@ impl Home {
                         Some("rocketmq") => rocketmq = address("rocketmq"),
                         _ => {}
                     }
-                    said.push_str(&line);
-                    said.push('\n');
+                    banner.push_str(&line);
+                    banner.push('\n');
                 }
                 Err(RecvTimeoutError::Disconnected) => {
                     let status = child.wait().expect("weir exits");
                     collector.join().expect("the log reader finishes");
-                    let log = format!("{said}{}", log.lock().join("\n"));
-                    return Err(Refused { home: Box::new(self), status, log });
+                    let log = format!("{banner}{}", log.lock().join("\n"));
+                    return Err(StartupFailure { home: Box::new(self), status, log });
                 }
                 Err(RecvTimeoutError::Timeout) => {
                     // Do not leave the process running when the test fails.
                     let _ = child.kill();
-                    panic!("weir printed no addresses within {PATIENCE:?}:\n{said}{}", log.lock().join("\n"));
+                    panic!(
+                        "weir printed no addresses within {TEST_TIMEOUT:?}:\n{banner}{}",
+                        log.lock().join("\n")
+                    );
                 }
             }
         }
         let addresses = (pulsar.expect("checked by the loop"), admin.expect("checked by the loop"));
         let (pulsar, admin) = addresses;
-        let weir = Weir { home: Some(self), child, log, said, pulsar, admin, rocketmq };
+        let weir = Weir { home: Some(self), child, log, banner, pulsar, admin, rocketmq };
         wait::until("weir to be ready", || match weir.try_call("GET", "/weir/v1/ready", &[], b"") {
-            Ok(answer) if answer.status == 200 => Ok(()),
-            Ok(answer) => Err(answer.to_string()),
+            Ok(response) if response.status == 200 => Ok(()),
+            Ok(response) => Err(response.to_string()),
             Err(error) => Err(error.to_string()),
         });
         Ok(weir)
@@ -239,7 +242,7 @@ impl Default for Home {
 }
 
 /// A failed start of weir.
-pub struct Refused {
+pub struct StartupFailure {
     /// The directories and settings, for another attempt.
     pub home: Box<Home>,
     /// The exit status.
@@ -248,7 +251,7 @@ pub struct Refused {
     pub log: String,
 }
 
-impl std::fmt::Debug for Refused {
+impl std::fmt::Debug for StartupFailure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "startup failed ({}): {}", self.status, self.log)
     }
@@ -260,7 +263,7 @@ pub struct Weir {
     child: Child,
     log: Arc<Mutex<Vec<String>>>,
     /// The startup output on stdout, up to and including the addresses.
-    pub said: String,
+    pub banner: String,
     /// Pulsar binary protocol address.
     pub pulsar: SocketAddr,
     /// Admin API address.
@@ -299,7 +302,7 @@ impl Weir {
     /// # Panics
     /// Panics on systems without Linux's `/proc`.
     #[must_use]
-    pub fn most_resident(&self) -> u64 {
+    pub fn peak_resident(&self) -> u64 {
         self.memory("VmHWM:")
     }
 
@@ -327,7 +330,7 @@ impl Weir {
 
     /// Returns a shared handle to the log, which remains readable after weir has stopped.
     #[must_use]
-    pub fn log_so_far(&self) -> Arc<Mutex<Vec<String>>> {
+    pub fn log_handle(&self) -> Arc<Mutex<Vec<String>>> {
         self.log.clone()
     }
 
@@ -345,7 +348,7 @@ impl Weir {
     /// # Panics
     /// Panics if the limit cannot be set.
     #[track_caller]
-    pub fn empty_disk(&self) {
+    pub fn free_disk(&self) {
         self.limit_files(None);
     }
 
@@ -353,8 +356,8 @@ impl Weir {
     /// without privileges.
     #[track_caller]
     fn limit_files(&self, bytes: Option<u64>) {
-        let ours = rustix::process::getrlimit(Resource::Fsize);
-        let limit = Rlimit { current: bytes.or(ours.maximum), maximum: ours.maximum };
+        let own_limit = rustix::process::getrlimit(Resource::Fsize);
+        let limit = Rlimit { current: bytes.or(own_limit.maximum), maximum: own_limit.maximum };
         prlimit(Some(Pid::from_child(&self.child)), Resource::Fsize, limit)
             .expect("the child's limit can be set");
     }
@@ -366,8 +369,8 @@ impl Weir {
     #[track_caller]
     #[must_use]
     pub fn kill(mut self) -> Home {
-        let ended = self.child.try_wait().expect("weir's status is readable");
-        assert!(ended.is_none(), "weir had already exited: {ended:?}");
+        let exit_status = self.child.try_wait().expect("weir's status is readable");
+        assert!(exit_status.is_none(), "weir had already exited: {exit_status:?}");
         self.child.kill().expect("weir is killed");
         self.child.wait().expect("weir exits");
         self.home.take().expect("a running weir has a home")
@@ -380,8 +383,8 @@ impl Weir {
     #[track_caller]
     #[must_use]
     pub fn metric(&self, name: &str) -> u64 {
-        let answer = self.call("GET", "/metrics", b"");
-        let text = String::from_utf8_lossy(&answer.body);
+        let response = self.call("GET", "/metrics", b"");
+        let text = String::from_utf8_lossy(&response.body);
         let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
         value.unwrap_or_else(|| panic!("no {name} in {text}"))
     }
@@ -390,7 +393,7 @@ impl Weir {
     ///
     /// # Panics
     /// Panics if the process no longer exists.
-    pub fn ask_to_stop(&self) {
+    pub fn request_stop(&self) {
         kill_process(Pid::from_child(&self.child), Signal::TERM).expect("SIGTERM is sent");
     }
 
@@ -401,7 +404,7 @@ impl Weir {
     #[track_caller]
     #[must_use]
     pub fn stop(mut self) -> (Home, ExitStatus) {
-        self.ask_to_stop();
+        self.request_stop();
         let child = &mut self.child;
         let status = wait::until("weir to stop", || match child.try_wait() {
             Ok(Some(status)) => Ok(status),
@@ -421,7 +424,7 @@ impl Weir {
         path: &str,
         headers: &[(&str, &str)],
         body: &[u8],
-    ) -> std::io::Result<Answer> {
+    ) -> std::io::Result<HttpResponse> {
         http::call(self.admin, method, path, headers, body)
     }
 
@@ -431,7 +434,7 @@ impl Weir {
     /// Panics if there is no response.
     #[track_caller]
     #[must_use]
-    pub fn call(&self, method: &str, path: &str, body: &[u8]) -> Answer {
+    pub fn call(&self, method: &str, path: &str, body: &[u8]) -> HttpResponse {
         let headers = [("Content-Type", "application/json")];
         self.try_call(method, path, &headers, body).unwrap_or_else(|error| panic!("{method} {path}: {error}"))
     }
@@ -452,7 +455,7 @@ impl Weir {
     /// Panics if there is no response.
     #[track_caller]
     #[must_use]
-    pub fn put(&self, path: &str, body: &Value) -> Answer {
+    pub fn put(&self, path: &str, body: &Value) -> HttpResponse {
         self.call("PUT", path, body.to_string().as_bytes())
     }
 
@@ -462,7 +465,7 @@ impl Weir {
     /// Panics if there is no response.
     #[track_caller]
     #[must_use]
-    pub fn register(&self, class: &str, artifact: &[u8]) -> Answer {
+    pub fn register(&self, class: &str, artifact: &[u8]) -> HttpResponse {
         let headers = [("Content-Type", "application/wasm")];
         let path = format!("/weir/v1/extensions/{class}");
         self.try_call("PUT", &path, &headers, artifact).unwrap_or_else(|error| panic!("PUT {path}: {error}"))
@@ -475,8 +478,8 @@ impl Weir {
     #[track_caller]
     #[must_use]
     pub fn extension(&self, class: &str) -> Option<Value> {
-        let answer = self.call("GET", &format!("/weir/v1/extensions/{class}"), b"");
-        (answer.status != 404).then(|| answer.ok().json())
+        let response = self.call("GET", &format!("/weir/v1/extensions/{class}"), b"");
+        (response.status != 404).then(|| response.ok().json())
     }
 
     /// Returns the checksum of a class's active version as eight hex digits, or `None` if the class is not
@@ -486,7 +489,7 @@ impl Weir {
     /// Panics if there is no response.
     #[track_caller]
     #[must_use]
-    pub fn in_force(&self, class: &str) -> Option<String> {
+    pub fn active_checksum(&self, class: &str) -> Option<String> {
         Some(self.extension(class)?["crc32"].as_str().expect("the status has a checksum").to_owned())
     }
 
@@ -495,10 +498,10 @@ impl Weir {
     /// # Panics
     /// Panics on a timeout.
     #[track_caller]
-    pub fn wait_in_force(&self, class: &str, artifact: &[u8]) {
-        let wanted = artifacts::crc32(artifact);
-        wait::until(&format!("{class} to be {wanted}"), || match self.in_force(class) {
-            Some(crc32) if crc32 == wanted => Ok(()),
+    pub fn wait_until_active(&self, class: &str, artifact: &[u8]) {
+        let expected = artifacts::crc32(artifact);
+        wait::until(&format!("{class} to be {expected}"), || match self.active_checksum(class) {
+            Some(crc32) if crc32 == expected => Ok(()),
             other => Err(format!("{other:?} is active; rejected files: {}", self.get("/weir/v1/refused"))),
         });
     }
@@ -567,7 +570,7 @@ impl Weir {
     /// # Panics
     /// Panics if it fails to start.
     #[must_use]
-    pub fn command_in(&self, environment: &[(&str, &str)], arguments: &[&str]) -> Output {
+    pub fn command_with_env(&self, environment: &[(&str, &str)], arguments: &[&str]) -> Output {
         let mut command = self.prepare(arguments);
         command.envs(environment.iter().copied()).stdin(Stdio::null()).output().expect("the command starts")
     }
@@ -577,10 +580,10 @@ impl Weir {
     /// # Panics
     /// Panics if it fails to start.
     #[must_use]
-    pub fn start_command(&self, arguments: &[&str]) -> Typing {
+    pub fn start_command(&self, arguments: &[&str]) -> RunningCommand {
         let mut command = self.prepare(arguments);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        Typing { child: Some(command.spawn().expect("the command starts")) }
+        RunningCommand { child: Some(command.spawn().expect("the command starts")) }
     }
 
     fn prepare(&self, arguments: &[&str]) -> Command {
@@ -594,16 +597,16 @@ impl Weir {
 }
 
 /// A running CLI command with piped stdin. Killed when dropped.
-pub struct Typing {
+pub struct RunningCommand {
     child: Option<Child>,
 }
 
-impl Typing {
+impl RunningCommand {
     /// Writes a line to the command's stdin.
     ///
     /// # Panics
     /// Panics if the command has exited.
-    pub fn type_line(&mut self, line: &str) {
+    pub fn write_line(&mut self, line: &str) {
         let input = self.child.as_mut().and_then(|child| child.stdin.as_mut());
         writeln!(input.expect("stdin is open"), "{line}").expect("the command reads its input");
     }
@@ -612,7 +615,7 @@ impl Typing {
     ///
     /// # Panics
     /// Panics if its status cannot be read.
-    pub fn has_ended(&mut self) -> bool {
+    pub fn has_exited(&mut self) -> bool {
         let child = self.child.as_mut().expect("the child is present until `end`");
         child.try_wait().expect("the command's status is readable").is_some()
     }
@@ -622,15 +625,15 @@ impl Typing {
     ///
     /// # Panics
     /// Panics on a timeout.
-    pub fn next_word(&mut self) -> String {
+    pub fn next_stderr_line(&mut self) -> String {
         let stderr =
             self.child.as_mut().and_then(|child| child.stderr.take()).expect("stderr has not been taken");
-        let (tell, told) = unbounded();
+        let (sender, receiver) = unbounded();
         // The thread ends when the command exits.
         thread::spawn(move || {
-            BufReader::new(stderr).lines().map_while(Result::ok).try_for_each(|line| tell.send(line))
+            BufReader::new(stderr).lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
         });
-        told.recv_timeout(PATIENCE).expect("the command writes to stderr")
+        receiver.recv_timeout(TEST_TIMEOUT).expect("the command writes to stderr")
     }
 
     /// Closes stdin and waits for the command to exit.
@@ -644,7 +647,7 @@ impl Typing {
     }
 }
 
-impl Drop for Typing {
+impl Drop for RunningCommand {
     fn drop(&mut self) {
         if let Some(child) = &mut self.child {
             // The process may have exited already.
@@ -663,7 +666,7 @@ impl Drop for Weir {
         if thread::panicking() {
             let log = self.log.lock();
             let mut text = String::new();
-            for line in log.iter().skip(log.len().saturating_sub(LOG_SHOWN)) {
+            for line in log.iter().skip(log.len().saturating_sub(PRINTED_LOG_LINES)) {
                 let _ = writeln!(text, "weir: {line}");
             }
             eprint!("{text}");
@@ -677,10 +680,10 @@ fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os("WEIR_BIN") {
         return path.into();
     }
-    let beside = std::env::current_exe().expect("the test binary has a path");
+    let test_binary = std::env::current_exe().expect("the test binary has a path");
     // target/debug/deps/it-0123
-    let path = beside.ancestors().nth(2).expect("Cargo puts test binaries into deps").join("weir");
-    let how = if cfg!(debug_assertions) { "" } else { " --release" };
-    assert!(path.exists(), "{} is missing; run `cargo build{how} -p weir`", path.display());
+    let path = test_binary.ancestors().nth(2).expect("Cargo puts test binaries into deps").join("weir");
+    let profile_flag = if cfg!(debug_assertions) { "" } else { " --release" };
+    assert!(path.exists(), "{} is missing; run `cargo build{profile_flag} -p weir`", path.display());
     path
 }

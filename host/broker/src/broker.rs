@@ -1,10 +1,10 @@
 //! The broker: start-up, shutdown, and operations that span topics.
 
-mod idle;
+mod auto_create;
 #[cfg(test)]
 mod testing;
+mod unloaded_maintenance;
 mod unloading;
-mod wanted;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -19,26 +19,26 @@ use weir_filter::{Binding, BindingError, Bindings, NamespaceName, Target, TopicN
 use weir_listing::Index;
 use weir_store::{Paused, Records, Store};
 
-use crate::budget::{Budget, Share, cost};
 use crate::catalogue::{Catalogue, TopicInfo};
-use crate::decisions::{Decisions, Trace, Wanted};
+use crate::decisions::{DecisionLogs, Trace, TraceQuery};
+use crate::decoded_cache::DecodedCache;
 use crate::decoder::EntryDecoder;
+use crate::delivery_budget::{ConnectionBudget, DeliveryBudget, cost};
+use crate::dry_run::DryRuns;
 use crate::error::BrokerError;
-use crate::inspection::Inspections;
-use crate::internal::InternalStats;
-use crate::offload::{self, OffloadOptions, Offloads};
-use crate::opened::LeftOpen;
-use crate::pace;
-use crate::passing::Room;
-use crate::policies::{PolicyOf, TopicPolicies, TopicRule};
-use crate::removal::Removal;
+use crate::filter_scheduler::FilterScheduler;
+use crate::inactive_topics;
+use crate::internal_stats::InternalStats;
+use crate::non_persistent::InboxMemory;
+use crate::offload::{self, OffloadManager, OffloadOptions};
+use crate::policies::{PolicyScope, TopicPolicies, TopicRule};
+use crate::rate_meter;
+use crate::removal::TopicRemover;
 use crate::retention::{self, Retention};
-use crate::scans::Scans;
-use crate::schemas::Schemas;
+use crate::schemas::SchemaRegistry;
 use crate::stats::TopicStats;
-use crate::subscription::{MAX_READ_BYTES, MAX_READ_ENTRIES, Steps};
-use crate::topic::{End, Engine, Topic};
-use crate::unused;
+use crate::subscription::{FaultHook, MAX_READ_BYTES, MAX_READ_ENTRIES};
+use crate::topic::{BrokerContext, Topic, TopicLifecycle};
 
 /// Broker configuration.
 #[derive(Clone, Debug)]
@@ -105,28 +105,28 @@ impl Default for BrokerOptions {
 /// kilobytes each, plus a cursor per subscription. Other topics are loaded periodically, one at a time, for
 /// maintenance.
 pub struct Broker {
-    inner: Arc<Inner>,
+    inner: Arc<BrokerInner>,
 }
 
-struct Inner {
+struct BrokerInner {
     catalogue: Catalogue,
-    engine: Arc<Engine>,
-    removal: Removal,
+    context: Arc<BrokerContext>,
+    removal: TopicRemover,
     /// Serializes metadata changes. Held across disk I/O, on blocking threads.
     ///
     /// Lock order: `change_lock`, `loaded`, then a topic's locks.
-    changing: Mutex<()>,
+    change_lock: Mutex<()>,
     /// A single permit, so that queued changes wait without occupying a blocking thread.
-    turn: Arc<Semaphore>,
+    change_permit: Arc<Semaphore>,
     /// Missing topics that clients are waiting to have auto-created. Held briefly.
-    wanted: Mutex<BTreeSet<TopicName>>,
+    pending_creations: Mutex<BTreeSet<TopicName>>,
     /// Held briefly.
     loaded: RwLock<HashMap<TopicName, Arc<Topic>>>,
 }
 
 const BINDINGS: &str = "bindings";
 const BROKER: &str = "broker";
-const OPENED: &str = "opened";
+const INCARNATION: &str = "opened";
 
 impl Broker {
     /// Opens the broker on a store. Loads the catalogue, fills the listing index, restores the bindings set
@@ -145,7 +145,7 @@ impl Broker {
         decoder: Arc<dyn EntryDecoder>,
         options: BrokerOptions,
     ) -> Result<Arc<Self>, BrokerError> {
-        Self::open_with(store, index, bindings, workers, decoder, options, Steps::none())
+        Self::open_with(store, index, bindings, workers, decoder, options, FaultHook::none())
     }
 
     pub(crate) fn open_with(
@@ -155,33 +155,37 @@ impl Broker {
         workers: Arc<Workers>,
         decoder: Arc<dyn EntryDecoder>,
         options: BrokerOptions,
-        steps: Steps,
+        fault_points: FaultHook,
     ) -> Result<Arc<Self>, BrokerError> {
         let (records, log) = (store.records(), store.entries());
-        let opened = records.get::<u64>(BROKER, OPENED)?.unwrap_or(0) + 1;
-        records.put(BROKER, OPENED, &opened)?;
-        let (catalogue, doomed) = Catalogue::open(records.clone(), &*log, index, options.max_partitions)?;
-        if opened == 1 {
+        let incarnation = records.get::<u64>(BROKER, INCARNATION)?.unwrap_or(0) + 1;
+        records.put(BROKER, INCARNATION, &incarnation)?;
+        let (catalogue, pending_deletions) =
+            Catalogue::open(records.clone(), &*log, index, options.max_partitions)?;
+        if incarnation == 1 {
             catalogue.create_tenant("public")?;
             catalogue.create_namespace(&NamespaceName::new("public/default")?)?;
         }
         restore_bindings(&records, &bindings)?;
-        let read = MAX_READ_BYTES.max(options.max_message_size) + cost(0) * MAX_READ_ENTRIES;
-        let exists = |key: &str| catalogue.has(key);
-        let (offloads, closed) = Offloads::open(store.offload(), &records, &options.offload, exists)?;
+        let read_reservation = MAX_READ_BYTES.max(options.max_message_size) + cost(0) * MAX_READ_ENTRIES;
+        let exists = |key: &str| catalogue.exists(key);
+        let (offloads, closed) = OffloadManager::open(store.offload(), &records, &options.offload, exists)?;
         let policies = TopicPolicies::open(records.clone(), options.rule, exists)?;
-        let schemas = Schemas::new(records.clone());
+        let schemas = SchemaRegistry::new(records.clone());
         // The process may have exited after deleting a topic but before deleting its schemas.
-        for deleted in doomed.iter().filter(|doomed| doomed.name.contains("://")) {
-            forget_schemas(&catalogue, &schemas, &TopicName::new(&deleted.name)?)?;
+        for deleted in
+            pending_deletions.iter().filter(|pending_deletions| pending_deletions.name.contains("://"))
+        {
+            delete_unshared_schemas(&catalogue, &schemas, &TopicName::new(&deleted.name)?)?;
         }
-        let budget = Budget::new(options.all_deliveries, options.pending_deliveries, read);
-        let engine = Arc::new(Engine {
+        let budget =
+            DeliveryBudget::new(options.all_deliveries, options.pending_deliveries, read_reservation);
+        let context = Arc::new(BrokerContext {
             log,
-            room: store.room(),
+            write_budget: store.write_budget(),
             records,
             bindings,
-            scans: Scans::new(workers.n_threads()),
+            scheduler: FilterScheduler::new(workers.n_threads()),
             workers,
             decoder,
             options,
@@ -189,45 +193,63 @@ impl Broker {
             policies,
             schemas,
             budget,
-            left_open: LeftOpen::default(),
-            decisions: Decisions::default(),
-            inspections: Inspections::default(),
-            passing: Room::default(),
+            decoded_cache: DecodedCache::default(),
+            decisions: DecisionLogs::default(),
+            dry_runs: DryRuns::default(),
+            inbox_memory: InboxMemory::default(),
             tasks: TaskTracker::new(),
             appends: TaskTracker::new(),
             stop: CancellationToken::new(),
             abandoned: AtomicBool::new(false),
-            steps,
-            opened,
+            fault_hook: fault_points,
+            incarnation,
             next_producer: AtomicU64::new(0),
-            unwritten_cursors: Arc::default(),
+            cursor_failures: Arc::default(),
         });
-        let (tasks, stop) = (&engine.tasks, engine.stop.child_token());
-        let removal = Removal::start(engine.records.clone(), Arc::clone(&engine.log), tasks, stop, doomed);
-        let inner = Inner {
+        let (tasks, stop) = (&context.tasks, context.stop.child_token());
+        let removal = TopicRemover::start(
+            context.records.clone(),
+            Arc::clone(&context.log),
+            tasks,
+            stop,
+            pending_deletions,
+        );
+        let inner = BrokerInner {
             catalogue,
-            engine,
+            context,
             removal,
-            changing: Mutex::new(()),
-            turn: Arc::new(Semaphore::new(1)),
-            wanted: Mutex::default(),
+            change_lock: Mutex::new(()),
+            change_permit: Arc::new(Semaphore::new(1)),
+            pending_creations: Mutex::default(),
             loaded: RwLock::new(HashMap::new()),
         };
         let inner = Arc::new(inner);
-        let (retention, stop) = (inner.engine.options.retention, inner.engine.stop.child_token());
-        inner.engine.tasks.spawn(retention::look_after(
+        let (retention, stop) = (inner.context.options.retention, inner.context.stop.child_token());
+        inner.context.tasks.spawn(retention::run_maintenance(
             Arc::downgrade(&inner),
             |inner| inner.loaded(None),
             retention,
             stop,
         ));
-        let stop = inner.engine.stop.child_token();
-        inner.engine.tasks.spawn(idle::look_after(Arc::downgrade(&inner), retention.check, stop));
-        let stop = inner.engine.stop.child_token();
-        inner.engine.tasks.spawn(unused::look_after(Arc::downgrade(&inner), Inner::forget_unused, stop));
-        let stop = inner.engine.stop.child_token();
-        inner.engine.tasks.spawn(pace::look_after(Arc::downgrade(&inner), |inner| inner.loaded(None), stop));
-        offload::start(&inner.engine, Arc::downgrade(&inner), Inner::loaded, closed);
+        let stop = inner.context.stop.child_token();
+        inner.context.tasks.spawn(unloaded_maintenance::run_maintenance(
+            Arc::downgrade(&inner),
+            retention.check,
+            stop,
+        ));
+        let stop = inner.context.stop.child_token();
+        inner.context.tasks.spawn(inactive_topics::check_periodically(
+            Arc::downgrade(&inner),
+            BrokerInner::delete_inactive_topics,
+            stop,
+        ));
+        let stop = inner.context.stop.child_token();
+        inner.context.tasks.spawn(rate_meter::sample_periodically(
+            Arc::downgrade(&inner),
+            |inner| inner.loaded(None),
+            stop,
+        ));
+        offload::start(&inner.context, Arc::downgrade(&inner), BrokerInner::loaded, closed);
         Ok(Arc::new(Self { inner }))
     }
 
@@ -243,25 +265,25 @@ impl Broker {
 
     /// Returns the broker's configuration.
     pub fn options(&self) -> &BrokerOptions {
-        &self.inner.engine.options
+        &self.inner.context.options
     }
 
     /// Returns the reason why the store is rejecting writes, or `None` if it accepts them. Does no disk I/O.
     pub fn paused(&self) -> Option<Paused> {
-        self.inner.engine.log.paused()
+        self.inner.context.log.paused()
     }
 
     /// Checks on disk that the store's directory still exists. If it does not, [`paused`](Self::paused)
     /// reports that from then on.
-    pub async fn look_at_store(&self) {
-        let records = self.inner.engine.records.clone();
+    pub async fn check_store_directory(&self) {
+        let records = self.inner.context.records.clone();
         // The check neither panics nor returns a result.
-        let _looked = tokio::task::spawn_blocking(move || records.look()).await;
+        let _result = tokio::task::spawn_blocking(move || records.check_directory()).await;
     }
 
     /// Creates the delivery budget that the consumers of one connection share. Call it once per connection.
-    pub fn share(&self) -> Share {
-        self.inner.engine.budget.share()
+    pub fn connection_budget(&self) -> ConnectionBudget {
+        self.inner.context.budget.connection()
     }
 
     /// Starts a trace of filter decisions. Dispatch never waits for a trace: records that do not fit in its
@@ -269,22 +291,22 @@ impl Broker {
     ///
     /// # Errors
     /// Fails if [`MAX_TRACES`](crate::decisions::MAX_TRACES) traces are already open.
-    pub fn trace(&self, wanted: Wanted) -> Result<Trace, BrokerError> {
-        self.inner.engine.decisions.traces.follow(wanted)
+    pub fn trace(&self, query: TraceQuery) -> Result<Trace, BrokerError> {
+        self.inner.context.decisions.traces.open(query)
     }
 
     /// Creates a decision log for RocketMQ groups. It shares its memory limit and its traces with the
     /// subscriptions.
     pub fn group_decisions(&self) -> crate::decisions::GroupDecisions {
-        crate::decisions::GroupDecisions::new(Arc::clone(&self.inner.engine))
+        crate::decisions::GroupDecisions::new(Arc::clone(&self.inner.context))
     }
 
     pub(crate) fn catalogue(&self) -> &Catalogue {
         &self.inner.catalogue
     }
 
-    pub(crate) fn engine(&self) -> &Engine {
-        &self.inner.engine
+    pub(crate) fn context(&self) -> &BrokerContext {
+        &self.inner.context
     }
 
     pub(crate) fn loaded(&self) -> Vec<Arc<Topic>> {
@@ -294,21 +316,23 @@ impl Broker {
     /// Runs a metadata change on a blocking thread, one change at a time.
     async fn change<T: Send + 'static>(
         &self,
-        change: impl FnOnce(&Inner) -> Result<T, BrokerError> + Send + 'static,
+        change: impl FnOnce(&BrokerInner) -> Result<T, BrokerError> + Send + 'static,
     ) -> Result<T, BrokerError> {
         let inner = Arc::clone(&self.inner);
         // Wait asynchronously: many queued changes would otherwise occupy the blocking threads that disk
         // reads need.
-        let turn = Arc::clone(&inner.turn).acquire_owned().await;
+        let change_permit = Arc::clone(&inner.change_permit).acquire_owned().await;
         let work = move || {
-            let _turn = turn;
-            let _one_at_a_time = inner.changing.lock();
-            if inner.engine.stop.is_cancelled() {
+            let _permit = change_permit;
+            let _guard = inner.change_lock.lock();
+            if inner.context.stop.is_cancelled() {
                 return Err(BrokerError::Closing("the broker is draining".to_owned()));
             }
             change(&inner)
         };
-        tokio::task::spawn_blocking(work).await.map_err(|_panicked| BrokerError::lost("a metadata change"))?
+        tokio::task::spawn_blocking(work)
+            .await
+            .map_err(|_panicked| BrokerError::aborted("a metadata change"))?
     }
 
     /// Returns the tenant names, sorted.
@@ -364,8 +388,8 @@ impl Broker {
         let namespace = namespace.clone();
         self.change(move |inner| {
             inner.catalogue.delete_namespace(&namespace)?;
-            inner.engine.schemas.forget_in(&namespace)?;
-            inner.forget_policies(&PolicyOf::Namespace(namespace))
+            inner.context.schemas.purge_namespace(&namespace)?;
+            inner.delete_policies(&PolicyScope::Namespace(namespace))
         })
         .await
     }
@@ -397,8 +421,8 @@ impl Broker {
         if !self.has_namespace(&name.namespace()) {
             return Err(BrokerError::NamespaceNotFound(name.namespace().to_string()));
         }
-        let may_be_made = create && self.options().auto_create_topics && name.partition().is_none();
-        if may_be_made || self.inner.catalogue.id(name).is_some() {
+        let may_auto_create = create && self.options().auto_create_topics && name.partition().is_none();
+        if may_auto_create || self.inner.catalogue.id(name).is_some() {
             return Ok(None);
         }
         Err(BrokerError::TopicNotFound(name.to_string()))
@@ -466,8 +490,8 @@ impl Broker {
     }
 
     /// Returns the number of deleted topics whose disk space has not been reclaimed yet.
-    pub fn removing(&self) -> usize {
-        self.inner.removal.left()
+    pub fn pending_deletions(&self) -> usize {
+        self.inner.removal.pending()
     }
 
     /// Returns the statistics of a non-partitioned topic or of one partition.
@@ -513,16 +537,16 @@ impl Broker {
     /// Stops accepting entries, closes producers and consumers, and waits until accepted entries are durable
     /// and all cursors are persisted.
     pub async fn drain(&self) {
-        let engine = &self.inner.engine;
-        engine.stop.cancel();
+        let context = &self.inner.context;
+        context.stop.cancel();
         let loaded = std::mem::take(&mut *self.inner.loaded.write());
         for topic in loaded.values() {
-            topic.close(End::Unloaded);
+            topic.close(TopicLifecycle::Unloaded);
         }
-        engine.appends.close();
-        engine.appends.wait().await;
-        engine.tasks.close();
-        engine.tasks.wait().await;
+        context.appends.close();
+        context.appends.wait().await;
+        context.tasks.close();
+        context.tasks.wait().await;
     }
 }
 
@@ -530,15 +554,15 @@ impl Drop for Broker {
     /// Stops the tasks of an undrained broker as a process exit would: acknowledgements whose futures have
     /// not resolved may be lost.
     fn drop(&mut self) {
-        let engine = &self.inner.engine;
-        if !engine.stop.is_cancelled() {
-            engine.abandoned.store(true, Ordering::Release);
-            engine.stop.cancel();
+        let context = &self.inner.context;
+        if !context.stop.is_cancelled() {
+            context.abandoned.store(true, Ordering::Release);
+            context.stop.cancel();
         }
     }
 }
 
-impl Inner {
+impl BrokerInner {
     /// Returns the named topic if it is loaded, or all loaded topics if `name` is `None`.
     fn loaded(&self, name: Option<&TopicName>) -> Vec<Arc<Topic>> {
         let loaded = self.loaded.read();
@@ -562,17 +586,17 @@ impl Inner {
                 return Err(BrokerError::NamespaceNotFound(name.namespace().to_string()));
             }
             None if create && name.partition().is_none() => {
-                self.catalogue.create_for_use(name)?;
+                self.catalogue.auto_create(name)?;
                 self.catalogue.id(name).ok_or_else(|| BrokerError::TopicNotFound(name.to_string()))?
             }
             None => return Err(BrokerError::TopicNotFound(name.to_string())),
         };
-        let topic = Topic::load(&self.engine, name, id)?;
+        let topic = Topic::load(&self.context, name, id)?;
         let mut loaded = self.loaded.write();
         // `drain` takes the loaded topics only once, so it would miss this topic.
-        if self.engine.stop.is_cancelled() {
+        if self.context.stop.is_cancelled() {
             drop(loaded);
-            topic.close(End::Unloaded);
+            topic.close(TopicLifecycle::Unloaded);
             return Err(BrokerError::Closing("the broker is draining".to_owned()));
         }
         loaded.insert(name.clone(), Arc::clone(&topic));
@@ -596,7 +620,7 @@ impl Inner {
             names.iter().filter_map(|name| loaded.get(name).cloned()).collect()
         };
         if !force {
-            let users = topics.iter().map(|topic| topic.users());
+            let users = topics.iter().map(|topic| topic.client_counts());
             let (producers, consumers) = users.fold((0, 0), |all, one| (all.0 + one.0, all.1 + one.1));
             if producers + consumers > 0 {
                 let reason =
@@ -604,47 +628,47 @@ impl Inner {
                 return Err(BrokerError::InUse(reason));
             }
         }
-        let closed: Vec<_> = topics.iter().flat_map(|topic| topic.close(End::Deleting)).collect();
+        let closed: Vec<_> = topics.iter().flat_map(|topic| topic.close(TopicLifecycle::Deleting)).collect();
         let deleted = self.catalogue.delete_topic(base);
-        let end = if deleted.is_ok() { End::Deleted } else { End::Unloaded };
+        let end = if deleted.is_ok() { TopicLifecycle::Deleted } else { TopicLifecycle::Unloaded };
         for topic in &topics {
-            topic.core().end.send_replace(end);
+            topic.core().lifecycle.send_replace(end);
         }
         for subscription in closed {
             if deleted.is_err() {
                 // The topic will be reloaded, and its cursor must include the acknowledgements confirmed to
                 // clients.
-                subscription.wait_until_written();
+                subscription.wait_for_final_write();
             }
-            subscription.forget_cursor();
+            subscription.disable_cursor_writes();
         }
         // Unload even after a failure: a closed topic is unusable and must be reloaded.
         let mut loaded = self.loaded.write();
         for name in &names {
             loaded.remove(name);
         }
-        if let Some(doomed) = deleted? {
-            self.removal.add(doomed);
+        if let Some(pending_deletion) = deleted? {
+            self.removal.add(pending_deletion);
         }
         // After a crash at this point, the next start deletes the schemas and policies.
-        forget_schemas(&self.catalogue, &self.engine.schemas, base)?;
-        self.forget_policies(&PolicyOf::Topic(base.clone()))
+        delete_unshared_schemas(&self.catalogue, &self.context.schemas, base)?;
+        self.delete_policies(&PolicyScope::Topic(base.clone()))
     }
 
-    fn forget_policies(&self, of: &PolicyOf) -> Result<(), BrokerError> {
-        self.engine.offloads.policies.table().forget(of)?;
-        self.engine.policies.forget(of)
+    fn delete_policies(&self, scope: &PolicyScope) -> Result<(), BrokerError> {
+        self.context.offloads.policies.table().delete(scope)?;
+        self.context.policies.delete(scope)
     }
 
     /// Deletes auto-created non-persistent topics that are inactive now and were inactive at the previous
     /// check, whose result is in `before`. Blocks like any metadata change.
-    fn forget_unused(&self, before: &mut BTreeSet<TopicName>) {
-        let unused = |topic: &Arc<Topic>| !topic.is_persistent() && topic.users() == (0, 0);
+    fn delete_inactive_topics(&self, before: &mut BTreeSet<TopicName>) {
+        let unused = |topic: &Arc<Topic>| !topic.is_persistent() && topic.client_counts() == (0, 0);
         let loaded: Vec<Arc<Topic>> = self.loaded.read().values().cloned().collect();
         let now: BTreeSet<TopicName> =
             loaded.into_iter().filter(unused).map(|topic| topic.name().clone()).collect();
-        for name in now.intersection(before).filter(|name| self.catalogue.is_only_in_use(name)) {
-            let _one_at_a_time = self.changing.lock();
+        for name in now.intersection(before).filter(|name| self.catalogue.is_ephemeral(name)) {
+            let _guard = self.change_lock.lock();
             match self.delete(name, false) {
                 Ok(()) => tracing::debug!(topic = %name, "deleted inactive non-persistent topic"),
                 // A client has connected in the meantime.
@@ -655,39 +679,42 @@ impl Inner {
     }
 
     fn put_binding(&self, binding: &Binding) -> Result<(), BrokerError> {
-        let bindings = &self.engine.bindings;
+        let bindings = &self.context.bindings;
         let key = binding_key(&binding.target, binding.subscription.as_deref());
-        let before = bindings
-            .list()
-            .into_iter()
-            .find(|known| known.target == binding.target && known.subscription == binding.subscription);
+        let before = bindings.list().into_iter().find(|existing| {
+            existing.target == binding.target && existing.subscription == binding.subscription
+        });
         bindings.put(binding.clone(), self.catalogue.names())?;
-        let Err(error) = self.engine.records.put(BINDINGS, &key, binding) else { return Ok(()) };
+        let Err(error) = self.context.records.put(BINDINGS, &key, binding) else { return Ok(()) };
         // A binding that could not be persisted must not stay active.
-        let undone = match before {
+        let rollback = match before {
             Some(before) => bindings.restore([before]).into_iter().collect(),
             None => bindings.remove(&binding.target, binding.subscription.as_deref()).map(drop),
         };
-        if let Err(error) = undone {
+        if let Err(error) = rollback {
             tracing::error!(key, %error, "binding is active but was not persisted; set it again");
         }
         Err(error.into())
     }
 
     fn remove_binding(&self, target: &Target, subscription: Option<&str>) -> Result<bool, BrokerError> {
-        let removed = self.engine.bindings.remove(target, subscription)?;
+        let removed = self.context.bindings.remove(target, subscription)?;
         if removed {
-            self.engine.records.delete(BINDINGS, &binding_key(target, subscription))?;
+            self.context.records.delete(BINDINGS, &binding_key(target, subscription))?;
         }
         Ok(removed)
     }
 }
 
 /// Deletes the schemas of a deleted topic, unless a topic of the same name in the other domain shares them.
-fn forget_schemas(catalogue: &Catalogue, schemas: &Schemas, topic: &TopicName) -> Result<(), BrokerError> {
-    match catalogue.has_name(topic.without_domain()) {
+fn delete_unshared_schemas(
+    catalogue: &Catalogue,
+    schemas: &SchemaRegistry,
+    topic: &TopicName,
+) -> Result<(), BrokerError> {
+    match catalogue.exists_in_any_domain(topic.without_domain()) {
         true => Ok(()),
-        false => schemas.forget(topic),
+        false => schemas.purge(topic),
     }
 }
 
@@ -696,7 +723,7 @@ fn restore_bindings(records: &Records, bindings: &Bindings) -> Result<(), Broker
     for (key, restored) in keys.into_iter().zip(bindings.restore(stored)) {
         match restored {
             Ok(()) => {}
-            Err(BindingError::FixedByFile { .. }) => {
+            Err(BindingError::DefinedInFile { .. }) => {
                 tracing::info!(key, "dropped stored binding because the configuration file overrides it");
                 records.delete(BINDINGS, &key)?;
             }

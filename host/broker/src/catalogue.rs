@@ -30,7 +30,7 @@ const NAMESPACES: &str = "namespaces";
 const TOPICS: &str = "topics";
 /// Table of deleted topics whose entries are not removed yet. The key is the name and the first id, because
 /// another topic of the same name may be deleted in the meantime.
-const DOOMED: &str = "doomed-topics";
+const PENDING_DELETIONS: &str = "doomed-topics";
 
 /// Metadata of a base topic, as shown by listings and REST.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ struct TopicRecord {
     /// Whether this is an auto-created non-persistent topic. Such a topic is not stored, and is deleted when
     /// inactive.
     #[serde(skip)]
-    only_in_use: bool,
+    is_ephemeral: bool,
 }
 
 impl TopicRecord {
@@ -67,16 +67,16 @@ impl TopicRecord {
 
 /// The stored record of a tenant or namespace. It is an empty object, so that fields can be added.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-struct Nothing {}
+struct EmptyRecord {}
 
 #[derive(Default)]
-struct Table {
+struct CatalogueTable {
     tenants: BTreeMap<String, BTreeMap<NamespaceName, BTreeMap<TopicName, TopicRecord>>>,
 }
 
 /// A deleted topic whose data has not been removed yet.
 #[derive(Clone, Debug)]
-pub(crate) struct Doomed {
+pub(crate) struct PendingDeletion {
     /// Key of the record in `PENDING_DELETIONS`.
     key: String,
     /// Base name of the topic.
@@ -87,20 +87,20 @@ pub(crate) struct Doomed {
 
 /// Deletes a topic's record durably. The record is atomically replaced by a pending deletion, so a crash
 /// cannot leave the topic half deleted.
-pub(crate) fn doom(
+pub(crate) fn mark_deleted(
     records: &Records,
     (table, name): (&str, &str),
     ids: Vec<TopicId>,
-) -> Result<Doomed, BrokerError> {
+) -> Result<PendingDeletion, BrokerError> {
     // Ids are never reused, so the key is unique.
     let key = format!("{name} {}", ids.first().map_or(0, |id| id.0));
-    records.replace((table, name), (DOOMED, &key), &ids)?;
-    Ok(Doomed { key, name: name.to_owned(), ids })
+    records.replace((table, name), (PENDING_DELETIONS, &key), &ids)?;
+    Ok(PendingDeletion { key, name: name.to_owned(), ids })
 }
 
 /// Deletes the record of a pending deletion after the topic's data has been removed.
-pub(crate) fn forget_doomed(records: &Records, doomed: &Doomed) -> Result<(), BrokerError> {
-    Ok(records.delete(DOOMED, &doomed.key)?)
+pub(crate) fn complete_deletion(records: &Records, deletion: &PendingDeletion) -> Result<(), BrokerError> {
+    Ok(records.delete(PENDING_DELETIONS, &deletion.key)?)
 }
 
 pub(crate) struct Catalogue {
@@ -108,13 +108,13 @@ pub(crate) struct Catalogue {
     index: Arc<Index>,
     max_partitions: u32,
     /// Held briefly, never across disk I/O.
-    table: RwLock<Table>,
+    table: RwLock<CatalogueTable>,
     /// Next id for an ephemeral topic.
-    next_unwritten: AtomicU64,
+    next_ephemeral_id: AtomicU64,
 }
 
 /// First id for ephemeral topics. The store's ids never reach it.
-const FIRST_UNWRITTEN: u64 = 1 << 63;
+const FIRST_EPHEMERAL_ID: u64 = 1 << 63;
 
 impl Catalogue {
     /// Loads the catalogue and the pending deletions.
@@ -123,34 +123,35 @@ impl Catalogue {
         log: &dyn EntryLog,
         index: Arc<Index>,
         max_partitions: u32,
-    ) -> Result<(Self, Vec<Doomed>), BrokerError> {
-        let mut doomed = Vec::new();
-        for (key, ids) in records.scan::<Vec<TopicId>>(DOOMED, "")? {
+    ) -> Result<(Self, Vec<PendingDeletion>), BrokerError> {
+        let mut deletions = Vec::new();
+        for (key, ids) in records.scan::<Vec<TopicId>>(PENDING_DELETIONS, "")? {
             let name = key.split(' ').next().unwrap_or_default().to_owned();
             tracing::info!(topic = name, "resuming data removal of deleted topic");
-            doomed.push(Doomed { key, name, ids });
+            deletions.push(PendingDeletion { key, name, ids });
         }
-        let known: BTreeSet<TopicId> = doomed.iter().flat_map(|doomed| &doomed.ids).copied().collect();
-        let ids: Vec<TopicId> = log.forgotten()?.into_iter().filter(|id| !known.contains(id)).collect();
+        let known: BTreeSet<TopicId> =
+            deletions.iter().flat_map(|deletions| &deletions.ids).copied().collect();
+        let ids: Vec<TopicId> = log.marked_deleted()?.into_iter().filter(|id| !known.contains(id)).collect();
         if !ids.is_empty() {
-            doomed.push(Doomed { key: String::new(), name: String::new(), ids });
+            deletions.push(PendingDeletion { key: String::new(), name: String::new(), ids });
         }
-        let mut table = Table::default();
-        for (tenant, Nothing {}) in records.scan(TENANTS, "")? {
+        let mut table = CatalogueTable::default();
+        for (tenant, EmptyRecord {}) in records.scan(TENANTS, "")? {
             table.tenants.entry(tenant).or_default();
         }
-        for (namespace, Nothing {}) in records.scan(NAMESPACES, "")? {
+        for (namespace, EmptyRecord {}) in records.scan(NAMESPACES, "")? {
             let namespace = NamespaceName::new(&namespace)?;
             let tenant = table.tenants.entry(namespace.tenant().to_owned()).or_default();
             tenant.entry(namespace).or_default();
         }
         table.read(&records, &index)?;
-        let (table, next_unwritten) = (RwLock::new(table), AtomicU64::new(FIRST_UNWRITTEN));
-        Ok((Self { records, index, max_partitions, table, next_unwritten }, doomed))
+        let (table, next_ephemeral_id) = (RwLock::new(table), AtomicU64::new(FIRST_EPHEMERAL_ID));
+        Ok((Self { records, index, max_partitions, table, next_ephemeral_id }, deletions))
     }
 
     /// Returns whether a topic or namespace with this full name exists.
-    pub(crate) fn has(&self, name: &str) -> bool {
+    pub(crate) fn exists(&self, name: &str) -> bool {
         let table = self.table.read();
         match name.contains("://") {
             true => TopicName::new(name).is_ok_and(|topic| table.topic(&topic).is_some()),
@@ -159,10 +160,10 @@ impl Catalogue {
     }
 
     /// Returns whether a topic with this name, given without a domain, exists in either domain.
-    pub(crate) fn has_name(&self, name: &str) -> bool {
+    pub(crate) fn exists_in_any_domain(&self, name: &str) -> bool {
         [Domain::Persistent, Domain::NonPersistent]
             .iter()
-            .any(|domain| self.has(&format!("{}://{name}", domain.as_str())))
+            .any(|domain| self.exists(&format!("{}://{name}", domain.as_str())))
     }
 
     // ---- tenants and namespaces
@@ -177,7 +178,7 @@ impl Catalogue {
         if self.table.read().tenants.contains_key(tenant) {
             return Err(BrokerError::AlreadyExists(format!("tenant {tenant}")));
         }
-        self.records.put(TENANTS, tenant, &Nothing {})?;
+        self.records.put(TENANTS, tenant, &EmptyRecord {})?;
         self.table.write().tenants.entry(tenant.to_owned()).or_default();
         Ok(())
     }
@@ -215,7 +216,7 @@ impl Catalogue {
             }
             Some(_) => {}
         }
-        self.records.put(NAMESPACES, namespace.as_str(), &Nothing {})?;
+        self.records.put(NAMESPACES, namespace.as_str(), &EmptyRecord {})?;
         if let Some(tenant) = self.table.write().tenants.get_mut(namespace.tenant()) {
             tenant.entry(namespace.clone()).or_default();
         }
@@ -258,7 +259,7 @@ impl Catalogue {
     }
 
     /// Returns the topics and partitions with these ids. Scans all topics.
-    pub(crate) fn of_ids(&self, ids: &HashSet<TopicId>) -> Vec<(TopicName, TopicId)> {
+    pub(crate) fn topics_with_ids(&self, ids: &HashSet<TopicId>) -> Vec<(TopicName, TopicId)> {
         let mut found = Vec::new();
         let table = self.table.read();
         for (name, record) in table.tenants.values().flat_map(BTreeMap::values).flatten() {
@@ -313,29 +314,29 @@ impl Catalogue {
                 partitioned,
                 properties: properties.into(),
                 created_at: now(),
-                only_in_use: false,
+                is_ephemeral: false,
             },
         )
     }
 
     /// Auto-creates a topic.
-    pub(crate) fn create_for_use(&self, name: &TopicName) -> Result<(), BrokerError> {
+    pub(crate) fn auto_create(&self, name: &TopicName) -> Result<(), BrokerError> {
         if name.domain() == Domain::Persistent {
             return self.create_topic(name, None, BTreeMap::new());
         }
         self.check_new(name)?;
-        let ids = [TopicId(self.next_unwritten.fetch_add(1, Ordering::Relaxed))].into();
+        let ids = [TopicId(self.next_ephemeral_id.fetch_add(1, Ordering::Relaxed))].into();
         let properties = Properties::default();
-        self.show(
+        self.insert_in_memory(
             name,
-            TopicRecord { ids, partitioned: false, properties, created_at: now(), only_in_use: true },
+            TopicRecord { ids, partitioned: false, properties, created_at: now(), is_ephemeral: true },
         );
         Ok(())
     }
 
     /// Auto-creates persistent topics in one write, skipping those that exist or cannot be created.
     /// Non-persistent topics need no write and are created individually.
-    pub(crate) fn create_all_for_use(
+    pub(crate) fn auto_create_all(
         &self,
         names: impl IntoIterator<Item = TopicName>,
     ) -> Result<(), BrokerError> {
@@ -352,11 +353,11 @@ impl Catalogue {
             ids: [id].into(),
             partitioned: false,
             properties: Properties::default(),
-            only_in_use: false,
+            is_ephemeral: false,
         };
         let rows = names.iter().zip(&ids).map(|(name, id)| (name.as_str().to_owned(), record(*id)));
         self.records.put_all(TOPICS, rows)?;
-        names.iter().zip(ids).for_each(|(name, id)| self.show(name, record(id)));
+        names.iter().zip(ids).for_each(|(name, id)| self.insert_in_memory(name, record(id)));
         Ok(())
     }
 
@@ -366,8 +367,8 @@ impl Catalogue {
     }
 
     /// Returns whether a topic is an auto-created non-persistent topic.
-    pub(crate) fn is_only_in_use(&self, name: &TopicName) -> bool {
-        self.table.read().topic(name).is_some_and(|record| record.only_in_use)
+    pub(crate) fn is_ephemeral(&self, name: &TopicName) -> bool {
+        self.table.read().topic(name).is_some_and(|record| record.is_ephemeral)
     }
 
     fn check_new(&self, name: &TopicName) -> Result<(), BrokerError> {
@@ -415,24 +416,24 @@ impl Catalogue {
 
     pub(crate) fn update_partitions(&self, base: &TopicName, partitions: u32) -> Result<(), BrokerError> {
         let record = self.record(base)?;
-        let Some(now) = record.partitions() else {
+        let Some(current) = record.partitions() else {
             return Err(BrokerError::NotAllowed(format!("Topic {base} is not the partitioned topic.")));
         };
         self.check_partitions(base, Some(partitions))?;
-        if partitions < now {
-            let reason = format!("cannot reduce the partition count of topic {base} below {now}");
+        if partitions < current {
+            let reason = format!("cannot reduce the partition count of topic {base} below {current}");
             return Err(BrokerError::Invalid(reason));
         }
         let mut ids = record.ids.into_vec();
-        ids.extend(self.records.new_topic_ids(partitions - now)?);
+        ids.extend(self.records.new_topic_ids(partitions - current)?);
         self.put(base, TopicRecord { ids: ids.into(), ..record })
     }
 
     /// Deletes a topic durably; see [`mark_deleted`]. A non-persistent topic leaves no data to remove.
-    pub(crate) fn delete_topic(&self, base: &TopicName) -> Result<Option<Doomed>, BrokerError> {
-        let TopicRecord { ids, only_in_use, .. } = self.record(base)?;
-        let doomed = match base.domain() {
-            Domain::Persistent => Some(doom(&self.records, (TOPICS, base.as_str()), ids.into_vec())?),
+    pub(crate) fn delete_topic(&self, base: &TopicName) -> Result<Option<PendingDeletion>, BrokerError> {
+        let TopicRecord { ids, is_ephemeral: only_in_use, .. } = self.record(base)?;
+        let deletion = match base.domain() {
+            Domain::Persistent => Some(mark_deleted(&self.records, (TOPICS, base.as_str()), ids.into_vec())?),
             Domain::NonPersistent if only_in_use => None,
             Domain::NonPersistent => {
                 self.records.delete(TOPICS, base.as_str())?;
@@ -443,7 +444,7 @@ impl Catalogue {
             topics.remove(base);
         }
         self.index.remove(base);
-        Ok(doomed)
+        Ok(deletion)
     }
 
     fn record(&self, base: &TopicName) -> Result<TopicRecord, BrokerError> {
@@ -453,11 +454,11 @@ impl Catalogue {
 
     fn put(&self, base: &TopicName, record: TopicRecord) -> Result<(), BrokerError> {
         self.records.put(TOPICS, base.as_str(), &record)?;
-        self.show(base, TopicRecord { only_in_use: false, ..record });
+        self.insert_in_memory(base, TopicRecord { is_ephemeral: false, ..record });
         Ok(())
     }
 
-    fn show(&self, base: &TopicName, record: TopicRecord) {
+    fn insert_in_memory(&self, base: &TopicName, record: TopicRecord) {
         let (partitions, properties) = (record.partitions(), record.properties.clone());
         if let Some(topics) = self.table.write().topics_mut(&base.namespace()) {
             topics.insert(base.clone(), record);
@@ -467,34 +468,36 @@ impl Catalogue {
     }
 }
 
-impl Table {
+impl CatalogueTable {
     /// Loads all topics in name order. This thread reads the records while a second thread fills the index
     /// and the table, which takes about as long.
     fn read(&mut self, records: &Records, index: &Index) -> Result<(), BrokerError> {
         /// Topics per batch sent to the second thread, and the capacity of the channel in batches.
-        const PART: usize = 4096;
-        const WAITING: usize = 16;
+        const BATCH_SIZE: usize = 4096;
+        const MAX_QUEUED_BATCHES: usize = 16;
         std::thread::scope(|scope| {
-            let (sender, parts) = std::sync::mpsc::sync_channel::<Vec<(TopicName, TopicRecord)>>(WAITING);
+            let (sender, batches) =
+                std::sync::mpsc::sync_channel::<Vec<(TopicName, TopicRecord)>>(MAX_QUEUED_BATCHES);
             scope.spawn(move || {
                 let mut topics = Vec::new();
-                index.load(parts.into_iter().flatten().map(|(name, record)| {
-                    let seen = (name.clone(), record.partitions(), record.properties.clone());
+                index.load(batches.into_iter().flatten().map(|(name, record)| {
+                    let index_entry = (name.clone(), record.partitions(), record.properties.clone());
                     topics.push((name, record));
-                    seen
+                    index_entry
                 }));
                 self.fill(topics);
             });
-            let mut part = Vec::with_capacity(PART);
+            let mut batch = Vec::with_capacity(BATCH_SIZE);
             records.visit(TOPICS, "", |name, record| {
-                part.push((TopicName::new(name)?, record));
-                if part.len() == PART {
+                batch.push((TopicName::new(name)?, record));
+                if batch.len() == BATCH_SIZE {
                     // The receiver ends early only by a panic, which the scope propagates.
-                    let _panicked = sender.send(std::mem::replace(&mut part, Vec::with_capacity(PART)));
+                    let _panicked =
+                        sender.send(std::mem::replace(&mut batch, Vec::with_capacity(BATCH_SIZE)));
                 }
                 Ok::<_, BrokerError>(())
             })?;
-            let _panicked = sender.send(part);
+            let _panicked = sender.send(batch);
             Ok(())
         })
     }
@@ -503,11 +506,11 @@ impl Table {
     fn fill(&mut self, topics: Vec<(TopicName, TopicRecord)>) {
         let mut topics = topics.into_iter().peekable();
         while let Some(namespace) = topics.peek().map(|(name, _)| name.namespace()) {
-            let of_it = std::iter::from_fn(|| topics.next_if(|(name, _)| name.is_in(&namespace)));
-            let mut of_it: BTreeMap<_, _> = of_it.collect();
+            let in_namespace = std::iter::from_fn(|| topics.next_if(|(name, _)| name.is_in(&namespace)));
+            let mut in_namespace: BTreeMap<_, _> = in_namespace.collect();
             let tenant = self.tenants.entry(namespace.tenant().to_owned()).or_default();
             // A namespace with topics in both domains appears in two runs.
-            tenant.entry(namespace).or_default().append(&mut of_it);
+            tenant.entry(namespace).or_default().append(&mut in_namespace);
         }
     }
 
@@ -534,13 +537,13 @@ fn check_properties(properties: &BTreeMap<String, String>) -> Result<(), BrokerE
 
 /// Checks properties against the count and size limits. `owner_kind` names their owner in the error.
 pub(crate) fn check_properties_of(
-    whose: &str,
+    owner_kind: &str,
     properties: &BTreeMap<String, String>,
 ) -> Result<(), BrokerError> {
     let bytes: usize = properties.iter().map(|(key, value)| key.len() + value.len()).sum();
     if properties.len() > MAX_PROPERTIES || bytes > MAX_PROPERTIES_BYTES {
         return Err(BrokerError::Invalid(format!(
-            "{whose} properties are limited to {MAX_PROPERTIES} entries and {MAX_PROPERTIES_BYTES} \
+            "{owner_kind} properties are limited to {MAX_PROPERTIES} entries and {MAX_PROPERTIES_BYTES} \
                  bytes in total, but got {} entries and {bytes} bytes",
             properties.len()
         )));

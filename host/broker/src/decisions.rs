@@ -18,11 +18,11 @@ use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use weir_filter::{Failure, FilterVersion, Outcome};
-use weir_store::{MessagePlace, Position};
+use weir_store::{MessagePosition, Position};
 
 pub use self::groups::{GroupBatch, GroupDecisions};
 pub(crate) use self::traces::Traces;
-pub use self::traces::{MAX_TRACES, Trace, Traced, Wanted};
+pub use self::traces::{MAX_TRACES, Trace, TraceQuery, TraceRecord};
 use crate::subscription::{Indexes, millis};
 
 /// Memory limit for the logs of all subscriptions. It holds about 30 million messages if a tenth of them are
@@ -86,38 +86,38 @@ pub struct Decision {
     pub outcome: OutcomeKind,
     /// Index in `filters` of the filter that decided, or of the one that failed if the message was delivered
     /// anyway. `None` if all filters accepted or none could be called.
-    pub by: Option<usize>,
+    pub decided_by: Option<usize>,
     /// The reason why the evaluation failed.
     pub reason: Option<String>,
 }
 
 impl Decision {
     /// Returns each filter's verdict: `accepted`, `rejected`, `rescheduled`, `failed` or `not-asked`.
-    pub fn said(&self) -> impl Iterator<Item = (&FilterVersion, &'static str)> {
-        let word = |nth| match (self.by, self.outcome) {
+    pub fn verdicts(&self) -> impl Iterator<Item = (&FilterVersion, &'static str)> {
+        let verdict = |i| match (self.decided_by, self.outcome) {
             (None, OutcomeKind::Accepted) => "accepted",
             (None, _) => "not-asked",
-            (Some(by), _) if nth < by => "accepted",
-            (Some(by), OutcomeKind::Delivered) if nth > by => "accepted",
-            (Some(by), _) if nth > by => "not-asked",
+            (Some(decided_by), _) if i < decided_by => "accepted",
+            (Some(decided_by), OutcomeKind::Delivered) if i > decided_by => "accepted",
+            (Some(decided_by), _) if i > decided_by => "not-asked",
             (Some(_), OutcomeKind::Rejected) => "rejected",
             (Some(_), OutcomeKind::Rescheduled) => "rescheduled",
             (Some(_), _) => "failed",
         };
-        self.filters.iter().enumerate().map(move |(nth, filter)| (filter, word(nth)))
+        self.filters.iter().enumerate().map(move |(i, filter)| (filter, verdict(i)))
     }
 }
 
 /// Entries that were evaluated consecutively.
 #[derive(Debug)]
-enum Run {
+enum EntryRun {
     /// Consecutive complete entries of one ledger, each with the same number of messages.
     Whole { first: Position, entries: u32, messages: u32 },
     /// Some messages of one entry.
     Part { position: Position, indexes: Arc<[u32]> },
 }
 
-impl Run {
+impl EntryRun {
     fn rows(&self) -> u32 {
         match self {
             Self::Whole { entries, messages, .. } => entries.saturating_mul(*messages),
@@ -126,28 +126,28 @@ impl Run {
     }
 
     /// Returns the messages in order, each with whether it is part of a batch.
-    fn places(&self) -> Box<dyn Iterator<Item = (MessagePlace, bool)> + '_> {
+    fn messages(&self) -> Box<dyn Iterator<Item = (MessagePosition, bool)> + '_> {
         match self {
             Self::Whole { first, entries, messages } => {
-                Box::new((0..u64::from(*entries)).flat_map(move |nth| {
-                    let position = Position { entry: first.entry + nth, ..*first };
-                    (0..*messages).map(move |index| (MessagePlace { position, index }, *messages > 1))
+                Box::new((0..u64::from(*entries)).flat_map(move |i| {
+                    let position = Position { entry: first.entry + i, ..*first };
+                    (0..*messages).map(move |index| (MessagePosition { position, index }, *messages > 1))
                 }))
             }
             Self::Part { position, indexes } => Box::new(
-                indexes.iter().map(|index| (MessagePlace { position: *position, index: *index }, true)),
+                indexes.iter().map(|index| (MessagePosition { position: *position, index: *index }, true)),
             ),
         }
     }
 
     /// Returns a message's row within the run.
-    fn row_of(&self, MessagePlace { position, index }: MessagePlace) -> Option<u32> {
+    fn row_of(&self, MessagePosition { position, index }: MessagePosition) -> Option<u32> {
         match self {
             Self::Whole { first, entries, messages } => {
-                let nth =
+                let i =
                     position.entry.checked_sub(first.entry).filter(|_| position.ledger == first.ledger)?;
-                let nth = u32::try_from(nth).ok().filter(|nth| nth < entries && index < *messages)?;
-                Some(nth * messages + index)
+                let i = u32::try_from(i).ok().filter(|i| i < entries && index < *messages)?;
+                Some(i * messages + index)
             }
             Self::Part { position: at, indexes } if *at == position => {
                 indexes.binary_search(&index).ok().and_then(|row| u32::try_from(row).ok())
@@ -159,20 +159,20 @@ impl Run {
 
 /// Consecutive messages with the same outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Same {
+struct OutcomeRun {
     /// The [`OutcomeKind`] in the low three bits and the index of the deciding filter above them. A chain has
     /// at most 32 filters.
     code: u8,
     /// Number of messages after the first.
-    more: u8,
+    repeats: u8,
 }
 
 const KIND_BITS: u32 = 3;
 
 /// One message of a [`BatchRecord`].
-struct Judged {
+struct RecordedMessage {
     row: u32,
-    place: MessagePlace,
+    location: MessagePosition,
     is_batched: bool,
     /// See [`OutcomeRun`].
     code: u8,
@@ -180,11 +180,11 @@ struct Judged {
 
 /// The decisions about the messages of one batch.
 #[derive(Debug)]
-pub(crate) struct Page {
+pub(crate) struct BatchRecord {
     at: u64,
     filters: Arc<[FilterVersion]>,
-    runs: Vec<Run>,
-    outcomes: Vec<Same>,
+    runs: Vec<EntryRun>,
+    outcomes: Vec<OutcomeRun>,
     failures: Vec<(u32, Arc<Failure>)>,
     /// The reason why the entry could not be decoded. If set, no message was evaluated and the reason applies
     /// to all of them.
@@ -192,7 +192,7 @@ pub(crate) struct Page {
     rows: u32,
 }
 
-impl Page {
+impl BatchRecord {
     pub(crate) fn new(filters: &Arc<[FilterVersion]>) -> Self {
         Self {
             at: millis(SystemTime::now()),
@@ -214,10 +214,10 @@ impl Page {
         outcome: OutcomeKind,
         reason: Arc<str>,
     ) -> Self {
-        let mut page = Self { unreadable: Some(reason), ..Self::new(filters) };
-        page.entry(position, wanted, messages);
-        (0..messages).for_each(|_| page.put(outcome, 0));
-        page
+        let mut record = Self { unreadable: Some(reason), ..Self::new(filters) };
+        record.push_entry(position, wanted, messages);
+        (0..messages).for_each(|_| record.push_code(outcome, 0));
+        record
     }
 
     /// Returns whether the record has no messages.
@@ -226,9 +226,9 @@ impl Page {
     }
 
     /// Adds an entry, or some of its messages. Their outcomes must be pushed next.
-    pub(crate) fn entry(&mut self, position: Position, shape: &Indexes, messages: u32) {
-        let Indexes::These(indexes) = shape else {
-            if let Some(Run::Whole { first, entries, messages: each }) = self.runs.last_mut()
+    pub(crate) fn push_entry(&mut self, position: Position, selected: &Indexes, messages: u32) {
+        let Indexes::Only(indexes) = selected else {
+            if let Some(EntryRun::Whole { first, entries, messages: each }) = self.runs.last_mut()
                 && *each == messages
                 && first.ledger == position.ledger
                 && first.entry.checked_add(u64::from(*entries)) == Some(position.entry)
@@ -236,51 +236,51 @@ impl Page {
                 *entries += 1;
                 return;
             }
-            return self.runs.push(Run::Whole { first: position, entries: 1, messages });
+            return self.runs.push(EntryRun::Whole { first: position, entries: 1, messages });
         };
-        self.runs.push(Run::Part { position, indexes: Arc::clone(indexes) });
+        self.runs.push(EntryRun::Part { position, indexes: Arc::clone(indexes) });
     }
 
     /// Adds the outcome of the next message. `decided_by` is the index of the deciding filter.
-    pub(crate) fn outcome(&mut self, outcome: &Outcome, by: u8) {
+    pub(crate) fn outcome(&mut self, outcome: &Outcome, decided_by: u8) {
         let (kind, failure) = OutcomeKind::of(outcome);
         self.failures.extend(failure.map(|failure| (self.rows, Arc::clone(failure))));
-        self.put(kind, by);
+        self.push_code(kind, decided_by);
     }
 
-    fn put(&mut self, kind: OutcomeKind, by: u8) {
-        let code = kind as u8 | by << KIND_BITS;
+    fn push_code(&mut self, kind: OutcomeKind, decided_by: u8) {
+        let code = kind as u8 | decided_by << KIND_BITS;
         match self.outcomes.last_mut() {
-            Some(same) if same.code == code && same.more < u8::MAX => same.more += 1,
-            _ => self.outcomes.push(Same { code, more: 0 }),
+            Some(run) if run.code == code && run.repeats < u8::MAX => run.repeats += 1,
+            _ => self.outcomes.push(OutcomeRun { code, repeats: 0 }),
         }
         self.rows += 1;
     }
 
     fn is_accepted(&self) -> bool {
-        self.outcomes.iter().all(|same| same.code == OutcomeKind::Accepted as u8)
+        self.outcomes.iter().all(|run| run.code == OutcomeKind::Accepted as u8)
     }
 
     /// Returns the approximate memory use in bytes.
     fn bytes(&self) -> usize {
         let parts = self.runs.iter().map(|run| match run {
-            Run::Whole { .. } => 0,
-            Run::Part { indexes, .. } => size_of_val(&**indexes),
+            EntryRun::Whole { .. } => 0,
+            EntryRun::Part { indexes, .. } => size_of_val(&**indexes),
         });
         size_of::<Self>()
-            + self.runs.capacity() * size_of::<Run>()
+            + self.runs.capacity() * size_of::<EntryRun>()
             + parts.sum::<usize>()
-            + self.outcomes.capacity() * size_of::<Same>()
+            + self.outcomes.capacity() * size_of::<OutcomeRun>()
             + self.failures.capacity() * size_of::<(u32, Arc<Failure>)>()
             + self.failures.iter().map(|(_, failure)| bytes_of(failure)).sum::<usize>()
             + self.unreadable.as_ref().map_or(0, |reason| reason.len())
     }
 
     /// Returns the decision about a message, if the record contains it.
-    pub(crate) fn find(&self, place: MessagePlace) -> Option<Decision> {
+    pub(crate) fn find(&self, location: MessagePosition) -> Option<Decision> {
         let mut before = 0;
         let row = self.runs.iter().find_map(|run| {
-            let row = run.row_of(place).map(|row| before + row);
+            let row = run.row_of(location).map(|row| before + row);
             before += run.rows();
             row
         });
@@ -288,30 +288,36 @@ impl Page {
     }
 
     /// Returns the messages in evaluation order.
-    fn all(&self) -> impl Iterator<Item = Judged> {
+    fn messages(&self) -> impl Iterator<Item = RecordedMessage> {
         let codes = self.outcomes.iter();
-        let codes = codes.flat_map(|same| std::iter::repeat_n(same.code, usize::from(same.more) + 1));
-        let judged = (0..).zip(self.runs.iter().flat_map(Run::places)).zip(codes);
-        judged.map(|((row, (place, is_batched)), code)| Judged { row, place, is_batched, code })
+        let codes = codes.flat_map(|run| std::iter::repeat_n(run.code, usize::from(run.repeats) + 1));
+        let messages = (0..).zip(self.runs.iter().flat_map(EntryRun::messages)).zip(codes);
+        messages.map(|((row, (location, is_batched)), code)| RecordedMessage {
+            row,
+            location,
+            is_batched,
+            code,
+        })
     }
 
     fn decision(&self, row: u32) -> Option<Decision> {
-        let mut left = row;
-        let same = self.outcomes.iter().find(|same| match left.checked_sub(u32::from(same.more) + 1) {
-            Some(rest) => {
-                left = rest;
-                false
-            }
-            None => true,
-        })?;
-        Some(self.decided(row, same.code))
+        let mut remaining = row;
+        let run =
+            self.outcomes.iter().find(|run| match remaining.checked_sub(u32::from(run.repeats) + 1) {
+                Some(rest) => {
+                    remaining = rest;
+                    false
+                }
+                None => true,
+            })?;
+        Some(self.decode_decision(row, run.code))
     }
 
-    fn decided(&self, row: u32, code: u8) -> Decision {
+    fn decode_decision(&self, row: u32, code: u8) -> Decision {
         let outcome = OutcomeKind::ALL[usize::from(code & ((1 << KIND_BITS) - 1))];
         let failure = self.failures.binary_search_by_key(&row, |(of, _)| *of).ok();
         let failure = failure.map(|at| &self.failures[at].1);
-        let by = match (outcome, failure) {
+        let decided_by = match (outcome, failure) {
             _ if self.unreadable.is_some() => None,
             (OutcomeKind::Accepted, _) => None,
             (OutcomeKind::Delivered, Some(failure)) => {
@@ -322,144 +328,146 @@ impl Page {
         let unreadable = self.unreadable.as_ref().map(ToString::to_string);
         let reason = unreadable.or_else(|| failure.map(ToString::to_string));
         let (at, filters) = (self.at, Arc::clone(&self.filters));
-        Decision { at, filters, outcome, by, reason }
+        Decision { at, filters, outcome, decided_by, reason }
     }
 }
 
 fn bytes_of(failure: &Failure) -> usize {
     size_of::<Failure>()
         + match failure {
-            Failure::Broke { broke, .. } | Failure::Resting { broke, .. } => broke.reason.len(),
+            Failure::Failed { cause: broke, .. } | Failure::CircuitOpen { cause: broke, .. } => {
+                broke.reason.len()
+            }
             _ => 0,
         }
 }
 
 /// The decision log of one subscription.
-pub(crate) struct Book {
-    pages: Mutex<Pages>,
+pub(crate) struct DecisionLog {
+    records: Mutex<LogRecords>,
     /// Bytes used by all logs.
     total: Arc<AtomicUsize>,
 }
 
 #[derive(Default)]
-struct Pages {
+struct LogRecords {
     /// Batches with at least one message that was not accepted, oldest first.
-    others: VecDeque<Page>,
+    others: VecDeque<BatchRecord>,
     /// Fully accepted batches, oldest first.
-    accepted: VecDeque<Page>,
+    accepted: VecDeque<BatchRecord>,
     bytes: usize,
 }
 
-impl Book {
+impl DecisionLog {
     /// Returns up to `limit` decisions about a message, newest first.
-    pub(crate) fn find(&self, place: MessagePlace, most: usize) -> Vec<Decision> {
-        let pages = self.pages.lock();
-        let mut found: Vec<Decision> = [&pages.others, &pages.accepted]
+    pub(crate) fn find(&self, location: MessagePosition, limit: usize) -> Vec<Decision> {
+        let records = self.records.lock();
+        let mut found: Vec<Decision> = [&records.others, &records.accepted]
             .into_iter()
-            .flat_map(|pages| pages.iter().rev().filter_map(|page| page.find(place)).take(most))
+            .flat_map(|records| records.iter().rev().filter_map(|record| record.find(location)).take(limit))
             .collect();
-        drop(pages);
+        drop(records);
         found.sort_by_key(|decision| std::cmp::Reverse(decision.at));
-        found.truncate(most);
+        found.truncate(limit);
         found
     }
 
     /// Returns the time of the oldest retained decision, in milliseconds since the Unix epoch.
-    pub(crate) fn since(&self) -> Option<u64> {
-        let pages = self.pages.lock();
-        [&pages.others, &pages.accepted].into_iter().filter_map(|pages| Some(pages.front()?.at)).min()
+    pub(crate) fn oldest_time(&self) -> Option<u64> {
+        let records = self.records.lock();
+        [&records.others, &records.accepted].into_iter().filter_map(|records| Some(records.front()?.at)).min()
     }
 
     fn bytes(&self) -> usize {
-        self.pages.lock().bytes
+        self.records.lock().bytes
     }
 
     /// Evicts records until the log uses at most `limit` bytes.
-    fn cut_to(&self, most: usize) {
-        let mut pages = self.pages.lock();
-        let before = pages.bytes;
-        while pages.bytes > most {
-            let oldest = pages.accepted.pop_front().or_else(|| pages.others.pop_front());
-            pages.bytes = oldest.map_or(0, |page| pages.bytes.saturating_sub(page.bytes()));
+    fn evict_to(&self, limit: usize) {
+        let mut records = self.records.lock();
+        let before = records.bytes;
+        while records.bytes > limit {
+            let oldest = records.accepted.pop_front().or_else(|| records.others.pop_front());
+            records.bytes = oldest.map_or(0, |record| records.bytes.saturating_sub(record.bytes()));
         }
-        self.total.fetch_sub(before - pages.bytes, Ordering::Relaxed);
+        self.total.fetch_sub(before - records.bytes, Ordering::Relaxed);
     }
 }
 
-impl Drop for Book {
+impl Drop for DecisionLog {
     fn drop(&mut self) {
-        self.total.fetch_sub(self.pages.get_mut().bytes, Ordering::Relaxed);
+        self.total.fetch_sub(self.records.get_mut().bytes, Ordering::Relaxed);
     }
 }
 
 /// The decision logs of all subscriptions.
-pub(crate) struct Decisions {
-    most: usize,
+pub(crate) struct DecisionLogs {
+    limit: usize,
     total: Arc<AtomicUsize>,
     /// Lock order: this lock, then a log's records.
-    books: Mutex<Vec<Weak<Book>>>,
+    logs: Mutex<Vec<Weak<DecisionLog>>>,
     /// The open traces.
     pub(crate) traces: Traces,
 }
 
-impl Default for Decisions {
+impl Default for DecisionLogs {
     fn default() -> Self {
         Self::new(MAX_BYTES)
     }
 }
 
-impl Decisions {
-    fn new(most: usize) -> Self {
-        Self { most, total: Arc::default(), books: Mutex::default(), traces: Traces::default() }
+impl DecisionLogs {
+    fn new(limit: usize) -> Self {
+        Self { limit, total: Arc::default(), logs: Mutex::default(), traces: Traces::default() }
     }
 
     /// Creates the log for a subscription at its first evaluation.
-    pub(crate) fn book(&self) -> Arc<Book> {
-        let book = Arc::new(Book { pages: Mutex::default(), total: Arc::clone(&self.total) });
-        let mut books = self.books.lock();
-        books.retain(|book| book.strong_count() > 0);
-        books.push(Arc::downgrade(&book));
-        drop(books);
-        book
+    pub(crate) fn log(&self) -> Arc<DecisionLog> {
+        let log = Arc::new(DecisionLog { records: Mutex::default(), total: Arc::clone(&self.total) });
+        let mut logs = self.logs.lock();
+        logs.retain(|log| log.strong_count() > 0);
+        logs.push(Arc::downgrade(&log));
+        drop(logs);
+        log
     }
 
     /// Appends records to a log, and evicts old records if the memory limit is exceeded.
-    pub(crate) fn keep(&self, book: &Book, new: impl IntoIterator<Item = Page>) {
+    pub(crate) fn append(&self, log: &DecisionLog, new: impl IntoIterator<Item = BatchRecord>) {
         let mut bytes = 0;
         {
-            let mut pages = book.pages.lock();
-            for page in new {
-                bytes += page.bytes();
-                let of = if page.is_accepted() { &mut pages.accepted } else { &mut pages.others };
-                of.push_back(page);
+            let mut records = log.records.lock();
+            for record in new {
+                bytes += record.bytes();
+                let queue = if record.is_accepted() { &mut records.accepted } else { &mut records.others };
+                queue.push_back(record);
             }
-            pages.bytes += bytes;
+            records.bytes += bytes;
         }
-        if self.total.fetch_add(bytes, Ordering::Relaxed) + bytes > self.most {
-            self.make_room();
+        if self.total.fetch_add(bytes, Ordering::Relaxed) + bytes > self.limit {
+            self.evict();
         }
     }
 
     /// Frees a quarter of the limit, so that eviction does not run for every batch.
-    fn make_room(&self) {
+    fn evict(&self) {
         // If another thread is already evicting, it does so for all logs.
-        let Some(books) = self.books.try_lock() else { return };
-        let books: Vec<Arc<Book>> = books.iter().filter_map(Weak::upgrade).collect();
-        let level = level(books.iter().map(|book| book.bytes()).collect(), self.most / 4 * 3);
-        books.iter().for_each(|book| book.cut_to(level));
+        let Some(logs) = self.logs.try_lock() else { return };
+        let logs: Vec<Arc<DecisionLog>> = logs.iter().filter_map(Weak::upgrade).collect();
+        let per_log_cap = per_log_cap(logs.iter().map(|log| log.bytes()).collect(), self.limit / 4 * 3);
+        logs.iter().for_each(|log| log.evict_to(per_log_cap));
     }
 }
 
 /// Returns the per-log cap that keeps the total within `limit`. Logs below the cap are left intact.
-fn level(mut sizes: Vec<usize>, most: usize) -> usize {
+fn per_log_cap(mut sizes: Vec<usize>, limit: usize) -> usize {
     sizes.sort_unstable();
-    let (mut left, mut others) = (most, sizes.len());
+    let (mut remaining, mut others) = (limit, sizes.len());
     for size in sizes {
-        let share = left / others;
+        let share = remaining / others;
         if size > share {
             return share;
         }
-        (left, others) = (left - size, others - 1);
+        (remaining, others) = (remaining - size, others - 1);
     }
     usize::MAX
 }

@@ -13,12 +13,12 @@ pub trait EntryDecoder: Send + Sync + 'static {
     /// Fails if even the metadata of the messages cannot be read, because the batch is encrypted, corrupt or
     /// too large. The entry is then delivered if the binding's failure policy is `deliver`, and withheld
     /// otherwise. It is never discarded, because no filter has evaluated it.
-    fn open(&self, entry: &Bytes) -> Result<Box<dyn OpenedEntry>, DecodeError>;
+    fn decode(&self, entry: &Bytes) -> Result<Box<dyn DecodedMessages>, DecodeError>;
 
     /// Decodes an entry ahead of evaluation if its decoded form needs little extra memory. Returns `None` for
     /// other entries, which are decoded at evaluation, once for all subscriptions. May be called on any
     /// thread that can block.
-    fn open_ahead(&self, _entry: &Bytes) -> Option<Box<dyn OpenedEntry>> {
+    fn decode_ahead(&self, _entry: &Bytes) -> Option<Box<dyn DecodedMessages>> {
         None
     }
 
@@ -26,7 +26,11 @@ pub trait EntryDecoder: Send + Sync + 'static {
     ///
     /// # Errors
     /// See [`decode`](Self::decode).
-    fn open_whole(&self, first: &Bytes, others: &[Bytes]) -> Result<Box<dyn OpenedEntry>, DecodeError>;
+    fn decode_chunked(
+        &self,
+        first: &Bytes,
+        others: &[Bytes],
+    ) -> Result<Box<dyn DecodedMessages>, DecodeError>;
 
     /// Returns the entry's publish time in milliseconds since the Unix epoch, for seeking by time. Should
     /// read only the entry's metadata.
@@ -37,7 +41,7 @@ pub trait EntryDecoder: Send + Sync + 'static {
 
     /// Returns the entry's delivery time and chunk information, or the default if they cannot be read. Should
     /// read only the entry's metadata.
-    fn head(&self, entry: &Bytes) -> Head;
+    fn delivery_metadata(&self, entry: &Bytes) -> DeliveryMetadata;
 
     /// Returns the producer name and the sequence id of the entry, or `None` if they cannot be read. Should
     /// read only the entry's metadata.
@@ -50,11 +54,11 @@ pub trait EntryDecoder: Send + Sync + 'static {
 
 /// The fields of an entry's metadata that affect dispatch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Head {
+pub struct DeliveryMetadata {
     /// Earliest delivery time, in milliseconds since the Unix epoch.
     pub deliver_at: Option<u64>,
     /// Set if the entry is a chunk of a larger message.
-    pub piece: Option<Piece>,
+    pub chunk: Option<Chunk>,
 }
 
 /// Hash of the producer's identifier for a chunked message. The identifier itself may have any length.
@@ -62,7 +66,7 @@ pub type MessageHash = u128;
 
 /// One entry of a chunked message. A consumer needs all chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct Chunk {
     /// Hash of the identifier that all chunks of this message, and no others, carry.
     pub message: MessageHash,
     /// Whether this is the first chunk.
@@ -77,11 +81,11 @@ pub struct Sequence {
     /// Sequence id of the entry's last message.
     pub last: u64,
     /// Whether the last message ends in this entry. False for all chunks except the last.
-    pub is_whole: bool,
+    pub is_complete: bool,
 }
 
 /// A decoded entry whose messages can be read individually.
-pub trait OpenedEntry: Send + Sync {
+pub trait DecodedMessages: Send + Sync {
     /// Returns the number of messages, which is at least 1.
     fn len(&self) -> usize;
 
@@ -91,7 +95,7 @@ pub trait OpenedEntry: Send + Sync {
     }
 
     /// Returns the approximate decompressed size, which is the memory cost of retaining the decoded entry.
-    fn unpacked_bytes(&self) -> usize;
+    fn decompressed_bytes(&self) -> usize;
 
     /// Returns whether the entry is a batch, from which individual messages can be removed.
     fn is_batch(&self) -> bool;
@@ -105,14 +109,14 @@ pub trait OpenedEntry: Send + Sync {
     ///
     /// # Errors
     /// Fails if the compression codec fails.
-    fn keep(&self, keep: &[bool]) -> Result<Bytes, DecodeError>;
+    fn retain(&self, retain: &[bool]) -> Result<Bytes, DecodeError>;
 
     /// Like [`retain`](Self::retain), but replaces each removed message with an empty slot, so that the
     /// others keep their indexes. Appends `padding` further empty slots.
     ///
     /// # Errors
     /// See [`retain`](Self::retain).
-    fn mask(&self, keep: &[bool], padding: usize) -> Result<Bytes, DecodeError>;
+    fn mask(&self, retain: &[bool], padding: usize) -> Result<Bytes, DecodeError>;
 
     /// Returns the reason why views lack the payload if only the metadata could be read, as for an encrypted
     /// entry.

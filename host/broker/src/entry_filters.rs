@@ -15,13 +15,13 @@ use crate::error::BrokerError;
 impl Broker {
     /// Returns the classes of the entry filters set for `target`, in order, or `None` if none are set.
     pub fn entry_filters(&self, target: &Target) -> Option<Vec<ClassName>> {
-        Some(classes(&*self.engine().bindings.of_all_subscriptions(target)?))
+        Some(classes(&*self.context().bindings.for_all_subscriptions(target)?))
     }
 
     /// Returns the effective entry filters of a topic: its own, or else those of its namespace or of another
     /// matching pattern.
     pub fn applied_entry_filters(&self, topic: &TopicName) -> Vec<ClassName> {
-        let binding = self.engine().bindings.applied_to_all_subscriptions(topic);
+        let binding = self.context().bindings.applied_to_all_subscriptions(topic);
         binding.map_or_else(Vec::new, |binding| classes(&binding))
     }
 
@@ -30,8 +30,8 @@ impl Broker {
     /// # Errors
     /// Fails if the list is empty or a class is not registered. See also [`put_binding`](Self::put_binding).
     pub async fn set_entry_filters(&self, target: Target, names: &str) -> Result<(), BrokerError> {
-        let bindings = &self.engine().bindings;
-        let before = bindings.of_all_subscriptions(&target);
+        let bindings = &self.context().bindings;
+        let before = bindings.for_all_subscriptions(&target);
         let mut filters = Vec::new();
         for name in names.split(',').map(str::trim).filter(|name| !name.is_empty()) {
             let unknown = || BindingError::UnknownEntryFilter { name: name.chars().take(200).collect() };
@@ -39,8 +39,9 @@ impl Broker {
             if bindings.extensions().info(&class).is_none() {
                 return Err(unknown().into());
             }
-            let known = before.iter().flat_map(|before| &before.filters).find(|filter| filter.class == class);
-            filters.push(FilterRef { class, config: known.and_then(|filter| filter.config.clone()) });
+            let existing =
+                before.iter().flat_map(|before| &before.filters).find(|filter| filter.class == class);
+            filters.push(FilterRef { class, config: existing.and_then(|filter| filter.config.clone()) });
         }
         if filters.is_empty() {
             return Err(BindingError::NoEntryFilter.into());
@@ -55,12 +56,12 @@ impl Broker {
     /// # Errors
     /// See [`remove_binding`](Self::remove_binding).
     pub async fn remove_entry_filters(&self, target: &Target) -> Result<(), BrokerError> {
-        self.remove_binding(target, None).await.map(|_was_there| ())
+        self.remove_binding(target, None).await.map(|_existed| ())
     }
 }
 
 /// Returns the binding target that matches all topics of a namespace.
-pub fn of_namespace(namespace: &NamespaceName) -> Target {
+pub fn namespace_target(namespace: &NamespaceName) -> Target {
     Target::Pattern(format!("{}/.*", weir_filter::literal(namespace.as_str())))
 }
 

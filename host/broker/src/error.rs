@@ -84,7 +84,7 @@ pub enum BrokerError {
 impl BrokerError {
     /// Returns the error for a helper task that ended without a result. That happens only during runtime
     /// shutdown or after a panic.
-    pub(crate) fn lost(what: &str) -> Self {
-        Self::Closing(format!("{what} was aborted because the broker is stopping"))
+    pub(crate) fn aborted(operation: &str) -> Self {
+        Self::Closing(format!("{operation} was aborted because the broker is stopping"))
     }
 }

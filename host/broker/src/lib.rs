@@ -12,74 +12,76 @@
 //! 5. [`Consumer::acknowledge`] updates the cursor, which is then persisted.
 
 pub mod broker;
-mod budget;
 mod catalogue;
 pub mod decisions;
+mod decoded_cache;
 pub mod decoder;
+mod delivery_budget;
+pub mod dry_run;
 pub mod entry_filters;
 pub mod error;
-mod figures;
-pub mod inspection;
-pub mod internal;
+mod failure_log;
+mod filter_scheduler;
+mod inactive_topics;
+pub mod internal_stats;
+mod metrics;
+mod non_persistent;
 pub mod offload;
-mod opened;
-mod pace;
-mod passing;
+pub mod peek;
 pub mod policies;
 pub mod producer;
 pub mod quarantine;
 pub mod queues;
+mod rate_meter;
 mod removal;
+mod replay_source;
 pub mod retention;
-mod scans;
 pub mod schemas;
 pub mod stats;
-pub mod stored;
 pub mod subscription;
 pub mod topic;
-mod trouble;
-mod unused;
-mod viewing;
 
 pub use broker::{Broker, BrokerOptions};
-pub use budget::{Held, Share};
 pub use catalogue::TopicInfo;
-pub use decisions::{Decision, OutcomeKind, Trace, Traced, Wanted};
-pub use decoder::{DecodeError, EntryDecoder, Head, MessageHash, OpenedEntry, Piece, Sequence};
-pub use entry_filters::of_namespace;
+pub use decisions::{Decision, OutcomeKind, Trace, TraceQuery, TraceRecord};
+pub use decoder::{
+    Chunk, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, MessageHash, Sequence,
+};
+pub use delivery_budget::{ConnectionBudget, Reservation};
+pub use dry_run::Reevaluation;
+pub use entry_filters::namespace_target;
 pub use error::BrokerError;
-pub use figures::{Figures, Filtered};
-pub use inspection::Again;
-pub use internal::{InternalCursor, InternalLedger, InternalStats};
+pub use internal_stats::{InternalCursor, InternalLedger, InternalStats};
+pub use metrics::{BrokerMetrics, SubscriptionFilterStats};
 pub use offload::OffloadOptions;
 pub use offload::policy::{OffloadPolicy, OffloadRule};
-pub use policies::{PolicyOf, TopicPolicy, TopicRule};
+pub use peek::PositionedEntry;
+pub use policies::{PolicyScope, TopicPolicy, TopicRule};
 pub use producer::{Producer, Published};
 pub use quarantine::MAX_QUARANTINE_PAGE;
+pub use replay_source::{Replay, ReplayBatch};
 pub use retention::{Retention, RetentionPolicy};
-pub use schemas::{MAX_DEFINITION, TopicSchema};
+pub use schemas::{MAX_DEFINITION_BYTES, TopicSchema};
 pub use stats::{
     ClientOrigin, ConsumerStats, FilterStats, PausedStats, PublisherStats, SubscriptionStats, TopicStats,
     average_size, earliest_time,
 };
-pub use stored::Placed;
 pub use subscription::{
-    Ack, AckKind, BacklogAnalysis, Consumer, ConsumerOptions, Deliveries, Delivery, Ends, KeyHash, KeyRanges,
-    Last, PartialBatches, Quarantined, SeekTo, Start, State, SubscriptionType, WhichQuarantined, Why,
-    is_alias,
+    Ack, AckKind, BacklogAnalysis, Consumer, ConsumerOptions, Deliveries, Delivery, DeliveryDiagnosis,
+    DeliveryState, KeyHash, KeyRanges, LastEntry, PartialBatches, QuarantineItem, QuarantineSelection,
+    SeekTo, SubscriptionStart, SubscriptionType, TopicBounds, is_alias,
 };
-pub use topic::{AccessMode, Admitted, OffloadStatus, ProducerOptions, Queued, Topic};
-pub use viewing::{Replay, Replayed};
+pub use topic::{AccessMode, Admission, OffloadStatus, ProducerOptions, QueuedProducer, Topic};
 pub use weir_filter::{
     Binding, BindingError, Bindings, Domain, Messages, NameError, NamespaceName, Row, Target, TopicName,
     Workers,
 };
 pub use weir_listing::{Index, Listing};
-pub use weir_schema::{Compatibility, Kind as SchemaKind, Schema, SchemaError, key_value};
+pub use weir_schema::{Compatibility, Schema, SchemaError, SchemaKind, key_value};
 pub use weir_store::{
-    MessagePlace, Paused, Position, ReadFirst, Row as QuarantineRow, Search, Store, StoreError, StoredEntry,
+    MessagePosition, Paused, Position, QuarantineRow, ReadPriority, Search, Store, StoreError, StoredEntry,
 };
-pub use weir_threshold::{Automatic, Status};
+pub use weir_threshold::{OffloadThresholds, Status};
 
 #[cfg(test)]
 mod tests;

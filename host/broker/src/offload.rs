@@ -19,10 +19,10 @@ use weir_store::{Offload, Position, Records, TopicId};
 
 use crate::broker::Broker;
 use crate::error::BrokerError;
-use crate::policies::PolicyOf;
-use crate::topic::{Engine, OffloadStatus, Offloading, Topic};
+use crate::policies::PolicyScope;
+use crate::topic::{BrokerContext, OffloadStatus, Topic, TopicOffloadState};
 
-use policy::{OffloadPolicy, OffloadRule, Policies};
+use policy::{OffloadPolicies, OffloadPolicy, OffloadRule};
 
 /// Offload configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,31 +44,31 @@ impl Default for OffloadOptions {
 
 /// Offload counters since start-up.
 #[derive(Debug, Default)]
-pub(crate) struct Tally {
+pub(crate) struct OffloadCounters {
     pub(crate) ledgers: AtomicU64,
     pub(crate) failures: AtomicU64,
     pub(crate) orphans: AtomicU64,
 }
 
 /// Offload state shared by all topics.
-pub(crate) struct Offloads {
+pub(crate) struct OffloadManager {
     pub(crate) store: Offload,
-    pub(crate) policies: Policies,
+    pub(crate) policies: OffloadPolicies,
     /// Limits how many ledgers are uploaded or read back concurrently.
-    pub(crate) turns: Semaphore,
+    pub(crate) transfer_permits: Semaphore,
     /// Limits how many topics list their ledgers concurrently. It is separate so that listing never waits for
     /// the object store.
-    pub(crate) looks: Semaphore,
+    pub(crate) listing_permits: Semaphore,
     /// Offloads that are still running for unloaded topics. Held briefly.
-    left: Mutex<HashMap<TopicId, Weak<Offloading>>>,
-    pub(crate) tally: Tally,
+    detached: Mutex<HashMap<TopicId, Weak<TopicOffloadState>>>,
+    pub(crate) counters: OffloadCounters,
     /// Ledgers whose object was missing at the last scan. They will be offloaded again. Held briefly.
     pub(crate) missing: Mutex<HashSet<(TopicId, u64)>>,
     /// Receives the topic's name for each closed ledger.
     closed: mpsc::UnboundedSender<TopicName>,
 }
 
-impl Offloads {
+impl OffloadManager {
     /// Creates the shared state, and the receiver to pass to [`offload_due_ledgers`].
     pub(crate) fn open(
         store: Offload,
@@ -76,95 +76,108 @@ impl Offloads {
         options: &OffloadOptions,
         exists: impl Fn(&str) -> bool,
     ) -> Result<(Self, mpsc::UnboundedReceiver<TopicName>), BrokerError> {
-        let (closed, told) = mpsc::unbounded_channel();
-        let policies = Policies::open(records.clone(), options.rule, exists)?;
-        let [turns, looks] = [options.at_once; 2].map(Semaphore::new);
-        let (left, tally, missing) = Default::default();
-        Ok((Self { store, policies, turns, looks, left, tally, missing, closed }, told))
+        let (closed, receiver) = mpsc::unbounded_channel();
+        let policies = OffloadPolicies::open(records.clone(), options.rule, exists)?;
+        let [transfer_permits, listing_permits] = [options.at_once; 2].map(Semaphore::new);
+        let (detached, counters, missing) = Default::default();
+        Ok((
+            Self { store, policies, transfer_permits, listing_permits, detached, counters, missing, closed },
+            receiver,
+        ))
     }
 
     /// Retains the offload state of a topic that is being unloaded, because its offload may continue.
-    pub(crate) fn leave(&self, topic: TopicId, offloading: &Arc<Offloading>) {
-        let mut left = self.left.lock();
-        left.retain(|_, other| other.strong_count() > 0);
-        left.insert(topic, Arc::downgrade(offloading));
+    pub(crate) fn detach(&self, topic: TopicId, offloading: &Arc<TopicOffloadState>) {
+        let mut detached = self.detached.lock();
+        detached.retain(|_, other| other.strong_count() > 0);
+        detached.insert(topic, Arc::downgrade(offloading));
     }
 
     /// Returns the offload state for a topic that is being loaded, reusing that of an offload which is still
     /// running.
-    pub(crate) fn take_over(&self, topic: TopicId) -> Arc<Offloading> {
-        self.left.lock().remove(&topic).and_then(|left| left.upgrade()).unwrap_or_default()
+    pub(crate) fn attach(&self, topic: TopicId) -> Arc<TopicOffloadState> {
+        self.detached.lock().remove(&topic).and_then(|detached| detached.upgrade()).unwrap_or_default()
     }
 
     /// Signals that a ledger of the topic has been closed. Does not block.
     pub(crate) fn ledger_closed(&self, topic: &TopicName) {
         // There is no receiver if no object store is configured.
-        let _nobody = self.closed.send(topic.clone());
+        let _no_receiver = self.closed.send(topic.clone());
     }
 }
 
 /// Starts the background tasks that offload the ledgers of loaded topics and delete unreferenced objects.
 /// They end when the broker is dropped. Does nothing without an object store.
 pub(crate) fn start<T: Send + Sync + 'static>(
-    engine: &Engine,
-    of: Weak<T>,
+    context: &BrokerContext,
+    broker: Weak<T>,
     loaded: fn(&T, Option<&TopicName>) -> Vec<Arc<Topic>>,
     closed: mpsc::UnboundedReceiver<TopicName>,
 ) {
-    let Engine { offloads, options, tasks, stop, .. } = engine;
+    let BrokerContext { offloads, options, tasks, stop, .. } = context;
     if offloads.store.address().is_none() {
         return;
     }
-    let every = options.retention.check;
-    tasks.spawn(follow(of, loaded, closed, every, stop.child_token()));
-    tasks.spawn(tidy(Arc::downgrade(offloads), every, options.offload.sweep, stop.child_token()));
+    let interval = options.retention.check;
+    tasks.spawn(offload_due_ledgers(broker, loaded, closed, interval, stop.child_token()));
+    tasks.spawn(clean_object_store(
+        Arc::downgrade(offloads),
+        interval,
+        options.offload.sweep,
+        stop.child_token(),
+    ));
 }
 
 /// Offloads due ledgers: immediately for a topic whose ledger has closed, and periodically for all loaded
 /// topics.
-async fn follow<T: Send + Sync + 'static>(
-    of: Weak<T>,
+async fn offload_due_ledgers<T: Send + Sync + 'static>(
+    broker: Weak<T>,
     loaded: fn(&T, Option<&TopicName>) -> Vec<Arc<Topic>>,
     mut closed: mpsc::UnboundedReceiver<TopicName>,
-    every: Duration,
+    interval: Duration,
     stop: CancellationToken,
 ) {
-    let mut next = tokio::time::interval(every);
+    let mut next = tokio::time::interval(interval);
     loop {
         let name = tokio::select! {
             () = stop.cancelled() => return,
             name = closed.recv() => name,
             _ = next.tick() => None,
         };
-        let Some(topics) = of.upgrade().map(|of| loaded(&of, name.as_ref())) else { return };
-        topics.iter().for_each(Topic::offload_what_is_due);
+        let Some(topics) = broker.upgrade().map(|broker| loaded(&broker, name.as_ref())) else { return };
+        topics.iter().for_each(Topic::schedule_auto_offload);
     }
 }
 
 /// Periodically deletes objects that no ledger references any more, and scans the object store for orphans.
-async fn tidy(offloads: Weak<Offloads>, every: Duration, sweep_every: Duration, stop: CancellationToken) {
-    let mut swept: Option<Instant> = None;
+async fn clean_object_store(
+    offloads: Weak<OffloadManager>,
+    interval: Duration,
+    scan_interval: Duration,
+    stop: CancellationToken,
+) {
+    let mut last_scan: Option<Instant> = None;
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(every) => {}
+            () = tokio::time::sleep(interval) => {}
         }
         let Some(offloads) = offloads.upgrade() else { return };
-        let sweeps = swept.is_none_or(|swept| swept.elapsed() >= sweep_every);
+        let is_scan_due = last_scan.is_none_or(|last_scan| last_scan.elapsed() >= scan_interval);
         let stop = stop.clone();
         let work = move || {
-            let go_on = || !stop.is_cancelled();
-            let deleted = offloads.store.clean(&go_on)?;
+            let should_continue = || !stop.is_cancelled();
+            let deleted = offloads.store.delete_pending(&should_continue)?;
             if deleted > 0 {
                 tracing::info!(objects = deleted, "deleted objects that no ledger references any more");
             }
-            if sweeps {
-                sweep(&offloads, &go_on)?;
+            if is_scan_due {
+                sweep(&offloads, &should_continue)?;
             }
             Ok::<_, weir_store::StoreError>(())
         };
         match tokio::task::spawn_blocking(work).await {
-            Ok(Ok(())) if sweeps => swept = Some(Instant::now()),
+            Ok(Ok(())) if is_scan_due => last_scan = Some(Instant::now()),
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "object store clean-up failed; will retry"),
             Err(_) => tracing::error!("object store clean-up panicked; will retry"),
@@ -172,11 +185,14 @@ async fn tidy(offloads: Weak<Offloads>, every: Duration, sweep_every: Duration, 
     }
 }
 
-fn sweep(offloads: &Offloads, go_on: &dyn Fn() -> bool) -> Result<(), weir_store::StoreError> {
-    let swept = offloads.store.sweep(go_on)?;
+fn sweep(
+    offloads: &OffloadManager,
+    should_continue: &dyn Fn() -> bool,
+) -> Result<(), weir_store::StoreError> {
+    let swept = offloads.store.sweep(should_continue)?;
     tracing::debug!(objects = swept.objects, "scanned the object store");
     if swept.orphans > 0 {
-        offloads.tally.orphans.fetch_add(swept.orphans, Ordering::Relaxed);
+        offloads.counters.orphans.fetch_add(swept.orphans, Ordering::Relaxed);
         tracing::warn!(objects = swept.orphans, names = ?swept.names, "deleted orphan objects");
     }
     if !swept.foreign.is_empty() {
@@ -228,14 +244,14 @@ impl Broker {
     ///
     /// # Errors
     /// Fails if the namespace or topic does not exist.
-    pub fn offload_policy(&self, of: &PolicyOf) -> Result<OffloadPolicy, BrokerError> {
-        self.check_exists(of)?;
-        Ok(self.engine().offloads.policies.table().get(of))
+    pub fn offload_policy(&self, scope: &PolicyScope) -> Result<OffloadPolicy, BrokerError> {
+        self.check_exists(scope)?;
+        Ok(self.context().offloads.policies.table().get(scope))
     }
 
     /// Returns a topic's effective offload settings, merged from all levels.
     pub fn offload_rule(&self, topic: &TopicName) -> OffloadRule {
-        self.engine().offloads.policies.rule(topic)
+        self.context().offloads.policies.rule(topic)
     }
 
     /// Updates the offload policy of a namespace or topic. The change is active and durable when this
@@ -245,19 +261,19 @@ impl Broker {
     /// Fails if the namespace or topic does not exist.
     pub async fn change_offload_policy(
         self: &Arc<Self>,
-        of: PolicyOf,
+        scope: PolicyScope,
         change: impl FnOnce(&mut OffloadPolicy) + Send + 'static,
     ) -> Result<(), BrokerError> {
         let broker = Arc::clone(self);
         let work = move || {
-            let policies = broker.engine().offloads.policies.table();
-            policies.change(&of, || broker.check_exists(&of), change)
+            let policies = broker.context().offloads.policies.table();
+            policies.change(&scope, || broker.check_exists(&scope), change)
         };
         tokio::task::spawn_blocking(work)
             .await
-            .map_err(|_panicked| BrokerError::lost("a policy change"))??;
-        if self.engine().offloads.store.address().is_some() {
-            self.loaded().iter().for_each(Topic::offload_what_is_due);
+            .map_err(|_panicked| BrokerError::aborted("a policy change"))??;
+        if self.context().offloads.store.address().is_some() {
+            self.loaded().iter().for_each(Topic::schedule_auto_offload);
         }
         Ok(())
     }

@@ -20,14 +20,14 @@ use crate::retention::RetentionPolicy;
 
 /// The namespace or topic to which a policy applies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PolicyOf {
+pub enum PolicyScope {
     /// All topics of a namespace.
     Namespace(NamespaceName),
     /// One topic, with all its partitions.
     Topic(TopicName),
 }
 
-impl PolicyOf {
+impl PolicyScope {
     /// Returns the record key. Namespace names and topic names cannot collide.
     fn key(&self) -> String {
         match self {
@@ -39,64 +39,64 @@ impl PolicyOf {
 
 /// The policies of one kind, cached in memory and persisted. A policy equal to its default is treated as
 /// unset.
-pub(crate) struct Table<P> {
+pub(crate) struct PolicyTable<P> {
     records: Records,
     /// Name of the table in the store.
     name: &'static str,
     /// Serializes changes. Held across disk I/O.
-    changing: Mutex<()>,
+    change_lock: Mutex<()>,
     /// Held briefly, never across disk I/O.
-    said: RwLock<BTreeMap<String, P>>,
+    policies: RwLock<BTreeMap<String, P>>,
 }
 
-impl<P: Clone + Default + PartialEq + Serialize + DeserializeOwned> Table<P> {
+impl<P: Clone + Default + PartialEq + Serialize + DeserializeOwned> PolicyTable<P> {
     /// Loads the stored policies, and deletes those whose namespace or topic no longer exists.
     pub(crate) fn open(
         records: Records,
         name: &'static str,
         exists: impl Fn(&str) -> bool,
     ) -> Result<Self, BrokerError> {
-        let mut said = BTreeMap::new();
+        let mut policies = BTreeMap::new();
         for (key, policy) in records.scan(name, "")? {
             if exists(&key) {
-                said.insert(key, policy);
+                policies.insert(key, policy);
             } else {
                 records.delete(name, &key)?;
             }
         }
-        Ok(Self { records, name, changing: Mutex::new(()), said: RwLock::new(said) })
+        Ok(Self { records, name, change_lock: Mutex::new(()), policies: RwLock::new(policies) })
     }
 
     /// Returns the policy, or the default if none is set.
-    pub(crate) fn get(&self, of: &PolicyOf) -> P {
-        self.said.read().get(&of.key()).cloned().unwrap_or_default()
+    pub(crate) fn get(&self, scope: &PolicyScope) -> P {
+        self.policies.read().get(&scope.key()).cloned().unwrap_or_default()
     }
 
     /// Updates a policy durably if `check` succeeds. Blocks on disk I/O.
     pub(crate) fn change(
         &self,
-        of: &PolicyOf,
+        scope: &PolicyScope,
         check: impl FnOnce() -> Result<(), BrokerError>,
         change: impl FnOnce(&mut P),
     ) -> Result<(), BrokerError> {
-        let _one_at_a_time = self.changing.lock();
+        let _guard = self.change_lock.lock();
         check()?;
-        let (key, mut policy) = (of.key(), self.get(of));
-        let (nothing, said_nothing) = (P::default(), policy == P::default());
+        let (key, mut policy) = (scope.key(), self.get(scope));
+        let (unset, was_unset) = (P::default(), policy == P::default());
         change(&mut policy);
-        if policy != nothing {
+        if policy != unset {
             self.records.put(self.name, &key, &policy)?;
-            self.said.write().insert(key, policy);
-        } else if !said_nothing {
+            self.policies.write().insert(key, policy);
+        } else if !was_unset {
             self.records.delete(self.name, &key)?;
-            self.said.write().remove(&key);
+            self.policies.write().remove(&key);
         }
         Ok(())
     }
 
     /// Deletes the policy of a deleted namespace or topic. If this fails, the next start deletes it.
-    pub(crate) fn forget(&self, of: &PolicyOf) -> Result<(), BrokerError> {
-        self.change(of, || Ok(()), |policy| *policy = P::default())
+    pub(crate) fn delete(&self, scope: &PolicyScope) -> Result<(), BrokerError> {
+        self.change(scope, || Ok(()), |policy| *policy = P::default())
     }
 }
 
@@ -135,7 +135,7 @@ pub struct TopicRule {
 
 impl TopicRule {
     /// Applies the overrides of a more specific policy.
-    fn but(self, policy: &TopicPolicy) -> Self {
+    fn with_overrides(self, policy: &TopicPolicy) -> Self {
         Self {
             schema_compatibility: policy.schema_compatibility.unwrap_or(self.schema_compatibility),
             deduplication: policy.deduplication.unwrap_or(self.deduplication),
@@ -150,7 +150,7 @@ impl TopicRule {
 
 /// The topic policies of all levels.
 pub(crate) struct TopicPolicies {
-    table: Table<TopicPolicy>,
+    table: PolicyTable<TopicPolicy>,
     broker: TopicRule,
 }
 
@@ -160,17 +160,19 @@ impl TopicPolicies {
         broker: TopicRule,
         exists: impl Fn(&str) -> bool,
     ) -> Result<Self, BrokerError> {
-        Ok(Self { table: Table::open(records, "topic-policies", exists)?, broker })
+        Ok(Self { table: PolicyTable::open(records, "topic-policies", exists)?, broker })
     }
 
-    pub(crate) fn forget(&self, of: &PolicyOf) -> Result<(), BrokerError> {
-        self.table.forget(of)
+    pub(crate) fn delete(&self, scope: &PolicyScope) -> Result<(), BrokerError> {
+        self.table.delete(scope)
     }
 
     /// Returns the effective policy of a topic or partition.
     pub(crate) fn rule(&self, topic: &TopicName) -> TopicRule {
-        let namespace = self.table.get(&PolicyOf::Namespace(topic.namespace()));
-        self.broker.but(&namespace).but(&self.table.get(&PolicyOf::Topic(topic.clone())))
+        let namespace = self.table.get(&PolicyScope::Namespace(topic.namespace()));
+        self.broker
+            .with_overrides(&namespace)
+            .with_overrides(&self.table.get(&PolicyScope::Topic(topic.clone())))
     }
 }
 
@@ -179,14 +181,14 @@ impl Broker {
     ///
     /// # Errors
     /// Fails if the namespace or topic does not exist.
-    pub fn topic_policy(&self, of: &PolicyOf) -> Result<TopicPolicy, BrokerError> {
-        self.check_exists(of)?;
-        Ok(self.engine().policies.table.get(of))
+    pub fn topic_policy(&self, scope: &PolicyScope) -> Result<TopicPolicy, BrokerError> {
+        self.check_exists(scope)?;
+        Ok(self.context().policies.table.get(scope))
     }
 
     /// Returns a topic's effective policy, merged from all levels.
     pub fn topic_rule(&self, topic: &TopicName) -> TopicRule {
-        self.engine().policies.rule(topic)
+        self.context().policies.rule(topic)
     }
 
     /// Updates the policy of a namespace or topic. The change is active and durable when this returns.
@@ -195,25 +197,27 @@ impl Broker {
     /// Fails if the namespace or topic does not exist.
     pub async fn change_topic_policy(
         self: &Arc<Self>,
-        of: PolicyOf,
+        scope: PolicyScope,
         change: impl FnOnce(&mut TopicPolicy) + Send + 'static,
     ) -> Result<(), BrokerError> {
         let broker = Arc::clone(self);
         let work = move || {
-            let policies = &broker.engine().policies;
-            policies.table.change(&of, || broker.check_exists(&of), change)?;
+            let policies = &broker.context().policies;
+            policies.table.change(&scope, || broker.check_exists(&scope), change)?;
             // If this fails, the topic's next maintenance applies the policy.
-            broker.loaded().iter().try_for_each(|topic| topic.follow_policies())
+            broker.loaded().iter().try_for_each(|topic| topic.apply_policies())
         };
-        tokio::task::spawn_blocking(work).await.map_err(|_panicked| BrokerError::lost("a policy change"))?
+        tokio::task::spawn_blocking(work)
+            .await
+            .map_err(|_panicked| BrokerError::aborted("a policy change"))?
     }
 
-    pub(crate) fn check_exists(&self, of: &PolicyOf) -> Result<(), BrokerError> {
-        match of {
-            PolicyOf::Namespace(namespace) if !self.has_namespace(namespace) => {
+    pub(crate) fn check_exists(&self, scope: &PolicyScope) -> Result<(), BrokerError> {
+        match scope {
+            PolicyScope::Namespace(namespace) if !self.has_namespace(namespace) => {
                 Err(BrokerError::NamespaceNotFound(namespace.to_string()))
             }
-            PolicyOf::Topic(topic) if self.info(&topic.base()).is_none() => {
+            PolicyScope::Topic(topic) if self.info(&topic.base()).is_none() => {
                 Err(BrokerError::TopicNotFound(topic.to_string()))
             }
             _ => Ok(()),

@@ -9,13 +9,13 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
-use weir_store::{Position, Series, StoreError, Taken};
+use weir_store::{AppendSequence, Position, StoreError, WritePermit};
 
 use crate::decoder::Sequence;
 use crate::error::BrokerError;
-use crate::pace::Pace;
+use crate::rate_meter::RateMeter;
 use crate::stats::{ClientOrigin, PublisherStats, average_size};
-use crate::subscription::moment;
+use crate::subscription::format_time;
 use crate::topic::{AccessMode, Topic};
 
 /// The result of publishing an entry.
@@ -28,39 +28,39 @@ pub struct Published {
 /// A connected producer. Dropping it releases its name.
 pub struct Producer {
     topic: Arc<Topic>,
-    badge: Arc<Badge>,
-    series: Series,
+    info: Arc<ProducerInfo>,
+    series: AppendSequence,
     /// The topic epoch, if this is an exclusive producer.
     epoch: Option<u64>,
 }
 
 /// The state of a producer that it shares with its topic.
-pub(crate) struct Badge {
+pub(crate) struct ProducerInfo {
     pub(crate) id: u64,
     pub(crate) name: String,
     metadata: BTreeMap<String, String>,
     origin: ClientOrigin,
     access: AccessMode,
-    since: SystemTime,
+    connected_at: SystemTime,
     messages: AtomicU64,
     bytes: AtomicU64,
     /// Held briefly.
-    pace: Mutex<Pace<2>>,
+    rate_meter: Mutex<RateMeter<2>>,
     /// Held while an entry is queued, so that no entry is queued after the producer has been closed.
-    gate: Mutex<Gate>,
+    gate: Mutex<PublishGate>,
     /// Cancelled when the broker closes the producer.
     closed: CancellationToken,
 }
 
 /// The state that is checked before each append.
-struct Gate {
+struct PublishGate {
     /// Whether the producer may publish.
     is_open: bool,
     /// The highest queued sequence id, if deduplication is enabled.
-    last: Option<u64>,
+    last_sequence_id: Option<u64>,
 }
 
-impl Badge {
+impl ProducerInfo {
     pub(crate) fn new(
         id: u64,
         name: String,
@@ -74,11 +74,11 @@ impl Badge {
             metadata,
             origin,
             access,
-            since: SystemTime::now(),
+            connected_at: SystemTime::now(),
             messages: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
-            pace: Mutex::default(),
-            gate: Mutex::new(Gate { is_open: true, last: None }),
+            rate_meter: Mutex::default(),
+            gate: Mutex::new(PublishGate { is_open: true, last_sequence_id: None }),
             closed: CancellationToken::new(),
         }
     }
@@ -90,13 +90,13 @@ impl Badge {
     }
 
     /// Samples the publish rates. `elapsed` is the time since the previous sample.
-    pub(crate) fn look_at_pace(&self, after: Duration) {
+    pub(crate) fn sample_rates(&self, elapsed: Duration) {
         let (messages, bytes) = (self.messages.load(Ordering::Relaxed), self.bytes.load(Ordering::Relaxed));
-        self.pace.lock().look([messages, bytes], after);
+        self.rate_meter.lock().sample([messages, bytes], elapsed);
     }
 
     pub(crate) fn stats(&self) -> PublisherStats {
-        let [msg_rate_in, msg_throughput_in] = self.pace.lock().per_second();
+        let [msg_rate_in, msg_throughput_in] = self.rate_meter.lock().per_second();
         let messages = self.messages.load(Ordering::Relaxed);
         let bytes = self.bytes.load(Ordering::Relaxed);
         PublisherStats {
@@ -108,7 +108,7 @@ impl Badge {
             msg_in_counter: messages,
             bytes_in_counter: bytes,
             average_msg_size: average_size(bytes, messages),
-            connected_since: moment(self.since),
+            connected_since: format_time(self.connected_at),
             metadata: self.metadata.clone(),
             origin: self.origin.clone(),
         }
@@ -116,8 +116,8 @@ impl Badge {
 }
 
 impl Producer {
-    pub(crate) fn new(topic: Arc<Topic>, badge: Arc<Badge>) -> Self {
-        Self { topic, badge, series: Series::default(), epoch: None }
+    pub(crate) fn new(topic: Arc<Topic>, info: Arc<ProducerInfo>) -> Self {
+        Self { topic, info, series: AppendSequence::default(), epoch: None }
     }
 
     /// Persists the epoch at which this producer gains exclusive access.
@@ -128,15 +128,15 @@ impl Producer {
     }
 
     /// Loads the last stored sequence id for this producer name, after its in-flight appends have finished.
-    pub(crate) async fn resume(&self) {
-        let last = self.topic.core().sequences.last_of(&self.badge.name).await;
-        self.badge.gate.lock().last = last;
+    pub(crate) async fn load_last_sequence_id(&self) {
+        let last = self.topic.core().deduplicator.last_sequence_id(&self.info.name).await;
+        self.info.gate.lock().last_sequence_id = last;
     }
 
     /// Returns the highest sequence id stored or queued under this producer name, or `None` if none is
     /// tracked.
     pub fn last_sequence_id(&self) -> Option<u64> {
-        self.badge.gate.lock().last
+        self.info.gate.lock().last_sequence_id
     }
 
     /// Returns the topic epoch of an exclusive producer. The client presents it when it reconnects.
@@ -146,7 +146,7 @@ impl Producer {
 
     /// Returns the producer name, as given by the client or generated.
     pub fn name(&self) -> &str {
-        &self.badge.name
+        &self.info.name
     }
 
     /// Appends an entry of `messages` messages, unmodified. The entry is queued by this call, and the future
@@ -165,14 +165,14 @@ impl Producer {
         entry: Bytes,
         messages: u32,
     ) -> impl Future<Output = Result<Published, BrokerError>> + Send + use<> {
-        self.publish_in(None, entry, messages)
+        self.publish_reserved(None, entry, messages)
     }
 
     /// Waits for write capacity for an entry of `bytes` bytes and reserves it. Returns `None` for a
     /// non-persistent topic.
-    pub async fn room(&self, bytes: usize) -> Option<Taken> {
+    pub async fn reserve(&self, bytes: usize) -> Option<WritePermit> {
         match self.topic.is_persistent() {
-            true => Some(self.topic.core().engine.room.take(1, bytes).await),
+            true => Some(self.topic.core().context.write_budget.reserve(1, bytes).await),
             false => None,
         }
     }
@@ -181,26 +181,26 @@ impl Producer {
     ///
     /// # Errors
     /// See [`publish`](Self::publish).
-    pub fn publish_in(
+    pub fn publish_reserved(
         &self,
-        room: Option<Taken>,
+        reservation: Option<WritePermit>,
         entry: Bytes,
         messages: u32,
     ) -> impl Future<Output = Result<Published, BrokerError>> + Send + use<> {
         let size = entry.len();
-        let queued = self.append(entry, messages, room);
-        let (badge, series) = (Arc::clone(&self.badge), self.series.clone());
+        let queued = self.append(entry, messages, reservation);
+        let (info, series) = (Arc::clone(&self.info), self.series.clone());
         async move {
-            let Some(told) = queued? else {
+            let Some(receiver) = queued? else {
                 // The original of this duplicate may be the entry whose write failed.
                 return match series.has_ended() {
                     true => Err(StoreError::AfterFailure.into()),
                     false => Ok(Published { position: None }),
                 };
             };
-            let position = told.await.map_err(|_dropped| BrokerError::lost("an append"))??;
-            badge.messages.fetch_add(u64::from(messages), Ordering::Relaxed);
-            badge.bytes.fetch_add(size as u64, Ordering::Relaxed);
+            let position = receiver.await.map_err(|_dropped| BrokerError::aborted("an append"))??;
+            info.messages.fetch_add(u64::from(messages), Ordering::Relaxed);
+            info.bytes.fetch_add(size as u64, Ordering::Relaxed);
             Ok(Published { position: Some(position) })
         }
     }
@@ -210,36 +210,36 @@ impl Producer {
         &self,
         entry: Bytes,
         messages: u32,
-        room: Option<Taken>,
+        reservation: Option<WritePermit>,
     ) -> Result<Option<oneshot::Receiver<Result<Position, StoreError>>>, BrokerError> {
         let core = self.topic.core();
-        let max = core.engine.options.max_message_size;
+        let max = core.context.options.max_message_size;
         if entry.len() > max {
             return Err(BrokerError::TooLarge { size: entry.len(), max });
         }
         if messages == 0 {
             return Err(BrokerError::Invalid("an entry must hold at least one message".to_owned()));
         }
-        let mut gate = self.badge.gate.lock();
+        let mut gate = self.info.gate.lock();
         if !gate.is_open {
-            return Err(BrokerError::Closing(format!("producer {} has been closed", self.badge.name)));
+            return Err(BrokerError::Closing(format!("producer {} has been closed", self.info.name)));
         }
-        if !core.sequences.is_on() {
+        if !core.deduplicator.is_enabled() {
             // Tracking starts from scratch when deduplication is enabled again.
-            gate.last = None;
-            return Ok(Some(core.append(&self.series, entry, messages, None, room)));
+            gate.last_sequence_id = None;
+            return Ok(Some(core.append(&self.series, entry, messages, None, reservation)));
         }
-        let sequence = core.engine.decoder.sequence(&entry).map(|(_, sequence)| sequence);
-        if let Some(Sequence { last, is_whole }) = sequence {
-            if gate.last >= Some(last) {
+        let sequence = core.context.decoder.sequence(&entry).map(|(_, sequence)| sequence);
+        if let Some(Sequence { last, is_complete: is_whole }) = sequence {
+            if gate.last_sequence_id >= Some(last) {
                 return Ok(None);
             }
             if is_whole {
-                gate.last = Some(last);
+                gate.last_sequence_id = Some(last);
             }
         }
-        let sent = (Arc::clone(&self.badge), sequence);
-        Ok(Some(core.append(&self.series, entry, messages, Some(sent), room)))
+        let dedup = (Arc::clone(&self.info), sequence);
+        Ok(Some(core.append(&self.series, entry, messages, Some(dedup), reservation)))
     }
 
     /// Returns whether a write of this producer has failed, after which it cannot publish any more.
@@ -250,12 +250,12 @@ impl Producer {
     /// Resolves when the broker closes the producer, on a forced topic deletion or a drain. The caller must
     /// then notify the client. Cancel-safe.
     pub async fn closed(&self) {
-        self.badge.closed.cancelled().await;
+        self.info.closed.cancelled().await;
     }
 }
 
 impl Drop for Producer {
     fn drop(&mut self) {
-        self.topic.remove_producer(&self.badge);
+        self.topic.remove_producer(&self.info);
     }
 }

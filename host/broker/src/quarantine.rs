@@ -12,10 +12,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use weir_store::{MessagePlace, Position};
+use weir_store::{MessagePosition, Position};
 
 use crate::error::BrokerError;
-use crate::subscription::{Quarantined, Subscription, WhichQuarantined, rows_written};
+use crate::subscription::{QuarantineItem, QuarantineSelection, Subscription, wait_until_persisted};
 use crate::topic::Topic;
 
 /// Maximum number of quarantined messages returned per call.
@@ -30,9 +30,9 @@ impl Topic {
     pub async fn quarantined(
         &self,
         subscription: &str,
-        after: Option<MessagePlace>,
+        after: Option<MessagePosition>,
         limit: usize,
-    ) -> Result<Vec<Quarantined>, BrokerError> {
+    ) -> Result<Vec<QuarantineItem>, BrokerError> {
         let subscription = self.subscription(subscription)?;
         let limit = limit.min(MAX_QUARANTINE_PAGE);
         self.core().blocking("reading the quarantine", move |_| subscription.quarantined(after, limit)).await
@@ -44,14 +44,14 @@ impl Topic {
     /// # Errors
     /// Fails if the subscription does not exist, no such message is quarantined
     /// ([`BrokerError::NotQuarantined`]), or the store cannot be read.
-    pub async fn quarantined_of(
+    pub async fn quarantined_in_entry(
         &self,
         subscription: &str,
         position: Position,
         index: Option<u32>,
-    ) -> Result<(Vec<Quarantined>, Option<Bytes>), BrokerError> {
+    ) -> Result<(Vec<QuarantineItem>, Option<Bytes>), BrokerError> {
         let subscription = self.subscription(subscription)?;
-        let read = move |_: &Arc<_>| subscription.quarantined_of(position, index);
+        let read = move |_: &Arc<_>| subscription.quarantined_in_entry(position, index);
         self.core().blocking("reading the quarantine", read).await
     }
 
@@ -61,8 +61,12 @@ impl Topic {
     /// Fails without any change if the subscription does not exist or a message is not quarantined. Also
     /// fails if the store cannot be written. If this write is the first to fail, the release is persisted
     /// once the store recovers.
-    pub async fn release(&self, subscription: &str, which: WhichQuarantined) -> Result<u64, BrokerError> {
-        self.change_quarantine(subscription, move |subscription| subscription.release(&which)).await
+    pub async fn release(
+        &self,
+        subscription: &str,
+        selection: QuarantineSelection,
+    ) -> Result<u64, BrokerError> {
+        self.change_quarantine(subscription, move |subscription| subscription.release(&selection)).await
     }
 
     /// Permanently acknowledges quarantined messages, and returns their number.
@@ -72,9 +76,10 @@ impl Topic {
     pub async fn drop_quarantined(
         &self,
         subscription: &str,
-        which: WhichQuarantined,
+        selection: QuarantineSelection,
     ) -> Result<u64, BrokerError> {
-        self.change_quarantine(subscription, move |subscription| subscription.drop_quarantined(&which)).await
+        self.change_quarantine(subscription, move |subscription| subscription.drop_quarantined(&selection))
+            .await
     }
 
     async fn change_quarantine(
@@ -83,10 +88,10 @@ impl Topic {
         change: impl FnOnce(&Subscription) -> Result<(u64, u64), BrokerError> + Send + 'static,
     ) -> Result<u64, BrokerError> {
         let subscription = self.subscription(subscription)?;
-        let changing = Arc::clone(&subscription);
-        let change = self.core().blocking("updating the quarantine", move |_| change(&changing)).await;
+        let target = Arc::clone(&subscription);
+        let change = self.core().blocking("updating the quarantine", move |_| change(&target)).await;
         let (changed, version) = change?;
-        rows_written(subscription, version).await?;
+        wait_until_persisted(subscription, version).await?;
         Ok(changed)
     }
 }

@@ -28,12 +28,12 @@ use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use weir_store::{EntryLog, Records, Room, Store, TopicId};
+use weir_store::{EntryLog, Records, Store, TopicId, WriteBudget};
 
 use crate::catalogue;
 use crate::error::BrokerError;
 use crate::retention::{Retention, now};
-use offsets::Offsets;
+use offsets::GroupOffsets;
 pub use queue::{Queue, QueueEntry};
 
 /// Maximum length of a topic name in bytes. RocketMQ encodes a message's topic length in one signed byte.
@@ -43,12 +43,12 @@ pub const MAX_QUEUE_TOPIC_NAME: usize = 127;
 pub const MAX_GROUP_NAME: usize = 255;
 
 /// Exclusive upper bound of the store ids that fit in a [`Queue::locator`].
-const MAX_TOPIC_NUMBER: u64 = 1 << 23;
+const MAX_TOPIC_ID: u64 = 1 << 23;
 
 const TOPICS: &str = "queue-topics";
 
 /// Table of tombstones of deleted topics, by name.
-const ENDED: &str = "ended-queue-topics";
+const TOMBSTONES: &str = "ended-queue-topics";
 
 /// Configuration of RocketMQ topics.
 #[derive(Clone, Debug)]
@@ -72,15 +72,15 @@ impl Default for QueueOptions {
 pub struct Queues {
     records: Records,
     log: Arc<dyn EntryLog>,
-    room: Arc<Room>,
+    write_budget: Arc<WriteBudget>,
     options: QueueOptions,
     /// Serializes topic creation and deletion. Held across disk I/O, on blocking threads.
-    changing: Mutex<()>,
+    change_lock: Mutex<()>,
     /// Held briefly.
     topics: RwLock<Topics>,
-    offsets: Arc<Offsets>,
+    offsets: Arc<GroupOffsets>,
     /// For each topic, the group whose unconsumed messages are retained regardless of age.
-    needed_by: Mutex<BTreeMap<String, String>>,
+    retained_for: Mutex<BTreeMap<String, String>>,
     stop: CancellationToken,
     /// Background tasks for retention and for removing the data of deleted topics.
     tasks: TaskTracker,
@@ -127,7 +127,7 @@ struct TopicRecord {
 /// continues after them. It costs a few tens of bytes, and is deleted at the first start after
 /// [`TOMBSTONE_TTL`].
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Ended {
+struct Tombstone {
     /// For each queue, an offset greater than any that it has used.
     ends: Vec<u64>,
     /// Deletion time in milliseconds since the Unix epoch.
@@ -135,9 +135,9 @@ struct Ended {
 }
 
 /// Offsets skipped for messages that may still reach a queue while its topic is being deleted.
-const LAST_ONES: u64 = 1 << 20;
+const OFFSET_GAP: u64 = 1 << 20;
 
-const REMEMBERED: Duration = Duration::from_secs(7 * 24 * 3600);
+const TOMBSTONE_TTL: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl Queues {
     /// Loads the topics and offsets. Blocks on disk I/O and requires a tokio runtime.
@@ -150,33 +150,33 @@ impl Queues {
         for (name, record) in records.scan::<TopicRecord>(TOPICS, "")? {
             topics.put(Arc::new(QueueTopic::load(&name, &record, &log)?));
         }
-        let old = now().saturating_sub(REMEMBERED.as_secs() * 1000);
-        for (name, Ended { at, .. }) in records.scan::<Ended>(ENDED, "")? {
-            if at < old && !topics.by_name.contains_key(&name) {
-                records.delete(ENDED, &name)?;
+        let cutoff = now().saturating_sub(TOMBSTONE_TTL.as_secs() * 1000);
+        for (name, Tombstone { at, .. }) in records.scan::<Tombstone>(TOMBSTONES, "")? {
+            if at < cutoff && !topics.by_name.contains_key(&name) {
+                records.delete(TOMBSTONES, &name)?;
             }
         }
         let all = topics.by_name.values().flat_map(|topic| &topic.queues);
-        let offsets = Offsets::open(records.clone(), all.map(|queue| (queue.id(), queue.end())))?;
+        let offsets = GroupOffsets::open(records.clone(), all.map(|queue| (queue.id(), queue.end())))?;
         let queues = Arc::new(Self {
             records,
             log,
-            room: store.room(),
+            write_budget: store.write_budget(),
             options,
-            changing: Mutex::new(()),
+            change_lock: Mutex::new(()),
             topics: RwLock::new(topics),
             offsets,
-            needed_by: Mutex::default(),
+            retained_for: Mutex::default(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
         });
-        queues.tasks.spawn(expiry::look_after(Arc::downgrade(&queues), queues.stop.clone()));
+        queues.tasks.spawn(expiry::run_maintenance(Arc::downgrade(&queues), queues.stop.clone()));
         Ok(queues)
     }
 
     /// Returns the store's write budget, which all producers share. See [`Queue::append_reserved`].
-    pub fn room(&self) -> &Room {
-        &self.room
+    pub fn write_budget(&self) -> &WriteBudget {
+        &self.write_budget
     }
 
     /// Returns the topic with this name.
@@ -191,14 +191,14 @@ impl Queues {
 
     /// Resolves a [`Queue::locator`] to its topic, queue number and offset.
     pub fn locate(&self, locator: i64) -> Option<(Arc<QueueTopic>, usize, u64)> {
-        let (id, offset) = Queue::located(locator);
+        let (id, offset) = Queue::decode_locator(locator);
         let (topic, number) = self.topics.read().by_queue.get(&id).cloned()?;
         Some((topic, number, offset))
     }
 
     /// Makes a topic retain exactly the messages that `group` has not consumed, regardless of their age.
-    pub fn keep_for(&self, topic: &str, group: &str) {
-        self.needed_by.lock().insert(topic.to_owned(), group.to_owned());
+    pub fn retain_for(&self, topic: &str, group: &str) {
+        self.retained_for.lock().insert(topic.to_owned(), group.to_owned());
     }
 
     /// Deletes a topic with its entries and group offsets. The deletion is permanent when this returns; disk
@@ -207,23 +207,23 @@ impl Queues {
     /// # Errors
     /// Fails if the topic does not exist.
     pub async fn delete(self: &Arc<Self>, name: &str) -> Result<(), BrokerError> {
-        let (own, name) = (Arc::clone(self), name.to_owned());
+        let (this, name) = (Arc::clone(self), name.to_owned());
         let deleted = tokio::task::spawn_blocking(move || {
-            let _one_at_a_time = own.changing.lock();
-            let topic = own.topic(&name).ok_or_else(|| BrokerError::TopicNotFound(name.clone()))?;
+            let _guard = this.change_lock.lock();
+            let topic = this.topic(&name).ok_or_else(|| BrokerError::TopicNotFound(name.clone()))?;
             let ids: Vec<TopicId> = topic.queues.iter().map(|queue| queue.id()).collect();
-            let Ended { mut ends, .. } = own.records.get(ENDED, &name)?.unwrap_or_default();
+            let Tombstone { mut ends, .. } = this.records.get(TOMBSTONES, &name)?.unwrap_or_default();
             ends.resize(ends.len().max(topic.len()), 0);
-            ends.iter_mut().zip(&topic.queues).for_each(|(end, queue)| *end = queue.end() + LAST_ONES);
-            own.records.put(ENDED, &name, &Ended { ends, at: now() })?;
-            let doomed = catalogue::doom(&own.records, (TOPICS, &name), ids)?;
-            own.topics.write().remove(&name);
-            doomed.ids.iter().for_each(|id| own.offsets.forget(*id));
+            ends.iter_mut().zip(&topic.queues).for_each(|(end, queue)| *end = queue.end() + OFFSET_GAP);
+            this.records.put(TOMBSTONES, &name, &Tombstone { ends, at: now() })?;
+            let deletion = catalogue::mark_deleted(&this.records, (TOPICS, &name), ids)?;
+            this.topics.write().remove(&name);
+            deletion.ids.iter().for_each(|id| this.offsets.remove_queue(*id));
             topic.queues.iter().for_each(|queue| queue.close());
-            Ok::<_, BrokerError>(doomed)
+            Ok::<_, BrokerError>(deletion)
         });
-        let doomed = deleted.await.map_err(|_panicked| BrokerError::lost("deleting a topic"))??;
-        self.tasks.spawn(expiry::remove(Arc::clone(self), doomed));
+        let deletion = deleted.await.map_err(|_panicked| BrokerError::aborted("deleting a topic"))??;
+        self.tasks.spawn(expiry::remove(Arc::clone(self), deletion));
         Ok(())
     }
 
@@ -234,25 +234,25 @@ impl Queues {
     pub async fn create(self: &Arc<Self>, name: &str, queues: u32) -> Result<Arc<QueueTopic>, BrokerError> {
         check_topic_name(name)?;
         if queues == 0 || queues > self.options.max_queues {
-            let most = self.options.max_queues;
+            let max = self.options.max_queues;
             return Err(BrokerError::Invalid(format!(
-                "the queue count must be between 1 and {most}, but is {queues}"
+                "the queue count must be between 1 and {max}, but is {queues}"
             )));
         }
         if let Some(topic) = self.topic(name).filter(|topic| topic.len() >= queues as usize) {
             return Ok(topic);
         }
-        let (own, name) = (Arc::clone(self), name.to_owned());
-        let made = tokio::task::spawn_blocking(move || own.make(&name, queues)).await;
-        made.map_err(|_panicked| BrokerError::lost("creating a topic"))?
+        let (this, name) = (Arc::clone(self), name.to_owned());
+        let created = tokio::task::spawn_blocking(move || this.create_blocking(&name, queues)).await;
+        created.map_err(|_panicked| BrokerError::aborted("creating a topic"))?
     }
 
-    fn make(&self, name: &str, queues: u32) -> Result<Arc<QueueTopic>, BrokerError> {
-        let _one_at_a_time = self.changing.lock();
-        let known = self.topic(name);
-        let mut all = known.as_ref().map_or_else(Vec::new, |topic| topic.queues.clone());
+    fn create_blocking(&self, name: &str, queues: u32) -> Result<Arc<QueueTopic>, BrokerError> {
+        let _guard = self.change_lock.lock();
+        let existing = self.topic(name);
+        let mut all = existing.as_ref().map_or_else(Vec::new, |topic| topic.queues.clone());
         if all.len() >= queues as usize
-            && let Some(topic) = known
+            && let Some(topic) = existing
         {
             return Ok(topic);
         }
@@ -262,12 +262,12 @@ impl Queues {
                 self.options.max_topics
             )));
         }
-        let Ended { ends, .. } = self.records.get(ENDED, name)?.unwrap_or_default();
+        let Tombstone { ends, .. } = self.records.get(TOMBSTONES, name)?.unwrap_or_default();
         while all.len() < queues as usize {
             let id = self.records.new_topic_id()?;
-            if id.0 >= MAX_TOPIC_NUMBER {
+            if id.0 >= MAX_TOPIC_ID {
                 let reason = format!(
-                    "cannot create the queue: the store has used all {MAX_TOPIC_NUMBER} ids for \
+                    "cannot create the queue: the store has used all {MAX_TOPIC_ID} ids for \
                          topics and queues"
                 );
                 return Err(BrokerError::TooMany(reason));
@@ -289,7 +289,7 @@ impl Queues {
 
     /// Returns all groups with a committed offset in a queue, with their offsets, in no particular order.
     pub fn offsets(&self, queue: &Queue) -> Vec<(Arc<str>, u64)> {
-        self.offsets.of_queue(queue.id())
+        self.offsets.for_queue(queue.id())
     }
 
     /// Commits a group's offset, even if it is lower than the previous one. It is persisted about 100 ms
@@ -357,18 +357,18 @@ pub fn check_group_name(name: &str) -> Result<(), BrokerError> {
 }
 
 /// Source: RocketMQ `Validators`.
-fn check_name(what: &str, name: &str, most: usize) -> Result<(), BrokerError> {
-    if name.is_empty() || name.len() > most {
+fn check_name(kind: &str, name: &str, max: usize) -> Result<(), BrokerError> {
+    if name.is_empty() || name.len() > max {
         let length = name.len();
         return Err(BrokerError::Invalid(format!(
-            "a {what} name must be 1 to {most} bytes long, but is {length}"
+            "a {kind} name must be 1 to {max} bytes long, but is {length}"
         )));
     }
-    let may_be = |c: char| c.is_ascii_alphanumeric() || matches!(c, '%' | '|' | '_' | '-');
-    match name.chars().find(|c| !may_be(*c)) {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '%' | '|' | '_' | '-');
+    match name.chars().find(|c| !is_allowed(*c)) {
         None => Ok(()),
         Some(found) => Err(BrokerError::Invalid(format!(
-            "a {what} name may contain only letters, digits and the characters % | _ -, but {name:?} \
+            "a {kind} name may contain only letters, digits and the characters % | _ -, but {name:?} \
                  contains {found:?}"
         ))),
     }

@@ -13,22 +13,22 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use weir_store::{EntryLog, Records};
 
-use crate::catalogue::{Doomed, forget_doomed};
+use crate::catalogue::{PendingDeletion, complete_deletion};
 use crate::error::BrokerError;
+use crate::failure_log::FailureSource;
 use crate::subscription::forget_properties;
-use crate::topic::forget_producers;
-use crate::trouble::Troubled;
+use crate::topic::delete_producer_state;
 
 /// Delay before a retry after a store failure.
-const FAILURE_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Handle of the removal task. Each queued deletion costs a few hundred bytes.
-pub(crate) struct Removal {
-    queue: mpsc::UnboundedSender<Doomed>,
-    left: Arc<AtomicUsize>,
+pub(crate) struct TopicRemover {
+    queue: mpsc::UnboundedSender<PendingDeletion>,
+    pending: Arc<AtomicUsize>,
 }
 
-impl Removal {
+impl TopicRemover {
     /// Starts the task with the deletions left over from the previous run. The task ends between steps once
     /// `stop` is cancelled.
     pub(crate) fn start(
@@ -36,85 +36,85 @@ impl Removal {
         log: Arc<dyn EntryLog>,
         tasks: &TaskTracker,
         stop: CancellationToken,
-        left_over: Vec<Doomed>,
+        left_over: Vec<PendingDeletion>,
     ) -> Self {
-        let (queue, waiting) = mpsc::unbounded_channel();
-        let removal = Self { queue, left: Arc::default() };
-        left_over.into_iter().for_each(|doomed| removal.add(doomed));
-        let work = Work { records, log, stop, left: Arc::clone(&removal.left) };
-        tasks.spawn(work.run(waiting));
-        removal
+        let (queue, receiver) = mpsc::unbounded_channel();
+        let remover = Self { queue, pending: Arc::default() };
+        left_over.into_iter().for_each(|deletion| remover.add(deletion));
+        let work = RemovalTask { records, log, stop, pending: Arc::clone(&remover.pending) };
+        tasks.spawn(work.run(receiver));
+        remover
     }
 
     /// Queues a deleted topic for removal.
-    pub(crate) fn add(&self, doomed: Doomed) {
-        self.left.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn add(&self, deletion: PendingDeletion) {
+        self.pending.fetch_add(1, Ordering::Relaxed);
         // If the task has ended, the broker is draining, and the next start resumes the removal.
-        let _ended = self.queue.send(doomed);
+        let _ended = self.queue.send(deletion);
     }
 
     /// Returns the number of unfinished removals.
-    pub(crate) fn left(&self) -> usize {
-        self.left.load(Ordering::Relaxed)
+    pub(crate) fn pending(&self) -> usize {
+        self.pending.load(Ordering::Relaxed)
     }
 }
 
-struct Work {
+struct RemovalTask {
     records: Records,
     log: Arc<dyn EntryLog>,
     stop: CancellationToken,
-    left: Arc<AtomicUsize>,
+    pending: Arc<AtomicUsize>,
 }
 
-impl Work {
-    async fn run(self, mut waiting: mpsc::UnboundedReceiver<Doomed>) {
-        let mut trouble = Troubled::new(&Arc::default());
+impl RemovalTask {
+    async fn run(self, mut receiver: mpsc::UnboundedReceiver<PendingDeletion>) {
+        let mut failure_tracker = FailureSource::new(&Arc::default());
         loop {
-            let doomed = tokio::select! {
+            let deletion = tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return,
-                doomed = waiting.recv() => doomed,
+                deletion = receiver.recv() => deletion,
             };
-            let Some(doomed) = doomed else { return };
-            while let Err(error) = self.remove(&doomed).await {
-                if let Some(stands) = trouble.failed(Instant::now()) {
+            let Some(deletion) = deletion else { return };
+            while let Err(error) = self.remove(&deletion).await {
+                if let Some(summary) = failure_tracker.record_failure(Instant::now()) {
                     tracing::warn!(
-                        topic = doomed.name, %error, failures = stands.failures,
+                        topic = deletion.name, %error, failures = summary.failures,
                         "failed to remove the data of a deleted topic; retrying (logged once a \
                              minute)"
                     );
                 }
                 tokio::select! {
                     () = self.stop.cancelled() => return,
-                    () = tokio::time::sleep(FAILURE_PAUSE) => {}
+                    () = tokio::time::sleep(RETRY_DELAY) => {}
                 }
             }
-            if let Some(stood) = trouble.worked() {
-                tracing::info!(failures = stood.failures, "data removal of deleted topics has recovered");
+            if let Some(summary) = failure_tracker.record_success() {
+                tracing::info!(failures = summary.failures, "data removal of deleted topics has recovered");
             }
-            self.left.fetch_sub(1, Ordering::Relaxed);
+            self.pending.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
-    async fn remove(&self, doomed: &Doomed) -> Result<(), BrokerError> {
+    async fn remove(&self, deletion: &PendingDeletion) -> Result<(), BrokerError> {
         let (records, log, stop) = (self.records.clone(), Arc::clone(&self.log), self.stop.clone());
-        let doomed = doomed.clone();
+        let deletion = deletion.clone();
         let work = move || {
-            for id in &doomed.ids {
-                log.forget(*id)?;
-                forget_producers(&records, *id)?;
+            for id in &deletion.ids {
+                log.mark_deleted(*id)?;
+                delete_producer_state(&records, *id)?;
                 forget_properties(&records, *id)?;
                 if !log.remove(*id, &|| !stop.is_cancelled())? {
                     return Ok(());
                 }
             }
-            forget_doomed(&records, &doomed)?;
-            tracing::debug!(topic = doomed.name, "removed the data of a deleted topic");
+            complete_deletion(&records, &deletion)?;
+            tracing::debug!(topic = deletion.name, "removed the data of a deleted topic");
             Ok(())
         };
         tokio::task::spawn_blocking(work)
             .await
-            .map_err(|_panicked| BrokerError::lost("removing a deleted topic"))?
+            .map_err(|_panicked| BrokerError::aborted("removing a deleted topic"))?
     }
 }
 
@@ -132,22 +132,22 @@ mod tests {
 
     const ENTRIES: usize = 3_000;
 
-    fn open(folder: &tempfile::TempDir) -> (Store, Catalogue, Vec<Doomed>) {
-        let (store, _) = Store::open(folder.path(), Options::default()).unwrap();
-        let (catalogue, doomed) =
+    fn open(dir: &tempfile::TempDir) -> (Store, Catalogue, Vec<PendingDeletion>) {
+        let (store, _) = Store::open(dir.path(), Options::default()).unwrap();
+        let (catalogue, deletion) =
             Catalogue::open(store.records(), &*store.entries(), Arc::new(Index::default()), 10).unwrap();
-        (store, catalogue, doomed)
+        (store, catalogue, deletion)
     }
 
     fn append(store: &Store, id: TopicId) {
-        let (tell, told) = std::sync::mpsc::channel();
+        let (sender, receiver) = std::sync::mpsc::channel();
         for _ in 0..ENTRIES {
-            let tell = tell.clone();
-            let done = Box::new(move |result: Result<Position, _>| tell.send(result).unwrap());
+            let sender = sender.clone();
+            let done = Box::new(move |result: Result<Position, _>| sender.send(result).unwrap());
             store.entries().append(id, bytes::Bytes::from_static(b"m"), 1, done);
         }
-        drop(tell);
-        assert!(told.iter().all(|result| result.is_ok()));
+        drop(sender);
+        assert!(receiver.iter().all(|result| result.is_ok()));
     }
 
     fn count(store: &Store, id: TopicId) -> u64 {
@@ -156,24 +156,24 @@ mod tests {
 
     #[tokio::test]
     async fn removal_is_deferred_and_resumes_after_restart() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let name = TopicName::new("public/default/t").unwrap();
         let old = {
-            let (store, catalogue, doomed) = open(&folder);
-            assert!(doomed.is_empty());
+            let (store, catalogue, deletion) = open(&dir);
+            assert!(deletion.is_empty());
             catalogue.create_tenant("public").unwrap();
             catalogue.create_namespace(&name.namespace()).unwrap();
             catalogue.create_topic(&name, None, BTreeMap::new()).unwrap();
             let old = catalogue.id(&name).unwrap();
             append(&store, old);
-            let doomed = catalogue.delete_topic(&name).unwrap().unwrap();
-            assert_eq!((doomed.ids.as_slice(), count(&store, old)), (&[old][..], ENTRIES as u64));
+            let deletion = catalogue.delete_topic(&name).unwrap().unwrap();
+            assert_eq!((deletion.ids.as_slice(), count(&store, old)), (&[old][..], ENTRIES as u64));
             // Simulate a process exit before the task has started.
             old
         };
 
-        let (store, catalogue, doomed) = open(&folder);
-        assert_eq!(doomed.len(), 1);
+        let (store, catalogue, deletion) = open(&dir);
+        assert_eq!(deletion.len(), 1);
         assert!(catalogue.info(&name).is_none());
         // A topic with the same name is independent: deleting it does not replace the first pending deletion.
         catalogue.create_topic(&name, None, BTreeMap::new()).unwrap();
@@ -184,41 +184,46 @@ mod tests {
         let third = catalogue.id(&name).unwrap();
         append(&store, third);
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        let removal = Removal::start(store.records(), store.entries(), &tasks, stop.clone(), doomed);
-        removal.add(more);
+        let remover = TopicRemover::start(store.records(), store.entries(), &tasks, stop.clone(), deletion);
+        remover.add(more);
         let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
-        while removal.left() > 0 {
-            assert!(tokio::time::Instant::now() < deadline, "{} removals are still pending", removal.left());
+        while remover.pending() > 0 {
+            assert!(
+                tokio::time::Instant::now() < deadline,
+                "{} removals are still pending",
+                remover.pending()
+            );
             tokio::task::yield_now().await;
         }
         stop.cancel();
         tasks.close();
         tasks.wait().await;
-        drop((store, catalogue, removal));
+        drop((store, catalogue, remover));
 
-        let (store, catalogue, doomed) = open(&folder);
-        assert!(doomed.is_empty());
+        let (store, catalogue, deletion) = open(&dir);
+        assert!(deletion.is_empty());
         assert_eq!(catalogue.id(&name), Some(third));
         assert_eq!([old, second, third].map(|id| count(&store, id)), [0, 0, ENTRIES as u64]);
     }
 
     #[tokio::test]
     async fn interrupted_removal_stays_pending_for_the_next_start() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let name = TopicName::new("public/default/t").unwrap();
         {
-            let (store, catalogue, _) = open(&folder);
+            let (store, catalogue, _) = open(&dir);
             catalogue.create_tenant("public").unwrap();
             catalogue.create_namespace(&name.namespace()).unwrap();
             catalogue.create_topic(&name, None, BTreeMap::new()).unwrap();
             append(&store, catalogue.id(&name).unwrap());
-            let doomed = catalogue.delete_topic(&name).unwrap().unwrap();
+            let deletion = catalogue.delete_topic(&name).unwrap().unwrap();
             let stop = CancellationToken::new();
             stop.cancel();
-            let work = Work { records: store.records(), log: store.entries(), stop, left: Arc::default() };
-            work.remove(&doomed).await.unwrap();
+            let work =
+                RemovalTask { records: store.records(), log: store.entries(), stop, pending: Arc::default() };
+            work.remove(&deletion).await.unwrap();
         }
-        let (store, _, doomed) = open(&folder);
-        assert_eq!((doomed.len(), store.entries().forgotten().unwrap()), (1, doomed[0].ids.clone()));
+        let (store, _, deletion) = open(&dir);
+        assert_eq!((deletion.len(), store.entries().marked_deleted().unwrap()), (1, deletion[0].ids.clone()));
     }
 }

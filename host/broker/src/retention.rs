@@ -46,8 +46,8 @@ impl Default for Retention {
 
 impl Retention {
     /// Applies the policy of a namespace or topic, if there is one.
-    pub(crate) fn but(self, said: Option<RetentionPolicy>) -> Self {
-        let Some(RetentionPolicy { time, size }) = said else { return self };
+    pub(crate) fn with_overrides(self, policy: Option<RetentionPolicy>) -> Self {
+        let Some(RetentionPolicy { time, size }) = policy else { return self };
         Self {
             size: u64::try_from(size).ok().map(|size| size.saturating_mul(1024 * 1024)),
             time: u64::try_from(time).ok().map(|minutes| Duration::from_secs(60 * minutes)),
@@ -63,17 +63,22 @@ impl Retention {
     ///
     /// Source: Pulsar `ManagedLedgerImpl.internalTrimLedgers`. Unlike in Pulsar, connected readers also
     /// prevent deletion.
-    pub(crate) fn first_kept(&self, ledgers: &[LedgerInfo], marks: &[Option<Position>], now: u64) -> u64 {
+    pub(crate) fn first_retained(
+        &self,
+        ledgers: &[LedgerInfo],
+        mark_deletes: &[Option<Position>],
+        now: u64,
+    ) -> u64 {
         let Some((open, closed)) = ledgers.split_last() else { return 0 };
-        let mut left: u64 = ledgers.iter().map(|one| one.holds.bytes).sum();
-        for one in closed {
-            left -= one.holds.bytes;
-            let needed = marks.iter().any(|mark| !is_done(one, *mark));
-            let too_much = self.size.is_some_and(|size| left >= size);
-            let age = Duration::from_millis(now.saturating_sub(one.closed_at.unwrap_or(now)));
+        let mut remaining: u64 = ledgers.iter().map(|ledger| ledger.contents.bytes).sum();
+        for ledger in closed {
+            remaining -= ledger.contents.bytes;
+            let needed = mark_deletes.iter().any(|mark_delete| !is_acknowledged(ledger, *mark_delete));
+            let exceeds_size = self.size.is_some_and(|size| remaining >= size);
+            let age = Duration::from_millis(now.saturating_sub(ledger.closed_at.unwrap_or(now)));
             let too_old = self.time.is_some_and(|time| age > time);
-            if needed || !(too_much || too_old) {
-                return one.ledger;
+            if needed || !(exceeds_size || too_old) {
+                return ledger.ledger;
             }
         }
         open.ledger
@@ -81,10 +86,11 @@ impl Retention {
 }
 
 /// Returns whether a mark-delete position is at or after a ledger's last entry.
-fn is_done(ledger: &LedgerInfo, mark: Option<Position>) -> bool {
-    mark.is_some_and(|mark| {
-        mark.ledger > ledger.ledger
-            || (mark.ledger == ledger.ledger && mark.entry.saturating_add(1) >= ledger.holds.entries)
+fn is_acknowledged(ledger: &LedgerInfo, mark_delete: Option<Position>) -> bool {
+    mark_delete.is_some_and(|mark_delete| {
+        mark_delete.ledger > ledger.ledger
+            || (mark_delete.ledger == ledger.ledger
+                && mark_delete.entry.saturating_add(1) >= ledger.contents.entries)
     })
 }
 
@@ -96,8 +102,8 @@ pub(crate) fn now() -> u64 {
 
 /// Periodically runs maintenance on the loaded topics: rolls due ledgers and deletes unneeded ones. Ends when
 /// `stop` is cancelled or the broker is dropped.
-pub(crate) async fn look_after<T: Send + Sync + 'static>(
-    of: Weak<T>,
+pub(crate) async fn run_maintenance<T: Send + Sync + 'static>(
+    broker: Weak<T>,
     loaded: fn(&T) -> Vec<Arc<Topic>>,
     retention: Retention,
     stop: CancellationToken,
@@ -107,17 +113,17 @@ pub(crate) async fn look_after<T: Send + Sync + 'static>(
             () = stop.cancelled() => return,
             () = tokio::time::sleep(retention.check) => {}
         }
-        let Some(topics) = of.upgrade().map(|of| loaded(&of)) else { return };
+        let Some(topics) = broker.upgrade().map(|broker| loaded(&broker)) else { return };
         let stop = stop.clone();
         let work = move || {
             for topic in topics {
                 if stop.is_cancelled() {
                     return;
                 }
-                if let Err(error) = topic.look_after(retention, now(), &|| !stop.is_cancelled()) {
+                if let Err(error) = topic.run_maintenance(retention, now(), &|| !stop.is_cancelled()) {
                     tracing::warn!(topic = %topic.name(), %error, "ledger maintenance failed; will retry");
                     // A store-wide failure would affect the remaining topics too.
-                    if topic.core().log.paused().is_some_and(|paused| paused.is_of_everything()) {
+                    if topic.core().log.paused().is_some_and(|paused| paused.affects_all_writes()) {
                         return;
                     }
                 }
@@ -145,7 +151,7 @@ mod tests {
             ledger,
             created_at: 0,
             closed_at: (ledger < count).then_some(ledger * 1000),
-            holds: Counts { entries: 10, messages: 10, bytes: 100 },
+            contents: Counts { entries: 10, messages: 10, bytes: 100 },
             offloaded: None,
         };
         (1..=count).map(one).collect()
@@ -157,8 +163,12 @@ mod tests {
 
     #[test]
     fn slowest_subscription_retains_its_ledger() {
-        let check = |marks: &[Option<Position>], first: u64| {
-            assert_eq!(KEEP_NOTHING.first_kept(&ledgers(4), marks, 10_000), first, "{marks:?}");
+        let check = |mark_deletes: &[Option<Position>], first: u64| {
+            assert_eq!(
+                KEEP_NOTHING.first_retained(&ledgers(4), mark_deletes, 10_000),
+                first,
+                "{mark_deletes:?}"
+            );
         };
         check(&[], 4);
         check(&[None], 1);
@@ -169,21 +179,22 @@ mod tests {
         check(&[at(4, 9)], 4);
         check(&[at(4, 9), at(2, 3)], 2);
         check(&[at(4, 9), None], 1);
-        assert_eq!(KEEP_NOTHING.first_kept(&[], &[None], 0), 0);
-        assert_eq!(KEEP_NOTHING.first_kept(&ledgers(1), &[], 10_000), 1, "the open ledger is retained");
+        assert_eq!(KEEP_NOTHING.first_retained(&[], &[None], 0), 0);
+        assert_eq!(KEEP_NOTHING.first_retained(&ledgers(1), &[], 10_000), 1, "the open ledger is retained");
     }
 
     #[test]
     fn policy_uses_minutes_and_mebibytes() {
         let check = |time, size, expected| {
-            let Retention { time, size, .. } = KEEP_NOTHING.but(Some(RetentionPolicy { time, size }));
+            let Retention { time, size, .. } =
+                KEEP_NOTHING.with_overrides(Some(RetentionPolicy { time, size }));
             assert_eq!((time.map(|time| time.as_secs()), size), expected);
         };
         check(0, 0, (Some(0), Some(0)));
         check(3, -1, (Some(180), None));
         check(-1, 2, (None, Some(2 << 20)));
         check(i32::MAX, i64::MAX, (Some(128_849_018_820), Some(u64::MAX)));
-        assert_eq!(KEEP_NOTHING.but(None), KEEP_NOTHING);
+        assert_eq!(KEEP_NOTHING.with_overrides(None), KEEP_NOTHING);
     }
 
     #[test]
@@ -191,7 +202,7 @@ mod tests {
         let check = |size, millis: Option<u64>, first: u64| {
             let time = millis.map(Duration::from_millis);
             let retention = Retention { size, time, ..KEEP_NOTHING };
-            assert_eq!(retention.first_kept(&ledgers(4), &[], 3500), first, "{size:?} {time:?}");
+            assert_eq!(retention.first_retained(&ledgers(4), &[], 3500), first, "{size:?} {time:?}");
         };
         check(None, None, 1);
         check(Some(0), None, 4);

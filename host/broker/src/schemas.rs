@@ -10,23 +10,23 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use weir_filter::{NamespaceName, TopicName};
-use weir_schema::{Compatibility, Kind, Schema, SchemaError};
+use weir_schema::{Compatibility, Schema, SchemaError, SchemaKind};
 use weir_store::Records;
 
 use crate::broker::Broker;
 use crate::error::BrokerError;
 use crate::retention::now;
-use crate::topic::{Core, Topic};
+use crate::topic::{Topic, TopicCore};
 
 /// Maximum number of schema versions per topic. All of them are read when a producer connects.
 pub const MAX_VERSIONS: usize = 1_000;
 
 /// Maximum total size of a topic's schema definitions, in bytes.
-pub const MAX_DEFINITIONS: usize = 16 * 1024 * 1024;
+pub const MAX_TOTAL_DEFINITION_BYTES: usize = 16 * 1024 * 1024;
 
 /// Maximum size of one definition including its properties, in bytes. Other registrations wait while it is
 /// checked.
-pub const MAX_DEFINITION: usize = 512 * 1024;
+pub const MAX_DEFINITION_BYTES: usize = 512 * 1024;
 
 const SCHEMAS: &str = "schemas";
 
@@ -36,23 +36,23 @@ pub struct TopicSchema {
     /// The version, counted from 0. A deletion also uses up a version.
     pub version: u64,
     /// Registration time in milliseconds since the Unix epoch.
-    pub since: u64,
+    pub registered_at: u64,
     /// The schema definition.
     pub schema: Schema,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Row {
+struct SchemaRecord {
     since: u64,
     /// `None` marks the deletion of all earlier versions.
     schema: Option<Schema>,
 }
 
 /// The schemas of all topics. All methods block on disk I/O.
-pub(crate) struct Schemas {
+pub(crate) struct SchemaRegistry {
     records: Records,
     /// Serializes changes. Held across disk I/O.
-    changing: Mutex<()>,
+    change_lock: Mutex<()>,
 }
 
 /// Returns the key prefix of a topic's records. Topic names cannot contain a newline.
@@ -60,36 +60,36 @@ fn prefix(topic: &TopicName) -> String {
     format!("{}\n", topic.base().without_domain())
 }
 
-impl Schemas {
+impl SchemaRegistry {
     pub(crate) fn new(records: Records) -> Self {
-        Self { records, changing: Mutex::new(()) }
+        Self { records, change_lock: Mutex::new(()) }
     }
 
     /// Returns a topic's schemas, oldest first, and the next free version.
     fn read(&self, topic: &TopicName) -> Result<(Vec<TopicSchema>, u64), BrokerError> {
-        let mut known = Vec::new();
-        let next = self.visit(topic, |version, Row { since, schema }| match schema {
-            Some(schema) => known.push(TopicSchema { version, since, schema }),
-            None => known.clear(),
+        let mut existing = Vec::new();
+        let next = self.visit(topic, |version, SchemaRecord { since, schema }| match schema {
+            Some(schema) => existing.push(TopicSchema { version, registered_at: since, schema }),
+            None => existing.clear(),
         })?;
-        Ok((known, next))
+        Ok((existing, next))
     }
 
     /// Returns one version, or the latest. Holds one definition in memory at a time.
     fn read_one(&self, topic: &TopicName, wanted: Option<u64>) -> Result<Option<TopicSchema>, BrokerError> {
         let mut found = None;
-        self.visit(topic, |version, Row { since, schema }| match schema {
+        self.visit(topic, |version, SchemaRecord { since, schema }| match schema {
             Some(_) if wanted.is_some_and(|wanted| wanted != version) => {}
-            schema => found = schema.map(|schema| TopicSchema { version, since, schema }),
+            schema => found = schema.map(|schema| TopicSchema { version, registered_at: since, schema }),
         })?;
         Ok(found)
     }
 
     /// Visits a topic's records, oldest first, and returns the next free version.
-    fn visit(&self, topic: &TopicName, mut visit: impl FnMut(u64, Row)) -> Result<u64, BrokerError> {
+    fn visit(&self, topic: &TopicName, mut visit: impl FnMut(u64, SchemaRecord)) -> Result<u64, BrokerError> {
         let prefix = prefix(topic);
         let mut next = 0;
-        self.records.visit(SCHEMAS, &prefix, |key, row: Row| {
+        self.records.visit(SCHEMAS, &prefix, |key, row: SchemaRecord| {
             let version = u64::from_str_radix(&key[prefix.len()..], 16).unwrap_or(next);
             next = version + 1;
             visit(version, row);
@@ -100,12 +100,12 @@ impl Schemas {
 
     fn write(&self, topic: &TopicName, version: u64, schema: Option<&Schema>) -> Result<(), BrokerError> {
         #[derive(Serialize)]
-        struct Written<'a> {
+        struct SchemaRecordRef<'a> {
             since: u64,
             schema: Option<&'a Schema>,
         }
         let key = format!("{}{version:016x}", prefix(topic));
-        Ok(self.records.put(SCHEMAS, &key, &Written { since: now(), schema })?)
+        Ok(self.records.put(SCHEMAS, &key, &SchemaRecordRef { since: now(), schema })?)
     }
 
     /// Returns the version of a schema, registering the schema if it is new.
@@ -121,17 +121,17 @@ impl Schemas {
             return Ok(version);
         }
         schema.validate()?;
-        let _one_at_a_time = self.changing.lock();
-        let (known, next) = self.read(topic)?;
-        if let Some(version) = find(&known, schema) {
+        let _guard = self.change_lock.lock();
+        let (existing, next) = self.read(topic)?;
+        if let Some(version) = find(&existing, schema) {
             return Ok(version);
         }
-        let definitions: Vec<&Schema> = known.iter().map(|known| &known.schema).collect();
+        let definitions: Vec<&Schema> = existing.iter().map(|existing| &existing.schema).collect();
         compatibility.check(&definitions, schema)?;
         let bytes: usize = definitions.iter().copied().chain([schema]).map(size).sum();
-        if known.len() >= MAX_VERSIONS || bytes > MAX_DEFINITIONS {
+        if existing.len() >= MAX_VERSIONS || bytes > MAX_TOTAL_DEFINITION_BYTES {
             return Err(BrokerError::TooMany(format!(
-                "topic {} has reached the limit of {MAX_VERSIONS} schemas or {MAX_DEFINITIONS} bytes \
+                "topic {} has reached the limit of {MAX_VERSIONS} schemas or {MAX_TOTAL_DEFINITION_BYTES} bytes \
                      in total; delete its schemas to register new ones",
                 topic.base()
             )));
@@ -142,33 +142,33 @@ impl Schemas {
     }
 
     /// Removes all schema records of a topic, including the version history.
-    pub(crate) fn forget(&self, topic: &TopicName) -> Result<(), BrokerError> {
-        let _one_at_a_time = self.changing.lock();
+    pub(crate) fn purge(&self, topic: &TopicName) -> Result<(), BrokerError> {
+        let _guard = self.change_lock.lock();
         Ok(self.records.delete_all(SCHEMAS, &prefix(topic))?)
     }
 
     /// Removes the schema records of all topics in a namespace.
-    pub(crate) fn forget_in(&self, namespace: &NamespaceName) -> Result<(), BrokerError> {
-        let _one_at_a_time = self.changing.lock();
+    pub(crate) fn purge_namespace(&self, namespace: &NamespaceName) -> Result<(), BrokerError> {
+        let _guard = self.change_lock.lock();
         Ok(self.records.delete_all(SCHEMAS, &format!("{namespace}/"))?)
     }
 }
 
-fn find(known: &[TopicSchema], schema: &Schema) -> Option<u64> {
-    let place = schema.find_in(known.iter().map(|known| &known.schema))?;
-    Some(known[place].version)
+fn find(existing: &[TopicSchema], schema: &Schema) -> Option<u64> {
+    let index = schema.find_in(existing.iter().map(|existing| &existing.schema))?;
+    Some(existing[index].version)
 }
 
 fn size(schema: &Schema) -> usize {
-    let said = schema.properties.iter().map(|(name, value)| name.len() + value.len());
-    schema.data.len() + said.sum::<usize>()
+    let property_sizes = schema.properties.iter().map(|(name, value)| name.len() + value.len());
+    schema.data.len() + property_sizes.sum::<usize>()
 }
 
 fn check_size(schema: &Schema) -> Result<(), BrokerError> {
     match size(schema) {
-        size if size > MAX_DEFINITION => Err(BrokerError::Schema(SchemaError::Invalid {
+        size if size > MAX_DEFINITION_BYTES => Err(BrokerError::Schema(SchemaError::Invalid {
             kind: schema.kind,
-            reason: format!("its size of {size} bytes exceeds the limit of {MAX_DEFINITION}"),
+            reason: format!("its size of {size} bytes exceeds the limit of {MAX_DEFINITION_BYTES}"),
         })),
         _ => Ok(()),
     }
@@ -180,9 +180,9 @@ impl Topic {
     /// # Errors
     /// Returns [`BrokerError::Schema`] if the schema is invalid or incompatible with the topic's schemas.
     pub async fn add_schema(&self, schema: Schema) -> Result<u64, BrokerError> {
-        let add = move |core: &Arc<Core>| {
-            let rule = core.engine.policies.rule(&core.name);
-            core.engine.schemas.add(&core.name, &schema, rule.schema_compatibility)
+        let add = move |core: &Arc<TopicCore>| {
+            let rule = core.context.policies.rule(&core.name);
+            core.context.schemas.add(&core.name, &schema, rule.schema_compatibility)
         };
         self.core().blocking("adding a schema", add).await
     }
@@ -193,26 +193,26 @@ impl Topic {
     /// # Errors
     /// Returns [`BrokerError::Schema`] if the schema is invalid or incompatible.
     pub async fn check_schema(&self, schema: Schema) -> Result<(), BrokerError> {
-        if schema.kind == Kind::AutoConsume {
+        if schema.kind == SchemaKind::AutoConsume {
             return Ok(());
         }
         check_size(&schema)?;
         let is_used = self.is_used_without_schema() || self.core().last.borrow().is_some();
-        let check = move |core: &Arc<Core>| {
-            let compatibility = core.engine.policies.rule(&core.name).schema_compatibility;
-            let schemas = &core.engine.schemas;
-            let (known, _) = schemas.read(&core.name)?;
-            if known.is_empty() && !is_used {
+        let check = move |core: &Arc<TopicCore>| {
+            let compatibility = core.context.policies.rule(&core.name).schema_compatibility;
+            let schemas = &core.context.schemas;
+            let (existing, _) = schemas.read(&core.name)?;
+            if existing.is_empty() && !is_used {
                 return schemas.add(&core.name, &schema, compatibility).map(drop);
             }
-            if known.is_empty() && compatibility != Compatibility::AlwaysCompatible {
+            if existing.is_empty() && compatibility != Compatibility::AlwaysCompatible {
                 let reason = format!(
                     "Failed to add schema to an active topic with empty(BYTES) schema: new schema type {}",
                     schema.kind
                 );
                 return Err(SchemaError::Incompatible(reason).into());
             }
-            let definitions: Vec<&Schema> = known.iter().map(|known| &known.schema).collect();
+            let definitions: Vec<&Schema> = existing.iter().map(|existing| &existing.schema).collect();
             Ok(compatibility.check_reader(&definitions, &schema)?)
         };
         self.core().blocking("checking a schema", check).await
@@ -226,7 +226,7 @@ impl Broker {
     ) -> Result<T, BrokerError> {
         let broker = Arc::clone(self);
         let work = tokio::task::spawn_blocking(move || work(&broker)).await;
-        work.map_err(|_panicked| BrokerError::lost("a schema operation"))?
+        work.map_err(|_panicked| BrokerError::aborted("a schema operation"))?
     }
 
     /// Returns a topic's schemas, oldest first. The list is empty if the topic does not exist.
@@ -235,7 +235,7 @@ impl Broker {
     /// Fails if the store cannot be read.
     pub async fn schemas(self: &Arc<Self>, topic: &TopicName) -> Result<Vec<TopicSchema>, BrokerError> {
         let topic = topic.clone();
-        self.with_schemas(move |broker| Ok(broker.engine().schemas.read(&topic)?.0)).await
+        self.with_schemas(move |broker| Ok(broker.context().schemas.read(&topic)?.0)).await
     }
 
     /// Returns one version of a topic's schema, or the latest if `version` is `None`.
@@ -248,7 +248,7 @@ impl Broker {
         version: Option<u64>,
     ) -> Result<Option<TopicSchema>, BrokerError> {
         let topic = topic.clone();
-        self.with_schemas(move |broker| broker.engine().schemas.read_one(&topic, version)).await
+        self.with_schemas(move |broker| broker.context().schemas.read_one(&topic, version)).await
     }
 
     /// Registers a schema for a topic, which need not exist yet, and returns its version.
@@ -263,7 +263,7 @@ impl Broker {
                 return Err(BrokerError::NamespaceNotFound(topic.namespace().to_string()));
             }
             let rule = broker.topic_rule(&topic);
-            broker.engine().schemas.add(&topic, &schema, rule.schema_compatibility)
+            broker.context().schemas.add(&topic, &schema, rule.schema_compatibility)
         })
         .await
     }
@@ -276,8 +276,8 @@ impl Broker {
     pub async fn delete_schemas(self: &Arc<Self>, topic: &TopicName) -> Result<u64, BrokerError> {
         let topic = topic.clone();
         self.with_schemas(move |broker| {
-            let schemas = &broker.engine().schemas;
-            let _one_at_a_time = schemas.changing.lock();
+            let schemas = &broker.context().schemas;
+            let _guard = schemas.change_lock.lock();
             let (_, next) = schemas.read(&topic)?;
             schemas.write(&topic, next, None)?;
             Ok(next)
@@ -289,8 +289,8 @@ impl Broker {
     ///
     /// # Errors
     /// Fails if the store cannot be written.
-    pub async fn forget_schemas(self: &Arc<Self>, topic: &TopicName) -> Result<(), BrokerError> {
+    pub async fn purge_schemas(self: &Arc<Self>, topic: &TopicName) -> Result<(), BrokerError> {
         let topic = topic.clone();
-        self.with_schemas(move |broker| broker.engine().schemas.forget(&topic)).await
+        self.with_schemas(move |broker| broker.context().schemas.purge(&topic)).await
     }
 }

@@ -228,8 +228,9 @@ impl SubscriptionStats {
         self.mark_delete_position.clear();
         self.read_position.clear();
         for consumer in other.consumers {
-            match self.consumers.iter_mut().find(|known| known.consumer_name == consumer.consumer_name) {
-                Some(known) => known.add(&consumer),
+            match self.consumers.iter_mut().find(|existing| existing.consumer_name == consumer.consumer_name)
+            {
+                Some(existing) => existing.add(&consumer),
                 None => self.consumers.push(consumer),
             }
         }
@@ -272,17 +273,17 @@ pub struct FilterStats {
     pub rescheduled: u64,
     /// Messages delivered after a filter failure.
     #[serde(rename = "filterBrokeDeliveredMsgCount")]
-    pub broke_delivered: u64,
+    pub failed_delivered: u64,
     /// Messages withheld because a filter failed on them or they could not be decoded. Each counts once,
     /// regardless of retries.
     #[serde(rename = "filterBrokeWithheldMsgCount")]
-    pub broke_withheld: u64,
+    pub failed_withheld: u64,
     /// Evaluations that withheld a message, including retries.
     #[serde(rename = "filterWithheldAttemptCount")]
     pub withheld_attempts: u64,
     /// Messages acknowledged without delivery after a filter failure.
     #[serde(rename = "filterBrokeDiscardedMsgCount")]
-    pub broke_discarded: u64,
+    pub failed_discarded: u64,
     /// Messages currently withheld.
     #[serde(rename = "withheldMsgNow")]
     pub withheld_now: u64,
@@ -313,10 +314,10 @@ impl FilterStats {
         self.accepted += other.accepted;
         self.rejected += other.rejected;
         self.rescheduled += other.rescheduled;
-        self.broke_delivered += other.broke_delivered;
-        self.broke_withheld += other.broke_withheld;
+        self.failed_delivered += other.failed_delivered;
+        self.failed_withheld += other.failed_withheld;
         self.withheld_attempts += other.withheld_attempts;
-        self.broke_discarded += other.broke_discarded;
+        self.failed_discarded += other.failed_discarded;
         self.withheld_now += other.withheld_now;
         self.rescheduled_now += other.rescheduled_now;
         self.quarantined += other.quarantined;

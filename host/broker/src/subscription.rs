@@ -1,26 +1,26 @@
 //! Subscriptions: a cursor, its consumers, and the dispatch of entries to them.
 
-mod ahead;
-mod analysis;
-mod aside;
+mod backlog_analysis;
+mod chunk_assembly;
 mod consumer;
+mod consumer_state;
 mod cursor;
+mod diagnosis;
 mod dispatch;
-mod ends;
-mod holding;
-mod joining;
-mod judging;
-mod naming;
-mod parcel;
+mod dispatch_state;
+mod evaluate;
+mod failure_log;
+mod fault_points;
+mod hung_filter;
+mod last_message_id;
+mod outbound_entry;
 mod part;
+mod pause_status;
 mod properties;
-mod quarantine;
-mod seat;
+mod quarantine_admin;
+mod quarantine_state;
+mod read_ahead;
 mod snapshot;
-mod standing;
-mod steps;
-mod why;
-mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -30,44 +30,46 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
-use weir_filter::Courtesy;
-use weir_store::{CursorState, Filtered, MessagePlace, Position, Search, StoredEntry, row_key_bytes};
-
-pub use self::analysis::BacklogAnalysis;
-pub use self::consumer::{Ack, AckKind, Consumer, Deliveries, Delivery};
-use self::cursor::{Target, Written};
-pub(crate) use self::cursor::{before, next};
-pub(crate) use self::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES};
-pub(crate) use self::joining::{Rest, Rests, look_for_rest};
-pub(crate) use self::judging::kept;
-pub(crate) use self::judging::{For, judge};
-pub use self::parcel::PartialBatches;
-pub use self::part::is_alias;
-pub(crate) use self::properties::{
-    Properties, forget as forget_properties, read as read_properties, write as write_properties,
+use weir_filter::CpuYielder;
+use weir_store::{
+    CursorFilterState, CursorState, MessagePosition, Position, Search, StoredEntry, row_key_bytes,
 };
-pub(crate) use self::quarantine::written as rows_written;
-pub use self::quarantine::{Quarantined, WhichQuarantined};
-use self::seat::Seat;
-pub(crate) use self::seat::{millis, moment};
-use self::standing::Covering;
+
+pub use self::backlog_analysis::BacklogAnalysis;
+pub(crate) use self::chunk_assembly::{ChunkLookup, FollowingChunks, scan_for_chunks};
+pub use self::consumer::{Ack, AckKind, Consumer, Deliveries, Delivery};
+use self::consumer_state::ConsumerState;
+pub(crate) use self::consumer_state::{format_time, millis};
+use self::cursor::{SeekTarget, WriteProgress};
+pub(crate) use self::cursor::{before, next};
+pub use self::diagnosis::{DeliveryDiagnosis, DeliveryState};
+pub(crate) use self::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES};
+pub(crate) use self::dispatch_state::{DeliveryTarget, EntryTask, Indexes};
+use self::dispatch_state::{DispatchLimits, DispatchState, PreviousDeliveries, StartReason};
+pub use self::dispatch_state::{KeyHash, KeyRanges};
+pub(crate) use self::evaluate::detached;
+pub(crate) use self::evaluate::{EvaluationPurpose, evaluate};
+pub(crate) use self::fault_points::FaultHook;
 #[cfg(test)]
-pub(crate) use self::steps::Step;
-pub(crate) use self::steps::Steps;
-pub use self::why::{State, Why};
-use self::window::{Began, Limits, SentBefore, Window};
-pub(crate) use self::window::{Indexes, Offered, Task};
-pub use self::window::{KeyHash, KeyRanges};
-use crate::budget::{Share, cost};
-use crate::decisions::{Book, Page};
+pub(crate) use self::fault_points::FaultPoint;
+pub use self::outbound_entry::PartialBatches;
+pub use self::part::is_alias;
+use self::pause_status::ChainCache;
+pub(crate) use self::properties::{
+    Properties, delete_all as forget_properties, read as read_properties, write as write_properties,
+};
+pub(crate) use self::quarantine_admin::wait_until_persisted;
+pub use self::quarantine_admin::{QuarantineItem, QuarantineSelection};
+use crate::decisions::{BatchRecord, DecisionLog};
+use crate::delivery_budget::{ConnectionBudget, cost};
 use crate::error::BrokerError;
-use crate::figures::SubscriptionFigures;
-use crate::internal::spell;
-use crate::pace::OutgoingRates;
-use crate::passing::{Inbox, Passing};
+use crate::internal_stats::format_position;
+use crate::metrics::SubscriptionMetrics;
+use crate::non_persistent::{Inbox, NonPersistentLog};
+use crate::rate_meter::OutgoingRates;
+use crate::replay_source::SubscriptionContext;
 use crate::stats::{ClientOrigin, SubscriptionStats};
-use crate::topic::{Core, Topic};
-use crate::viewing::Whose;
+use crate::topic::{Topic, TopicCore};
 
 /// The Pulsar subscription type, which determines how consumers share messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +104,7 @@ impl SubscriptionType {
 
 /// The initial position of a new subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
+pub enum SubscriptionStart {
     /// After the last entry.
     Latest,
     /// At the oldest stored entry.
@@ -126,7 +128,7 @@ pub enum SeekTo {
     Position(Position),
     /// This message of a batch, by the producer's batch index. An index past the end of the batch means the
     /// next entry.
-    Message(MessagePlace),
+    Message(MessagePosition),
     /// The first entry published at or after this time, in milliseconds since the Unix epoch. As in Pulsar,
     /// it is found by binary search, which is exact if publish times never decrease.
     PublishTime(u64),
@@ -140,7 +142,7 @@ pub struct ConsumerOptions {
     /// The subscription type.
     pub kind: SubscriptionType,
     /// The initial position, if the subscription is new.
-    pub start: Start,
+    pub start: SubscriptionStart,
     /// Whether the subscription survives its consumers and a restart.
     pub durable: bool,
     /// Whether to create the subscription if it does not exist.
@@ -153,7 +155,7 @@ pub struct ConsumerOptions {
     /// subscription exists.
     pub subscription_properties: BTreeMap<String, String>,
     /// Whether the consumer accepts any schema, including schemas registered later.
-    pub any_schema: bool,
+    pub accepts_any_schema: bool,
     /// The priority level; lower values take precedence. It selects the active consumer of a Failover
     /// subscription, and the consumers served first on a Shared one.
     pub priority: i32,
@@ -167,27 +169,27 @@ pub struct ConsumerOptions {
     pub partial_batches: PartialBatches,
     /// Whether this is a reader whose client never acknowledges masked batches. Such batches are completed
     /// some time after they are sent.
-    pub leaves_batches_open: bool,
+    pub never_acks_masked: bool,
     /// The client's address and version, for statistics.
     pub origin: ClientOrigin,
     /// The delivery budget of the consumer's connection
     /// ([`Broker::connection_budget`](crate::Broker::connection_budget)).
-    pub share: Share,
+    pub budget: ConnectionBudget,
 }
 
 /// The first and last entries of a topic, as seen by a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ends {
+pub struct TopicBounds {
     /// Position of the first entry.
     pub first: Position,
     /// The last entry from which the consumer receives a message, or `None` if there has been none since the
     /// subscription began.
-    pub last: Option<Last>,
+    pub last: Option<LastEntry>,
 }
 
 /// The last entry of a topic, as seen by a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Last {
+pub struct LastEntry {
     /// The entry's position.
     pub position: Position,
     /// One more than the batch index of the last message that the consumer receives from the entry.
@@ -204,30 +206,30 @@ pub const MAX_CLIENT_NAME_BYTES: usize = 4096;
 
 /// One subscription of a loaded topic.
 pub(crate) struct Subscription {
-    pub(crate) topic: Arc<Core>,
+    pub(crate) topic: Arc<TopicCore>,
     pub(crate) name: String,
     pub(crate) durable: bool,
     /// Number of live [`Consumer`] handles, including closed ones. Incremented only under the topic's lock.
     handles: AtomicUsize,
     /// Held briefly. Only the delivery budget's lock may be taken under it.
-    pub(crate) window: Mutex<Window>,
+    pub(crate) state: Mutex<DispatchState>,
     /// Held briefly.
     properties: Mutex<Arc<Properties>>,
     /// First chunks of incomplete messages, each with the time at which the wait began. Held briefly.
-    awaited: Mutex<BTreeMap<Position, std::time::Instant>>,
+    incomplete_chunks: Mutex<BTreeMap<Position, std::time::Instant>>,
     /// The queued entries, if the topic is non-persistent.
     inbox: Option<Arc<Inbox>>,
     /// Held during a lookup in the binding table.
-    covering: Mutex<Covering>,
+    chain_cache: Mutex<ChainCache>,
     /// Recent filter decisions. Created at the first evaluation.
-    decided: OnceLock<Arc<Book>>,
+    decision_log: OnceLock<Arc<DecisionLog>>,
     /// Wakes the dispatcher task.
     wake: Arc<Notify>,
     /// Notified when evaluation has advanced or no consumer can accept more.
-    judged: Notify,
+    progress: Notify,
     /// Wakes the cursor writer task.
     dirty: Notify,
-    written: watch::Sender<Written>,
+    written: watch::Sender<WriteProgress>,
     /// Stops the dispatcher and the cursor writer.
     stop: CancellationToken,
     /// Whether the cursor has been deleted. Held on a blocking thread while the cursor is written or deleted.
@@ -238,10 +240,10 @@ pub(crate) struct Subscription {
 impl Subscription {
     /// Restores a subscription from its stored cursor. `rows` are the positions of its quarantined messages.
     pub(crate) fn resume(
-        topic: &Arc<Core>,
+        topic: &Arc<TopicCore>,
         name: &str,
         mut cursor: CursorState,
-        rows: Vec<MessagePlace>,
+        rows: Vec<MessagePosition>,
         properties: Properties,
     ) -> Arc<Self> {
         let last = *topic.last.borrow();
@@ -249,77 +251,89 @@ impl Subscription {
             // Without a backlog, no message is held back any more. If the binding is gone too, drop the
             // filter state entirely.
             let filtered =
-                cursor.filtered.filter(|_| topic.engine.bindings.chain(&topic.name, name).is_some());
-            cursor.filtered =
-                filtered.map(|filtered| Filtered { has_kept_back: false, deferred_up_to: None, ..filtered });
+                cursor.filtered.filter(|_| topic.context.bindings.chain(&topic.name, name).is_some());
+            cursor.filtered = filtered.map(|filtered| CursorFilterState {
+                has_deferred: false,
+                deferred_up_to: None,
+                ..filtered
+            });
         }
-        let before = SentBefore::of(&cursor, last);
-        Self::start(topic, name, (true, properties), cursor, rows, before, Began::Before)
+        let previous_deliveries = PreviousDeliveries::of(&cursor, last);
+        Self::start(topic, name, (true, properties), cursor, rows, previous_deliveries, StartReason::Resumed)
     }
 
     /// Starts a newly created subscription.
     pub(crate) fn begin(
-        topic: &Arc<Core>,
+        topic: &Arc<TopicCore>,
         name: &str,
         durable: bool,
         cursor: CursorState,
         properties: Properties,
     ) -> Arc<Self> {
-        let (rows, before) = (Vec::new(), SentBefore::default());
-        Self::start(topic, name, (durable, properties), cursor, rows, before, Began::Here)
+        let (rows, previous_deliveries) = (Vec::new(), PreviousDeliveries::default());
+        Self::start(
+            topic,
+            name,
+            (durable, properties),
+            cursor,
+            rows,
+            previous_deliveries,
+            StartReason::Created,
+        )
     }
 
     /// Builds the subscription and spawns its tasks.
     fn start(
-        topic: &Arc<Core>,
+        topic: &Arc<TopicCore>,
         name: &str,
         (durable, properties): (bool, Properties),
         cursor: CursorState,
-        rows: Vec<MessagePlace>,
-        before: SentBefore,
-        began: Began,
+        rows: Vec<MessagePosition>,
+        previous_deliveries: PreviousDeliveries,
+        start_reason: StartReason,
     ) -> Arc<Self> {
         /// Limit for the keys of a subscription's quarantine rows. One write may delete all rows, and the
         /// store holds its keys in memory.
         const MAX_ROW_KEY_BYTES: usize = 64 << 20;
-        let options = &topic.engine.options;
-        let limits = Limits {
-            withhold_first_pause: options.withhold_first_pause,
-            withhold_longest_pause: options.withhold_longest_pause,
+        let options = &topic.context.options;
+        let limits = DispatchLimits {
+            withhold_initial_backoff: options.withhold_first_pause,
+            withhold_max_backoff: options.withhold_longest_pause,
             max_withheld: options.max_withheld,
             // A non-durable subscription cannot persist quarantine rows.
             quarantine_after: if durable { options.quarantine_after } else { 0 },
             max_quarantined: options.max_quarantined.min(MAX_ROW_KEY_BYTES / row_key_bytes(name)),
             max_read_entries: MAX_READ_ENTRIES,
-            is_passing: topic.passing.is_some(),
-            incarnation: topic.engine.opened,
+            is_non_persistent: topic.non_persistent.is_some(),
+            incarnation: topic.context.incarnation,
         };
-        let window = Window::resume(cursor, rows, before, limits).that_began(began);
-        let is_as_written = window.version() == 0;
+        let state =
+            DispatchState::resume(cursor, rows, previous_deliveries, limits).with_start_reason(start_reason);
+        let is_unchanged = state.version() == 0;
         let subscription = Arc::new(Self {
             topic: Arc::clone(topic),
             name: name.to_owned(),
             durable,
             handles: AtomicUsize::new(0),
-            window: Mutex::new(window),
+            state: Mutex::new(state),
             properties: Mutex::new(Arc::new(properties)),
-            awaited: Mutex::default(),
-            inbox: topic.passing.as_deref().map(Passing::inbox),
-            covering: Mutex::default(),
-            decided: OnceLock::new(),
+            incomplete_chunks: Mutex::default(),
+            inbox: topic.non_persistent.as_deref().map(NonPersistentLog::inbox),
+            chain_cache: Mutex::default(),
+            decision_log: OnceLock::new(),
             wake: Arc::default(),
-            judged: Notify::new(),
+            progress: Notify::new(),
             dirty: Notify::new(),
-            written: watch::Sender::new(Written::default()),
-            stop: topic.engine.stop.child_token(),
+            written: watch::Sender::new(WriteProgress::default()),
+            stop: topic.context.stop.child_token(),
             deleted: Mutex::new(false),
         });
-        if !is_as_written {
+        if !is_unchanged {
             subscription.dirty.notify_one();
         }
-        topic.engine.tasks.spawn(dispatch::dispatch(Arc::clone(&subscription)));
+        topic.context.tasks.spawn(dispatch::dispatch(Arc::clone(&subscription)));
         if durable {
-            topic.engine.tasks.spawn(cursor::keep_written(Arc::clone(&subscription)));
+            topic.context.tasks.spawn(cursor::run_writer(Arc::clone(&subscription)));
         }
         subscription
     }
@@ -332,43 +346,43 @@ impl Subscription {
     ) -> Result<(Consumer, Deliveries), BrokerError> {
         /// Each consumer costs a few hundred bytes plus its queue.
         const MAX_CONSUMERS: usize = 10_000;
-        let mut window = self.window.lock();
+        let mut state = self.state.lock();
         if self.durable != options.durable {
-            let (is, other) =
+            let (existing, requested) =
                 if self.durable { ("durable", "non-durable") } else { ("non-durable", "durable") };
             return Err(BrokerError::NotAllowed(format!(
-                "a {is} subscription named {} already exists; use a different name for the {other} \
+                "a {existing} subscription named {} already exists; use a different name for the {requested} \
                      one",
                 self.name
             )));
         }
-        let reads_some_keys = options.kind == SubscriptionType::Exclusive && !self.durable;
-        if options.key_ranges.is_some() && options.kind != SubscriptionType::KeyShared && !reads_some_keys {
+        let is_reader = options.kind == SubscriptionType::Exclusive && !self.durable;
+        if options.key_ranges.is_some() && options.kind != SubscriptionType::KeyShared && !is_reader {
             let reason = "key hash ranges apply only to Key_Shared subscriptions and to readers";
             return Err(BrokerError::NotAllowed(reason.to_owned()));
         }
-        match window.kind.filter(|_| !window.seats.is_empty()) {
+        match state.kind.filter(|_| !state.consumers.is_empty()) {
             Some(SubscriptionType::Exclusive) => {
                 return Err(BrokerError::ConsumerBusy("Exclusive consumer is already connected".to_owned()));
             }
             Some(kind) if kind != options.kind => {
                 return Err(BrokerError::ConsumerBusy("Subscription is of different type".to_owned()));
             }
-            _ if window.seats.len() >= MAX_CONSUMERS => {
+            _ if state.consumers.len() >= MAX_CONSUMERS => {
                 let reason =
                     format!("subscription {} has reached the limit of {MAX_CONSUMERS} consumers", self.name);
                 return Err(BrokerError::TooMany(reason));
             }
             Some(_) => {}
-            None => window.share_as(options.kind, self.topic.name.partition()),
+            None => state.set_subscription_type(options.kind, self.topic.name.partition()),
         }
-        window.check_ranges(options.key_ranges.as_ref()).map_err(BrokerError::ConsumerAssign)?;
+        state.check_ranges(options.key_ranges.as_ref()).map_err(BrokerError::ConsumerAssign)?;
         let wake = Arc::new(Notify::new());
         let (name, batches) = (options.consumer_name.clone(), options.partial_batches);
-        let seat = Seat::new(options, Arc::clone(&wake));
-        let active = seat.active.subscribe();
-        let id = window.sit(seat);
-        drop(window);
+        let consumer_state = ConsumerState::new(options, Arc::clone(&wake));
+        let active = consumer_state.active.subscribe();
+        let id = state.add_consumer(consumer_state);
+        drop(state);
         // The active consumer may have changed to one that already has permits.
         self.wake.notify_one();
         self.handles.fetch_add(1, Ordering::AcqRel);
@@ -378,30 +392,30 @@ impl Subscription {
     }
 
     /// Applies acknowledgements in memory and returns the cursor version that includes them.
-    fn acknowledge(&self, seat: u64, kind: AckKind, acks: &[Ack]) -> Result<u64, BrokerError> {
-        let mut window = self.window.lock();
-        window.acknowledge(seat, kind, acks).map_err(|window::Closed| {
+    fn acknowledge(&self, consumer_id: u64, kind: AckKind, acks: &[Ack]) -> Result<u64, BrokerError> {
+        let mut state = self.state.lock();
+        state.acknowledge(consumer_id, kind, acks).map_err(|dispatch_state::ConsumerClosed| {
             BrokerError::Closing(format!("the consumer of subscription {} is closed", self.name))
         })?;
-        let version = window.version();
-        drop(window);
+        let version = state.version();
+        drop(state);
         self.dirty.notify_one();
         self.wake.notify_one();
         Ok(version)
     }
 
     /// Returns the context of this subscription that is visible to filters.
-    pub(crate) fn whose(&self) -> Whose {
+    pub(crate) fn filter_context(&self) -> SubscriptionContext {
         let (topic, subscription) = (Arc::clone(&self.topic), Some(self.name.as_str().into()));
-        Whose { topic, subscription, properties: self.properties() }
+        SubscriptionContext { topic, subscription, properties: self.properties() }
     }
 
     /// Records filter decisions in the decision log and sends them to open traces.
-    pub(crate) fn decided(&self, pages: Vec<Page>) {
-        if !pages.is_empty() {
-            let decisions = &self.topic.engine.decisions;
-            decisions.traces.tell(&self.topic.name, &self.name, &pages);
-            decisions.keep(self.decided.get_or_init(|| decisions.book()), pages);
+    pub(crate) fn record_decisions(&self, records: Vec<BatchRecord>) {
+        if !records.is_empty() {
+            let decisions = &self.topic.context.decisions;
+            decisions.traces.publish(&self.topic.name, &self.name, &records);
+            decisions.append(self.decision_log.get_or_init(|| decisions.log()), records);
         }
     }
 
@@ -411,19 +425,23 @@ impl Subscription {
         if self.durable {
             return cursor::move_to(Arc::clone(self), target).await;
         }
-        self.window.lock().seek(&target, BTreeSet::new());
+        self.state.lock().seek(&target, BTreeSet::new());
         self.wake.notify_one();
         Ok(())
     }
 
-    async fn target(&self, to: SeekTo) -> Result<Target, BrokerError> {
-        let whole = Target { mark_delete: self.topic.find(to).await?, within: None };
-        let SeekTo::Message(MessagePlace { position, index: index @ 1.. }) = to else { return Ok(whole) };
-        let read = move |core: &Arc<Core>| Ok(core.log.read(core.id, position, 1, 0)?.pop());
+    async fn target(&self, to: SeekTo) -> Result<SeekTarget, BrokerError> {
+        let whole = SeekTarget { mark_delete: self.topic.resolve_seek(to).await?, partial_batch: None };
+        let SeekTo::Message(MessagePosition { position, index: index @ 1.. }) = to else { return Ok(whole) };
+        let read = move |core: &Arc<TopicCore>| Ok(core.log.read(core.id, position, 1, 0)?.pop());
         Ok(match self.topic.blocking("seeking", read).await?.filter(|entry| entry.position == position) {
             None => whole,
-            Some(entry) if index >= entry.messages => Target { mark_delete: Some(position), within: None },
-            Some(entry) => Target { within: Some((position, (index..entry.messages).collect())), ..whole },
+            Some(entry) if index >= entry.messages => {
+                SeekTarget { mark_delete: Some(position), partial_batch: None }
+            }
+            Some(entry) => {
+                SeekTarget { partial_batch: Some((position, (index..entry.messages).collect())), ..whole }
+            }
         })
     }
 
@@ -433,26 +451,26 @@ impl Subscription {
     }
 
     /// Returns the number of connected consumers other than `excluded`.
-    pub(crate) fn consumers_beside(&self, one: Option<u64>) -> usize {
-        self.window.lock().seats.keys().filter(|id| Some(**id) != one).count()
+    pub(crate) fn consumer_count_except(&self, excluded: Option<u64>) -> usize {
+        self.state.lock().consumers.keys().filter(|id| Some(**id) != excluded).count()
     }
 
     /// Returns whether a connected consumer does not accept arbitrary schemas.
     pub(crate) fn has_consumer_without_schema(&self) -> bool {
-        self.window.lock().seats.values().any(|seat| !seat.any_schema)
+        self.state.lock().consumers.values().any(|consumer_state| !consumer_state.accepts_any_schema)
     }
 
     /// Expires all messages up to and including `up_to`, even if they are dispatched. Blocks on disk I/O.
     pub(crate) fn expire(&self, up_to: Position) -> Result<(), BrokerError> {
         let count = |after| self.topic.log.estimate_after(self.topic.id, after);
-        let frontier = self.window.lock().stats().frontier;
+        let frontier = self.state.lock().stats().frontier;
         // An estimate avoids waiting for the object store. At worst, entries that are read concurrently count
         // twice in this statistic.
         let unread = match frontier < Some(up_to) {
             true => count(frontier)?.messages.saturating_sub(count(Some(up_to))?.messages),
             false => 0,
         };
-        let expired = self.window.lock().expire(up_to, unread);
+        let expired = self.state.lock().expire(up_to, unread);
         if expired > 0 {
             tracing::debug!(topic = %self.topic.name, subscription = self.name, expired, "expired messages");
             self.dirty.notify_one();
@@ -465,8 +483,8 @@ impl Subscription {
     /// on disk I/O.
     pub(crate) fn skip(&self, entries: u64) -> Result<(), BrokerError> {
         let last = *self.topic.last.borrow();
-        let nth = if entries == 0 { return Ok(()) } else { self.nth_open(entries)? };
-        if let Some(up_to) = nth.map(|entry| entry.position).or(last) {
+        let last_skipped = if entries == 0 { return Ok(()) } else { self.nth_unacknowledged(entries)? };
+        if let Some(up_to) = last_skipped.map(|entry| entry.position).or(last) {
             self.finish_up_to(up_to);
         }
         Ok(())
@@ -475,7 +493,7 @@ impl Subscription {
     /// Acknowledges all messages up to and including `up_to`, even if they are dispatched.
     pub(crate) fn finish_up_to(&self, up_to: Position) {
         // The unread count only affects the return value, which is not used.
-        self.window.lock().finish_up_to(up_to, 0);
+        self.state.lock().finish_up_to(up_to, 0);
         self.dirty.notify_one();
         self.wake.notify_one();
     }
@@ -483,16 +501,16 @@ impl Subscription {
     /// Closes the consumers and stops the tasks. A durable cursor is written once more.
     pub(crate) fn stop(&self) {
         // Cancel under the lock, so that the final cursor write sees no consumers.
-        let mut window = self.window.lock();
+        let mut state = self.state.lock();
         self.stop.cancel();
-        window.clear_seats();
+        state.remove_all_consumers();
     }
 
     /// Deletes the cursor and the properties. Blocks on disk I/O.
     pub(crate) fn delete_cursor(&self) -> Result<(), BrokerError> {
         let mut deleted = self.deleted.lock();
         if self.durable && !*deleted {
-            let records = &self.topic.engine.records;
+            let records = &self.topic.context.records;
             records.delete_cursor(self.topic.id, &self.name)?;
             write_properties(records, self.topic.id, &self.name, &Properties::default())?;
         }
@@ -501,32 +519,32 @@ impl Subscription {
     }
 
     /// Resolves when the cursor's current state has been written, or the write has failed.
-    pub(crate) async fn until_written(self: &Arc<Self>) {
+    pub(crate) async fn flush_cursor(self: &Arc<Self>) {
         if self.durable {
-            let version = self.window.lock().version();
+            let version = self.state.lock().version();
             self.dirty.notify_one();
             // The writer task logs failures.
-            drop(cursor::written(Arc::clone(self), version).await);
+            drop(cursor::wait_until_persisted(Arc::clone(self), version).await);
         }
     }
 
     /// Blocks until the final cursor write of a stopped subscription has finished or failed. Must be called
     /// on a blocking thread of the runtime.
-    pub(crate) fn wait_until_written(&self) {
+    pub(crate) fn wait_for_final_write(&self) {
         if self.durable {
-            tokio::runtime::Handle::current().block_on(cursor::ended(self));
+            tokio::runtime::Handle::current().block_on(cursor::closed(self));
         }
     }
 
     /// Prevents further cursor writes. Blocks while one is in progress.
-    pub(crate) fn forget_cursor(&self) {
+    pub(crate) fn disable_cursor_writes(&self) {
         *self.deleted.lock() = true;
     }
 
     /// Returns the numbers of messages and bytes dispatched.
     pub(crate) fn sent(&self) -> (u64, u64) {
-        let window = self.window.lock();
-        (window.outgoing.messages, window.outgoing.bytes)
+        let state = self.state.lock();
+        (state.outgoing.messages, state.outgoing.bytes)
     }
 
     /// Returns the inbox, if the topic is non-persistent.
@@ -540,25 +558,25 @@ impl Subscription {
         if let Some(inbox) = self.inbox() {
             return Ok(inbox.read(from, entries, bytes));
         }
-        let courtesy = Courtesy::default();
+        let yielder = CpuYielder::default();
         let all = |entry: &[u8]| {
-            courtesy.did(cost(entry.len()));
+            yielder.record(cost(entry.len()));
             true
         };
-        let search = Search { max_entries: entries, max_bytes: bytes, wanted: &all, ..Search::default() };
+        let search = Search { max_entries: entries, max_bytes: bytes, predicate: &all, ..Search::default() };
         Ok(self.topic.log.search(self.topic.id, from, search)?.entries)
     }
 
     /// Returns the subscription's current totals.
-    pub(crate) fn figures(&self) -> SubscriptionFigures {
-        self.looked_at().figures()
+    pub(crate) fn metrics(&self) -> SubscriptionMetrics {
+        self.lock_refreshed_state().metrics()
     }
 
     /// Returns the subscription's statistics. Blocks on disk I/O.
     pub(crate) fn stats(&self) -> Result<SubscriptionStats, BrokerError> {
-        let (window, mut stats) = {
-            let window = self.looked_at();
-            let OutgoingRates { messages, bytes, again, acknowledged } = window.outgoing.rates();
+        let (state, mut stats) = {
+            let state = self.lock_refreshed_state();
+            let OutgoingRates { messages, bytes, redelivered: again, acknowledged } = state.outgoing.rates();
             let stats = SubscriptionStats {
                 msg_rate_out: messages,
                 msg_throughput_out: bytes,
@@ -566,43 +584,43 @@ impl Subscription {
                 message_ack_rate: acknowledged,
                 durable: self.durable,
                 subscription_properties: Properties::clone(&self.properties()),
-                kind: window.kind.map_or("", SubscriptionType::as_str),
-                active_consumer_name: window.active_name().map(str::to_owned),
-                consumers: window.seats.values().map(Seat::stats).collect(),
-                msg_out_counter: window.outgoing.messages,
-                bytes_out_counter: window.outgoing.bytes,
-                redelivered_counter: window.redelivered,
-                total_msg_expired: window.expired,
-                msg_drop_counter: self.inbox().map(Inbox::lost),
+                kind: state.kind.map_or("", SubscriptionType::as_str),
+                active_consumer_name: state.active_name().map(str::to_owned),
+                consumers: state.consumers.values().map(ConsumerState::stats).collect(),
+                msg_out_counter: state.outgoing.messages,
+                bytes_out_counter: state.outgoing.bytes,
+                redelivered_counter: state.redelivered,
+                total_msg_expired: state.expired,
+                msg_drop_counter: self.inbox().map(Inbox::dropped),
                 ..SubscriptionStats::default()
             };
-            (window.stats(), stats)
+            (state.stats(), stats)
         };
         let count = |after| self.topic.log.count_after(self.topic.id, after);
-        let mut unread = count(window.frontier)?;
-        for (after, up_to) in &window.resumed {
+        let mut unread = count(state.frontier)?;
+        for (after, up_to) in &state.unread_acked_ranges {
             let (from, to) = (count(Some(*after))?, count(Some(*up_to))?);
             unread.entries = unread.entries.saturating_sub(from.entries.saturating_sub(to.entries));
             unread.messages = unread.messages.saturating_sub(from.messages.saturating_sub(to.messages));
             unread.bytes = unread.bytes.saturating_sub(from.bytes.saturating_sub(to.bytes));
         }
-        for (position, left) in window.resumed_partly {
+        for (position, remaining) in state.unread_partial {
             let (from, to) = (count(before(position))?, count(Some(position))?);
-            let done = from.messages.saturating_sub(to.messages).saturating_sub(left);
+            let done = from.messages.saturating_sub(to.messages).saturating_sub(remaining);
             unread.messages = unread.messages.saturating_sub(done);
         }
-        stats.msg_backlog = unread.messages + window.open_messages;
-        stats.msg_delayed = window.delayed;
-        stats.msg_backlog_no_delayed = stats.msg_backlog.saturating_sub(window.delayed);
-        stats.backlog_entries = unread.entries + window.open_entries;
-        stats.backlog_size = self.topic.log.estimate_after(self.topic.id, window.mark_delete)?.bytes;
-        stats.unacked_messages = window.unacked_messages;
-        stats.msg_in_replay = window.ready;
-        stats.mark_delete_position = spell(window.mark_delete);
-        stats.read_position = spell(window.frontier.map(next));
-        stats.non_contiguous_deleted_messages_ranges = window.runs;
-        stats.filter = window.filter;
-        stats.paused = window.paused;
+        stats.msg_backlog = unread.messages + state.open_messages;
+        stats.msg_delayed = state.delayed;
+        stats.msg_backlog_no_delayed = stats.msg_backlog.saturating_sub(state.delayed);
+        stats.backlog_entries = unread.entries + state.open_entries;
+        stats.backlog_size = self.topic.log.estimate_after(self.topic.id, state.mark_delete)?.bytes;
+        stats.unacked_messages = state.unacked_messages;
+        stats.msg_in_replay = state.ready;
+        stats.mark_delete_position = format_position(state.mark_delete);
+        stats.read_position = format_position(state.frontier.map(next));
+        stats.non_contiguous_deleted_messages_ranges = state.acked_ranges;
+        stats.filter = state.filter;
+        stats.paused = state.paused;
         Ok(stats)
     }
 }

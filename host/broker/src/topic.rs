@@ -1,7 +1,7 @@
 //! Topics: their producers, entries and subscriptions.
 
+mod context;
 mod deduplication;
-mod engine;
 mod expiry;
 mod ledgers;
 mod offload;
@@ -18,23 +18,23 @@ use tokio::sync::watch;
 use weir_filter::{Domain, TopicName};
 use weir_store::{EntryLog, Position, TopicId};
 
-pub(crate) use self::engine::{Core, End, Engine};
+pub(crate) use self::context::{BrokerContext, TopicCore, TopicLifecycle};
 use crate::catalogue::check_properties_of;
+use crate::decoded_cache::CacheUsers;
 use crate::error::BrokerError;
-use crate::figures::{Figures, Filtered};
-use crate::opened::Sharers;
-use crate::passing::Passing;
-use crate::scans::TopicScans;
+use crate::filter_scheduler::TopicSchedule;
+use crate::metrics::{BrokerMetrics, SubscriptionFilterStats};
+use crate::non_persistent::NonPersistentLog;
+use crate::replay_source::{Replay, SubscriptionContext};
 use crate::stats::{TopicStats, average_size, earliest_time};
 use crate::subscription::{MAX_CLIENT_NAME_BYTES, SeekTo, Subscription, read_properties};
-use crate::viewing::{Replay, Whose};
 
-use deduplication::Sequences;
+use deduplication::Deduplicator;
 pub use offload::OffloadStatus;
-pub(crate) use offload::Offloading;
-use producers::Producers;
-pub(crate) use producers::forget as forget_producers;
-pub use producers::{AccessMode, Admitted, ProducerOptions, Queued};
+pub(crate) use offload::TopicOffloadState;
+use producers::TopicProducers;
+pub(crate) use producers::delete_producer_state;
+pub use producers::{AccessMode, Admission, ProducerOptions, QueuedProducer};
 
 /// Maximum number of producers per topic. Each costs a few hundred bytes.
 const MAX_PRODUCERS: usize = 100_000;
@@ -46,105 +46,105 @@ const MAX_SUBSCRIPTIONS: usize = 10_000;
 ///
 /// Each append wakes one task per subscription.
 pub struct Topic {
-    core: Arc<Core>,
+    core: Arc<TopicCore>,
     /// Serializes the creation and deletion of subscriptions, so that a new cursor cannot be overwritten or
     /// deleted by a concurrent call. Held across disk I/O, on blocking threads.
     ///
     /// Lock order: `change_lock`, `state`, then a subscription's dispatch state.
-    changing: Mutex<()>,
+    change_lock: Mutex<()>,
     /// Held briefly.
-    state: Mutex<State>,
-    offloading: Arc<Offloading>,
+    state: Mutex<TopicState>,
+    offloading: Arc<TopicOffloadState>,
     /// Whether a client has requested the topic since it was loaded.
-    is_wanted: AtomicBool,
+    is_requested: AtomicBool,
 }
 
 #[derive(Default)]
-struct State {
+struct TopicState {
     /// Set when the topic is being deleted or unloaded. New producers and consumers are then rejected.
     closed: bool,
-    producers: Producers,
+    producers: TopicProducers,
     subscriptions: BTreeMap<String, Arc<Subscription>>,
 }
 
 impl Topic {
     /// Loads a topic with its subscriptions. Blocks on disk I/O and requires a tokio runtime.
     pub(crate) fn load(
-        engine: &Arc<Engine>,
+        context: &Arc<BrokerContext>,
         name: &TopicName,
         id: TopicId,
     ) -> Result<Arc<Self>, BrokerError> {
-        let passing = match name.domain() {
+        let non_persistent = match name.domain() {
             Domain::Persistent => None,
-            Domain::NonPersistent => Some(Arc::new(Passing::new(engine.passing.clone()))),
+            Domain::NonPersistent => Some(Arc::new(NonPersistentLog::new(context.inbox_memory.clone()))),
         };
-        let log: Arc<dyn EntryLog> = match &passing {
-            Some(passing) => Arc::<Passing>::clone(passing),
-            None => Arc::clone(&engine.log),
+        let log: Arc<dyn EntryLog> = match &non_persistent {
+            Some(non_persistent) => Arc::<NonPersistentLog>::clone(non_persistent),
+            None => Arc::clone(&context.log),
         };
         let last = log.bounds(id)?.map(|(_, last)| last);
-        let core = Arc::new(Core {
+        let core = Arc::new(TopicCore {
             name: name.clone(),
             id,
-            engine: Arc::clone(engine),
+            context: Arc::clone(context),
             log,
-            passing,
+            non_persistent,
             last: watch::Sender::new(last),
-            end: watch::Sender::new(End::Open),
-            sharers: Sharers::default(),
-            scans: TopicScans::default(),
-            sequences: Sequences::default(),
+            lifecycle: watch::Sender::new(TopicLifecycle::Open),
+            cache_users: CacheUsers::default(),
+            schedule: TopicSchedule::default(),
+            deduplicator: Deduplicator::default(),
             entries_in: AtomicU64::new(0),
             messages_in: AtomicU64::new(0),
             bytes_in: AtomicU64::new(0),
-            pace: Mutex::default(),
+            rate_meter: Mutex::default(),
             offload_failed_at: AtomicU64::new(0),
-            messages_out_before: AtomicU64::new(0),
-            bytes_out_before: AtomicU64::new(0),
+            messages_out_by_removed: AtomicU64::new(0),
+            bytes_out_by_removed: AtomicU64::new(0),
         });
-        core.deduplicate()?;
-        if !core.sequences.is_on() {
+        core.apply_deduplication_policy()?;
+        if !core.deduplicator.is_enabled() {
             // Deduplication may have been disabled while the topic was not loaded.
-            deduplication::forget(&engine.records, id)?;
+            deduplication::delete_snapshot(&context.records, id)?;
         }
-        let mut state = State::default();
+        let mut state = TopicState::default();
         if name.domain() == Domain::Persistent {
-            state.producers = Producers::load(&engine.records, id)?;
+            state.producers = TopicProducers::load(&context.records, id)?;
         }
-        let mut said = read_properties(&engine.records, id)?;
-        for (name, cursor) in engine.records.cursors(id)? {
-            let rows = engine.records.row_places(id, &name)?;
-            let said = said.remove(&name).unwrap_or_default();
-            let subscription = Subscription::resume(&core, &name, cursor, rows, said);
+        let mut properties = read_properties(&context.records, id)?;
+        for (name, cursor) in context.records.cursors(id)? {
+            let rows = context.records.quarantined_positions(id, &name)?;
+            let properties = properties.remove(&name).unwrap_or_default();
+            let subscription = Subscription::resume(&core, &name, cursor, rows, properties);
             state.subscriptions.insert(name, subscription);
         }
-        let offloads = &engine.offloads;
-        offloads.store.read_first(id, offloads.policies.rule(&core.name).read_first);
-        let (changing, offloading) = (Mutex::default(), core.engine.offloads.take_over(core.id));
-        let (state, is_wanted) = (Mutex::new(state), AtomicBool::new(false));
-        Ok(Arc::new(Self { core, changing, state, offloading, is_wanted }))
+        let offloads = &context.offloads;
+        offloads.store.set_read_priority(id, offloads.policies.rule(&core.name).read_first);
+        let (change_lock, offloading) = (Mutex::default(), core.context.offloads.attach(core.id));
+        let (state, is_requested) = (Mutex::new(state), AtomicBool::new(false));
+        Ok(Arc::new(Self { core, change_lock, state, offloading, is_requested }))
     }
 
     /// Marks the topic as requested by a client, so that it stays loaded. The caller must hold a lock that
     /// prevents unloading.
-    pub(crate) fn wanted(self: &Arc<Self>) -> Arc<Self> {
-        self.is_wanted.store(true, Ordering::Relaxed);
+    pub(crate) fn mark_requested(self: &Arc<Self>) -> Arc<Self> {
+        self.is_requested.store(true, Ordering::Relaxed);
         Arc::clone(self)
     }
 
     /// Returns whether a client has requested the topic since it was loaded.
-    pub(crate) fn is_wanted(&self) -> bool {
-        self.is_wanted.load(Ordering::Relaxed)
+    pub(crate) fn is_requested(&self) -> bool {
+        self.is_requested.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn core(&self) -> &Arc<Core> {
+    pub(crate) fn core(&self) -> &Arc<TopicCore> {
         &self.core
     }
 
     /// Returns whether messages are stored. The subscriptions of a non-persistent topic last only as long as
     /// their consumers.
     pub fn is_persistent(&self) -> bool {
-        self.core.passing.is_none()
+        self.core.non_persistent.is_none()
     }
 
     /// Returns the full topic name, including any partition suffix.
@@ -158,19 +158,19 @@ impl Topic {
     /// # Errors
     /// Fails if the store cannot be read.
     pub async fn replay(&self, subscription: Option<String>, from: SeekTo) -> Result<Replay, BrokerError> {
-        let known = subscription.as_deref().and_then(|name| self.subscription(name).ok());
-        let nobody = || Whose {
+        let existing = subscription.as_deref().and_then(|name| self.subscription(name).ok());
+        let anonymous = || SubscriptionContext {
             topic: Arc::clone(&self.core),
             subscription: subscription.as_deref().map(Arc::from),
             properties: Arc::default(),
         };
-        Replay::begin(known.map_or_else(nobody, |known| known.whose()), from).await
+        Replay::begin(existing.map_or_else(anonymous, |existing| existing.filter_context()), from).await
     }
 
     pub(crate) fn subscription(&self, name: &str) -> Result<Arc<Subscription>, BrokerError> {
         let state = self.state.lock();
-        let known = state.subscriptions.get(name).cloned();
-        known.ok_or_else(|| BrokerError::SubscriptionNotFound(name.to_owned()))
+        let existing = state.subscriptions.get(name).cloned();
+        existing.ok_or_else(|| BrokerError::SubscriptionNotFound(name.to_owned()))
     }
 
     /// Returns the subscription names, sorted.
@@ -179,44 +179,49 @@ impl Topic {
     }
 
     /// Returns the numbers of connected producers and consumers.
-    pub(crate) fn users(&self) -> (usize, usize) {
+    pub(crate) fn client_counts(&self) -> (usize, usize) {
         let state = self.state.lock();
-        let consumers = state.subscriptions.values().map(|one| one.consumers_beside(None)).sum();
-        (state.producers.there.len() + state.producers.waiting(), consumers)
+        let consumers =
+            state.subscriptions.values().map(|subscription| subscription.consumer_count_except(None)).sum();
+        (state.producers.connected.len() + state.producers.waiting(), consumers)
     }
 
     /// Returns whether there is a producer, or a consumer that does not accept arbitrary schemas.
     pub(crate) fn is_used_without_schema(&self) -> bool {
         let state = self.state.lock();
-        !state.producers.there.is_empty()
-            || state.subscriptions.values().any(|one| one.has_consumer_without_schema())
+        !state.producers.connected.is_empty()
+            || state.subscriptions.values().any(|subscription| subscription.has_consumer_without_schema())
     }
 
     /// Adds the topic's current totals to `metrics`.
-    pub(crate) fn add_to(&self, figures: &mut Figures) {
+    pub(crate) fn add_metrics_to(&self, metrics: &mut BrokerMetrics) {
         let subscriptions: Vec<Arc<Subscription>> = {
             let state = self.state.lock();
-            figures.producers += state.producers.there.len() as u64;
+            metrics.producers += state.producers.connected.len() as u64;
             state.subscriptions.values().cloned().collect()
         };
         for subscription in subscriptions {
-            figures.add(&subscription.figures());
+            metrics.add(&subscription.metrics());
         }
     }
 
     /// Returns the filter statistics of the subscriptions that have evaluated messages.
-    pub(crate) fn filtered(&self) -> Vec<Filtered> {
+    pub(crate) fn filter_stats(&self) -> Vec<SubscriptionFilterStats> {
         let subscriptions: Vec<_> = self.state.lock().subscriptions.values().cloned().collect();
-        let of = |one: Arc<Subscription>| {
-            let stats = one.window.lock().judged()?;
-            Some(Filtered { topic: self.name().clone(), subscription: one.name.clone(), stats })
+        let stats_of = |subscription: Arc<Subscription>| {
+            let stats = subscription.state.lock().filter_stats()?;
+            Some(SubscriptionFilterStats {
+                topic: self.name().clone(),
+                subscription: subscription.name.clone(),
+                stats,
+            })
         };
-        subscriptions.into_iter().filter_map(of).collect()
+        subscriptions.into_iter().filter_map(stats_of).collect()
     }
 
     /// Closes all producers and consumers and rejects new ones. `end` gives the reason.
-    pub(crate) fn close(&self, end: End) -> Vec<Arc<Subscription>> {
-        self.core.end.send_replace(end);
+    pub(crate) fn close(&self, end: TopicLifecycle) -> Vec<Arc<Subscription>> {
+        self.core.lifecycle.send_replace(end);
         let subscriptions = {
             let mut state = self.state.lock();
             state.closed = true;
@@ -232,22 +237,22 @@ impl Topic {
 
     /// Closes the topic for a later reload, after any subscription change in progress has finished.
     pub(crate) fn unload(&self) -> Vec<Arc<Subscription>> {
-        let _one_at_a_time = self.changing.lock();
-        self.close(End::Unloaded)
+        let _guard = self.change_lock.lock();
+        self.close(TopicLifecycle::Unloaded)
     }
 
     /// Samples the publish and dispatch rates. `elapsed` is the time since the previous sample.
-    pub(crate) fn look_at_pace(&self, after: Duration) {
+    pub(crate) fn sample_rates(&self, elapsed: Duration) {
         let subscriptions: Vec<_> = {
             let state = self.state.lock();
-            state.producers.there.values().for_each(|badge| badge.look_at_pace(after));
+            state.producers.connected.values().for_each(|producer| producer.sample_rates(elapsed));
             state.subscriptions.values().cloned().collect()
         };
         let core = &self.core;
         let (messages, bytes) =
             (core.messages_in.load(Ordering::Relaxed), core.bytes_in.load(Ordering::Relaxed));
-        core.pace.lock().look([messages, bytes], after);
-        subscriptions.iter().for_each(|subscription| subscription.window.lock().look_at_pace(after));
+        core.rate_meter.lock().sample([messages, bytes], elapsed);
+        subscriptions.iter().for_each(|subscription| subscription.state.lock().sample_rates(elapsed));
     }
 
     /// Returns the topic's statistics. Counting the backlog costs a few store reads per subscription.
@@ -255,12 +260,12 @@ impl Topic {
     /// # Errors
     /// Fails if the store cannot be read.
     pub async fn stats(&self) -> Result<TopicStats, BrokerError> {
-        let (publishers, waiting_publishers, topic_epoch, subscriptions, out_before) = {
+        let (publishers, waiting_publishers, topic_epoch, subscriptions, removed_out) = {
             let state = self.state.lock();
             let producers = &state.producers;
-            let publishers: Vec<_> = producers.there.values().map(|badge| badge.stats()).collect();
+            let publishers: Vec<_> = producers.connected.values().map(|producer| producer.stats()).collect();
             let (waiting, epoch) = (producers.waiting() as u64, producers.epoch());
-            let before = [&self.core.messages_out_before, &self.core.bytes_out_before];
+            let before = [&self.core.messages_out_by_removed, &self.core.bytes_out_by_removed];
             (
                 publishers,
                 waiting,
@@ -269,22 +274,25 @@ impl Topic {
                 before.map(|sent| sent.load(Ordering::Relaxed)),
             )
         };
-        let count = move |core: &Arc<Core>| {
+        let count = move |core: &Arc<TopicCore>| {
             let storage = core.log.count_after(core.id, None)?;
             let ledgers = core.log.ledgers(core.id)?;
-            let offloaded = || ledgers.iter().filter_map(|one| Some((one, one.offloaded.as_ref()?)));
-            let last_offloaded = offloaded().map(|(one, offloaded)| (offloaded.at, one.ledger)).max();
+            let offloaded = || ledgers.iter().filter_map(|item| Some((item, item.offloaded.as_ref()?)));
+            let last_offloaded = offloaded().map(|(item, offloaded)| (offloaded.at, item.ledger)).max();
             let (last_offloaded_at, last_offloaded) = last_offloaded.unwrap_or_default();
-            let last_publish_time_stamp = match ledgers.iter().rfind(|one| one.holds.entries > 0) {
+            let last_publish_time_stamp = match ledgers.iter().rfind(|item| item.contents.entries > 0) {
                 None => 0,
                 // Statistics do not wait for an object store.
-                Some(one) if one.offloaded.is_some() => one.closed_at.unwrap_or(0),
-                Some(one) => {
-                    let last = Position { ledger: one.ledger, entry: one.holds.entries - 1 };
-                    core.log.lend(core.id, last, 1, 0)?.first().map_or(0, |entry| core.publish_time(entry))
+                Some(item) if item.offloaded.is_some() => item.closed_at.unwrap_or(0),
+                Some(item) => {
+                    let last = Position { ledger: item.ledger, entry: item.contents.entries - 1 };
+                    core.log
+                        .read_shared(core.id, last, 1, 0)?
+                        .first()
+                        .map_or(0, |entry| core.publish_time(entry))
                 }
             };
-            let [msg_rate_in, msg_throughput_in] = core.pace.lock().per_second();
+            let [msg_rate_in, msg_throughput_in] = core.rate_meter.lock().per_second();
             let (messages, bytes) =
                 (core.messages_in.load(Ordering::Relaxed), core.bytes_in.load(Ordering::Relaxed));
             let mut stats = TopicStats {
@@ -292,32 +300,32 @@ impl Topic {
                 msg_throughput_in,
                 msg_in_counter: messages,
                 bytes_in_counter: bytes,
-                msg_out_counter: out_before[0],
-                bytes_out_counter: out_before[1],
-                msg_drop_counter: core.passing.as_deref().map(Passing::lost_before),
+                msg_out_counter: removed_out[0],
+                bytes_out_counter: removed_out[1],
+                msg_drop_counter: core.non_persistent.as_deref().map(NonPersistentLog::dropped_by_removed),
                 average_msg_size: average_size(bytes, messages),
                 storage_size: storage.bytes,
-                offloaded_storage_size: offloaded().map(|(one, _)| one.holds.bytes).sum(),
+                offloaded_storage_size: offloaded().map(|(item, _)| item.contents.bytes).sum(),
                 last_offload_ledger_id: last_offloaded,
                 last_offload_success_time_stamp: last_offloaded_at,
                 last_offload_failure_time_stamp: core.offload_failed_at.load(Ordering::Relaxed),
                 last_publish_time_stamp,
-                deduplication_status: if core.sequences.is_on() { "Enabled" } else { "Disabled" },
+                deduplication_status: if core.deduplicator.is_enabled() { "Enabled" } else { "Disabled" },
                 publishers,
                 waiting_publishers,
                 topic_epoch,
                 ..TopicStats::default()
             };
             for (name, subscription) in subscriptions {
-                let one = subscription.stats()?;
-                stats.msg_rate_out += one.msg_rate_out;
-                stats.msg_throughput_out += one.msg_throughput_out;
-                stats.msg_out_counter += one.msg_out_counter;
-                stats.bytes_out_counter += one.bytes_out_counter;
-                stats.backlog_size = stats.backlog_size.max(one.backlog_size);
+                let item = subscription.stats()?;
+                stats.msg_rate_out += item.msg_rate_out;
+                stats.msg_throughput_out += item.msg_throughput_out;
+                stats.msg_out_counter += item.msg_out_counter;
+                stats.bytes_out_counter += item.bytes_out_counter;
+                stats.backlog_size = stats.backlog_size.max(item.backlog_size);
                 stats.msg_drop_counter =
-                    stats.msg_drop_counter.zip(one.msg_drop_counter).map(|(all, one)| all + one);
-                stats.subscriptions.insert(name, one);
+                    stats.msg_drop_counter.zip(item.msg_drop_counter).map(|(all, item)| all + item);
+                stats.subscriptions.insert(name, item);
             }
             Ok(stats)
         };
@@ -331,13 +339,22 @@ impl Topic {
     /// Fails if the store cannot be read.
     pub async fn add_backlog_times(&self, mut stats: TopicStats) -> Result<TopicStats, BrokerError> {
         let subscriptions = self.state.lock().subscriptions.clone();
-        let read = move |core: &Arc<Core>| {
-            for (name, of_it) in stats.subscriptions.iter_mut().filter(|(_, one)| one.msg_backlog > 0) {
-                let oldest = subscriptions.get(name).map(|one| one.nth_open(1)).transpose()?.flatten();
-                of_it.earliest_msg_publish_time_in_backlog =
+        let read = move |core: &Arc<TopicCore>| {
+            for (name, subscription_stats) in
+                stats.subscriptions.iter_mut().filter(|(_, subscription)| subscription.msg_backlog > 0)
+            {
+                let oldest = subscriptions
+                    .get(name)
+                    .map(|subscription| subscription.nth_unacknowledged(1))
+                    .transpose()?
+                    .flatten();
+                subscription_stats.earliest_msg_publish_time_in_backlog =
                     oldest.map_or(0, |entry| core.publish_time(&entry));
             }
-            let times = stats.subscriptions.values().map(|one| one.earliest_msg_publish_time_in_backlog);
+            let times = stats
+                .subscriptions
+                .values()
+                .map(|subscription| subscription.earliest_msg_publish_time_in_backlog);
             stats.earliest_msg_publish_time_in_backlogs = earliest_time(times);
             Ok(stats)
         };
@@ -345,7 +362,7 @@ impl Topic {
     }
 }
 
-impl State {
+impl TopicState {
     fn check_open(&self, topic: &TopicName) -> Result<(), BrokerError> {
         if self.closed {
             return Err(BrokerError::Closing(format!("topic {topic} is being closed")));
@@ -366,12 +383,16 @@ impl State {
     }
 }
 
-fn check_client(whose: &str, name: &str, metadata: &BTreeMap<String, String>) -> Result<(), BrokerError> {
+fn check_client(
+    client_kind: &str,
+    name: &str,
+    metadata: &BTreeMap<String, String>,
+) -> Result<(), BrokerError> {
     if name.len() > MAX_CLIENT_NAME_BYTES {
         return Err(BrokerError::Invalid(format!(
-            "a {whose} name must be at most {MAX_CLIENT_NAME_BYTES} bytes long, but is {}",
+            "a {client_kind} name must be at most {MAX_CLIENT_NAME_BYTES} bytes long, but is {}",
             name.len()
         )));
     }
-    check_properties_of(whose, metadata)
+    check_properties_of(client_kind, metadata)
 }

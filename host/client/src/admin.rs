@@ -4,19 +4,19 @@
 //! returned as [`Lines`].
 
 mod candidate;
-mod lines;
+mod diagnosis;
+mod json_lines;
 pub mod model;
 mod offload;
 mod pulsar;
 mod quarantine;
 mod weir;
-mod why;
 
 pub use candidate::ReplayOptions;
-pub use lines::Lines;
+pub use diagnosis::TraceOptions;
+pub use json_lines::Lines;
 pub use offload::{Planned, Progress};
 pub use quarantine::QuarantineTarget;
-pub use why::TraceOptions;
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Maximum size of a response body. The topic list of a namespace with a million topics is about 60 MB.
-const MAX_ANSWER: usize = 256 * 1024 * 1024;
+const MAX_RESPONSE_BYTES: usize = 256 * 1024 * 1024;
 
 /// The error of an admin call.
 #[derive(Debug, thiserror::Error)]
@@ -94,7 +94,7 @@ pub enum AdminError {
 
 impl AdminError {
     fn transport(method: &Method, path: &str, error: reqwest::Error) -> Self {
-        let (method, path, reason) = (method.clone(), path.to_owned(), innermost(&error));
+        let (method, path, reason) = (method.clone(), path.to_owned(), root_cause(&error));
         Self::Transport { method, path, reason, source: Box::new(error) }
     }
 
@@ -137,28 +137,28 @@ impl Admin {
     /// # Errors
     /// Returns [`AdminError::Url`] if the URL is invalid.
     pub fn new(url: &str, token: Option<String>) -> Result<Self, AdminError> {
-        let refuse = |reason: String| AdminError::Url { url: url.to_owned(), reason };
+        let invalid = |reason: String| AdminError::Url { url: url.to_owned(), reason };
         let with_scheme = if is_host_and_port(url) { format!("http://{url}") } else { url.to_owned() };
         let base = Url::parse(&with_scheme).map_err(|error| {
             // Replace the parser's unhelpful "relative URL without a base".
             let bare = !url.contains(':');
-            refuse(if bare { "it has neither a scheme nor a port".to_owned() } else { error.to_string() })
+            invalid(if bare { "it has neither a scheme nor a port".to_owned() } else { error.to_string() })
         })?;
         match base.scheme() {
             "http" if !base.cannot_be_a_base() => {}
             "pulsar" => {
-                return Err(refuse(
+                return Err(invalid(
                     "this is a Pulsar service URL, but admin calls use the HTTP port".to_owned(),
                 ));
             }
-            _ => return Err(refuse("only plain HTTP is supported".to_owned())),
+            _ => return Err(invalid("only plain HTTP is supported".to_owned())),
         }
         // Redirects keep the method and body, as Pulsar's 307 requires. Proxy settings are ignored, so that a
         // web proxy never sees admin requests or the token. TLS is not supported, so the hundreds of root
         // certificates are not loaded.
         let http =
             reqwest::Client::builder().timeout(TIMEOUT).no_proxy().tls_built_in_root_certs(false).build();
-        let http = http.map_err(|error| refuse(error.to_string()))?;
+        let http = http.map_err(|error| invalid(error.to_string()))?;
         Ok(Self { base, token, http })
     }
 
@@ -168,7 +168,7 @@ impl Admin {
     /// # Errors
     /// See [`AdminError`].
     pub async fn get(&self, path: &[&str], query: &[(&str, &str)]) -> Result<Value, AdminError> {
-        self.answer(self.call(Method::GET, path, query)).await
+        self.fetch_json(self.call(Method::GET, path, query)).await
     }
 
     fn call(&self, method: Method, path: &[&str], query: &[(&str, &str)]) -> Call {
@@ -186,7 +186,7 @@ impl Admin {
     }
 
     /// Sends a request and decodes the JSON response.
-    async fn answer<T: DeserializeOwned>(&self, call: Call) -> Result<T, AdminError> {
+    async fn fetch_json<T: DeserializeOwned>(&self, call: Call) -> Result<T, AdminError> {
         let (method, path) = (call.method.clone(), call.url.path().to_owned());
         let body = self.send(call).await?.1;
         // Treat an empty body as `null`.
@@ -199,17 +199,17 @@ impl Admin {
     }
 
     /// Sends a request and discards the body of a successful response.
-    async fn done(&self, call: Call) -> Result<(), AdminError> {
+    async fn execute(&self, call: Call) -> Result<(), AdminError> {
         self.send(call).await.map(|_| ())
     }
 
     async fn send(&self, call: Call) -> Result<(StatusCode, Vec<u8>), AdminError> {
         let (method, path) = (call.method.clone(), call.url.path().to_owned());
-        let response = self.begin(call).await?;
+        let response = self.start_request(call).await?;
         let status = response.status();
         let body = read(response).await.map_err(|error| AdminError::transport(&method, &path, error))?;
         let Some(body) = body else {
-            let reason = format!("the body exceeds {MAX_ANSWER} bytes");
+            let reason = format!("the body exceeds {MAX_RESPONSE_BYTES} bytes");
             return Err(AdminError::Answer { method, path, reason });
         };
         if status.is_success() {
@@ -219,7 +219,7 @@ impl Admin {
     }
 
     /// Sends a request and returns the response without checking its status or reading its body.
-    async fn begin(&self, call: Call) -> Result<Response, AdminError> {
+    async fn start_request(&self, call: Call) -> Result<Response, AdminError> {
         let Call { method, url, timeout, headers, body } = call;
         let path = url.path().to_owned();
         let mut request = self.http.request(method.clone(), url).timeout(timeout);
@@ -250,7 +250,7 @@ impl Call {
 async fn read(mut response: Response) -> Result<Option<Vec<u8>>, reqwest::Error> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await? {
-        if body.len() + chunk.len() > MAX_ANSWER {
+        if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
             return Ok(None);
         }
         body.extend_from_slice(&chunk);
@@ -261,13 +261,13 @@ async fn read(mut response: Response) -> Result<Option<Vec<u8>>, reqwest::Error>
 /// Extracts the `reason` from an error response, falling back to the body or the status text.
 fn reason(status: StatusCode, body: &[u8]) -> String {
     /// Truncates long bodies such as stack traces.
-    const MOST: usize = 1000;
+    const MAX_CHARS: usize = 1000;
     let json: Option<Value> = serde_json::from_slice(body).ok();
     let text = match json.as_ref().and_then(|json| json.get("reason")).and_then(Value::as_str) {
         Some(reason) => reason.to_owned(),
         None => String::from_utf8_lossy(body).trim().to_owned(),
     };
-    match text.char_indices().nth(MOST) {
+    match text.char_indices().nth(MAX_CHARS) {
         _ if text.is_empty() => status.canonical_reason().unwrap_or("refused").to_owned(),
         // The page comes from a proxy or from an unrelated server.
         _ if text.starts_with('<') => format!("{status}, with an HTML page instead of an error message"),
@@ -282,7 +282,7 @@ pub(crate) fn is_host_and_port(address: &str) -> bool {
     parts.is_some_and(|(host, port)| !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok())
 }
 
-fn innermost(error: &dyn std::error::Error) -> String {
+fn root_cause(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {
         error = source;

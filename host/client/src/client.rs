@@ -15,7 +15,7 @@ use weir_wire::pulsar::command::{
 };
 
 use crate::admin::is_host_and_port;
-use crate::connection::{Connection, Hello};
+use crate::connection::{ConnectOptions, Connection};
 use crate::error::Error;
 
 /// Connection options for a [`Client`].
@@ -35,9 +35,9 @@ pub struct ClientOptions {
 
 impl Default for ClientOptions {
     fn default() -> Self {
-        let half_a_minute = Duration::from_secs(30);
+        let thirty_seconds = Duration::from_secs(30);
         let partitions_period = Duration::from_secs(60);
-        Self { token: None, timeout: half_a_minute, keep_alive: half_a_minute, partitions_period }
+        Self { token: None, timeout: thirty_seconds, keep_alive: thirty_seconds, partitions_period }
     }
 }
 
@@ -105,7 +105,7 @@ impl Client {
     /// Fails if the URL is invalid or none of its hosts accepts the connection.
     pub async fn connect(service_url: &str, options: ClientOptions) -> Result<Self, Error> {
         let hosts = hosts(service_url)?;
-        let mut last = Error::Url { url: service_url.to_owned(), reason: "it has no host" };
+        let mut last_error = Error::Url { url: service_url.to_owned(), reason: "it has no host" };
         for service in hosts {
             let client = Self {
                 inner: Arc::new(Inner {
@@ -117,10 +117,10 @@ impl Client {
             };
             match client.service().await {
                 Ok(_) => return Ok(client),
-                Err(error) => last = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
     /// Returns the names of a topic's partitions (`…-partition-0` and so on), or the topic's own name if it
@@ -130,7 +130,7 @@ impl Client {
     /// Fails if the server rejects the request.
     pub async fn partitions(&self, topic: &str, create: bool) -> Result<Vec<String>, Error> {
         let service = self.service().await?;
-        let answer = service
+        let response = service
             .request(|request_id| CommandPartitionedTopicMetadata {
                 topic: topic.to_owned(),
                 request_id,
@@ -138,20 +138,20 @@ impl Client {
                 ..Default::default()
             })
             .await?;
-        let Command::PartitionedTopicMetadataResponse(answer) = answer else {
-            return Err(Error::Answer { request: "PARTITIONED_METADATA", answer: answer.name() });
+        let Command::PartitionedTopicMetadataResponse(response) = response else {
+            return Err(Error::Answer { request: "PARTITIONED_METADATA", answer: response.name() });
         };
         // A missing field means failure. The getter would hide that, because its default of zero means
         // success.
-        let succeeded = answer.response == Some(MetadataLookupType::Success.into());
-        if !succeeded || answer.error.is_some() {
+        let succeeded = response.response == Some(MetadataLookupType::Success.into());
+        if !succeeded || response.error.is_some() {
             return Err(Error::Server {
                 request: "PARTITIONED_METADATA",
-                error: answer.error(),
-                message: answer.message.unwrap_or_else(|| topic.to_owned()),
+                error: response.error(),
+                message: response.message.unwrap_or_else(|| topic.to_owned()),
             });
         }
-        Ok(match answer.partitions() {
+        Ok(match response.partitions() {
             0 => vec![topic.to_owned()],
             number => (0..number).map(|partition| format!("{topic}-partition-{partition}")).collect(),
         })
@@ -173,7 +173,7 @@ impl Client {
         hash: Option<&str>,
     ) -> Result<TopicList, Error> {
         let service = self.service().await?;
-        let answer = service
+        let response = service
             .request(|request_id| CommandGetTopicsOfNamespace {
                 request_id,
                 namespace: namespace.to_owned(),
@@ -183,12 +183,12 @@ impl Client {
                 properties: pairs(properties),
             })
             .await?;
-        match answer {
-            Command::GetTopicsOfNamespaceResponse(answer) => Ok(TopicList {
-                filtered: answer.filtered(),
-                changed: answer.changed(),
-                topics: answer.topics,
-                hash: answer.topics_hash,
+        match response {
+            Command::GetTopicsOfNamespaceResponse(response) => Ok(TopicList {
+                filtered: response.filtered(),
+                changed: response.changed(),
+                topics: response.topics,
+                hash: response.topics_hash,
             }),
             other => Err(Error::Answer { request: "GET_TOPICS_OF_NAMESPACE", answer: other.name() }),
         }
@@ -200,23 +200,23 @@ impl Client {
     /// # Errors
     /// Fails if the lookup fails or the server is unreachable.
     pub(crate) async fn connection_for(&self, topic: &str) -> Result<Connection, Error> {
-        let mut asked = self.service().await?;
+        let mut lookup_connection = self.service().await?;
         let mut authoritative = false;
         for _ in 0..MAX_REDIRECTS {
-            let answer = lookup(&asked, topic, authoritative).await?;
-            let url = answer.broker_service_url.as_deref().unwrap_or_default();
+            let response = lookup(&lookup_connection, topic, authoritative).await?;
+            let url = response.broker_service_url.as_deref().unwrap_or_default();
             let broker = hosts(url)?.remove(0);
-            let target = if answer.proxy_through_service_url() {
+            let target = if response.proxy_through_service_url() {
                 Target { address: self.inner.service.clone(), proxy_to: Some(broker) }
             } else {
                 Target { address: broker, proxy_to: None }
             };
             let connection = self.connection(target).await?;
-            if answer.response == Some(LookupType::Connect.into()) {
+            if response.response == Some(LookupType::Connect.into()) {
                 return Ok(connection);
             }
-            authoritative = answer.authoritative();
-            asked = connection;
+            authoritative = response.authoritative();
+            lookup_connection = connection;
         }
         Err(Error::Redirects { topic: topic.to_owned(), redirects: MAX_REDIRECTS })
     }
@@ -266,7 +266,7 @@ impl Client {
         let stream = connected.map_err(failed)?;
         // Requests are small, and the caller waits for each response.
         stream.set_nodelay(true).map_err(failed)?;
-        let hello = Hello {
+        let hello = ConnectOptions {
             token: options.token.clone(),
             proxy_to: target.proxy_to.clone(),
             timeout: options.timeout,
@@ -281,7 +281,7 @@ async fn lookup(
     topic: &str,
     authoritative: bool,
 ) -> Result<CommandLookupTopicResponse, Error> {
-    let answer = connection
+    let response = connection
         .request(|request_id| CommandLookupTopic {
             topic: topic.to_owned(),
             request_id,
@@ -289,18 +289,18 @@ async fn lookup(
             ..Default::default()
         })
         .await?;
-    let Command::LookupTopicResponse(answer) = answer else {
-        return Err(Error::Answer { request: "LOOKUP", answer: answer.name() });
+    let Command::LookupTopicResponse(response) = response else {
+        return Err(Error::Answer { request: "LOOKUP", answer: response.name() });
     };
     let found = [LookupType::Connect, LookupType::Redirect].map(|found| Some(i32::from(found)));
-    if !found.contains(&answer.response) {
+    if !found.contains(&response.response) {
         return Err(Error::Server {
             request: "LOOKUP",
-            error: answer.error(),
-            message: answer.message.unwrap_or_else(|| topic.to_owned()),
+            error: response.error(),
+            message: response.message.unwrap_or_else(|| topic.to_owned()),
         });
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Converts properties to their wire format.
@@ -315,19 +315,20 @@ pub(crate) fn partition_of(topic: &str) -> i32 {
 
 /// Parses a service URL into at least one `host:port`.
 fn hosts(url: &str) -> Result<Vec<String>, Error> {
-    let refuse = |reason| Error::Url { url: url.to_owned(), reason };
+    let invalid = |reason| Error::Url { url: url.to_owned(), reason };
     if url.starts_with("pulsar+ssl://") {
-        return Err(refuse("TLS is not supported; expected pulsar://host:port"));
+        return Err(invalid("TLS is not supported; expected pulsar://host:port"));
     }
     if url.starts_with("http://") || url.starts_with("https://") {
-        return Err(refuse("this is an admin URL; expected pulsar://host:port"));
+        return Err(invalid("this is an admin URL; expected pulsar://host:port"));
     }
     let bare = url.split(',').all(|host| is_host_and_port(host.trim())).then_some(url);
-    let rest = url.strip_prefix("pulsar://").or(bare).ok_or_else(|| refuse("expected pulsar://host:port"))?;
+    let rest =
+        url.strip_prefix("pulsar://").or(bare).ok_or_else(|| invalid("expected pulsar://host:port"))?;
     let rest = rest.trim_end_matches('/');
     let hosts: Vec<_> = rest.split(',').map(str::trim).map(with_port).collect();
     if hosts.iter().any(|host| host.starts_with(':') || host.contains('/')) {
-        return Err(refuse("expected pulsar://host:port"));
+        return Err(invalid("expected pulsar://host:port"));
     }
     Ok(hosts)
 }

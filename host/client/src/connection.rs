@@ -30,7 +30,7 @@ use crate::error::{Error, reason};
 
 /// Options for opening a connection.
 #[derive(Clone)]
-pub(crate) struct Hello {
+pub(crate) struct ConnectOptions {
     /// The authentication token, if the server requires one.
     pub(crate) token: Option<String>,
     /// The broker to forward to, if the server is a proxy.
@@ -50,7 +50,7 @@ pub(crate) enum ProducerEvent {
 
 /// An entry delivered to a consumer.
 #[derive(Debug)]
-pub(crate) struct Delivered {
+pub(crate) struct DeliveredEntry {
     pub(crate) message: CommandMessage,
     pub(crate) entry: Bytes,
 }
@@ -66,7 +66,7 @@ pub(crate) struct Connection {
     /// The negotiated protocol version.
     pub(crate) protocol_version: i32,
     /// Whether the server supports topic list watchers (PIP-145).
-    pub(crate) offers_watches: bool,
+    pub(crate) supports_watchers: bool,
     /// Whether the server is weir, which applies a listing's properties to watches too.
     pub(crate) is_weir: bool,
 }
@@ -81,17 +81,17 @@ struct Shared {
 #[derive(Debug, Default)]
 struct State {
     /// The error that closed the connection, if it is closed.
-    ended: Option<Error>,
-    requests: HashMap<u64, Waiting>,
+    close_error: Option<Error>,
+    requests: HashMap<u64, PendingRequest>,
     producers: HashMap<u64, mpsc::Sender<ProducerEvent>>,
-    consumers: HashMap<u64, mpsc::Sender<Delivered>>,
+    consumers: HashMap<u64, mpsc::Sender<DeliveredEntry>>,
     watchers: HashMap<u64, mpsc::Sender<CommandWatchTopicUpdate>>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct PendingRequest {
     request: &'static str,
-    answer: oneshot::Sender<Result<Command, Error>>,
+    response: oneshot::Sender<Result<Command, Error>>,
 }
 
 impl Connection {
@@ -99,46 +99,47 @@ impl Connection {
     ///
     /// # Errors
     /// Fails if the server rejects the connection, sends an unexpected response or times out.
-    pub(crate) async fn open<S>(mut stream: S, hello: Hello) -> Result<Self, Error>
+    pub(crate) async fn open<S>(mut stream: S, options: ConnectOptions) -> Result<Self, Error>
     where
         S: AsyncRead + AsyncWrite + Send + 'static + Unpin,
     {
         let mut decoder = Decoder::new(Limits::client(DEFAULT_MAX_MESSAGE_SIZE));
         let mut buffer = BytesMut::with_capacity(READ_BUFFER);
-        let shake = handshake(&mut stream, &hello, &decoder, &mut buffer);
-        let Ok(shaken) = timeout(hello.timeout, shake).await else {
-            return Err(Error::Timeout { request: "CONNECT", after: hello.timeout });
+        let handshake_future = handshake(&mut stream, &options, &decoder, &mut buffer);
+        let Ok(result) = timeout(options.timeout, handshake_future).await else {
+            return Err(Error::Timeout { request: "CONNECT", after: options.timeout });
         };
-        let Greeting { protocol_version, max_message_size, offers_watches, is_weir } = shaken?;
+        let ServerInfo { protocol_version, max_message_size, supports_watchers: offers_watches, is_weir } =
+            result?;
         decoder.set_limits(Limits::client(max_message_size));
 
         let shared = Arc::new(Shared::default());
         let (outgoing, to_write) = mpsc::unbounded_channel();
         let (reader, writer) = tokio::io::split(stream);
-        let reading = Reading {
+        let reader_task = ReaderTask {
             reader,
             decoder,
             buffer,
             shared: shared.clone(),
             outgoing: outgoing.downgrade(),
             writer: tokio::spawn(write_all(writer, to_write)),
-            keep_alive: hello.keep_alive,
+            keep_alive: options.keep_alive,
         };
-        tokio::spawn(reading.run());
+        tokio::spawn(reader_task.run());
         Ok(Self {
             shared,
             outgoing,
-            timeout: hello.timeout,
+            timeout: options.timeout,
             max_message_size,
             protocol_version,
-            offers_watches,
+            supports_watchers: offers_watches,
             is_weir,
         })
     }
 
     /// Returns whether the connection is closed.
     pub(crate) fn is_closed(&self) -> bool {
-        self.shared.state.lock().ended.is_some()
+        self.shared.state.lock().close_error.is_some()
     }
 
     /// Builds a command by calling `request` with a new request id, sends it and waits for the response.
@@ -152,14 +153,14 @@ impl Connection {
         let id = self.shared.next_request.fetch_add(1, Ordering::Relaxed);
         let command = request(id).into();
         let name = command.name();
-        let (answer, answered) = oneshot::channel();
-        self.shared.wait_for(id, Waiting { request: name, answer })?;
-        let _forget = Forget { shared: &self.shared, id };
+        let (response, response_rx) = oneshot::channel();
+        self.shared.register_request(id, PendingRequest { request: name, response })?;
+        let _guard = RequestGuard { shared: &self.shared, id };
         self.send(&command);
-        match timeout(self.timeout, answered).await {
-            Ok(Ok(answer)) => answer,
+        match timeout(self.timeout, response_rx).await {
+            Ok(Ok(response)) => response,
             // The sender was dropped without a response, which means that the connection closed concurrently.
-            Ok(Err(_)) => Err(self.shared.ended()),
+            Ok(Err(_)) => Err(self.shared.close_error()),
             Err(_) => Err(Error::Timeout { request: name, after: self.timeout }),
         }
     }
@@ -196,7 +197,7 @@ impl Connection {
         capacity: usize,
     ) -> Result<mpsc::Receiver<ProducerEvent>, Error> {
         let (events, receiver) = mpsc::channel(capacity);
-        self.shared.alive()?.producers.insert(id, events);
+        self.shared.lock_if_open()?.producers.insert(id, events);
         Ok(receiver)
     }
 
@@ -205,9 +206,13 @@ impl Connection {
     ///
     /// # Errors
     /// Fails if the connection is closed.
-    pub(crate) fn add_consumer(&self, id: u64, capacity: usize) -> Result<mpsc::Receiver<Delivered>, Error> {
+    pub(crate) fn add_consumer(
+        &self,
+        id: u64,
+        capacity: usize,
+    ) -> Result<mpsc::Receiver<DeliveredEntry>, Error> {
         let (deliveries, receiver) = mpsc::channel(capacity);
-        self.shared.alive()?.consumers.insert(id, deliveries);
+        self.shared.lock_if_open()?.consumers.insert(id, deliveries);
         Ok(receiver)
     }
 
@@ -217,8 +222,8 @@ impl Connection {
     /// # Errors
     /// Fails if the connection is closed.
     pub(crate) fn add_watcher(&self, id: u64) -> Result<mpsc::Receiver<CommandWatchTopicUpdate>, Error> {
-        let (updates, receiver) = mpsc::channel(WAITING_UPDATES);
-        self.shared.alive()?.watchers.insert(id, updates);
+        let (updates, receiver) = mpsc::channel(MAX_QUEUED_UPDATES);
+        self.shared.lock_if_open()?.watchers.insert(id, updates);
         Ok(receiver)
     }
 
@@ -239,48 +244,48 @@ impl Connection {
 }
 
 /// Removes a pending request when its caller stops waiting.
-struct Forget<'a> {
+struct RequestGuard<'a> {
     shared: &'a Shared,
     id: u64,
 }
 
-impl Drop for Forget<'_> {
+impl Drop for RequestGuard<'_> {
     fn drop(&mut self) {
         self.shared.state.lock().requests.remove(&self.id);
     }
 }
 
 impl Shared {
-    fn alive(&self) -> Result<parking_lot::MutexGuard<'_, State>, Error> {
+    fn lock_if_open(&self) -> Result<parking_lot::MutexGuard<'_, State>, Error> {
         let state = self.state.lock();
-        match &state.ended {
+        match &state.close_error {
             Some(error) => Err(error.clone()),
             None => Ok(state),
         }
     }
 
-    fn wait_for(&self, id: u64, waiting: Waiting) -> Result<(), Error> {
-        self.alive()?.requests.insert(id, waiting);
+    fn register_request(&self, id: u64, pending: PendingRequest) -> Result<(), Error> {
+        self.lock_if_open()?.requests.insert(id, pending);
         Ok(())
     }
 
-    fn ended(&self) -> Error {
+    fn close_error(&self) -> Error {
         self.state
             .lock()
-            .ended
+            .close_error
             .clone()
             .unwrap_or_else(|| Error::Closed("the request was abandoned".to_owned()))
     }
 
     /// Marks the connection as closed. Pending and future requests fail with `error`.
-    fn end(&self, error: &Error) {
+    fn close(&self, error: &Error) {
         let mut state = self.state.lock();
-        let ended = std::mem::take(&mut *state);
-        state.ended = Some(error.clone());
+        let previous = std::mem::take(&mut *state);
+        state.close_error = Some(error.clone());
         drop(state);
-        for waiting in ended.requests.into_values() {
+        for pending in previous.requests.into_values() {
             // The caller may have stopped waiting.
-            drop(waiting.answer.send(Err(error.clone())));
+            drop(pending.response.send(Err(error.clone())));
         }
     }
 
@@ -300,40 +305,40 @@ impl Shared {
             Command::Ping(_) => return Ok(Some(CommandPong {}.into())),
             Command::Pong(_) => {}
             Command::SendReceipt(receipt) => {
-                self.tell_producer(receipt.producer_id, ProducerEvent::Receipt(receipt))?;
+                self.notify_producer(receipt.producer_id, ProducerEvent::Receipt(receipt))?;
             }
             Command::SendError(error) => {
-                self.tell_producer(error.producer_id, ProducerEvent::Error(error))?;
+                self.notify_producer(error.producer_id, ProducerEvent::Error(error))?;
             }
             // This closes the channel, which makes the producer or consumer reconnect.
             Command::CloseProducer(close) => drop(self.state.lock().producers.remove(&close.producer_id)),
             Command::CloseConsumer(close) => drop(self.state.lock().consumers.remove(&close.consumer_id)),
-            Command::WatchTopicUpdate(update) => self.tell_watcher(update),
+            Command::WatchTopicUpdate(update) => self.notify_watcher(update),
             Command::Error(error) if error.request_id == NO_REQUEST => {
                 return Err(Error::Closed(reason(error.error(), &error.message)));
             }
-            command => self.answer(command),
+            command => self.response(command),
         }
         Ok(None)
     }
 
-    fn answer(&self, command: Command) {
-        let Some(id) = answers(&command) else {
+    fn response(&self, command: Command) {
+        let Some(id) = request_id_of(&command) else {
             debug!(command = command.name(), "ignored an unexpected command");
             return;
         };
-        let Some(waiting) = self.state.lock().requests.remove(&id) else {
+        let Some(pending) = self.state.lock().requests.remove(&id) else {
             debug!(id, command = command.name(), "ignored a response to a request that is no longer pending");
             return;
         };
-        let answer = match command {
+        let response = match command {
             Command::Error(error) => {
-                Err(Error::Server { request: waiting.request, error: error.error(), message: error.message })
+                Err(Error::Server { request: pending.request, error: error.error(), message: error.message })
             }
-            answer => Ok(answer),
+            response => Ok(response),
         };
         // The caller may have stopped waiting.
-        drop(waiting.answer.send(answer));
+        drop(pending.response.send(response));
     }
 
     fn deliver(&self, message: CommandMessage, entry: Bytes) -> Result<(), Error> {
@@ -341,7 +346,7 @@ impl Shared {
         let consumer = self.state.lock().consumers.get(&id).cloned();
         // The server may still send to a consumer that has just closed.
         let Some(consumer) = consumer else { return Ok(()) };
-        match consumer.try_send(Delivered { message, entry }) {
+        match consumer.try_send(DeliveredEntry { message, entry }) {
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(()),
             Err(mpsc::error::TrySendError::Full(_)) => {
                 Err(Error::Closed(format!("the server exceeded the permits of consumer {id}")))
@@ -349,7 +354,7 @@ impl Shared {
         }
     }
 
-    fn tell_watcher(&self, update: CommandWatchTopicUpdate) {
+    fn notify_watcher(&self, update: CommandWatchTopicUpdate) {
         let mut state = self.state.lock();
         let id = update.watcher_id;
         // Drop a watcher that falls behind. It then fetches the full list, which is smaller than all the
@@ -359,7 +364,7 @@ impl Shared {
         }
     }
 
-    fn tell_producer(&self, id: u64, event: ProducerEvent) -> Result<(), Error> {
+    fn notify_producer(&self, id: u64, event: ProducerEvent) -> Result<(), Error> {
         let producer = self.state.lock().producers.get(&id).cloned();
         let Some(producer) = producer else { return Ok(()) };
         match producer.try_send(event) {
@@ -372,18 +377,18 @@ impl Shared {
 }
 
 /// Returns the request id of a response, or `None` if the command is not a response.
-fn answers(command: &Command) -> Option<u64> {
+fn request_id_of(command: &Command) -> Option<u64> {
     match command {
-        Command::Success(answer) => Some(answer.request_id),
-        Command::Error(answer) => Some(answer.request_id),
-        Command::ProducerSuccess(answer) => Some(answer.request_id),
-        Command::LookupTopicResponse(answer) => Some(answer.request_id),
-        Command::PartitionedTopicMetadataResponse(answer) => Some(answer.request_id),
-        Command::GetTopicsOfNamespaceResponse(answer) => Some(answer.request_id),
-        Command::GetLastMessageIdResponse(answer) => Some(answer.request_id),
-        Command::ConsumerStatsResponse(answer) => Some(answer.request_id),
-        Command::WatchTopicListSuccess(answer) => Some(answer.request_id),
-        Command::AckResponse(answer) => answer.request_id,
+        Command::Success(response) => Some(response.request_id),
+        Command::Error(response) => Some(response.request_id),
+        Command::ProducerSuccess(response) => Some(response.request_id),
+        Command::LookupTopicResponse(response) => Some(response.request_id),
+        Command::PartitionedTopicMetadataResponse(response) => Some(response.request_id),
+        Command::GetTopicsOfNamespaceResponse(response) => Some(response.request_id),
+        Command::GetLastMessageIdResponse(response) => Some(response.request_id),
+        Command::ConsumerStatsResponse(response) => Some(response.request_id),
+        Command::WatchTopicListSuccess(response) => Some(response.request_id),
+        Command::AckResponse(response) => response.request_id,
         _ => None,
     }
 }
@@ -392,40 +397,40 @@ fn answers(command: &Command) -> Option<u64> {
 const READ_BUFFER: usize = 64 * 1024;
 
 /// Capacity of a watcher's update channel.
-const WAITING_UPDATES: usize = 64;
+const MAX_QUEUED_UPDATES: usize = 64;
 
 /// Maximum number of bytes of small frames that are coalesced into one write.
 const WRITE_BUFFER: usize = 64 * 1024;
 
 /// Marker in weir's server version, which starts like Pulsar's.
-const WEIR: &str = "(weir ";
+const WEIR_VERSION_MARKER: &str = "(weir ";
 
 /// The server's capabilities, from its CONNECTED response.
-struct Greeting {
+struct ServerInfo {
     protocol_version: i32,
     max_message_size: usize,
-    offers_watches: bool,
+    supports_watchers: bool,
     is_weir: bool,
 }
 
 /// Sends CONNECT and returns the server's capabilities.
 async fn handshake<S>(
     stream: &mut S,
-    hello: &Hello,
+    options: &ConnectOptions,
     decoder: &Decoder,
     buffer: &mut BytesMut,
-) -> Result<Greeting, Error>
+) -> Result<ServerInfo, Error>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let method = if hello.token.is_some() { "token" } else { "none" };
-    let auth_data = hello.token.clone().map(Bytes::from);
+    let method = if options.token.is_some() { "token" } else { "none" };
+    let auth_data = options.token.clone().map(Bytes::from);
     let connect = CommandConnect {
         client_version: concat!("weir-", env!("CARGO_PKG_VERSION")).to_owned(),
         auth_data: auth_data.clone(),
         protocol_version: Some(PROTOCOL_VERSION),
         auth_method_name: Some(method.to_owned()),
-        proxy_to_broker_url: hello.proxy_to.clone(),
+        proxy_to_broker_url: options.proxy_to.clone(),
         feature_flags: Some(FeatureFlags {
             supports_auth_refresh: Some(true),
             supports_topic_watchers: Some(true),
@@ -440,7 +445,7 @@ where
             if let Some(frame) = decoder.decode(buffer)? {
                 break frame;
             }
-            if stream.read_buf(buffer).await.map_err(|error| lost(&error))? == 0 {
+            if stream.read_buf(buffer).await.map_err(|error| connection_lost(&error))? == 0 {
                 return Err(Error::Closed("closed by the server during the handshake".to_owned()));
             }
         };
@@ -449,11 +454,11 @@ where
                 let size = connected.max_message_size.and_then(|size| usize::try_from(size).ok());
                 let size = size.filter(|size| *size > 0).unwrap_or(DEFAULT_MAX_MESSAGE_SIZE);
                 let flags = connected.feature_flags.as_ref();
-                return Ok(Greeting {
+                return Ok(ServerInfo {
                     protocol_version: connected.protocol_version().min(PROTOCOL_VERSION),
                     max_message_size: size,
-                    offers_watches: flags.is_some_and(FeatureFlags::supports_topic_watchers),
-                    is_weir: connected.server_version.contains(WEIR),
+                    supports_watchers: flags.is_some_and(FeatureFlags::supports_topic_watchers),
+                    is_weir: connected.server_version.contains(WEIR_VERSION_MARKER),
                 });
             }
             Frame::Simple(Command::AuthChallenge(_)) => {
@@ -487,10 +492,10 @@ where
 async fn write_command<S: AsyncWrite + Unpin>(stream: &mut S, command: &Command) -> Result<(), Error> {
     let mut frame = BytesMut::new();
     encode(command, &mut frame);
-    stream.write_all(&frame).await.map_err(|error| lost(&error))
+    stream.write_all(&frame).await.map_err(|error| connection_lost(&error))
 }
 
-fn lost(error: &std::io::Error) -> Error {
+fn connection_lost(error: &std::io::Error) -> Error {
     Error::Closed(error.to_string())
 }
 
@@ -522,7 +527,7 @@ async fn write_all<W: AsyncWrite + Unpin>(
 }
 
 /// The connection's reader task.
-struct Reading<R> {
+struct ReaderTask<R> {
     reader: R,
     decoder: Decoder,
     buffer: BytesMut,
@@ -532,40 +537,40 @@ struct Reading<R> {
     keep_alive: Duration,
 }
 
-impl<R: AsyncRead + Unpin> Reading<R> {
+impl<R: AsyncRead + Unpin> ReaderTask<R> {
     async fn run(mut self) {
         let error = self.read().await;
         debug!(%error, "connection closed");
-        self.shared.end(&error);
+        self.shared.close(&error);
         self.writer.abort();
     }
 
     /// Reads frames until the connection closes, and returns the cause.
     async fn read(&mut self) -> Error {
         let mut tick = interval_at(Instant::now() + self.keep_alive, self.keep_alive);
-        let mut heard = true;
+        let mut has_received = true;
         loop {
-            match self.take_frames() {
+            match self.dispatch_frames() {
                 Ok(0) => {}
-                Ok(_) => heard = true,
+                Ok(_) => has_received = true,
                 Err(error) => return error,
             }
             tokio::select! {
                 read = self.reader.read_buf(&mut self.buffer) => match read {
                     Ok(0) => return Error::Closed("closed by the server".to_owned()),
                     Ok(_) => {}
-                    Err(error) => return lost(&error),
+                    Err(error) => return connection_lost(&error),
                 },
                 _ = tick.tick() => {
-                    if !heard {
+                    if !has_received {
                         return Error::Closed(format!("the server sent nothing for {:?}", self.keep_alive));
                     }
-                    heard = false;
+                    has_received = false;
                     self.reply(&CommandPing {}.into());
                 }
                 written = &mut self.writer => return match written {
                     Ok(Ok(())) => Error::Closed("closed by the client".to_owned()),
-                    Ok(Err(error)) => lost(&error),
+                    Ok(Err(error)) => connection_lost(&error),
                     Err(error) => Error::Closed(error.to_string()),
                 },
             }
@@ -573,12 +578,12 @@ impl<R: AsyncRead + Unpin> Reading<R> {
     }
 
     /// Dispatches all complete frames in the buffer and returns their count.
-    fn take_frames(&mut self) -> Result<usize, Error> {
+    fn dispatch_frames(&mut self) -> Result<usize, Error> {
         let mut frames = 0;
         while let Some(frame) = self.decoder.decode(&mut self.buffer)? {
             frames += 1;
-            if let Some(answer) = self.shared.dispatch(frame)? {
-                self.reply(&answer);
+            if let Some(reply) = self.shared.dispatch(frame)? {
+                self.reply(&reply);
             }
         }
         Ok(frames)

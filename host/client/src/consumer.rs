@@ -29,8 +29,8 @@ use crate::client::Client;
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::message::ReceivedMessage;
-use partitions::{Added, Partitioned};
-pub(crate) use start::{AtOnce, Started, Starter};
+use partitions::{NewPartition, PartitionCounts};
+pub(crate) use start::{BoundedJoinSet, SubscribedTopic, TopicSubscriber};
 
 /// Options for a [`Consumer`].
 #[derive(Clone, Debug)]
@@ -79,15 +79,15 @@ impl Default for ConsumerOptions {
 #[derive(Debug)]
 pub struct Consumer {
     /// Subscribes to additional topics.
-    starter: Starter,
+    subscriber: TopicSubscriber,
     messages: mpsc::Receiver<Result<ReceivedMessage, Error>>,
     /// The subscribed topics and partitions, keyed by a number that is never reused.
     sources: BTreeMap<usize, Source>,
     /// The partitioned topics, which may gain partitions. New partitions arrive through `added`.
-    partitioned: Arc<Partitioned>,
-    added: mpsc::Receiver<Added>,
+    partitioned: Arc<PartitionCounts>,
+    added: mpsc::Receiver<NewPartition>,
     /// Moved into the partition discovery task, which starts with the first partitioned topic.
-    adding: Option<mpsc::Sender<Added>>,
+    added_tx: Option<mpsc::Sender<NewPartition>>,
     timeout: Duration,
 }
 
@@ -99,13 +99,13 @@ pub(crate) struct Source {
     /// The connection of the subscription. `None` while reconnecting.
     connection: watch::Receiver<Option<Connection>>,
     /// Asks the task to close the consumer and report the result.
-    close: oneshot::Sender<Closed>,
+    close: oneshot::Sender<CloseReply>,
     /// Set while closing, so that the task does not subscribe again.
     closing: Arc<AtomicBool>,
 }
 
 /// The channel for the result of closing a topic's consumer.
-type Closed = oneshot::Sender<Result<(), Error>>;
+type CloseReply = oneshot::Sender<Result<(), Error>>;
 
 impl Client {
     /// Subscribes to topics, including all their partitions.
@@ -133,14 +133,19 @@ impl Client {
         let name = options.name.or_else(|| Some(format!("weir-{:016x}", getrandom::u64().ok()?)));
         let options = ConsumerOptions { name, ..options };
         let (sender, messages) = mpsc::channel(options.queue.max(1) as usize);
-        let (adding, added) = mpsc::channel(1);
+        let (added_tx, added) = mpsc::channel(1);
         let consumer = Consumer {
-            starter: Starter::new(self.clone(), subscription.to_owned(), options, sender.downgrade()),
+            subscriber: TopicSubscriber::new(
+                self.clone(),
+                subscription.to_owned(),
+                options,
+                sender.downgrade(),
+            ),
             messages,
             sources: BTreeMap::new(),
             partitioned: Arc::default(),
             added,
-            adding: Some(adding),
+            added_tx: Some(added_tx),
             timeout: self.timeout(),
         };
         (consumer, sender)
@@ -150,7 +155,7 @@ impl Client {
 impl Consumer {
     /// Returns the subscription name.
     pub fn subscription(&self) -> &str {
-        &self.starter.subscription
+        &self.subscriber.subscription
     }
 
     /// Returns the subscribed topics and partitions.
@@ -170,12 +175,12 @@ impl Consumer {
 
     /// Subscribes to all of the topics or, on an error, to none.
     async fn subscribe_topics(&mut self, topics: &[String]) -> Result<(), Error> {
-        let mut asked = AtOnce::new();
+        let mut lookups = BoundedJoinSet::new();
         for topic in topics {
-            asked.add(self.starter.partitions(topic.clone()));
+            lookups.add(self.subscriber.partitions(topic.clone()));
         }
         let (mut names, mut partitioned) = (BTreeSet::new(), Vec::new());
-        while let Some((topic, partitions)) = asked.next().await {
+        while let Some((topic, partitions)) = lookups.next().await {
             let partitions = partitions?;
             if partitions != [topic.as_str()] {
                 partitioned.push((topic, partitions.len()));
@@ -183,16 +188,16 @@ impl Consumer {
             names.extend(partitions);
         }
         let is_new = |name: &&String| !self.sources.values().any(|source| *source.topic == ***name);
-        let mut starting = AtOnce::new();
+        let mut starting = BoundedJoinSet::new();
         for name in names.iter().filter(is_new) {
-            starting.add(self.starter.start(name, self.starter.options.initial_position));
+            starting.add(self.subscriber.start(name, self.subscriber.options.initial_position));
         }
         let mut started = Vec::new();
         while let Some((_, one)) = starting.next().await {
             started.push(one?);
         }
         started.into_iter().for_each(|one| self.attach(one));
-        self.look_for_partitions(partitioned);
+        self.watch_partitions(partitioned);
         Ok(())
     }
 
@@ -204,7 +209,7 @@ impl Consumer {
     /// Fails if the topic is not subscribed, the subscription has other consumers on it, or the request times
     /// out.
     pub async fn unsubscribe_topic(&mut self, topic: &str) -> Result<(), Error> {
-        let numbers = self.numbers_of(topic)?;
+        let numbers = self.source_numbers(topic)?;
         for number in &numbers {
             let Some(source) = self.sources.get(number) else { continue };
             self.unsubscribe_source(source).await?;
@@ -219,34 +224,34 @@ impl Consumer {
     /// # Errors
     /// Fails if the topic is not subscribed or the request times out.
     pub async fn close_topic(&mut self, topic: &str) -> Result<(), Error> {
-        let numbers = self.numbers_of(topic)?;
+        let numbers = self.source_numbers(topic)?;
         self.partitioned.lock().remove(topic);
         self.close_sources(&numbers).await
     }
 
-    fn numbers_of(&self, topic: &str) -> Result<Vec<usize>, Error> {
-        let is_of = |name: &str| {
+    fn source_numbers(&self, topic: &str) -> Result<Vec<usize>, Error> {
+        let belongs_to_topic = |name: &str| {
             let index = name.strip_prefix(topic).map(|rest| rest.strip_prefix("-partition-"));
             matches!(index, Some(Some(index)) if index.parse::<u32>().is_ok()) || name == topic
         };
-        let of = self.sources.iter().filter(|(_, source)| is_of(&source.topic));
-        let numbers: Vec<usize> = of.map(|(number, _)| *number).collect();
+        let matching = self.sources.iter().filter(|(_, source)| belongs_to_topic(&source.topic));
+        let numbers: Vec<usize> = matching.map(|(number, _)| *number).collect();
         if numbers.is_empty() { Err(Error::NotSubscribed { topic: topic.to_owned() }) } else { Ok(numbers) }
     }
 
     async fn close_sources(&mut self, numbers: &[usize]) -> Result<(), Error> {
         let sources: Vec<Source> = numbers.iter().filter_map(|number| self.sources.remove(number)).collect();
         let outcomes = sources.into_iter().filter_map(Source::close).collect();
-        self.closed(outcomes).await
+        self.wait_until_closed(outcomes).await
     }
 
     /// Returns the subscriber, which other tasks can clone to subscribe to topics for this consumer.
-    pub(crate) fn starter(&self) -> &Starter {
-        &self.starter
+    pub(crate) fn subscriber(&self) -> &TopicSubscriber {
+        &self.subscriber
     }
 
     /// Adds a topic that was subscribed for this consumer.
-    pub(crate) fn attach(&mut self, started: Started) {
+    pub(crate) fn attach(&mut self, started: SubscribedTopic) {
         let (number, source) = started.attach();
         self.sources.insert(number, source);
     }
@@ -270,7 +275,7 @@ impl Consumer {
         let received = loop {
             tokio::select! {
                 biased;
-                Some(added) = self.added.recv() => self.take_in(added),
+                Some(added) = self.added.recv() => self.attach_partition(added),
                 received = self.messages.recv() => break received.unwrap_or(Err(Error::Ended("consumer"))),
             }
         };
@@ -317,11 +322,11 @@ impl Consumer {
                 None => message.id.entry_data(),
             };
             self.source(message)?;
-            let of_source = ids.entry(message.source).or_default();
+            let source_ids = ids.entry(message.source).or_default();
             // The latest ack set of an entry includes all earlier ones.
-            match of_source.last_mut().filter(|last| same_entry(last, &id)) {
+            match source_ids.last_mut().filter(|last| same_entry(last, &id)) {
                 Some(last) => *last = id,
-                None => of_source.push(id),
+                None => source_ids.push(id),
             }
         }
         for (number, ids) in ids {
@@ -350,7 +355,7 @@ impl Consumer {
     /// Fails if a topic does not reconnect within the timeout.
     pub async fn redeliver(&self) -> Result<(), Error> {
         for source in self.sources.values() {
-            self.ask_again(source, Vec::new()).await?;
+            self.request_redelivery(source, Vec::new()).await?;
         }
         Ok(())
     }
@@ -368,20 +373,24 @@ impl Consumer {
         let mut ids: BTreeMap<usize, Vec<MessageIdData>> = BTreeMap::new();
         for message in messages {
             self.source(message)?;
-            let (of_source, id) = (ids.entry(message.source).or_default(), message.id.entry_data());
-            if !of_source.last().is_some_and(|last| same_entry(last, &id)) {
-                of_source.push(id);
+            let (source_ids, id) = (ids.entry(message.source).or_default(), message.id.entry_data());
+            if !source_ids.last().is_some_and(|last| same_entry(last, &id)) {
+                source_ids.push(id);
             }
         }
         for (number, ids) in ids {
             let Some(source) = self.sources.get(&number) else { continue };
-            self.ask_again(source, ids).await?;
+            self.request_redelivery(source, ids).await?;
         }
         Ok(())
     }
 
     /// Requests redelivery of the given entries, or of all unacknowledged entries if the list is empty.
-    async fn ask_again(&self, source: &Source, message_ids: Vec<MessageIdData>) -> Result<(), Error> {
+    async fn request_redelivery(
+        &self,
+        source: &Source,
+        message_ids: Vec<MessageIdData>,
+    ) -> Result<(), Error> {
         let connection = self.connected(source).await?;
         let command = CommandRedeliverUnacknowledgedMessages {
             consumer_id: source.id,
@@ -401,10 +410,13 @@ impl Consumer {
         let outcomes = sources.into_values().filter_map(Source::close).collect();
         // Wakes tasks that are blocked on the full channel, so that they see the close request.
         self.messages.close();
-        self.closed(outcomes).await
+        self.wait_until_closed(outcomes).await
     }
 
-    async fn closed(&self, outcomes: Vec<oneshot::Receiver<Result<(), Error>>>) -> Result<(), Error> {
+    async fn wait_until_closed(
+        &self,
+        outcomes: Vec<oneshot::Receiver<Result<(), Error>>>,
+    ) -> Result<(), Error> {
         let mut result = Ok(());
         for outcome in outcomes {
             match timeout(self.timeout, outcome).await {
@@ -418,8 +430,8 @@ impl Consumer {
 
     /// Returns the source of a message's topic.
     fn source(&self, message: &ReceivedMessage) -> Result<&Source, Error> {
-        let not_any_more = || Error::NotSubscribed { topic: message.topic.to_string() };
-        self.sources.get(&message.source).ok_or_else(not_any_more)
+        let not_subscribed = || Error::NotSubscribed { topic: message.topic.to_string() };
+        self.sources.get(&message.source).ok_or_else(not_subscribed)
     }
 
     /// Deletes the subscription and its cursors, and closes the consumer.
@@ -459,17 +471,17 @@ impl Consumer {
             message_id: ids,
             ..Default::default()
         };
-        if connection.protocol_version < ACK_RECEIPTS {
+        if connection.protocol_version < ACK_RECEIPTS_VERSION {
             connection.send(&ack.into());
             return Ok(());
         }
-        let answer =
+        let response =
             connection.request(|request_id| CommandAck { request_id: Some(request_id), ..ack }).await?;
-        match answer {
-            Command::AckResponse(answer) if answer.error.is_some() => Err(Error::Server {
+        match response {
+            Command::AckResponse(response) if response.error.is_some() => Err(Error::Server {
                 request: "ACK",
-                error: answer.error(),
-                message: answer.message.unwrap_or_default(),
+                error: response.error(),
+                message: response.message.unwrap_or_default(),
             }),
             Command::AckResponse(_) => Ok(()),
             other => Err(Error::Answer { request: "ACK", answer: other.name() }),
@@ -497,7 +509,7 @@ impl Source {
 }
 
 /// The first protocol version with acknowledgement receipts.
-const ACK_RECEIPTS: i32 = 17;
+const ACK_RECEIPTS_VERSION: i32 = 17;
 
 fn same_entry(one: &MessageIdData, other: &MessageIdData) -> bool {
     (one.ledger_id, one.entry_id) == (other.ledger_id, other.entry_id)

@@ -68,22 +68,22 @@ pub struct Discovery {
     /// The latest known topics. They are tracked separately from the reported ones so that
     /// [`next`](Self::next) is cancel safe.
     known: BTreeSet<String>,
-    told: BTreeSet<String>,
-    watch: Option<Watching>,
+    reported: BTreeSet<String>,
+    watch: Option<TopicWatch>,
     /// The time of the next poll.
-    due: Instant,
+    next_poll: Instant,
 }
 
 /// A topic list watch on the server, closed on drop.
 #[derive(Debug)]
-struct Watching {
+struct TopicWatch {
     id: u64,
     connection: Connection,
     updates: mpsc::Receiver<CommandWatchTopicUpdate>,
 }
 
 /// Delay before retrying a failed watch or listing, unless the polling interval is shorter.
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 impl Client {
     /// Lists the topics that match `pattern` and starts tracking changes. The pattern is
@@ -93,20 +93,20 @@ impl Client {
     /// Fails if the pattern does not start with a namespace or the server rejects the listing.
     pub async fn discover(&self, pattern: &str, options: DiscoveryOptions) -> Result<Discovery, Error> {
         let namespace = namespace_of(pattern)?;
-        let due = Instant::now() + options.period;
+        let next_poll = Instant::now() + options.period;
         let mut discovery = Discovery {
             client: self.clone(),
             namespace,
             pattern: pattern.to_owned(),
             options,
             known: BTreeSet::new(),
-            told: BTreeSet::new(),
+            reported: BTreeSet::new(),
             watch: None,
-            due,
+            next_poll,
         };
         discovery.list().await?;
-        discovery.begin_watch().await;
-        discovery.told.clone_from(&discovery.known);
+        discovery.start_watch().await;
+        discovery.reported.clone_from(&discovery.known);
         Ok(discovery)
     }
 }
@@ -115,7 +115,7 @@ impl Discovery {
     /// Returns the matching topics as of the last reported change. The names are full names, with each
     /// partition listed separately.
     pub fn topics(&self) -> impl ExactSizeIterator<Item = &str> {
-        self.told.iter().map(String::as_str)
+        self.reported.iter().map(String::as_str)
     }
 
     /// Returns whether a watch is active, so that the server pushes changes.
@@ -126,31 +126,31 @@ impl Discovery {
     /// Waits for the next change. This method is cancel safe.
     pub async fn next(&mut self) -> TopicChange {
         loop {
-            if self.known != self.told {
+            if self.known != self.reported {
                 let change = TopicChange {
-                    gained: self.known.difference(&self.told).cloned().collect(),
-                    lost: self.told.difference(&self.known).cloned().collect(),
+                    gained: self.known.difference(&self.reported).cloned().collect(),
+                    lost: self.reported.difference(&self.known).cloned().collect(),
                 };
-                self.told.clone_from(&self.known);
+                self.reported.clone_from(&self.known);
                 return change;
             }
             match &mut self.watch {
-                Some(watching) => tokio::select! {
-                    update = watching.updates.recv() => match update {
+                Some(watch) => tokio::select! {
+                    update = watch.updates.recv() => match update {
                         Some(update) => self.apply(update),
                         None => {
                             // The connection closed or the update channel overflowed. List immediately to
                             // catch up.
                             info!(pattern = self.pattern, "topic list watch ended; restarting it");
                             self.watch = None;
-                            self.due = Instant::now();
+                            self.next_poll = Instant::now();
                         }
                     },
-                    () = sleep_until(self.due) => self.look_again().await,
+                    () = sleep_until(self.next_poll) => self.poll().await,
                 },
                 None => {
-                    sleep_until(self.due).await;
-                    self.look_again().await;
+                    sleep_until(self.next_poll).await;
+                    self.poll().await;
                 }
             }
         }
@@ -163,18 +163,18 @@ impl Discovery {
         self.known.extend(update.new_topics);
         if update.topics_hash != topic_list_hash(&self.known) {
             debug!(pattern = self.pattern, "topic list hash differs from the server's; listing again");
-            self.due = Instant::now();
+            self.next_poll = Instant::now();
         }
     }
 
     /// Lists the topics and restarts the watch if it has ended. Schedules a retry on failure.
-    async fn look_again(&mut self) {
-        self.due = Instant::now() + self.options.period;
+    async fn poll(&mut self) {
+        self.next_poll = Instant::now() + self.options.period;
         if let Err(error) = self.list().await {
             warn!(pattern = self.pattern, %error, "cannot list topics; keeping the known topics");
-            self.due = Instant::now() + self.options.period.min(RETRY);
+            self.next_poll = Instant::now() + self.options.period.min(RETRY_DELAY);
         } else if self.watch.is_none() {
-            self.begin_watch().await;
+            self.start_watch().await;
         }
     }
 
@@ -202,14 +202,14 @@ impl Discovery {
     }
 
     /// Starts a watch if possible. Without one, discovery relies on polling.
-    async fn begin_watch(&mut self) {
+    async fn start_watch(&mut self) {
         if !self.options.watch || self.options.mode != TopicsMode::Persistent {
             return;
         }
         match self.watch().await {
             Ok(None) => {}
-            Ok(Some((watching, topics))) => {
-                self.watch = Some(watching);
+            Ok(Some((watch, topics))) => {
+                self.watch = Some(watch);
                 if let Some(topics) = topics {
                     self.known = topics;
                 }
@@ -220,23 +220,23 @@ impl Discovery {
             }
             Err(error) => {
                 info!(pattern = self.pattern, %error, "cannot watch topics yet; will retry");
-                self.due = self.due.min(Instant::now() + RETRY);
+                self.next_poll = self.next_poll.min(Instant::now() + RETRY_DELAY);
             }
         }
     }
 
     /// Starts a watch and returns it, along with the server's list if that differs from the known one.
     /// Returns `None` if the server cannot provide a suitable watch.
-    async fn watch(&self) -> Result<Option<(Watching, Option<BTreeSet<String>>)>, Error> {
+    async fn watch(&self) -> Result<Option<(TopicWatch, Option<BTreeSet<String>>)>, Error> {
         // Use the same connection as the listing, which is how the server knows the client's properties.
         let connection = self.client.service().await?;
-        if !connection.offers_watches || !(connection.is_weir || self.options.properties.is_empty()) {
+        if !connection.supports_watchers || !(connection.is_weir || self.options.properties.is_empty()) {
             return Ok(None);
         }
         let id = self.client.next_id();
-        let watching = Watching { id, updates: connection.add_watcher(id)?, connection };
+        let watch = TopicWatch { id, updates: connection.add_watcher(id)?, connection };
         let hash = topic_list_hash(&self.known);
-        let answer = watching
+        let response = watch
             .connection
             .request(|request_id| CommandWatchTopicList {
                 request_id,
@@ -246,26 +246,26 @@ impl Discovery {
                 topics_hash: Some(hash.clone()),
             })
             .await?;
-        match answer {
+        match response {
             Command::WatchTopicListSuccess(success) => {
                 let is_known = success.topics_hash == hash;
-                Ok(Some((watching, (!is_known).then(|| success.topic.into_iter().collect()))))
+                Ok(Some((watch, (!is_known).then(|| success.topic.into_iter().collect()))))
             }
             other => Err(Error::Answer { request: "WATCH_TOPIC_LIST", answer: other.name() }),
         }
     }
 }
 
-impl Drop for Watching {
+impl Drop for TopicWatch {
     fn drop(&mut self) {
         self.connection.remove_watcher(self.id);
-        let close = CommandWatchTopicListClose { request_id: UNHEARD, watcher_id: self.id };
+        let close = CommandWatchTopicListClose { request_id: IGNORED_REQUEST_ID, watcher_id: self.id };
         self.connection.send(&close.into());
     }
 }
 
 /// Request id for requests whose response is ignored. Regular request ids count up from 0.
-const UNHEARD: u64 = u64::MAX - 1;
+const IGNORED_REQUEST_ID: u64 = u64::MAX - 1;
 
 /// Returns the namespace of a pattern: its first two segments, taken literally.
 fn namespace_of(pattern: &str) -> Result<String, Error> {
@@ -286,7 +286,7 @@ fn namespace_of(pattern: &str) -> Result<String, Error> {
 /// name without the domain.
 fn matching(pattern: &str, topics: Vec<String>) -> Result<BTreeSet<String>, Error> {
     let without_domain = |name: &str| name.split_once("://").map_or(name, |(_, rest)| rest).to_owned();
-    let whole =
+    let regex =
         Regex::new(&format!(r"\A(?:{})\z", without_domain(pattern))).map_err(|error| Error::Pattern {
             pattern: pattern.to_owned(),
             reason: format!(
@@ -299,7 +299,7 @@ fn matching(pattern: &str, topics: Vec<String>) -> Result<BTreeSet<String>, Erro
         }
         _ => without_domain(name),
     };
-    Ok(topics.into_iter().filter(|topic| whole.is_match(&base(topic))).collect())
+    Ok(topics.into_iter().filter(|topic| regex.is_match(&base(topic))).collect())
 }
 
 /// Hashes a topic list as Pulsar does: CRC32C over the names, sorted by UTF-16 code units and joined by `,`,

@@ -42,7 +42,7 @@ impl OutgoingMessage {
         self
     }
 
-    pub(crate) fn batched(&self, sequence_id: u64) -> SingleMessageMetadata {
+    pub(crate) fn batched_metadata(&self, sequence_id: u64) -> SingleMessageMetadata {
         SingleMessageMetadata {
             properties: self.pairs(),
             partition_key: self.key.clone(),
@@ -52,7 +52,7 @@ impl OutgoingMessage {
         }
     }
 
-    pub(crate) fn alone(&self, metadata: MessageMetadata) -> MessageMetadata {
+    pub(crate) fn unbatched_metadata(&self, metadata: MessageMetadata) -> MessageMetadata {
         MessageMetadata {
             properties: self.pairs(),
             partition_key: self.key.clone(),
@@ -134,7 +134,7 @@ pub struct ReceivedMessage {
 impl ReceivedMessage {
     /// Returns the value of a property. If the name occurs more than once, returns the last value.
     pub fn property(&self, name: &str) -> Option<&str> {
-        self.properties.iter().rev().find(|(of, _)| of == name).map(|(_, value)| value.as_str())
+        self.properties.iter().rev().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 }
 

@@ -22,7 +22,7 @@ use tracing::info;
 use weir_wire::pulsar::command::InitialPosition;
 
 use crate::client::Client;
-use crate::consumer::{AtOnce, Consumer, ConsumerOptions, Started, Starter};
+use crate::consumer::{BoundedJoinSet, Consumer, ConsumerOptions, SubscribedTopic, TopicSubscriber};
 use crate::discovery::{Discovery, DiscoveryOptions, TopicChange};
 use crate::error::Error;
 use crate::message::ReceivedMessage;
@@ -68,25 +68,25 @@ impl fmt::Debug for PatternOptions {
 /// topic matches.
 pub struct PatternConsumer {
     consumer: Consumer,
-    steps: mpsc::Receiver<Step>,
+    updates: mpsc::Receiver<TopicUpdate>,
     /// Notifies the background task of topics that ended with a permanent error.
     ended: mpsc::UnboundedSender<String>,
     listener: Option<TopicListener>,
 }
 
 /// An update from the background task to the consumer.
-enum Step {
-    Subscribed(String, Started),
+enum TopicUpdate {
+    Subscribed(String, SubscribedTopic),
     Lost(String),
     Failed(String, Error),
 }
 
 /// Capacity of the update channel. The task waits while it is full.
-const WAITING_STEPS: usize = 64;
+const MAX_QUEUED_UPDATES: usize = 64;
 
 /// Initial backoff between attempts to subscribe to a topic. It doubles up to [`MAX_BACKOFF`].
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const LAST_PAUSE: Duration = Duration::from_secs(60);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 impl Client {
     /// Subscribes to all current and future topics that match any of the patterns. Each pattern is
@@ -105,31 +105,34 @@ impl Client {
         let PatternOptions { consumer, discovery, listener } = options;
         let consumer = ConsumerOptions { create_topic: false, ..consumer };
         let (consumer, sender) = self.consumer(subscription, consumer);
-        let (tell, steps) = mpsc::channel(WAITING_STEPS);
-        let (ended, has_ended) = mpsc::unbounded_channel();
-        let mut all = PatternConsumer { consumer, steps, ended, listener };
+        let (updates_tx, updates) = mpsc::channel(MAX_QUEUED_UPDATES);
+        let (ended, ended_rx) = mpsc::unbounded_channel();
+        let mut pattern_consumer = PatternConsumer { consumer, updates, ended, listener };
         let mut discoveries = Vec::new();
         for pattern in patterns {
             discoveries.push(self.discover(pattern, discovery.clone()).await?);
         }
-        let mut following = Following::new(all.consumer.starter().clone());
-        let position = following.starter.options.initial_position;
+        let mut tracker = TopicTracker::new(pattern_consumer.consumer.subscriber().clone());
+        let position = tracker.subscriber.options.initial_position;
         for topic in discoveries.iter().flat_map(Discovery::topics) {
-            following.gained(topic.to_owned(), position);
+            tracker.add_match(topic.to_owned(), position);
         }
-        while let Some((topic, started)) = following.starting.next().await {
-            following.tried(topic, started).into_iter().for_each(|step| all.take_in(step));
+        while let Some((topic, started)) = tracker.starting.next().await {
+            tracker
+                .finish_attempt(topic, started)
+                .into_iter()
+                .for_each(|update| pattern_consumer.apply_update(update));
         }
         tokio::spawn(async move {
             // Keep the consumer open while it has no topics.
             let _open = sender;
-            let done = tell.clone();
+            let done = updates_tx.clone();
             tokio::select! {
-                _nobody_takes_it = following.run(discoveries, tell, has_ended) => {}
+                _consumer_closed = tracker.run(discoveries, updates_tx, ended_rx) => {}
                 () = done.closed() => {}
             }
         });
-        Ok(all)
+        Ok(pattern_consumer)
     }
 }
 
@@ -142,13 +145,13 @@ impl PatternConsumer {
         loop {
             tokio::select! {
                 biased;
-                Some(step) = self.steps.recv() => self.take_in(step),
+                Some(update) = self.updates.recv() => self.apply_update(update),
                 received = self.consumer.receive() => match received {
                     Err(Error::TopicEnded { topic, source }) => {
                         info!(%topic, error = %source, "stopped consuming a topic of the pattern");
                         // This fails only if the runtime is shutting down.
                         drop(self.ended.send(topic.to_string()));
-                        self.tell(&TopicEvent::Lost(topic.to_string()));
+                        self.notify(&TopicEvent::Lost(topic.to_string()));
                     }
                     received => return received,
                 },
@@ -177,28 +180,28 @@ impl PatternConsumer {
     /// Fails if a server does not respond in time. The consumer is closed locally in any case.
     pub async fn close(self) -> Result<(), Error> {
         // Closing the update channel stops the background task.
-        drop(self.steps);
+        drop(self.updates);
         self.consumer.close().await
     }
 
-    fn take_in(&mut self, step: Step) {
-        match step {
-            Step::Subscribed(topic, started) => {
+    fn apply_update(&mut self, update: TopicUpdate) {
+        match update {
+            TopicUpdate::Subscribed(topic, started) => {
                 // An earlier subscription to the same topic may still be attached.
                 self.consumer.detach(&topic);
                 self.consumer.attach(started);
-                self.tell(&TopicEvent::Gained(topic));
+                self.notify(&TopicEvent::Gained(topic));
             }
-            Step::Lost(topic) => {
+            TopicUpdate::Lost(topic) => {
                 if self.consumer.detach(&topic) {
-                    self.tell(&TopicEvent::Lost(topic));
+                    self.notify(&TopicEvent::Lost(topic));
                 }
             }
-            Step::Failed(topic, error) => self.tell(&TopicEvent::Failed(topic, error)),
+            TopicUpdate::Failed(topic, error) => self.notify(&TopicEvent::Failed(topic, error)),
         }
     }
 
-    fn tell(&self, event: &TopicEvent) {
+    fn notify(&self, event: &TopicEvent) {
         if let Some(listener) = &self.listener {
             listener(event);
         }
@@ -206,81 +209,85 @@ impl PatternConsumer {
 }
 
 /// The state of a matching topic.
-struct Followed {
+struct TrackedTopic {
     /// The number of patterns that it matches.
     patterns: usize,
     /// The initial position, if the subscription is new.
     position: InitialPosition,
     /// The delay before the retry if the next attempt fails.
-    pause: Duration,
+    backoff: Duration,
 }
 
 /// The background task's state: all matching topics and their subscription attempts.
-struct Following {
-    starter: Starter,
-    topics: BTreeMap<String, Followed>,
+struct TopicTracker {
+    subscriber: TopicSubscriber,
+    topics: BTreeMap<String, TrackedTopic>,
     /// The next retry time of each topic that failed to subscribe or has ended.
-    missing: BTreeMap<String, Instant>,
+    retries: BTreeMap<String, Instant>,
     /// Topics with a subscribe in progress. Some may no longer match.
-    under_way: BTreeSet<String>,
-    starting: AtOnce<(String, Result<Started, Error>)>,
+    in_flight: BTreeSet<String>,
+    starting: BoundedJoinSet<(String, Result<SubscribedTopic, Error>)>,
 }
 
-impl Following {
-    fn new(starter: Starter) -> Self {
+impl TopicTracker {
+    fn new(subscriber: TopicSubscriber) -> Self {
         Self {
-            starter,
+            subscriber,
             topics: BTreeMap::new(),
-            missing: BTreeMap::new(),
-            under_way: BTreeSet::new(),
-            starting: AtOnce::new(),
+            retries: BTreeMap::new(),
+            in_flight: BTreeSet::new(),
+            starting: BoundedJoinSet::new(),
         }
     }
 
     /// Records that one more pattern matches the topic, and subscribes if it is the first.
-    fn gained(&mut self, topic: String, position: InitialPosition) {
+    fn add_match(&mut self, topic: String, position: InitialPosition) {
         match self.topics.entry(topic.clone()) {
             Entry::Occupied(known) => known.into_mut().patterns += 1,
             Entry::Vacant(new) => {
-                new.insert(Followed { patterns: 1, position, pause: FIRST_PAUSE });
+                new.insert(TrackedTopic { patterns: 1, position, backoff: INITIAL_BACKOFF });
                 self.start(topic, position);
             }
         }
     }
 
     /// Records that a pattern no longer matches the topic. Returns true if no pattern does.
-    fn lost(&mut self, topic: &str) -> bool {
+    fn remove_match(&mut self, topic: &str) -> bool {
         let Some(known) = self.topics.get_mut(topic) else { return false };
         known.patterns -= 1;
         let is_lost = known.patterns == 0;
         if is_lost {
             self.topics.remove(topic);
-            self.missing.remove(topic);
+            self.retries.remove(topic);
         }
         is_lost
     }
 
     fn start(&mut self, topic: String, position: InitialPosition) {
-        if !self.under_way.contains(&topic) {
-            self.starting.add(self.starter.start(&topic, position));
-            self.under_way.insert(topic);
+        if !self.in_flight.contains(&topic) {
+            self.starting.add(self.subscriber.start(&topic, position));
+            self.in_flight.insert(topic);
         }
     }
 
     /// Handles the result of a subscribe. If the topic no longer matches, the subscription is closed.
-    fn tried(&mut self, topic: String, started: Result<Started, Error>) -> Option<Step> {
-        self.under_way.remove(&topic);
+    fn finish_attempt(
+        &mut self,
+        topic: String,
+        started: Result<SubscribedTopic, Error>,
+    ) -> Option<TopicUpdate> {
+        self.in_flight.remove(&topic);
         let known = self.topics.get_mut(&topic)?;
         Some(match started {
             Ok(started) => {
                 // If the topic ends and is recreated, consume the new one from its first message.
-                (known.position, known.pause) = (InitialPosition::Earliest, FIRST_PAUSE);
-                Step::Subscribed(topic, started)
+                (known.position, known.backoff) = (InitialPosition::Earliest, INITIAL_BACKOFF);
+                TopicUpdate::Subscribed(topic, started)
             }
             Err(error) => {
-                self.missing.insert(topic.clone(), Instant::now() + known.pause);
-                known.pause = LAST_PAUSE.min(known.pause * 2);
-                Step::Failed(topic, error)
+                self.retries.insert(topic.clone(), Instant::now() + known.backoff);
+                known.backoff = MAX_BACKOFF.min(known.backoff * 2);
+                TopicUpdate::Failed(topic, error)
             }
         })
     }
@@ -289,46 +296,46 @@ impl Following {
     async fn run(
         mut self,
         discoveries: Vec<Discovery>,
-        steps: mpsc::Sender<Step>,
+        updates: mpsc::Sender<TopicUpdate>,
         mut ended: mpsc::UnboundedReceiver<String>,
-    ) -> Result<Infallible, mpsc::error::SendError<Step>> {
+    ) -> Result<Infallible, mpsc::error::SendError<TopicUpdate>> {
         let (changed, mut changes) = mpsc::channel(1);
         for discovery in discoveries {
             tokio::spawn(discover(discovery, changed.clone()));
         }
         loop {
-            let due = self.missing.values().min().copied();
+            let due = self.retries.values().min().copied();
             tokio::select! {
                 Some(change) = changes.recv() => {
                     for topic in change.lost {
-                        if self.lost(&topic) {
-                            steps.send(Step::Lost(topic)).await?;
+                        if self.remove_match(&topic) {
+                            updates.send(TopicUpdate::Lost(topic)).await?;
                         }
                     }
                     for topic in change.gained {
-                        self.gained(topic, InitialPosition::Earliest);
+                        self.add_match(topic, InitialPosition::Earliest);
                     }
                 }
                 Some((topic, started)) = self.starting.next() => {
-                    if let Some(step) = self.tried(topic, started) {
-                        steps.send(step).await?;
+                    if let Some(update) = self.finish_attempt(topic, started) {
+                        updates.send(update).await?;
                     }
                 }
                 Some(topic) = ended.recv() => {
                     if self.topics.contains_key(&topic) {
-                        self.missing.insert(topic, Instant::now() + FIRST_PAUSE);
+                        self.retries.insert(topic, Instant::now() + INITIAL_BACKOFF);
                     }
                 }
-                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => self.try_again(),
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => self.retry_due(),
             }
         }
     }
 
     /// Retries the topics whose backoff has elapsed.
-    fn try_again(&mut self) {
+    fn retry_due(&mut self) {
         let now = Instant::now();
         let due: Vec<String> =
-            self.missing.extract_if(.., |_, due| *due <= now).map(|(topic, _)| topic).collect();
+            self.retries.extract_if(.., |_, due| *due <= now).map(|(topic, _)| topic).collect();
         for topic in due {
             let position = self.topics.get(&topic).map(|known| known.position);
             position.into_iter().for_each(|position| self.start(topic.clone(), position));

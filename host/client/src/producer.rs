@@ -84,7 +84,7 @@ pub struct Producer {
     next: AtomicUsize,
     timeout: Duration,
     /// Dropped with the producer, which stops the partition discovery task.
-    _lives: oneshot::Sender<()>,
+    _stop_discovery: oneshot::Sender<()>,
 }
 
 /// The work channel of each partition's task, by partition index. The list is never empty and never shrinks.
@@ -93,7 +93,7 @@ type Partitions = RwLock<Vec<mpsc::Sender<Work>>>;
 /// The pending result of an enqueued message.
 #[derive(Debug)]
 pub struct Receipt {
-    answer: oneshot::Receiver<Result<MessageId, Error>>,
+    result: oneshot::Receiver<Result<MessageId, Error>>,
     timeout: Duration,
 }
 
@@ -104,8 +104,8 @@ impl Receipt {
     /// Fails if the message is rejected or the receipt times out. After a timeout, the message may still have
     /// been stored.
     pub async fn wait(self) -> Result<MessageId, Error> {
-        match timeout(self.timeout, self.answer).await {
-            Ok(Ok(answer)) => answer,
+        match timeout(self.timeout, self.result).await {
+            Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(Error::Ended("producer")),
             Err(_) => Err(Error::Timeout { request: "SEND", after: self.timeout }),
         }
@@ -122,16 +122,20 @@ impl Client {
         let (mut partitions, mut name) = (Vec::new(), None);
         let names = self.partitions(topic, true).await?;
         for partition in &names {
-            let (work, named) = self.partition_producer(partition, &options).await?;
+            let (work, assigned_name) = self.partition_producer(partition, &options).await?;
             partitions.push(work);
-            name.get_or_insert(named);
+            name.get_or_insert(assigned_name);
         }
         let (partitions, timeout) = (Arc::new(RwLock::new(partitions)), options.send_timeout);
-        let (lives, ended) = oneshot::channel();
+        let (stop_discovery, ended) = oneshot::channel();
         if names != [topic] {
-            let growing =
-                Growing { client: self.clone(), topic: topic.to_owned(), options, known: names.len() };
-            tokio::spawn(growing.run(Arc::downgrade(&partitions), ended));
+            let discovery = PartitionDiscovery {
+                client: self.clone(),
+                topic: topic.to_owned(),
+                options,
+                known: names.len(),
+            };
+            tokio::spawn(discovery.run(Arc::downgrade(&partitions), ended));
         }
         Ok(Producer {
             topic: topic.to_owned(),
@@ -139,7 +143,7 @@ impl Client {
             partitions,
             next: AtomicUsize::new(0),
             timeout,
-            _lives: lives,
+            _stop_discovery: stop_discovery,
         })
     }
 
@@ -149,8 +153,8 @@ impl Client {
         partition: &str,
         options: &ProducerOptions,
     ) -> Result<(mpsc::Sender<Work>, String), Error> {
-        let (work, to_do) = mpsc::channel(MAX_PENDING);
-        let task = Task::start(self.clone(), partition.to_owned(), options.clone(), to_do).await?;
+        let (work, work_rx) = mpsc::channel(MAX_PENDING);
+        let task = Task::start(self.clone(), partition.to_owned(), options.clone(), work_rx).await?;
         let name = task.name().to_owned();
         tokio::spawn(task.run());
         Ok((work, name))
@@ -158,7 +162,7 @@ impl Client {
 }
 
 /// Polls a producer's topic for new partitions.
-struct Growing {
+struct PartitionDiscovery {
     client: Client,
     topic: String,
     options: ProducerOptions,
@@ -166,7 +170,7 @@ struct Growing {
     known: usize,
 }
 
-impl Growing {
+impl PartitionDiscovery {
     /// Runs until the producer is dropped.
     async fn run(mut self, partitions: Weak<Partitions>, mut ended: oneshot::Receiver<()>) {
         loop {
@@ -174,13 +178,13 @@ impl Growing {
                 () = sleep(self.client.partitions_period()) => {}
                 _ = &mut ended => return,
             }
-            if let Err(error) = self.look(&partitions).await {
+            if let Err(error) = self.add_new_partitions(&partitions).await {
                 info!(topic = self.topic, %error, "cannot produce to new partitions yet; will retry");
             }
         }
     }
 
-    async fn look(&mut self, partitions: &Weak<Partitions>) -> Result<(), Error> {
+    async fn add_new_partitions(&mut self, partitions: &Weak<Partitions>) -> Result<(), Error> {
         for name in self.client.partitions(&self.topic, false).await?.iter().skip(self.known) {
             let (work, _) = self.client.partition_producer(name, &self.options).await?;
             // If the producer was dropped, dropping the work channel makes the new task close itself.
@@ -222,9 +226,9 @@ impl Producer {
             let partitions = self.partitions.read();
             partitions[self.partition(&message, partitions.len())].clone()
         };
-        let (answer, answered) = oneshot::channel();
-        match timeout(self.timeout, work.send(Work::Send(message, answer))).await {
-            Ok(Ok(())) => Ok(Receipt { answer: answered, timeout: self.timeout }),
+        let (result, result_rx) = oneshot::channel();
+        match timeout(self.timeout, work.send(Work::Send(message, result))).await {
+            Ok(Ok(())) => Ok(Receipt { result: result_rx, timeout: self.timeout }),
             Ok(Err(_)) => Err(Error::Ended("producer")),
             Err(_) => Err(Error::Timeout { request: "SEND", after: self.timeout }),
         }
@@ -235,7 +239,7 @@ impl Producer {
     /// # Errors
     /// Fails if the receipts do not arrive within the send timeout.
     pub async fn close(self) -> Result<(), Error> {
-        let mut last = Ok(());
+        let mut result = Ok(());
         let partitions = self.partitions.read().clone();
         for partition in partitions {
             let (done, closed) = oneshot::channel();
@@ -243,17 +247,17 @@ impl Producer {
                 continue;
             }
             if timeout(self.timeout, closed).await.is_err() {
-                last = Err(Error::Timeout { request: "CLOSE_PRODUCER", after: self.timeout });
+                result = Err(Error::Timeout { request: "CLOSE_PRODUCER", after: self.timeout });
             }
         }
-        last
+        result
     }
 
     /// Chooses one of `count` partitions: by key hash, or round-robin if the message has no key.
-    fn partition(&self, message: &OutgoingMessage, number: usize) -> usize {
+    fn partition(&self, message: &OutgoingMessage, count: usize) -> usize {
         match &message.key {
-            Some(key) => java_hash(key) as usize % number,
-            None => self.next.fetch_add(1, Ordering::Relaxed) % number,
+            Some(key) => java_hash(key) as usize % count,
+            None => self.next.fetch_add(1, Ordering::Relaxed) % count,
         }
     }
 }

@@ -15,11 +15,11 @@ use weir_wire::pulsar::frame::{encode, encode_with_payload};
 use weir_wire::pulsar::{Command, Decoder, Frame};
 
 /// Timeout for every wait. It is far longer than any working step takes.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Awaits a future and panics if it times out.
-pub(crate) async fn soon<F: Future>(what: F) -> F::Output {
-    timeout(PATIENCE, what).await.expect("timed out")
+pub(crate) async fn with_timeout<F: Future>(future: F) -> F::Output {
+    timeout(TEST_TIMEOUT, future).await.expect("timed out")
 }
 
 /// The server's end of a connection.
@@ -43,7 +43,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
             if let Some(frame) = Decoder::default().decode(&mut self.buffer).unwrap() {
                 return Some(frame);
             }
-            if soon(self.stream.read_buf(&mut self.buffer)).await.unwrap_or(0) == 0 {
+            if with_timeout(self.stream.read_buf(&mut self.buffer)).await.unwrap_or(0) == 0 {
                 return None;
             }
         }
@@ -62,20 +62,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     pub(crate) async fn request(&mut self) -> (Command, Option<Bytes>) {
         loop {
             match self.next().await.expect("the client should still be connected") {
-                Frame::Simple(Command::PartitionedTopicMetadata(asked)) => {
+                Frame::Simple(Command::PartitionedTopicMetadata(request)) => {
                     self.send(CommandPartitionedTopicMetadataResponse {
                         partitions: Some(self.partitions),
-                        request_id: asked.request_id,
+                        request_id: request.request_id,
                         response: Some(MetadataLookupType::Success.into()),
                         ..Default::default()
                     })
                     .await;
                 }
-                Frame::Simple(Command::LookupTopic(asked)) => {
+                Frame::Simple(Command::LookupTopic(request)) => {
                     self.send(CommandLookupTopicResponse {
                         broker_service_url: Some(self.url.clone()),
                         response: Some(LookupType::Connect.into()),
-                        request_id: asked.request_id,
+                        request_id: request.request_id,
                         ..Default::default()
                     })
                     .await;
@@ -101,11 +101,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     }
 
     pub(crate) async fn send_bytes(&mut self, bytes: &[u8]) {
-        soon(self.stream.write_all(bytes)).await.unwrap();
+        with_timeout(self.stream.write_all(bytes)).await.unwrap();
     }
 
     /// Expects CONNECT and responds with the given server version and feature flags.
-    pub(crate) async fn shake_hands(&mut self, server_version: &str, flags: FeatureFlags) {
+    pub(crate) async fn handshake(&mut self, server_version: &str, flags: FeatureFlags) {
         let Some(Frame::Simple(Command::Connect(_))) = self.next().await else { panic!("expected CONNECT") };
         self.send(CommandConnected {
             server_version: server_version.into(),
@@ -142,9 +142,9 @@ impl Server {
 
     /// Accepts a connection as a server with the given version and feature flags.
     pub(crate) async fn accept_as(&self, server_version: &str, flags: FeatureFlags) -> Peer<TcpStream> {
-        let (stream, _) = soon(self.listener.accept()).await.unwrap();
+        let (stream, _) = with_timeout(self.listener.accept()).await.unwrap();
         let mut peer = Peer { url: self.url.clone(), ..Peer::new(stream) };
-        peer.shake_hands(server_version, flags).await;
+        peer.handshake(server_version, flags).await;
         peer
     }
 }

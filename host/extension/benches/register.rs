@@ -13,7 +13,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use weir_extension::{CHILD, ClassName, Extensions, Kind, Limits, Messages, Options, Source, child_main};
+use weir_extension::{
+    CHILD_TASK_ENV, ClassName, Kind, Limits, Messages, Options, Registry, Source, child_main,
+};
 
 /// The allocator that weir uses.
 #[global_allocator]
@@ -23,10 +25,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const COMPONENTS: [(&str, &str, f64, f64); 2] =
     [("urgent-west", "demo.UrgentWest", 120.0, 5.0), ("bulky", "demo.Bulky", 500.0, 15.0)];
 
-const TURNS: usize = 9;
+const ROUNDS: usize = 9;
 
 /// Returns the time to register and configure a component, create an instance and evaluate one message.
-fn to_first_verdict(extensions: &Extensions, class: &ClassName, bytes: &[u8]) -> Duration {
+fn to_first_verdict(extensions: &Registry, class: &ClassName, bytes: &[u8]) -> Duration {
     let source = Source::Upload {
         class: class.clone(),
         bytes: bytes.to_vec().into(),
@@ -37,24 +39,24 @@ fn to_first_verdict(extensions: &Extensions, class: &ClassName, bytes: &[u8]) ->
         from: "a benchmark".into(),
     };
     let payload = bytes::Bytes::from_static(br#"{"who":"somebody@example.com"}"#);
-    let begun = Instant::now();
+    let start = Instant::now();
     extensions.register(source).expect("the component is accepted");
     let configured = extensions.configured(class, Kind::Filter, None).expect("the extension is active");
     let mut filter = configured.filter().expect("failed to create an instance");
     let mut messages = Messages::new(Arc::clone(configured.reads()));
     messages.row().payload(&payload);
     let mut verdicts = Vec::new();
-    filter.judge(&messages, &[0], &mut verdicts).expect("failed to evaluate a message");
-    begun.elapsed()
+    filter.evaluate(&messages, &[0], &mut verdicts).expect("failed to evaluate a message");
+    start.elapsed()
 }
 
 /// Waits until the Cranelift code is active and returns the time waited.
-fn to_cranelift(extensions: &Extensions, class: &ClassName) -> Duration {
-    let begun = Instant::now();
+fn to_cranelift(extensions: &Registry, class: &ClassName) -> Duration {
+    let start = Instant::now();
     while extensions.info(class).expect("the class is registered").code != "cranelift" {
         std::thread::park_timeout(Duration::from_millis(1));
     }
-    begun.elapsed()
+    start.elapsed()
 }
 
 fn median(times: &mut [Duration]) -> f64 {
@@ -64,45 +66,45 @@ fn median(times: &mut [Duration]) -> f64 {
 
 #[expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 fn main() -> ExitCode {
-    if std::env::var_os(CHILD).is_some() {
+    if std::env::var_os(CHILD_TASK_ENV).is_some() {
         return child_main();
     }
     let target = std::env::var_os("CARGO_TARGET_DIR")
         .unwrap_or_else(|| concat!(env!("CARGO_MANIFEST_DIR"), "/../../target").into());
-    println!("time from upload to first verdict and to active Cranelift code, in ms (median of {TURNS})\n");
+    println!("time from upload to first verdict and to active Cranelift code, in ms (median of {ROUNDS})\n");
     println!(
         "{:<14}{:>9}{:>8}  {:<16}{:>10}  {:<16}{:>10}",
         "", "KiB", "cold", "target", "cached", "target", "cranelift"
     );
-    let mut held = true;
-    let mut bar = |found: f64, bar: f64| {
-        held &= found <= bar;
-        format!("{bar} {}", if found <= bar { "met" } else { "MISSED" })
+    let mut all_met = true;
+    let mut target_ms = |cached: f64, target_ms: f64| {
+        all_met &= cached <= target_ms;
+        format!("{target_ms} {}", if cached <= target_ms { "met" } else { "MISSED" })
     };
-    for (name, class, anew_bar, found_bar) in COMPONENTS {
+    for (name, class, cold_target, cached_target) in COMPONENTS {
         let path = Path::new(&target).join("guests").join(format!("{name}.wasm"));
         let bytes = std::fs::read(&path)
             .unwrap_or_else(|error| panic!("{}: {error}: run `make bench-guests`", path.display()));
         let class = ClassName::new(class).expect("the class name is valid");
-        let (mut anew, mut found, mut cranelift) = (Vec::new(), Vec::new(), Vec::new());
-        for _ in 0..TURNS {
-            let folder = tempfile::tempdir().expect("failed to create a temporary directory");
+        let (mut cold, mut cached, mut cranelift) = (Vec::new(), Vec::new(), Vec::new());
+        for _ in 0..ROUNDS {
+            let directory = tempfile::tempdir().expect("failed to create a temporary directory");
             let limits = Limits { deadline: Duration::from_secs(10), ..Limits::default() };
-            let extensions = Extensions::open(Options::new(folder.path().to_owned(), limits), Vec::new())
+            let extensions = Registry::open(Options::new(directory.path().to_owned(), limits), Vec::new())
                 .expect("failed to open the registry");
-            anew.push(to_first_verdict(&extensions, &class, &bytes));
+            cold.push(to_first_verdict(&extensions, &class, &bytes));
             cranelift.push(to_cranelift(&extensions, &class));
             extensions.remove(&class, true).expect("the class is registered");
-            found.push(to_first_verdict(&extensions, &class, &bytes));
+            cached.push(to_first_verdict(&extensions, &class, &bytes));
         }
-        let (anew, found) = (median(&mut anew), median(&mut found));
+        let (cold, cached) = (median(&mut cold), median(&mut cached));
         println!(
-            "{name:<14}{:>9}{anew:>8.1}  {:<16}{found:>10.1}  {:<16}{:>10.1}",
+            "{name:<14}{:>9}{cold:>8.1}  {:<16}{cached:>10.1}  {:<16}{:>10.1}",
             bytes.len() >> 10,
-            bar(anew, anew_bar),
-            bar(found, found_bar),
-            anew + median(&mut cranelift)
+            target_ms(cold, cold_target),
+            target_ms(cached, cached_target),
+            cold + median(&mut cranelift)
         );
     }
-    if held { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if all_met { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

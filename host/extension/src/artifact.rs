@@ -10,20 +10,20 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use crate::child::ChildCommand;
-use crate::compiled::{Behind, Cache, Compiler};
+use crate::compiled::{CodeCache, Compiler, TierUpWorker};
 use crate::component::{self, Runtime, Tier};
-use crate::extensions::{ClassName, Form, Kind, Reference};
-use crate::filter::{Broke, MessageFilter};
+use crate::filter::{CallFailure, MessageFilter};
 use crate::lister::TopicLister;
 use crate::message::Field;
-use crate::native::Libraries;
+use crate::native::LibraryLoader;
+use crate::registry::{ClassName, Form, Kind, Reference};
+use crate::subprocess::ChildCommand;
 
 mod describe;
 mod sniff;
 
-pub(crate) use describe::fields_of;
-pub(crate) use sniff::{CUT, sniff};
+pub(crate) use describe::parse_fields;
+pub(crate) use sniff::{TRUNCATED_PREFIX, sniff};
 
 /// Metadata that an artifact declares.
 #[derive(Clone, Debug)]
@@ -41,17 +41,17 @@ pub(crate) struct Description {
 }
 
 /// A loaded native library, compiled component or built-in, from which instances are created.
-pub(crate) trait Loaded: Send + Sync {
+pub(crate) trait LoadedArtifact: Send + Sync {
     /// Returns the metadata that the artifact declares.
     fn description(&self) -> &Description;
 
     /// Returns the compiler that produced the running code, or `None` if weir did not compile it.
-    fn compiled_by(&self) -> Option<CompiledBy> {
+    fn compiled_by(&self) -> Option<CompilerInfo> {
         None
     }
 
     /// Returns the memory use and compilation time. These are measured only for components.
-    fn cost(&self) -> Arc<Cost> {
+    fn cost(&self) -> Arc<ComponentCost> {
         Arc::default()
     }
 
@@ -73,49 +73,49 @@ pub(crate) trait Loaded: Send + Sync {
     ///
     /// # Errors
     /// Fails if the extension rejects the configuration (kind `Error`) or the call fails.
-    fn configure(&self, config: &str) -> Result<Vec<Field>, Broke>;
+    fn configure(&self, config: &str) -> Result<Vec<Field>, CallFailure>;
 
     /// Creates a filter instance. `fields` is the result of [`configure`](Self::configure).
     ///
     /// # Errors
     /// Fails if the instance cannot be created.
-    fn filter(&self, config: &str, fields: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, Broke>;
+    fn filter(&self, config: &str, fields: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, CallFailure>;
 
     /// Creates a lister instance.
     ///
     /// # Errors
     /// Fails if the instance cannot be created.
-    fn lister(&self, config: &str) -> Result<Box<dyn TopicLister>, Broke>;
+    fn lister(&self, config: &str) -> Result<Box<dyn TopicLister>, CallFailure>;
 }
 
 /// The compiler that produced a component's active code.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct CompiledBy {
+pub(crate) struct CompilerInfo {
     /// `winch` or `cranelift`.
-    pub by: &'static str,
+    pub compiler: &'static str,
     /// Progress of the tier-up from Winch to Cranelift, or the reason why it will not happen.
     pub note: Option<String>,
 }
 
 /// Current memory use and total compilation time of a component.
 #[derive(Default)]
-pub(crate) struct Cost {
+pub(crate) struct ComponentCost {
     /// Total size of the memories of all instances, in bytes.
     pub(crate) memory: AtomicU64,
     /// Wall-clock microseconds spent compiling or loading cached code, summed over both compilers.
-    pub(crate) compiling: AtomicU64,
+    pub(crate) compile_micros: AtomicU64,
 }
 
-impl Cost {
+impl ComponentCost {
     /// Adds the time elapsed since `start` to the compilation time.
-    pub(crate) fn compiled_since(&self, began: Instant) {
-        let micros = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
-        self.compiling.fetch_add(micros, Ordering::Relaxed);
+    pub(crate) fn add_compile_time_since(&self, start: Instant) {
+        let micros = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
+        self.compile_micros.fetch_add(micros, Ordering::Relaxed);
     }
 
     /// Adds the compilation time from an earlier load of the same code.
-    pub(crate) fn add_compiling(&self, before: &Self) {
-        self.compiling.fetch_add(before.compiling.load(Ordering::Relaxed), Ordering::Relaxed);
+    pub(crate) fn add_compile_time_of(&self, before: &Self) {
+        self.compile_micros.fetch_add(before.compile_micros.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 }
 
@@ -179,7 +179,7 @@ impl Limits {
     const BATCH_ALLOWANCE: Duration = Duration::from_millis(500);
 
     /// Returns the time limit for a call with `n` messages.
-    pub(crate) fn deadline_of(&self, n: usize) -> Duration {
+    pub(crate) fn batch_deadline(&self, n: usize) -> Duration {
         let all = self.deadline.saturating_mul(u32::try_from(n).unwrap_or(u32::MAX));
         all.min(self.deadline.saturating_add(Self::BATCH_ALLOWANCE))
     }
@@ -206,7 +206,7 @@ impl Default for Limits {
 pub struct LoaderOptions {
     /// Directory for compiled code and copies of native libraries. Created if missing, with access for this
     /// user only.
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     /// Command for the child processes that compile components and probe libraries.
     pub child: ChildCommand,
     /// Components of at least this many bytes run Winch code until the Cranelift code is ready.
@@ -222,14 +222,19 @@ impl LoaderOptions {
     pub const WINCH_FROM: usize = 48 << 10;
 
     /// Returns the default options for `directory`.
-    pub fn new(folder: PathBuf) -> Self {
-        Self { folder, child: ChildCommand::this_program(), winch_from: Self::WINCH_FROM, max_libraries: 256 }
+    pub fn new(directory: PathBuf) -> Self {
+        Self {
+            directory,
+            child: ChildCommand::this_program(),
+            winch_from: Self::WINCH_FROM,
+            max_libraries: 256,
+        }
     }
 }
 
 /// Artifact loading metrics since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LoaderFigures {
+pub struct LoaderMetrics {
     /// Number of loaded native libraries. They are never unloaded, because their code may still be running.
     pub libraries: usize,
     /// Maximum number of loaded native libraries.
@@ -237,9 +242,9 @@ pub struct LoaderFigures {
     /// Number of compilations by either compiler.
     pub compilations: u64,
     /// Total wall-clock time of those compilations.
-    pub compiling: Duration,
+    pub compile_time: Duration,
     /// Number of components loaded from the compilation cache.
-    pub found_compiled: u64,
+    pub cache_hits: u64,
     /// Number of cache files that were corrupt or incompatible and had to be recompiled.
     pub damaged: u64,
 }
@@ -249,8 +254,8 @@ pub struct LoaderFigures {
 pub(crate) struct Loader {
     runtime: Arc<Runtime>,
     compiler: Arc<Compiler>,
-    behind: Behind,
-    libraries: Libraries,
+    tier_up: TierUpWorker,
+    libraries: LibraryLoader,
 }
 
 /// An artifact could not be loaded. The message is for the user who supplied it and states what was found and
@@ -266,12 +271,12 @@ impl Loader {
     /// Fails if a directory cannot be created or belongs to another user.
     pub(crate) fn new(options: LoaderOptions) -> std::io::Result<Self> {
         let runtime = Arc::new(Runtime::new());
-        let LoaderOptions { folder, child, winch_from, max_libraries } = options;
-        let cache = Cache::open(&folder.join("compiled"))?;
+        let LoaderOptions { directory: folder, child, winch_from, max_libraries } = options;
+        let cache = CodeCache::open(&folder.join("compiled"))?;
         let compiler = Arc::new(Compiler::new(child.clone(), cache, winch_from));
-        let behind = Behind::start(runtime.clone(), compiler.clone())?;
-        let libraries = Libraries::open(&folder.join("native"), child, max_libraries)?;
-        Ok(Self { runtime, compiler, behind, libraries })
+        let tier_up = TierUpWorker::start(runtime.clone(), compiler.clone())?;
+        let libraries = LibraryLoader::open(&folder.join("native"), child, max_libraries)?;
+        Ok(Self { runtime, compiler, tier_up, libraries })
     }
 
     /// Detects the artifact form of `bytes`.
@@ -294,7 +299,7 @@ impl Loader {
         bytes: &[u8],
         sha256: &str,
         limits: Limits,
-    ) -> Result<Arc<dyn Loaded>, OpenError> {
+    ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
         match sniff(bytes)? {
             Form::Component => {}
             Form::Native | Form::BuiltIn | Form::Reference => {
@@ -303,12 +308,12 @@ impl Loader {
                 ));
             }
         }
-        let began = Instant::now();
-        let (component, tier) = self.compiler.first(&self.runtime, bytes, sha256)?;
-        let extension = component::Extension::open(&self.runtime, &component, tier, limits)?;
-        extension.code().cost().compiled_since(began);
+        let start = Instant::now();
+        let (component, tier) = self.compiler.initial_code(&self.runtime, bytes, sha256)?;
+        let extension = component::LoadedComponent::open(&self.runtime, &component, tier, limits)?;
+        extension.code().cost().add_compile_time_since(start);
         if tier == Tier::Winch {
-            self.behind.improve(bytes, sha256, extension.code());
+            self.tier_up.enqueue(bytes, sha256, extension.code());
         }
         Ok(Arc::new(extension))
     }
@@ -324,7 +329,7 @@ impl Loader {
         sha256: &str,
         from: &Path,
         limits: Limits,
-    ) -> Result<Arc<dyn Loaded>, OpenError> {
+    ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
         match sniff(bytes)? {
             Form::Native => {}
             Form::Component | Form::BuiltIn | Form::Reference => {
@@ -338,14 +343,14 @@ impl Loader {
     }
 
     /// Returns the loading metrics since startup.
-    pub(crate) fn figures(&self) -> LoaderFigures {
+    pub(crate) fn metrics(&self) -> LoaderMetrics {
         let counters = &self.compiler.counters;
-        LoaderFigures {
+        LoaderMetrics {
             libraries: self.libraries.count(),
-            max_libraries: self.libraries.most(),
+            max_libraries: self.libraries.limit(),
             compilations: counters.compilations.load(Ordering::Relaxed),
-            compiling: Duration::from_micros(counters.micros.load(Ordering::Relaxed)),
-            found_compiled: counters.found.load(Ordering::Relaxed),
+            compile_time: Duration::from_micros(counters.micros.load(Ordering::Relaxed)),
+            cache_hits: counters.cache_hits.load(Ordering::Relaxed),
             damaged: counters.damaged.load(Ordering::Relaxed),
         }
     }
@@ -361,11 +366,12 @@ pub type FilterAndFields = (Box<dyn MessageFilter>, Arc<[Field]>);
 /// # Errors
 /// Returns a message if the file is not a valid artifact or rejects `config`.
 #[doc(hidden)]
-pub fn opened(path: &Path, config: &str, folder: &Path) -> Result<FilterAndFields, String> {
+pub fn open_filter(path: &Path, config: &str, directory: &Path) -> Result<FilterAndFields, String> {
     let bytes = std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     // Skip Winch: benchmarks measure the code that runs in steady state.
-    let options = LoaderOptions { winch_from: usize::MAX, ..LoaderOptions::new(folder.to_owned()) };
-    let loader = Loader::new(options).map_err(|error| format!("cannot use {}: {error}", folder.display()))?;
+    let options = LoaderOptions { winch_from: usize::MAX, ..LoaderOptions::new(directory.to_owned()) };
+    let loader =
+        Loader::new(options).map_err(|error| format!("cannot use {}: {error}", directory.display()))?;
     let digest: String = Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect();
     // On a busy machine a thread may wait longer than the default deadline.
     let limits = Limits { deadline: Duration::from_secs(60), ..Limits::default() };
@@ -376,8 +382,8 @@ pub fn opened(path: &Path, config: &str, folder: &Path) -> Result<FilterAndField
         })
     };
     let loaded = open().map_err(|error| error.to_string())?;
-    let fields: Arc<[Field]> = loaded.configure(config).map_err(|broke| broke.to_string())?.into();
-    let filter = loaded.filter(config, &fields).map_err(|broke| broke.to_string())?;
+    let fields: Arc<[Field]> = loaded.configure(config).map_err(|failure| failure.to_string())?.into();
+    let filter = loaded.filter(config, &fields).map_err(|failure| failure.to_string())?;
     Ok((filter, fields))
 }
 
@@ -387,14 +393,14 @@ mod tests {
 
     #[test]
     fn batch_deadline_exceeds_message_deadline_by_at_most_500_ms() {
-        for (of_one, n, of_call) in
+        for (message_ms, n, batch_ms) in
             [(50, 1, 50), (50, 10, 500), (50, 12, 550), (50, usize::MAX, 550), (10_000, 2, 10_500)]
         {
-            let limits = Limits { deadline: Duration::from_millis(of_one), ..Limits::default() };
+            let limits = Limits { deadline: Duration::from_millis(message_ms), ..Limits::default() };
             assert_eq!(
-                limits.deadline_of(n),
-                Duration::from_millis(of_call),
-                "{n} messages at {of_one} ms each"
+                limits.batch_deadline(n),
+                Duration::from_millis(batch_ms),
+                "{n} messages at {message_ms} ms each"
             );
         }
     }

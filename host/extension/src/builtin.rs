@@ -5,24 +5,24 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::artifact::{Description, Loaded};
-use crate::extensions::{ClassName, Kind};
-use crate::filter::{Broke, BrokeKind, MessageFilter};
+use crate::artifact::{Description, LoadedArtifact};
+use crate::filter::{CallFailure, CallFailureKind, MessageFilter};
 use crate::lister::TopicLister;
 use crate::message::Field;
+use crate::registry::{ClassName, Kind};
 
-type NewFilter = dyn Fn(&Value) -> Result<Box<dyn MessageFilter>, Broke> + Send + Sync;
-type NewLister = dyn Fn(&Value) -> Result<Box<dyn TopicLister>, Broke> + Send + Sync;
-type Reads = dyn Fn(&Value) -> Result<Vec<Field>, Broke> + Send + Sync;
+type NewFilter = dyn Fn(&Value) -> Result<Box<dyn MessageFilter>, CallFailure> + Send + Sync;
+type NewLister = dyn Fn(&Value) -> Result<Box<dyn TopicLister>, CallFailure> + Send + Sync;
+type FieldsFn = dyn Fn(&Value) -> Result<Vec<Field>, CallFailure> + Send + Sync;
 
 /// A built-in extension for the [`Registry`](crate::Registry).
 pub struct Builtin {
     description: Description,
-    reads: Box<Reads>,
-    make: Make,
+    reads: Box<FieldsFn>,
+    factory: Factory,
 }
 
-enum Make {
+enum Factory {
     Filter(Box<NewFilter>),
     Lister(Box<NewLister>),
 }
@@ -32,19 +32,19 @@ impl Builtin {
     pub fn filter(
         class: ClassName,
         fields: Vec<Field>,
-        new: impl Fn(&Value) -> Result<Box<dyn MessageFilter>, Broke> + Send + Sync + 'static,
+        new: impl Fn(&Value) -> Result<Box<dyn MessageFilter>, CallFailure> + Send + Sync + 'static,
     ) -> Self {
         let reads = Box::new(move |_: &Value| Ok(fields.clone()));
-        Self { description: describe(class, Kind::Filter), reads, make: Make::Filter(Box::new(new)) }
+        Self { description: describe(class, Kind::Filter), reads, factory: Factory::Filter(Box::new(new)) }
     }
 
     /// Creates a lister. `new` creates an instance from a configuration.
     pub fn lister(
         class: ClassName,
-        new: impl Fn(&Value) -> Result<Box<dyn TopicLister>, Broke> + Send + Sync + 'static,
+        new: impl Fn(&Value) -> Result<Box<dyn TopicLister>, CallFailure> + Send + Sync + 'static,
     ) -> Self {
         let reads = Box::new(|_: &Value| Ok(Vec::new()));
-        Self { description: describe(class, Kind::Lister), reads, make: Make::Lister(Box::new(new)) }
+        Self { description: describe(class, Kind::Lister), reads, factory: Factory::Lister(Box::new(new)) }
     }
 
     /// Sets the JSON Schema of the configuration. By default any object is accepted.
@@ -66,33 +66,33 @@ impl Builtin {
     #[must_use]
     pub fn with_reads(
         mut self,
-        reads: impl Fn(&Value) -> Result<Vec<Field>, Broke> + Send + Sync + 'static,
+        reads: impl Fn(&Value) -> Result<Vec<Field>, CallFailure> + Send + Sync + 'static,
     ) -> Self {
         self.reads = Box::new(reads);
         self
     }
 }
 
-impl Loaded for Builtin {
+impl LoadedArtifact for Builtin {
     fn description(&self) -> &Description {
         &self.description
     }
 
-    fn configure(&self, config: &str) -> Result<Vec<Field>, Broke> {
+    fn configure(&self, config: &str) -> Result<Vec<Field>, CallFailure> {
         (self.reads)(&parse(config)?)
     }
 
-    fn filter(&self, config: &str, _: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, Broke> {
-        match &self.make {
-            Make::Filter(new) => new(&parse(config)?),
-            Make::Lister(_) => Err(error(format!("{} is not a filter", self.description.class))),
+    fn filter(&self, config: &str, _: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, CallFailure> {
+        match &self.factory {
+            Factory::Filter(new) => new(&parse(config)?),
+            Factory::Lister(_) => Err(error(format!("{} is not a filter", self.description.class))),
         }
     }
 
-    fn lister(&self, config: &str) -> Result<Box<dyn TopicLister>, Broke> {
-        match &self.make {
-            Make::Lister(new) => new(&parse(config)?),
-            Make::Filter(_) => Err(error(format!("{} is not a lister", self.description.class))),
+    fn lister(&self, config: &str) -> Result<Box<dyn TopicLister>, CallFailure> {
+        match &self.factory {
+            Factory::Lister(new) => new(&parse(config)?),
+            Factory::Filter(_) => Err(error(format!("{} is not a lister", self.description.class))),
         }
     }
 }
@@ -107,11 +107,11 @@ fn describe(class: ClassName, kind: Kind) -> Description {
     }
 }
 
-fn parse(config: &str) -> Result<Value, Broke> {
+fn parse(config: &str) -> Result<Value, CallFailure> {
     serde_json::from_str(config)
         .map_err(|cause| error(format!("the configuration is not valid JSON: {cause}")))
 }
 
-fn error(reason: String) -> Broke {
-    Broke { kind: BrokeKind::Error, reason }
+fn error(reason: String) -> CallFailure {
+    CallFailure { kind: CallFailureKind::Error, reason }
 }

@@ -70,7 +70,7 @@ fn queued() -> Option<Duration> {
 
 /// Measures the active time of the calling thread, to within two milliseconds.
 pub struct Stopwatch {
-    began: Instant,
+    started_at: Instant,
     reading: Reading,
     can_block: bool,
 }
@@ -79,14 +79,14 @@ impl Stopwatch {
     /// Starts measuring. For code that cannot block, such as a component, only CPU time counts. That also
     /// excludes time during which the whole process is suspended.
     pub fn start(can_block: bool) -> Self {
-        let began = Instant::now();
-        Self { began, reading: Reading::at(began), can_block }
+        let started_at = Instant::now();
+        Self { started_at, reading: Reading::at(started_at), can_block }
     }
 
     /// Returns the active time since the start or the last lap.
     pub fn lap(&mut self) -> Duration {
         let now = Instant::now();
-        let wall = now.duration_since(std::mem::replace(&mut self.began, now));
+        let wall = now.duration_since(std::mem::replace(&mut self.started_at, now));
         let before = std::mem::replace(&mut self.reading, Reading::at(now));
         if wall < RESOLUTION {
             return wall;
@@ -100,13 +100,13 @@ impl Stopwatch {
 
     /// Returns when the last lap ended, or when the measurement started.
     pub fn last_lap(&self) -> Instant {
-        self.began
+        self.started_at
     }
 }
 
 /// A thread or a process that another thread can observe.
 #[derive(Clone, Debug)]
-pub enum Observed {
+pub enum MonitorTarget {
     /// The thread with this directory in `/proc`.
     Thread(PathBuf),
     /// All threads of the process with this id.
@@ -121,7 +121,7 @@ struct Sample {
     is_runnable: bool,
 }
 
-impl Observed {
+impl MonitorTarget {
     /// Returns the target for the calling thread.
     pub fn this_thread() -> Self {
         let link = Path::new("/proc/thread-self");
@@ -160,40 +160,40 @@ impl Sample {
 
 /// Estimates the active time of another thread or process from samples, which should be less than a second apart.
 pub struct Monitor {
-    observed: Observed,
-    began: Instant,
-    sampled: Instant,
+    target: MonitorTarget,
+    started_at: Instant,
+    sampled_at: Instant,
     cpu: Option<Duration>,
     active: Duration,
 }
 
 impl Monitor {
     /// Starts monitoring with an active time of zero.
-    pub fn start(observed: Observed) -> Self {
-        let (began, cpu) = (Instant::now(), observed.sample().map(|sample| sample.cpu));
-        Self { observed, began, sampled: began, cpu, active: Duration::ZERO }
+    pub fn start(target: MonitorTarget) -> Self {
+        let (started_at, cpu) = (Instant::now(), target.sample().map(|sample| sample.cpu));
+        Self { target, started_at, sampled_at: started_at, cpu, active: Duration::ZERO }
     }
 
     /// Takes a sample and returns the active time since the start.
     pub fn sample(&mut self) -> Duration {
-        self.add(self.observed.sample(), Instant::now());
+        self.add(self.target.sample(), Instant::now());
         self.active()
     }
 
     /// Returns the active time up to the last sample.
     pub fn active(&self) -> Duration {
         // Several threads together can use more CPU time than wall-clock time.
-        self.active.min(self.sampled.duration_since(self.began))
+        self.active.min(self.sampled_at.duration_since(self.started_at))
     }
 
     fn add(&mut self, sample: Option<Sample>, now: Instant) {
-        let gap = now.duration_since(std::mem::replace(&mut self.sampled, now));
+        let gap = now.duration_since(std::mem::replace(&mut self.sampled_at, now));
         let Some(Sample { cpu, is_runnable }) = sample else {
             self.active += gap;
             return;
         };
-        let ran = self.cpu.replace(cpu).map_or(Duration::ZERO, |before| cpu.saturating_sub(before));
-        self.active += if is_runnable { ran } else { ran.max(gap.min(MAX_SAMPLE_GAP)) };
+        let cpu_used = self.cpu.replace(cpu).map_or(Duration::ZERO, |before| cpu.saturating_sub(before));
+        self.active += if is_runnable { cpu_used } else { cpu_used.max(gap.min(MAX_SAMPLE_GAP)) };
     }
 }
 
@@ -202,7 +202,7 @@ mod tests {
     use std::sync::mpsc;
 
     use super::*;
-    use crate::testing::until;
+    use crate::testing::wait_until;
 
     const fn ms(millis: u64) -> Duration {
         Duration::from_millis(millis)
@@ -225,9 +225,9 @@ mod tests {
             ("not observable", 500, None, 500),
         ] {
             let mut monitor =
-                Monitor { cpu: Some(Duration::ZERO), ..Monitor::start(Observed::this_thread()) };
+                Monitor { cpu: Some(Duration::ZERO), ..Monitor::start(MonitorTarget::this_thread()) };
             let sample = sample.map(|(cpu, is_runnable)| Sample { cpu: ms(cpu), is_runnable });
-            monitor.add(sample, monitor.began + ms(gap));
+            monitor.add(sample, monitor.started_at + ms(gap));
             assert_eq!(monitor.active(), ms(active), "{case}");
         }
     }
@@ -235,15 +235,15 @@ mod tests {
     #[test]
     fn samples_distinguish_running_and_blocked_threads() {
         spin(ms(50));
-        let own = Observed::this_thread().sample().unwrap();
+        let own = MonitorTarget::this_thread().sample().unwrap();
         assert!(own.is_runnable && own.cpu >= ms(30) && own.cpu <= thread_cpu_time(), "{:?}", own.cpu);
-        assert!(Observed::Process(std::process::id()).sample().unwrap().is_runnable);
+        assert!(MonitorTarget::Process(std::process::id()).sample().unwrap().is_runnable);
 
         let ((name, named), (_release, released)) = (mpsc::channel(), mpsc::channel::<()>());
         let thread = std::thread::Builder::new().name("a) R (b".into());
-        thread.spawn(move || (name.send(Observed::this_thread()), released.recv())).unwrap();
+        thread.spawn(move || (name.send(MonitorTarget::this_thread()), released.recv())).unwrap();
         let blocked = named.recv().unwrap();
-        until("the thread to block", || !blocked.sample().unwrap().is_runnable);
+        wait_until("the thread to block", || !blocked.sample().unwrap().is_runnable);
     }
 
     #[test]

@@ -33,23 +33,26 @@ use wasmtime::Engine;
 use wasmtime::component::Component;
 
 use crate::artifact::OpenError;
-use crate::child::{self, ChildCommand, End, Ended, Ender, Errand, KEEP_AT, REFUSED, Task, sentence};
+use crate::checksummed_frame;
 use crate::component::{Runtime, Tier};
-use crate::courtesy::{BETWEEN_TIMED_OFFERS, give_way};
-use crate::frame;
+use crate::cpu_yield::{YIELD_INTERVAL, yield_cpu};
+use crate::subprocess::{
+    self, CACHE_PATH_ENV, ChildCanceller, ChildCommand, ChildRequest, ChildTask, EXIT_REJECTED, ExitCause,
+    FinishedChild, summarize,
+};
 
-mod behind;
 mod cache;
-mod epochs;
+mod deadline_checks;
 #[cfg(test)]
 mod tests;
+mod tier_up;
 
-pub(crate) use behind::Behind;
-pub(crate) use cache::{Cache, private_folder};
-use cache::{Cached, Name};
+use cache::{CacheFile, CacheKey};
+pub(crate) use cache::{CodeCache, ensure_private_directory};
+pub(crate) use tier_up::TierUpWorker;
 
 /// Address space limit of the child. A 2.6 MB component needed 192 MB.
-const CHILD_MEMORY: u64 = 1 << 30;
+const CHILD_MEMORY_BYTES: u64 = 1 << 30;
 
 /// CPU time limit of the child, which is single-threaded.
 const CHILD_CPU_SECONDS: u64 = 60;
@@ -59,7 +62,7 @@ const CHILD_CPU_SECONDS: u64 = 60;
 const CHILD_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Active time limit of a background compilation.
-const BEHIND_TIMEOUT: Duration = Duration::from_secs(900);
+const TIER_UP_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Niceness of a child that a caller waits for, which gives it a tenth of a busy CPU. `SCHED_IDLE` delays
 /// other threads more (benchmark `neighbour`), because the kernel treats a CPU that runs such a thread as
@@ -67,49 +70,50 @@ const BEHIND_TIMEOUT: Duration = Duration::from_secs(900);
 const CHILD_NICE: i32 = 10;
 
 /// Niceness of a background compilation, which gives it a seventieth of a busy CPU.
-const BEHIND_NICE: i32 = 19;
+const TIER_UP_NICE: i32 = 19;
 
 /// A child that a caller waits for is restarted at weir's own priority if other work has starved it for this long.
 const STARVED_AFTER: Duration = Duration::from_secs(10);
 
 /// Maximum size of compiled code. A 13 MB component compiles to three times its size.
-const MAX_COMPILED: u64 = 256 << 20;
+const MAX_COMPILED_BYTES: u64 = 256 << 20;
 
 /// Maximum size of the child's reply, which is at most an error message.
-const MAX_ANSWER: u64 = 16 << 10;
+const MAX_REPLY_BYTES: u64 = 16 << 10;
 
 /// Compiles a component in the child process. Sets resource limits before reading any input, then overwrites
 /// the input with the code. The reply is empty, or the reason why the code could not be cached.
 ///
 /// # Errors
 /// Returns a message if the component is invalid or this compiler does not support it.
-pub(crate) fn compile(task: Task) -> Result<(), String> {
-    child::limit_self(&limits(CHILD_CPU_SECONDS))?;
-    give_way_often();
+pub(crate) fn compile(task: ChildTask) -> Result<(), String> {
+    subprocess::limit_self(&limits(CHILD_CPU_SECONDS))?;
+    start_yield_timer();
     let mut bytes = Vec::new();
     let file = io::stdin().as_fd().try_clone_to_owned().map(File::from);
     let file = file
         .and_then(|mut file| file.read_to_end(&mut bytes).map(|_| file))
         .map_err(|error| format!("cannot read the component: {error}"))?;
-    let tier = if task == Task::Winch { Tier::Winch } else { Tier::Cranelift };
-    let code = code_of(&bytes, tier).map_err(|error| format!("{error:#}"))?;
-    if code.len() as u64 > MAX_COMPILED {
-        return Err(format!("the compiled code has {} bytes; the limit is {MAX_COMPILED}", code.len()));
+    let tier = if task == ChildTask::Winch { Tier::Winch } else { Tier::Cranelift };
+    let code = precompile(&bytes, tier).map_err(|error| format!("{error:#}"))?;
+    if code.len() as u64 > MAX_COMPILED_BYTES {
+        return Err(format!("the compiled code has {} bytes; the limit is {MAX_COMPILED_BYTES}", code.len()));
     }
-    write_over(file, &code).map_err(|error| format!("cannot write the compiled code: {error}"))?;
-    let not_kept = std::env::var_os(KEEP_AT).and_then(|path| cache::put(path.as_ref(), &code).err());
-    child::answer(task, not_kept.map(|error| error.to_string()).unwrap_or_default().as_bytes())
+    overwrite(file, &code).map_err(|error| format!("cannot write the compiled code: {error}"))?;
+    let cache_error =
+        std::env::var_os(CACHE_PATH_ENV).and_then(|path| cache::put(path.as_ref(), &code).err());
+    subprocess::write_reply(task, cache_error.map(|error| error.to_string()).unwrap_or_default().as_bytes())
 }
 
 /// Installs a timer that calls [`yield_cpu`] every [`YIELD_INTERVAL`] until the process exits, because the
 /// compiler has no yield points. Without it, a quarter of the messages were delayed by milliseconds while a
 /// compilation was starting.
-fn give_way_often() {
+fn start_yield_timer() {
     extern "C" fn on_alarm(_: libc::c_int) {
-        give_way();
+        yield_cpu();
     }
-    let every = libc::timeval { tv_sec: 0, tv_usec: BETWEEN_TIMED_OFFERS.subsec_micros().into() };
-    let timer = libc::itimerval { it_interval: every, it_value: every };
+    let interval = libc::timeval { tv_sec: 0, tv_usec: YIELD_INTERVAL.subsec_micros().into() };
+    let timer = libc::itimerval { it_interval: interval, it_value: interval };
     // SAFETY: `yield_cpu` is async-signal-safe, and nothing else in the compiler process calls it or uses
     // SIGALRM. Interrupted system calls are restarted. `timer` outlives the call, and the previous timer
     // value is not requested. Neither call can fail with these arguments.
@@ -121,18 +125,18 @@ fn give_way_often() {
 
 /// Writes in chunks, because the timer signal is not delivered during a write.
 fn write_code(file: &mut impl Write, code: &[u8]) -> io::Result<()> {
-    code.chunks(64 << 10).try_for_each(|piece| file.write_all(piece))
+    code.chunks(64 << 10).try_for_each(|chunk| file.write_all(chunk))
 }
 
-fn write_over(mut file: File, code: &[u8]) -> io::Result<()> {
+fn overwrite(mut file: File, code: &[u8]) -> io::Result<()> {
     file.rewind()?;
     write_code(&mut file, code)?;
     file.set_len(code.len() as u64)
 }
 
-fn code_of(component: &[u8], tier: Tier) -> wasmtime::Result<Vec<u8>> {
+fn precompile(component: &[u8], tier: Tier) -> wasmtime::Result<Vec<u8>> {
     let engine = Runtime::compiling_engine(tier)?;
-    let checked = epochs::with_checks(component, tier);
+    let checked = deadline_checks::with_checks(component, tier);
     checked.and_then(|checked| engine.precompile_component(&checked)).map_err(|error| match tier {
         // Compile the original for the error message, so that its offsets refer to the user's file.
         Tier::Cranelift => engine.precompile_component(component).err().unwrap_or(error),
@@ -142,58 +146,63 @@ fn code_of(component: &[u8], tier: Tier) -> wasmtime::Result<Vec<u8>> {
 
 /// Returns the resource limits for a child with the given CPU time limit.
 fn limits(cpu_seconds: u64) -> [(Resource, u64); 4] {
-    let file = MAX_COMPILED + frame::HEADER as u64;
-    [(Resource::As, CHILD_MEMORY), (Resource::Cpu, cpu_seconds), (Resource::Core, 0), (Resource::Fsize, file)]
+    let file = MAX_COMPILED_BYTES + checksummed_frame::HEADER_BYTES as u64;
+    [
+        (Resource::As, CHILD_MEMORY_BYTES),
+        (Resource::Cpu, cpu_seconds),
+        (Resource::Core, 0),
+        (Resource::Fsize, file),
+    ]
 }
 
 /// Compiles components or loads them from the cache.
 pub(crate) struct Compiler {
     command: ChildCommand,
-    cache: Cache,
+    cache: CodeCache,
     /// Components of at least this many bytes are compiled with Winch first.
     winch_from: usize,
-    pub(crate) counters: Counters,
+    pub(crate) counters: CompileCounters,
 }
 
 /// Compilation counters since startup.
 #[derive(Default)]
-pub(crate) struct Counters {
+pub(crate) struct CompileCounters {
     /// Number of child processes started.
     pub(crate) compilations: AtomicU64,
     /// Total wall-clock time of the child processes, in microseconds.
     pub(crate) micros: AtomicU64,
     /// Number of components loaded from the cache.
-    pub(crate) found: AtomicU64,
+    pub(crate) cache_hits: AtomicU64,
     /// Number of corrupt or incompatible cache files.
     pub(crate) damaged: AtomicU64,
 }
 
 /// A compilation failure.
 #[derive(Debug, thiserror::Error)]
-enum NotCompiled {
+enum CompileError {
     /// The component is invalid or uses a feature that this compiler lacks.
     #[error("the artifact is not a valid component: {0}")]
-    Refused(String),
+    Rejected(String),
     /// The compilation exceeded a resource limit.
     #[error("the component is too large: compilation took {0}")]
     TooLarge(String),
     /// weir is shutting down.
     #[error("compilation was cancelled because weir is shutting down")]
-    GivenUp,
+    Cancelled,
     /// Any other failure.
     #[error("{0}")]
     Failed(String),
 }
 
-impl From<NotCompiled> for OpenError {
-    fn from(error: NotCompiled) -> Self {
+impl From<CompileError> for OpenError {
+    fn from(error: CompileError) -> Self {
         Self(error.to_string())
     }
 }
 
 impl Compiler {
-    pub(crate) fn new(command: ChildCommand, cache: Cache, winch_from: usize) -> Self {
-        Self { command, cache, winch_from, counters: Counters::default() }
+    pub(crate) fn new(command: ChildCommand, cache: CodeCache, winch_from: usize) -> Self {
+        Self { command, cache, winch_from, counters: CompileCounters::default() }
     }
 
     /// Returns the best code that is available quickly, and its tier: cached code, otherwise Winch code for a
@@ -202,59 +211,65 @@ impl Compiler {
     ///
     /// # Errors
     /// Fails if the component is invalid or its compilation exceeds the limits.
-    pub(crate) fn first(
+    pub(crate) fn initial_code(
         &self,
         runtime: &Runtime,
         bytes: &[u8],
         sha256: &str,
     ) -> Result<(Component, Tier), OpenError> {
         for tier in [Tier::Cranelift, Tier::Winch] {
-            if let Some(component) = runtime.engine(tier).and_then(|engine| self.kept(engine, sha256)) {
+            if let Some(component) = runtime.engine(tier).and_then(|engine| self.load_cached(engine, sha256))
+            {
                 return Ok((component, tier));
             }
         }
         if let Some(winch) = runtime.engine(Tier::Winch).filter(|_| bytes.len() >= self.winch_from) {
-            match self.compiled(winch, Task::Winch, bytes, sha256, &Ender::default()) {
+            match self.compile_in_child(winch, ChildTask::Winch, bytes, sha256, &ChildCanceller::default()) {
                 Ok(component) => return Ok((component, Tier::Winch)),
                 // Cranelift would need even more resources than Winch.
-                Err(error @ NotCompiled::TooLarge(_)) => return Err(error.into()),
+                Err(error @ CompileError::TooLarge(_)) => return Err(error.into()),
                 // Winch lacks some Cranelift features: garbage collection, tail calls and exceptions.
                 Err(error) => {
                     debug!(sha256, %error, "compilation with Winch failed; falling back to Cranelift")
                 }
             }
         }
-        let component =
-            self.compiled(runtime.cranelift(), Task::Cranelift, bytes, sha256, &Ender::default())?;
+        let component = self.compile_in_child(
+            runtime.cranelift(),
+            ChildTask::Cranelift,
+            bytes,
+            sha256,
+            &ChildCanceller::default(),
+        )?;
         Ok((component, Tier::Cranelift))
     }
 
     /// Returns Cranelift code from the cache or from a background compilation, and removes the cached Winch
     /// code.
-    fn best(
+    fn optimized_code(
         &self,
         runtime: &Runtime,
         bytes: &[u8],
         sha256: &str,
-        ender: &Ender,
-    ) -> Result<Component, NotCompiled> {
+        canceller: &ChildCanceller,
+    ) -> Result<Component, CompileError> {
         let engine = runtime.cranelift();
-        let component = match self.kept(engine, sha256) {
+        let component = match self.load_cached(engine, sha256) {
             Some(component) => component,
-            None => self.compiled(engine, Task::Behind, bytes, sha256, ender)?,
+            None => self.compile_in_child(engine, ChildTask::TierUp, bytes, sha256, canceller)?,
         };
         if let Some(winch) = runtime.engine(Tier::Winch) {
-            self.cache.remove(&Name::new(sha256, &key_of(winch)));
+            self.cache.remove(&CacheKey::new(sha256, &engine_key(winch)));
         }
         Ok(component)
     }
 
-    fn kept(&self, engine: &Engine, sha256: &str) -> Option<Component> {
-        let file = self.cache.get(Name::new(sha256, &key_of(engine)))?;
-        let component = load(engine, Checked::Kept(file)).map_err(|error| format!("{error:#}"));
+    fn load_cached(&self, engine: &Engine, sha256: &str) -> Option<Component> {
+        let file = self.cache.get(CacheKey::new(sha256, &engine_key(engine)))?;
+        let component = load(engine, TrustedCode::FromCache(file)).map_err(|error| format!("{error:#}"));
         match component {
             Ok(component) => {
-                self.counters.found.fetch_add(1, Ordering::Relaxed);
+                self.counters.cache_hits.fetch_add(1, Ordering::Relaxed);
                 Some(component)
             }
             Err(reason) => {
@@ -265,48 +280,49 @@ impl Compiler {
         }
     }
 
-    fn compiled(
+    fn compile_in_child(
         &self,
         engine: &Engine,
-        task: Task,
+        task: ChildTask,
         bytes: &[u8],
         sha256: &str,
-        ender: &Ender,
-    ) -> Result<Component, NotCompiled> {
-        let timeout = if task == Task::Behind { BEHIND_TIMEOUT } else { CHILD_TIMEOUT };
-        let began = Instant::now();
-        let path = self.cache.path(&Name::new(sha256, &key_of(engine)));
-        let ended = run(&self.command, task, (bytes, &path), timeout, ender);
+        canceller: &ChildCanceller,
+    ) -> Result<Component, CompileError> {
+        let timeout = if task == ChildTask::TierUp { TIER_UP_TIMEOUT } else { CHILD_TIMEOUT };
+        let start = Instant::now();
+        let path = self.cache.path(&CacheKey::new(sha256, &engine_key(engine)));
+        let finished = run(&self.command, task, (bytes, &path), timeout, canceller);
         self.counters.compilations.fetch_add(1, Ordering::Relaxed);
-        let micros = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let micros = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.counters.micros.fetch_add(micros, Ordering::Relaxed);
-        let ended = ended?;
-        let not_kept = frame::content(task.as_str(), &ended.output)
-            .ok_or_else(|| NotCompiled::Failed("the compiler process exited without a reply".to_owned()))?;
-        if !not_kept.is_empty() {
+        let finished = finished?;
+        let cache_error = checksummed_frame::content(task.as_str(), &finished.output)
+            .ok_or_else(|| CompileError::Failed("the compiler process exited without a reply".to_owned()))?;
+        if !cache_error.is_empty() {
             // The only consequence is another compilation later.
-            warn!(path = %path.display(), error = %String::from_utf8_lossy(not_kept), "failed to cache compiled code");
+            warn!(path = %path.display(), error = %String::from_utf8_lossy(cache_error), "failed to cache compiled code");
         }
         self.cache.prune();
-        load(engine, Checked::Made(ended.input))
-            .map_err(|error| NotCompiled::Failed(format!("the engine rejected the compiled code: {error:#}")))
+        load(engine, TrustedCode::Fresh(finished.input)).map_err(|error| {
+            CompileError::Failed(format!("the engine rejected the compiled code: {error:#}"))
+        })
     }
 }
 
 /// Compiled code that weir itself produced.
-enum Checked {
+enum TrustedCode {
     /// The output of a compiler process that has replied and exited.
-    Made(File),
+    Fresh(File),
     /// A cache file written by a compiler process.
-    Kept(Cached),
+    FromCache(CacheFile),
 }
 
 /// Loads compiled code into the engine. It is passed as a file, which the engine maps; a byte slice would be
 /// copied page by page.
-fn load(engine: &Engine, code: Checked) -> wasmtime::Result<Component> {
+fn load(engine: &Engine, code: TrustedCode) -> wasmtime::Result<Component> {
     let file = match code {
-        Checked::Made(file) => file,
-        Checked::Kept(cached) => cached.code()?,
+        TrustedCode::Fresh(file) => file,
+        TrustedCode::FromCache(cached) => cached.code()?,
     };
     // SAFETY: `TrustedCode` was written by a process running weir's own executable, either to an anonymous
     // file before it exited, or to a directory private to this user (`cache.rs` checks the owner and mode of
@@ -320,74 +336,82 @@ fn load(engine: &Engine, code: Checked) -> wasmtime::Result<Component> {
 
 /// Returns the cache key of an engine. It covers the engine's version and settings, the CPU features, the
 /// file format and the revision of the inserted deadline checks.
-fn key_of(engine: &Engine) -> String {
+fn engine_key(engine: &Engine) -> String {
     let mut hasher = DefaultHasher::new();
-    (frame::MAGIC, epochs::REVISION, engine.precompile_compatibility_hash()).hash(&mut hasher);
+    (checksummed_frame::MAGIC, deadline_checks::REVISION, engine.precompile_compatibility_hash())
+        .hash(&mut hasher);
     format!("{:016x}", hasher.finish())
 }
 
 /// Runs the compiler process on a component, with the path at which to cache the code.
 fn run(
     command: &ChildCommand,
-    task: Task,
-    (input, keep_at): (&[u8], &Path),
+    task: ChildTask,
+    (input, cache_path): (&[u8], &Path),
     timeout: Duration,
-    ender: &Ender,
-) -> Result<Ended, NotCompiled> {
-    let starved_after = (task != Task::Behind).then_some(STARVED_AFTER);
-    let errand =
-        Errand { task, input, keep_at: Some(keep_at), timeout, starved_after, max_output: MAX_ANSWER };
+    canceller: &ChildCanceller,
+) -> Result<FinishedChild, CompileError> {
+    let starved_after = (task != ChildTask::TierUp).then_some(STARVED_AFTER);
+    let request = ChildRequest {
+        task,
+        input,
+        cache_path: Some(cache_path),
+        timeout,
+        starved_after,
+        max_output: MAX_REPLY_BYTES,
+    };
     // A child inherits the niceness of the thread that spawns it. Lowering the priority here also covers its
     // startup, which takes milliseconds.
-    let nicely = || {
+    let run_at_low_priority = || {
         // Best effort: a thread that already has a lower priority keeps it.
-        let _ = setpriority_process(None, if task == Task::Behind { BEHIND_NICE } else { CHILD_NICE });
-        child::run(command, &errand, ender)
+        let _ = setpriority_process(None, if task == ChildTask::TierUp { TIER_UP_NICE } else { CHILD_NICE });
+        subprocess::run(command, &request, canceller)
     };
-    let ended = thread::scope(|scope| {
-        let thread = thread::Builder::new().name("weir-child".into()).spawn_scoped(scope, nicely)?;
+    let finished = thread::scope(|scope| {
+        let thread =
+            thread::Builder::new().name("weir-child".into()).spawn_scoped(scope, run_at_low_priority)?;
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     })
     // An unprivileged process cannot raise the priority of a child that is already running.
-    .and_then(|ended| match ended.by {
-        End::Starved => child::run(command, &Errand { starved_after: None, ..errand }, ender),
-        End::Itself | End::Clock | End::Ender => Ok(ended),
+    .and_then(|finished| match finished.cause {
+        ExitCause::Starved => {
+            subprocess::run(command, &ChildRequest { starved_after: None, ..request }, canceller)
+        }
+        ExitCause::Exited | ExitCause::TimedOut | ExitCause::Cancelled => Ok(finished),
     })
-    .map_err(|error| NotCompiled::Failed(format!("cannot run the compiler process: {error}")))?;
-    match (ended.by, ended.status.code()) {
-        (End::Clock | End::Starved, _) => Err(NotCompiled::Failed(format!(
+    .map_err(|error| CompileError::Failed(format!("cannot run the compiler process: {error}")))?;
+    match (finished.cause, finished.status.code()) {
+        (ExitCause::TimedOut | ExitCause::Starved, _) => Err(CompileError::Failed(format!(
             "the compiler process hung for longer than {} s",
             timeout.as_secs()
         ))),
-        (End::Ender, _) => Err(NotCompiled::GivenUp),
-        (End::Itself, Some(0)) => Ok(ended),
-        (End::Itself, Some(code)) if code == i32::from(REFUSED) => {
-            Err(NotCompiled::Refused(sentence(&ended.complaint)))
+        (ExitCause::Cancelled, _) => Err(CompileError::Cancelled),
+        (ExitCause::Exited, Some(0)) => Ok(finished),
+        (ExitCause::Exited, Some(code)) if code == i32::from(EXIT_REJECTED) => {
+            Err(CompileError::Rejected(summarize(&finished.stderr)))
         }
-        (End::Itself, _) => Err(died(ended.status, &ended.complaint)),
+        (ExitCause::Exited, _) => Err(exit_error(finished.status, &finished.stderr)),
     }
 }
 
 /// Maps an abnormal exit of the child to an error.
-fn died(status: ExitStatus, complaint: &str) -> NotCompiled {
+fn exit_error(status: ExitStatus, stderr: &str) -> CompileError {
     const SIGABRT: i32 = 6;
     const SIGKILL: i32 = 9;
     const SIGSEGV: i32 = 11;
     const SIGXCPU: i32 = 24;
     match status.signal() {
-        Some(SIGXCPU) => NotCompiled::TooLarge(format!("more than {CHILD_CPU_SECONDS} s of CPU time")),
+        Some(SIGXCPU) => CompileError::TooLarge(format!("more than {CHILD_CPU_SECONDS} s of CPU time")),
         // A failed allocation causes SIGABRT, and a stack that cannot grow causes SIGSEGV.
         Some(SIGABRT | SIGSEGV) => {
-            NotCompiled::TooLarge(format!("more than {} MiB of memory", CHILD_MEMORY >> 20))
+            CompileError::TooLarge(format!("more than {} MiB of memory", CHILD_MEMORY_BYTES >> 20))
         }
-        Some(SIGKILL) => NotCompiled::Failed(
+        Some(SIGKILL) => CompileError::Failed(
             "the compiler process was killed by another process or by the out-of-memory killer".to_owned(),
         ),
-        _ if complaint.trim().is_empty() => {
-            NotCompiled::Failed(format!("the compiler process ended with {status}"))
+        _ if stderr.trim().is_empty() => {
+            CompileError::Failed(format!("the compiler process ended with {status}"))
         }
-        _ => {
-            NotCompiled::Failed(format!("the compiler process ended with {status}: {}", sentence(complaint)))
-        }
+        _ => CompileError::Failed(format!("the compiler process ended with {status}: {}", summarize(stderr))),
     }
 }

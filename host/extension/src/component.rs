@@ -12,20 +12,20 @@ use wasmtime::component::{
 };
 use wasmtime::{Config, Engine, Store, Strategy, Trap};
 
-use crate::artifact::{CompiledBy, Cost, Description, Limits, Loaded, OpenError};
-use crate::extensions::Kind;
-use crate::filter::{Broke, BrokeKind, MessageFilter};
+use crate::artifact::{CompilerInfo, ComponentCost, Description, Limits, LoadedArtifact, OpenError};
+use crate::filter::{CallFailure, CallFailureKind, MessageFilter};
+use crate::guest_log::{self, truncate_reason};
 use crate::lister::TopicLister;
 use crate::message::Field;
-use crate::said::{self, cut};
+use crate::registry::Kind;
 
 mod code;
 mod columns;
+mod deadline;
 mod filter;
 mod imports;
 mod limits;
 mod lister;
-mod ticker;
 mod verdicts;
 
 #[cfg(test)]
@@ -33,16 +33,16 @@ pub(crate) mod fuzzing;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use code::Code;
-use code::Linked;
-use imports::State;
-use ticker::{Allowance, Ticker};
+pub(crate) use code::ComponentCode;
+use code::LinkedComponent;
+use deadline::{Ticker, TimeBudget};
+use imports::InstanceState;
 
 /// Time limit for `describe`, which only returns a constant.
-const DESCRIBE_DEADLINE: Duration = Duration::from_secs(1);
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Minimum time limit for `configure`, which may compile patterns and build tables.
-const CONFIGURE_DEADLINE: Duration = Duration::from_secs(1);
+const CONFIGURE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The compiler that produced a component's code. Each tier's code runs only in its own engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,9 +119,9 @@ impl Runtime {
 }
 
 /// A loaded component from which instances are created. Shared by all workers.
-pub(crate) struct Extension {
+pub(crate) struct LoadedComponent {
     description: Description,
-    code: Arc<Code>,
+    code: Arc<ComponentCode>,
 }
 
 /// Export indices of the contract's functions.
@@ -133,7 +133,7 @@ struct Exports {
     answer: Option<ComponentExportIndex>,
 }
 
-impl Extension {
+impl LoadedComponent {
     /// Links a component compiled by `tier` and reads its description.
     ///
     /// # Errors
@@ -145,10 +145,10 @@ impl Extension {
         tier: Tier,
         limits: Limits,
     ) -> Result<Self, OpenError> {
-        let (ticker, speaker) = (runtime.ticker.clone(), said::Speaker::unknown());
-        let mut linked = Linked::new(component, tier, ticker, &limits, speaker, Arc::default())?;
+        let (ticker, log_source) = (runtime.ticker.clone(), guest_log::LogSource::unknown());
+        let mut linked = LinkedComponent::new(component, tier, ticker, &limits, log_source, Arc::default())?;
         let description = linked.describe(&limits)?;
-        linked.speaker = said::Speaker::new(description.class.as_str(), &description.version);
+        linked.log_source = guest_log::LogSource::new(description.class.as_str(), &description.version);
         for (kind, export) in [(Kind::Filter, &linked.exports.judge), (Kind::Lister, &linked.exports.answer)]
         {
             if description.kinds.contains(&kind) && export.is_none() {
@@ -160,25 +160,25 @@ impl Extension {
                 )));
             }
         }
-        Ok(Self { description, code: Arc::new(Code::new(linked, limits)) })
+        Ok(Self { description, code: Arc::new(ComponentCode::new(linked, limits)) })
     }
 
     /// Returns the code from which instances are created.
-    pub(crate) fn code(&self) -> &Arc<Code> {
+    pub(crate) fn code(&self) -> &Arc<ComponentCode> {
         &self.code
     }
 }
 
-impl Loaded for Extension {
+impl LoadedArtifact for LoadedComponent {
     fn description(&self) -> &Description {
         &self.description
     }
 
-    fn compiled_by(&self) -> Option<CompiledBy> {
+    fn compiled_by(&self) -> Option<CompilerInfo> {
         Some(self.code.compiled_by())
     }
 
-    fn cost(&self) -> Arc<Cost> {
+    fn cost(&self) -> Arc<ComponentCost> {
         Arc::clone(self.code.cost())
     }
 
@@ -186,15 +186,15 @@ impl Loaded for Extension {
         true
     }
 
-    fn configure(&self, config: &str) -> Result<Vec<Field>, Broke> {
+    fn configure(&self, config: &str) -> Result<Vec<Field>, CallFailure> {
         self.code.configured(config).map(|(_, _, fields)| fields)
     }
 
-    fn filter(&self, config: &str, fields: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, Broke> {
+    fn filter(&self, config: &str, fields: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, CallFailure> {
         Ok(Box::new(filter::ComponentFilter::new(&self.code, config, fields)?))
     }
 
-    fn lister(&self, config: &str) -> Result<Box<dyn TopicLister>, Broke> {
+    fn lister(&self, config: &str) -> Result<Box<dyn TopicLister>, CallFailure> {
         Ok(Box::new(lister::ComponentLister::new(&self.code, config)?))
     }
 }
@@ -218,22 +218,26 @@ impl Exports {
 
 /// A component instance and its store. Owned by one worker.
 struct Guest {
-    store: Store<State>,
+    store: Store<InstanceState>,
     instance: Instance,
     /// The first failure. A trapped instance rejects all later calls, and the state of an interrupted one
     /// cannot be trusted.
-    broken: Option<Broke>,
+    first_failure: Option<CallFailure>,
 }
 
 impl Guest {
-    fn function<P, R>(&mut self, export: &ComponentExportIndex, name: &str) -> Result<TypedFunc<P, R>, Broke>
+    fn function<P, R>(
+        &mut self,
+        export: &ComponentExportIndex,
+        name: &str,
+    ) -> Result<TypedFunc<P, R>, CallFailure>
     where
         P: ComponentNamedList + Lower,
         R: ComponentNamedList + Lift,
     {
-        self.instance.get_typed_func(&mut self.store, export).map_err(|error| Broke {
-            kind: BrokeKind::BadAnswer,
-            reason: cut(&format!(
+        self.instance.get_typed_func(&mut self.store, export).map_err(|error| CallFailure {
+            kind: CallFailureKind::InvalidResponse,
+            reason: truncate_reason(&format!(
                 "the type of the exported function {name} does not match the contract: {error:#}"
             )),
         })
@@ -241,22 +245,27 @@ impl Guest {
 
     /// Calls a function with the time limit `deadline`.
     #[inline]
-    fn call<P, R>(&mut self, function: &TypedFunc<P, R>, params: P, deadline: Duration) -> Result<R, Broke>
+    fn call<P, R>(
+        &mut self,
+        function: &TypedFunc<P, R>,
+        params: P,
+        deadline: Duration,
+    ) -> Result<R, CallFailure>
     where
         P: ComponentNamedList + Lower,
         R: ComponentNamedList + Lift,
     {
-        if let Some(Broke { kind, reason }) = &self.broken {
+        if let Some(CallFailure { kind, reason }) = &self.first_failure {
             let reason = format!("this instance failed earlier and must be discarded: {reason}");
-            return Err(Broke { kind: *kind, reason });
+            return Err(CallFailure { kind: *kind, reason });
         }
-        Allowance::begin(&mut self.store, deadline);
+        TimeBudget::begin(&mut self.store, deadline);
         let result = function.call(&mut self.store, params);
         self.store.data_mut().end_of_call();
         result.map_err(|error| {
-            let broke = explain(&error, self.store.data_mut());
-            self.broken = Some(broke.clone());
-            broke
+            let failure = classify_failure(&error, self.store.data_mut());
+            self.first_failure = Some(failure.clone());
+            failure
         })
     }
 }
@@ -269,41 +278,45 @@ fn kind_name(kind: Kind) -> &'static str {
 }
 
 /// Classifies a failed call and builds its error message.
-fn explain(error: &wasmtime::Error, state: &mut State) -> Broke {
-    let said = state.last_words();
-    let with = |what: String| match &said {
-        Some(said) => format!("{what}; last error logged: {said}"),
-        None => what,
+fn classify_failure(error: &wasmtime::Error, state: &mut InstanceState) -> CallFailure {
+    let last_error = state.take_last_error();
+    let with_last_error = |message: String| match &last_error {
+        Some(last_error) => format!("{message}; last error logged: {last_error}"),
+        None => message,
     };
-    if state.limiter.refused() {
+    if state.limiter.growth_denied() {
         let limit = state.limiter.limit();
-        return Broke {
-            kind: BrokeKind::Memory,
-            reason: with(format!("the component exceeded its memory limit of {limit} bytes")),
+        return CallFailure {
+            kind: CallFailureKind::Memory,
+            reason: with_last_error(format!("the component exceeded its memory limit of {limit} bytes")),
         };
     }
     match error.downcast_ref::<Trap>() {
         Some(Trap::Interrupt) => {
-            Broke { kind: BrokeKind::Deadline, reason: "the call exceeded its deadline".into() }
+            CallFailure { kind: CallFailureKind::Deadline, reason: "the call exceeded its deadline".into() }
         }
-        Some(Trap::UnreachableCodeReached) => {
-            Broke { kind: BrokeKind::Trap, reason: with("the component panicked or aborted".into()) }
-        }
-        // Rust and C keep their stack in linear memory, and it overflows past the lower bound.
-        Some(trap @ Trap::MemoryOutOfBounds) => Broke {
-            kind: BrokeKind::Trap,
-            reason: with(format!("{trap}; this may be a stack overflow from deep recursion")),
+        Some(Trap::UnreachableCodeReached) => CallFailure {
+            kind: CallFailureKind::Trap,
+            reason: with_last_error("the component panicked or aborted".into()),
         },
-        Some(trap) => Broke { kind: BrokeKind::Trap, reason: with(trap.to_string()) },
+        // Rust and C keep their stack in linear memory, and it overflows past the lower bound.
+        Some(trap @ Trap::MemoryOutOfBounds) => CallFailure {
+            kind: CallFailureKind::Trap,
+            reason: with_last_error(format!("{trap}; this may be a stack overflow from deep recursion")),
+        },
+        Some(trap) => CallFailure { kind: CallFailureKind::Trap, reason: with_last_error(trap.to_string()) },
         None => {
-            let reason = cut(&format!("{error:#}"));
+            let reason = truncate_reason(&format!("{error:#}"));
             let reason = match reason.contains(imports::CLOCKS) {
-                true if reason.contains(imports::WAITING) => format!("{reason}; {}", imports::NEVER_WAITS),
-                true => format!("{reason}; {}", imports::HOW_TO_GRANT_THE_CLOCK),
+                true if reason.contains(imports::SLEEP_PREFIX) => {
+                    format!("{reason}; {}", imports::NO_SLEEP_HINT)
+                }
+                true => format!("{reason}; {}", imports::CLOCK_GRANT_HINT),
                 false => reason,
             };
-            let kind = if limits::is_limit(&reason) { BrokeKind::Memory } else { BrokeKind::Trap };
-            Broke { kind, reason: with(reason) }
+            let kind =
+                if limits::is_limit(&reason) { CallFailureKind::Memory } else { CallFailureKind::Trap };
+            CallFailure { kind, reason: with_last_error(reason) }
         }
     }
 }

@@ -14,7 +14,7 @@ pub enum Verdict {
     /// Evaluate the message again after this delay.
     Reschedule(Delay),
     /// The filter returned an error for this message. This is a failure, not a reject.
-    Broke,
+    Failed,
 }
 
 /// A delay in whole milliseconds, as in the contract, of at most 49 days. It keeps the per-message
@@ -45,27 +45,27 @@ pub trait MessageFilter: Send {
     /// # Errors
     /// Fails if the whole call failed. No message then has a verdict, `verdicts` is unchanged, and the
     /// instance must be discarded.
-    fn judge(
+    fn evaluate(
         &mut self,
         messages: &Messages<'_>,
         rows: &[u32],
         verdicts: &mut Vec<Verdict>,
-    ) -> Result<(), Broke>;
+    ) -> Result<(), CallFailure>;
 }
 
 /// A failed call into an extension. It must never be treated as a reject or as an empty listing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind}: {reason}")]
-pub struct Broke {
+pub struct CallFailure {
     /// The kind of failure.
-    pub kind: BrokeKind,
+    pub kind: CallFailureKind,
     /// A one-line message for the operator.
     pub reason: String,
 }
 
 /// The kind of a call failure. Each kind is counted separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum BrokeKind {
+pub enum CallFailureKind {
     /// The extension returned an error.
     Error,
     /// A component trapped because of a panic, `unreachable`, or a forbidden import.
@@ -77,10 +77,10 @@ pub enum BrokeKind {
     /// The extension exceeded its limit on memory, tables or handles.
     Memory,
     /// The response was malformed or too large.
-    BadAnswer,
+    InvalidResponse,
 }
 
-impl BrokeKind {
+impl CallFailureKind {
     /// Returns the label used in metrics and statistics.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -89,12 +89,12 @@ impl BrokeKind {
             Self::Panic => "panic",
             Self::Deadline => "deadline",
             Self::Memory => "memory",
-            Self::BadAnswer => "bad-answer",
+            Self::InvalidResponse => "bad-answer",
         }
     }
 }
 
-impl std::fmt::Display for BrokeKind {
+impl std::fmt::Display for CallFailureKind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(self.as_str())
     }

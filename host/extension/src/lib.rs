@@ -10,41 +10,43 @@
 
 mod artifact;
 pub mod builtin;
-mod child;
+mod checksummed_frame;
 pub mod clock;
 mod compiled;
 mod component;
-mod courtesy;
-pub mod extensions;
+mod cpu_yield;
 pub mod filter;
-mod frame;
+mod guest_log;
 pub mod lister;
 pub mod message;
 pub mod names;
 mod native;
-mod said;
+pub mod registry;
+mod subprocess;
 #[cfg(test)]
 mod testing;
 pub mod watch;
 
 #[doc(hidden)]
-pub use artifact::{FilterAndFields, opened};
-pub use artifact::{Grant, Grants, Limits, LoaderFigures, LoaderOptions};
+pub use artifact::{FilterAndFields, open_filter};
+pub use artifact::{Grant, Grants, Limits, LoaderMetrics, LoaderOptions};
 pub use builtin::Builtin;
-pub use child::{CHILD, ChildCommand, child_main};
-pub use courtesy::{Courtesy, give_way};
-pub use extensions::{
-    Candidate, CandidateInfo, ClassConfig, ClassName, ClassOptions, ConfigError, Configured, Counts,
-    ExtensionInfo, Extensions, Fit, Form, Identity, Inspection, KeptVersion, Key, Kind, MAX_CANDIDATES,
-    MAX_CONFIG_BYTES, MAX_GROUP_BYTES, MAX_GROUPS, OfGroup, Options, Reference, RefusedFile, RegisterError,
-    Registered, RemoveError, RollbackError, RolledBack, Scope, Source, TakenBackVersion, Tally, Times, Trial,
-    TrialInfo, TrialRule, Unavailable, Usage, VersionTotals, check_config_limits, digest_of,
+pub use cpu_yield::{CpuYielder, yield_cpu};
+pub use filter::{CallFailure, CallFailureKind, Delay, MessageFilter, Verdict};
+pub use guest_log::{
+    Level, LogContext, LogLagged, LogLine, LogMetrics, in_shadow_mode, last_lines, lines_after, log_metrics,
+    take_last_warning,
 };
-pub use filter::{Broke, BrokeKind, Delay, MessageFilter, Verdict};
 pub use lister::{ListRequest, Mode, TopicLister, TopicSet, Topics};
-pub use message::{Cell, Field, Messages, Offer, Properties, Row, Rows, SharedView};
+pub use message::{Cell, DeliveryContext, Field, Messages, Properties, Row, Rows, SharedView};
 pub use names::{Domain, NameError, NamespaceName, TopicName};
-pub use said::{
-    About, Level, LogFigures, LogLine, Overtaken, aside, last_lines, last_words, lines_after, log_figures,
+pub use registry::{
+    BatchStats, CallStats, Candidate, CandidateInfo, ClassConfig, ClassName, ClassOptions, ClassUsage,
+    ConfigCheck, ConfigError, ConfiguredExtension, ExtensionInfo, Form, GroupRegistration, Inspection, Key,
+    Kind, LatencyHistogram, MAX_CANDIDATES, MAX_CONFIG_BYTES, MAX_GROUP_BYTES, MAX_GROUPS, Options,
+    PreviousVersion, Reference, RegisterError, RegisterOutcome, Registry, RejectedFile, RemoveError,
+    RollbackError, RollbackOutcome, RolledBackVersion, Scope, Source, Trial, TrialInfo, TrialRule,
+    Unavailable, VersionIdentity, VersionTotals, check_config_limits, digest_of,
 };
+pub use subprocess::{CHILD_TASK_ENV, ChildCommand, child_main};
 pub use watch::{WatchOptions, Watcher};

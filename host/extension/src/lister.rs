@@ -7,7 +7,7 @@ use std::sync::Arc;
 use roaring::RoaringBitmap;
 use serde::{Deserialize, Serialize};
 
-use crate::filter::Broke;
+use crate::filter::CallFailure;
 use crate::names::NamespaceName;
 
 /// Which domains a listing covers. Pulsar's `CommandGetTopicsOfNamespace.Mode`.
@@ -43,7 +43,7 @@ pub trait TopicLister: Send {
     ///
     /// # Errors
     /// Fails if the call fails or the lister returns an error. The client then gets an error, never a list.
-    fn answer(&mut self, request: &ListRequest, topics: &Arc<dyn Topics>) -> Result<TopicSet, Broke>;
+    fn answer(&mut self, request: &ListRequest, topics: &Arc<dyn Topics>) -> Result<TopicSet, CallFailure>;
 }
 
 /// A snapshot of a namespace's topics, from which sets are built. Sets contain base topics; partitions are
@@ -69,7 +69,7 @@ pub trait Topics: Send + Sync {
     fn named(&self, names: &[&str]) -> Result<TopicSet, String>;
 
     /// Returns up to `limit` full base names of a set, in order, starting at index `start`.
-    fn names(&self, of: &TopicSet, start: usize, limit: usize) -> Vec<String>;
+    fn names(&self, set: &TopicSet, start: usize, limit: usize) -> Vec<String>;
 }
 
 /// A set of topics, held as ranks in a snapshot's sorted names plus names that are not in the snapshot.
@@ -86,7 +86,7 @@ pub struct TopicSet {
 
 impl TopicSet {
     /// Creates a set from snapshot ranks.
-    pub fn of_ranks(ranks: RoaringBitmap) -> Self {
+    pub fn from_ranks(ranks: RoaringBitmap) -> Self {
         Self { ranks: Arc::new(ranks), names: Arc::default() }
     }
 

@@ -14,19 +14,19 @@ use bytes::Bytes;
 use weir_plugin_api::native::Slot;
 
 mod column;
+mod delivery_context;
 mod mapping;
-mod offer;
+mod projection;
 mod shared;
-mod wanted;
 
 #[cfg(test)]
 mod tests;
 
-pub(crate) use column::{Absent, Column, Numbers, Texts, copy};
-pub(crate) use mapping::Mapping;
-pub use offer::Offer;
+pub(crate) use column::{Column, MissingBitmap, NumberColumn, TextColumn, copy};
+pub use delivery_context::DeliveryContext;
+pub(crate) use mapping::ColumnMapping;
+use projection::Projection;
 pub use shared::{Rows, SharedView};
-use wanted::Wanted;
 
 /// A message field that a filter can read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -101,23 +101,23 @@ impl Field {
 
     /// Returns whether the field depends on the delivery attempt. A verdict based on it is not valid for the
     /// next attempt.
-    pub fn is_of_offer(&self) -> bool {
-        self.is_of_consumer() || *self == Self::RedeliveryCount
+    pub fn is_per_attempt(&self) -> bool {
+        self.is_consumer_field() || *self == Self::RedeliveryCount
     }
 
     /// Returns whether the field comes from the [`DeliveryContext`] and not from the message.
-    fn is_in_offer(&self) -> bool {
-        self.is_of_offer() || matches!(self, Self::Subscription | Self::SubscriptionProperty(_))
+    fn is_in_delivery_context(&self) -> bool {
+        self.is_per_attempt() || matches!(self, Self::Subscription | Self::SubscriptionProperty(_))
     }
 
     /// Returns whether the field is read from the stored entry, and so is the same for all subscriptions but
     /// varies between entries.
     fn is_in_entry(&self) -> bool {
-        !self.is_in_offer() && *self != Self::Topic
+        !self.is_in_delivery_context() && *self != Self::Topic
     }
 
     /// Returns whether the field describes the target consumer.
-    pub fn is_of_consumer(&self) -> bool {
+    pub fn is_consumer_field(&self) -> bool {
         matches!(self, Self::Consumer | Self::ConsumerProperty(_))
     }
 
@@ -142,7 +142,7 @@ impl Field {
     }
 
     /// Returns the field's index in [`NAMED`](Self::NAMED), or `None` for a property.
-    fn place(&self) -> Option<usize> {
+    fn named_index(&self) -> Option<usize> {
         Self::NAMED.iter().position(|(_, field)| field == self)
     }
 }
@@ -184,7 +184,7 @@ pub struct Messages<'a> {
     /// One payload per row if payloads are read, otherwise empty.
     payloads: Vec<Option<Bytes>>,
     /// Boxed, because a batch is moved each time it is recycled.
-    wanted: Box<Wanted>,
+    projection: Box<Projection>,
 }
 
 /// A protocol decoder's view of one message's properties. The contract requires unique names, so a single
@@ -194,10 +194,10 @@ pub trait Properties<'a> {
     fn count(&self) -> usize;
 
     /// Returns the UTF-8 name of the property at `index`, or `None` if that is out of range.
-    fn name(&self, nth: usize) -> Option<&[u8]>;
+    fn name(&self, index: usize) -> Option<&[u8]>;
 
     /// Returns the value of the property at `index`, which must be in range.
-    fn value(&self, nth: usize) -> &'a str;
+    fn value(&self, index: usize) -> &'a str;
 }
 
 impl<'a> Properties<'a> for &[(&str, &'a str)] {
@@ -207,13 +207,13 @@ impl<'a> Properties<'a> for &[(&str, &'a str)] {
     }
 
     #[inline(always)]
-    fn name(&self, nth: usize) -> Option<&[u8]> {
-        self.get(nth).map(|(name, _)| name.as_bytes())
+    fn name(&self, index: usize) -> Option<&[u8]> {
+        self.get(index).map(|(name, _)| name.as_bytes())
     }
 
     #[inline(always)]
-    fn value(&self, nth: usize) -> &'a str {
-        self[nth].1
+    fn value(&self, index: usize) -> &'a str {
+        self[index].1
     }
 }
 
@@ -232,24 +232,24 @@ impl<'a> Messages<'a> {
     /// on arrival instead of once per filter. Other filters can read such a batch at some extra cost.
     pub fn for_components(fields: Arc<[Field]>) -> Self {
         Self::with(fields, |field| match field {
-            Field::Property(_) => Column::Texts(Texts::default()),
-            Field::Number(_) => Column::Numbers(Numbers::default()),
+            Field::Property(_) => Column::Texts(TextColumn::default()),
+            Field::Number(_) => Column::Numbers(NumberColumn::default()),
             _ => Column::Slots(Vec::new()),
         })
     }
 
     fn with(fields: Arc<[Field]>, column: impl Fn(&Field) -> Column<'a>) -> Self {
         let columns = fields.iter().map(column).collect();
-        let wanted = Box::new(Wanted::new(&fields));
-        Self { fields, rows: 0, columns, payloads: Vec::new(), wanted }
+        let projection = Box::new(Projection::new(&fields));
+        Self { fields, rows: 0, columns, payloads: Vec::new(), projection }
     }
 
     /// Clears the batch for reuse with the same fields. Retains its memory and the learned property order.
     pub fn recycle<'b>(self) -> Messages<'b> {
-        let Self { fields, columns, mut payloads, wanted, .. } = self;
+        let Self { fields, columns, mut payloads, projection: wanted, .. } = self;
         payloads.clear();
         let columns = columns.into_iter().map(Column::recycle).collect();
-        Messages { fields, rows: 0, columns, payloads, wanted }
+        Messages { fields, rows: 0, columns, payloads, projection: wanted }
     }
 
     /// Returns the fields in column order.
@@ -273,7 +273,7 @@ impl<'a> Messages<'a> {
         let first = self.rows;
         self.rows += n;
         // Property columns grow only when they are filled.
-        for column in &self.wanted.whole {
+        for column in &self.projection.dense_columns {
             self.columns[usize::from(*column)].extend_to(self.rows);
         }
         if self.reads_payload() {
@@ -350,13 +350,13 @@ impl<'a> Messages<'a> {
         first: usize,
         lists: impl Iterator<Item = P> + Clone,
     ) {
-        for wanted in &mut self.wanted.properties {
-            let column = &mut self.columns[usize::from(wanted.column)];
+        for property in &mut self.projection.properties {
+            let column = &mut self.columns[usize::from(property.column)];
             if column.len() != first {
                 column.truncate(first);
                 column.extend_to(first);
             }
-            wanted.fill(column, self.rows - first, lists.clone());
+            property.fill(column, self.rows - first, lists.clone());
         }
     }
 
@@ -368,12 +368,12 @@ impl<'a> Messages<'a> {
         texts: &[&'a str],
         get: impl Fn(&'a str, &str) -> Option<&'a str>,
     ) {
-        for wanted in &self.wanted.properties {
-            let column = &mut self.columns[usize::from(wanted.column)];
+        for property in &self.projection.properties {
+            let column = &mut self.columns[usize::from(property.column)];
             column.truncate(first);
             for (row, text) in (first..self.rows).zip(texts) {
-                if let Some(value) = get(text, wanted.name()) {
-                    column.set_last(row, value, wanted.as_number);
+                if let Some(value) = get(text, property.name()) {
+                    column.set_last(row, value, property.as_number);
                 }
             }
         }
@@ -415,23 +415,23 @@ impl<'a> Messages<'a> {
     /// Returns whether any message property is read.
     #[inline]
     pub fn reads_properties(&self) -> bool {
-        !self.wanted.properties.is_empty()
+        !self.projection.properties.is_empty()
     }
 
     /// Returns whether any field is read other than properties and those of the [`DeliveryContext`]. If not,
     /// the decoder can skip the other fields.
     #[inline]
     pub fn reads_more_than_properties(&self) -> bool {
-        self.wanted.reads_more
+        self.projection.reads_more
     }
 
     fn reads_payload(&self) -> bool {
-        self.wanted.named[Field::NAMED.len() - 1].is_some()
+        self.projection.named[Field::NAMED.len() - 1].is_some()
     }
 
     /// Returns the cells of a field that is not a message property, if it is read.
     fn named(&mut self, field: &Field) -> Option<&mut [Slot<'a>]> {
-        let column = self.wanted.column(field)?;
+        let column = self.projection.column(field)?;
         match &mut self.columns[usize::from(column)] {
             Column::Slots(slots) => Some(slots),
             Column::Texts(_) | Column::Numbers(_) => None,
@@ -443,12 +443,12 @@ impl<'a> Row<'_, 'a> {
     /// Sets a property. As in Pulsar's clients, the last value for a name wins.
     #[inline]
     pub fn property(&mut self, name: &str, value: &'a str) {
-        let Messages { wanted, columns, rows, .. } = self.messages;
-        if !wanted.may_want(name) {
+        let Messages { projection: wanted, columns, rows, .. } = self.messages;
+        if !wanted.may_read(name) {
             return;
         }
         // A property can have two columns: as text and as a number.
-        for property in wanted.properties.iter().filter(|property| property.is_called(name.as_bytes())) {
+        for property in wanted.properties.iter().filter(|property| property.has_name(name.as_bytes())) {
             columns[usize::from(property.column)].set_last(*rows - 1, value, property.as_number);
         }
     }

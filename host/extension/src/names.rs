@@ -59,12 +59,12 @@ pub struct NameError {
 
 impl NameError {
     fn malformed(what: &'static str, text: &str, reason: String) -> Self {
-        Self { what, text: cut(text), reason, is_too_long: false }
+        Self { what, text: truncate(text), reason, is_too_long: false }
     }
 
     fn too_long(what: &'static str, text: &str) -> Self {
         let reason = format!("longer than {MAX_NAME_BYTES} bytes");
-        Self { what, text: cut(text), reason, is_too_long: true }
+        Self { what, text: truncate(text), reason, is_too_long: true }
     }
 }
 
@@ -80,14 +80,14 @@ impl NamespaceName {
         if text.len() > MAX_NAME_BYTES {
             return Err(NameError::too_long("namespace", text));
         }
-        let refuse = |reason: String| Err(NameError::malformed("namespace", text, reason));
+        let reject = |reason: String| Err(NameError::malformed("namespace", text, reason));
         let mut parts = text.split('/');
         let (Some(tenant), Some(namespace), None) = (parts.next(), parts.next(), parts.next()) else {
-            return refuse("expected tenant/namespace".into());
+            return reject("expected tenant/namespace".into());
         };
         for part in [tenant, namespace] {
-            if let Some(reason) = bad_part(part) {
-                return refuse(reason);
+            if let Some(reason) = part_error(part) {
+                return reject(reason);
             }
         }
         Ok(Self(text.into()))
@@ -121,13 +121,13 @@ impl TopicName {
         if text.len() > MAX_NAME_BYTES {
             return Err(NameError::too_long("topic", text));
         }
-        let refuse = |reason: String| Err(NameError::malformed("topic", text, reason));
+        let reject = |reason: String| Err(NameError::malformed("topic", text, reason));
         let (domain, rest) = if let Some(rest) = text.strip_prefix("persistent://") {
             (Domain::Persistent, rest)
         } else if let Some(rest) = text.strip_prefix("non-persistent://") {
             (Domain::NonPersistent, rest)
         } else if let Some((other, _)) = text.split_once("://") {
-            return refuse(format!("the domain is {other:?}; expected persistent or non-persistent"));
+            return reject(format!("the domain is {other:?}; expected persistent or non-persistent"));
         } else {
             (Domain::Persistent, text)
         };
@@ -136,19 +136,19 @@ impl TopicName {
         let (tenant, namespace, local) = match (parts.next(), parts.next(), parts.next()) {
             (Some(local), None, None) if !has_domain => ("public", "default", local),
             (Some(tenant), Some(namespace), Some(local)) => (tenant, namespace, local),
-            _ => return refuse("expected persistent://tenant/namespace/topic or a short topic name".into()),
+            _ => return reject("expected persistent://tenant/namespace/topic or a short topic name".into()),
         };
-        if let Some(reason) = bad_part(tenant).or_else(|| bad_part(namespace)) {
-            return refuse(reason);
+        if let Some(reason) = part_error(tenant).or_else(|| part_error(namespace)) {
+            return reject(reason);
         }
         if local.is_empty() {
-            return refuse("the part after the namespace is empty".into());
+            return reject("the part after the namespace is empty".into());
         }
-        if is_dots(local) {
-            return refuse(format!("a topic named {local:?} cannot be addressed by a URL"));
+        if is_dot_segment(local) {
+            return reject(format!("a topic named {local:?} cannot be addressed by a URL"));
         }
         if let Some(c) = local.chars().find(|c| c.is_control()) {
-            return refuse(format!("the name contains the control character {c:?}"));
+            return reject(format!("the name contains the control character {c:?}"));
         }
         let full: Arc<str> = match has_domain {
             true => text.into(),
@@ -202,7 +202,8 @@ impl TopicName {
         let (before, digits) = local.split_at(local.trim_end_matches(|c: char| c.is_ascii_digit()).len());
         let base = before.strip_suffix(PARTITION)?;
         let canonical = digits == "0" || !digits.starts_with('0');
-        let index = digits.parse::<i32>().ok().filter(|_| canonical && !base.is_empty() && !is_dots(base))?;
+        let index =
+            digits.parse::<i32>().ok().filter(|_| canonical && !base.is_empty() && !is_dot_segment(base))?;
         u32::try_from(index).ok()
     }
 
@@ -223,26 +224,26 @@ impl TopicName {
 }
 
 /// Returns the reason why a tenant or namespace part is invalid, if it is.
-fn bad_part(part: &str) -> Option<String> {
+fn part_error(part: &str) -> Option<String> {
     if part.is_empty() {
         return Some("the tenant or namespace is empty".into());
     }
     // Pulsar accepts dot segments, but HTTP clients and proxies normalize them away, so the resource could
     // never be deleted.
-    if is_dots(part) {
+    if is_dot_segment(part) {
         return Some(format!("{part:?} cannot be part of a URL"));
     }
-    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '=' | ':' | '.' | '_');
-    let bad = part.chars().find(|c| !good(*c))?;
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '=' | ':' | '.' | '_');
+    let bad = part.chars().find(|c| !is_allowed(*c))?;
     Some(format!("{part:?} contains {bad:?}; only letters, digits and -=:._ are allowed"))
 }
 
 /// Returns whether `part` is a URL dot segment, which is resolved even when percent-encoded.
-fn is_dots(part: &str) -> bool {
+fn is_dot_segment(part: &str) -> bool {
     matches!(part, "." | "..")
 }
 
-fn cut(text: &str) -> String {
+fn truncate(text: &str) -> String {
     text.chars().take(200).collect()
 }
 
@@ -284,9 +285,9 @@ mod tests {
     }
 
     #[track_caller]
-    fn refused(text: &str, because: &str) {
+    fn assert_rejected(text: &str, expected: &str) {
         let error = TopicName::new(text).unwrap_err().to_string();
-        assert!(error.contains(because), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
 
     #[test]
@@ -322,14 +323,14 @@ mod tests {
 
     #[test]
     fn invalid_names_report_the_cause() {
-        refused("xx://a/b/c", "domain is \"xx\"");
-        refused("persistent://a/b", "expected persistent://tenant/namespace/topic");
-        refused("persistent://a b/c/d", "contains ' '");
-        refused("persistent://a/b/", "is empty");
-        refused("persistent://a/b/x\ny", "control character");
-        refused("persistent://../b/c", "\"..\" cannot be part of a URL");
-        refused("persistent://a/b/..", "cannot be addressed by a URL");
-        refused("", "is empty");
-        refused(&"x".repeat(5000), "longer than");
+        assert_rejected("xx://a/b/c", "domain is \"xx\"");
+        assert_rejected("persistent://a/b", "expected persistent://tenant/namespace/topic");
+        assert_rejected("persistent://a b/c/d", "contains ' '");
+        assert_rejected("persistent://a/b/", "is empty");
+        assert_rejected("persistent://a/b/x\ny", "control character");
+        assert_rejected("persistent://../b/c", "\"..\" cannot be part of a URL");
+        assert_rejected("persistent://a/b/..", "cannot be addressed by a URL");
+        assert_rejected("", "is empty");
+        assert_rejected(&"x".repeat(5000), "longer than");
     }
 }

@@ -16,87 +16,87 @@ use parking_lot::RwLock;
 use tracing::debug;
 use weir_plugin_api::native::{Batch, Failure, FilterBox, Host, Payloads, Slot};
 
-use crate::artifact::{Description, Loaded, OpenError, fields_of};
-use crate::extensions::Kind;
-use crate::filter::{Broke, BrokeKind, Delay, MessageFilter, Verdict};
+use crate::artifact::{Description, LoadedArtifact, OpenError, parse_fields};
+use crate::filter::{CallFailure, CallFailureKind, Delay, MessageFilter, Verdict};
+use crate::guest_log::{self, LogSource};
 use crate::lister::TopicLister;
-use crate::message::{Cell, Column, Field, Mapping, Messages};
-use crate::said::{self, Speaker};
+use crate::message::{Cell, Column, ColumnMapping, Field, Messages};
+use crate::registry::Kind;
 
 mod library;
 mod lister;
-mod rehearsal;
+mod probe;
 
 #[cfg(test)]
 mod tests;
 
-pub(crate) use library::Libraries;
 use library::Library;
-use rehearsal::Rehearsals;
-pub(crate) use rehearsal::{is_crash, rehearse, rehearse_configuration};
+pub(crate) use library::LibraryLoader;
+use probe::ConfigProbe;
+pub(crate) use probe::{is_crash, probe_configuration, probe_library};
 
 /// Log identity of each library, indexed by the context value passed to it. Grows by one entry per load.
-static LOGGED_AS: RwLock<Vec<Speaker>> = RwLock::new(Vec::new());
+static LOG_SOURCES: RwLock<Vec<LogSource>> = RwLock::new(Vec::new());
 
 /// The log callback for libraries. The levels are those of `wit/weir.wit`.
 extern "C" fn log(context: u64, level: u8, text: RStr<'_>) {
-    let speaker = usize::try_from(context).ok().and_then(|at| LOGGED_AS.read().get(at).cloned());
-    said::log(&speaker.unwrap_or_else(Speaker::unknown), level, text.as_str());
+    let log_source = usize::try_from(context).ok().and_then(|at| LOG_SOURCES.read().get(at).cloned());
+    guest_log::log(&log_source.unwrap_or_else(LogSource::unknown), level, text.as_str());
 }
 
 /// A loaded library and its description.
-pub(crate) struct Extension {
+pub(crate) struct LoadedLibrary {
     description: Description,
     library: Library,
     /// Tests configurations in a child process. `None` inside a child.
-    rehearsals: Option<Rehearsals>,
+    config_probe: Option<ConfigProbe>,
 }
 
-impl Extension {
+impl LoadedLibrary {
     /// Starts a library and reads its description.
     ///
     /// # Errors
     /// Fails if the description violates the contract.
     pub(crate) fn open(library: Library) -> Result<Self, OpenError> {
         let context = {
-            let mut names = LOGGED_AS.write();
-            names.push(Speaker::unknown());
+            let mut names = LOG_SOURCES.write();
+            names.push(LogSource::unknown());
             names.len() - 1
         };
         (library.start)(Host { context: context as u64, log });
         let description = Description::parse((library.describe)().as_str())?;
-        LOGGED_AS.write()[context] = Speaker::new(description.class.as_str(), &description.version);
+        LOG_SOURCES.write()[context] = LogSource::new(description.class.as_str(), &description.version);
         debug!(class = %description.class, contract = library.version, "read the description of a native library");
-        Ok(Self { description, library, rehearsals: None })
+        Ok(Self { description, library, config_probe: None })
     }
 
     /// Creates an instance with `config` and returns its declared field list.
-    fn reads(&self, config: &str) -> Result<String, Broke> {
+    fn reads(&self, config: &str) -> Result<String, CallFailure> {
         if !self.description.kinds.contains(&Kind::Filter) {
             return self.lister(config).map(|_| "[]".to_owned());
         }
-        let filter = (self.library.filter)(config.into()).into_result().map_err(broke)?;
+        let filter = (self.library.filter)(config.into()).into_result().map_err(to_call_failure)?;
         Ok(filter.reads().into())
     }
 }
 
-impl Loaded for Extension {
+impl LoadedArtifact for LoadedLibrary {
     fn description(&self) -> &Description {
         &self.description
     }
 
-    fn configure(&self, config: &str) -> Result<Vec<Field>, Broke> {
-        match &self.rehearsals {
-            Some(rehearsals) => rehearsals.configure(&self.description.class, config),
-            None => fields_of(&self.reads(config)?),
+    fn configure(&self, config: &str) -> Result<Vec<Field>, CallFailure> {
+        match &self.config_probe {
+            Some(config_probe) => config_probe.configure(&self.description.class, config),
+            None => parse_fields(&self.reads(config)?),
         }
     }
 
-    fn filter(&self, config: &str, fields: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, Broke> {
-        let filter = (self.library.filter)(config.into()).into_result().map_err(broke)?;
-        if fields_of(filter.reads().as_str())? != **fields {
-            return Err(Broke {
-                kind: BrokeKind::BadAnswer,
+    fn filter(&self, config: &str, fields: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, CallFailure> {
+        let filter = (self.library.filter)(config.into()).into_result().map_err(to_call_failure)?;
+        if parse_fields(filter.reads().as_str())? != **fields {
+            return Err(CallFailure {
+                kind: CallFailureKind::InvalidResponse,
                 reason: "the filter declared different fields than it did earlier for the same configuration"
                     .into(),
             });
@@ -107,72 +107,78 @@ impl Loaded for Extension {
             mapping: None,
             columns: Vec::new(),
             words: Vec::new(),
-            broken: None,
+            first_failure: None,
         }))
     }
 
-    fn lister(&self, config: &str) -> Result<Box<dyn TopicLister>, Broke> {
-        let lister = (self.library.lister)(config.into()).into_result().map_err(broke)?;
+    fn lister(&self, config: &str) -> Result<Box<dyn TopicLister>, CallFailure> {
+        let lister = (self.library.lister)(config.into()).into_result().map_err(to_call_failure)?;
         Ok(Box::new(lister::NativeLister::new(lister)))
     }
 }
 
-fn broke(failure: Failure) -> Broke {
+fn to_call_failure(failure: Failure) -> CallFailure {
     match failure {
-        Failure::Error(reason) => Broke { kind: BrokeKind::Error, reason: said::cut(&reason) },
-        Failure::Panic(reason) => Broke { kind: BrokeKind::Panic, reason: said::cut(&reason) },
+        Failure::Error(reason) => {
+            CallFailure { kind: CallFailureKind::Error, reason: guest_log::truncate_reason(&reason) }
+        }
+        Failure::Panic(reason) => {
+            CallFailure { kind: CallFailureKind::Panic, reason: guest_log::truncate_reason(&reason) }
+        }
     }
 }
 
 struct NativeFilter {
     filter: FilterBox,
     fields: Arc<[Field]>,
-    mapping: Option<Mapping>,
+    mapping: Option<ColumnMapping>,
     /// Reused allocation for the columns of a batch.
     columns: Vec<RSlice<'static, Slot<'static>>>,
     /// Buffer for the library's response, sized for the largest batch so far.
     words: Vec<u64>,
     /// Set after a panic, which may have left the instance in an inconsistent state.
-    broken: Option<Broke>,
+    first_failure: Option<CallFailure>,
 }
 
 impl MessageFilter for NativeFilter {
-    fn judge(
+    fn evaluate(
         &mut self,
         messages: &Messages<'_>,
         rows: &[u32],
         verdicts: &mut Vec<Verdict>,
-    ) -> Result<(), Broke> {
-        if let Some(Broke { kind, reason }) = &self.broken {
+    ) -> Result<(), CallFailure> {
+        if let Some(CallFailure { kind, reason }) = &self.first_failure {
             let reason = format!("this instance failed earlier and must be discarded: {reason}");
-            return Err(Broke { kind: *kind, reason });
+            return Err(CallFailure { kind: *kind, reason });
         }
         if rows.is_empty() {
             return Ok(());
         }
-        let mapping = Mapping::of(&mut self.mapping, &self.fields, messages.fields());
+        let mapping = ColumnMapping::of(&mut self.mapping, &self.fields, messages.fields());
         if self.words.len() < rows.len() {
             self.words.resize(rows.len(), 0);
         }
-        let answer = &mut self.words[..rows.len()];
-        let words = RSliceMut::from_mut_slice(answer);
-        let payloads = Given(messages);
+        let response = &mut self.words[..rows.len()];
+        let words = RSliceMut::from_mut_slice(response);
+        let payloads = BatchPayloads(messages);
         let mut columns = reused(std::mem::take(&mut self.columns));
         let panicked = if mapping.columns().all(|column| borrowed(messages, column).is_some()) {
             let borrowed = mapping.columns().filter_map(|column| borrowed(messages, column));
             columns.extend(borrowed.map(RSlice::from_slice));
             self.filter.judge(Batch::new(&columns, rows, &payloads), words)
         } else {
-            let made: Vec<Cow<'_, [Slot<'_>]>> =
-                mapping.columns().map(|column| borrowed_or_made(messages, column)).collect();
-            let columns: Vec<RSlice<'_, Slot<'_>>> = made.iter().map(|slots| (**slots).into()).collect();
+            let slots_by_column: Vec<Cow<'_, [Slot<'_>]>> =
+                mapping.columns().map(|column| borrowed_or_copied(messages, column)).collect();
+            let columns: Vec<RSlice<'_, Slot<'_>>> =
+                slots_by_column.iter().map(|slots| (**slots).into()).collect();
             self.filter.judge(Batch::new(&columns, rows, &payloads), words)
         };
         self.columns = reused(columns);
         if let RSome(reason) = panicked {
-            let broke = Broke { kind: BrokeKind::Panic, reason: said::cut(&reason) };
-            self.broken = Some(broke.clone());
-            return Err(broke);
+            let failure =
+                CallFailure { kind: CallFailureKind::Panic, reason: guest_log::truncate_reason(&reason) };
+            self.first_failure = Some(failure.clone());
+            return Err(failure);
         }
         read(&self.words[..rows.len()], verdicts)
     }
@@ -188,7 +194,7 @@ fn borrowed<'m>(messages: &'m Messages<'_>, column: Option<usize>) -> Option<&'m
 }
 
 /// Like [`borrowed`], but copies a column that is in the component layout, short or absent.
-fn borrowed_or_made<'m>(messages: &'m Messages<'_>, column: Option<usize>) -> Cow<'m, [Slot<'m>]> {
+fn borrowed_or_copied<'m>(messages: &'m Messages<'_>, column: Option<usize>) -> Cow<'m, [Slot<'m>]> {
     if let Some(slots) = borrowed(messages, column) {
         return Cow::Borrowed(slots);
     }
@@ -210,9 +216,9 @@ fn reused<'b>(mut columns: Vec<RSlice<'_, Slot<'_>>>) -> Vec<RSlice<'b, Slot<'b>
 
 /// Provides the payloads of a batch. They are not columns, because columns borrow from the entry and payloads
 /// are owned.
-struct Given<'m>(&'m Messages<'m>);
+struct BatchPayloads<'m>(&'m Messages<'m>);
 
-impl Payloads for Given<'_> {
+impl Payloads for BatchPayloads<'_> {
     fn payload(&self, row: u32) -> RResult<RSlice<'_, u8>, RString> {
         match self.0.payload(row) {
             Some(payload) => ROk(payload[..].into()),
@@ -224,25 +230,25 @@ impl Payloads for Given<'_> {
 }
 
 /// Decodes a library's response. On error, `verdicts` is unchanged.
-fn read(words: &[u64], verdicts: &mut Vec<Verdict>) -> Result<(), Broke> {
+fn read(words: &[u64], verdicts: &mut Vec<Verdict>) -> Result<(), CallFailure> {
     // The OR of all codes exceeds 3 if any code does, and is at most 1 if all codes are. A fold without an
     // early exit compiles to a few vector instructions.
     let bits = words.iter().fold(0, |bits, word| bits | word) & 0xff;
     if bits > 3 {
         let reason = "the filter returned an unknown verdict; expected 0 to 3".into();
-        return Err(Broke { kind: BrokeKind::BadAnswer, reason });
+        return Err(CallFailure { kind: CallFailureKind::InvalidResponse, reason });
     }
     if bits <= 1 {
         // Nearly all responses contain only accepts and rejects, and this path has no branch to mispredict.
-        let yes_or_no = |word: &u64| if word & 1 == 0 { Verdict::Accept } else { Verdict::Reject };
-        verdicts.extend(words.iter().map(yes_or_no));
+        let accept_or_reject = |word: &u64| if word & 1 == 0 { Verdict::Accept } else { Verdict::Reject };
+        verdicts.extend(words.iter().map(accept_or_reject));
         return Ok(());
     }
     verdicts.extend(words.iter().map(|word| match word & 0xff {
         0 => Verdict::Accept,
         1 => Verdict::Reject,
         2 => Verdict::Reschedule(Delay::from_millis((word >> 32) as u32)),
-        _ => Verdict::Broke,
+        _ => Verdict::Failed,
     }));
     Ok(())
 }

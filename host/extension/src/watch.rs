@@ -19,24 +19,24 @@ use notify::event::{EventKind, ModifyKind, RenameMode};
 use notify::{RecommendedWatcher, RecursiveMode, Watcher as _};
 use tracing::{debug, error, info, warn};
 
-use crate::extensions::Extensions;
-use door::{Answer, AtDoor, Said};
+use crate::registry::Registry;
+use load_tasks::{LoadOutcome, LoadResult, LoadTasks};
 
-mod door;
+mod load_tasks;
 #[cfg(test)]
 mod tests;
 
 /// Maximum number of times that a file's quiet period doubles. A file that is rejected repeatedly is probably
 /// being written slowly.
-const MAX_DOUBLINGS: u32 = 3;
+const MAX_QUIET_DOUBLINGS: u32 = 3;
 
 /// Maximum number of times that the retry delay after a transient failure doubles. By default it grows from a
 /// minute to about an hour.
-const MAX_LONGER: u32 = 6;
+const MAX_RETRY_DOUBLINGS: u32 = 6;
 
 /// How long a scan waits for a file to load before it continues concurrently. A hanging initializer, for
 /// example, takes about ten seconds.
-const PATIENCE: Duration = Duration::from_secs(1);
+const LOAD_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Options of the plugin directory watcher.
 #[derive(Clone, Copy, Debug)]
@@ -49,7 +49,7 @@ pub struct WatchOptions {
     pub events: bool,
     /// Delay before an unchanged file is retried after a possibly transient failure (lack of time, memory or
     /// disk space). It doubles with each failure, up to 64 times this value. Default: 1 min.
-    pub again: Duration,
+    pub retry_delay: Duration,
 }
 
 impl Default for WatchOptions {
@@ -58,7 +58,7 @@ impl Default for WatchOptions {
             quiet: Duration::from_millis(300),
             poll: Duration::from_secs(2),
             events: true,
-            again: Duration::from_secs(60),
+            retry_delay: Duration::from_secs(60),
         }
     }
 }
@@ -79,13 +79,13 @@ enum Command {
 }
 
 /// State of the watcher thread.
-struct Folder {
-    extensions: Arc<Extensions>,
+struct DirectoryScanner {
+    extensions: Arc<Registry>,
     path: PathBuf,
     options: WatchOptions,
-    files: HashMap<PathBuf, Seen>,
+    files: HashMap<PathBuf, FileState>,
     /// Loads in progress.
-    at_door: AtDoor,
+    loads: LoadTasks,
     /// The time at which each known file was first found missing.
     missing: HashMap<PathBuf, Instant>,
     readable: bool,
@@ -96,22 +96,22 @@ struct Folder {
 }
 
 /// The watcher's state for one file.
-struct Seen {
+struct FileState {
     /// The last observed stamp, and when it was first observed.
-    stamp: Stamp,
+    stamp: FileStamp,
     since: Instant,
     /// Whether the file has been submitted with this stamp.
     tried: bool,
     /// The time of the next retry, if any.
-    again: Option<Instant>,
+    retry_at: Option<Instant>,
     /// Number of consecutive rejections.
-    refusals: u32,
+    rejections: u32,
 }
 
 /// File metadata that changes with every modification: a write updates the change time, and a replacement
 /// changes the inode.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Stamp {
+struct FileStamp {
     device: u64,
     inode: u64,
     size: u64,
@@ -126,24 +126,24 @@ impl Watcher {
     /// # Errors
     /// Fails if the directory cannot be read or the thread cannot be spawned. If file system events are
     /// unavailable, the watcher falls back to polling.
-    pub fn start(extensions: Arc<Extensions>, folder: PathBuf, options: WatchOptions) -> io::Result<Self> {
+    pub fn start(extensions: Arc<Registry>, directory: PathBuf, options: WatchOptions) -> io::Result<Self> {
         // Canonicalize, so that a file has the same path regardless of the working directory.
-        let path = fs::canonicalize(folder)?;
+        let path = fs::canonicalize(directory)?;
         fs::read_dir(&path)?;
         let (commands, inbox) = mpsc::channel();
-        let events = if options.events { events_of(&path, commands.clone()) } else { None };
-        let mut scanner = Folder {
+        let events = if options.events { subscribe_to_events(&path, commands.clone()) } else { None };
+        let mut scanner = DirectoryScanner {
             extensions,
             path,
             options,
             files: HashMap::new(),
-            at_door: AtDoor::default(),
+            loads: LoadTasks::default(),
             missing: HashMap::new(),
             readable: true,
             started: false,
             generation: 0,
         };
-        scanner.look(Duration::ZERO);
+        scanner.scan(Duration::ZERO);
         let thread = std::thread::Builder::new().name("weir-drop-folder".to_owned()).spawn(move || {
             scanner.run(&inbox);
             drop(events);
@@ -161,10 +161,10 @@ impl Watcher {
 
     /// Stops the watcher thread and joins it.
     pub fn stop(mut self) {
-        self.end();
+        self.shut_down();
     }
 
-    fn end(&mut self) {
+    fn shut_down(&mut self) {
         let Some(thread) = self.thread.take() else { return };
         let _ = self.commands.send(Command::Stop);
         if thread.join().is_err() {
@@ -175,13 +175,13 @@ impl Watcher {
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        self.end();
+        self.shut_down();
     }
 }
 
 /// Forwards file system events to the watcher thread until the result is dropped.
-fn events_of(path: &Path, commands: Sender<Command>) -> Option<RecommendedWatcher> {
-    let tell = move |event: notify::Result<notify::Event>| {
+fn subscribe_to_events(path: &Path, commands: Sender<Command>) -> Option<RecommendedWatcher> {
+    let forward = move |event: notify::Result<notify::Event>| {
         let removed = match event {
             Ok(event) => match event.kind {
                 EventKind::Access(_) => return,
@@ -196,7 +196,7 @@ fn events_of(path: &Path, commands: Sender<Command>) -> Option<RecommendedWatche
         // The send fails only if the watcher thread has exited.
         let _ = commands.send(Command::Event(removed));
     };
-    let watcher = notify::recommended_watcher(tell).and_then(|mut watcher| {
+    let watcher = notify::recommended_watcher(forward).and_then(|mut watcher| {
         watcher.watch(path, RecursiveMode::NonRecursive)?;
         Ok(watcher)
     });
@@ -207,33 +207,33 @@ fn events_of(path: &Path, commands: Sender<Command>) -> Option<RecommendedWatche
         .ok()
 }
 
-impl Folder {
+impl DirectoryScanner {
     fn run(&mut self, inbox: &Receiver<Command>) {
-        let mut next_look = Instant::now() + self.options.quiet;
+        let mut next_scan = Instant::now() + self.options.quiet;
         loop {
-            let wait = next_look.saturating_duration_since(Instant::now());
+            let wait = next_scan.saturating_duration_since(Instant::now());
             match inbox.recv_timeout(wait) {
                 Ok(Command::Event(removed)) => {
                     for path in removed.iter().filter(|path| is_artifact(path)) {
                         self.extensions.forget_digest(path);
                     }
                     // A large copy causes thousands of events, so coalesce them into one scan.
-                    next_look = next_look.min(Instant::now() + self.options.quiet / 4);
+                    next_scan = next_scan.min(Instant::now() + self.options.quiet / 4);
                 }
                 Ok(Command::Rescan(done)) => {
-                    self.look(Duration::ZERO);
+                    self.scan(Duration::ZERO);
                     // The caller may no longer be waiting.
                     let _ = done.send(());
                 }
                 Ok(Command::Stop) | Err(RecvTimeoutError::Disconnected) => {
                     // Loads that take longer finish on their own threads.
-                    self.at_door.answers(Instant::now() + PATIENCE);
+                    self.loads.wait_until(Instant::now() + LOAD_WAIT_TIMEOUT);
                     return;
                 }
                 Err(RecvTimeoutError::Timeout) => {
-                    self.look(self.options.quiet);
-                    let again = if self.is_settling() { self.options.quiet } else { self.options.poll };
-                    next_look = Instant::now() + again;
+                    self.scan(self.options.quiet);
+                    let interval = if self.is_settling() { self.options.quiet } else { self.options.poll };
+                    next_scan = Instant::now() + interval;
                 }
             }
         }
@@ -241,11 +241,11 @@ impl Folder {
 
     /// Returns whether a change is still in its quiet period or being loaded.
     fn is_settling(&self) -> bool {
-        !self.at_door.is_empty() || !self.missing.is_empty() || self.files.values().any(|seen| !seen.tried)
+        !self.loads.is_empty() || !self.missing.is_empty() || self.files.values().any(|state| !state.tried)
     }
 
     /// Scans the directory and loads each untried file that has been unchanged for `quiet`.
-    fn look(&mut self, quiet: Duration) {
+    fn scan(&mut self, quiet: Duration) {
         let found = match list(&self.path) {
             Ok(found) => found,
             // This is not an empty directory: an unavailable mount must not unregister anything.
@@ -260,102 +260,102 @@ impl Folder {
             info!(path = %self.path.display(), "the plugin directory is readable again");
         }
         self.files.retain(|path, _| found.contains_key(path));
-        self.take_answers(Instant::now());
+        self.collect_results(Instant::now());
         // Handle existing files first, so that a renamed file takes over before its old name is found
         // missing.
         for (path, stamp) in &found {
-            self.look_at(path, *stamp, quiet);
+            self.scan_file(path, *stamp, quiet);
         }
         self.started = true;
         if quiet.is_zero() {
             // The caller expects all loads to have finished.
-            self.at_door.all().into_iter().for_each(|answer| self.answered(answer));
+            self.loads.wait_all().into_iter().for_each(|result| self.handle_result(result));
         }
         // A load in progress may be a missing file under its new name.
-        if self.at_door.is_empty() {
-            self.look_for_missing(&found, quiet);
+        if self.loads.is_empty() {
+            self.handle_missing(&found, quiet);
         }
-        self.retry_waiting();
+        self.retry_blocked();
     }
 
     /// Marks files that were blocked by another file, a binding or a configuration for retry if the registry
     /// has changed.
-    fn retry_waiting(&mut self) {
+    fn retry_blocked(&mut self) {
         let generation = self.extensions.generation();
         if std::mem::replace(&mut self.generation, generation) == generation {
             return;
         }
         for path in self.extensions.waiting_files() {
-            if let Some(seen) = self.files.get_mut(&path) {
-                seen.tried = false;
+            if let Some(state) = self.files.get_mut(&path) {
+                state.tried = false;
             }
         }
     }
 
-    fn look_at(&mut self, path: &Path, stamp: Stamp, quiet: Duration) {
+    fn scan_file(&mut self, path: &Path, stamp: FileStamp, quiet: Duration) {
         let now = Instant::now();
-        let fresh = || Seen { stamp, since: now, tried: false, again: None, refusals: 0 };
-        let before = self.files.get(path).map(|seen| seen.stamp);
+        let fresh = || FileState { stamp, since: now, tried: false, retry_at: None, rejections: 0 };
+        let before = self.files.get(path).map(|state| state.stamp);
         if before.map_or(self.started, |before| before != stamp) {
             self.extensions.file_rewritten(path);
         }
-        let seen = self.files.entry(path.to_owned()).or_insert_with(fresh);
-        if seen.stamp != stamp {
-            *seen = Seen { refusals: seen.refusals, ..fresh() };
+        let state = self.files.entry(path.to_owned()).or_insert_with(fresh);
+        if state.stamp != stamp {
+            *state = FileState { rejections: state.rejections, ..fresh() };
         }
-        let quiet = quiet * 2u32.pow(seen.refusals.min(MAX_DOUBLINGS));
-        let is_done = seen.tried && seen.again.is_none_or(|again| now < again);
-        if is_done || now.duration_since(seen.since) < quiet {
+        let quiet = quiet * 2u32.pow(state.rejections.min(MAX_QUIET_DOUBLINGS));
+        let is_done = state.tried && state.retry_at.is_none_or(|retry_at| now < retry_at);
+        if is_done || now.duration_since(state.since) < quiet {
             return;
         }
         // Serialize loads of one path, so that the last write wins.
-        if self.at_door.has(path) {
+        if self.loads.contains(path) {
             return;
         }
-        (seen.tried, seen.again) = (true, None);
-        match self.at_door.hand_in(&self.extensions, path) {
+        (state.tried, state.retry_at) = (true, None);
+        match self.loads.spawn(&self.extensions, path) {
             Ok(oldest) => {
-                oldest.into_iter().for_each(|answer| self.answered(answer));
-                self.take_answers(Instant::now() + PATIENCE);
+                oldest.into_iter().for_each(|result| self.handle_result(result));
+                self.collect_results(Instant::now() + LOAD_WAIT_TIMEOUT);
             }
             Err(error) => {
                 warn!(path = %path.display(), %error, "cannot spawn a thread to load the file; will retry");
-                seen.tried = false;
+                state.tried = false;
             }
         }
     }
 
     /// Processes the loads that finish before `until`.
-    fn take_answers(&mut self, until: Instant) {
-        self.at_door.answers(until).into_iter().for_each(|answer| self.answered(answer));
+    fn collect_results(&mut self, until: Instant) {
+        self.loads.wait_until(until).into_iter().for_each(|result| self.handle_result(result));
     }
 
-    fn answered(&mut self, Answer { path, said }: Answer) {
-        let Some(seen) = self.files.get_mut(&path) else { return };
-        if said == Said::Taken {
-            seen.refusals = 0;
+    fn handle_result(&mut self, LoadResult { path, outcome: said }: LoadResult) {
+        let Some(state) = self.files.get_mut(&path) else { return };
+        if said == LoadOutcome::Loaded {
+            state.rejections = 0;
             return;
         }
         // The registry has logged the reason. If the file is incomplete, writing the rest counts as a change.
-        let pause = self.options.again * 2u32.pow(seen.refusals.min(MAX_LONGER));
-        seen.again = (said == Said::NotNow).then(|| Instant::now() + pause);
-        seen.refusals += 1;
-        debug!(path = %path.display(), refusals = seen.refusals, ?said, "file is pending; it will be retried when it changes");
+        let delay = self.options.retry_delay * 2u32.pow(state.rejections.min(MAX_RETRY_DOUBLINGS));
+        state.retry_at = (said == LoadOutcome::TransientFailure).then(|| Instant::now() + delay);
+        state.rejections += 1;
+        debug!(path = %path.display(), refusals = state.rejections, ?said, "file is pending; it will be retried when it changes");
     }
 
-    fn look_for_missing(&mut self, found: &BTreeMap<PathBuf, Stamp>, quiet: Duration) {
+    fn handle_missing(&mut self, found: &BTreeMap<PathBuf, FileStamp>, quiet: Duration) {
         let now = Instant::now();
         let mut missing = HashMap::new();
         for path in self.extensions.known_files() {
-            let gone = || fs::metadata(&path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
-            if found.contains_key(&path) || !gone() {
+            let is_gone = || fs::metadata(&path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+            if found.contains_key(&path) || !is_gone() {
                 continue;
             }
             let since = self.missing.get(&path).copied().unwrap_or(now);
             if now.duration_since(since) < quiet {
                 missing.insert(path, since);
             } else {
-                self.extensions.file_gone(&path);
+                self.extensions.file_deleted(&path);
             }
         }
         self.missing = missing;
@@ -364,9 +364,9 @@ impl Folder {
 
 /// Lists the artifacts in a directory. Links are followed, because a mounted volume updates its files by
 /// swapping an intermediate link.
-fn list(folder: &Path) -> io::Result<BTreeMap<PathBuf, Stamp>> {
+fn list(directory: &Path) -> io::Result<BTreeMap<PathBuf, FileStamp>> {
     let mut found = BTreeMap::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         if !is_artifact(&path) {
             continue;
@@ -375,7 +375,7 @@ fn list(folder: &Path) -> io::Result<BTreeMap<PathBuf, Stamp>> {
         if let Ok(metadata) = fs::metadata(&path)
             && metadata.is_file()
         {
-            found.insert(path, Stamp::of(&metadata));
+            found.insert(path, FileStamp::of(&metadata));
         }
     }
     Ok(found)
@@ -389,7 +389,7 @@ fn is_artifact(path: &Path) -> bool {
     !hidden && path.extension().is_some_and(is)
 }
 
-impl Stamp {
+impl FileStamp {
     fn of(metadata: &Metadata) -> Self {
         Self {
             device: metadata.dev(),

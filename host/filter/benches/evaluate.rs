@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use weir_extension::{ClassName, Extensions, Field, Kind, MessageFilter, Messages, Verdict};
+use weir_extension::{ClassName, Field, Kind, MessageFilter, Messages, Registry, Verdict};
 
 /// Target for an SQL92 expression of three terms, in nanoseconds per message, including building the view.
-const SQL92_BAR: f64 = 60.0;
+const SQL92_TARGET_NS: f64 = 60.0;
 
 /// Number of rounds for each case, and the intended duration of a round.
-const TURNS: usize = 31;
-const TURN: Duration = Duration::from_millis(5);
+const ROUNDS: usize = 31;
+const ROUND_DURATION: Duration = Duration::from_millis(5);
 
 /// Number of distinct messages. Small enough to stay in the CPU cache.
 const MESSAGES: usize = 256;
@@ -51,7 +51,7 @@ fn values() -> Vec<[String; 7]> {
 }
 
 fn filter(class: &str, config: &Value) -> (Box<dyn MessageFilter>, Arc<[Field]>) {
-    let extensions = Extensions::with_builtins(weir_filter::builtins());
+    let extensions = Registry::with_builtins(weir_filter::builtins());
     let class = ClassName::new(class).expect("valid class name");
     let configured = extensions.configured(&class, Kind::Filter, Some(config)).expect("valid configuration");
     (configured.filter().expect("create an instance"), Arc::clone(configured.reads()))
@@ -63,36 +63,36 @@ fn fill<'a>(view: &mut Messages<'a>, messages: &[Message<'a>]) {
 }
 
 /// Evaluates all messages and returns the number accepted.
-fn judge(
+fn evaluate(
     filter: &mut dyn MessageFilter,
     view: &Messages<'_>,
     verdicts: &mut Vec<Verdict>,
     rows: &[u32],
 ) -> usize {
     verdicts.clear();
-    filter.judge(view, rows, verdicts).expect("evaluate the batch");
+    filter.evaluate(view, rows, verdicts).expect("evaluate the batch");
     verdicts.iter().filter(|verdict| **verdict == Verdict::Accept).count()
 }
 
 /// Returns the minimum and the median over all rounds, in nanoseconds per message.
 fn measure(mut run: impl FnMut() -> usize) -> (f64, f64) {
-    let begun = Instant::now();
+    let start = Instant::now();
     let mut repeats = 0_u32;
-    while begun.elapsed() < TURN {
+    while start.elapsed() < ROUND_DURATION {
         black_box(run());
         repeats += 1;
     }
-    let mut times: Vec<f64> = (0..TURNS)
+    let mut times: Vec<f64> = (0..ROUNDS)
         .map(|_| {
-            let begun = Instant::now();
+            let start = Instant::now();
             for _ in 0..repeats {
                 black_box(run());
             }
-            begun.elapsed().as_nanos() as f64 / f64::from(repeats) / MESSAGES as f64
+            start.elapsed().as_nanos() as f64 / f64::from(repeats) / MESSAGES as f64
         })
         .collect();
     times.sort_by(f64::total_cmp);
-    (times[0], times[TURNS / 2])
+    (times[0], times[ROUNDS / 2])
 }
 
 #[expect(clippy::print_stdout, reason = "the benchmark prints its results")]
@@ -108,36 +108,36 @@ fn main() -> ExitCode {
     let cases = [
         ("one tag of three", "weir.Tag", json!({ "expression": "TagA || TagC || TagX" }), None),
         ("SQL92, one term", "weir.Sql92", json!({ "expression": "priority > 3" }), None),
-        ("SQL92, three terms", "weir.Sql92", json!({ "expression": three }), Some(SQL92_BAR)),
+        ("SQL92, three terms", "weir.Sql92", json!({ "expression": three }), Some(SQL92_TARGET_NS)),
         ("SQL92, BETWEEN, IN, NULL", "weir.Sql92", json!({ "expression": list }), None),
     ];
-    let mut held = true;
+    let mut targets_met = true;
     println!("ns per message, batch of {MESSAGES}\n");
     println!("{:<28}{:>8}{:>9}{:>9}{:>14}  target", "", "passes", "min", "median", "view prebuilt");
-    for (name, class, config, bar) in cases {
+    for (name, class, config, target) in cases {
         let (mut filter, fields) = filter(class, &config);
         let mut verdicts = Vec::with_capacity(MESSAGES);
-        let mut there = Messages::new(Arc::clone(&fields));
-        fill(&mut there, &messages);
-        let passes = judge(&mut *filter, &there, &mut verdicts, &rows);
-        let (_, shared) = measure(|| judge(&mut *filter, &there, &mut verdicts, &rows));
+        let mut prebuilt = Messages::new(Arc::clone(&fields));
+        fill(&mut prebuilt, &messages);
+        let passes = evaluate(&mut *filter, &prebuilt, &mut verdicts, &rows);
+        let (_, shared) = measure(|| evaluate(&mut *filter, &prebuilt, &mut verdicts, &rows));
         let mut view = Some(Messages::new(fields));
-        let (least, median) = measure(|| {
+        let (min, median) = measure(|| {
             let mut filled = view.take().expect("the previous iteration restored the view");
             fill(&mut filled, &messages);
-            let passed = judge(&mut *filter, &filled, &mut verdicts, &rows);
+            let passed = evaluate(&mut *filter, &filled, &mut verdicts, &rows);
             view = Some(filled.recycle());
             passed
         });
-        let bar = match bar {
-            Some(bar) if median <= bar => format!("{bar} ns met"),
-            Some(bar) => {
-                held = false;
-                format!("{bar} ns NOT MET")
+        let target = match target {
+            Some(target) if median <= target => format!("{target} ns met"),
+            Some(target) => {
+                targets_met = false;
+                format!("{target} ns NOT MET")
             }
             None => String::new(),
         };
-        println!("{name:<28}{passes:>8}{least:>9.1}{median:>9.1}{shared:>14.1}  {bar}");
+        println!("{name:<28}{passes:>8}{min:>9.1}{median:>9.1}{shared:>14.1}  {target}");
     }
-    if held { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if targets_met { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

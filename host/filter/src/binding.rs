@@ -169,7 +169,7 @@ pub enum BindingError {
     },
     /// The binding is defined in the configuration file.
     #[error("{target} is bound under `bindings` in the configuration file and can be changed only there")]
-    FixedByFile {
+    DefinedInFile {
         /// The binding's target.
         target: Target,
     },
@@ -215,14 +215,14 @@ impl Binding {
     }
 }
 
-fn check_rocketmq_name(what: &str, name: &str, max_bytes: usize) -> Result<(), String> {
+fn check_rocketmq_name(kind: &str, name: &str, max_bytes: usize) -> Result<(), String> {
     if name.len() > max_bytes {
-        return Err(format!("the RocketMQ {what} name has {} bytes; the limit is {max_bytes}", name.len()));
+        return Err(format!("the RocketMQ {kind} name has {} bytes; the limit is {max_bytes}", name.len()));
     }
     match name.chars().find(|c| !c.is_ascii_alphanumeric() && !matches!(c, '%' | '|' | '_' | '-')) {
         None => Ok(()),
         Some(bad) => Err(format!(
-            "the RocketMQ {what} name {name:?} contains {bad:?}; letters, digits and % | _ - are allowed"
+            "the RocketMQ {kind} name {name:?} contains {bad:?}; letters, digits and % | _ - are allowed"
         )),
     }
 }
@@ -245,8 +245,8 @@ impl<'de> Deserialize<'de> for FilterRef {
             class: ClassName,
             config: Option<Value>,
         }
-        struct Either;
-        impl<'de> Visitor<'de> for Either {
+        struct FilterRefVisitor;
+        impl<'de> Visitor<'de> for FilterRefVisitor {
             type Value = FilterRef;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a class name, or a table of `class` and `config`")
@@ -259,6 +259,6 @@ impl<'de> Deserialize<'de> for FilterRef {
                 Ok(FilterRef { class, config })
             }
         }
-        deserializer.deserialize_any(Either)
+        deserializer.deserialize_any(FilterRefVisitor)
     }
 }

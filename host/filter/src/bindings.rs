@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use weir_extension::{ClassName, Extensions, Fit, Kind, TopicName, Unavailable, Usage};
+use weir_extension::{ClassName, ClassUsage, ConfigCheck, Kind, Registry, TopicName, Unavailable};
 
 use crate::binding::{
     Binding, BindingError, MAX_BINDINGS, MAX_FILTERS, MAX_SUBSCRIPTION_BYTES, Origin, Target,
@@ -15,7 +15,7 @@ use crate::pattern::TopicPattern;
 use crate::shadow::Shadows;
 
 /// Default CPU budget for shadow candidates, in millionths of one CPU.
-const DEFAULT_SHARE: u32 = 100_000;
+const DEFAULT_SHADOW_CPU_PPM: u32 = 100_000;
 
 /// The binding table. Readers take a snapshot with one atomic load and never block.
 ///
@@ -23,11 +23,11 @@ const DEFAULT_SHARE: u32 = 100_000;
 /// Finding a topic's chain costs one lookup and, if no binding names the topic, one match per pattern. The
 /// subscription caches its chain, so this is not on the per-message path.
 pub struct Bindings {
-    extensions: Arc<Extensions>,
+    extensions: Arc<Registry>,
     shadows: Arc<Shadows>,
     table: ArcSwap<Table>,
     /// Serializes changes to the table. Never held across a call into an extension.
-    changing: Mutex<()>,
+    write_lock: Mutex<()>,
 }
 
 #[derive(Clone, Default)]
@@ -51,19 +51,19 @@ pub(crate) struct Entry {
 
 impl Bindings {
     /// Creates an empty table whose chains resolve their filters in `extensions`.
-    pub fn new(extensions: Arc<Extensions>) -> Self {
-        let shadows = Shadows::new(extensions, DEFAULT_SHARE);
+    pub fn new(extensions: Arc<Registry>) -> Self {
+        let shadows = Shadows::new(extensions, DEFAULT_SHADOW_CPU_PPM);
         Self::with_shadows(shadows)
     }
 
     /// Creates an empty table with the given shadow candidates, and uses their extension registry.
     pub fn with_shadows(shadows: Arc<Shadows>) -> Self {
         let extensions = Arc::clone(shadows.extensions());
-        Self { extensions, shadows, table: ArcSwap::default(), changing: Mutex::default() }
+        Self { extensions, shadows, table: ArcSwap::default(), write_lock: Mutex::default() }
     }
 
     /// Returns the registry in which chains resolve their filters.
-    pub fn extensions(&self) -> &Arc<Extensions> {
+    pub fn extensions(&self) -> &Arc<Registry> {
         &self.extensions
     }
 
@@ -86,8 +86,8 @@ impl Bindings {
         binding: Binding,
         known_topics: impl IntoIterator<Item = TopicName>,
     ) -> Result<(), BindingError> {
-        let entry = self.checked(binding)?;
-        let _changing = self.changing.lock();
+        let entry = self.validate(binding)?;
+        let _guard = self.write_lock.lock();
         let mut table = Table::clone(&self.table.load());
         table.check_conflicts(&entry, known_topics)?;
         table.insert(entry)?;
@@ -102,14 +102,15 @@ impl Bindings {
     /// Returns the zero-based index of the rejected binding and its [`BindingError`]. The table is left
     /// unchanged.
     pub fn put_all(&self, bindings: impl IntoIterator<Item = Binding>) -> Result<(), (usize, BindingError)> {
-        let checked = |(i, binding)| self.checked(binding).map_err(|error| (i, error));
-        let entries: Vec<Entry> = bindings.into_iter().enumerate().map(checked).collect::<Result<_, _>>()?;
-        let _changing = self.changing.lock();
+        let validate_one = |(i, binding)| self.validate(binding).map_err(|error| (i, error));
+        let entries: Vec<Entry> =
+            bindings.into_iter().enumerate().map(validate_one).collect::<Result<_, _>>()?;
+        let _guard = self.write_lock.lock();
         let mut table = Table::clone(&self.table.load());
         for (i, entry) in entries.into_iter().enumerate() {
             let pattern = entry.pattern.is_some();
-            let taken = table.check_conflicts(&entry, []).and_then(|()| table.insert(entry));
-            let entry = taken.map_err(|error| (i, error))?;
+            let inserted = table.check_conflicts(&entry, []).and_then(|()| table.insert(entry));
+            let entry = inserted.map_err(|error| (i, error))?;
             // Later bindings are checked for conflicts with this pattern.
             if pattern {
                 table.patterns.push(entry);
@@ -120,18 +121,18 @@ impl Bindings {
     }
 
     /// Validates a binding's structure and checks that its filters accept their configurations.
-    fn checked(&self, binding: Binding) -> Result<Entry, BindingError> {
+    fn validate(&self, binding: Binding) -> Result<Entry, BindingError> {
         let entry = Entry::new(binding)?;
         entry.binding.check_new()?;
         for filter in &entry.binding.filters {
             let (class, config) = (&filter.class, filter.config.as_ref());
             match self.extensions.configured(class, Kind::Filter, config) {
                 Ok(_) | Err(Unavailable::Missing { .. }) => {}
-                Err(Unavailable::Refused { .. })
+                Err(Unavailable::Rejected { .. })
                     if entry.binding.origin == Origin::File
                         && !matches!(
-                            self.extensions.fit(class, Some(Kind::Filter), config),
-                            Fit::Wrong(_)
+                            self.extensions.check_config(class, Some(Kind::Filter), config),
+                            ConfigCheck::Invalid(_)
                         ) => {}
                 Err(other) => return Err(other.into()),
             }
@@ -146,7 +147,7 @@ impl Bindings {
     /// rejected if it is malformed, or if the configuration file defines the same one, which takes
     /// precedence.
     pub fn restore(&self, bindings: impl IntoIterator<Item = Binding>) -> Vec<Result<(), BindingError>> {
-        let _changing = self.changing.lock();
+        let _guard = self.write_lock.lock();
         let mut table = Table::clone(&self.table.load());
         let mut restore = |binding| table.insert(Entry::new(binding)?).map(drop);
         let restored: Vec<_> = bindings.into_iter().map(&mut restore).collect();
@@ -161,18 +162,18 @@ impl Bindings {
     /// # Errors
     /// If the binding is defined in the configuration file.
     pub fn remove(&self, target: &Target, subscription: Option<&str>) -> Result<bool, BindingError> {
-        let _changing = self.changing.lock();
+        let _guard = self.write_lock.lock();
         let table = self.table.load();
         let key = (target.clone(), subscription.map(str::to_owned));
         match table.all.get(&key) {
             None => Ok(false),
             Some(entry) if entry.binding.origin == Origin::File => {
-                Err(BindingError::FixedByFile { target: target.clone() })
+                Err(BindingError::DefinedInFile { target: target.clone() })
             }
             Some(_) => {
                 let mut all = table.all.clone();
                 all.remove(&key);
-                self.table.store(Arc::new(Table::of(all, table.generation + 1)));
+                self.table.store(Arc::new(Table::build(all, table.generation + 1)));
                 Ok(true)
             }
         }
@@ -212,34 +213,34 @@ impl Bindings {
         let by_pattern: Vec<&Arc<Entry>> =
             table.patterns.iter().filter(|entry| entry.covers(&base)).collect();
         let candidates = [
-            of_subscription(exact.iter(), Some(subscription)),
-            of_subscription(exact.iter(), None),
-            of_subscription(by_pattern.iter().copied(), Some(subscription)),
-            of_subscription(by_pattern.iter().copied(), None),
+            for_subscription(exact.iter(), Some(subscription)),
+            for_subscription(exact.iter(), None),
+            for_subscription(by_pattern.iter().copied(), Some(subscription)),
+            for_subscription(by_pattern.iter().copied(), None),
         ];
         let found = candidates.into_iter().find(|candidates| !candidates.is_empty())?;
-        let of = |entry: &Arc<Entry>| {
+        let build_chain = |entry: &Arc<Entry>| {
             let chain =
                 Chain::new(Arc::clone(&entry.binding), Arc::clone(&self.shadows), topic, subscription);
-            chain.of_entry(Some(Arc::downgrade(entry)))
+            chain.with_entry(Some(Arc::downgrade(entry)))
         };
         let chain = match found[..] {
             [] => return None,
-            [one] => of(one),
+            [one] => build_chain(one),
             [first, second, ..] => {
                 let reason = PauseReason::Ambiguous {
                     topic: base,
                     first: first.pattern_text().to_owned(),
                     second: second.pattern_text().to_owned(),
                 };
-                of(first).ambiguous(reason)
+                build_chain(first).ambiguous(reason)
             }
         };
         Some(Arc::new(chain))
     }
 
     /// Returns the binding for all subscriptions of exactly this target.
-    pub fn of_all_subscriptions(&self, target: &Target) -> Option<Arc<Binding>> {
+    pub fn for_all_subscriptions(&self, target: &Target) -> Option<Arc<Binding>> {
         self.table.load().all.get(&(target.clone(), None)).map(|entry| Arc::clone(&entry.binding))
     }
 
@@ -257,31 +258,37 @@ impl Bindings {
     }
 
     /// Returns the binding of a RocketMQ group, given as `topic@group`.
-    pub(crate) fn of_group(&self, group: &str) -> Option<(Arc<Binding>, Weak<Entry>)> {
+    pub(crate) fn for_group(&self, group: &str) -> Option<(Arc<Binding>, Weak<Entry>)> {
         self.table.load().groups.get(group).map(|entry| (Arc::clone(&entry.binding), Arc::downgrade(entry)))
     }
 
     /// Returns how the bindings use a class: its kind and configurations.
-    pub fn usage(&self, class: &ClassName) -> Option<Usage> {
+    pub fn usage(&self, class: &ClassName) -> Option<ClassUsage> {
         usage_in(self.table.load().all.values().map(|entry| &*entry.binding), class)
     }
 
     /// Replaces the current table. The caller must hold `write_lock`.
     fn publish(&self, table: Table) {
-        self.table.store(Arc::new(Table::of(table.all, table.generation + 1)));
+        self.table.store(Arc::new(Table::build(table.all, table.generation + 1)));
     }
 }
 
 /// Returns how the given bindings use a class: its kind and their own configurations for it.
-pub fn usage_in<'a>(bindings: impl IntoIterator<Item = &'a Binding>, class: &ClassName) -> Option<Usage> {
+pub fn usage_in<'a>(
+    bindings: impl IntoIterator<Item = &'a Binding>,
+    class: &ClassName,
+) -> Option<ClassUsage> {
     let named = bindings.into_iter().flat_map(|binding| &binding.filters);
     let mut named = named.filter(|filter| filter.class == *class).peekable();
     named.peek()?;
-    Some(Usage { configs: named.filter_map(|filter| filter.config.clone()).collect(), ..Kind::Filter.into() })
+    Some(ClassUsage {
+        configs: named.filter_map(|filter| filter.config.clone()).collect(),
+        ..Kind::Filter.into()
+    })
 }
 
 /// Returns the entries for exactly this subscription, or those for all subscriptions if it is `None`.
-fn of_subscription<'a>(
+fn for_subscription<'a>(
     entries: impl Iterator<Item = &'a Arc<Entry>>,
     subscription: Option<&str>,
 ) -> Vec<&'a Arc<Entry>> {
@@ -294,7 +301,7 @@ impl Table {
         let key = (entry.binding.target.clone(), entry.binding.subscription.clone());
         match self.all.get(&key) {
             Some(old) if old.binding.origin == Origin::File && entry.binding.origin == Origin::Rest => {
-                return Err(BindingError::FixedByFile { target: key.0 });
+                return Err(BindingError::DefinedInFile { target: key.0 });
             }
             None if self.all.len() >= MAX_BINDINGS => return Err(BindingError::TooManyBindings),
             _ => {}
@@ -304,7 +311,7 @@ impl Table {
         Ok(entry)
     }
 
-    fn of(all: BTreeMap<(Target, Option<String>), Arc<Entry>>, generation: u64) -> Self {
+    fn build(all: BTreeMap<(Target, Option<String>), Arc<Entry>>, generation: u64) -> Self {
         let mut table = Self { generation, ..Self::default() };
         for ((target, _), entry) in &all {
             match target {
@@ -380,10 +387,10 @@ impl Entry {
             Target::Topic(_) => None,
             Target::Group(group) => {
                 let names = group.split_once('@');
-                let is_one = names.is_some_and(|(topic, name)| {
+                let is_well_formed = names.is_some_and(|(topic, name)| {
                     !topic.is_empty() && !name.is_empty() && !name.contains('@')
                 });
-                if !is_one || binding.subscription.is_some() {
+                if !is_well_formed || binding.subscription.is_some() {
                     return Err(BindingError::BadGroup { group: group.chars().take(200).collect() });
                 }
                 None

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use weir_extension::{Broke, BrokeKind, Builtin, ClassName, Field};
+use weir_extension::{Builtin, CallFailure, CallFailureKind, ClassName, Field};
 
 use crate::sql92::{MAX_SQL92_EXPRESSION, Sql92, Sql92Filter};
 use crate::tag::{TagExpression, TagFilter};
 
-/// Returns `weir.Tag` and `weir.Sql92`, for registration with [`Extensions`](weir_extension::Extensions).
+/// Returns `weir.Tag` and `weir.Sql92`, for registration with [`Registry`](weir_extension::Registry).
 pub fn builtins() -> Vec<Builtin> {
     vec![tag(), sql92()]
 }
@@ -48,9 +48,9 @@ fn tag() -> Builtin {
         "required": ["expression"],
         "additionalProperties": false,
     });
-    let new = |config: &Value| -> Result<(TagConfig, Arc<TagExpression>), Broke> {
-        let config: TagConfig = read(config)?;
-        let expression = TagExpression::new(&config.expression).map_err(refused)?;
+    let new = |config: &Value| -> Result<(TagConfig, Arc<TagExpression>), CallFailure> {
+        let config: TagConfig = parse_config(config)?;
+        let expression = TagExpression::new(&config.expression).map_err(config_error)?;
         Ok((config, Arc::new(expression)))
     };
     Builtin::filter(class("weir.Tag"), Vec::new(), move |config| {
@@ -83,11 +83,11 @@ fn sql92() -> Builtin {
         "required": ["expression"],
         "additionalProperties": false,
     });
-    let new = |config: &Value| -> Result<Arc<Sql92>, Broke> {
-        let config: Sql92Config = read(config)?;
-        let expression = Sql92::new(&config.expression).map_err(refused)?;
-        match expression.passed_over() {
-            Some(error) => Err(refused(error)),
+    let new = |config: &Value| -> Result<Arc<Sql92>, CallFailure> {
+        let config: Sql92Config = parse_config(config)?;
+        let expression = Sql92::new(&config.expression).map_err(config_error)?;
+        match expression.trailing_input() {
+            Some(error) => Err(config_error(error)),
             None => Ok(Arc::new(expression)),
         }
     };
@@ -102,23 +102,27 @@ fn class(name: &str) -> ClassName {
     ClassName::new(name).expect("valid class name")
 }
 
-fn read<T: for<'de> Deserialize<'de>>(config: &Value) -> Result<T, Broke> {
-    T::deserialize(config).map_err(refused)
+fn parse_config<T: for<'de> Deserialize<'de>>(config: &Value) -> Result<T, CallFailure> {
+    T::deserialize(config).map_err(config_error)
 }
 
-fn refused(error: impl std::fmt::Display) -> Broke {
-    Broke { kind: BrokeKind::Error, reason: error.to_string() }
+fn config_error(error: impl std::fmt::Display) -> CallFailure {
+    CallFailure { kind: CallFailureKind::Error, reason: error.to_string() }
 }
 
 #[cfg(test)]
 mod tests {
-    use weir_extension::{Extensions, Kind, Messages, Verdict};
+    use weir_extension::{Kind, Messages, Registry, Verdict};
 
     use super::*;
 
     /// Configures the class and evaluates messages with the properties `TAGS` and `delay`.
-    fn judge(name: &str, config: &Value, messages: &[(Option<&str>, &str)]) -> Result<Vec<Verdict>, String> {
-        let extensions = Extensions::with_builtins(builtins());
+    fn evaluate(
+        name: &str,
+        config: &Value,
+        messages: &[(Option<&str>, &str)],
+    ) -> Result<Vec<Verdict>, String> {
+        let extensions = Registry::with_builtins(builtins());
         let configured = extensions.configured(&class(name), Kind::Filter, Some(config));
         let configured = configured.map_err(|error| error.to_string())?;
         // Other filters in a chain may read more fields, in a different order.
@@ -134,7 +138,7 @@ mod tests {
         let mut verdicts = Vec::new();
         let rows: Vec<u32> = (0..messages.len() as u32).collect();
         let mut filter = configured.filter().map_err(|error| error.to_string())?;
-        filter.judge(&batch, &rows, &mut verdicts).map_err(|error| error.to_string())?;
+        filter.evaluate(&batch, &rows, &mut verdicts).map_err(|error| error.to_string())?;
         Ok(verdicts)
     }
 
@@ -143,30 +147,37 @@ mod tests {
     #[test]
     fn builtins_evaluate_according_to_config() {
         use Verdict::{Accept, Reject};
-        let judged = |name, config: Value| judge(name, &config, &MESSAGES).unwrap();
-        assert_eq!(judged("weir.Tag", json!({ "expression": "a || c" })), [Accept, Reject, Reject]);
-        assert_eq!(judged("weir.Tag", json!({ "expression": "*" })), [Accept, Accept, Accept]);
+        let verdicts_of = |name, config: Value| evaluate(name, &config, &MESSAGES).unwrap();
+        assert_eq!(verdicts_of("weir.Tag", json!({ "expression": "a || c" })), [Accept, Reject, Reject]);
+        assert_eq!(verdicts_of("weir.Tag", json!({ "expression": "*" })), [Accept, Accept, Accept]);
         let other = json!({ "expression": "100 || late", "property": "delay" });
-        assert_eq!(judged("weir.Tag", other), [Reject, Accept, Accept]);
-        assert_eq!(judged("weir.Sql92", json!({ "expression": "delay > 60" })), [Reject, Accept, Reject]);
+        assert_eq!(verdicts_of("weir.Tag", other), [Reject, Accept, Accept]);
+        assert_eq!(
+            verdicts_of("weir.Sql92", json!({ "expression": "delay > 60" })),
+            [Reject, Accept, Reject]
+        );
         let both = json!({ "expression": "TAGS IS NULL OR delay <= 10" });
-        assert_eq!(judged("weir.Sql92", both), [Accept, Reject, Accept]);
+        assert_eq!(verdicts_of("weir.Sql92", both), [Accept, Reject, Accept]);
     }
 
     #[track_caller]
-    fn check_refused(name: &str, config: &Value, reason: &str) {
-        let error = judge(name, config, &[]).unwrap_err();
+    fn assert_rejected(name: &str, config: &Value, reason: &str) {
+        let error = evaluate(name, config, &[]).unwrap_err();
         assert!(error.contains(reason), "{error}");
     }
 
     #[test]
     fn invalid_config_is_rejected_with_reason() {
-        check_refused("weir.Tag", &json!({}), "\"expression\" is a required property");
-        check_refused("weir.Tag", &json!({ "expression": "||" }), "contains no tag");
-        check_refused("weir.Tag", &json!({ "expression": "a", "tag": "b" }), "'tag' was unexpected");
-        check_refused("weir.Sql92", &json!({ "expression": "" }), "shorter than 1 character");
-        check_refused("weir.Sql92", &json!({ "expression": "delay >" }), "expected a name, a literal or `(`");
-        check_refused("weir.Sql92", &json!({ "expression": "x".repeat(70_000) }), "70000 bytes");
+        assert_rejected("weir.Tag", &json!({}), "\"expression\" is a required property");
+        assert_rejected("weir.Tag", &json!({ "expression": "||" }), "contains no tag");
+        assert_rejected("weir.Tag", &json!({ "expression": "a", "tag": "b" }), "'tag' was unexpected");
+        assert_rejected("weir.Sql92", &json!({ "expression": "" }), "shorter than 1 character");
+        assert_rejected(
+            "weir.Sql92",
+            &json!({ "expression": "delay >" }),
+            "expected a name, a literal or `(`",
+        );
+        assert_rejected("weir.Sql92", &json!({ "expression": "x".repeat(70_000) }), "70000 bytes");
         for (expression, reason) in [
             (
                 "region LIKE 'e%'",
@@ -180,7 +191,7 @@ mod tests {
             ("a != 3", "found '!'; use <> for inequality"),
             ("a = \"eu\"", "found '\"'; use single quotes for strings"),
         ] {
-            check_refused("weir.Sql92", &json!({ "expression": expression }), reason);
+            assert_rejected("weir.Sql92", &json!({ "expression": expression }), reason);
         }
     }
 }

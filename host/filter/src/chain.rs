@@ -10,23 +10,23 @@ use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use serde_json::Value;
 use weir_extension::{
-    About, ClassName, Configured, Extensions, Field, Identity, Key, Kind, Messages, Scope, TopicName, Trial,
-    Unavailable,
+    ClassName, ConfiguredExtension, Field, Key, Kind, LogContext, Messages, Registry, Scope, TopicName,
+    Trial, Unavailable, VersionIdentity,
 };
 
 use crate::binding::{Binding, FilterRef, OnFailure};
 use crate::bindings::Entry;
 use crate::breaker::SharedBreaker;
-use crate::shadow::{Beside, Shadows};
-pub use outcome::{Failure, Judgement, Outcome, PauseReason, Paused};
+use crate::shadow::{ShadowHandle, Shadows};
+pub use outcome::{Evaluation, Failure, Outcome, PauseReason, Paused};
 
 /// Delay before a subscription retries an extension that cannot be called.
-pub const UNAVAILABLE_PAUSE: Duration = Duration::from_secs(1);
+pub const UNAVAILABLE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Number of hung calls at which a version is disabled for all subscriptions, because each hung call blocks a
 /// thread permanently. Below this limit only the affected subscriptions pause, since a single message may be
 /// the cause.
-const MAX_CALLS_AWAY: u64 = 4;
+const MAX_HUNG_CALLS: u64 = 4;
 
 /// The filters of one binding, for one topic and one subscription.
 ///
@@ -39,37 +39,37 @@ pub struct Chain {
     binding: Arc<Binding>,
     /// The entry in the binding table, if the binding came from there.
     entry: Option<Weak<Entry>>,
-    extensions: Arc<Extensions>,
+    extensions: Arc<Registry>,
     /// The scope whose own extensions take precedence over installed ones.
     scope: Scope,
     subscription: String,
     /// The topic and subscription, for logging.
-    about: About,
+    log_context: LogContext,
     shadows: Arc<Shadows>,
     /// Set if two patterns match the topic, in which case no filter is called.
     ambiguous: Option<PauseReason>,
-    resolved: ArcSwapOption<Resolved>,
+    resolved: ArcSwapOption<ResolvedFilters>,
     /// One per filter.
     breakers: Vec<SharedBreaker>,
     /// The filter ([`Configured::id`]) that paused the last batch, and the reason.
-    held_up: Mutex<Option<(u64, PauseReason)>>,
+    last_pause: Mutex<Option<(u64, PauseReason)>>,
     /// Whether `last_pause` is set, so that a successful batch takes no lock.
-    is_held_up: AtomicBool,
+    has_last_pause: AtomicBool,
     /// The filter ([`Configured::id`]) of each abandoned batch that is still running.
-    away: Mutex<Vec<u64>>,
+    abandoned: Mutex<Vec<u64>>,
     /// The most recent pass rate, in messages per 65,536, or 0 if unknown.
-    lets_through: AtomicU32,
+    pass_rate: AtomicU32,
 }
 
 /// Snapshot of the active versions of a chain's filters.
 #[repr(align(128))]
-struct Resolved {
+struct ResolvedFilters {
     generation: u64,
-    filters: Vec<Result<Called, Unavailable>>,
+    filters: Vec<Result<CallableFilter, Unavailable>>,
     versions: Arc<[FilterVersion]>,
     reads: Arc<[Field]>,
     /// Whether all filters are WebAssembly components.
-    components: bool,
+    all_components: bool,
     /// When to resolve again even if the registry is unchanged. Set if configuring a filter failed.
     expires: Option<Instant>,
 }
@@ -80,16 +80,16 @@ pub struct FilterVersion {
     /// The filter's class.
     pub class: ClassName,
     /// The version that was active, or `None` if none could be called.
-    pub identity: Option<Arc<Identity>>,
+    pub identity: Option<Arc<VersionIdentity>>,
 }
 
 /// A callable filter.
-pub(crate) struct Called {
-    pub(crate) filter: Arc<Configured>,
+pub(crate) struct CallableFilter {
+    pub(crate) filter: Arc<ConfiguredExtension>,
     /// Set while this version is on trial.
     pub(crate) trial: Option<Trial>,
     /// Set while the class has a shadow candidate.
-    pub(crate) beside: Option<Beside>,
+    pub(crate) shadow: Option<ShadowHandle>,
 }
 
 /// A chain with its filter versions pinned for one batch. The message view is built for the fields that these
@@ -97,22 +97,22 @@ pub(crate) struct Called {
 #[derive(Clone)]
 pub struct Pinned {
     chain: Arc<Chain>,
-    resolved: Arc<Resolved>,
+    resolved: Arc<ResolvedFilters>,
     paused: Option<Paused>,
     /// A filter ([`Configured::id`]) that must not be called.
-    left_alone: Option<u64>,
+    skipped_filter: Option<u64>,
 }
 
 /// The known health of a chain's filters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Standing {
+pub(crate) enum FilterHealth {
     /// All filters work.
-    Works,
+    Healthy,
     /// A filter has not yet returned a verdict.
-    New,
+    Unproven,
     /// A filter has only failed so far, hangs in its first calls, or returned no verdict for this
     /// subscription's last messages.
-    Broke,
+    Failing,
 }
 
 impl Chain {
@@ -122,22 +122,22 @@ impl Chain {
         topic: &TopicName,
         subscription: &str,
     ) -> Self {
-        let about = format!("{topic}, subscription {subscription}");
-        Self::with(binding, shadows, Scope::Installed, subscription, &about)
+        let log_context = format!("{topic}, subscription {subscription}");
+        Self::build(binding, shadows, Scope::Installed, subscription, &log_context)
     }
 
     /// Creates the chain of a RocketMQ group on a topic.
-    pub(crate) fn of_group(binding: Arc<Binding>, shadows: Arc<Shadows>, topic: &str, group: &str) -> Self {
-        let about = format!("RocketMQ topic {topic}, group {group}");
-        Self::with(binding, shadows, Scope::of_group(topic, group), group, &about)
+    pub(crate) fn for_group(binding: Arc<Binding>, shadows: Arc<Shadows>, topic: &str, group: &str) -> Self {
+        let log_context = format!("RocketMQ topic {topic}, group {group}");
+        Self::build(binding, shadows, Scope::of_group(topic, group), group, &log_context)
     }
 
-    fn with(
+    fn build(
         binding: Arc<Binding>,
         shadows: Arc<Shadows>,
         scope: Scope,
         subscription: &str,
-        about: &str,
+        log_context: &str,
     ) -> Self {
         let breakers = binding.filters.iter().map(|_| SharedBreaker::default()).collect();
         Self {
@@ -147,19 +147,19 @@ impl Chain {
             shadows,
             scope,
             subscription: subscription.to_owned(),
-            about: About::new(about),
+            log_context: LogContext::new(log_context),
             ambiguous: None,
             resolved: ArcSwapOption::empty(),
             breakers,
-            held_up: Mutex::default(),
-            is_held_up: AtomicBool::new(false),
-            away: Mutex::default(),
-            lets_through: AtomicU32::new(0),
+            last_pause: Mutex::default(),
+            has_last_pause: AtomicBool::new(false),
+            abandoned: Mutex::default(),
+            pass_rate: AtomicU32::new(0),
         }
     }
 
     /// Links the chain to its entry in the binding table, so that it can detect removal of the binding.
-    pub(crate) fn of_entry(self, entry: Option<Weak<Entry>>) -> Self {
+    pub(crate) fn with_entry(self, entry: Option<Weak<Entry>>) -> Self {
         Self { entry, ..self }
     }
 
@@ -183,22 +183,22 @@ impl Chain {
     }
 
     #[cfg(test)]
-    pub(crate) fn extensions(&self) -> &Arc<Extensions> {
+    pub(crate) fn extensions(&self) -> &Arc<Registry> {
         &self.extensions
     }
 
     /// Estimates how many messages must be evaluated for `wanted` to pass, from the most recent pass rate.
-    pub fn enough_for(&self, wanted: usize) -> usize {
-        match self.lets_through.load(Ordering::Relaxed) as usize {
+    pub fn messages_needed(&self, wanted: usize) -> usize {
+        match self.pass_rate.load(Ordering::Relaxed) as usize {
             0 => wanted,
             rate => wanted.saturating_mul(1 << 16).div_ceil(rate),
         }
     }
 
     /// Records that `passed` of `total` messages passed.
-    pub fn let_through(&self, passed: usize, of: usize) {
-        if let Some(rate) = passed.saturating_mul(1 << 16).checked_div(of) {
-            self.lets_through.store(u32::try_from(rate).unwrap_or(u32::MAX).max(1), Ordering::Relaxed);
+    pub fn record_pass_rate(&self, passed: usize, total: usize) {
+        if let Some(rate) = passed.saturating_mul(1 << 16).checked_div(total) {
+            self.pass_rate.store(u32::try_from(rate).unwrap_or(u32::MAX).max(1), Ordering::Relaxed);
         }
     }
 
@@ -218,11 +218,11 @@ impl Chain {
 
     /// Like [`pin`](Self::pin), but returns `None` if the filters must be resolved first. Safe to call on
     /// async threads.
-    pub fn pin_if_known(self: &Arc<Self>) -> Option<Pinned> {
+    pub fn try_pin(self: &Arc<Self>) -> Option<Pinned> {
         let now = Instant::now();
-        let resolved = self.known(self.extensions.generation(), now)?;
+        let resolved = self.cached(self.extensions.generation(), now)?;
         let paused = self.paused(&resolved, now);
-        Some(Pinned { chain: Arc::clone(self), resolved, paused, left_alone: None })
+        Some(Pinned { chain: Arc::clone(self), resolved, paused, skipped_filter: None })
     }
 
     /// Returns the reason that delivery is paused, as far as is known without evaluating a message: a filter
@@ -232,7 +232,7 @@ impl Chain {
     ///
     /// Never calls an extension. A filter that still has to be configured is assumed to be callable until a
     /// batch arrives.
-    pub fn standing(&self) -> Option<PauseReason> {
+    pub fn pause_reason(&self) -> Option<PauseReason> {
         if let Some(reason) = &self.ambiguous {
             return Some(reason.clone());
         }
@@ -240,31 +240,31 @@ impl Chain {
             return None;
         }
         let generation = self.extensions.generation();
-        let known = self.resolved.load_full().filter(|known| known.generation == generation);
-        let Some(resolved) = known else {
+        let cached = self.resolved.load_full().filter(|cached| cached.generation == generation);
+        let Some(resolved) = cached else {
             let mut filters = self.binding.filters.iter();
             let unavailable = filters.find_map(|filter| {
                 let (key, config) = self.locate(filter);
-                self.extensions.standing_of(&key, Kind::Filter, config.as_ref()).err()
+                self.extensions.check_key_available(&key, Kind::Filter, config.as_ref()).err()
             });
             return unavailable.map(PauseReason::from);
         };
         if let Some(unavailable) = resolved.filters.iter().find_map(|found| found.as_ref().err()) {
             return Some(unavailable.clone().into());
         }
-        if let Some(away) = resolved.away() {
-            return Some(PauseReason::away(away));
+        if let Some(hung) = resolved.hung_filter() {
+            return Some(PauseReason::hung(hung));
         }
-        let held_up = self.held_up.lock();
-        let (by, reason) = held_up.as_ref()?;
-        let is_same = resolved.filters.iter().flatten().any(|called| called.filter.id() == *by);
+        let last_pause = self.last_pause.lock();
+        let (filter_id, reason) = last_pause.as_ref()?;
+        let is_same = resolved.filters.iter().flatten().any(|called| called.filter.id() == *filter_id);
         is_same.then(|| reason.clone())
     }
 
     pub(crate) fn pin_at(self: &Arc<Self>, now: Instant) -> Pinned {
         let resolved = self.resolve(now);
         let paused = self.paused(&resolved, now);
-        Pinned { chain: Arc::clone(self), resolved, paused, left_alone: None }
+        Pinned { chain: Arc::clone(self), resolved, paused, skipped_filter: None }
     }
 
     fn locate(&self, filter: &FilterRef) -> (Key, Option<Value>) {
@@ -272,53 +272,53 @@ impl Chain {
     }
 
     /// Returns the cached filters if they are still current.
-    fn known(&self, generation: u64, now: Instant) -> Option<Arc<Resolved>> {
-        let known = self.resolved.load();
-        let known = known.as_ref().filter(|known| known.generation == generation)?;
-        known.expires.is_none_or(|expires| now < expires).then(|| Arc::clone(known))
+    fn cached(&self, generation: u64, now: Instant) -> Option<Arc<ResolvedFilters>> {
+        let cached = self.resolved.load();
+        let cached = cached.as_ref().filter(|cached| cached.generation == generation)?;
+        cached.expires.is_none_or(|expires| now < expires).then(|| Arc::clone(cached))
     }
 
-    fn resolve(&self, now: Instant) -> Arc<Resolved> {
+    fn resolve(&self, now: Instant) -> Arc<ResolvedFilters> {
         // Read the generation first, so that the next batch detects a concurrent change.
         let generation = self.extensions.generation();
-        if let Some(known) = self.known(generation, now) {
-            return known;
+        if let Some(cached) = self.cached(generation, now) {
+            return cached;
         }
-        let of = |filter: &FilterRef| {
+        let resolve_filter = |filter: &FilterRef| {
             let (key, config) = self.locate(filter);
-            let found = self.extensions.on_trial_of(&key, Kind::Filter, config.as_ref());
-            let beside = match key.scope {
-                Scope::Installed => self.shadows.beside(&key.class, config.as_ref()),
+            let found = self.extensions.configured_with_trial_by_key(&key, Kind::Filter, config.as_ref());
+            let shadow = match key.scope {
+                Scope::Installed => self.shadows.handle_for(&key.class, config.as_ref()),
                 Scope::Group(_) => None,
             };
-            found.map(|(filter, trial)| Called { filter, trial, beside })
+            found.map(|(filter, trial)| CallableFilter { filter, trial, shadow })
         };
         let filters: Vec<_> = match self.ambiguous {
-            None => self.binding.filters.iter().map(of).collect(),
+            None => self.binding.filters.iter().map(resolve_filter).collect(),
             Some(_) => Vec::new(),
         };
-        let refused = filters.iter().any(|found| matches!(found, Err(Unavailable::Refused { .. })));
-        let components =
+        let has_config_error = filters.iter().any(|found| matches!(found, Err(Unavailable::Rejected { .. })));
+        let all_components =
             filters.iter().flatten().all(|called| called.versions().all(|one| one.is_component()));
         let versions = self.binding.filters.iter().zip(&filters).map(|(filter, found)| FilterVersion {
             class: filter.class.clone(),
             identity: found.as_ref().ok().map(|called| Arc::clone(called.filter.identity())),
         });
-        let resolved = Arc::new(Resolved {
+        let resolved = Arc::new(ResolvedFilters {
             generation,
             versions: versions.collect(),
-            reads: union(filters.iter().flatten().flat_map(Called::reads)),
-            components,
+            reads: union(filters.iter().flatten().flat_map(CallableFilter::reads)),
+            all_components,
             filters,
-            expires: refused.then(|| now + UNAVAILABLE_PAUSE),
+            expires: has_config_error.then(|| now + UNAVAILABLE_RETRY_DELAY),
         });
         self.resolved.store(Some(Arc::clone(&resolved)));
         resolved
     }
 
-    fn paused(&self, resolved: &Resolved, now: Instant) -> Option<Paused> {
+    fn paused(&self, resolved: &ResolvedFilters, now: Instant) -> Option<Paused> {
         if let Some(reason) = &self.ambiguous {
-            return Some(Paused { reason: reason.clone(), retry_after: UNAVAILABLE_PAUSE });
+            return Some(Paused { reason: reason.clone(), retry_after: UNAVAILABLE_RETRY_DELAY });
         }
         if self.on_failure() == OnFailure::Deliver {
             return None;
@@ -327,28 +327,28 @@ impl Chain {
         if let Some(unavailable) = unavailable {
             return Some(Paused::unavailable(unavailable.clone()));
         }
-        if let Some(away) = resolved.away() {
-            return Some(Paused::does_not_come_back(away));
+        if let Some(hung) = resolved.hung_filter() {
+            return Some(Paused::hung(hung));
         }
         let filters = resolved.filters.iter().flatten().zip(&self.breakers);
-        filters.into_iter().find_map(|(Called { filter, .. }, breaker)| {
-            let (retry_after, broke) = breaker.resting(filter.id(), now)?;
-            Some(Paused::breaks_on_everything(filter.class(), broke, retry_after))
+        filters.into_iter().find_map(|(CallableFilter { filter, .. }, breaker)| {
+            let (retry_after, cause) = breaker.remaining_backoff(filter.id(), now)?;
+            Some(Paused::circuit_open(filter.class(), cause, retry_after))
         })
     }
 }
 
-impl Resolved {
+impl ResolvedFilters {
     /// Returns a filter that is disabled because too many of its calls hang.
-    fn away(&self) -> Option<&Arc<Configured>> {
+    fn hung_filter(&self) -> Option<&Arc<ConfiguredExtension>> {
         let mut filters = self.filters.iter().flatten().map(|called| &called.filter);
-        filters.find(|filter| filter.is_given_up(MAX_CALLS_AWAY))
+        filters.find(|filter| filter.exceeds_hung_limit(MAX_HUNG_CALLS))
     }
 }
 
-impl Called {
+impl CallableFilter {
     /// Returns this version, then the last good version that serves as its fallback during a trial.
-    fn versions(&self) -> impl Iterator<Item = &Arc<Configured>> {
+    fn versions(&self) -> impl Iterator<Item = &Arc<ConfiguredExtension>> {
         let last_good = self.trial.as_ref().and_then(Trial::last_good);
         std::iter::once(&self.filter).chain(last_good)
     }
@@ -369,7 +369,7 @@ impl Pinned {
     /// Returns an empty view with the fields that the filters read, in the layout that suits them.
     pub fn view<'a>(&self) -> Messages<'a> {
         let fields = Arc::clone(&self.resolved.reads);
-        if self.resolved.components { Messages::for_components(fields) } else { Messages::new(fields) }
+        if self.resolved.all_components { Messages::for_components(fields) } else { Messages::new(fields) }
     }
 
     /// Returns the filters and their pinned versions, in order.
@@ -394,62 +394,62 @@ impl Pinned {
     }
 
     /// Records that filter `filter_id` paused a batch, and returns the paused evaluation.
-    pub(crate) fn held_up(&self, by: u64, paused: Paused) -> Judgement {
-        self.note(by, paused.reason.clone());
-        Judgement::Paused(paused)
+    pub(crate) fn pause_on(&self, filter_id: u64, paused: Paused) -> Evaluation {
+        self.record_pause(filter_id, paused.reason.clone());
+        Evaluation::Paused(paused)
     }
 
-    fn note(&self, by: u64, reason: PauseReason) {
-        *self.chain.held_up.lock() = Some((by, reason));
-        self.chain.is_held_up.store(true, Ordering::Relaxed);
+    fn record_pause(&self, filter_id: u64, reason: PauseReason) {
+        *self.chain.last_pause.lock() = Some((filter_id, reason));
+        self.chain.has_last_pause.store(true, Ordering::Relaxed);
     }
 
     /// Records that a batch was evaluated.
-    pub(crate) fn went_on(&self) {
-        if self.chain.is_held_up.load(Ordering::Relaxed) {
-            *self.chain.held_up.lock() = None;
-            self.chain.is_held_up.store(false, Ordering::Relaxed);
+    pub(crate) fn clear_pause(&self) {
+        if self.chain.has_last_pause.load(Ordering::Relaxed) {
+            *self.chain.last_pause.lock() = None;
+            self.chain.has_last_pause.store(false, Ordering::Relaxed);
         }
     }
 
     /// Skips a filter ([`Configured::id`]). With the `deliver` policy, messages pass it without evaluation.
     #[must_use]
     pub fn without(self, filter: Option<u64>) -> Self {
-        Self { left_alone: filter, ..self }
+        Self { skipped_filter: filter, ..self }
     }
 
     /// Returns whether the chain uses this filter ([`Configured::id`]).
-    pub fn judges_by(&self, filter: u64) -> bool {
+    pub fn uses_filter(&self, filter: u64) -> bool {
         self.resolved.filters.iter().flatten().any(|called| called.filter.id() == filter)
     }
 
-    pub(crate) fn is_left_alone(&self, filter: &Configured) -> bool {
-        self.left_alone == Some(filter.id()) || filter.is_given_up(MAX_CALLS_AWAY)
+    pub(crate) fn is_disabled(&self, filter: &ConfiguredExtension) -> bool {
+        self.skipped_filter == Some(filter.id()) || filter.exceeds_hung_limit(MAX_HUNG_CALLS)
     }
 
     /// Records that a call of this filter hangs. Returns the reason for status reports.
-    pub fn is_held_up(&self, filter: &Configured) -> PauseReason {
-        let reason = PauseReason::away(filter);
-        self.note(filter.id(), reason.clone());
+    pub fn record_hang(&self, filter: &ConfiguredExtension) -> PauseReason {
+        let reason = PauseReason::hung(filter);
+        self.record_pause(filter.id(), reason.clone());
         reason
     }
 
     /// Clears the state set by [`record_hang`](Self::record_hang) once the call has returned. The hang may
     /// have been recorded just after the return.
-    pub fn is_back(&self, filter: &Configured) {
-        let mut held_up = self.chain.held_up.lock();
-        if matches!(&*held_up, Some((by, PauseReason::Away { .. })) if *by == filter.id()) {
-            *held_up = None;
-            self.chain.is_held_up.store(false, Ordering::Relaxed);
+    pub fn clear_hang(&self, filter: &ConfiguredExtension) {
+        let mut last_pause = self.chain.last_pause.lock();
+        if matches!(&*last_pause, Some((filter_id, PauseReason::Hung { .. })) if *filter_id == filter.id()) {
+            *last_pause = None;
+            self.chain.has_last_pause.store(false, Ordering::Relaxed);
         }
     }
 
     /// Records that the caller stopped waiting for a batch in this filter. Until [that batch
     /// ends](Self::release_abandoned), the filter must get no further batch from this chain, which may
     /// evaluate several concurrently. Returns the pause to report.
-    pub fn abandon(&self, filter: &Configured) -> Paused {
-        self.chain.away.lock().push(filter.id());
-        let paused = Paused::does_not_come_back(filter);
+    pub fn abandon(&self, filter: &ConfiguredExtension) -> Paused {
+        self.chain.abandoned.lock().push(filter.id());
+        let paused = Paused::hung(filter);
         match self.on_failure() {
             // Messages skip the filter from now on.
             OnFailure::Deliver => Paused { retry_after: Duration::ZERO, ..paused },
@@ -458,10 +458,10 @@ impl Pinned {
     }
 
     /// Records that an [abandoned](Self::abandon) batch has ended.
-    pub fn took_back(&self, filter: &Configured) {
-        let mut away = self.chain.away.lock();
-        if let Some(at) = away.iter().position(|id| *id == filter.id()) {
-            away.swap_remove(at);
+    pub fn release_abandoned(&self, filter: &ConfiguredExtension) {
+        let mut abandoned = self.chain.abandoned.lock();
+        if let Some(at) = abandoned.iter().position(|id| *id == filter.id()) {
+            abandoned.swap_remove(at);
         }
     }
 
@@ -470,88 +470,99 @@ impl Pinned {
     ///
     /// # Errors
     /// With other policies, the reason for the pause and the retry delay, for as long as the batch runs.
-    pub fn unless_away(self) -> Result<Self, Paused> {
-        let away = {
-            let away = self.chain.away.lock();
-            away.iter().find_map(|id| self.filter(*id).cloned())
+    pub fn check_abandoned(self) -> Result<Self, Paused> {
+        let abandoned = {
+            let abandoned = self.chain.abandoned.lock();
+            abandoned.iter().find_map(|id| self.filter(*id).cloned())
         };
-        match away {
+        match abandoned {
             None => Ok(self),
             Some(filter) if self.on_failure() == OnFailure::Deliver => Ok(self.without(Some(filter.id()))),
-            Some(filter) => Err(Paused::does_not_come_back(&filter)),
+            Some(filter) => Err(Paused::hung(&filter)),
         }
     }
 
     /// Finds a filter, or its last good version, by [`Configured::id`].
-    pub(crate) fn filter(&self, id: u64) -> Option<&Arc<Configured>> {
-        self.resolved.filters.iter().flatten().flat_map(Called::versions).find(|filter| filter.id() == id)
+    pub(crate) fn filter(&self, id: u64) -> Option<&Arc<ConfiguredExtension>> {
+        self.resolved
+            .filters
+            .iter()
+            .flatten()
+            .flat_map(CallableFilter::versions)
+            .find(|filter| filter.id() == id)
     }
 
     /// Fails the trial of a hung filter, if it is on trial.
-    pub(crate) fn hangs(&self, id: u64) {
+    pub(crate) fn fail_trial(&self, id: u64) {
         let called = self.resolved.filters.iter().flatten().find(|called| called.filter.id() == id);
         if let Some(trial) = called.and_then(|called| called.trial.as_ref()) {
-            trial.stays_away();
+            trial.report_hang();
         }
     }
 
     /// Returns the worst health among the filters that would be called now. A filter after the first may
     /// never be reached, so a single failure counts for less there.
-    pub(crate) fn standing(&self) -> Standing {
+    pub(crate) fn health(&self) -> FilterHealth {
         let now = Instant::now();
-        let standings = self.filters().enumerate().map(|(nth, (called, breaker))| {
-            let Ok(Called { filter, .. }) = called else { return Standing::Works };
-            if self.is_left_alone(filter) || breaker.resting(filter.id(), now).is_some() {
-                return Standing::Works;
+        let healths = self.filters().enumerate().map(|(index, (called, breaker))| {
+            let Ok(CallableFilter { filter, .. }) = called else { return FilterHealth::Healthy };
+            if self.is_disabled(filter) || breaker.remaining_backoff(filter.id(), now).is_some() {
+                return FilterHealth::Healthy;
             }
-            let has_broken = breaker.failures(filter.id()).is_some_and(|breaker| match nth {
-                0 => breaker.has_just_broken(filter.id()),
-                _ => breaker.has_rested(filter.id()),
+            let has_failed = breaker.failures(filter.id()).is_some_and(|breaker| match index {
+                0 => breaker.last_batch_failed(filter.id()),
+                _ => breaker.has_opened(filter.id()),
             });
-            match filter.has_worked() {
-                _ if has_broken => Standing::Broke,
+            match filter.has_verdict() {
+                _ if has_failed => FilterHealth::Failing,
                 // A single hung call may be caused by one message.
-                true if filter.calls_away() > 1 => Standing::Broke,
-                true => Standing::Works,
-                false if filter.is_held_up() || filter.only_broke() > 0 => Standing::Broke,
-                false if nth > 0 => Standing::Works,
-                false if filter.has_broken() => Standing::Broke,
-                false => Standing::New,
+                true if filter.hung_calls() > 1 => FilterHealth::Failing,
+                true => FilterHealth::Healthy,
+                false if filter.is_blocked() || filter.failures_without_verdict() > 0 => {
+                    FilterHealth::Failing
+                }
+                false if index > 0 => FilterHealth::Healthy,
+                false if filter.has_failed() => FilterHealth::Failing,
+                false => FilterHealth::Unproven,
             }
         });
-        standings.max().unwrap_or(Standing::Works)
+        healths.max().unwrap_or(FilterHealth::Healthy)
     }
 
     /// Returns whether a filter may fail on every message or block a batch for a long time.
-    pub fn is_in_doubt(&self) -> bool {
-        self.standing() != Standing::Works
+    pub fn is_suspect(&self) -> bool {
+        self.health() != FilterHealth::Healthy
     }
 
     /// Returns the class of a failing filter that is no longer active. Batches queued for it should go to its
     /// replacement instead.
-    pub(crate) fn replaced(&self) -> Option<&ClassName> {
+    pub(crate) fn replaced_class(&self) -> Option<&ClassName> {
         let then = &self.resolved;
         let is_bound = self.chain.is_bound();
         let has_changed = then.generation != self.chain.extensions.generation();
-        if (is_bound && !has_changed) || self.standing() != Standing::Broke {
+        if (is_bound && !has_changed) || self.health() != FilterHealth::Failing {
             return None;
         }
         if !is_bound {
             return then.versions.first().map(|first| &first.class);
         }
         let now = self.chain.resolve(Instant::now());
-        let id = |found: &Result<Called, Unavailable>| found.as_ref().ok().map(|called| called.filter.id());
+        let id = |found: &Result<CallableFilter, Unavailable>| {
+            found.as_ref().ok().map(|called| called.filter.id())
+        };
         let changed = then.filters.iter().zip(&now.filters).position(|(then, now)| id(then) != id(now))?;
         Some(&then.versions[changed].class)
     }
 
     /// Returns the topic and subscription, for logging.
-    pub(crate) fn about(&self) -> &About {
-        &self.chain.about
+    pub(crate) fn log_context(&self) -> &LogContext {
+        &self.chain.log_context
     }
 
     /// Returns the filters in order, each with its circuit breaker.
-    pub(crate) fn filters(&self) -> impl Iterator<Item = (&Result<Called, Unavailable>, &SharedBreaker)> {
+    pub(crate) fn filters(
+        &self,
+    ) -> impl Iterator<Item = (&Result<CallableFilter, Unavailable>, &SharedBreaker)> {
         self.resolved.filters.iter().zip(&self.chain.breakers)
     }
 }

@@ -2,40 +2,46 @@
 
 use std::sync::Arc;
 
-use weir_extension::{Broke, BrokeKind, Field, Messages};
+use weir_extension::{CallFailure, CallFailureKind, Field, Messages};
 
 /// Cached column indexes of a filter's fields. Recomputed when a batch has a different field list.
-pub(crate) struct Column {
+pub(crate) struct ColumnMap {
     fields: Box<[Field]>,
     /// The field list that `indexes` was computed for. Retained so that its address cannot be reused.
-    batch: Option<Arc<[Field]>>,
-    found: Box<[usize]>,
+    batch_fields: Option<Arc<[Field]>>,
+    indexes: Box<[usize]>,
 }
 
 /// The columns of a batch that a filter reads.
 pub(crate) struct Columns<'c, 'm, 'a> {
     messages: &'m Messages<'a>,
-    found: &'c [usize],
+    indexes: &'c [usize],
 }
 
-impl Column {
+impl ColumnMap {
     pub(crate) fn new(fields: impl IntoIterator<Item = Field>) -> Self {
-        Self { fields: fields.into_iter().collect(), batch: None, found: Box::default() }
+        Self { fields: fields.into_iter().collect(), batch_fields: None, indexes: Box::default() }
     }
 
     /// Returns the filter's columns in this batch.
-    pub(crate) fn of<'m, 'a>(&mut self, messages: &'m Messages<'a>) -> Result<Columns<'_, 'm, 'a>, Broke> {
-        let known = self.batch.as_ref().is_some_and(|batch| Arc::ptr_eq(batch, messages.fields()));
-        if !known {
+    pub(crate) fn resolve<'m, 'a>(
+        &mut self,
+        messages: &'m Messages<'a>,
+    ) -> Result<Columns<'_, 'm, 'a>, CallFailure> {
+        let is_cached = self
+            .batch_fields
+            .as_ref()
+            .is_some_and(|batch_fields| Arc::ptr_eq(batch_fields, messages.fields()));
+        if !is_cached {
             let find = |field: &Field| {
-                let found = messages.fields().iter().position(|other| other == field);
+                let index = messages.fields().iter().position(|other| other == field);
                 let reason = || format!("the batch lacks the field {field:?}, which this filter reads");
-                found.ok_or_else(|| Broke { kind: BrokeKind::Error, reason: reason() })
+                index.ok_or_else(|| CallFailure { kind: CallFailureKind::Error, reason: reason() })
             };
-            self.found = self.fields.iter().map(find).collect::<Result<_, _>>()?;
-            self.batch = Some(Arc::clone(messages.fields()));
+            self.indexes = self.fields.iter().map(find).collect::<Result<_, _>>()?;
+            self.batch_fields = Some(Arc::clone(messages.fields()));
         }
-        Ok(Columns { messages, found: &self.found })
+        Ok(Columns { messages, indexes: &self.indexes })
     }
 }
 
@@ -44,6 +50,6 @@ impl<'m> Columns<'_, 'm, '_> {
     /// is absent.
     #[inline]
     pub(crate) fn text(&self, row: u32, field: usize) -> Option<&'m str> {
-        self.messages.text(row, self.found[field])
+        self.messages.text(row, self.indexes[field])
     }
 }

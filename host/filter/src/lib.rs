@@ -23,8 +23,8 @@ mod breaker;
 mod builtins;
 pub mod chain;
 mod column;
-pub mod groups;
-mod judge;
+mod evaluate;
+pub mod group_filters;
 mod pattern;
 pub mod shadow;
 pub mod sql92;
@@ -34,14 +34,14 @@ pub mod workers;
 pub use binding::{Binding, BindingError, FilterRef, OnFailure, Origin, Target};
 pub use bindings::{Bindings, usage_in};
 pub use builtins::builtins;
-pub use chain::{Chain, Failure, FilterVersion, Judgement, Outcome, PauseReason, Paused, Pinned};
-pub use groups::GroupFilters;
+pub use chain::{Chain, Evaluation, Failure, FilterVersion, Outcome, PauseReason, Paused, Pinned};
+pub use group_filters::GroupFilters;
 pub use pattern::literal;
-pub use shadow::{Asked, Diff, Difference, Place, Rehearsal, Shadows, Viewable};
+pub use shadow::{Diff, Difference, MessageLocation, ShadowBatch, ShadowReplay, Shadows, Viewable};
 pub use sql92::Sql92;
 pub use tag::TagExpression;
 pub use weir_extension::{
-    Broke, BrokeKind, ClassName, Courtesy, Domain, Extensions, Field, Identity, Messages, NameError,
-    NamespaceName, Offer, Row, Rows, SharedView, TopicName, Unavailable,
+    CallFailure, CallFailureKind, ClassName, CpuYielder, DeliveryContext, Domain, Field, Messages, NameError,
+    NamespaceName, Registry, Row, Rows, SharedView, TopicName, Unavailable, VersionIdentity,
 };
-pub use workers::{Held, Judging, Panicked, Worker, Workers};
+pub use workers::{EvaluationHandle, HungCall, Panicked, Worker, Workers};

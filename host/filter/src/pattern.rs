@@ -25,13 +25,13 @@ pub(crate) struct TopicPattern {
 
 impl TopicPattern {
     pub(crate) fn new(text: &str) -> Result<Self, BindingError> {
-        let refuse = |reason: String| {
+        let invalid = |reason: String| {
             let pattern = text.chars().take(200).collect();
             BindingError::BadPattern { pattern, reason }
         };
         if text.is_empty() || text.len() > MAX_PATTERN_BYTES {
             let len = text.len();
-            return Err(refuse(format!("it has {len} bytes; it must have 1 to {MAX_PATTERN_BYTES}")));
+            return Err(invalid(format!("it has {len} bytes; it must have 1 to {MAX_PATTERN_BYTES}")));
         }
         let bare = text.strip_prefix('^').unwrap_or(text);
         let (domain, expression) = match bare.split_once("://") {
@@ -40,7 +40,7 @@ impl TopicPattern {
             Some((other, _)) => {
                 let reason =
                     format!("its domain is {other:?}; expected persistent, non-persistent or no domain");
-                return Err(refuse(reason));
+                return Err(invalid(reason));
             }
             None => (None, text),
         };
@@ -51,11 +51,11 @@ impl TopicPattern {
         // Compile the bare expression first. The enclosing group would make `a)|(b` valid.
         let compiled = compile(expression).and_then(|_| compile(&format!(r"\A(?:{expression})\z")));
         // Keep only the last line. The others point into the pattern, which the error already quotes.
-        let in_a_line = |error: regex::Error| {
+        let last_line = |error: regex::Error| {
             let text = error.to_string();
             text.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
         };
-        let regex = compiled.map_err(|error| refuse(in_a_line(error)))?;
+        let regex = compiled.map_err(|error| invalid(last_line(error)))?;
         Ok(Self { text: text.to_owned(), domain, expression: expression.to_owned(), regex })
     }
 
@@ -71,7 +71,7 @@ impl TopicPattern {
 
     /// Returns whether both patterns have the same expression and overlapping domains.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        let apart = matches!((self.domain, other.domain), (Some(a), Some(b)) if a != b);
-        !apart && self.expression == other.expression
+        let disjoint = matches!((self.domain, other.domain), (Some(a), Some(b)) if a != b);
+        !disjoint && self.expression == other.expression
     }
 }

@@ -20,30 +20,32 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tracing::{error, warn};
 use weir_extension::clock::thread_cpu_time;
-use weir_extension::{Candidate, ClassName, Extensions, Field, Messages, aside};
+use weir_extension::{Candidate, ClassName, Field, Messages, Registry, in_shadow_mode};
 
-mod beside;
 mod comparison;
 mod costs;
-mod pace;
-mod rehearsal;
+mod cpu_throttle;
+mod evaluate;
+mod replay;
 #[cfg(test)]
 mod tests;
 
-pub use comparison::{Contender, Cost, Diff, Difference, Differing, FailureKind, Said};
-pub use rehearsal::Rehearsal;
+pub use comparison::{
+    ComparedVersion, Cost, Diff, Difference, FailureKind, FilterVerdict, VerdictDifference,
+};
+pub use replay::ShadowReplay;
 
-use beside::Asker;
 use comparison::Comparison;
-pub(crate) use pace::Pace;
+pub(crate) use cpu_throttle::CpuThrottle;
+use evaluate::CandidateEvaluator;
 
 use crate::workers::panic_text;
 
 /// Maximum number of batches queued for one candidate.
-const MAX_WAITING: usize = 64;
+const MAX_QUEUED_BATCHES: usize = 64;
 
 /// Maximum bytes of messages queued for one candidate. The first batch is admitted regardless of its size.
-const MAX_WAITING_BYTES: usize = 4 << 20;
+const MAX_QUEUED_BYTES: usize = 4 << 20;
 
 /// `nice` value of candidate threads, which gives them a third of the CPU share of other threads under load.
 /// At a lower priority, waiting for a CPU would cause missed wall-clock deadlines.
@@ -59,15 +61,15 @@ pub trait Viewable {
     ///
     /// # Errors
     /// If the messages cannot be decoded.
-    fn view(&self, fields: &Arc<[Field]>, judge: &mut dyn FnMut(&Messages<'_>)) -> Result<(), String>;
+    fn view(&self, fields: &Arc<[Field]>, evaluate: &mut dyn FnMut(&Messages<'_>)) -> Result<(), String>;
 
     /// Identifies the message in a row.
-    fn place(&self, row: u32) -> Place;
+    fn location(&self, row: u32) -> MessageLocation;
 }
 
 /// Identifies a message in reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct MessageLocation {
     /// The topic name, including the partition.
     pub topic: String,
     /// The subscription that the message was evaluated for, if any.
@@ -78,13 +80,13 @@ pub struct Place {
 
 /// The candidates that run in shadow mode, each compared with the active version of its class.
 pub struct Shadows {
-    extensions: Arc<Extensions>,
+    extensions: Arc<Registry>,
     /// CPU budget of all candidates together, in millionths of one CPU.
-    share: u32,
+    cpu_ppm: u32,
     /// By [`Candidate::id`]. Locked briefly for chain lookups and status queries.
     all: Mutex<HashMap<u64, Arc<Shadow>>>,
     /// Number of candidates that share the CPU budget.
-    active: Arc<AtomicUsize>,
+    running: Arc<AtomicUsize>,
 }
 
 /// One running shadow candidate.
@@ -93,93 +95,94 @@ pub(crate) struct Shadow {
     /// `None` once the shadow has ended. Locked briefly.
     queue: Mutex<Option<Sender<Job>>>,
     ended: AtomicBool,
-    waiting_bytes: AtomicUsize,
-    pace: Pace,
-    active: Arc<AtomicUsize>,
+    queued_bytes: AtomicUsize,
+    throttle: CpuThrottle,
+    running: Arc<AtomicUsize>,
     /// Messages that the active version evaluated and the candidate skipped to stay within its limits.
     skipped: AtomicU64,
     /// Locked once per batch by the shadow thread, and by status queries.
-    seen: Mutex<Comparison>,
+    comparison: Mutex<Comparison>,
 }
 
 /// A chain's handle to a filter's shadow candidate.
 #[derive(Clone)]
-pub(crate) struct Beside {
+pub(crate) struct ShadowHandle {
     shadow: Arc<Shadow>,
     /// The binding's own configuration.
     config: Option<Arc<Value>>,
 }
 
 /// The active filter's verdicts for one batch, to be offered to its candidate along with the messages.
-pub struct Asked {
-    beside: Beside,
-    said: Vec<(u32, Said)>,
+pub struct ShadowBatch {
+    handle: ShadowHandle,
+    verdicts: Vec<(u32, FilterVerdict)>,
     took: Duration,
 }
 
 /// A batch queued for a candidate.
 struct Job {
-    asked: Asked,
+    batch: ShadowBatch,
     messages: Arc<dyn Viewable + Send + Sync>,
 }
 
 impl Shadows {
     /// Creates the shadow runner for a registry's candidates. `cpu_ppm` is their combined CPU budget, in
     /// millionths of one CPU.
-    pub fn new(extensions: Arc<Extensions>, share: u32) -> Arc<Self> {
-        let shadows = Arc::new(Self { extensions, share, all: Mutex::default(), active: Arc::default() });
+    pub fn new(extensions: Arc<Registry>, cpu_ppm: u32) -> Arc<Self> {
+        let shadows = Arc::new(Self { extensions, cpu_ppm, all: Mutex::default(), running: Arc::default() });
         let this = Arc::downgrade(&shadows);
         shadows.extensions.on_change(move || {
             if let Some(shadows) = Weak::upgrade(&this) {
-                shadows.end_those_gone();
+                shadows.end_removed();
             }
         });
         shadows
     }
 
     /// Returns the registry that holds the candidates.
-    pub(crate) fn extensions(&self) -> &Arc<Extensions> {
+    pub(crate) fn extensions(&self) -> &Arc<Registry> {
         &self.extensions
     }
 
     /// Returns the combined CPU budget of all candidates, in millionths of one CPU.
-    pub fn share(&self) -> u32 {
-        self.share
+    pub fn cpu_ppm(&self) -> u32 {
+        self.cpu_ppm
     }
 
     /// Returns the comparison for a class's candidate, or `None` if it has no candidate.
     pub fn diff(&self, class: &ClassName) -> Option<Diff> {
         let candidate = self.extensions.candidate(class)?;
-        let in_force = self.extensions.info(class)?;
+        let active = self.extensions.info(class)?;
         let shadow = self.all.lock().get(&candidate.id()).cloned();
-        let in_force = Contender { version: in_force.version, sha256: in_force.sha256 };
+        let active = ComparedVersion { version: active.version, sha256: active.sha256 };
         Some(match shadow {
             Some(shadow) => {
                 // Hold the lock while reading the candidate's state, so that the state is consistent with the
                 // comparison.
-                let seen = shadow.seen.lock();
-                seen.clone().told(in_force, &candidate, shadow.skipped.load(Ordering::Relaxed))
+                let comparison = shadow.comparison.lock();
+                comparison.clone().into_diff(active, &candidate, shadow.skipped.load(Ordering::Relaxed))
             }
             // No message has been evaluated since the candidate was registered.
-            None => Comparison::default().told(in_force, &candidate, 0),
+            None => Comparison::default().into_diff(active, &candidate, 0),
         })
     }
 
     /// Returns the comparisons of all candidates.
     pub fn diffs(&self) -> Vec<Diff> {
-        let with_one = self.extensions.list().into_iter().filter(|extension| extension.candidate.is_some());
-        with_one.filter_map(|extension| self.diff(&extension.class)).collect()
+        let with_candidate =
+            self.extensions.list().into_iter().filter(|extension| extension.candidate.is_some());
+        with_candidate.filter_map(|extension| self.diff(&extension.class)).collect()
     }
 
     /// Returns a handle to a class's candidate, for a binding with the given configuration. The first call
     /// starts the candidate's thread.
-    pub(crate) fn beside(&self, class: &ClassName, config: Option<&Value>) -> Option<Beside> {
+    pub(crate) fn handle_for(&self, class: &ClassName, config: Option<&Value>) -> Option<ShadowHandle> {
         let candidate = self.extensions.candidate(class)?;
         if candidate.stopped().is_some() {
             return None;
         }
         let shadow = self.shadow(&candidate)?;
-        Some(Beside { shadow, config: config.cloned().map(Arc::new) })
+        Some(ShadowHandle { shadow, config: config.cloned().map(Arc::new) })
     }
 
     fn shadow(&self, candidate: &Arc<Candidate>) -> Option<Arc<Shadow>> {
@@ -187,7 +190,7 @@ impl Shadows {
         if let Some(shadow) = all.get(&candidate.id()) {
             return Some(Arc::clone(shadow));
         }
-        let shadow = match Shadow::start(Arc::clone(candidate), self.share, Arc::clone(&self.active)) {
+        let shadow = match Shadow::start(Arc::clone(candidate), self.cpu_ppm, Arc::clone(&self.running)) {
             Ok(shadow) => shadow,
             Err(error) => {
                 warn!(class = %candidate.class(), %error, "failed to start the shadow thread; the candidate evaluates no messages");
@@ -197,16 +200,16 @@ impl Shadows {
         all.insert(candidate.id(), Arc::clone(&shadow));
         drop(all);
         // The candidate may have been removed since the registry lookup.
-        self.end_those_gone();
+        self.end_removed();
         Some(shadow)
     }
 
-    fn end_those_gone(&self) {
-        let is_there = |candidate: &Candidate| {
+    fn end_removed(&self) {
+        let is_registered = |candidate: &Candidate| {
             self.extensions.candidate(candidate.class()).is_some_and(|now| now.id() == candidate.id())
         };
         self.all.lock().retain(|_, shadow| {
-            let stays = is_there(&shadow.candidate);
+            let stays = is_registered(&shadow.candidate);
             if !stays {
                 shadow.end();
             }
@@ -222,44 +225,48 @@ impl Drop for Shadows {
 }
 
 impl Shadow {
-    fn start(candidate: Arc<Candidate>, share: u32, active: Arc<AtomicUsize>) -> std::io::Result<Arc<Self>> {
-        let (queue, jobs) = bounded(MAX_WAITING);
+    fn start(
+        candidate: Arc<Candidate>,
+        cpu_ppm: u32,
+        running: Arc<AtomicUsize>,
+    ) -> std::io::Result<Arc<Self>> {
+        let (queue, jobs) = bounded(MAX_QUEUED_BATCHES);
         let shadow = Arc::new(Self {
             candidate,
             queue: Mutex::new(Some(queue)),
             ended: AtomicBool::new(false),
-            waiting_bytes: AtomicUsize::new(0),
-            pace: Pace::new(share),
-            active,
+            queued_bytes: AtomicUsize::new(0),
+            throttle: CpuThrottle::new(cpu_ppm),
+            running,
             skipped: AtomicU64::new(0),
-            seen: Mutex::default(),
+            comparison: Mutex::default(),
         });
         let this = Arc::clone(&shadow);
         let thread = std::thread::Builder::new().name("weir-shadow".to_owned());
-        thread.spawn(move || aside(|| this.work(&jobs)))?;
-        shadow.active.fetch_add(1, Ordering::Relaxed);
+        thread.spawn(move || in_shadow_mode(|| this.work(&jobs)))?;
+        shadow.running.fetch_add(1, Ordering::Relaxed);
         Ok(shadow)
     }
 
     /// Stops evaluation and discards the queued batches.
     fn end(&self) {
         if !self.ended.swap(true, Ordering::Relaxed) {
-            self.active.fetch_sub(1, Ordering::Relaxed);
+            self.running.fetch_sub(1, Ordering::Relaxed);
         }
         *self.queue.lock() = None;
     }
 
     /// Returns whether another batch can be queued. If not, counts its messages as skipped.
-    fn has_room(&self, messages: usize) -> bool {
+    fn has_capacity(&self, messages: usize) -> bool {
         if self.ended.load(Ordering::Relaxed) {
             return false;
         }
-        let waiting = self.waiting_bytes.load(Ordering::Relaxed);
-        let room = waiting < MAX_WAITING_BYTES && !self.pace.is_spent();
-        if !room {
+        let waiting = self.queued_bytes.load(Ordering::Relaxed);
+        let has_capacity = waiting < MAX_QUEUED_BYTES && !self.throttle.is_exhausted();
+        if !has_capacity {
             self.skip(messages);
         }
-        room
+        has_capacity
     }
 
     fn skip(&self, messages: usize) {
@@ -267,16 +274,16 @@ impl Shadow {
     }
 
     /// Queues a batch, or skips it if the queue is full.
-    fn take(&self, asked: Asked, messages: Arc<dyn Viewable + Send + Sync>) {
-        let (bytes, count) = (messages.bytes(), asked.said.len());
-        self.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
+    fn enqueue(&self, batch: ShadowBatch, messages: Arc<dyn Viewable + Send + Sync>) {
+        let (bytes, count) = (messages.bytes(), batch.verdicts.len());
+        self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
         let queue = self.queue.lock();
-        let taken = queue.as_ref().map(|queue| queue.try_send(Job { asked, messages }).is_ok());
+        let queued = queue.as_ref().map(|queue| queue.try_send(Job { batch, messages }).is_ok());
         drop(queue);
-        if taken != Some(true) {
-            self.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        if queued != Some(true) {
+            self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
-        if taken == Some(false) {
+        if queued == Some(false) {
             self.skip(count);
         }
     }
@@ -286,20 +293,21 @@ impl Shadow {
         if let Err(error) = rustix::process::setpriority_process(None, NICE) {
             warn!(class = %self.candidate.class(), %error, "failed to lower the priority of the shadow thread");
         }
-        let mut asker = Asker::new(Arc::clone(&self.candidate));
-        while let Ok(Job { asked, messages }) = jobs.recv() {
+        let mut evaluator = CandidateEvaluator::new(Arc::clone(&self.candidate));
+        while let Ok(Job { batch: asked, messages }) = jobs.recv() {
             if self.ended.load(Ordering::Relaxed) {
                 return;
             }
-            let began = thread_cpu_time();
+            let start = thread_cpu_time();
             // Shadow results do not affect delivery, so partial state after a panic is harmless.
-            let judged = catch_unwind(AssertUnwindSafe(|| self.judge(&mut asker, &asked, &*messages)));
-            if let Err(panic) = judged {
+            let result = catch_unwind(AssertUnwindSafe(|| self.evaluate(&mut evaluator, &asked, &*messages)));
+            if let Err(panic) = result {
                 error!(class = %self.candidate.class(), panic = panic_text(&*panic), "shadow thread panicked");
                 self.candidate.stop(format!("evaluation panicked: {}", panic_text(&*panic)));
             }
-            self.waiting_bytes.fetch_sub(messages.bytes(), Ordering::Relaxed);
-            self.pace.spend(thread_cpu_time().saturating_sub(began), self.active.load(Ordering::Relaxed));
+            self.queued_bytes.fetch_sub(messages.bytes(), Ordering::Relaxed);
+            self.throttle
+                .spend(thread_cpu_time().saturating_sub(start), self.running.load(Ordering::Relaxed));
             if let Some(reason) = self.candidate.stopped() {
                 let (class, version) = (self.candidate.class(), self.candidate.version());
                 warn!(%class, version, reason, "candidate stopped; the active version is unaffected");
@@ -309,44 +317,44 @@ impl Shadow {
         }
     }
 
-    fn judge(&self, asker: &mut Asker, asked: &Asked, messages: &dyn Viewable) {
-        let rows: Vec<u32> = asked.said.iter().map(|(row, _)| *row).collect();
-        let answered = asker.ask(asked.beside.config.as_deref(), messages, &rows);
-        let mut seen = self.seen.lock();
-        seen.cost(asked.said.len(), asked.took, answered.took);
-        for ((row, said), answer) in asked.said.iter().zip(&answered.answers) {
+    fn evaluate(&self, evaluator: &mut CandidateEvaluator, batch: &ShadowBatch, messages: &dyn Viewable) {
+        let rows: Vec<u32> = batch.verdicts.iter().map(|(row, _)| *row).collect();
+        let evaluated = evaluator.evaluate(batch.handle.config.as_deref(), messages, &rows);
+        let mut comparison = self.comparison.lock();
+        comparison.record_cost(batch.verdicts.len(), batch.took, evaluated.took);
+        for ((row, verdict), answer) in batch.verdicts.iter().zip(&evaluated.results) {
             // The comparison retains the latest differences for status queries.
-            let _kept = seen.compare(*said, answer, || messages.place(*row));
+            let _difference = comparison.compare(*verdict, answer, || messages.location(*row));
         }
-        asker.stop_if_due();
+        evaluator.stop_if_due();
     }
 }
 
-impl Beside {
+impl ShadowHandle {
     /// Records the active filter's verdicts, if the candidate has capacity for the batch.
-    pub(crate) fn asked(
+    pub(crate) fn record(
         &self,
-        said: impl ExactSizeIterator<Item = (u32, Option<Said>)>,
+        verdicts: impl ExactSizeIterator<Item = (u32, Option<FilterVerdict>)>,
         took: Duration,
-    ) -> Option<Asked> {
-        if !self.shadow.has_room(said.len()) {
+    ) -> Option<ShadowBatch> {
+        if !self.shadow.has_capacity(verdicts.len()) {
             return None;
         }
         // A message that was not evaluated has no verdict.
-        let said = said.filter_map(|(row, said)| Some((row, said?))).collect();
-        Some(Asked { beside: self.clone(), said, took })
+        let verdicts = verdicts.filter_map(|(row, verdicts)| Some((row, verdicts?))).collect();
+        Some(ShadowBatch { handle: self.clone(), verdicts, took })
     }
 }
 
-impl Asked {
+impl ShadowBatch {
     /// Drops the verdicts from row `end` onwards.
     pub(crate) fn end_at(&mut self, end: u32) {
-        self.said.retain(|(row, _)| *row < end);
+        self.verdicts.retain(|(row, _)| *row < end);
     }
 
     /// Queues the messages for the candidate without blocking.
     pub fn offer(self, messages: &Arc<dyn Viewable + Send + Sync>) {
-        let shadow = Arc::clone(&self.beside.shadow);
-        shadow.take(self, Arc::clone(messages));
+        let shadow = Arc::clone(&self.handle.shadow);
+        shadow.enqueue(self, Arc::clone(messages));
     }
 }

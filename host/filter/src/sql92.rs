@@ -28,9 +28,9 @@ mod vectors;
 
 use std::sync::Arc;
 
-use weir_extension::{Broke, Field, MessageFilter, Messages, Verdict};
+use weir_extension::{CallFailure, Field, MessageFilter, Messages, Verdict};
 
-use crate::column::Column;
+use crate::column::ColumnMap;
 use expression::Expression;
 
 /// Maximum length of an expression, in bytes.
@@ -47,7 +47,7 @@ pub const MAX_PROPERTIES: usize = 256;
 pub struct Sql92 {
     expression: Expression,
     properties: Box<[Arc<str>]>,
-    passed_over: Option<Sql92Error>,
+    trailing_input: Option<Sql92Error>,
 }
 
 /// Reason that an expression is invalid.
@@ -91,18 +91,19 @@ impl Sql92 {
         if text.len() > MAX_SQL92_EXPRESSION {
             return Err(Sql92Error::TooLong { length: text.len() });
         }
-        let told = |error: parser::SyntaxError| Sql92Error::At {
+        let to_error = |error: parser::SyntaxError| Sql92Error::At {
             position: text[..error.at].chars().count() + 1,
             reason: error.reason,
         };
-        let parser::Whole { expression, properties, passed_over } = parser::parse(text).map_err(told)?;
-        Ok(Self { expression, properties: properties.into(), passed_over: passed_over.map(told) })
+        let parser::ParsedExpression { expression, properties, trailing_input: passed_over } =
+            parser::parse(text).map_err(to_error)?;
+        Ok(Self { expression, properties: properties.into(), trailing_input: passed_over.map(to_error) })
     }
 
     /// Returns an error for trailing tokens after the expression, if there are any. RocketMQ ignores them,
     /// and stricter callers report this error.
-    pub fn passed_over(&self) -> Option<&Sql92Error> {
-        self.passed_over.as_ref()
+    pub fn trailing_input(&self) -> Option<&Sql92Error> {
+        self.trailing_input.as_ref()
     }
 
     /// Returns the distinct properties in the expression. [`matches`](Self::matches) requests them by their
@@ -114,7 +115,7 @@ impl Sql92 {
     /// Returns a property and the value that it must have in every matching message, if there is such a pair.
     /// A caller can check it first and skip evaluation for all other messages.
     pub fn required(&self) -> Option<(&str, &str)> {
-        self.expression.required().map(|(place, text)| (&*self.properties[place], text))
+        self.expression.required().map(|(index, text)| (&*self.properties[index], text))
     }
 
     /// Returns whether a message matches. `property` returns the message's value for a property index, if
@@ -137,24 +138,24 @@ impl Sql92 {
 /// The `weir.Sql92` filter.
 pub(crate) struct Sql92Filter {
     expression: Arc<Sql92>,
-    column: Column,
+    column: ColumnMap,
 }
 
 impl Sql92Filter {
     pub(crate) fn new(expression: Arc<Sql92>) -> Self {
-        let column = Column::new(expression.properties().iter().cloned().map(Field::Property));
+        let column = ColumnMap::new(expression.properties().iter().cloned().map(Field::Property));
         Self { expression, column }
     }
 }
 
 impl MessageFilter for Sql92Filter {
-    fn judge(
+    fn evaluate(
         &mut self,
         messages: &Messages<'_>,
         rows: &[u32],
         verdicts: &mut Vec<Verdict>,
-    ) -> Result<(), Broke> {
-        let columns = self.column.of(messages)?;
+    ) -> Result<(), CallFailure> {
+        let columns = self.column.resolve(messages)?;
         let expression = &*self.expression;
         verdicts.extend(rows.iter().map(|row| {
             match expression.matches(|property| columns.text(*row, property)) {

@@ -7,9 +7,9 @@
 
 use std::sync::Arc;
 
-use weir_extension::{Broke, Field, MessageFilter, Messages, Verdict};
+use weir_extension::{CallFailure, Field, MessageFilter, Messages, Verdict};
 
-use crate::column::Column;
+use crate::column::ColumnMap;
 
 /// Maximum length of an expression, in bytes.
 pub const MAX_TAG_EXPRESSION: usize = 64 * 1024;
@@ -71,7 +71,7 @@ impl TagExpression {
     }
 
     /// Returns the tag if the expression has exactly one.
-    pub fn only(&self) -> Option<&str> {
+    pub fn single_tag(&self) -> Option<&str> {
         match self.tags.as_deref() {
             Some([(_, tag)]) => Some(tag),
             _ => None,
@@ -114,23 +114,23 @@ pub fn tag_hash(tag: &str) -> i32 {
 /// The `weir.Tag` filter, which matches one property against a tag expression.
 pub(crate) struct TagFilter {
     expression: Arc<TagExpression>,
-    column: Column,
+    column: ColumnMap,
 }
 
 impl TagFilter {
     pub(crate) fn new(expression: Arc<TagExpression>, property: &Arc<str>) -> Self {
-        Self { expression, column: Column::new([Field::Property(Arc::clone(property))]) }
+        Self { expression, column: ColumnMap::new([Field::Property(Arc::clone(property))]) }
     }
 }
 
 impl MessageFilter for TagFilter {
-    fn judge(
+    fn evaluate(
         &mut self,
         messages: &Messages<'_>,
         rows: &[u32],
         verdicts: &mut Vec<Verdict>,
-    ) -> Result<(), Broke> {
-        let columns = self.column.of(messages)?;
+    ) -> Result<(), CallFailure> {
+        let columns = self.column.resolve(messages)?;
         let expression = &*self.expression;
         verdicts.extend(rows.iter().map(|row| match expression.matches(columns.text(*row, 0)) {
             true => Verdict::Accept,

@@ -11,7 +11,7 @@
 //! also offered to the spare one, so that a message of a quiet topic does not wait for a time slice to end.
 
 mod queue;
-mod seat;
+mod watchdog_slot;
 mod worker;
 
 use std::any::Any;
@@ -25,10 +25,10 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::chain::{Pinned, Standing};
+use crate::chain::{FilterHealth, Pinned};
 use queue::Queue;
-pub use seat::{Held, Judging};
-use seat::{Seat, Watched};
+pub use watchdog_slot::{EvaluationHandle, HungCall};
+use watchdog_slot::{WatchdogSlot, WatchedJob};
 pub use worker::Worker;
 
 /// Number of queued batches per thread, beyond which callers wait for a permit.
@@ -39,25 +39,25 @@ const MAX_OFFERED: usize = 256;
 
 /// How long one extension call may run or block before it counts as hung. Components are stopped at their
 /// deadline instead.
-const HELD_AFTER: Duration = Duration::from_secs(10);
+const HANG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// If jobs are queued, a blocked thread is replaced early, after the hang timeout divided by this.
-const SOONER: u32 = 5;
+const EARLY_REPLACEMENT_DIVISOR: u32 = 5;
 /// Early replacement stops at this many blocked threads, because the filter to disable is not yet known.
-const MAX_HELD_SOONER: usize = 4;
+const MAX_EARLY_REPLACEMENTS: usize = 4;
 
 /// Maximum number of blocked threads per lane that get a replacement. Beyond this the lane shrinks.
-const MAX_HELD: usize = 16;
+const MAX_BLOCKED_THREADS: usize = 16;
 
 /// Idle time after which a thread drops the instances of unloaded versions.
-const IDLE: Duration = Duration::from_secs(1);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Job {
     work: Box<dyn FnOnce(&mut Worker) + Send>,
     /// Set if the caller must be notified when a filter hangs.
-    watched: Option<Watched>,
+    watched: Option<WatchedJob>,
     /// The job's queue permit, held until it finishes.
-    place: Option<OwnedSemaphorePermit>,
+    permit: Option<OwnedSemaphorePermit>,
     /// Counts the job as a scan until it finishes.
     scan: Option<Arc<()>>,
 }
@@ -65,29 +65,34 @@ struct Job {
 /// A set of threads that share a queue.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Lane {
-    Of(Standing),
+    ByHealth(FilterHealth),
     Spare,
 }
 
 impl Lane {
-    const WORKS: Self = Self::Of(Standing::Works);
-    const ALL: [Self; 4] = [Self::WORKS, Self::Spare, Self::Of(Standing::New), Self::Of(Standing::Broke)];
+    const HEALTHY: Self = Self::ByHealth(FilterHealth::Healthy);
+    const ALL: [Self; 4] = [
+        Self::HEALTHY,
+        Self::Spare,
+        Self::ByHealth(FilterHealth::Unproven),
+        Self::ByHealth(FilterHealth::Failing),
+    ];
 
     /// Returns the health of the filters that this lane runs.
-    fn standing(self) -> Standing {
+    fn health(self) -> FilterHealth {
         match self {
-            Self::Of(standing) => standing,
-            Self::Spare => Standing::Works,
+            Self::ByHealth(health) => health,
+            Self::Spare => FilterHealth::Healthy,
         }
     }
 }
 
 /// An item in a lane's queue.
-enum Next {
+enum QueueItem {
     Job(Job),
     /// A job that is in two queues. The first thread to reach it runs it.
     Offered(Arc<Mutex<Option<Job>>>),
-    End,
+    Shutdown,
 }
 
 /// The pool of filter worker threads. Dropping it waits for running jobs to finish, except on threads that an
@@ -95,12 +100,12 @@ enum Next {
 pub struct Workers {
     n_threads: usize,
     /// One permit per queued or running batch.
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// Each queued or running scan holds a clone.
     scans: Arc<()>,
     /// Indexed by [`Lane`].
-    threads: Arc<[Threads; 4]>,
-    watch: Option<JoinHandle<()>>,
+    threads: Arc<[LaneThreads; 4]>,
+    watchdog: Option<JoinHandle<()>>,
     /// Dropping it stops the watchdog.
     stop: Option<Sender<()>>,
 }
@@ -108,33 +113,33 @@ pub struct Workers {
 /// The queues of all lanes, bounded by the permits. Jobs for suspect filters hold no permit, but each has a
 /// waiting caller: one per subscription with such a filter, and one per RocketMQ pull.
 struct Queues {
-    by_standing: [Queue<Next>; 3],
-    spare: Queue<Next>,
+    by_health: [Queue<QueueItem>; 3],
+    spare: Queue<QueueItem>,
     /// Set while the pool is being dropped. Jobs are then no longer moved between lanes.
     closing: AtomicBool,
 }
 
 impl Queues {
-    fn of(&self, lane: Lane) -> &Queue<Next> {
+    fn for_lane(&self, lane: Lane) -> &Queue<QueueItem> {
         match lane {
-            Lane::Of(standing) => &self.by_standing[standing as usize],
+            Lane::ByHealth(health) => &self.by_health[health as usize],
             Lane::Spare => &self.spare,
         }
     }
 }
 
 /// The threads of one lane, with the state needed to replace blocked ones.
-struct Threads {
-    of: Lane,
+struct LaneThreads {
+    lane: Lane,
     queues: Arc<Queues>,
-    began: Instant,
-    held_after: Duration,
+    start: Instant,
+    hang_timeout: Duration,
     /// The regular threads, plus the blocked ones that were replaced.
     all: Mutex<Vec<Thread>>,
 }
 
 struct Thread {
-    seat: Arc<Seat>,
+    slot: Arc<WatchdogSlot>,
     handle: JoinHandle<()>,
     /// Disconnects when the thread exits.
     end: Receiver<()>,
@@ -146,8 +151,8 @@ struct Thread {
 pub struct Panicked(String);
 
 impl Panicked {
-    fn unless_told<T>(told: Result<Result<T, Self>, oneshot::error::RecvError>) -> Result<T, Self> {
-        told.unwrap_or_else(|_gone| Err(Self("the worker thread has exited".to_owned())))
+    fn flatten<T>(received: Result<Result<T, Self>, oneshot::error::RecvError>) -> Result<T, Self> {
+        received.unwrap_or_else(|_gone| Err(Self("the worker thread has exited".to_owned())))
     }
 }
 
@@ -164,39 +169,41 @@ impl Workers {
     /// # Panics
     /// If a thread cannot be spawned.
     pub fn new(n: usize) -> Self {
-        Self::held_after(n, HELD_AFTER)
+        Self::with_hang_timeout(n, HANG_TIMEOUT)
     }
 
     /// Like [`new`](Self::new), with a custom hang timeout. For tests of this crate's callers.
     #[doc(hidden)]
-    pub fn held_after(n: usize, held_after: Duration) -> Self {
+    pub fn with_hang_timeout(n: usize, with_hang_timeout: Duration) -> Self {
         let n = n.max(1);
-        let by_standing = std::array::from_fn(|_| Queue::new());
-        let queues = Arc::new(Queues { by_standing, spare: Queue::new(), closing: AtomicBool::new(false) });
-        let threads = Lane::ALL.map(|of| Threads {
-            of,
+        let by_health = std::array::from_fn(|_| Queue::new());
+        let queues = Arc::new(Queues { by_health, spare: Queue::new(), closing: AtomicBool::new(false) });
+        let threads = Lane::ALL.map(|lane| LaneThreads {
+            lane,
             queues: Arc::clone(&queues),
-            began: Instant::now(),
-            held_after,
+            start: Instant::now(),
+            hang_timeout: with_hang_timeout,
             all: Mutex::default(),
         });
-        for (these, n) in threads.iter().zip([n, 1, 1, 1]) {
-            let started: std::io::Result<Vec<Thread>> = (0..n).map(|_| these.start()).collect();
-            *these.all.lock() = started.expect("spawn a filter worker thread");
+        for (lane_threads, n) in threads.iter().zip([n, 1, 1, 1]) {
+            let started: std::io::Result<Vec<Thread>> = (0..n).map(|_| lane_threads.start()).collect();
+            *lane_threads.all.lock() = started.expect("spawn a filter worker thread");
         }
         let threads = Arc::new(threads);
         let (stop, stopped) = bounded(0);
         let watched = Arc::clone(&threads);
-        let watch = std::thread::Builder::new().name("weir-judge-watch".to_owned());
-        let watch = watch.spawn(move || {
-            while stopped.recv_timeout(held_after / (4 * SOONER)) == Err(RecvTimeoutError::Timeout) {
-                watched.iter().for_each(Threads::look_after);
+        let watchdog = std::thread::Builder::new().name("weir-judge-watch".to_owned());
+        let watchdog = watchdog.spawn(move || {
+            while stopped.recv_timeout(with_hang_timeout / (4 * EARLY_REPLACEMENT_DIVISOR))
+                == Err(RecvTimeoutError::Timeout)
+            {
+                watched.iter().for_each(LaneThreads::replace_blocked);
             }
         });
         // Hung jobs keep their permits, so allow for them.
-        let places = Arc::new(Semaphore::new(n * (1 + QUEUED_PER_THREAD) + MAX_HELD));
-        let watch = Some(watch.expect("spawn the watchdog thread"));
-        Self { n_threads: n, places, scans: Arc::default(), threads, watch, stop: Some(stop) }
+        let permits = Arc::new(Semaphore::new(n * (1 + QUEUED_PER_THREAD) + MAX_BLOCKED_THREADS));
+        let watchdog = Some(watchdog.expect("spawn the watchdog thread"));
+        Self { n_threads: n, permits, scans: Arc::default(), threads, watchdog, stop: Some(stop) }
     }
 
     /// Returns the number of regular threads, which run healthy filters.
@@ -205,8 +212,8 @@ impl Workers {
     }
 
     /// Returns the number of threads that extensions currently block, including replaced ones.
-    pub fn held(&self) -> usize {
-        self.threads.iter().map(Threads::held).sum()
+    pub fn n_blocked(&self) -> usize {
+        self.threads.iter().map(LaneThreads::n_blocked).sum()
     }
 
     /// Runs `work` on a worker thread and returns its result. Use one job per batch.
@@ -219,19 +226,19 @@ impl Workers {
         &self,
         work: impl FnOnce(&mut Worker) -> T + Send + 'static,
     ) -> Result<T, Panicked> {
-        let (tell, told) = oneshot::channel();
-        self.queue(work, tell, None, None).await;
-        Panicked::unless_told(told.await)
+        let (sender, receiver) = oneshot::channel();
+        self.queue(work, sender, None, None).await;
+        Panicked::flatten(receiver.await)
     }
 
     /// Like [`run`](Self::run), for a job that evaluates messages with `chain`. Returns a handle, and
     /// dropping it cancels the job if it has not started. A call into a native library cannot be interrupted,
     /// so the handle reports a hung call.
-    pub async fn judge<T: Send + 'static>(
+    pub async fn evaluate<T: Send + 'static>(
         &self,
         chain: &Pinned,
         work: impl FnOnce(&mut Worker) -> T + Send + 'static,
-    ) -> Judging<T> {
+    ) -> EvaluationHandle<T> {
         self.queue_watched(chain, work, None).await
     }
 
@@ -240,7 +247,7 @@ impl Workers {
         &self,
         chain: &Pinned,
         work: impl FnOnce(&mut Worker) -> T + Send + 'static,
-    ) -> Judging<T> {
+    ) -> EvaluationHandle<T> {
         self.queue_watched(chain, work, Some(Arc::clone(&self.scans))).await
     }
 
@@ -249,55 +256,55 @@ impl Workers {
         chain: &Pinned,
         work: impl FnOnce(&mut Worker) -> T + Send + 'static,
         scan: Option<Arc<()>>,
-    ) -> Judging<T> {
-        let (tell, told) = oneshot::channel();
-        let (watched, judging) = Watched::new(chain, told);
-        self.queue(work, tell, Some(watched), scan).await;
-        judging
+    ) -> EvaluationHandle<T> {
+        let (sender, receiver) = oneshot::channel();
+        let (watched, handle) = WatchedJob::new(chain, receiver);
+        self.queue(work, sender, Some(watched), scan).await;
+        handle
     }
 
     async fn queue<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Worker) -> T + Send + 'static,
-        tell: oneshot::Sender<Result<T, Panicked>>,
-        watched: Option<Watched>,
+        sender: oneshot::Sender<Result<T, Panicked>>,
+        watched: Option<WatchedJob>,
         scan: Option<Arc<()>>,
     ) {
-        let place = Arc::clone(&self.places).acquire_owned().await;
-        let place = place.expect("the semaphore is never closed");
+        let permit = Arc::clone(&self.permits).acquire_owned().await;
+        let permit = permit.expect("the semaphore is never closed");
         let work = Box::new(move |worker: &mut Worker| {
             let done = catch_unwind(AssertUnwindSafe(|| work(worker)));
             let done = done.map_err(|panic| {
                 let text = panic_text(&*panic);
                 tracing::error!(panic = text, "a filter job panicked; the worker continues");
                 // The panic may have left the instances in an inconsistent state.
-                worker.forget_instances();
+                worker.clear_instances();
                 Panicked(text)
             });
             // Mark the thread idle first, so that the caller never sees it as blocked.
-            worker.rest();
+            worker.finish_job();
             // The caller may no longer be waiting.
-            drop(tell.send(done));
+            drop(sender.send(done));
         });
         let queues = &self.threads[0].queues;
         let is_behind_scans = scan.is_none() && Arc::strong_count(&self.scans) > self.n_threads;
-        let job = Job { work, watched, place: Some(place), scan };
+        let job = Job { work, watched, permit: Some(permit), scan };
         let next = if is_behind_scans && queues.spare.len() < MAX_OFFERED {
             let offer = Arc::new(Mutex::new(Some(job)));
-            queues.spare.put(Next::Offered(Arc::clone(&offer)));
-            Next::Offered(offer)
+            queues.spare.put(QueueItem::Offered(Arc::clone(&offer)));
+            QueueItem::Offered(offer)
         } else {
-            Next::Job(job)
+            QueueItem::Job(job)
         };
-        queues.of(Lane::WORKS).put(next);
+        queues.for_lane(Lane::HEALTHY).put(next);
     }
 }
 
 impl Drop for Workers {
     fn drop(&mut self) {
         self.stop = None;
-        if let Some(watch) = self.watch.take()
-            && watch.join().is_err()
+        if let Some(watchdog) = self.watchdog.take()
+            && watchdog.join().is_err()
         {
             tracing::error!("the filter watchdog thread panicked");
         }
@@ -305,56 +312,59 @@ impl Drop for Workers {
         self.threads[0].queues.closing.store(true, Ordering::Relaxed);
         for threads in &*self.threads {
             let all: Vec<Thread> = threads.all.lock().drain(..).collect();
-            all.iter().for_each(|_| threads.queues.of(threads.of).put(Next::End));
+            all.iter().for_each(|_| threads.queues.for_lane(threads.lane).put(QueueItem::Shutdown));
             for thread in all {
                 // A job on this very thread may have held the last reference to the pool.
                 if thread.handle.thread().id() != this {
-                    thread.end_within(threads.held_after);
+                    thread.join_unless_blocked(threads.hang_timeout);
                 }
             }
         }
     }
 }
 
-impl Threads {
+impl LaneThreads {
     fn start(&self) -> std::io::Result<Thread> {
-        let seat = Arc::new(Seat::new(self.began));
+        let slot = Arc::new(WatchdogSlot::new(self.start));
         let (running, end) = bounded(0);
-        let (own, queues, of) = (self.of, Arc::clone(&self.queues), Arc::clone(&seat));
+        let (lane, queues, thread_slot) = (self.lane, Arc::clone(&self.queues), Arc::clone(&slot));
         let handle = std::thread::Builder::new().name("weir-judge".to_owned()).spawn(move || {
             let _running: Sender<()> = running;
-            of.attach();
-            work(own, &queues, &of);
+            thread_slot.attach();
+            work(lane, &queues, &thread_slot);
         })?;
-        Ok(Thread { seat, handle, end })
+        Ok(Thread { slot, handle, end })
     }
 
     /// Returns the number of threads that extensions block, including replaced ones.
-    fn held(&self) -> usize {
-        let long = self.held_after;
-        let is_held = |seat: &Seat| seat.is_held(if seat.is_replaced() { long / SOONER } else { long });
-        self.all.lock().iter().filter(|thread| is_held(&thread.seat)).count()
+    fn n_blocked(&self) -> usize {
+        let timeout = self.hang_timeout;
+        let is_blocked = |slot: &WatchdogSlot| {
+            slot.is_blocked(if slot.is_replaced() { timeout / EARLY_REPLACEMENT_DIVISOR } else { timeout })
+        };
+        self.all.lock().iter().filter(|thread| is_blocked(&thread.slot)).count()
     }
 
     /// Replaces blocked threads and notifies the callers that wait for them.
-    fn look_after(&self) {
+    fn replace_blocked(&self) {
         let mut all = self.all.lock();
-        all.retain(|thread| !(thread.seat.is_replaced() && thread.handle.is_finished()));
-        let mut held = all.iter().filter(|thread| thread.seat.is_replaced()).count();
+        all.retain(|thread| !(thread.slot.is_replaced() && thread.handle.is_finished()));
+        let mut n_blocked = all.iter().filter(|thread| thread.slot.is_replaced()).count();
         let mut started = Vec::new();
-        for Thread { seat, .. } in &*all {
+        for Thread { slot: seat, .. } in &*all {
             seat.sample();
-            let is_soon = !self.queues.of(self.of).is_empty() && held < MAX_HELD_SOONER;
-            let after = if is_soon { self.held_after / SOONER } else { self.held_after };
-            let is_news = seat.tell(self.held_after);
-            if seat.is_replaced() || !seat.is_held(after) {
+            let is_early = !self.queues.for_lane(self.lane).is_empty() && n_blocked < MAX_EARLY_REPLACEMENTS;
+            let after =
+                if is_early { self.hang_timeout / EARLY_REPLACEMENT_DIVISOR } else { self.hang_timeout };
+            let newly_reported = seat.report_hang(self.hang_timeout);
+            if seat.is_replaced() || !seat.is_blocked(after) {
                 continue;
             }
-            held += 1;
-            if held > MAX_HELD {
-                if is_news {
+            n_blocked += 1;
+            if n_blocked > MAX_BLOCKED_THREADS {
+                if newly_reported {
                     tracing::error!(
-                        held,
+                        n_blocked,
                         "too many filter workers are blocked by extensions; not starting a replacement"
                     );
                 }
@@ -364,7 +374,7 @@ impl Threads {
                 Ok(thread) => {
                     started.push(thread);
                     seat.replace(after);
-                    tracing::warn!(held, "started a replacement for a blocked filter worker");
+                    tracing::warn!(n_blocked, "started a replacement for a blocked filter worker");
                 }
                 Err(error) => {
                     tracing::error!(%error, "failed to start a replacement for a blocked filter worker")
@@ -377,14 +387,14 @@ impl Threads {
 
 impl Thread {
     /// Joins the thread, unless an extension blocks it.
-    fn end_within(self, held_after: Duration) {
+    fn join_unless_blocked(self, hang_timeout: Duration) {
         loop {
             // Use wall-clock time, because shutdown must also finish promptly on a busy machine.
-            if self.seat.held_for() >= held_after {
+            if self.slot.call_duration() >= hang_timeout {
                 tracing::error!("abandoning a filter worker that is blocked by an extension");
                 return;
             }
-            if self.end.recv_timeout(held_after / 8) != Err(RecvTimeoutError::Timeout) {
+            if self.end.recv_timeout(hang_timeout / 8) != Err(RecvTimeoutError::Timeout) {
                 break;
             }
         }
@@ -395,48 +405,52 @@ impl Thread {
 }
 
 /// Main loop of a worker thread. Moves a job to another lane if the health of its filters belongs there.
-fn work(own: Lane, queues: &Queues, seat: &Arc<Seat>) {
-    let (mut worker, jobs) = (Worker::on(seat), queues.of(own));
-    while !seat.is_replaced() {
-        let job = match jobs.take(IDLE) {
-            Some(Next::Job(job)) => job,
-            Some(Next::Offered(offer)) => match offer.lock().take() {
+fn work(lane: Lane, queues: &Queues, slot: &Arc<WatchdogSlot>) {
+    let (mut worker, jobs) = (Worker::with_slot(slot), queues.for_lane(lane));
+    while !slot.is_replaced() {
+        let job = match jobs.take(IDLE_TIMEOUT) {
+            Some(QueueItem::Job(job)) => job,
+            Some(QueueItem::Offered(offer)) => match offer.lock().take() {
                 Some(job) => job,
                 None => continue,
             },
-            Some(Next::End) => break,
+            Some(QueueItem::Shutdown) => break,
             None => {
-                seat.begin(None);
-                worker.forget_gone();
-                seat.rest();
+                slot.begin(None);
+                worker.evict_unloaded();
+                slot.finish();
                 continue;
             }
         };
-        if job.watched.as_ref().is_some_and(Watched::is_unwanted) {
+        if job.watched.as_ref().is_some_and(WatchedJob::is_cancelled) {
             continue;
         }
-        let standing = job.watched.as_ref().map_or(Standing::Works, Watched::standing);
-        if standing != own.standing() && !queues.closing.load(Ordering::Relaxed) {
+        let health = job.watched.as_ref().map_or(FilterHealth::Healthy, WatchedJob::health);
+        if health != lane.health() && !queues.closing.load(Ordering::Relaxed) {
             // Release the permit, so that the moved job does not block jobs of healthy filters.
-            queues.of(Lane::Of(standing)).put(Next::Job(Job { place: None, scan: None, ..job }));
+            queues.for_lane(Lane::ByHealth(health)).put(QueueItem::Job(Job {
+                permit: None,
+                scan: None,
+                ..job
+            }));
             continue;
         }
-        seat.begin(job.watched);
+        slot.begin(job.watched);
         // The job marks the thread idle before it sends its result.
         (job.work)(&mut worker);
-        drop((job.place, job.scan));
-        if own.standing() != Standing::Works && jobs.is_empty() {
+        drop((job.permit, job.scan));
+        if lane.health() != FilterHealth::Healthy && jobs.is_empty() {
             // Filters that proved healthy now run in another lane. Dropping their instances calls into
             // extensions, so the watchdog must see it.
-            seat.begin(None);
-            worker.forget_instances();
-            seat.rest();
+            slot.begin(None);
+            worker.clear_instances();
+            slot.finish();
         }
     }
     // Dropping the worker also calls into extensions.
-    seat.begin(None);
+    slot.begin(None);
     drop(worker);
-    seat.rest();
+    slot.finish();
 }
 
 /// Extracts the message from a panic payload.

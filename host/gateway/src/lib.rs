@@ -14,4 +14,4 @@ mod metrics;
 pub mod outbox;
 pub mod rocketmq;
 
-pub use metrics::{Counted, Metrics};
+pub use metrics::{GaugeGuard, Metrics};

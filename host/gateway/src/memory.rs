@@ -58,7 +58,7 @@ impl Memory {
 /// Memory budget with a per-connection limit and a total limit. Clones share it.
 #[derive(Clone)]
 pub struct Budget {
-    each: u32,
+    per_connection: u32,
     total: u32,
     free: Arc<Semaphore>,
     /// The number of connections that wait for `free`.
@@ -66,16 +66,21 @@ pub struct Budget {
 }
 
 impl Budget {
-    fn new(each: usize, total: usize) -> Self {
+    fn new(per_connection: usize, total: usize) -> Self {
         let total = permits(total, u32::MAX);
         let free = Arc::new(Semaphore::new(total as usize));
-        Self { each: permits(each, u32::MAX), total, free, waiters: watch::Sender::new(0) }
+        Self {
+            per_connection: permits(per_connection, u32::MAX),
+            total,
+            free,
+            waiters: watch::Sender::new(0),
+        }
     }
 
     /// Creates the share for a new connection.
     pub fn share(&self) -> Share {
-        let free = Arc::new(Semaphore::new(self.each as usize));
-        Share { budget: self.clone(), free, turn: Mutex::new(()) }
+        let free = Arc::new(Semaphore::new(self.per_connection as usize));
+        Share { budget: self.clone(), free, queue_lock: Mutex::new(()) }
     }
 
     /// Completes once [`STALL_TIMEOUT`] has passed and a connection is waiting for this budget.
@@ -92,7 +97,7 @@ pub struct Share {
     budget: Budget,
     free: Arc<Semaphore>,
     /// Allows only one task per connection to queue for the total, so that connections are served fairly.
-    turn: Mutex<()>,
+    queue_lock: Mutex<()>,
 }
 
 impl Share {
@@ -100,9 +105,9 @@ impl Share {
     /// frame can pass.
     pub async fn reserve(&self, bytes: usize) -> Reservation {
         const OPEN: &str = "the semaphore is never closed";
-        let _turn = self.turn.lock().await;
-        let Budget { each, total, free, waiters } = &self.budget;
-        let own = Arc::clone(&self.free).acquire_many_owned(permits(bytes, *each)).await.expect(OPEN);
+        let _queue_guard = self.queue_lock.lock().await;
+        let Budget { per_connection: each, total, free, waiters } = &self.budget;
+        let connection = Arc::clone(&self.free).acquire_many_owned(permits(bytes, *each)).await.expect(OPEN);
         let total = match Arc::clone(free).try_acquire_many_owned(permits(bytes, *total)) {
             Ok(total) => total,
             Err(_exhausted) => {
@@ -110,15 +115,15 @@ impl Share {
                 Arc::clone(free).acquire_many_owned(permits(bytes, *total)).await.expect(OPEN)
             }
         };
-        Reservation { own, total }
+        Reservation { connection, total }
     }
 
     /// Reserves the bytes if they are available immediately.
     pub fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
-        let Budget { each, total, free, .. } = &self.budget;
-        let own = Arc::clone(&self.free).try_acquire_many_owned(permits(bytes, *each)).ok()?;
+        let Budget { per_connection: each, total, free, .. } = &self.budget;
+        let connection = Arc::clone(&self.free).try_acquire_many_owned(permits(bytes, *each)).ok()?;
         let total = Arc::clone(free).try_acquire_many_owned(permits(bytes, *total)).ok()?;
-        Some(Reservation { own, total })
+        Some(Reservation { connection, total })
     }
 
     pub(crate) fn budget(&self) -> &Budget {
@@ -149,21 +154,21 @@ impl Drop for Waiter<'_> {
 /// Reserved bytes. Dropping it releases them.
 #[derive(Debug)]
 pub struct Reservation {
-    own: OwnedSemaphorePermit,
+    connection: OwnedSemaphorePermit,
     total: OwnedSemaphorePermit,
 }
 
 impl Reservation {
     /// Shrinks the reservation to `bytes` and releases the rest.
     pub fn shrink(&mut self, bytes: usize) {
-        for permit in [&mut self.own, &mut self.total] {
+        for permit in [&mut self.connection, &mut self.total] {
             drop(permit.split(permit.num_permits().saturating_sub(bytes)));
         }
     }
 
     /// Adds another reservation of the same share.
     pub fn merge(&mut self, other: Self) {
-        self.own.merge(other.own);
+        self.connection.merge(other.connection);
         self.total.merge(other.total);
     }
 }

@@ -23,9 +23,9 @@ pub struct Metrics {
 }
 
 /// Guard that increments a gauge and decrements it when dropped.
-pub struct Counted(Gauge);
+pub struct GaugeGuard(Gauge);
 
-impl Counted {
+impl GaugeGuard {
     /// Increments the gauge.
     pub fn new(gauge: &Gauge) -> Self {
         gauge.inc();
@@ -33,7 +33,7 @@ impl Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.0.dec();
     }

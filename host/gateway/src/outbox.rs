@@ -21,14 +21,14 @@ const WRITE_BUFFER: usize = 64 * 1024;
 
 /// An outbound frame: a head and, for a message, the entry, which is shared rather than copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outgoing {
+pub struct OutboundFrame {
     /// The first part of the frame.
     pub head: Bytes,
     /// The rest of the frame; often empty.
     pub body: Bytes,
 }
 
-impl From<Bytes> for Outgoing {
+impl From<Bytes> for OutboundFrame {
     fn from(head: Bytes) -> Self {
         Self { head, body: Bytes::new() }
     }
@@ -36,15 +36,15 @@ impl From<Bytes> for Outgoing {
 
 /// A queued frame with the resources that are released once it is written: its queue permits and, for a
 /// delivery, the broker's accounting guard.
-struct Queued<H> {
-    frame: Outgoing,
+struct QueuedFrame<H> {
+    frame: OutboundFrame,
     _permit: OwnedSemaphorePermit,
-    _held: Option<H>,
+    _guard: Option<H>,
 }
 
 /// The sending end of the queue. Cheap to clone. `H` is the guard that is dropped once a delivery is written.
 pub struct Outbox<H = ()> {
-    queue: mpsc::UnboundedSender<Queued<H>>,
+    queue: mpsc::UnboundedSender<QueuedFrame<H>>,
     // Bounds the queue: each queued frame holds one permit per byte.
     budget: Arc<Semaphore>,
     bound: u32,
@@ -58,9 +58,9 @@ impl<H> Clone for Outbox<H> {
 
 /// The writing end of the queue; see [`Writer::run`].
 pub struct Writer<H = ()> {
-    queue: mpsc::UnboundedReceiver<Queued<H>>,
+    queue: mpsc::UnboundedReceiver<QueuedFrame<H>>,
     budget: Arc<Semaphore>,
-    patience: Duration,
+    write_timeout: Duration,
     memory: Option<Memory>,
 }
 
@@ -71,11 +71,11 @@ pub struct Closed;
 
 /// Creates a queue of at most `bound` bytes. Each write to the peer must make progress within
 /// `write_timeout`.
-pub fn outbox<H>(bound: usize, patience: Duration) -> (Outbox<H>, Writer<H>) {
+pub fn outbox<H>(bound: usize, write_timeout: Duration) -> (Outbox<H>, Writer<H>) {
     let bound = u32::try_from(bound).unwrap_or(u32::MAX).max(1);
     let budget = Arc::new(Semaphore::new(bound as usize));
     let (sender, receiver) = mpsc::unbounded_channel();
-    let writer = Writer { queue: receiver, budget: Arc::clone(&budget), patience, memory: None };
+    let writer = Writer { queue: receiver, budget: Arc::clone(&budget), write_timeout, memory: None };
     (Outbox { queue: sender, budget, bound }, writer)
 }
 
@@ -84,7 +84,7 @@ impl<H> Outbox<H> {
     ///
     /// # Errors
     /// When the connection is closed.
-    pub async fn send(&self, frame: impl Into<Outgoing>) -> Result<(), Closed> {
+    pub async fn send(&self, frame: impl Into<OutboundFrame>) -> Result<(), Closed> {
         self.queue(frame.into(), None).await
     }
 
@@ -92,26 +92,24 @@ impl<H> Outbox<H> {
     ///
     /// # Errors
     /// When the connection is closed.
-    pub async fn deliver(&self, frame: Outgoing, held: H) -> Result<(), Closed> {
-        self.queue(frame, Some(held)).await
+    pub async fn deliver(&self, frame: OutboundFrame, guard: H) -> Result<(), Closed> {
+        self.queue(frame, Some(guard)).await
     }
 
-    async fn queue(&self, frame: Outgoing, held: Option<H>) -> Result<(), Closed> {
+    async fn queue(&self, frame: OutboundFrame, guard: Option<H>) -> Result<(), Closed> {
         let bytes = u32::try_from(frame.head.len() + frame.body.len()).unwrap_or(u32::MAX);
         let permit = Arc::clone(&self.budget)
             .acquire_many_owned(bytes.clamp(1, self.bound))
             .await
-            .map_err(|_closed_has_one_meaning| Closed)?;
-        self.queue
-            .send(Queued { frame, _permit: permit, _held: held })
-            .map_err(|_closed_has_one_meaning| Closed)
+            .map_err(|_closed| Closed)?;
+        self.queue.send(QueuedFrame { frame, _permit: permit, _guard: guard }).map_err(|_closed| Closed)
     }
 }
 
 impl<H> Writer<H> {
     /// Makes the writer disconnect a peer that stalls while other connections wait for `memory`.
     #[must_use]
-    pub fn yielding(mut self, memory: Memory) -> Self {
+    pub fn with_stall_detection(mut self, memory: Memory) -> Self {
         self.memory = Some(memory);
         self
     }
@@ -124,27 +122,27 @@ impl<H> Writer<H> {
     pub async fn run(mut self, mut socket: impl AsyncWrite + Unpin) -> io::Result<()> {
         // `BufWriter` is not used because it flushes its whole buffer in one call, which a slow peer may not
         // read within `write_timeout`.
-        let mut gathered = Vec::with_capacity(WRITE_BUFFER);
+        let mut buffer = Vec::with_capacity(WRITE_BUFFER);
         let memory = self.memory.take();
         while let Some(first) = self.queue.recv().await {
             let mut next = Some(first);
             while let Some(queued) = next {
                 for part in [&queued.frame.head, &queued.frame.body] {
-                    if gathered.len() + part.len() > WRITE_BUFFER {
-                        write(&mut socket, &gathered, self.patience, memory.as_ref()).await?;
-                        gathered.clear();
+                    if buffer.len() + part.len() > WRITE_BUFFER {
+                        write(&mut socket, &buffer, self.write_timeout, memory.as_ref()).await?;
+                        buffer.clear();
                     }
                     if part.len() > WRITE_BUFFER {
-                        write(&mut socket, part, self.patience, memory.as_ref()).await?;
+                        write(&mut socket, part, self.write_timeout, memory.as_ref()).await?;
                     } else {
-                        gathered.extend_from_slice(part);
+                        buffer.extend_from_slice(part);
                     }
                 }
                 next = self.queue.try_recv().ok();
             }
-            write(&mut socket, &gathered, self.patience, memory.as_ref()).await?;
-            gathered.clear();
-            timeout(self.patience, socket.flush()).await??;
+            write(&mut socket, &buffer, self.write_timeout, memory.as_ref()).await?;
+            buffer.clear();
+            timeout(self.write_timeout, socket.flush()).await??;
         }
         socket.shutdown().await
     }
@@ -153,14 +151,14 @@ impl<H> Writer<H> {
 async fn write(
     socket: &mut (impl AsyncWrite + Unpin),
     bytes: &[u8],
-    patience: Duration,
+    write_timeout: Duration,
     memory: Option<&Memory>,
 ) -> io::Result<()> {
-    let Some(memory) = memory else { return write_all(socket, bytes, patience).await };
+    let Some(memory) = memory else { return write_all(socket, bytes, write_timeout).await };
     for bytes in bytes.chunks(PROGRESS_BYTES) {
         tokio::select! {
             biased;
-            written = write_all(socket, bytes, patience) => written?,
+            written = write_all(socket, bytes, write_timeout) => written?,
             () = memory.stall_timeout() => {
                 tracing::info!("closing a connection that is not reading while other connections wait for memory");
                 return Err(io::ErrorKind::TimedOut.into());
@@ -174,10 +172,10 @@ async fn write(
 async fn write_all(
     socket: &mut (impl AsyncWrite + Unpin),
     mut bytes: &[u8],
-    patience: Duration,
+    write_timeout: Duration,
 ) -> io::Result<()> {
     while !bytes.is_empty() {
-        match timeout(patience, socket.write(bytes)).await?? {
+        match timeout(write_timeout, socket.write(bytes)).await?? {
             0 => return Err(io::ErrorKind::WriteZero.into()),
             written => bytes = &bytes[written..],
         }
@@ -200,16 +198,16 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
     #[tokio::test]
     async fn frames_arrive_in_order() {
-        let (outbox, writer) = outbox::<()>(100, PATIENCE);
+        let (outbox, writer) = outbox::<()>(100, WRITE_TIMEOUT);
         let (near, mut far) = tokio::io::duplex(16);
         let writing = tokio::spawn(writer.run(near));
         let sending = tokio::spawn(async move {
             for i in 0..50_u8 {
-                let frame = Outgoing { head: vec![i].into(), body: vec![i; 10].into() };
+                let frame = OutboundFrame { head: vec![i].into(), body: vec![i; 10].into() };
                 outbox.send(frame).await.unwrap();
             }
         });
@@ -223,18 +221,18 @@ mod tests {
 
     #[tokio::test]
     async fn full_queue_blocks_sender() {
-        let (outbox, writer) = outbox::<()>(10, PATIENCE);
+        let (outbox, writer) = outbox::<()>(10, WRITE_TIMEOUT);
         outbox.send(Bytes::from_static(&[0; 10])).await.unwrap();
-        let waits = outbox.send(Bytes::from_static(&[0; 1]));
-        tokio::pin!(waits);
-        assert!(std::future::poll_fn(|cx| Poll::Ready(waits.as_mut().poll(cx))).await.is_pending());
+        let blocked_send = outbox.send(Bytes::from_static(&[0; 1]));
+        tokio::pin!(blocked_send);
+        assert!(std::future::poll_fn(|cx| Poll::Ready(blocked_send.as_mut().poll(cx))).await.is_pending());
         drop(writer);
-        assert_eq!(waits.await, Err(Closed));
+        assert_eq!(blocked_send.await, Err(Closed));
     }
 
     #[tokio::test]
     async fn frame_larger_than_bound_is_sent() {
-        let (outbox, writer) = outbox::<()>(10, PATIENCE);
+        let (outbox, writer) = outbox::<()>(10, WRITE_TIMEOUT);
         let (near, mut far) = tokio::io::duplex(1024);
         outbox.send(Bytes::from_static(&[7; 100])).await.unwrap();
         drop(outbox);
@@ -256,23 +254,23 @@ mod tests {
     }
 
     /// Writer that accepts one byte per call, after a pause.
-    struct Slow {
+    struct SlowWriter {
         pause: Duration,
-        taking: Option<Pin<Box<tokio::time::Sleep>>>,
-        taken: Vec<u8>,
+        sleep: Option<Pin<Box<tokio::time::Sleep>>>,
+        received: Vec<u8>,
     }
 
-    impl AsyncWrite for &mut Slow {
+    impl AsyncWrite for &mut SlowWriter {
         fn poll_write(
             mut self: Pin<&mut Self>,
             cx: &mut Context<'_>,
             bytes: &[u8],
         ) -> Poll<io::Result<usize>> {
             let pause = self.pause;
-            let taking = self.taking.get_or_insert_with(|| Box::pin(tokio::time::sleep(pause)));
-            std::task::ready!(taking.as_mut().poll(cx));
-            self.taking = None;
-            self.taken.push(bytes[0]);
+            let sleep = self.sleep.get_or_insert_with(|| Box::pin(tokio::time::sleep(pause)));
+            std::task::ready!(sleep.as_mut().poll(cx));
+            self.sleep = None;
+            self.received.push(bytes[0]);
             Poll::Ready(Ok(1))
         }
 
@@ -287,20 +285,20 @@ mod tests {
 
     #[tokio::test]
     async fn slow_peer_that_makes_progress_does_not_time_out() {
-        let patience = Duration::from_secs(2);
-        let (outbox, writer) = outbox::<()>(1 << 20, patience);
+        let write_timeout = Duration::from_secs(2);
+        let (outbox, writer) = outbox::<()>(1 << 20, write_timeout);
         let sent: Vec<Vec<u8>> = (0..30).map(|i| vec![i; 10]).collect();
         for frame in &sent {
             outbox.send(Bytes::from(frame.clone())).await.unwrap();
         }
         drop(outbox);
-        let mut slow = Slow { pause: Duration::from_millis(10), taking: None, taken: Vec::new() };
-        let began = tokio::time::Instant::now();
+        let mut slow = SlowWriter { pause: Duration::from_millis(10), sleep: None, received: Vec::new() };
+        let started = tokio::time::Instant::now();
         writer.run(&mut slow).await.unwrap();
         assert!(
-            began.elapsed() > patience,
+            started.elapsed() > write_timeout,
             "the transfer must outlast the write timeout for this test to be meaningful"
         );
-        assert_eq!(slow.taken, sent.concat());
+        assert_eq!(slow.received, sent.concat());
     }
 }

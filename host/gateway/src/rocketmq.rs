@@ -25,19 +25,19 @@
 //! | [`retry_properties`] | Properties that hold the retry state of those messages |
 //! | `upstream` | Connection to a name server or broker |
 
-pub mod classes;
-mod doors;
+mod broker_proxies;
+mod broker_session;
+pub mod class_filter;
+pub mod evaluate;
 pub mod frames;
-pub mod judging;
-mod keeping;
-pub mod large;
-mod later;
-pub mod marks;
+pub mod oversized_request;
 mod pull;
 mod relay;
-mod remote;
+mod retry;
+pub mod retry_properties;
 mod route;
-mod shared;
+mod shared_registrations;
+mod upstream;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
@@ -55,13 +55,13 @@ use tracing::{Instrument, debug, error, info_span, warn};
 use weir_filter::{GroupFilters, Workers};
 
 use crate::memory::Memory;
-use crate::metrics::{Counted, Metrics};
-use doors::Doors;
-pub use doors::Listeners;
-use judging::Verdicts;
-use relay::Counterpart;
-use remote::{Own, Reading, Remote};
-use shared::Shared;
+use crate::metrics::{GaugeGuard, Metrics};
+use broker_proxies::BrokerProxies;
+pub use broker_proxies::Listeners;
+use evaluate::Verdicts;
+use relay::Target;
+use shared_registrations::SharedRegistrations;
+use upstream::{DedicatedConnection, Upstream, UpstreamReader};
 
 /// Resource limits for peers of the gateway.
 #[derive(Clone, Debug)]
@@ -83,17 +83,17 @@ pub struct Limits {
     /// broker pauses at the limit.
     pub pending_deliveries: usize,
     /// Maximum bytes of messages in transit, across all connections.
-    pub all_deliveries: usize,
+    pub total_pending_deliveries: usize,
     /// Maximum decompressed size of a message body in bytes, for filters that read it.
-    pub largest_unpacked: usize,
+    pub max_decompressed_size: usize,
     /// Idle timeout. A connection is closed if the client sends no complete frame, or the peer reads nothing,
     /// for this long.
-    pub idle: Duration,
+    pub idle_timeout: Duration,
 }
 
 impl Limits {
     fn memory(&self) -> Memory {
-        Memory::new(self.pending_requests, self.pending_deliveries, self.all_deliveries)
+        Memory::new(self.pending_requests, self.pending_deliveries, self.total_pending_deliveries)
     }
 }
 
@@ -111,7 +111,7 @@ pub struct Options {
     /// The brokers' delay levels, starting with level 1. RocketMQ: `messageDelayLevel`.
     pub delay_levels: Vec<Duration>,
     /// Number of filter failures after which a message is dead-lettered; 0 means unlimited.
-    pub tries: u32,
+    pub max_attempts: u32,
     /// Directory in which instances share the filters that groups register.
     pub registrations: Option<PathBuf>,
     /// Called with the verdicts that took effect. It must not block.
@@ -131,14 +131,14 @@ pub struct Gateway {
     memory: Memory,
     /// Unique ID that identifies this instance to brokers on all its connections.
     client_id: String,
-    doors: Doors,
-    shared: Option<Shared>,
+    proxies: BrokerProxies,
+    shared: Option<SharedRegistrations>,
     /// One permit per client connection.
-    free: Arc<Semaphore>,
+    connection_permits: Arc<Semaphore>,
     /// One permit per oversized request in memory.
-    large: Arc<Semaphore>,
+    oversized_permits: Arc<Semaphore>,
     /// One permit per concurrent filter registration.
-    registering: Semaphore,
+    registration_permits: Semaphore,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -155,10 +155,11 @@ impl Gateway {
         listeners: Listeners,
         stop: CancellationToken,
     ) {
-        let (name_server, doors) = listeners.split();
-        let free = Arc::new(Semaphore::new(options.limits.connections.min(Semaphore::MAX_PERMITS)));
+        let (name_server, proxies) = listeners.split();
+        let connection_permits =
+            Arc::new(Semaphore::new(options.limits.connections.min(Semaphore::MAX_PERMITS)));
         let tasks = TaskTracker::new();
-        let shared = options.registrations.as_deref().map(Shared::new);
+        let shared = options.registrations.as_deref().map(SharedRegistrations::new);
         let process = std::process::id();
         // The process ID alone is not unique across containers.
         let client_id = format!("weir@{process}@{:016x}", RandomState::new().hash_one(process));
@@ -168,20 +169,20 @@ impl Gateway {
             memory: options.limits.memory(),
             options,
             client_id,
-            doors,
+            proxies,
             shared,
-            free,
-            large: Arc::new(Semaphore::new(large::MAX_AT_ONCE)),
-            registering: Semaphore::new(classes::MAX_AT_ONCE),
+            connection_permits,
+            oversized_permits: Arc::new(Semaphore::new(oversized_request::MAX_CONCURRENT_OVERSIZED)),
+            registration_permits: Semaphore::new(class_filter::MAX_CONCURRENT_REGISTRATIONS),
             tasks,
             stop: stop.clone(),
         });
         // Load shared registrations before the first pull arrives.
-        gateway.look_at_shared().await;
+        gateway.load_shared_registrations().await;
         match name_server.map(TcpListener::from_std).transpose() {
             Ok(None) => {}
             Ok(Some(listener)) => {
-                gateway.tasks.spawn(Arc::clone(&gateway).accept(listener, Counterpart::NameServer));
+                gateway.tasks.spawn(Arc::clone(&gateway).accept(listener, Target::NameServer));
             }
             Err(error) => {
                 error!(%error, "cannot start the name server listener; clients cannot use weir as their name server")
@@ -189,40 +190,40 @@ impl Gateway {
         }
         tokio::select! {
             () = stop.cancelled() => {}
-            () = gateway.look_for_brokers() => {}
-            () = gateway.keep_looking_at_shared() => {}
+            () = gateway.discover_brokers() => {}
+            () = gateway.poll_shared_registrations() => {}
         }
         gateway.tasks.close();
         gateway.tasks.wait().await;
     }
 
-    async fn keep_looking_at_shared(self: &Arc<Self>) {
+    async fn poll_shared_registrations(self: &Arc<Self>) {
         loop {
-            tokio::time::sleep(shared::LOOK).await;
-            self.look_at_shared().await;
+            tokio::time::sleep(shared_registrations::POLL_INTERVAL).await;
+            self.load_shared_registrations().await;
         }
     }
 
     /// Loads the registrations of other instances, if a shared directory is configured.
-    async fn look_at_shared(self: &Arc<Self>) {
+    async fn load_shared_registrations(self: &Arc<Self>) {
         if self.shared.is_none() {
             return;
         }
         let gateway = Arc::clone(self);
-        let looking = tokio::task::spawn_blocking(move || {
+        let loading = tokio::task::spawn_blocking(move || {
             if let Some(shared) = &gateway.shared {
-                shared.look(&gateway.filters);
+                shared.sync(&gateway.filters);
             }
         });
-        if let Err(panicked) = looking.await {
+        if let Err(panicked) = loading.await {
             error!(%panicked, "cannot load the filter registrations of other instances");
         }
     }
 
-    async fn accept(self: Arc<Self>, listener: TcpListener, to: Counterpart) {
-        let closed = match &to {
-            Counterpart::NameServer => self.stop.clone(),
-            Counterpart::Broker(door) => door.closed.clone(),
+    async fn accept(self: Arc<Self>, listener: TcpListener, target: Target) {
+        let closed = match &target {
+            Target::NameServer => self.stop.clone(),
+            Target::Broker(proxy) => proxy.closed.clone(),
         };
         loop {
             let accepted = tokio::select! {
@@ -237,18 +238,18 @@ impl Gateway {
                     continue;
                 }
             };
-            let Ok(permit) = Arc::clone(&self.free).try_acquire_owned() else {
+            let Ok(permit) = Arc::clone(&self.connection_permits).try_acquire_owned() else {
                 // Close without a response: the protocol has no way to report an error before a request.
                 debug!(%peer, "connection limit reached; closing the new connection");
                 self.options.metrics.connections_refused.inc();
                 continue;
             };
-            let (gateway, to) = (Arc::clone(&self), to.clone());
+            let (gateway, target) = (Arc::clone(&self), target.clone());
             self.tasks.spawn(
                 async move {
-                    let _counted = Counted::new(&gateway.options.metrics.connections);
+                    let _gauge_guard = GaugeGuard::new(&gateway.options.metrics.connections);
                     let stop = gateway.stop.clone();
-                    relay::run(socket, peer, to, gateway, stop).await;
+                    relay::run(socket, peer, target, gateway, stop).await;
                     drop(permit);
                 }
                 .instrument(info_span!("rocketmq", %peer)),
@@ -257,13 +258,13 @@ impl Gateway {
     }
 
     /// Connects to the client's name server or broker. Returns `None` if it is unreachable.
-    async fn connect(&self, to: &Counterpart) -> Option<(Arc<Remote>, Reading)> {
-        let addresses = match to {
-            Counterpart::NameServer => self.options.name_servers.clone(),
-            Counterpart::Broker(door) => vec![door.broker_address()],
+    async fn connect(&self, target: &Target) -> Option<(Arc<Upstream>, UpstreamReader)> {
+        let addresses = match target {
+            Target::NameServer => self.options.name_servers.clone(),
+            Target::Broker(proxy) => vec![proxy.broker_address()],
         };
         for address in addresses {
-            match Remote::connect(&address, &self.options.limits, &self.memory).await {
+            match Upstream::connect(&address, &self.options.limits, &self.memory).await {
                 Ok(connected) => return Some(connected),
                 Err(error) => debug!(address, %error, "cannot connect to the upstream server"),
             }
@@ -272,14 +273,14 @@ impl Gateway {
     }
 
     /// Connects to the first reachable name server, for weir's own requests.
-    async fn name_server(&self) -> io::Result<Own> {
-        let mut last = io::Error::new(io::ErrorKind::NotFound, "no name server is configured");
+    async fn name_server(&self) -> io::Result<DedicatedConnection> {
+        let mut last_error = io::Error::new(io::ErrorKind::NotFound, "no name server is configured");
         for address in &self.options.name_servers {
-            match Remote::alone(address, &self.options.limits).await {
+            match Upstream::connect_dedicated(address, &self.options.limits).await {
                 Ok(connected) => return Ok(connected),
-                Err(error) => last = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 }

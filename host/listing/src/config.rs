@@ -14,10 +14,10 @@ use crate::listing::Rule;
 ///
 /// Indexed topics are returned as ranks and cost one bit each. A custom name costs its length plus a tree
 /// node, so a result of this size takes about 20 MB.
-pub const MAX_OWN_NAMES: usize = 100_000;
+pub const MAX_CUSTOM_NAMES: usize = 100_000;
 
 /// Maximum length of a custom name, in bytes. Equal to the limit for topic names.
-pub const MAX_OWN_NAME_BYTES: usize = weir_extension::names::MAX_NAME_BYTES;
+pub const MAX_CUSTOM_NAME_BYTES: usize = weir_extension::names::MAX_NAME_BYTES;
 
 /// Maximum number of names that a lister reads from a set in one call.
 pub const MAX_PAGE: usize = 10_000;
@@ -83,16 +83,16 @@ pub struct Config {
 
 impl Default for Config {
     fn default() -> Self {
-        let some = |n| NonZeroUsize::new(n).expect("the defaults are non-zero");
+        let non_zero = |n| NonZeroUsize::new(n).expect("the defaults are non-zero");
         Self {
             class: crate::property_equality::class(),
             config: None,
             evaluate_patterns: true,
             pattern_max_length: 1000,
             pattern_timeout: PATTERN_TIMEOUT,
-            concurrent_calls: some(4),
+            concurrent_calls: non_zero(4),
             call_timeout: Duration::from_secs(10),
-            max_in_flight: some(1000),
+            max_in_flight: non_zero(1000),
             max_topics: 1_000_000,
             memory: ByteSize(100 << 20),
             memory_timeout: Duration::from_secs(25),

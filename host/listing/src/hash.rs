@@ -11,16 +11,16 @@ pub fn topic_list_hash<S: AsRef<str>>(names: &[S]) -> String {
     let mut sorted: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
     sorted.sort_unstable_by(|a, b| utf16_order(a, b));
     let joined = sorted.join(",");
-    hash_of_pieces([(crc32c::crc32c(joined.as_bytes()), joined.len())])
+    hash_of_chunks([(crc32c::crc32c(joined.as_bytes()), joined.len())])
 }
 
 /// Computes the topic list hash from the CRC32C and length of each chunk of the joined names, which must be
 /// in [`utf16_order`]. A bulk CRC processes about 16 bytes per nanosecond, four times as fast as hashing name
 /// by name.
-pub(crate) fn hash_of_pieces(pieces: impl IntoIterator<Item = (u32, usize)>) -> String {
+pub(crate) fn hash_of_chunks(chunks: impl IntoIterator<Item = (u32, usize)>) -> String {
     // Combining two CRCs takes about 20 µs, as long as hashing several hundred names.
-    let both = |(before, _), (crc, len)| (crc32c::crc32c_combine(before, crc, len), len);
-    let (crc, _) = pieces.into_iter().reduce(both).unwrap_or_default();
+    let combine = |(before, _), (crc, len)| (crc32c::crc32c_combine(before, crc, len), len);
+    let (crc, _) = chunks.into_iter().reduce(combine).unwrap_or_default();
     format!("{:08x}", crc.swap_bytes())
 }
 

@@ -18,7 +18,7 @@ use weir_extension::{Mode, NamespaceName, TopicName, Topics};
 use crate::config::MAX_PAGE;
 use crate::properties::Properties;
 use crate::topics::View;
-use segment::{Growing, Topic};
+use segment::{SegmentBuilder, TopicMetadata};
 
 pub(crate) use segment::is_astral;
 pub(crate) use snapshot::{Part, Snapshot};
@@ -43,16 +43,16 @@ pub struct Index {
 }
 
 /// Number of pending changes at which the writer builds the segment instead of waiting for a reader.
-const MAX_CHANGES: usize = 4096;
+const MAX_PENDING_CHANGES: usize = 4096;
 
 #[derive(Default)]
 struct Namespace {
     /// Incremented by every change, under the `changes` lock.
     version: AtomicU64,
     /// Publishes the version to watchers.
-    changed: watch::Sender<u64>,
+    notify_changed: watch::Sender<u64>,
     /// Changes that are not yet in the snapshot. `None` is a removed topic.
-    changes: Mutex<BTreeMap<TopicName, Option<Topic>>>,
+    changes: Mutex<BTreeMap<TopicName, Option<TopicMetadata>>>,
     /// Written under the `changes` lock.
     snapshot: ArcSwap<Snapshot>,
 }
@@ -62,15 +62,15 @@ impl Index {
     /// non-partitioned topic. Any snapshot taken after this returns includes the change.
     pub fn put(&self, topic: &TopicName, partitions: Option<u32>, properties: impl Into<Properties>) {
         let namespace = self.namespace_or_new(&topic.namespace());
-        let new = Topic { partitions, properties: properties.into() };
+        let new = TopicMetadata { partitions, properties: properties.into() };
         let mut changes = namespace.changes.lock();
-        let known = match changes.get(topic) {
-            Some(known) => known.as_ref() == Some(&new),
-            None => namespace.snapshot.load().is(topic.as_str(), &new),
+        let unchanged = match changes.get(topic) {
+            Some(unchanged) => unchanged.as_ref() == Some(&new),
+            None => namespace.snapshot.load().has_metadata(topic.as_str(), &new),
         };
-        if !known {
+        if !unchanged {
             changes.insert(topic.clone(), Some(new));
-            namespace.changed(&mut changes);
+            namespace.notify_changed(&mut changes);
         }
     }
 
@@ -78,52 +78,52 @@ impl Index {
     pub fn remove(&self, topic: &TopicName) -> bool {
         let Some(namespace) = self.namespace(&topic.namespace()) else { return false };
         let mut changes = namespace.changes.lock();
-        let was_there = match changes.get(topic) {
-            Some(known) => known.is_some(),
+        let existed = match changes.get(topic) {
+            Some(current) => current.is_some(),
             None => namespace.snapshot.load().id(topic.as_str()).is_some(),
         };
-        if was_there {
+        if existed {
             changes.insert(topic.clone(), None);
-            namespace.changed(&mut changes);
+            namespace.notify_changed(&mut changes);
         }
-        was_there
+        existed
     }
 
     /// Bulk-loads an empty index at startup. For topics sorted by name this takes a tenth of the time of
     /// individual [`put`](Self::put) calls. Topics that are out of order fall back to `put`.
     pub fn load<P: Into<Properties>>(&self, topics: impl IntoIterator<Item = (TopicName, Option<u32>, P)>) {
-        let mut all: HashMap<NamespaceName, Growing> = HashMap::new();
+        let mut all: HashMap<NamespaceName, SegmentBuilder> = HashMap::new();
         // Consecutive topics are usually in the same namespace.
-        let mut now: Option<(NamespaceName, Growing)> = None;
-        let mut late = Vec::new();
+        let mut current_namespace: Option<(NamespaceName, SegmentBuilder)> = None;
+        let mut out_of_order = Vec::new();
         for (name, partitions, properties) in topics {
-            let (_, growing) = match &mut now {
-                Some(known) if name.is_in(&known.0) => known,
+            let (_, builder) = match &mut current_namespace {
+                Some(current) if name.is_in(&current.0) => current,
                 _ => {
-                    all.extend(now.take());
+                    all.extend(current_namespace.take());
                     let namespace = name.namespace();
-                    let growing = all.remove(&namespace).unwrap_or_default();
-                    now.insert((namespace, growing))
+                    let builder = all.remove(&namespace).unwrap_or_default();
+                    current_namespace.insert((namespace, builder))
                 }
             };
-            let topic = Topic { partitions, properties: properties.into() };
-            if growing.last().is_none_or(|last| last < name.as_str()) {
-                growing.push(&name, &topic);
+            let topic = TopicMetadata { partitions, properties: properties.into() };
+            if builder.last().is_none_or(|last| last < name.as_str()) {
+                builder.push(&name, &topic);
             } else {
-                late.push((name, topic));
+                out_of_order.push((name, topic));
             }
         }
-        for (namespace, growing) in all.into_iter().chain(now) {
-            let segment = growing.finish();
+        for (namespace, builder) in all.into_iter().chain(current_namespace) {
+            let segment = builder.finish();
             let namespace = self.namespace_or_new(&namespace);
             let mut changes = namespace.changes.lock();
             let version = namespace.version.fetch_add(1, Ordering::Release) + 1;
-            let behind = namespace.snapshot.load().loaded(segment, version);
-            namespace.snapshot.store(Arc::new(behind));
-            namespace.take_in(&mut changes);
-            namespace.changed.send_replace(version);
+            let loaded = namespace.snapshot.load().with_segment(segment, version);
+            namespace.snapshot.store(Arc::new(loaded));
+            namespace.apply_changes(&mut changes);
+            namespace.notify_changed.send_replace(version);
         }
-        for (name, Topic { partitions, properties }) in late {
+        for (name, TopicMetadata { partitions, properties }) in out_of_order {
             self.put(&name, partitions, properties);
         }
     }
@@ -163,8 +163,8 @@ impl Index {
     /// Like [`view`](Self::view), but returns `None` if the snapshot would have to be built first.
     pub(crate) fn ready_view(&self, namespace: &NamespaceName, mode: Mode) -> Option<View> {
         let Some(namespace) = self.namespace(namespace) else { return Some(View::new(Arc::default(), mode)) };
-        let known = namespace.snapshot.load_full();
-        (known.version == namespace.version.load(Ordering::Acquire)).then(|| View::new(known, mode))
+        let current = namespace.snapshot.load_full();
+        (current.version == namespace.version.load(Ordering::Acquire)).then(|| View::new(current, mode))
     }
 
     /// Returns a counter that increases with every change to a namespace, or 0 for an unknown namespace.
@@ -174,7 +174,7 @@ impl Index {
 
     /// Subscribes to the changes of a namespace, which need not exist yet.
     pub fn changes(&self, namespace: &NamespaceName) -> watch::Receiver<u64> {
-        self.namespace_or_new(namespace).changed.subscribe()
+        self.namespace_or_new(namespace).notify_changed.subscribe()
     }
 
     fn namespace(&self, name: &NamespaceName) -> Option<Arc<Namespace>> {
@@ -189,40 +189,40 @@ impl Index {
 
 impl Namespace {
     /// Records a change. The caller holds the `changes` lock.
-    fn changed(self: &Arc<Self>, changes: &mut BTreeMap<TopicName, Option<Topic>>) {
+    fn notify_changed(self: &Arc<Self>, changes: &mut BTreeMap<TopicName, Option<TopicMetadata>>) {
         let version = self.version.fetch_add(1, Ordering::Release) + 1;
-        if changes.len() >= MAX_CHANGES {
-            self.take_in(changes);
+        if changes.len() >= MAX_PENDING_CHANGES {
+            self.apply_changes(changes);
         }
-        self.changed.send_replace(version);
+        self.notify_changed.send_replace(version);
     }
 
     fn snapshot(self: &Arc<Self>) -> Arc<Snapshot> {
-        let known = self.snapshot.load();
-        if known.version == self.version.load(Ordering::Acquire) {
-            return Arc::clone(&known);
+        let current = self.snapshot.load();
+        if current.version == self.version.load(Ordering::Acquire) {
+            return Arc::clone(&current);
         }
-        self.take_in(&mut self.changes.lock());
+        self.apply_changes(&mut self.changes.lock());
         self.snapshot.load_full()
     }
 
     /// Applies the pending changes to the snapshot. The caller holds the `changes` lock.
-    fn take_in(self: &Arc<Self>, changes: &mut BTreeMap<TopicName, Option<Topic>>) {
+    fn apply_changes(self: &Arc<Self>, changes: &mut BTreeMap<TopicName, Option<TopicMetadata>>) {
         let version = self.version.load(Ordering::Acquire);
-        let known = self.snapshot.load();
-        if known.version == version {
+        let current = self.snapshot.load();
+        if current.version == version {
             return;
         }
-        let mut fresh = known.changed(&std::mem::take(changes), version);
-        if fresh.wants_merging() {
-            fresh = self.merge_behind(fresh);
+        let mut fresh = current.with_changes(&std::mem::take(changes), version);
+        if fresh.needs_merge() {
+            fresh = self.merge_in_background(fresh);
         }
         self.snapshot.store(Arc::new(fresh));
     }
 
     /// Starts a background merge and returns the snapshot marked as merging. If the thread cannot be started,
     /// the merge is retried after the next changes. The caller holds the `changes` lock.
-    fn merge_behind(self: &Arc<Self>, fresh: Snapshot) -> Snapshot {
+    fn merge_in_background(self: &Arc<Self>, fresh: Snapshot) -> Snapshot {
         let (this, marked) = (Arc::clone(self), fresh.begin_merging());
         let merge = move || {
             let merged = marked.merged();
@@ -232,7 +232,7 @@ impl Namespace {
             drop(changes);
         };
         match std::thread::Builder::new().name("weir-topics".to_owned()).spawn(merge) {
-            Ok(_ends_by_itself) => fresh.begin_merging(),
+            Ok(_detached) => fresh.begin_merging(),
             Err(error) => {
                 tracing::warn!(%error, "failed to start the topic index merge thread; listings will become slower");
                 fresh

@@ -23,12 +23,12 @@ mod properties;
 mod property_equality;
 mod topics;
 
-pub use config::{Config, MAX_OWN_NAME_BYTES, MAX_OWN_NAMES, MAX_PAGE};
+pub use config::{Config, MAX_CUSTOM_NAME_BYTES, MAX_CUSTOM_NAMES, MAX_PAGE};
 pub use hash::topic_list_hash;
 pub use index::Index;
 pub use listing::{
-    Answer, ChangeSignal, Client, ListChange, ListError, ListUpdate, Listing, PreparedListing, Query, Rule,
-    Watch, WatchRequest,
+    ChangeSignal, Client, ListChange, ListError, ListResponse, ListUpdate, Listing, PreparedListing, Query,
+    Rule, Watch, WatchRequest,
 };
 pub use names::Names;
 pub use properties::Properties;

@@ -1,10 +1,10 @@
 //! Listing requests, from the query to the names and their hash.
 
-mod clients;
+mod client_properties;
 mod error;
-mod listed;
 mod lister;
-mod room;
+mod lister_result;
+mod memory_limiter;
 mod selection;
 mod watching;
 
@@ -13,21 +13,21 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, watch};
-use weir_extension::{Extensions, ListRequest, Mode, NamespaceName, TopicName};
+use weir_extension::{ListRequest, Mode, NamespaceName, Registry, TopicName};
 
 use crate::config::Config;
 use crate::index::Index;
-use crate::names::{Names, Pool};
+use crate::names::{BufferPool, Names};
 use crate::pattern::{Pattern, PatternError};
-use crate::topics::TooSlow;
-use clients::Clients;
-use listed::Listed;
-use lister::{InForce, Lister, Question};
-use room::Room;
+use crate::topics::PatternTimeout;
+use client_properties::ClientRegistry;
+use lister::{ActiveLister, Lister, ListerInput};
+use lister_result::ListerResult;
+use memory_limiter::MemoryLimiter;
 use selection::Selection;
 use watching::Watches;
 
-pub use clients::{Client, Rule};
+pub use client_properties::{Client, Rule};
 pub use error::ListError;
 pub use watching::{ChangeSignal, ListChange, ListUpdate, Watch, WatchRequest};
 
@@ -57,7 +57,7 @@ pub struct Query {
 /// | the pattern is too long, too slow or not exactly translatable, or patterns are disabled | all | no | yes |
 /// | the client's hash equals the computed one | none | as above | no |
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct ListResponse {
     /// Distinct full names, one per partition, sorted by UTF-16 units. Empty unless `changed` is set.
     pub topics: Names,
     /// Whether the pattern was applied exactly.
@@ -72,7 +72,7 @@ pub struct Answer {
 /// is called.
 pub struct PreparedListing {
     inner: Arc<Inner>,
-    listed: Arc<Listed>,
+    lister_result: Arc<ListerResult>,
     pattern: Option<Pattern>,
     hash: Option<String>,
 }
@@ -82,8 +82,8 @@ impl PreparedListing {
     ///
     /// # Errors
     /// If the list is too large, or no memory becomes free in time.
-    pub async fn answer(self) -> Result<Answer, ListError> {
-        self.inner.answer(self.listed, self.pattern, self.hash, &self.inner.room).await
+    pub async fn finish(self) -> Result<ListResponse, ListError> {
+        self.inner.build_response(self.lister_result, self.pattern, self.hash, &self.inner.memory).await
     }
 }
 
@@ -100,23 +100,23 @@ pub struct Listing {
 struct Inner {
     index: Arc<Index>,
     lister: Arc<Lister>,
-    room: Room,
-    clients: Clients,
+    memory: MemoryLimiter,
+    clients: ClientRegistry,
     watches: Watches,
     /// Memory budget for watched lists, which are held as long as they have a watcher.
-    watch_room: Room,
+    watch_memory: MemoryLimiter,
     /// The same budget, with the lower limit that applies to the first list of a watch.
-    first_watch_room: Room,
+    first_watch_memory: MemoryLimiter,
     /// Incremented when the active lister or its configuration may have changed.
     lister_changes: Arc<watch::Sender<u64>>,
-    buffers: Arc<Pool>,
+    buffers: Arc<BufferPool>,
     config: Config,
-    in_flight: Mutex<HashMap<Arc<Flight>, watch::Receiver<Option<Asked>>>>,
+    in_flight: Mutex<HashMap<Arc<CallKey>, watch::Receiver<Option<CallResult>>>>,
 }
 
 /// Key for coalescing lister calls. It contains everything that can affect the result.
 #[derive(PartialEq, Eq, Hash)]
-struct Flight {
+struct CallKey {
     request: ListRequest,
     /// The lister's version and configuration.
     lister: u64,
@@ -124,24 +124,30 @@ struct Flight {
     version: u64,
 }
 
-type Asked = Result<Arc<Listed>, ListError>;
+type CallResult = Result<Arc<ListerResult>, ListError>;
 
 impl Listing {
     /// Creates a listing service for the lister `config.class`, with `config.config` or the configuration
     /// registered for that class.
-    pub fn new(extensions: Arc<Extensions>, index: Arc<Index>, config: Config) -> Self {
+    pub fn new(extensions: Arc<Registry>, index: Arc<Index>, config: Config) -> Self {
         let lister_changes = Arc::new(watch::Sender::new(0));
         let changed = Arc::clone(&lister_changes);
         extensions.on_change(move || changed.send_modify(|n| *n += 1));
-        let (watch_room, first_watch_room) = Room::halved("listing.watch-memory", config.watch_memory);
+        let (watch_memory, first_watch_memory) =
+            MemoryLimiter::with_headroom("listing.watch-memory", config.watch_memory);
         let inner = Inner {
             index,
             lister: Arc::new(Lister::new(extensions, &config)),
-            room: Room::new("listing.memory", config.memory, config.memory_queue, config.memory_timeout),
-            clients: Clients::default(),
+            memory: MemoryLimiter::new(
+                "listing.memory",
+                config.memory,
+                config.memory_queue,
+                config.memory_timeout,
+            ),
+            clients: ClientRegistry::default(),
             watches: Watches::default(),
-            watch_room,
-            first_watch_room,
+            watch_memory,
+            first_watch_memory,
             lister_changes,
             buffers: Arc::default(),
             config,
@@ -160,8 +166,8 @@ impl Listing {
     /// # Errors
     /// The reason that it cannot be called.
     pub async fn ready(&self) -> Result<(), ListError> {
-        let in_force = self.inner.lister.current().await?;
-        self.inner.lister.check(&in_force.lister)
+        let active = self.inner.lister.current().await?;
+        self.inner.lister.check(&active.lister)
     }
 
     /// Serves one request. The lister call runs in its own task, so a cancelled caller does not affect others
@@ -172,23 +178,23 @@ impl Listing {
     ///
     /// # Panics
     /// Outside a Tokio runtime.
-    pub async fn list(&self, query: Query) -> Result<Answer, ListError> {
+    pub async fn list(&self, query: Query) -> Result<ListResponse, ListError> {
         self.inner.check(&query.request)?;
-        self.prepare(query, None).await?.answer().await
+        self.prepare(query, None).await?.finish().await
     }
 
     /// Runs the lister stage. If the query requests one topic by name, `named` is that name and the lister is
     /// not called.
     async fn prepare(&self, query: Query, named: Option<String>) -> Result<PreparedListing, ListError> {
         let Query { request, pattern, hash } = query;
-        let (listed, pattern) = match named {
-            Some(name) => (self.inner.named(request, name).await?, None),
+        let (lister_result, pattern) = match named {
+            Some(name) => (self.inner.find_by_name(request, name).await?, None),
             None => {
                 let pattern = pattern.map_or(Ok(None), |text| self.inner.pattern(&text))?;
-                (self.inner.listed(request, pattern.as_ref()).await?, pattern)
+                (self.inner.lister_result(request, pattern.as_ref()).await?, pattern)
             }
         };
-        Ok(PreparedListing { inner: Arc::clone(&self.inner), listed, pattern, hash })
+        Ok(PreparedListing { inner: Arc::clone(&self.inner), lister_result, pattern, hash })
     }
 
     /// Lists all topics of a namespace for administration, including system topics. Does not use the lister.
@@ -198,11 +204,11 @@ impl Listing {
     ///
     /// # Panics
     /// Outside a Tokio runtime.
-    pub async fn all(&self, namespace: NamespaceName, mode: Mode) -> Result<Answer, ListError> {
+    pub async fn all(&self, namespace: NamespaceName, mode: Mode) -> Result<ListResponse, ListError> {
         let index = Arc::clone(self.index());
-        let find = move || Arc::new(Listed::all(Arc::new(index.view(&namespace, mode))));
-        let listed = self.inner.lister.off_thread(find).await.ok_or(ListError::Stopped)?;
-        self.inner.answer(listed, None, None, &self.inner.room).await
+        let find = move || Arc::new(ListerResult::all(Arc::new(index.view(&namespace, mode))));
+        let lister_result = self.inner.lister.run_blocking(find).await.ok_or(ListError::Aborted)?;
+        self.inner.build_response(lister_result, None, None, &self.inner.memory).await
     }
 
     /// Watches a topic list: returns its current content and reports later changes. Equal watches share their
@@ -233,9 +239,9 @@ impl Listing {
         &self,
         client: &Client,
         query: Query,
-    ) -> impl Future<Output = Result<Answer, ListError>> + Send + use<> {
+    ) -> impl Future<Output = Result<ListResponse, ListError>> + Send + use<> {
         let prepared = self.prepare_for(client, query);
-        async move { prepared.await?.answer().await }
+        async move { prepared.await?.finish().await }
     }
 
     /// Runs the first stage of [`list_for`](Self::list_for), for callers that control when the response may
@@ -252,14 +258,16 @@ impl Listing {
         query: Query,
     ) -> impl Future<Output = Result<PreparedListing, ListError>> + Send + use<> {
         let config = &self.inner.config;
-        let named = clients::named_topic(&query);
+        let named = client_properties::named_topic(&query);
         // A rejected request is not recorded.
         let query = self.inner.check(&query.request).map(|()| match &named {
             Some(name) => {
-                self.inner.clients.asks_by_name(client, name);
+                self.inner.clients.record_listing_by_name(client, name);
                 query
             }
-            None => self.inner.clients.asks(&config.rules, client, query, config.pattern_max_length),
+            None => {
+                self.inner.clients.record_listing(&config.rules, client, query, config.pattern_max_length)
+            }
         });
         let this = self.clone();
         async move { this.prepare(query?, named).await }
@@ -267,8 +275,8 @@ impl Listing {
 
     /// Records a client's topic lookup, because the name that it sent may be a pattern that it is about to
     /// watch.
-    pub fn looked_up(&self, client: &Client, topic: &TopicName, as_sent: &str) {
-        self.inner.clients.looks_up(client, topic, as_sent);
+    pub fn record_lookup(&self, client: &Client, topic: &TopicName, as_sent: &str) {
+        self.inner.clients.record_lookup(client, topic, as_sent);
     }
 
     /// Like [`watch`](Self::watch), for a specific client. Uses the properties from its listing of the same
@@ -288,7 +296,7 @@ impl Listing {
         // Check the pattern first, so that the client is not asked to list a pattern that it cannot watch.
         self.inner.watched_pattern(&pattern)?;
         let rules = &self.inner.config.rules;
-        let request = self.inner.clients.watches(rules, client, namespace, pattern)?;
+        let request = self.inner.clients.watch_request(rules, client, namespace, pattern)?;
         self.watch(request).await
     }
 
@@ -299,7 +307,7 @@ impl Listing {
 
     /// Returns whether a response is waiting for `listing.memory`.
     pub fn is_short_of_memory(&self) -> bool {
-        self.inner.room.has_waiters()
+        self.inner.memory.has_waiters()
     }
 
     /// Reserves `bytes` of the response memory budget for a copy of a watched list. Dropping the permit
@@ -307,18 +315,18 @@ impl Listing {
     ///
     /// # Errors
     /// If the size exceeds the budget, the queue is full, or the wait times out.
-    pub async fn room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, ListError> {
-        self.inner.room.take(bytes).await
+    pub async fn reserve_memory(&self, bytes: usize) -> Result<OwnedSemaphorePermit, ListError> {
+        self.inner.memory.acquire(bytes).await
     }
 
     /// Records the properties of a client's subscription, for rules that match on them.
-    pub fn subscribed(&self, client: &Client, properties: BTreeMap<String, String>) {
-        self.inner.clients.subscribes(&self.inner.config.rules, client, properties);
+    pub fn record_subscription(&self, client: &Client, properties: BTreeMap<String, String>) {
+        self.inner.clients.record_subscription(&self.inner.config.rules, client, properties);
     }
 
     /// Drops the recorded state of a closed connection.
-    pub fn forget(&self, connection: u64) {
-        self.inner.clients.forget(connection);
+    pub fn remove_connection(&self, connection: u64) {
+        self.inner.clients.remove_connection(connection);
     }
 
     /// Returns whether watches are advertised to clients.
@@ -342,7 +350,7 @@ impl Inner {
         let length = |(key, value): (&String, &String)| key.len().max(value.len());
         match request.properties.iter().find(|pair| length(*pair) > limit) {
             Some((key, value)) => {
-                Err(ListError::PropertyTooLong { key: cut(key), length: length((key, value)), limit })
+                Err(ListError::PropertyTooLong { key: truncate(key), length: length((key, value)), limit })
             }
             None => Ok(()),
         }
@@ -350,98 +358,101 @@ impl Inner {
 
     /// Calls the lister, or joins an equal call in flight. The result may include topics that `pattern` does
     /// not match.
-    async fn listed(
+    async fn lister_result(
         self: &Arc<Self>,
         request: ListRequest,
         pattern: Option<&Pattern>,
-    ) -> Result<Arc<Listed>, ListError> {
+    ) -> Result<Arc<ListerResult>, ListError> {
         let lister = self.lister.current().await?;
-        let question = Arc::new(Question {
+        let request_context = Arc::new(ListerInput {
             request,
             index: Arc::clone(&self.index),
             pattern_timeout: self.config.pattern_timeout,
         });
-        if let Some(listed) = self.lister.spare(&lister, &question, pattern) {
-            return Ok(Arc::new(listed));
+        if let Some(lister_result) = self.lister.try_builtin(&lister, &request_context, pattern) {
+            return Ok(Arc::new(lister_result));
         }
-        let mut asked = self.join(question, lister)?;
-        match asked.wait_for(Option::is_some).await.as_deref() {
-            Ok(Some(asked)) => asked.clone(),
+        let mut outcome = self.join(request_context, lister)?;
+        match outcome.wait_for(Option::is_some).await.as_deref() {
+            Ok(Some(outcome)) => outcome.clone(),
             // The sender was dropped without a result.
-            Ok(None) | Err(_) => Err(ListError::Stopped),
+            Ok(None) | Err(_) => Err(ListError::Aborted),
         }
     }
 
     /// Finds one topic by name, with or without its domain.
-    async fn named(&self, request: ListRequest, name: String) -> Result<Arc<Listed>, ListError> {
+    async fn find_by_name(&self, request: ListRequest, name: String) -> Result<Arc<ListerResult>, ListError> {
         let index = Arc::clone(&self.index);
-        let find = move || Arc::new(Listed::one(index.view(&request.namespace, request.mode), &name));
-        self.lister.off_thread(find).await.ok_or(ListError::Stopped)
+        let find =
+            move || Arc::new(ListerResult::by_name(index.view(&request.namespace, request.mode), &name));
+        self.lister.run_blocking(find).await.ok_or(ListError::Aborted)
     }
 
     /// Builds one client's response from a lister result. A short response is built on the calling thread.
-    async fn answer(
+    async fn build_response(
         &self,
-        listed: Arc<Listed>,
+        lister_result: Arc<ListerResult>,
         pattern: Option<Pattern>,
         known_hash: Option<String>,
-        room: &Room,
-    ) -> Result<Answer, ListError> {
-        let mut selection = match self.select(&listed, pattern.as_ref()).await? {
+        memory: &MemoryLimiter,
+    ) -> Result<ListResponse, ListError> {
+        let mut selection = match self.select(&lister_result, pattern.as_ref()).await? {
             Ok(selection) => selection,
             Err(too_slow) => {
                 tracing::debug!(%too_slow, "pattern evaluation left to the client");
-                self.select(&listed, None).await?.map_err(|_nothing_was_matched| ListError::Stopped)?
+                self.select(&lister_result, None).await?.map_err(|_no_pattern| ListError::Aborted)?
             }
         };
-        drop(listed);
+        drop(lister_result);
         selection.check(self.config.max_topics)?;
-        let bytes = selection.bytes().saturating_mul(room.copies);
-        if !room.is_free(bytes) {
-            selection.waits();
+        let bytes = selection.bytes().saturating_mul(memory.copies);
+        if !memory.is_free(bytes) {
+            selection.release_spans();
         }
-        let room = room.take(bytes).await?;
-        let (lots, filtered) = (selection.lots(), selection.is_filtered());
+        let memory = memory.acquire(bytes).await?;
+        let (write_groups, filtered) = (selection.write_groups(), selection.is_filtered());
         let written = if selection.count() <= MAX_INLINE_NAMES {
-            lots.into_iter().map(|lot| selection.write(lot, &self.buffers)).collect()
+            write_groups.into_iter().map(|group| selection.write(group, &self.buffers)).collect()
         } else {
             let selection = Arc::new(selection);
-            let write = |lot| {
+            let write = |group| {
                 let (selection, buffers) = (Arc::clone(&selection), Arc::clone(&self.buffers));
-                move || selection.write(lot, &buffers)
+                move || selection.write(group, &buffers)
             };
-            let lots = lots.into_iter().map(write).collect();
+            let write_groups = write_groups.into_iter().map(write).collect();
             // The selection is as large as the list. Drop this reference, so that the last writer frees it.
             drop(selection);
-            self.lister.off_threads(lots).await.ok_or(ListError::Stopped)?
+            self.lister.run_blocking_parallel(write_groups).await.ok_or(ListError::Aborted)?
         };
-        Ok(Answer::new(written, filtered, known_hash.as_deref(), &self.buffers, room))
+        Ok(ListResponse::new(written, filtered, known_hash.as_deref(), &self.buffers, memory))
     }
 
     async fn select(
         &self,
-        listed: &Arc<Listed>,
+        lister_result: &Arc<ListerResult>,
         pattern: Option<&Pattern>,
-    ) -> Result<Result<Selection, TooSlow>, ListError> {
-        let (candidates, work) = listed.candidates(pattern);
+    ) -> Result<Result<Selection, PatternTimeout>, ListError> {
+        let (candidates, work) = lister_result.candidates(pattern);
         if work <= MAX_INLINE_NAMES as u64 {
-            let piece = listed.select(candidates, pattern);
-            return Ok(piece.map(|piece| listed.selection(vec![piece], pattern)));
+            let chunk = lister_result.select(candidates, pattern);
+            return Ok(chunk.map(|chunk| lister_result.selection(vec![chunk], pattern)));
         }
         // A pattern that needs the regex engine gets one thread and one time limit, however many threads are
         // free.
-        let n = match pattern.is_none_or(Pattern::is_a_range) {
-            true => self.lister.places().min(usize::try_from(work).unwrap_or(usize::MAX) / MAX_INLINE_NAMES),
+        let n = match pattern.is_none_or(Pattern::is_prefix_only) {
+            true => {
+                self.lister.parallelism().min(usize::try_from(work).unwrap_or(usize::MAX) / MAX_INLINE_NAMES)
+            }
             false => 1,
         };
         let select = |candidates| {
-            let (listed, pattern) = (Arc::clone(listed), pattern.cloned());
-            move || listed.select(candidates, pattern.as_ref())
+            let (lister_result, pattern) = (Arc::clone(lister_result), pattern.cloned());
+            move || lister_result.select(candidates, pattern.as_ref())
         };
-        let pieces = candidates.pieces(n).into_iter().map(select).collect();
-        let pieces = self.lister.off_threads(pieces).await.ok_or(ListError::Stopped)?;
-        let pieces: Result<Vec<_>, _> = pieces.into_iter().collect();
-        Ok(pieces.map(|pieces| listed.selection(pieces, pattern)))
+        let chunks = candidates.chunks(n).into_iter().map(select).collect();
+        let chunks = self.lister.run_blocking_parallel(chunks).await.ok_or(ListError::Aborted)?;
+        let chunks: Result<Vec<_>, _> = chunks.into_iter().collect();
+        Ok(chunks.map(|chunks| lister_result.selection(chunks, pattern)))
     }
 
     /// Compiles the pattern, or returns `None` if the client must apply it.
@@ -456,54 +467,56 @@ impl Inner {
                 tracing::debug!(pattern = text, reason, "pattern evaluation left to the client");
                 Ok(None)
             }
-            Err(PatternError::Invalid(reason)) => Err(ListError::BadPattern { pattern: cut(text), reason }),
+            Err(PatternError::Invalid(reason)) => {
+                Err(ListError::BadPattern { pattern: truncate(text), reason })
+            }
         }
     }
 
     /// Joins an equal lister call in flight, or starts one.
     fn join(
         self: &Arc<Self>,
-        question: Arc<Question>,
-        lister: InForce,
-    ) -> Result<watch::Receiver<Option<Asked>>, ListError> {
-        let version = self.index.version(&question.request.namespace);
-        let flight = Flight { request: question.request.clone(), lister: lister.lister.id(), version };
+        request_context: Arc<ListerInput>,
+        lister: ActiveLister,
+    ) -> Result<watch::Receiver<Option<CallResult>>, ListError> {
+        let version = self.index.version(&request_context.request.namespace);
+        let key = CallKey { request: request_context.request.clone(), lister: lister.lister.id(), version };
         let mut in_flight = self.in_flight.lock();
-        if let Some(asked) = in_flight.get(&flight) {
-            return Ok(asked.clone());
+        if let Some(outcome) = in_flight.get(&key) {
+            return Ok(outcome.clone());
         }
         let limit = self.config.max_in_flight.get();
         if in_flight.len() >= limit {
             return Err(ListError::TooManyListings { limit });
         }
-        let flight = Arc::new(flight);
-        let (tell, asked) = watch::channel(None);
-        in_flight.insert(Arc::clone(&flight), asked.clone());
+        let key = Arc::new(key);
+        let (sender, outcome) = watch::channel(None);
+        in_flight.insert(Arc::clone(&key), outcome.clone());
         drop(in_flight);
-        let landing = Landing { inner: Arc::clone(self), flight: Arc::clone(&flight) };
+        let guard = InFlightGuard { inner: Arc::clone(self), key: Arc::clone(&key) };
         tokio::spawn(async move {
-            let asked = landing.inner.lister.ask(&lister, &question).await;
+            let outcome = guard.inner.lister.call_with_fallback(&lister, &request_context).await;
             // Remove the entry first, so that later requests start a new call.
-            drop(landing);
-            tell.send_replace(Some(asked));
+            drop(guard);
+            sender.send_replace(Some(outcome));
         });
-        Ok(asked)
+        Ok(outcome)
     }
 }
 
 /// Removes a call from the in-flight table, however it ends.
-struct Landing {
+struct InFlightGuard {
     inner: Arc<Inner>,
-    flight: Arc<Flight>,
+    key: Arc<CallKey>,
 }
 
-impl Drop for Landing {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        self.inner.in_flight.lock().remove(&self.flight);
+        self.inner.in_flight.lock().remove(&self.key);
     }
 }
 
-fn cut(text: &str) -> String {
+fn truncate(text: &str) -> String {
     text.chars().take(200).collect()
 }
 

@@ -20,9 +20,9 @@ struct Inner {
     /// Consecutive buffers, one per parallel writer.
     buffers: Vec<Buffer>,
     /// The pool that the buffers return to.
-    pool: Option<Arc<Pool>>,
+    pool: Option<Arc<BufferPool>>,
     /// The names' share of the response memory budget.
-    _room: Option<OwnedSemaphorePermit>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 /// A buffer of names.
@@ -37,16 +37,16 @@ pub(crate) struct Buffer {
 /// Pool of reusable buffers. Fresh memory from the OS must be zeroed first, which takes longer than writing
 /// the names.
 #[derive(Default)]
-pub(crate) struct Pool {
+pub(crate) struct BufferPool {
     free: Mutex<Vec<Buffer>>,
 }
 
 /// Maximum number of pooled buffers, and maximum capacity of one in bytes.
-const KEPT: usize = 8;
-const LARGEST_KEPT: usize = 4 << 20;
+const MAX_POOLED_BUFFERS: usize = 8;
+const MAX_POOLED_BYTES: usize = 4 << 20;
 
 /// A pooled buffer up to this capacity, in bytes, may serve any smaller request.
-const SMALL: usize = 16 << 10;
+const SMALL_BUFFER_BYTES: usize = 16 << 10;
 
 impl Buffer {
     fn iter(&self) -> impl Iterator<Item = &str> + Clone {
@@ -59,30 +59,30 @@ impl Buffer {
     }
 }
 
-impl Pool {
+impl BufferPool {
     /// Returns an empty buffer for `names` names of `bytes` bytes in total, including commas. A much larger
     /// buffer is not reused, because its excess capacity would not be accounted for.
     pub(crate) fn take(&self, names: usize, bytes: usize) -> Buffer {
-        let fits = bytes..=bytes.saturating_mul(4).max(SMALL);
+        let fits = bytes..=bytes.saturating_mul(4).max(SMALL_BUFFER_BYTES);
         let mut free = self.free.lock();
         let at = free.iter().position(|buffer| fits.contains(&buffer.joined.capacity()));
-        let kept = at.map(|at| free.remove(at));
+        let pooled = at.map(|at| free.remove(at));
         drop(free);
-        let mut buffer = kept.unwrap_or_default();
+        let mut buffer = pooled.unwrap_or_default();
         buffer.joined.reserve(bytes);
         buffer.ends.reserve(names);
         buffer
     }
 
-    fn give_back(&self, mut buffer: Buffer) {
-        if buffer.joined.capacity() > LARGEST_KEPT || buffer.joined.capacity() == 0 {
+    fn recycle(&self, mut buffer: Buffer) {
+        if buffer.joined.capacity() > MAX_POOLED_BYTES || buffer.joined.capacity() == 0 {
             return;
         }
         buffer.joined.clear();
         buffer.ends.clear();
         let mut free = self.free.lock();
         // Evict the oldest buffer, because recent sizes better predict future ones.
-        let oldest = (free.len() == KEPT).then(|| free.remove(0));
+        let oldest = (free.len() == MAX_POOLED_BUFFERS).then(|| free.remove(0));
         free.push(buffer);
         drop(free);
         drop(oldest);
@@ -92,14 +92,14 @@ impl Pool {
 impl Drop for Inner {
     fn drop(&mut self) {
         if let Some(pool) = &self.pool {
-            self.buffers.drain(..).for_each(|buffer| pool.give_back(buffer));
+            self.buffers.drain(..).for_each(|buffer| pool.recycle(buffer));
         }
     }
 }
 
 impl Names {
-    pub(crate) fn new(buffers: Vec<Buffer>, pool: Arc<Pool>, room: OwnedSemaphorePermit) -> Self {
-        Self { inner: Arc::new(Inner { buffers, pool: Some(pool), _room: Some(room) }) }
+    pub(crate) fn new(buffers: Vec<Buffer>, pool: Arc<BufferPool>, permit: OwnedSemaphorePermit) -> Self {
+        Self { inner: Arc::new(Inner { buffers, pool: Some(pool), _permit: Some(permit) }) }
     }
 
     /// Returns the number of names.

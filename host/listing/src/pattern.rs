@@ -32,12 +32,12 @@ const SEPARATOR: &str = "://";
 pub(crate) struct Pattern {
     /// The prefix of every match.
     prefix: Vec<u8>,
-    rest: Rest,
+    rest: Remainder,
 }
 
 /// The condition on a name that has the prefix.
 #[derive(Clone, Debug)]
-enum Rest {
+enum Remainder {
     /// Anything may follow: `.*`.
     Anything,
     /// The rest of the name must match this.
@@ -98,15 +98,15 @@ impl Pattern {
             other => (Vec::new(), kind_to_hir(other)),
         };
         if is_anything(&rest) {
-            return Ok(Self { prefix, rest: Rest::Anything });
+            return Ok(Self { prefix, rest: Remainder::Anything });
         }
         // The extracted prefix may be longer than the leading literal: every match of `a(bc|bd)` starts with
         // `ab`.
         if common.len() > prefix.len() || !rest.properties().look_set().is_empty() {
             let prefix = if common.len() > prefix.len() { common } else { prefix };
-            return Ok(Self { prefix, rest: Rest::Whole(compile(text)?) });
+            return Ok(Self { prefix, rest: Remainder::Whole(compile(text)?) });
         }
-        Ok(Self { prefix, rest: Rest::Matching(compile(&rest.to_string())?) })
+        Ok(Self { prefix, rest: Remainder::Matching(compile(&rest.to_string())?) })
     }
 
     /// Returns the prefix of every match, as bytes, because it may end inside a character.
@@ -115,8 +115,8 @@ impl Pattern {
     }
 
     /// Returns whether every name with the prefix matches.
-    pub(crate) fn is_a_range(&self) -> bool {
-        matches!(self.rest, Rest::Anything)
+    pub(crate) fn is_prefix_only(&self) -> bool {
+        matches!(self.rest, Remainder::Anything)
     }
 
     /// Returns whether a base name without its domain matches in full.
@@ -125,10 +125,12 @@ impl Pattern {
             return false;
         }
         match &self.rest {
-            Rest::Anything => true,
+            Remainder::Anything => true,
             // The prefix is a literal, so it ends on a character boundary.
-            Rest::Matching(regex) => name.get(self.prefix.len()..).is_some_and(|rest| regex.is_match(rest)),
-            Rest::Whole(regex) => regex.is_match(name),
+            Remainder::Matching(regex) => {
+                name.get(self.prefix.len()..).is_some_and(|rest| regex.is_match(rest))
+            }
+            Remainder::Whole(regex) => regex.is_match(name),
         }
     }
 }
@@ -188,12 +190,12 @@ pub(crate) fn length(text: &str) -> usize {
 ///
 /// Source: Pulsar `TopicList.removeTopicDomainScheme`.
 fn without_domain(text: &str) -> Result<String, PatternError> {
-    let mut pieces = text.split(SEPARATOR);
-    let (Some(before), Some(after)) = (pieces.next(), pieces.next()) else { return Ok(text.to_owned()) };
-    let kept = before.strip_suffix("non-persistent").or_else(|| before.strip_suffix("persistent"));
-    match kept {
+    let mut parts = text.split(SEPARATOR);
+    let (Some(before), Some(after)) = (parts.next(), parts.next()) else { return Ok(text.to_owned()) };
+    let leading = before.strip_suffix("non-persistent").or_else(|| before.strip_suffix("persistent"));
+    match leading {
         Some(_) if after.is_empty() => Err(PatternError::Invalid(format!("nothing follows {before}://"))),
-        Some(kept) => Ok(format!("{kept}{after}")),
+        Some(leading) => Ok(format!("{leading}{after}")),
         None => Err(PatternError::Invalid(format!(
             "its domain is {before:?}; expected persistent or non-persistent"
         ))),

@@ -60,12 +60,12 @@ fn push(text: &str, to: &mut String) {
 
 impl From<BTreeMap<String, String>> for Properties {
     fn from(properties: BTreeMap<String, String>) -> Self {
-        let mut packed = String::new();
+        let mut encoded = String::new();
         for (key, value) in &properties {
-            push(key, &mut packed);
-            push(value, &mut packed);
+            push(key, &mut encoded);
+            push(value, &mut encoded);
         }
-        Self(packed.into())
+        Self(encoded.into())
     }
 }
 
@@ -79,16 +79,16 @@ impl Serialize for Properties {
 /// Deserializes from a map whose keys are sorted, as serialization writes them.
 impl<'de> Deserialize<'de> for Properties {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Packing)
+        deserializer.deserialize_map(PropertiesVisitor)
     }
 }
 
-struct Packing;
+struct PropertiesVisitor;
 
 /// Initial buffer capacity in bytes, enough for the properties of most topics.
-const MOSTLY: usize = 256;
+const INITIAL_CAPACITY: usize = 256;
 
-impl<'de> Visitor<'de> for Packing {
+impl<'de> Visitor<'de> for PropertiesVisitor {
     type Value = Properties;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -96,18 +96,18 @@ impl<'de> Visitor<'de> for Packing {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Properties, A::Error> {
-        let mut packed = String::with_capacity(MOSTLY);
-        while map.next_key_seed(Text(&mut packed))?.is_some() {
-            map.next_value_seed(Text(&mut packed))?;
+        let mut encoded = String::with_capacity(INITIAL_CAPACITY);
+        while map.next_key_seed(AppendString(&mut encoded))?.is_some() {
+            map.next_value_seed(AppendString(&mut encoded))?;
         }
-        Ok(Properties(packed.into()))
+        Ok(Properties(encoded.into()))
     }
 }
 
 /// Deserializes a string by appending it to the buffer, without an intermediate copy.
-struct Text<'p>(&'p mut String);
+struct AppendString<'p>(&'p mut String);
 
-impl<'de> DeserializeSeed<'de> for Text<'_> {
+impl<'de> DeserializeSeed<'de> for AppendString<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -115,7 +115,7 @@ impl<'de> DeserializeSeed<'de> for Text<'_> {
     }
 }
 
-impl Visitor<'_> for Text<'_> {
+impl Visitor<'_> for AppendString<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -141,11 +141,11 @@ mod tests {
         {
             let map: BTreeMap<String, String> =
                 pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-            let packed = Properties::from(map.clone());
-            assert_eq!((packed.to_map(), packed.len()), (map.clone(), pairs.len()));
+            let encoded = Properties::from(map.clone());
+            assert_eq!((encoded.to_map(), encoded.len()), (map.clone(), pairs.len()));
             let json = serde_json::to_string(&map).unwrap();
-            assert_eq!(serde_json::to_string(&packed).unwrap(), json);
-            assert_eq!(serde_json::from_str::<Properties>(&json).unwrap(), packed);
+            assert_eq!(serde_json::to_string(&encoded).unwrap(), json);
+            assert_eq!(serde_json::from_str::<Properties>(&json).unwrap(), encoded);
         }
         assert!(serde_json::from_str::<Properties>("{\"a\": 1}").is_err());
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use weir_extension::{Broke, Builtin, ClassName, ListRequest, TopicLister, TopicSet, Topics};
+use weir_extension::{Builtin, CallFailure, ClassName, ListRequest, TopicLister, TopicSet, Topics};
 
 /// Lists the topics that have every property of the request with an equal value, or all topics if it has
 /// none.
@@ -10,14 +10,14 @@ use weir_extension::{Broke, Builtin, ClassName, ListRequest, TopicLister, TopicS
 struct PropertyEquality;
 
 impl TopicLister for PropertyEquality {
-    fn answer(&mut self, request: &ListRequest, topics: &Arc<dyn Topics>) -> Result<TopicSet, Broke> {
+    fn answer(&mut self, request: &ListRequest, topics: &Arc<dyn Topics>) -> Result<TopicSet, CallFailure> {
         let mut pairs = request.properties.iter().map(|(key, value)| topics.with_property(key, value));
         let Some(first) = pairs.next() else { return Ok(topics.all()) };
         Ok(pairs.fold(first, |set, other| set.intersect(&other)))
     }
 }
 
-/// Returns `weir.PropertyEquality`, for registration with [`Extensions`](weir_extension::Extensions). It has
+/// Returns `weir.PropertyEquality`, for registration with [`Registry`](weir_extension::Registry). It has
 /// no configuration.
 pub fn property_equality() -> Builtin {
     let none = serde_json::json!({ "type": "object", "additionalProperties": false });

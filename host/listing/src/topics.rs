@@ -9,7 +9,7 @@ use roaring::RoaringBitmap;
 use weir_extension::clock::Stopwatch;
 use weir_extension::{Mode, TopicSet, Topics};
 
-use crate::config::{MAX_OWN_NAME_BYTES, MAX_OWN_NAMES, MAX_PAGE};
+use crate::config::{MAX_CUSTOM_NAME_BYTES, MAX_CUSTOM_NAMES, MAX_PAGE};
 use crate::index::{Part, Snapshot};
 use crate::pattern::{Pattern, PatternError};
 
@@ -19,66 +19,66 @@ pub(crate) struct View {
     snapshot: Arc<Snapshot>,
     mode: Mode,
     /// Time limit for matching one pattern against the topics.
-    patience: Duration,
+    pattern_timeout: Duration,
 }
 
 /// Matching a pattern exceeded the time limit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("matching the pattern against the topics exceeded {} ms (listing.pattern-timeout)", .0.as_millis())]
-pub(crate) struct TooSlow(Duration);
+pub(crate) struct PatternTimeout(Duration);
 
 /// Enforces the pattern timeout by checking the clock periodically.
-pub(crate) struct Timer {
-    patience: Duration,
+pub(crate) struct MatchTimer {
+    pattern_timeout: Duration,
     stopwatch: Stopwatch,
     /// CPU time so far.
     spent: Duration,
     work: usize,
 }
 
-impl Timer {
+impl MatchTimer {
     /// The clock is checked after this many bytes of names, which are at most as many automaton steps.
-    const LOT: usize = 4096;
+    const CHECK_INTERVAL_BYTES: usize = 4096;
 
-    pub(crate) fn new(patience: Duration) -> Self {
-        Self { patience, stopwatch: Stopwatch::start(false), spent: Duration::ZERO, work: 0 }
+    pub(crate) fn new(pattern_timeout: Duration) -> Self {
+        Self { pattern_timeout, stopwatch: Stopwatch::start(false), spent: Duration::ZERO, work: 0 }
     }
 
     /// Accounts for a name that is about to be matched.
-    pub(crate) fn step(&mut self, name: &str) -> Result<(), TooSlow> {
+    pub(crate) fn step(&mut self, name: &str) -> Result<(), PatternTimeout> {
         // Each name also has a fixed cost.
         self.work += name.len() + 32;
-        if self.work < Self::LOT {
+        if self.work < Self::CHECK_INTERVAL_BYTES {
             return Ok(());
         }
         self.work = 0;
         self.spent += self.stopwatch.lap();
-        if self.spent < self.patience { Ok(()) } else { Err(TooSlow(self.patience)) }
+        if self.spent < self.pattern_timeout { Ok(()) } else { Err(PatternTimeout(self.pattern_timeout)) }
     }
 }
 
 impl View {
     pub(crate) fn new(snapshot: Arc<Snapshot>, mode: Mode) -> Self {
-        Self { snapshot, mode, patience: crate::config::PATTERN_TIMEOUT }
+        Self { snapshot, mode, pattern_timeout: crate::config::PATTERN_TIMEOUT }
     }
 
     /// Sets the pattern timeout.
-    pub(crate) fn with_patience(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+    pub(crate) fn with_pattern_timeout(self, pattern_timeout: Duration) -> Self {
+        Self { pattern_timeout, ..self }
     }
 
     pub(crate) fn snapshot(&self) -> &Snapshot {
         &self.snapshot
     }
 
-    pub(crate) fn patience(&self) -> Duration {
-        self.patience
+    pub(crate) fn pattern_timeout(&self) -> Duration {
+        self.pattern_timeout
     }
 
     /// Returns the part and rank of an ID, or `None` if the mode has no such topic.
     pub(crate) fn part(&self, id: u32) -> Option<(&Part, u32)> {
         let (part, rank) = self.snapshot.part(id)?;
-        (part.range(self.mode).contains(&rank) && !part.gone.contains(rank)).then_some((part, rank))
+        (part.range(self.mode).contains(&rank) && !part.hidden.contains(rank)).then_some((part, rank))
     }
 
     /// Returns the full name of an ID, or `None` if the mode has no such topic.
@@ -93,8 +93,8 @@ impl View {
 
     /// Estimates the number of topics with the rarest of the properties. Returns 0 if there are no
     /// properties.
-    pub(crate) fn fewest(&self, properties: &BTreeMap<String, String>) -> u64 {
-        self.snapshot.parts().iter().map(|part| part.segment.postings.fewest(properties)).sum()
+    pub(crate) fn rarest_count(&self, properties: &BTreeMap<String, String>) -> u64 {
+        self.snapshot.parts().iter().map(|part| part.segment.postings.rarest_count(properties)).sum()
     }
 
     /// Returns the ID ranges that have the pattern's literal prefix, per segment and domain.
@@ -113,7 +113,7 @@ impl View {
                     continue;
                 }
                 let prefix = [domain.as_bytes(), pattern.prefix()].concat();
-                let range = part.segment.names.beginning_with(part.range(mode), &prefix);
+                let range = part.segment.names.prefix_range(part.range(mode), &prefix);
                 ranges.push(part.first + range.start..part.first + range.end);
             }
         }
@@ -122,11 +122,15 @@ impl View {
     }
 
     /// Returns the subset of `ids` that matches the pattern.
-    pub(crate) fn matches(&self, ids: &RoaringBitmap, pattern: &Pattern) -> Result<RoaringBitmap, TooSlow> {
-        let mut timer = Timer::new(self.patience);
+    pub(crate) fn matches(
+        &self,
+        ids: &RoaringBitmap,
+        pattern: &Pattern,
+    ) -> Result<RoaringBitmap, PatternTimeout> {
+        let mut timer = MatchTimer::new(self.pattern_timeout);
         let mut found = RoaringBitmap::new();
         for range in self.candidates(Some(pattern)) {
-            if pattern.is_a_range() {
+            if pattern.is_prefix_only() {
                 let mut all = RoaringBitmap::new();
                 all.insert_range(range);
                 found |= all & ids;
@@ -167,47 +171,47 @@ impl Topics for View {
     fn matching(&self, pattern: &str) -> Result<TopicSet, String> {
         let pattern = Pattern::new(pattern).map_err(|error: PatternError| error.to_string())?;
         let all = self.snapshot.all(self.mode);
-        self.matches(all, &pattern).map(TopicSet::of_ranks).map_err(|error| error.to_string())
+        self.matches(all, &pattern).map(TopicSet::from_ranks).map_err(|error| error.to_string())
     }
 
     fn named(&self, names: &[&str]) -> Result<TopicSet, String> {
-        if names.len() > MAX_OWN_NAMES {
-            return Err(format!("too many names: {}; the limit is {MAX_OWN_NAMES}", names.len()));
+        if names.len() > MAX_CUSTOM_NAMES {
+            return Err(format!("too many names: {}; the limit is {MAX_CUSTOM_NAMES}", names.len()));
         }
         let mut ranks = RoaringBitmap::new();
-        let mut own = BTreeSet::new();
+        let mut custom_names = BTreeSet::new();
         for name in names {
-            if name.len() > MAX_OWN_NAME_BYTES {
+            if name.len() > MAX_CUSTOM_NAME_BYTES {
                 let len = name.len();
-                return Err(format!("a name has {len} bytes; the limit is {MAX_OWN_NAME_BYTES}"));
+                return Err(format!("a name has {len} bytes; the limit is {MAX_CUSTOM_NAME_BYTES}"));
             }
             match self.id(name) {
                 Some(id) => {
                     ranks.insert(id);
                 }
                 None => {
-                    own.insert((*name).to_owned());
+                    custom_names.insert((*name).to_owned());
                 }
             }
         }
-        Ok(TopicSet { ranks: Arc::new(ranks), names: Arc::new(own) })
+        Ok(TopicSet { ranks: Arc::new(ranks), names: Arc::new(custom_names) })
     }
 
     /// Returns at most [`MAX_PAGE`] names, regardless of `limit`. Each page is located directly, at the cost
     /// of sorting the recently changed topics and the set's custom names.
-    fn names(&self, of: &TopicSet, start: usize, limit: usize) -> Vec<String> {
+    fn names(&self, set: &TopicSet, start: usize, limit: usize) -> Vec<String> {
         let limit = limit.min(MAX_PAGE);
         let large = self.snapshot.parts().first().map_or(0, |part| part.segment.len());
         let visible = |id: &u32| self.part(*id).is_some();
         // The names outside the large segment, which are merged in by rank.
-        let later = of.ranks.range(large..).filter(visible).filter_map(|id| self.name(id));
-        let mut extras: Vec<&str> = later.chain(of.names.iter().map(String::as_str)).collect();
+        let recent = set.ranks.range(large..).filter(visible).filter_map(|id| self.name(id));
+        let mut extras: Vec<&str> = recent.chain(set.names.iter().map(String::as_str)).collect();
         extras.sort_unstable();
         let rank = |name: &str| {
             let first = self.snapshot.parts().first();
             first.map_or(0, |part| part.segment.names.lower_bound(0..large, name.as_bytes()))
         };
-        let before = |rank: u32| usize::try_from(of.ranks.range_cardinality(..rank)).unwrap_or(usize::MAX);
+        let before = |rank: u32| usize::try_from(set.ranks.range_cardinality(..rank)).unwrap_or(usize::MAX);
         let mut low = 0;
         let mut high = extras.len();
         while low < high {
@@ -215,8 +219,9 @@ impl Topics for View {
             if before(rank(extras[middle])) + middle < start { low = middle + 1 } else { high = middle }
         }
         let mut extras = extras.into_iter().skip(low).peekable();
-        let first = u32::try_from(start - low).ok().and_then(|n| of.ranks.select(n)).filter(|id| *id < large);
-        let ranked = of.ranks.range(first.unwrap_or(large)..).take_while(|id| *id < large).filter(visible);
+        let first =
+            u32::try_from(start - low).ok().and_then(|n| set.ranks.select(n)).filter(|id| *id < large);
+        let ranked = set.ranks.range(first.unwrap_or(large)..).take_while(|id| *id < large).filter(visible);
         let mut ranked = ranked.filter_map(|id| self.name(id)).peekable();
         let mut names = Vec::new();
         while names.len() < limit {

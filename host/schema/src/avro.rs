@@ -4,7 +4,7 @@
 //!
 //! Source: the Avro specification, 1.12.
 
-mod reads;
+mod resolution;
 
 #[cfg(test)]
 mod tests;
@@ -13,16 +13,16 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde_json::{Map, Value};
 
-pub(crate) use self::reads::{Effort, TooComplex};
+pub(crate) use self::resolution::{StepBudget, TooComplex};
 
 /// Index of a [`Node`].
-type Id = usize;
+type NodeId = usize;
 
 /// An Avro schema as a graph. Nodes are in definition order, so equal schemas have equal graphs.
 #[derive(Debug)]
-pub(crate) struct Avro {
+pub(crate) struct AvroSchema {
     nodes: Vec<Node>,
-    root: Id,
+    root: NodeId,
     aliases: Aliases,
 }
 
@@ -37,17 +37,17 @@ struct Aliases {
 
 #[derive(Debug, PartialEq)]
 struct Node {
-    shape: Shape,
+    node_type: NodeType,
     /// Additional attributes, such as logical types and language-specific class names.
-    said: BTreeMap<String, Value>,
+    attributes: BTreeMap<String, Value>,
 }
 
 #[derive(Debug, PartialEq)]
-enum Shape {
+enum NodeType {
     Primitive(Primitive),
-    Array(Id),
-    Map(Id),
-    Union(Vec<Id>),
+    Array(NodeId),
+    Map(NodeId),
+    Union(Vec<NodeId>),
     Fixed { name: String, size: u64 },
     Enum { name: String, symbols: Vec<String>, default: Option<Value> },
     Record { name: String, fields: Vec<Field> },
@@ -68,19 +68,19 @@ enum Primitive {
 #[derive(Debug, PartialEq)]
 struct Field {
     name: String,
-    schema: Id,
+    schema: NodeId,
     default: Option<Value>,
-    said: BTreeMap<String, Value>,
+    attributes: BTreeMap<String, Value>,
 }
 
-impl PartialEq for Avro {
+impl PartialEq for AvroSchema {
     fn eq(&self, other: &Self) -> bool {
         (self.root, &self.nodes) == (other.root, &other.nodes)
     }
 }
 
 impl Primitive {
-    fn of(name: &str) -> Option<Self> {
+    fn from_name(name: &str) -> Option<Self> {
         Some(match name {
             "null" => Self::Null,
             "boolean" => Self::Boolean,
@@ -95,7 +95,7 @@ impl Primitive {
     }
 }
 
-impl Avro {
+impl AvroSchema {
     /// Parses a schema definition.
     ///
     /// # Errors
@@ -103,7 +103,7 @@ impl Avro {
     pub(crate) fn parse(definition: &[u8]) -> Result<Self, String> {
         let value: Value =
             serde_json::from_slice(definition).map_err(|error| format!("invalid JSON: {error}"))?;
-        let mut reader = Reader::default();
+        let mut reader = Parser::default();
         let root = reader.read(&value, "")?;
         Ok(Self { nodes: reader.nodes, root, aliases: reader.aliases })
     }
@@ -113,149 +113,159 @@ impl Avro {
     ///
     /// # Errors
     /// Fails if the comparison exceeds the remaining `budget`.
-    pub(crate) fn reads(&self, writer: &Self, effort: &mut Effort) -> Result<bool, TooComplex> {
-        reads::reads(self, writer, effort)
+    pub(crate) fn can_read(&self, writer: &Self, budget: &mut StepBudget) -> Result<bool, TooComplex> {
+        resolution::can_read(self, writer, budget)
     }
 
     pub(crate) fn is_union(&self) -> bool {
-        matches!(self.nodes[self.root].shape, Shape::Union(_))
+        matches!(self.nodes[self.root].node_type, NodeType::Union(_))
     }
 }
 
 /// Returns a full name without its namespace.
-fn short(name: &str) -> &str {
+fn simple_name(name: &str) -> &str {
     name.rsplit('.').next().unwrap_or(name)
 }
 
 #[derive(Default)]
-struct Reader {
+struct Parser {
     nodes: Vec<Node>,
-    names: HashMap<String, Id>,
+    names: HashMap<String, NodeId>,
     aliases: Aliases,
 }
 
-impl Reader {
+impl Parser {
     /// Recursion depth is bounded by the JSON parser's nesting limit.
-    fn read(&mut self, value: &Value, space: &str) -> Result<Id, String> {
+    fn read(&mut self, value: &Value, namespace: &str) -> Result<NodeId, String> {
         match value {
-            Value::String(name) => self.named(name, space),
+            Value::String(name) => self.resolve_name(name, namespace),
             Value::Array(branches) => {
-                let branches: Result<Vec<Id>, String> =
-                    branches.iter().map(|branch| self.read(branch, space)).collect();
+                let branches: Result<Vec<NodeId>, String> =
+                    branches.iter().map(|branch| self.read(branch, namespace)).collect();
                 let branches = branches?;
-                if branches.iter().any(|branch| matches!(self.nodes[*branch].shape, Shape::Union(_))) {
+                if branches.iter().any(|branch| matches!(self.nodes[*branch].node_type, NodeType::Union(_))) {
                     return Err("a union directly contains another union".to_owned());
                 }
-                Ok(self.add(Shape::Union(branches), BTreeMap::new()))
+                Ok(self.add(NodeType::Union(branches), BTreeMap::new()))
             }
-            Value::Object(said) => self.object(said, space),
+            Value::Object(attributes) => self.object(attributes, namespace),
             other => Err(format!("{other} is not a schema")),
         }
     }
 
-    fn named(&mut self, name: &str, space: &str) -> Result<Id, String> {
-        if let Some(primitive) = Primitive::of(name) {
-            return Ok(self.add(Shape::Primitive(primitive), BTreeMap::new()));
+    fn resolve_name(&mut self, name: &str, namespace: &str) -> Result<NodeId, String> {
+        if let Some(primitive) = Primitive::from_name(name) {
+            return Ok(self.add(NodeType::Primitive(primitive), BTreeMap::new()));
         }
-        let known = self.names.get(&full(name, space)).or_else(|| self.names.get(name));
+        let known = self.names.get(&full_name(name, namespace)).or_else(|| self.names.get(name));
         known.copied().ok_or_else(|| format!("{name:?} is used before it is defined"))
     }
 
-    fn object(&mut self, said: &Map<String, Value>, space: &str) -> Result<Id, String> {
-        let kind = match said.get("type") {
+    fn object(&mut self, attributes: &Map<String, Value>, namespace: &str) -> Result<NodeId, String> {
+        let kind = match attributes.get("type") {
             Some(Value::String(kind)) => kind.as_str(),
             // `type` holds a nested schema instead of a type name.
-            Some(nested) => return self.read(nested, space),
+            Some(nested) => return self.read(nested, namespace),
             None => return Err("a schema has no type".to_owned()),
         };
-        let part = |name: &str| said.get(name).ok_or_else(|| format!("{kind} has no {name}"));
-        let shape = match kind {
-            "array" => Shape::Array(self.read(part("items")?, space)?),
-            "map" => Shape::Map(self.read(part("values")?, space)?),
+        let required = |name: &str| attributes.get(name).ok_or_else(|| format!("{kind} has no {name}"));
+        let node_type = match kind {
+            "array" => NodeType::Array(self.read(required("items")?, namespace)?),
+            "map" => NodeType::Map(self.read(required("values")?, namespace)?),
             "fixed" => {
-                let size =
-                    part("size")?.as_u64().ok_or("the size of a fixed type is not a non-negative integer")?;
-                return self.define(said, space, |_, name, _| Ok(Shape::Fixed { name, size }));
+                let size = required("size")?
+                    .as_u64()
+                    .ok_or("the size of a fixed type is not a non-negative integer")?;
+                return self.parse_named_type(attributes, namespace, |_, name, _| {
+                    Ok(NodeType::Fixed { name, size })
+                });
             }
             "enum" => {
-                let symbols = part("symbols")?.as_array().ok_or("the symbols of an enum are not an array")?;
+                let symbols =
+                    required("symbols")?.as_array().ok_or("the symbols of an enum are not an array")?;
                 let symbol = |symbol: &Value| {
                     symbol.as_str().map(str::to_owned).ok_or("an enum symbol is not a string")
                 };
                 let symbols: Vec<String> = symbols.iter().map(symbol).collect::<Result<_, _>>()?;
-                let default = said.get("default").cloned();
-                return self.define(said, space, |_, name, _| Ok(Shape::Enum { name, symbols, default }));
-            }
-            "record" | "error" => {
-                let fields = part("fields")?.as_array().ok_or("the fields of a record are not an array")?;
-                return self.define(said, space, |reader, name, space| {
-                    let fields = fields.iter().map(|field| reader.field(field, &name, space));
-                    Ok(Shape::Record { fields: fields.collect::<Result<_, String>>()?, name: name.clone() })
+                let default = attributes.get("default").cloned();
+                return self.parse_named_type(attributes, namespace, |_, name, _| {
+                    Ok(NodeType::Enum { name, symbols, default })
                 });
             }
-            name => match Primitive::of(name) {
-                Some(primitive) => Shape::Primitive(primitive),
-                None => return self.named(name, space),
+            "record" | "error" => {
+                let fields =
+                    required("fields")?.as_array().ok_or("the fields of a record are not an array")?;
+                return self.parse_named_type(attributes, namespace, |reader, name, namespace| {
+                    let fields = fields.iter().map(|field| reader.field(field, &name, namespace));
+                    Ok(NodeType::Record {
+                        fields: fields.collect::<Result<_, String>>()?,
+                        name: name.clone(),
+                    })
+                });
+            }
+            name => match Primitive::from_name(name) {
+                Some(primitive) => NodeType::Primitive(primitive),
+                None => return self.resolve_name(name, namespace),
             },
         };
-        Ok(self.add(shape, rest(said)))
+        Ok(self.add(node_type, extra_attributes(attributes)))
     }
 
     /// Parses a named type, which may refer to itself by that name.
-    fn define(
+    fn parse_named_type(
         &mut self,
-        said: &Map<String, Value>,
-        space: &str,
-        read: impl FnOnce(&mut Self, String, &str) -> Result<Shape, String>,
-    ) -> Result<Id, String> {
-        let name = said.get("name").and_then(Value::as_str).filter(|name| !name.is_empty());
+        attributes: &Map<String, Value>,
+        namespace: &str,
+        read: impl FnOnce(&mut Self, String, &str) -> Result<NodeType, String>,
+    ) -> Result<NodeId, String> {
+        let name = attributes.get("name").and_then(Value::as_str).filter(|name| !name.is_empty());
         let name = name.ok_or("a record, enum or fixed type has no name")?;
-        let name = full(name, said.get("namespace").and_then(Value::as_str).unwrap_or(space));
-        let space = name.rsplit_once('.').map_or("", |(space, _)| space).to_owned();
-        for alias in aliases(said) {
-            self.aliases.types.insert(full(alias, &space), name.clone());
+        let name = full_name(name, attributes.get("namespace").and_then(Value::as_str).unwrap_or(namespace));
+        let namespace = name.rsplit_once('.').map_or("", |(namespace, _)| namespace).to_owned();
+        for alias in aliases(attributes) {
+            self.aliases.types.insert(full_name(alias, &namespace), name.clone());
         }
         // Reserve the node first, so that the type can refer to itself.
-        let id = self.add(Shape::Primitive(Primitive::Null), rest(said));
+        let id = self.add(NodeType::Primitive(Primitive::Null), extra_attributes(attributes));
         if self.names.insert(name.clone(), id).is_some() {
             return Err(format!("{name:?} is defined twice"));
         }
-        self.nodes[id].shape = read(self, name, &space)?;
+        self.nodes[id].node_type = read(self, name, &namespace)?;
         Ok(id)
     }
 
-    fn field(&mut self, value: &Value, record: &str, space: &str) -> Result<Field, String> {
-        let said = value.as_object().ok_or("a field is not an object")?;
-        let name = said.get("name").and_then(Value::as_str).ok_or("a field has no name")?;
-        let schema = said.get("type").ok_or_else(|| format!("field {name:?} has no type"))?;
-        for alias in aliases(said) {
-            let of_record = self.aliases.fields.entry(record.to_owned()).or_default();
-            of_record.insert(alias.to_owned(), name.to_owned());
+    fn field(&mut self, value: &Value, record: &str, namespace: &str) -> Result<Field, String> {
+        let attributes = value.as_object().ok_or("a field is not an object")?;
+        let name = attributes.get("name").and_then(Value::as_str).ok_or("a field has no name")?;
+        let schema = attributes.get("type").ok_or_else(|| format!("field {name:?} has no type"))?;
+        for alias in aliases(attributes) {
+            let field_aliases = self.aliases.fields.entry(record.to_owned()).or_default();
+            field_aliases.insert(alias.to_owned(), name.to_owned());
         }
         Ok(Field {
             name: name.to_owned(),
-            schema: self.read(schema, space)?,
-            default: said.get("default").cloned(),
-            said: rest(said),
+            schema: self.read(schema, namespace)?,
+            default: attributes.get("default").cloned(),
+            attributes: extra_attributes(attributes),
         })
     }
 
-    fn add(&mut self, shape: Shape, said: BTreeMap<String, Value>) -> Id {
-        self.nodes.push(Node { shape, said });
+    fn add(&mut self, node_type: NodeType, attributes: BTreeMap<String, Value>) -> NodeId {
+        self.nodes.push(Node { node_type, attributes });
         self.nodes.len() - 1
     }
 }
 
-fn full(name: &str, space: &str) -> String {
-    if name.contains('.') || space.is_empty() { name.to_owned() } else { format!("{space}.{name}") }
+fn full_name(name: &str, namespace: &str) -> String {
+    if name.contains('.') || namespace.is_empty() { name.to_owned() } else { format!("{namespace}.{name}") }
 }
 
-fn aliases(said: &Map<String, Value>) -> impl Iterator<Item = &str> {
-    said.get("aliases").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
+fn aliases(attributes: &Map<String, Value>) -> impl Iterator<Item = &str> {
+    attributes.get("aliases").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
 }
 
 /// Returns the attributes that the graph does not model, excluding documentation.
-fn rest(said: &Map<String, Value>) -> BTreeMap<String, Value> {
+fn extra_attributes(attributes: &Map<String, Value>) -> BTreeMap<String, Value> {
     const KNOWN: [&str; 11] = [
         "aliases",
         "default",
@@ -269,8 +279,9 @@ fn rest(said: &Map<String, Value>) -> BTreeMap<String, Value> {
         "type",
         "values",
     ];
-    let rest = said.iter().filter(|(name, _)| !KNOWN.contains(&name.as_str()));
-    rest.filter(|(name, value)| *name != "order" || *value != "ascending")
+    let extra_attributes = attributes.iter().filter(|(name, _)| !KNOWN.contains(&name.as_str()));
+    extra_attributes
+        .filter(|(name, value)| *name != "order" || *value != "ascending")
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect()
 }

@@ -5,14 +5,15 @@
 
 use serde_json::{Value, json};
 
-use crate::{Kind, Schema, SchemaError};
+use crate::{Schema, SchemaError, SchemaKind};
 
 /// Splits a key/value schema into its key schema and its value schema.
 ///
 /// # Errors
 /// Fails if the definition is not two length-prefixed parts, or if a schema type is unknown.
 pub fn split(schema: &Schema) -> Result<(Schema, Schema), SchemaError> {
-    let invalid = |reason: &str| SchemaError::Invalid { kind: Kind::KeyValue, reason: reason.to_owned() };
+    let invalid =
+        |reason: &str| SchemaError::Invalid { kind: SchemaKind::KeyValue, reason: reason.to_owned() };
     let mut rest = schema.data.as_slice();
     let mut part = |which: &str| {
         let (length, after) =
@@ -24,9 +25,9 @@ pub fn split(schema: &Schema) -> Result<(Schema, Schema), SchemaError> {
             .ok_or_else(|| invalid("a part is shorter than its length prefix"))?;
         rest = after;
         let kind = match schema.properties.get(&format!("{which}.schema.type")) {
-            None => Kind::None,
+            None => SchemaKind::None,
             Some(name) => serde_json::from_value(Value::from(name.as_str()))
-                .map_err(|_the_name_is_told| invalid(&format!("unknown schema type {name:?}")))?,
+                .map_err(|_unknown_type| invalid(&format!("unknown schema type {name:?}")))?,
         };
         Ok(Schema { kind, data: data.to_owned(), ..Schema::default() })
     };
@@ -48,7 +49,7 @@ pub fn join(key: &[u8], value: &[u8]) -> Vec<u8> {
 pub fn to_json(schema: &Schema) -> Result<String, SchemaError> {
     let show = |part: &Schema| {
         serde_json::from_slice(&part.data)
-            .unwrap_or_else(|_no_json| Value::from(String::from_utf8_lossy(&part.data)))
+            .unwrap_or_else(|_not_json| Value::from(String::from_utf8_lossy(&part.data)))
     };
     let (key, value) = split(schema)?;
     Ok(json!({ "key": show(&key), "value": show(&value) }).to_string())
@@ -60,11 +61,11 @@ pub fn to_json(schema: &Schema) -> Result<String, SchemaError> {
 /// Fails if `text` is not a JSON object with `key` and `value`.
 pub fn from_json(text: &str) -> Result<Vec<u8>, SchemaError> {
     let invalid = || SchemaError::Invalid {
-        kind: Kind::KeyValue,
+        kind: SchemaKind::KeyValue,
         reason: "expected {\"key\": …, \"value\": …}".to_owned(),
     };
-    let both: Value = serde_json::from_str(text).map_err(|_the_form_is_told| invalid())?;
-    let part = |name: &str| match both.get(name) {
+    let object: Value = serde_json::from_str(text).map_err(|_not_json| invalid())?;
+    let part = |name: &str| match object.get(name) {
         None => Err(invalid()),
         Some(Value::String(text)) => Ok(text.clone().into_bytes()),
         Some(other) => Ok(other.to_string().into_bytes()),
@@ -79,7 +80,7 @@ mod tests {
     fn schema(data: Vec<u8>, key: &str, value: &str) -> Schema {
         let properties = [("key.schema.type", key), ("value.schema.type", value)];
         let properties = properties.map(|(name, kind)| (name.to_owned(), kind.to_owned())).into();
-        Schema { kind: Kind::KeyValue, data, properties }
+        Schema { kind: SchemaKind::KeyValue, data, properties }
     }
 
     #[test]
@@ -87,8 +88,8 @@ mod tests {
         let number = br#"{"type":"record","name":"N","fields":[]}"#;
         let joined = schema(join(number, b""), "JSON", "INT32");
         let (key, value) = split(&joined).unwrap();
-        assert_eq!((key.kind, key.data.as_slice()), (Kind::Json, &number[..]));
-        assert_eq!((value.kind, value.data.as_slice()), (Kind::Int32, &b""[..]));
+        assert_eq!((key.kind, key.data.as_slice()), (SchemaKind::Json, &number[..]));
+        assert_eq!((value.kind, value.data.as_slice()), (SchemaKind::Int32, &b""[..]));
         let shown = to_json(&joined).unwrap();
         let value: Value = serde_json::from_str(&shown).unwrap();
         assert_eq!(value, json!({ "key": { "type": "record", "name": "N", "fields": [] }, "value": "" }));

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 #[expect(missing_docs, reason = "the variant names are self-explanatory")]
-pub enum Kind {
+pub enum SchemaKind {
     /// Opaque bytes, equivalent to having no schema.
     #[default]
     #[serde(alias = "BYTES")]
@@ -43,33 +43,33 @@ pub enum Kind {
     External = 22,
 }
 
-const ALL: [Kind; 23] = [
-    Kind::None,
-    Kind::String,
-    Kind::Json,
-    Kind::Protobuf,
-    Kind::Avro,
-    Kind::Boolean,
-    Kind::Int8,
-    Kind::Int16,
-    Kind::Int32,
-    Kind::Int64,
-    Kind::Float,
-    Kind::Double,
-    Kind::Date,
-    Kind::Time,
-    Kind::Timestamp,
-    Kind::KeyValue,
-    Kind::Instant,
-    Kind::LocalDate,
-    Kind::LocalTime,
-    Kind::LocalDateTime,
-    Kind::ProtobufNative,
-    Kind::AutoConsume,
-    Kind::External,
+const ALL: [SchemaKind; 23] = [
+    SchemaKind::None,
+    SchemaKind::String,
+    SchemaKind::Json,
+    SchemaKind::Protobuf,
+    SchemaKind::Avro,
+    SchemaKind::Boolean,
+    SchemaKind::Int8,
+    SchemaKind::Int16,
+    SchemaKind::Int32,
+    SchemaKind::Int64,
+    SchemaKind::Float,
+    SchemaKind::Double,
+    SchemaKind::Date,
+    SchemaKind::Time,
+    SchemaKind::Timestamp,
+    SchemaKind::KeyValue,
+    SchemaKind::Instant,
+    SchemaKind::LocalDate,
+    SchemaKind::LocalTime,
+    SchemaKind::LocalDateTime,
+    SchemaKind::ProtobufNative,
+    SchemaKind::AutoConsume,
+    SchemaKind::External,
 ];
 
-impl Kind {
+impl SchemaKind {
     /// Returns the type with this binary protocol number, or `None` if the number is unknown.
     #[must_use]
     pub fn from_number(number: i32) -> Option<Self> {
@@ -83,12 +83,12 @@ impl Kind {
     }
 
     /// Returns whether definitions of this type are Avro schemas.
-    pub(crate) fn is_in_avro(self) -> bool {
+    pub(crate) fn has_avro_definition(self) -> bool {
         matches!(self, Self::Avro | Self::Json | Self::Protobuf)
     }
 }
 
-impl std::fmt::Display for Kind {
+impl std::fmt::Display for SchemaKind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.serialize(f)
     }
@@ -101,17 +101,17 @@ mod tests {
     #[test]
     fn numbers_and_names_match_pulsar() {
         for (number, kind) in (0..).zip(ALL) {
-            assert_eq!((kind.number(), Kind::from_number(number)), (number, Some(kind)));
+            assert_eq!((kind.number(), SchemaKind::from_number(number)), (number, Some(kind)));
         }
-        assert_eq!([-1, 23].map(Kind::from_number), [None, None]);
+        assert_eq!([-1, 23].map(SchemaKind::from_number), [None, None]);
         for (kind, name) in [
-            (Kind::Int8, "INT8"),
-            (Kind::KeyValue, "KEY_VALUE"),
-            (Kind::LocalDateTime, "LOCAL_DATE_TIME"),
-            (Kind::ProtobufNative, "PROTOBUF_NATIVE"),
+            (SchemaKind::Int8, "INT8"),
+            (SchemaKind::KeyValue, "KEY_VALUE"),
+            (SchemaKind::LocalDateTime, "LOCAL_DATE_TIME"),
+            (SchemaKind::ProtobufNative, "PROTOBUF_NATIVE"),
         ] {
             assert_eq!(kind.to_string(), name);
-            assert_eq!(serde_json::from_value::<Kind>(name.into()).unwrap(), kind);
+            assert_eq!(serde_json::from_value::<SchemaKind>(name.into()).unwrap(), kind);
         }
     }
 }

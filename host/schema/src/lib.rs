@@ -13,23 +13,23 @@
 //! | [`key_value`] | Layout of key/value schemas |
 
 mod avro;
+pub mod compatibility;
 pub mod key_value;
 pub mod kind;
 mod parsed;
-pub mod rules;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use kind::Kind;
-pub use rules::{Compatibility, SchemaError};
+pub use compatibility::{Compatibility, SchemaError};
+pub use kind::SchemaKind;
 
 /// The schema of a topic's messages, as declared by a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schema {
     /// The schema type.
-    pub kind: Kind,
+    pub kind: SchemaKind,
     /// The definition, for types that have one. It is an Avro schema for [`SchemaKind::Avro`],
     /// [`SchemaKind::Json`] and [`SchemaKind::Protobuf`].
     #[serde(with = "definition")]
@@ -46,7 +46,7 @@ mod definition {
 
     #[derive(Deserialize)]
     #[serde(untagged)]
-    enum Written {
+    enum StoredDefinition {
         Text(String),
         Bytes(Vec<u8>),
     }
@@ -54,14 +54,14 @@ mod definition {
     pub(super) fn serialize<S: Serializer>(data: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
         match std::str::from_utf8(data) {
             Ok(text) => text.serialize(serializer),
-            Err(_no_text) => data.serialize(serializer),
+            Err(_not_utf8) => data.serialize(serializer),
         }
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
-        Ok(match Written::deserialize(deserializer)? {
-            Written::Text(text) => text.into_bytes(),
-            Written::Bytes(bytes) => bytes,
+        Ok(match StoredDefinition::deserialize(deserializer)? {
+            StoredDefinition::Text(text) => text.into_bytes(),
+            StoredDefinition::Bytes(bytes) => bytes,
         })
     }
 }

@@ -5,30 +5,30 @@ use std::cell::OnceCell;
 
 use serde_json::Value;
 
-use crate::avro::Avro;
+use crate::avro::AvroSchema;
 use crate::{Schema, SchemaError, key_value};
 
 /// A schema whose definition is parsed on first use, and only once for any number of comparisons.
-pub(crate) struct Parsed<'a> {
+pub(crate) struct ParsedSchema<'a> {
     pub(crate) schema: Cow<'a, Schema>,
-    avro: OnceCell<Result<Avro, SchemaError>>,
+    avro: OnceCell<Result<AvroSchema, SchemaError>>,
     json: OnceCell<Option<Value>>,
-    parts: OnceCell<Result<Box<Parts>, SchemaError>>,
+    parts: OnceCell<Result<Box<KeyValueParts>, SchemaError>>,
 }
 
 /// The key schema and the value schema.
-type Parts = (Parsed<'static>, Parsed<'static>);
+type KeyValueParts = (ParsedSchema<'static>, ParsedSchema<'static>);
 
-impl<'a> Parsed<'a> {
+impl<'a> ParsedSchema<'a> {
     pub(crate) fn new(schema: Cow<'a, Schema>) -> Self {
         Self { schema, avro: OnceCell::new(), json: OnceCell::new(), parts: OnceCell::new() }
     }
 
     /// Returns the definition parsed as an Avro schema.
-    pub(crate) fn avro(&self) -> Result<&Avro, SchemaError> {
+    pub(crate) fn avro(&self) -> Result<&AvroSchema, SchemaError> {
         let parse = || {
             let invalid = |reason| SchemaError::Invalid { kind: self.schema.kind, reason };
-            Avro::parse(&self.schema.data).map_err(invalid)
+            AvroSchema::parse(&self.schema.data).map_err(invalid)
         };
         self.avro.get_or_init(parse).as_ref().map_err(Clone::clone)
     }
@@ -40,16 +40,16 @@ impl<'a> Parsed<'a> {
     }
 
     /// Returns the key schema and the value schema of a key/value schema.
-    pub(crate) fn parts(&self) -> Result<&Parts, SchemaError> {
+    pub(crate) fn parts(&self) -> Result<&KeyValueParts, SchemaError> {
         let split = || {
             let (key, value) = key_value::split(&self.schema)?;
-            Ok(Box::new((Parsed::new(Cow::Owned(key)), Parsed::new(Cow::Owned(value)))))
+            Ok(Box::new((ParsedSchema::new(Cow::Owned(key)), ParsedSchema::new(Cow::Owned(value)))))
         };
         self.parts.get_or_init(split).as_deref().map_err(Clone::clone)
     }
 }
 
-impl<'a> From<&'a Schema> for Parsed<'a> {
+impl<'a> From<&'a Schema> for ParsedSchema<'a> {
     fn from(schema: &'a Schema) -> Self {
         Self::new(Cow::Borrowed(schema))
     }

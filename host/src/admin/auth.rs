@@ -9,30 +9,30 @@ use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-use super::errors::Refusal;
+use super::errors::ApiError;
 use super::{Admin, Shared};
 
 /// Middleware that requires the token for every method except GET and HEAD.
-pub(super) async fn registrations(State(admin): Shared, request: Request, next: Next) -> Response {
-    let reads = matches!(*request.method(), Method::GET | Method::HEAD);
+pub(super) async fn require_token_for_writes(State(admin): Shared, request: Request, next: Next) -> Response {
+    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     match check(&admin, request.headers()) {
-        Err(refusal) if !reads => refusal.into_response(),
+        Err(error) if !is_read => error.into_response(),
         _ => next.run(request).await,
     }
 }
 
 /// Extractor that requires the token. Used by the few routes of Pulsar's API that change extensions, bindings
 /// or configurations.
-pub(super) struct MayChange;
+pub(super) struct Authorized;
 
-impl FromRequestParts<Arc<Admin>> for MayChange {
-    type Rejection = Refusal;
-    async fn from_request_parts(parts: &mut Parts, admin: &Arc<Admin>) -> Result<Self, Refusal> {
+impl FromRequestParts<Arc<Admin>> for Authorized {
+    type Rejection = ApiError;
+    async fn from_request_parts(parts: &mut Parts, admin: &Arc<Admin>) -> Result<Self, ApiError> {
         check(admin, &parts.headers).map(|()| Self)
     }
 }
 
-fn check(admin: &Admin, headers: &HeaderMap) -> Result<(), Refusal> {
+fn check(admin: &Admin, headers: &HeaderMap) -> Result<(), ApiError> {
     let Some(token) = &admin.token else { return Ok(()) };
     let header = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     let reason = match header.and_then(bearer) {
@@ -43,7 +43,7 @@ fn check(admin: &Admin, headers: &HeaderMap) -> Result<(), Refusal> {
                  (\"Authorization: Bearer TOKEN\")"
         }
     };
-    Err(Refusal::new(StatusCode::UNAUTHORIZED, reason))
+    Err(ApiError::new(StatusCode::UNAUTHORIZED, reason))
 }
 
 /// Returns the token of an `Authorization` header, or `None` for a scheme other than `Bearer`. Schemes are

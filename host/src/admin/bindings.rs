@@ -8,25 +8,25 @@ use weir_broker::{Binding, Target, TopicName};
 use weir_filter::{FilterRef, OnFailure, Origin};
 
 use super::Shared;
-use super::api::{Api, get};
-use super::errors::Refusal;
-use super::names::{Params, Sent, from_json};
+use super::errors::ApiError;
+use super::extractors::{QueryParams, RequestBody, from_json};
 use super::no_body::NoBody;
+use super::route_builder::{Api, get};
 
 pub(super) fn routes() -> Api {
-    const WHICH: &[&str] = &["topic", "pattern", "group", "subscription"];
-    let calls = get(list, "List bindings")
+    const SELECTOR_PARAMS: &[&str] = &["topic", "pattern", "group", "subscription"];
+    let methods = get(list, "List bindings")
         .put(put, "Create or replace a binding")
         .body("a binding: {\"topic\": \"…\", \"subscription\": \"…\", \"filters\": [\"class\"]}")
         .delete(remove, "Delete a binding")
-        .query(WHICH);
-    Api::new().route("/bindings", calls)
+        .query(SELECTOR_PARAMS);
+    Api::new().route("/bindings", methods)
 }
 
 /// Query parameters that identify a binding.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-struct Which {
+struct BindingSelector {
     topic: Option<TopicName>,
     pattern: Option<String>,
     /// RocketMQ `topic@group`.
@@ -37,7 +37,7 @@ struct Which {
 /// Request body that defines a binding.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-struct Written {
+struct BindingRequest {
     topic: Option<TopicName>,
     pattern: Option<String>,
     /// RocketMQ `topic@group`.
@@ -54,14 +54,14 @@ async fn list(State(admin): Shared) -> Json<Vec<Binding>> {
 
 /// Creates a binding, or replaces the one with the same target and subscription. The binding is active and
 /// persisted before the response is sent.
-async fn put(State(admin): Shared, Sent(body): Sent) -> Result<StatusCode, Refusal> {
+async fn put(State(admin): Shared, RequestBody(body): RequestBody) -> Result<StatusCode, ApiError> {
     let expected = "a binding such as {\"topic\": \"…\", \"subscription\": \"…\", \"filters\": [\"class\"]}";
-    let written: Written = from_json(&body, expected)?;
+    let request: BindingRequest = from_json(&body, expected)?;
     let binding = Binding {
-        target: target(written.topic, written.pattern, written.group)?,
-        subscription: written.subscription,
-        filters: written.filters,
-        on_failure: written.on_failure,
+        target: target(request.topic, request.pattern, request.group)?,
+        subscription: request.subscription,
+        filters: request.filters,
+        on_failure: request.on_failure,
         origin: Origin::Rest,
     };
     admin.broker.put_binding(binding).await?;
@@ -70,13 +70,13 @@ async fn put(State(admin): Shared, Sent(body): Sent) -> Result<StatusCode, Refus
 
 async fn remove(
     State(admin): Shared,
-    Params(which): Params<Which>,
+    QueryParams(selector): QueryParams<BindingSelector>,
     _: NoBody,
-) -> Result<StatusCode, Refusal> {
-    let target = target(which.topic, which.pattern, which.group)?;
-    match admin.broker.remove_binding(&target, which.subscription.as_deref()).await? {
+) -> Result<StatusCode, ApiError> {
+    let target = target(selector.topic, selector.pattern, selector.group)?;
+    match admin.broker.remove_binding(&target, selector.subscription.as_deref()).await? {
         true => Ok(StatusCode::NO_CONTENT),
-        false => Err(Refusal::not_found(format!("no such binding for {target}"))),
+        false => Err(ApiError::not_found(format!("no such binding for {target}"))),
     }
 }
 
@@ -84,12 +84,12 @@ fn target(
     topic: Option<TopicName>,
     pattern: Option<String>,
     group: Option<String>,
-) -> Result<Target, Refusal> {
+) -> Result<Target, ApiError> {
     match (topic, pattern, group) {
         (Some(topic), None, None) => Ok(Target::Topic(topic)),
         (None, Some(pattern), None) => Ok(Target::Pattern(pattern)),
         (None, None, Some(group)) => Ok(Target::Group(group)),
-        (None, None, None) => Err(Refusal::bad_request("one of topic, pattern or group is required")),
-        _ => Err(Refusal::bad_request("only one of topic, pattern and group may be specified")),
+        (None, None, None) => Err(ApiError::bad_request("one of topic, pattern or group is required")),
+        _ => Err(ApiError::bad_request("only one of topic, pattern and group may be specified")),
     }
 }

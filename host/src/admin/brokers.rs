@@ -6,9 +6,9 @@ use axum::http::{HeaderMap, StatusCode, header};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::api::{Api, get};
-use super::errors::Refusal;
-use super::names::{One, Params};
+use super::errors::ApiError;
+use super::extractors::{QueryParams, SinglePathParam};
+use super::route_builder::{Api, get};
 use super::{Admin, Shared, status};
 
 pub(super) fn routes() -> Api {
@@ -16,13 +16,16 @@ pub(super) fn routes() -> Api {
         .route("/clusters", get(clusters, "List clusters (always one)"))
         .route("/clusters/{cluster}", get(cluster, "Get the service URLs of a cluster"))
         .route("/brokers", get(brokers, "List brokers (always one)"))
-        .route("/brokers/{cluster}", get(brokers_of, "List the brokers of a cluster"))
+        .route("/brokers/{cluster}", get(cluster_brokers, "List the brokers of a cluster"))
         .route("/brokers/leaderBroker", get(leader, "Get the leader broker"))
         .route("/brokers/version", get(version, "Get the weir version"))
-        .route("/brokers/configuration", get(no_names, "List dynamic configuration keys (always empty)"))
+        .route(
+            "/brokers/configuration",
+            get(dynamic_config_keys, "List dynamic configuration keys (always empty)"),
+        )
         .route(
             "/brokers/configuration/values",
-            get(no_values, "Get dynamic configuration values (always empty)"),
+            get(dynamic_config_values, "Get dynamic configuration values (always empty)"),
         )
         .route(
             "/brokers/configuration/runtime",
@@ -36,15 +39,18 @@ async fn clusters(State(admin): Shared) -> Json<Vec<String>> {
     Json(vec![admin.config.broker.cluster.clone()])
 }
 
-fn is_ours(admin: &Admin, cluster: &str) -> Result<(), Refusal> {
+fn check_cluster(admin: &Admin, cluster: &str) -> Result<(), ApiError> {
     match cluster == admin.config.broker.cluster {
         true => Ok(()),
-        false => Err(Refusal::not_found("Cluster does not exist")),
+        false => Err(ApiError::not_found("Cluster does not exist")),
     }
 }
 
-async fn cluster(State(admin): Shared, One(cluster): One) -> Result<Json<Value>, Refusal> {
-    is_ours(&admin, &cluster)?;
+async fn cluster(
+    State(admin): Shared,
+    SinglePathParam(cluster): SinglePathParam,
+) -> Result<Json<Value>, ApiError> {
+    check_cluster(&admin, &cluster)?;
     Ok(Json(json!({ "serviceUrl": "", "brokerServiceUrl": "" })))
 }
 
@@ -57,12 +63,12 @@ async fn brokers(headers: HeaderMap) -> Json<Vec<String>> {
     Json(vec![host(&headers)])
 }
 
-async fn brokers_of(
+async fn cluster_brokers(
     State(admin): Shared,
-    One(cluster): One,
+    SinglePathParam(cluster): SinglePathParam,
     headers: HeaderMap,
-) -> Result<Json<Vec<String>>, Refusal> {
-    is_ours(&admin, &cluster)?;
+) -> Result<Json<Vec<String>>, ApiError> {
+    check_cluster(&admin, &cluster)?;
     Ok(Json(vec![host(&headers)]))
 }
 
@@ -75,11 +81,11 @@ async fn version() -> &'static str {
     env!("CARGO_PKG_VERSION")
 }
 
-async fn no_names() -> Json<Vec<String>> {
+async fn dynamic_config_keys() -> Json<Vec<String>> {
     Json(Vec::new())
 }
 
-async fn no_values() -> Json<Value> {
+async fn dynamic_config_values() -> Json<Value> {
     Json(json!({}))
 }
 
@@ -98,15 +104,15 @@ struct HealthParams {
 /// Pulsar's readiness endpoint. Returns `ok`, or 503 with the same reason as `/weir/v1/ready`.
 async fn health(
     State(admin): Shared,
-    Params(HealthParams { broker_id }): Params<HealthParams>,
+    QueryParams(HealthParams { broker_id }): QueryParams<HealthParams>,
     headers: HeaderMap,
-) -> Result<&'static str, Refusal> {
+) -> Result<&'static str, ApiError> {
     // The broker list reports the admin address as the broker ID, and a lookup reports the Pulsar address.
     if !["", &host(&headers), &admin.pulsar_address()].contains(&broker_id.as_str()) {
-        return Err(Refusal::not_found(format!("broker {broker_id:?} does not exist")));
+        return Err(ApiError::not_found(format!("broker {broker_id:?} does not exist")));
     }
-    match status::unready(&admin).await {
+    match status::unready_reason(&admin).await {
         None => Ok("ok"),
-        Some(reason) => Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, reason)),
+        Some(reason) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason)),
     }
 }

@@ -11,15 +11,15 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use weir_extension::Registered;
+use weir_extension::RegisterOutcome;
 use weir_filter::{Diff, Shadows};
 
-use super::api::{Api, get, post};
-use super::errors::Refusal;
-use super::extensions::{Force, blocking};
+use super::errors::ApiError;
+use super::extensions::{ForceParams, blocking};
+use super::extractors::{ClassPath, QueryParams};
 use super::metrics::Label;
-use super::names::{Class, Params};
 use super::no_body::NoBody;
+use super::route_builder::{Api, get, post};
 use super::{Shared, replay};
 
 pub(super) fn routes() -> Api {
@@ -34,33 +34,33 @@ pub(super) fn routes() -> Api {
 
 /// Compares the candidate with the active version over the period in which both have been evaluating
 /// messages. Returns 404 if there is no candidate.
-async fn diff(State(admin): Shared, Class(class): Class) -> Result<Json<Diff>, Refusal> {
+async fn diff(State(admin): Shared, ClassPath(class): ClassPath) -> Result<Json<Diff>, ApiError> {
     let diff = admin.bindings.shadows().diff(&class);
-    diff.map(Json).ok_or_else(|| Refusal::not_found(format!("{class} has no candidate")))
+    diff.map(Json).ok_or_else(|| ApiError::not_found(format!("{class} has no candidate")))
 }
 
 /// Activates the candidate, like a PUT of its artifact. Returns 404 if there is no candidate.
 async fn promote(
     State(admin): Shared,
-    Class(class): Class,
+    ClassPath(class): ClassPath,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
-    Params(Force { force }): Params<Force>,
+    QueryParams(ForceParams { force }): QueryParams<ForceParams>,
     _: NoBody,
-) -> Result<Json<Registered>, Refusal> {
-    let by = format!("POST from {peer}");
-    Ok(Json(blocking(&admin, move |extensions| extensions.promote(&class, &by, force)).await??))
+) -> Result<Json<RegisterOutcome>, ApiError> {
+    let requester = format!("POST from {peer}");
+    Ok(Json(blocking(&admin, move |extensions| extensions.promote(&class, &requester, force)).await??))
 }
 
 /// Metric labels that identify a candidate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OfCandidate {
+struct CandidateLabels {
     class: Label,
     version: Label,
 }
 
 /// Metric labels for the outcome of a message offered to a candidate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Outcome {
+struct OutcomeLabels {
     class: Label,
     version: Label,
     outcome: &'static str,
@@ -68,31 +68,39 @@ struct Outcome {
 
 /// Registers the candidate metrics.
 pub(super) fn metrics(shadows: &Shadows, registry: &mut Registry) {
-    let judging = Family::<OfCandidate, Gauge>::default();
-    let messages = Family::<Outcome, Counter>::default();
-    for Diff { class, candidate, state, messages: both, agreements, skipped, unreached, .. } in
-        shadows.diffs()
+    let evaluating = Family::<CandidateLabels, Gauge>::default();
+    let messages = Family::<OutcomeLabels, Counter>::default();
+    for Diff {
+        class,
+        candidate,
+        state,
+        messages: compared,
+        agreements,
+        skipped,
+        not_evaluated: unreached,
+        ..
+    } in shadows.diffs()
     {
         let (class, version) = (Label::new(class), Label::new(candidate.version));
-        let of = OfCandidate { class: class.clone(), version: version.clone() };
-        judging.get_or_create(&of).set(i64::from(state == "judging"));
+        let labels = CandidateLabels { class: class.clone(), version: version.clone() };
+        evaluating.get_or_create(&labels).set(i64::from(state == "judging"));
         for (outcome, count) in [
             ("agreed", agreements),
-            ("differed", both.saturating_sub(agreements)),
+            ("differed", compared.saturating_sub(agreements)),
             ("skipped", skipped),
             ("unreached", unreached),
         ] {
-            let of = Outcome { class: class.clone(), version: version.clone(), outcome };
-            messages.get_or_create(&of).inc_by(count);
+            let labels = OutcomeLabels { class: class.clone(), version: version.clone(), outcome };
+            messages.get_or_create(&labels).inc_by(count);
         }
     }
-    let own = registry.sub_registry_with_prefix("weir_extension_candidate");
-    own.register(
+    let sub_registry = registry.sub_registry_with_prefix("weir_extension_candidate");
+    sub_registry.register(
         "judging",
         "1 while the candidate evaluates messages in shadow mode, 0 after it has been stopped",
-        judging,
+        evaluating,
     );
     let help = "Messages by outcome: the candidate agreed with or differed from the active version, or did not \
          evaluate them";
-    own.register("messages", help, messages);
+    sub_registry.register("messages", help, messages);
 }

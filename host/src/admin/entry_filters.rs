@@ -6,38 +6,38 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
-use weir_broker::{Target, of_namespace};
+use weir_broker::{Target, namespace_target};
 use weir_extension::ClassName;
 
 use super::Shared;
-use super::api::{Api, get};
-use super::auth::MayChange;
-use super::errors::Refusal;
-use super::names::{InNamespace, Named, Params, Sent, from_json};
-use super::namespaces::exists;
+use super::auth::Authorized;
+use super::errors::ApiError;
+use super::extractors::{NamespacePath, QueryParams, RequestBody, TopicPath, from_json};
+use super::namespaces::require_namespace;
 use super::no_body::NoBody;
+use super::route_builder::{Api, get};
 use super::topics::info;
 
 /// Description of the request body.
 const BODY: &str = "{\"entryFilterNames\": \"class,class\"}";
 
 /// Returns the topic routes, mounted under `/admin/v2/{domain}`.
-pub(super) fn of_topics() -> Api {
-    let calls = get(of_topic, "Get the entry filters of a topic")
+pub(super) fn topic_routes() -> Api {
+    let methods = get(get_for_topic, "Get the entry filters of a topic")
         .query(&["applied"])
-        .post(set_of_topic, "Set the entry filters of a topic")
+        .post(set_for_topic, "Set the entry filters of a topic")
         .body(BODY)
-        .delete(remove_of_topic, "Remove the entry filters of a topic");
-    Api::new().route("/{tenant}/{namespace}/{topic}/entryFilters", calls)
+        .delete(remove_for_topic, "Remove the entry filters of a topic");
+    Api::new().route("/{tenant}/{namespace}/{topic}/entryFilters", methods)
 }
 
 /// Returns the namespace routes, mounted under `/admin/v2`.
-pub(super) fn of_namespaces() -> Api {
-    let calls = get(of_one_namespace, "Get the entry filters of a namespace")
-        .post(set_of_namespace, "Set the entry filters of a namespace")
+pub(super) fn namespace_routes() -> Api {
+    let methods = get(get_for_namespace, "Get the entry filters of a namespace")
+        .post(set_for_namespace, "Set the entry filters of a namespace")
         .body(BODY)
-        .delete(remove_of_namespace, "Remove the entry filters of a namespace");
-    Api::new().route("/namespaces/{tenant}/{namespace}/entryFilters", calls)
+        .delete(remove_for_namespace, "Remove the entry filters of a namespace");
+    Api::new().route("/namespaces/{tenant}/{namespace}/entryFilters", methods)
 }
 
 /// Source: Pulsar's `EntryFilters`.
@@ -53,7 +53,7 @@ struct EntryFilters {
 /// brokers, and `isGlobal=true` is rejected on all routes.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Routing {
+struct RoutingParams {
     #[serde(rename = "authoritative")]
     _authoritative: Option<String>,
     #[serde(rename = "isGlobal")]
@@ -62,7 +62,7 @@ struct Routing {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Asked {
+struct GetParams {
     #[serde(rename = "authoritative")]
     _authoritative: Option<String>,
     #[serde(rename = "isGlobal")]
@@ -73,82 +73,82 @@ struct Asked {
 }
 
 /// Builds the response. As in Pulsar, an unset policy has no body.
-fn told(classes: Option<Vec<ClassName>>) -> Response {
+fn to_response(classes: Option<Vec<ClassName>>) -> Response {
     let Some(classes) = classes else { return StatusCode::NO_CONTENT.into_response() };
     let names: Vec<&str> = classes.iter().map(ClassName::as_str).collect();
     Json(EntryFilters { entry_filter_names: Some(names.join(",")) }).into_response()
 }
 
-fn names(body: &[u8]) -> Result<String, Refusal> {
-    let sent: EntryFilters = from_json(body, "{\"entryFilterNames\": \"class,class\"}")?;
-    Ok(sent.entry_filter_names.unwrap_or_default())
+fn names(body: &[u8]) -> Result<String, ApiError> {
+    let request: EntryFilters = from_json(body, "{\"entryFilterNames\": \"class,class\"}")?;
+    Ok(request.entry_filter_names.unwrap_or_default())
 }
 
-async fn of_topic(
+async fn get_for_topic(
     State(admin): Shared,
-    Named(name): Named,
-    Params(asked): Params<Asked>,
-) -> Result<Response, Refusal> {
+    TopicPath(name): TopicPath,
+    QueryParams(params): QueryParams<GetParams>,
+) -> Result<Response, ApiError> {
     info(&admin, &name.base())?;
-    Ok(told(match asked.applied {
+    Ok(to_response(match params.applied {
         true => Some(admin.broker.applied_entry_filters(&name)),
         false => admin.broker.entry_filters(&Target::Topic(name.base())),
     }))
 }
 
-async fn set_of_topic(
+async fn set_for_topic(
     State(admin): Shared,
-    MayChange: MayChange,
-    Named(name): Named,
-    _: Params<Routing>,
-    Sent(body): Sent,
-) -> Result<StatusCode, Refusal> {
+    Authorized: Authorized,
+    TopicPath(name): TopicPath,
+    _: QueryParams<RoutingParams>,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
     info(&admin, &name.base())?;
     admin.broker.set_entry_filters(Target::Topic(name.base()), &names(&body)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn remove_of_topic(
+async fn remove_for_topic(
     State(admin): Shared,
-    MayChange: MayChange,
-    Named(name): Named,
-    _: Params<Routing>,
+    Authorized: Authorized,
+    TopicPath(name): TopicPath,
+    _: QueryParams<RoutingParams>,
     _: NoBody,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     info(&admin, &name.base())?;
     admin.broker.remove_entry_filters(&Target::Topic(name.base())).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn of_one_namespace(
+async fn get_for_namespace(
     State(admin): Shared,
-    InNamespace(namespace): InNamespace,
-    _: Params<Routing>,
-) -> Result<Response, Refusal> {
-    exists(&admin, &namespace)?;
-    Ok(told(admin.broker.entry_filters(&of_namespace(&namespace))))
+    NamespacePath(namespace): NamespacePath,
+    _: QueryParams<RoutingParams>,
+) -> Result<Response, ApiError> {
+    require_namespace(&admin, &namespace)?;
+    Ok(to_response(admin.broker.entry_filters(&namespace_target(&namespace))))
 }
 
-async fn set_of_namespace(
+async fn set_for_namespace(
     State(admin): Shared,
-    MayChange: MayChange,
-    InNamespace(namespace): InNamespace,
-    _: Params<Routing>,
-    Sent(body): Sent,
-) -> Result<StatusCode, Refusal> {
-    exists(&admin, &namespace)?;
-    admin.broker.set_entry_filters(of_namespace(&namespace), &names(&body)?).await?;
+    Authorized: Authorized,
+    NamespacePath(namespace): NamespacePath,
+    _: QueryParams<RoutingParams>,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
+    require_namespace(&admin, &namespace)?;
+    admin.broker.set_entry_filters(namespace_target(&namespace), &names(&body)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn remove_of_namespace(
+async fn remove_for_namespace(
     State(admin): Shared,
-    MayChange: MayChange,
-    InNamespace(namespace): InNamespace,
-    _: Params<Routing>,
+    Authorized: Authorized,
+    NamespacePath(namespace): NamespacePath,
+    _: QueryParams<RoutingParams>,
     _: NoBody,
-) -> Result<StatusCode, Refusal> {
-    exists(&admin, &namespace)?;
-    admin.broker.remove_entry_filters(&of_namespace(&namespace)).await?;
+) -> Result<StatusCode, ApiError> {
+    require_namespace(&admin, &namespace)?;
+    admin.broker.remove_entry_filters(&namespace_target(&namespace)).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -12,12 +12,12 @@ use weir_listing::ListError;
 
 /// An error response of the admin API.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct ApiError {
     pub(super) status: StatusCode,
     pub(super) reason: String,
 }
 
-impl Refusal {
+impl ApiError {
     pub(super) fn new(status: StatusCode, reason: impl Into<String>) -> Self {
         Self { status, reason: reason.into() }
     }
@@ -44,27 +44,27 @@ impl Refusal {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "weir is shutting down")
     }
 
-    pub(super) fn too_large(what: &str, bytes: u64, limit: u64, key: &str) -> Self {
-        let reason = format!("{what} is {bytes} bytes, the limit is {limit} ({key})");
+    pub(super) fn too_large(subject: &str, bytes: u64, limit: u64, key: &str) -> Self {
+        let reason = format!("{subject} is {bytes} bytes, the limit is {limit} ({key})");
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, reason)
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let mut response = (self.status, Json(json!({ "reason": self.reason }))).into_response();
         if self.status == StatusCode::UNAUTHORIZED {
-            let ask = header::HeaderValue::from_static("Bearer realm=\"weir\"");
-            response.headers_mut().insert(header::WWW_AUTHENTICATE, ask);
+            let challenge = header::HeaderValue::from_static("Bearer realm=\"weir\"");
+            response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
         }
         response
     }
 }
 
 /// Converts axum's own error responses, which are plain text or empty, to the JSON error format.
-pub(super) async fn in_json(response: Response) -> Response {
+pub(super) async fn to_json_error(response: Response) -> Response {
     /// Axum's error bodies are a single sentence.
-    const MOST: usize = 4096;
+    const MAX_BODY_BYTES: usize = 4096;
     let status = response.status();
     let is_json = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
     if is_json || !(status.is_client_error() || status.is_server_error()) {
@@ -72,23 +72,23 @@ pub(super) async fn in_json(response: Response) -> Response {
     }
     let (parts, body) = response.into_parts();
     // An unreadable body is treated as empty.
-    let said = to_bytes(body, MOST).await.unwrap_or_default();
-    let reason = match String::from_utf8_lossy(&said).trim() {
+    let body_text = to_bytes(body, MAX_BODY_BYTES).await.unwrap_or_default();
+    let reason = match String::from_utf8_lossy(&body_text).trim() {
         "" => status.canonical_reason().unwrap_or("rejected").to_owned(),
-        said => said.to_owned(),
+        body_text => body_text.to_owned(),
     };
-    let mut refusal = Refusal::new(status, reason).into_response();
+    let mut json_response = ApiError::new(status, reason).into_response();
     // Preserve headers such as `Allow`.
     for (name, value) in &parts.headers {
         if name != header::CONTENT_TYPE && name != header::CONTENT_LENGTH {
-            refusal.headers_mut().insert(name, value.clone());
+            json_response.headers_mut().insert(name, value.clone());
         }
     }
-    refusal
+    json_response
 }
 
 /// Source: the status codes of Pulsar's admin resources.
-impl From<BrokerError> for Refusal {
+impl From<BrokerError> for ApiError {
     fn from(error: BrokerError) -> Self {
         let status = match &error {
             BrokerError::TopicNotFound(_)
@@ -105,36 +105,36 @@ impl From<BrokerError> for Refusal {
             | BrokerError::NotAllowed(_) => StatusCode::CONFLICT,
             BrokerError::Schema(SchemaError::Incompatible(_)) => StatusCode::CONFLICT,
             BrokerError::Schema(SchemaError::Invalid { .. }) => StatusCode::UNPROCESSABLE_ENTITY,
-            BrokerError::InvalidName(error) => of_name(error),
+            BrokerError::InvalidName(error) => name_status(error),
             BrokerError::InUse(_) => StatusCode::PRECONDITION_FAILED,
             BrokerError::Invalid(_) | BrokerError::TooMany(_) => StatusCode::UNPROCESSABLE_ENTITY,
             BrokerError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             BrokerError::Closing(_)
-            | BrokerError::Storage(StoreError::Paused(_) | StoreError::Gone { .. }) => {
+            | BrokerError::Storage(StoreError::Paused(_) | StoreError::DirectoryMissing { .. }) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
-            BrokerError::Binding(error) => of_binding(error),
+            BrokerError::Binding(error) => binding_status(error),
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, error.to_string())
     }
 }
 
-impl From<BindingError> for Refusal {
+impl From<BindingError> for ApiError {
     fn from(error: BindingError) -> Self {
-        Self::new(of_binding(&error), error.to_string())
+        Self::new(binding_status(&error), error.to_string())
     }
 }
 
-fn of_binding(error: &BindingError) -> StatusCode {
+fn binding_status(error: &BindingError) -> StatusCode {
     match error {
-        BindingError::Conflict { .. } | BindingError::FixedByFile { .. } => StatusCode::CONFLICT,
+        BindingError::Conflict { .. } | BindingError::DefinedInFile { .. } => StatusCode::CONFLICT,
         BindingError::Filter(_) | BindingError::TooManyBindings => StatusCode::UNPROCESSABLE_ENTITY,
         _ => StatusCode::BAD_REQUEST,
     }
 }
 
-impl From<ListError> for Refusal {
+impl From<ListError> for ApiError {
     fn from(error: ListError) -> Self {
         let status = match &error {
             ListError::BadPattern { .. }
@@ -142,18 +142,18 @@ impl From<ListError> for Refusal {
             | ListError::PropertyTooLong { .. }
             // The client can succeed by requesting fewer topics.
             | ListError::TooManyTopics { .. }
-            | ListError::AnswerTooLarge { .. } => StatusCode::BAD_REQUEST,
+            | ListError::ResponseTooLarge { .. } => StatusCode::BAD_REQUEST,
             ListError::TooManyListings { .. }
             | ListError::TooManyWaiting { .. }
-            | ListError::NoRoom { .. } => StatusCode::TOO_MANY_REQUESTS,
-            ListError::Stopped => StatusCode::SERVICE_UNAVAILABLE,
+            | ListError::MemoryTimeout { .. } => StatusCode::TOO_MANY_REQUESTS,
+            ListError::Aborted => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(status, error.to_string())
     }
 }
 
-impl From<RegisterError> for Refusal {
+impl From<RegisterError> for ApiError {
     fn from(error: RegisterError) -> Self {
         let status = match &error {
             RegisterError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
@@ -162,11 +162,11 @@ impl From<RegisterError> for Refusal {
             }
             RegisterError::ChecksumConflict { .. }
             | RegisterError::ConfigSetByFile { .. }
-            | RegisterError::OtherClass { .. }
-            | RegisterError::TakenBack { .. }
+            | RegisterError::ClassMismatch { .. }
+            | RegisterError::RolledBack { .. }
             | RegisterError::BuiltIn { .. }
-            | RegisterError::NothingInForce { .. }
-            | RegisterError::SameInForce { .. }
+            | RegisterError::NoActiveVersion { .. }
+            | RegisterError::AlreadyActive { .. }
             | RegisterError::TooManyCandidates
             | RegisterError::SourceConflict { .. } => StatusCode::CONFLICT,
             RegisterError::NoCandidate { .. } => StatusCode::NOT_FOUND,
@@ -177,7 +177,7 @@ impl From<RegisterError> for Refusal {
     }
 }
 
-impl From<ConfigError> for Refusal {
+impl From<ConfigError> for ApiError {
     fn from(error: ConfigError) -> Self {
         let status = match &error {
             ConfigError::Missing { .. } => StatusCode::NOT_FOUND,
@@ -189,11 +189,11 @@ impl From<ConfigError> for Refusal {
     }
 }
 
-impl From<RollbackError> for Refusal {
+impl From<RollbackError> for ApiError {
     fn from(error: RollbackError) -> Self {
         let status = match &error {
             RollbackError::Missing { .. } => StatusCode::NOT_FOUND,
-            RollbackError::Refused { .. } => StatusCode::UNPROCESSABLE_ENTITY,
+            RollbackError::Rejected { .. } => StatusCode::UNPROCESSABLE_ENTITY,
             RollbackError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::CONFLICT,
         };
@@ -201,7 +201,7 @@ impl From<RollbackError> for Refusal {
     }
 }
 
-impl From<RemoveError> for Refusal {
+impl From<RemoveError> for ApiError {
     fn from(error: RemoveError) -> Self {
         let status = match &error {
             RemoveError::Missing { .. } | RemoveError::NoCandidate { .. } => StatusCode::NOT_FOUND,
@@ -212,29 +212,29 @@ impl From<RemoveError> for Refusal {
     }
 }
 
-impl From<Unavailable> for Refusal {
+impl From<Unavailable> for ApiError {
     fn from(error: Unavailable) -> Self {
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string())
     }
 }
 
-impl From<NameError> for Refusal {
+impl From<NameError> for ApiError {
     fn from(error: NameError) -> Self {
-        Self::new(of_name(&error), error.to_string())
+        Self::new(name_status(&error), error.to_string())
     }
 }
 
-fn of_name(error: &NameError) -> StatusCode {
+fn name_status(error: &NameError) -> StatusCode {
     if error.is_too_long { StatusCode::BAD_REQUEST } else { StatusCode::PRECONDITION_FAILED }
 }
 
-impl From<JsonRejection> for Refusal {
+impl From<JsonRejection> for ApiError {
     fn from(rejection: JsonRejection) -> Self {
         Self::new(rejection.status(), rejection.body_text())
     }
 }
 
-impl From<QueryRejection> for Refusal {
+impl From<QueryRejection> for ApiError {
     fn from(rejection: QueryRejection) -> Self {
         let text = rejection.body_text();
         // The text after the prefix describes the problem.
@@ -245,7 +245,7 @@ impl From<QueryRejection> for Refusal {
     }
 }
 
-impl From<PathRejection> for Refusal {
+impl From<PathRejection> for ApiError {
     fn from(rejection: PathRejection) -> Self {
         Self::new(rejection.status(), rejection.body_text())
     }

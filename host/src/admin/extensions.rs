@@ -13,18 +13,18 @@ use serde_json::Value;
 use tokio::sync::SemaphorePermit;
 use tracing::debug;
 use weir_extension::{
-    ClassName, ExtensionInfo, Extensions, RefusedFile, Registered, RolledBack, Scope, Source,
+    ClassName, ExtensionInfo, RegisterOutcome, Registry, RejectedFile, RollbackOutcome, Scope, Source,
 };
 
-use super::api::{Api, get, post};
-use super::carried::Carried;
-use super::errors::Refusal;
-use super::names::{Class, Params, Sent, from_json};
+use super::errors::ApiError;
+use super::extractors::{ClassPath, QueryParams, RequestBody, from_json};
 use super::no_body::NoBody;
+use super::route_builder::{Api, get, post};
+use super::upload_config::UploadConfig;
 use super::{Admin, Shared};
 
 pub(super) fn routes() -> Api {
-    let one = get(show, "Get an extension")
+    let extension = get(show, "Get an extension")
         .query(&["scope"])
         .put(
             register,
@@ -40,13 +40,13 @@ pub(super) fn routes() -> Api {
         .delete(clear_config, "Remove the configuration of a class");
     Api::new()
         .route("/extensions", get(list, "List extensions"))
-        .route("/extensions/{class}", one)
+        .route("/extensions/{class}", extension)
         .route("/extensions/{class}/config", config)
         .route(
             "/extensions/{class}/rollback",
             post(rollback, "Roll back to the previous version").query(&["force"]),
         )
-        .route("/refused", get(refused, "List inactive files in the plugin directory, with reasons"))
+        .route("/refused", get(rejected_files, "List inactive files in the plugin directory, with reasons"))
         .route("/missing", get(missing, "List classes that are referenced but not registered"))
 }
 
@@ -55,24 +55,24 @@ async fn list(State(admin): Shared) -> Json<Vec<ExtensionInfo>> {
 }
 
 /// Lists the files in the plugin directory that are not active, with reasons.
-async fn refused(State(admin): Shared) -> Result<Json<Vec<RefusedFile>>, Refusal> {
-    blocking(&admin, Extensions::refused).await.map(Json)
+async fn rejected_files(State(admin): Shared) -> Result<Json<Vec<RejectedFile>>, ApiError> {
+    blocking(&admin, Registry::rejected_files).await.map(Json)
 }
 
 /// A class that is referenced but not registered.
 #[derive(Serialize)]
-struct Missing {
+struct MissingClass {
     class: ClassName,
     reason: String,
 }
 
 /// Lists the unregistered classes that `listing.class` or a binding references, with the consequence of each.
-async fn missing(State(admin): Shared) -> Json<Vec<Missing>> {
+async fn missing(State(admin): Shared) -> Json<Vec<MissingClass>> {
     let mut missing = Vec::new();
     let lister = &admin.config.listing.class;
     if admin.extensions.info(lister).is_none() {
         let reason = "referenced by listing.class: topic listing fails until it is registered".to_owned();
-        missing.push(Missing { class: lister.clone(), reason });
+        missing.push(MissingClass { class: lister.clone(), reason });
     }
     let mut bindings: BTreeMap<ClassName, usize> = BTreeMap::new();
     for binding in admin.bindings.list() {
@@ -87,7 +87,7 @@ async fn missing(State(admin): Shared) -> Json<Vec<Missing>> {
             "{name}: delivery to the bound subscriptions is paused until it is registered, unless \
                  the failure policy is deliver"
         );
-        Missing { class, reason }
+        MissingClass { class, reason }
     }));
     Json(missing)
 }
@@ -95,15 +95,15 @@ async fn missing(State(admin): Shared) -> Json<Vec<Missing>> {
 /// `?scope=TOPIC@GROUP` selects a RocketMQ group's own registration instead of the installed extension.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Of {
+struct ScopeParams {
     scope: Option<String>,
 }
 
 async fn show(
     State(admin): Shared,
-    Class(class): Class,
-    Params(Of { scope }): Params<Of>,
-) -> Result<Json<ExtensionInfo>, Refusal> {
+    ClassPath(class): ClassPath,
+    QueryParams(ScopeParams { scope }): QueryParams<ScopeParams>,
+) -> Result<Json<ExtensionInfo>, ApiError> {
     let info = match &scope {
         None => admin.extensions.info(&class),
         Some(_) => {
@@ -112,14 +112,14 @@ async fn show(
     };
     match info {
         Some(info) => Ok(Json(info)),
-        None => Err(Refusal::not_found(format!("{class} is not registered"))),
+        None => Err(ApiError::not_found(format!("{class} is not registered"))),
     }
 }
 
 /// The `?force=true` query parameter.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Force {
+pub(super) struct ForceParams {
     #[serde(default)]
     pub(super) force: bool,
 }
@@ -127,7 +127,7 @@ pub(super) struct Force {
 /// Query parameters of a registration.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Which {
+struct RegisterParams {
     #[serde(default)]
     force: bool,
     /// Registers a candidate instead of the active version.
@@ -138,7 +138,7 @@ struct Which {
 /// Query parameters of a removal.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Removed {
+struct RemoveParams {
     #[serde(default)]
     force: bool,
     #[serde(default)]
@@ -147,13 +147,13 @@ struct Removed {
 }
 
 /// An uploaded artifact with the metadata from its headers.
-pub(super) struct Received<'a> {
+pub(super) struct UploadedArtifact<'a> {
     pub(super) bytes: Bytes,
     pub(super) crc32: Option<u32>,
     pub(super) sha256: Option<String>,
     pub(super) config: Option<Value>,
     /// Upload permit, held while the artifact is in memory.
-    pub(super) _place: SemaphorePermit<'a>,
+    pub(super) _permit: SemaphorePermit<'a>,
 }
 
 /// Registers the component in the request body. Returns 201 for a new class, and 200 if a version was
@@ -170,18 +170,19 @@ pub(super) struct Received<'a> {
 /// still sends are discarded so that it receives the error (see `drain_body.rs`).
 async fn register(
     State(admin): Shared,
-    Class(class): Class,
+    ClassPath(class): ClassPath,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
-    Params(Which { force, shadow }): Params<Which>,
+    QueryParams(RegisterParams { force, shadow }): QueryParams<RegisterParams>,
     headers: HeaderMap,
     body: Body,
-) -> Result<(StatusCode, Json<Registered>), Refusal> {
+) -> Result<(StatusCode, Json<RegisterOutcome>), ApiError> {
     if force && shadow {
-        return Err(Refusal::bad_request(
+        return Err(ApiError::bad_request(
             "force does not apply to a candidate; use it when promoting the candidate",
         ));
     }
-    let Received { bytes, crc32, sha256, config, _place } = received(&admin, &headers, body).await?;
+    let UploadedArtifact { bytes, crc32, sha256, config, _permit: _place } =
+        read_artifact(&admin, &headers, body).await?;
     let from = format!("PUT from {peer}");
     let source = Source::Upload { class, bytes, crc32, sha256, config, force, from };
     let registered = blocking(&admin, move |extensions| match shadow {
@@ -202,47 +203,48 @@ async fn register(
 /// Reads an artifact and the metadata in its headers.
 ///
 /// An oversized body is rejected by its declared length before it is read.
-pub(super) async fn received<'a>(
+pub(super) async fn read_artifact<'a>(
     admin: &'a Admin,
     headers: &HeaderMap,
     body: Body,
-) -> Result<Received<'a>, Refusal> {
+) -> Result<UploadedArtifact<'a>, ApiError> {
     let limit = admin.config.plugins.max_artifact_size;
-    let announced =
-        text(headers, header::CONTENT_LENGTH.as_str())?.and_then(|length| length.parse::<u64>().ok());
-    let carried = Carried::of(headers, admin.config.limits.admin_body.0)?;
-    let artifact = announced.map(|announced| announced.saturating_sub(carried.in_front()));
-    if let Some(announced) = artifact.filter(|announced| *announced > limit.0) {
-        return Err(Refusal::too_large("the artifact", announced, limit.0, "plugins.max-artifact-size"));
+    let declared_len =
+        header_text(headers, header::CONTENT_LENGTH.as_str())?.and_then(|length| length.parse::<u64>().ok());
+    let upload_config = UploadConfig::from_headers(headers, admin.config.limits.admin_body.0)?;
+    let artifact = declared_len.map(|declared_len| declared_len.saturating_sub(upload_config.prefix_len()));
+    if let Some(declared_len) = artifact.filter(|declared_len| *declared_len > limit.0) {
+        return Err(ApiError::too_large("the artifact", declared_len, limit.0, "plugins.max-artifact-size"));
     }
-    let crc32 = match text(headers, "x-weir-crc32")? {
+    let crc32 = match header_text(headers, "x-weir-crc32")? {
         None => None,
         Some(hex) => Some(u32::from_str_radix(hex, 16).map_err(|error| {
-            Refusal::bad_request(format!("X-Weir-Crc32 is {hex:?}, expected up to 8 hex digits: {error}"))
+            ApiError::bad_request(format!("X-Weir-Crc32 is {hex:?}, expected up to 8 hex digits: {error}"))
         })?),
     };
-    let sha256 = text(headers, "x-weir-sha256")?.map(str::to_ascii_lowercase);
-    let _place = admin.uploads.acquire().await.map_err(|_never_closed| Refusal::unavailable())?;
-    let most = usize::try_from(limit.0.saturating_add(carried.in_front())).unwrap_or(usize::MAX);
-    let mut bytes = to_bytes(body, most).await.map_err(|error| match announced {
+    let sha256 = header_text(headers, "x-weir-sha256")?.map(str::to_ascii_lowercase);
+    let _permit = admin.uploads.acquire().await.map_err(|_never_closed| ApiError::unavailable())?;
+    let max_body_len =
+        usize::try_from(limit.0.saturating_add(upload_config.prefix_len())).unwrap_or(usize::MAX);
+    let mut bytes = to_bytes(body, max_body_len).await.map_err(|error| match declared_len {
         // The request declared no length, so reading may have stopped at the limit.
-        None => Refusal::new(
+        None => ApiError::new(
             StatusCode::PAYLOAD_TOO_LARGE,
             format!("the artifact is unreadable or larger than {limit} (plugins.max-artifact-size): {error}"),
         ),
-        Some(_) => Refusal::bad_request(format!("cannot read the artifact: {error}")),
+        Some(_) => ApiError::bad_request(format!("cannot read the artifact: {error}")),
     })?;
-    let config = carried.take(&mut bytes)?;
+    let config = upload_config.take(&mut bytes)?;
     if bytes.is_empty() && (config.is_some() || crc32.is_some() || sha256.is_some()) {
         let reason = "X-Weir-Config, X-Weir-Crc32 and X-Weir-Sha256 require a component in the request body";
-        return Err(Refusal::bad_request(reason));
+        return Err(ApiError::bad_request(reason));
     }
-    Ok(Received { bytes, crc32, sha256, config, _place })
+    Ok(UploadedArtifact { bytes, crc32, sha256, config, _permit })
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Back {
+struct RollbackParams {
     #[serde(default)]
     force: bool,
 }
@@ -251,13 +253,14 @@ struct Back {
 /// version rejects a binding's configuration.
 async fn rollback(
     State(admin): Shared,
-    Class(class): Class,
-    Params(Back { force }): Params<Back>,
+    ClassPath(class): ClassPath,
+    QueryParams(RollbackParams { force }): QueryParams<RollbackParams>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     _: NoBody,
-) -> Result<Json<RolledBack>, Refusal> {
-    let by = format!("POST from {peer}");
-    let rolled_back = blocking(&admin, move |extensions| extensions.rollback(&class, &by, force)).await??;
+) -> Result<Json<RollbackOutcome>, ApiError> {
+    let requester = format!("POST from {peer}");
+    let rolled_back =
+        blocking(&admin, move |extensions| extensions.rollback(&class, &requester, force)).await??;
     Ok(Json(rolled_back))
 }
 
@@ -265,12 +268,12 @@ async fn rollback(
 /// group's registration.
 async fn remove(
     State(admin): Shared,
-    Class(class): Class,
-    Params(Removed { force, shadow, scope }): Params<Removed>,
+    ClassPath(class): ClassPath,
+    QueryParams(RemoveParams { force, shadow, scope }): QueryParams<RemoveParams>,
     _: NoBody,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     if shadow && scope.is_some() {
-        return Err(Refusal::bad_request(
+        return Err(ApiError::bad_request(
             "shadow and scope are mutually exclusive: a RocketMQ group cannot have a candidate",
         ));
     }
@@ -284,24 +287,28 @@ async fn remove(
 }
 
 /// Returns the configuration set for the class.
-async fn config(State(admin): Shared, Class(class): Class) -> Result<Json<Value>, Refusal> {
+async fn config(State(admin): Shared, ClassPath(class): ClassPath) -> Result<Json<Value>, ApiError> {
     match admin.extensions.config(&class) {
         Some(set) => Ok(Json(set.config)),
-        None => Err(Refusal::not_found(format!("no configuration is set for {class}"))),
+        None => Err(ApiError::not_found(format!("no configuration is set for {class}"))),
     }
 }
 
 async fn set_config(
     State(admin): Shared,
-    Class(class): Class,
-    Sent(body): Sent,
-) -> Result<StatusCode, Refusal> {
+    ClassPath(class): ClassPath,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
     let config: Value = from_json(&body, "a JSON configuration")?;
     blocking(&admin, move |extensions| extensions.set_config(&class, config)).await??;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn clear_config(State(admin): Shared, Class(class): Class, _: NoBody) -> Result<StatusCode, Refusal> {
+async fn clear_config(
+    State(admin): Shared,
+    ClassPath(class): ClassPath,
+    _: NoBody,
+) -> Result<StatusCode, ApiError> {
     blocking(&admin, move |extensions| extensions.clear_config(&class)).await??;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -309,19 +316,19 @@ async fn clear_config(State(admin): Shared, Class(class): Class, _: NoBody) -> R
 /// Runs a registry operation that compiles, loads or accesses the disk on a blocking thread.
 pub(super) async fn blocking<T: Send + 'static>(
     admin: &Admin,
-    work: impl FnOnce(&Extensions) -> T + Send + 'static,
-) -> Result<T, Refusal> {
+    work: impl FnOnce(&Registry) -> T + Send + 'static,
+) -> Result<T, ApiError> {
     let extensions = Arc::clone(&admin.extensions);
     let done = tokio::task::spawn_blocking(move || work(&extensions)).await;
     done.map_err(|error| {
-        Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the operation was aborted: {error}"))
+        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the operation was aborted: {error}"))
     })
 }
 
-fn text<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h str>, Refusal> {
+fn header_text<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h str>, ApiError> {
     match headers.get(name).map(|value| value.to_str()) {
         None => Ok(None),
-        Some(Ok(text)) => Ok(Some(text.trim())),
-        Some(Err(_)) => Err(Refusal::bad_request(format!("the {name} header is not valid text"))),
+        Some(Ok(header_text)) => Ok(Some(header_text.trim())),
+        Some(Err(_)) => Err(ApiError::bad_request(format!("the {name} header is not valid text"))),
     }
 }

@@ -20,17 +20,17 @@ use crate::buffers::{BlocksOthers, EvictingSocket};
 
 /// Minimum bytes that a peer must send and receive, in total, per `limits.admin-idle` interval. This is about
 /// one small request and its response, and more than one byte per second.
-const LEAST_BYTES: u64 = 256;
+const MIN_PROGRESS_BYTES: u64 = 256;
 
 /// A listener that limits concurrent connections. Further connections wait in the kernel's accept queue.
-pub(super) struct Bounded {
+pub(super) struct LimitedListener {
     listener: TcpListener,
-    free: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     idle: Duration,
     blocks_others: BlocksOthers,
 }
 
-impl Bounded {
+impl LimitedListener {
     /// Creates a listener for at most `connections` connections, each of which is closed after `idle` without
     /// progress.
     pub(super) fn new(
@@ -39,22 +39,22 @@ impl Bounded {
         idle: Duration,
         blocks_others: BlocksOthers,
     ) -> Self {
-        let free = Arc::new(Semaphore::new(connections.min(Semaphore::MAX_PERMITS)));
-        Self { listener, free, idle, blocks_others }
+        let permits = Arc::new(Semaphore::new(connections.min(Semaphore::MAX_PERMITS)));
+        Self { listener, permits, idle, blocks_others }
     }
 }
 
-impl Listener for Bounded {
-    type Io = Peer;
+impl Listener for LimitedListener {
+    type Io = AdminConnection;
     type Addr = SocketAddr;
 
-    async fn accept(&mut self) -> (Peer, SocketAddr) {
-        let permit = Arc::clone(&self.free).acquire_owned().await.expect("the semaphore is never closed");
+    async fn accept(&mut self) -> (AdminConnection, SocketAddr) {
+        let permit = Arc::clone(&self.permits).acquire_owned().await.expect("the semaphore is never closed");
         // Axum sleeps and retries if `accept` fails.
         let (socket, peer) = Listener::accept(&mut self.listener).await;
         let socket = EvictingSocket::new(socket, Arc::clone(&self.blocks_others));
-        let until = Box::pin(tokio::time::sleep(self.idle));
-        (Peer { socket, idle: self.idle, until, moved: 0, _permit: permit }, peer)
+        let idle_timer = Box::pin(tokio::time::sleep(self.idle));
+        (AdminConnection { socket, idle: self.idle, idle_timer, transferred: 0, _permit: permit }, peer)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -63,25 +63,25 @@ impl Listener for Bounded {
 }
 
 /// A connection that times out unless it makes progress.
-pub(super) struct Peer {
+pub(super) struct AdminConnection {
     socket: EvictingSocket<TcpStream>,
     idle: Duration,
     /// Fires when the peer must have transferred [`MIN_PROGRESS_BYTES`].
-    until: Pin<Box<Sleep>>,
+    idle_timer: Pin<Box<Sleep>>,
     /// Bytes sent and received since the last check.
-    moved: u64,
+    transferred: u64,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Peer {
+impl AdminConnection {
     /// Returns `Pending`, or a timeout error if the peer made too little progress in the last interval.
-    fn or_late<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
-        while self.until.as_mut().poll(cx).is_ready() {
-            if self.moved < LEAST_BYTES {
+    fn pending_or_timeout<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
+        while self.idle_timer.as_mut().poll(cx).is_ready() {
+            if self.transferred < MIN_PROGRESS_BYTES {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
-            self.moved = 0;
-            self.until.as_mut().reset(Instant::now() + self.idle);
+            self.transferred = 0;
+            self.idle_timer.as_mut().reset(Instant::now() + self.idle);
         }
         Poll::Pending
     }
@@ -92,30 +92,30 @@ impl Peer {
         written: Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
         match written {
-            Poll::Pending => self.or_late(cx),
+            Poll::Pending => self.pending_or_timeout(cx),
             Poll::Ready(written) => {
-                self.moved += written.as_ref().map_or(0, |bytes| *bytes as u64);
+                self.transferred += written.as_ref().map_or(0, |bytes| *bytes as u64);
                 Poll::Ready(written)
             }
         }
     }
 }
 
-impl AsyncRead for Peer {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+impl AsyncRead for AdminConnection {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let before = into.filled().len();
-        match Pin::new(&mut this.socket).poll_read(cx, into) {
-            Poll::Pending => this.or_late(cx),
+        let before = buf.filled().len();
+        match Pin::new(&mut this.socket).poll_read(cx, buf) {
+            Poll::Pending => this.pending_or_timeout(cx),
             Poll::Ready(read) => {
-                this.moved += (into.filled().len() - before) as u64;
+                this.transferred += (buf.filled().len() - before) as u64;
                 Poll::Ready(read)
             }
         }
     }
 }
 
-impl AsyncWrite for Peer {
+impl AsyncWrite for AdminConnection {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.socket).poll_write(cx, bytes);

@@ -13,24 +13,24 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
-use weir_extension::{ClassName, LogLine, Overtaken, last_lines, lines_after};
+use weir_extension::{ClassName, LogLagged, LogLine, last_lines, lines_after};
 
-use super::api::{Api, get};
-use super::errors::Refusal;
-use super::names::{Class, Params};
+use super::errors::ApiError;
+use super::extractors::{ClassPath, QueryParams};
+use super::route_builder::{Api, get};
 use super::{MAX_FOLLOWERS, Shared};
 
 /// Number of lines returned if the request has no `lines` parameter.
-const LINES: usize = 100;
+const DEFAULT_LINES: usize = 100;
 
 /// Interval at which a follower polls for new lines.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Maximum time without output. A line of spaces is then sent, because the listener closes idle connections.
-const LONGEST_SILENCE: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Length of a keep-alive line. It exceeds the listener's `listener::MIN_PROGRESS_BYTES`.
-const SPACES: usize = 512;
+const KEEP_ALIVE_BYTES: usize = 512;
 
 pub(super) fn routes() -> Api {
     let logs = get(logs, "Get the log of a class as newline-delimited JSON").query(&["lines", "follow"]);
@@ -49,7 +49,7 @@ struct LogParams {
 }
 
 fn lines() -> usize {
-    LINES
+    DEFAULT_LINES
 }
 
 /// Returns log lines as newline-delimited JSON, oldest first.
@@ -58,35 +58,35 @@ fn lines() -> usize {
 /// spaces. A slow follower is disconnected once lines that it has not read are evicted.
 async fn logs(
     State(admin): Shared,
-    Class(class): Class,
-    Params(params): Params<LogParams>,
-) -> Result<Response, Refusal> {
+    ClassPath(class): ClassPath,
+    QueryParams(params): QueryParams<LogParams>,
+) -> Result<Response, ApiError> {
     // Lines remain available after a class is removed or its file is rejected.
-    let mut last = last_lines(&class, params.lines.max(1));
-    if last.is_empty() && admin.extensions.info(&class).is_none() {
-        return Err(Refusal::not_found(format!("{class} is not registered and has no log lines")));
+    let mut recent = last_lines(&class, params.lines.max(1));
+    if recent.is_empty() && admin.extensions.info(&class).is_none() {
+        return Err(ApiError::not_found(format!("{class} is not registered and has no log lines")));
     }
-    let told = last.last().map_or(0, |line| line.number);
+    let last_line_number = recent.last().map_or(0, |line| line.number);
     if params.lines == 0 {
-        last.clear();
+        recent.clear();
     }
     let body = if params.follow {
-        let place = Arc::clone(&admin.followers).try_acquire_owned().map_err(|_all_taken| {
+        let permit = Arc::clone(&admin.followers).try_acquire_owned().map_err(|_no_permits| {
             let reason = format!("too many clients are following logs (the limit is {MAX_FOLLOWERS})");
-            Refusal::new(StatusCode::SERVICE_UNAVAILABLE, reason)
+            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason)
         })?;
-        let silence = LONGEST_SILENCE.min(admin.config.limits.admin_idle / 4);
+        let keep_alive_interval = KEEP_ALIVE_INTERVAL.min(admin.config.limits.admin_idle / 4);
         Body::from_stream(follow(Follower {
             class,
-            last,
-            told,
-            silence,
-            silent_since: Instant::now(),
+            recent,
+            last_line_number,
+            keep_alive_interval,
+            last_sent_at: Instant::now(),
             stop: admin.stop.clone(),
-            _place: place,
+            _permit: permit,
         }))
     } else {
-        Body::from(text(&last))
+        Body::from(text(&recent))
     };
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response())
 }
@@ -95,51 +95,51 @@ async fn logs(
 struct Follower {
     class: ClassName,
     /// Recent lines to send first.
-    last: Vec<LogLine>,
+    recent: Vec<LogLine>,
     /// Number of the last line sent or held in `recent`.
-    told: u64,
-    silence: Duration,
-    silent_since: Instant,
+    last_line_number: u64,
+    keep_alive_interval: Duration,
+    last_sent_at: Instant,
     stop: CancellationToken,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Follower {
     /// Returns the next part of the response, or `None` at the end of the stream.
-    async fn next(&mut self) -> Result<Option<String>, Overtaken> {
+    async fn next(&mut self) -> Result<Option<String>, LogLagged> {
         loop {
             let stopping = self.stop.is_cancelled();
-            let lines = match std::mem::take(&mut self.last) {
-                none if none.is_empty() => lines_after(&self.class, self.told)?,
-                last => last,
+            let lines = match std::mem::take(&mut self.recent) {
+                none if none.is_empty() => lines_after(&self.class, self.last_line_number)?,
+                recent => recent,
             };
-            if let Some(last) = lines.last() {
-                (self.told, self.silent_since) = (last.number, Instant::now());
+            if let Some(recent) = lines.last() {
+                (self.last_line_number, self.last_sent_at) = (recent.number, Instant::now());
                 return Ok(Some(text(&lines)));
             }
             if stopping {
                 return Ok(None);
             }
-            if self.silent_since.elapsed() >= self.silence {
-                self.silent_since = Instant::now();
-                return Ok(Some(format!("{}\n", " ".repeat(SPACES))));
+            if self.last_sent_at.elapsed() >= self.keep_alive_interval {
+                self.last_sent_at = Instant::now();
+                return Ok(Some(format!("{}\n", " ".repeat(KEEP_ALIVE_BYTES))));
             }
             tokio::select! {
                 () = self.stop.cancelled() => {}
-                () = tokio::time::sleep(LOOK.min(self.silence)) => {}
+                () = tokio::time::sleep(POLL_INTERVAL.min(self.keep_alive_interval)) => {}
             }
         }
     }
 }
 
-fn follow(follower: Follower) -> impl stream::Stream<Item = Result<String, Overtaken>> {
+fn follow(follower: Follower) -> impl stream::Stream<Item = Result<String, LogLagged>> {
     stream::unfold(Some(follower), |follower| async move {
         let mut follower: Follower = follower?;
         match follower.next().await {
             Ok(text) => text.map(|text| (Ok(text), Some(follower))),
-            Err(overtaken) => {
-                info!(class = %follower.class, error = %overtaken, "disconnected a log follower that fell behind");
-                Some((Err(overtaken), None))
+            Err(lagged) => {
+                info!(class = %follower.class, error = %lagged, "disconnected a log follower that fell behind");
+                Some((Err(lagged), None))
             }
         }
     })

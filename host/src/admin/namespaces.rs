@@ -9,27 +9,27 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use weir_broker::{BrokerError, NamespaceName, PolicyOf};
+use weir_broker::{BrokerError, NamespaceName, PolicyScope};
 use weir_extension::{ListRequest, Mode};
-use weir_listing::{Answer, Client, ListError, Names, Query};
+use weir_listing::{Client, ListError, ListResponse, Names, Query};
 
-use super::api::{Api, get, put};
-use super::brought::Brought;
-use super::errors::Refusal;
-use super::names::{InNamespace, One, Params, Sent, from_json};
+use super::errors::ApiError;
+use super::extractors::{NamespacePath, QueryParams, RequestBody, SinglePathParam, from_json};
+use super::namespace_policies::NamespacePolicies;
+use super::route_builder::{Api, get, put};
 use super::{
-    Admin, Shared, backlogs, deduplication, entry_filters, message_ttl, offload, properties, retention,
-    schemas,
+    Admin, Shared, deduplication, entry_filters, message_ttl, namespace_operations, offload, properties,
+    retention, schemas,
 };
-use crate::kept::keeping;
+use crate::guarded_bytes::with_guard;
 
 pub(super) fn routes() -> Api {
-    const CLUSTERS: &str = "{\"allowedClusters\": [\"…\"]}";
+    const TENANT_BODY: &str = "{\"allowedClusters\": [\"…\"]}";
     let tenant = get(tenant, "Get a tenant")
         .put(create_tenant, "Create a tenant")
-        .body(CLUSTERS)
+        .body(TENANT_BODY)
         .post(update_tenant, "Update the allowed clusters of a tenant (only the local cluster is valid)")
-        .body(CLUSTERS)
+        .body(TENANT_BODY)
         .delete(delete_tenant, "Delete a tenant that has no namespaces")
         .query(&["force"]);
     let namespace = get(policies, "Get the supported policies of a namespace")
@@ -51,80 +51,91 @@ pub(super) fn routes() -> Api {
             "/namespaces/{tenant}/{namespace}/unload",
             put(unload, "Unload the topics of a namespace; their clients reconnect"),
         )
-        .merge(backlogs::of_namespaces())
-        .merge(offload::of_namespaces())
-        .merge(entry_filters::of_namespaces())
-        .merge(schemas::of_namespaces())
-        .merge(deduplication::of_namespaces())
-        .merge(message_ttl::of_namespaces())
-        .merge(retention::of_namespaces())
+        .merge(namespace_operations::namespace_routes())
+        .merge(offload::namespace_routes())
+        .merge(entry_filters::namespace_routes())
+        .merge(schemas::namespace_routes())
+        .merge(deduplication::namespace_routes())
+        .merge(message_ttl::namespace_routes())
+        .merge(retention::namespace_routes())
 }
 
 /// Returns weir's own route for unfiltered topic listings.
-pub(super) fn all_topics() -> Api {
-    let all = get(all_of, "List all topics of a namespace, bypassing the active lister").listing();
-    Api::new().route("/topics/{tenant}/{namespace}", all)
+pub(super) fn all_topics_routes() -> Api {
+    let methods =
+        get(get_all_topics, "List all topics of a namespace, bypassing the active lister").listing();
+    Api::new().route("/topics/{tenant}/{namespace}", methods)
 }
 
-async fn all_of(State(admin): Shared, InNamespace(namespace): InNamespace) -> Result<Listed, Refusal> {
-    exists(&admin, &namespace)?;
-    all(&admin, namespace, Mode::All, &BTreeMap::new()).await
+async fn get_all_topics(
+    State(admin): Shared,
+    NamespacePath(namespace): NamespacePath,
+) -> Result<TopicListResponse, ApiError> {
+    require_namespace(&admin, &namespace)?;
+    list_unfiltered(&admin, namespace, Mode::All, &BTreeMap::new()).await
 }
 
 /// Lists all topics, including system topics, without calling the lister. A caller that requests system
 /// topics is an administrator and sees all other topics too.
-pub(super) async fn all(
+pub(super) async fn list_unfiltered(
     admin: &Admin,
     namespace: NamespaceName,
     mode: Mode,
     properties: &BTreeMap<String, String>,
-) -> Result<Listed, Refusal> {
+) -> Result<TopicListResponse, ApiError> {
     if !properties.is_empty() {
-        return Err(Refusal::bad_request(
+        return Err(ApiError::bad_request(
             "includeSystemTopic lists all topics and cannot be combined with properties",
         ));
     }
-    listed(admin, admin.listing.all(namespace, mode).await)
+    listing_response(admin, admin.listing.all(namespace, mode).await)
 }
 
 async fn tenants(State(admin): Shared) -> Json<Vec<String>> {
     Json(admin.broker.tenants())
 }
 
-async fn tenant(State(admin): Shared, One(tenant): One) -> Result<Json<Value>, Refusal> {
+async fn tenant(
+    State(admin): Shared,
+    SinglePathParam(tenant): SinglePathParam,
+) -> Result<Json<Value>, ApiError> {
     if !admin.broker.tenants().contains(&tenant) {
-        return Err(Refusal::not_found("Tenant does not exist"));
+        return Err(ApiError::not_found("Tenant does not exist"));
     }
     Ok(Json(json!({ "adminRoles": [], "allowedClusters": [admin.config.broker.cluster] })))
 }
 
 async fn create_tenant(
     State(admin): Shared,
-    One(tenant): One,
-    Sent(body): Sent,
-) -> Result<StatusCode, Refusal> {
+    SinglePathParam(tenant): SinglePathParam,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
     check_clusters(&admin, &body)?;
     admin.broker.create_tenant(&tenant).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn update_tenant(State(admin): Shared, one: One, Sent(body): Sent) -> Result<StatusCode, Refusal> {
+async fn update_tenant(
+    State(admin): Shared,
+    tenant_name: SinglePathParam,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
     check_clusters(&admin, &body)?;
-    tenant(State(admin), one).await.map(|_| StatusCode::NO_CONTENT)
+    tenant(State(admin), tenant_name).await.map(|_| StatusCode::NO_CONTENT)
 }
 
 async fn delete_tenant(
     State(admin): Shared,
-    One(tenant): One,
-    Params(params): Params<DeleteParams>,
-) -> Result<StatusCode, Refusal> {
-    admin.broker.delete_tenant(&tenant).await.map_err(|error| not_empty(error, params.force))?;
+    SinglePathParam(tenant): SinglePathParam,
+    QueryParams(params): QueryParams<DeleteParams>,
+) -> Result<StatusCode, ApiError> {
+    admin.broker.delete_tenant(&tenant).await.map_err(|error| deletion_error(error, params.force))?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// Validates the clusters in a tenant's request body. Its roles are not supported. An empty body means the
 /// local cluster.
-fn check_clusters(admin: &Admin, body: &[u8]) -> Result<(), Refusal> {
+fn check_clusters(admin: &Admin, body: &[u8]) -> Result<(), ApiError> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct TenantInfo {
@@ -135,13 +146,13 @@ fn check_clusters(admin: &Admin, body: &[u8]) -> Result<(), Refusal> {
         return Ok(());
     }
     let TenantInfo { allowed_clusters } = from_json(body, "{\"allowedClusters\": [\"…\"]}")?;
-    let wrong = |reason| Err(Refusal::new(StatusCode::PRECONDITION_FAILED, reason));
+    let reject = |reason| Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason));
     if allowed_clusters.is_empty() {
-        return wrong("Clusters cannot be empty or blank");
+        return reject("Clusters cannot be empty or blank");
     }
     match allowed_clusters.iter().all(|cluster| *cluster == admin.config.broker.cluster) {
         true => Ok(()),
-        false => wrong("Clusters do not exist"),
+        false => reject("Clusters do not exist"),
     }
 }
 
@@ -153,47 +164,56 @@ struct DeleteParams {
 
 /// Maps a failed deletion to a response. Pulsar returns 409 if the resource is not empty and 412 if it is in
 /// use. By default it also rejects `force`.
-fn not_empty(error: BrokerError, force: bool) -> Refusal {
+fn deletion_error(error: BrokerError, force: bool) -> ApiError {
     match error {
         BrokerError::InUse(reason) if force => {
-            Refusal::unsupported(format!("{reason}, and force is not supported; delete its contents first"))
+            ApiError::unsupported(format!("{reason}, and force is not supported; delete its contents first"))
         }
-        BrokerError::InUse(reason) => Refusal::conflict(reason),
+        BrokerError::InUse(reason) => ApiError::conflict(reason),
         other => other.into(),
     }
 }
 
-async fn namespaces(State(admin): Shared, One(tenant): One) -> Result<Json<Vec<NamespaceName>>, Refusal> {
+async fn namespaces(
+    State(admin): Shared,
+    SinglePathParam(tenant): SinglePathParam,
+) -> Result<Json<Vec<NamespaceName>>, ApiError> {
     Ok(Json(admin.broker.namespaces(&tenant)?))
 }
 
-async fn policies(State(admin): Shared, InNamespace(namespace): InNamespace) -> Result<Json<Value>, Refusal> {
-    Ok(Json(Brought::show(&admin, namespace)?))
+async fn policies(
+    State(admin): Shared,
+    NamespacePath(namespace): NamespacePath,
+) -> Result<Json<Value>, ApiError> {
+    Ok(Json(NamespacePolicies::show(&admin, namespace)?))
 }
 
 async fn create_namespace(
     State(admin): Shared,
-    InNamespace(namespace): InNamespace,
-    Sent(body): Sent,
-) -> Result<StatusCode, Refusal> {
-    let of = PolicyOf::Namespace(namespace.clone());
-    let brought = Brought::read(&admin, &body)?;
+    NamespacePath(namespace): NamespacePath,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
+    let target = PolicyScope::Namespace(namespace.clone());
+    let initial_policies = NamespacePolicies::read(&admin, &body)?;
     admin.broker.create_namespace(&namespace).await?;
-    brought.keep(&admin, of).await?;
+    initial_policies.persist(&admin, target).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn unload(State(admin): Shared, InNamespace(namespace): InNamespace) -> Result<StatusCode, Refusal> {
+async fn unload(
+    State(admin): Shared,
+    NamespacePath(namespace): NamespacePath,
+) -> Result<StatusCode, ApiError> {
     admin.broker.unload_namespace(&namespace).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn delete_namespace(
     State(admin): Shared,
-    InNamespace(namespace): InNamespace,
-    Params(params): Params<DeleteParams>,
-) -> Result<StatusCode, Refusal> {
-    admin.broker.delete_namespace(&namespace).await.map_err(|error| not_empty(error, params.force))?;
+    NamespacePath(namespace): NamespacePath,
+    QueryParams(params): QueryParams<DeleteParams>,
+) -> Result<StatusCode, ApiError> {
+    admin.broker.delete_namespace(&namespace).await.map_err(|error| deletion_error(error, params.force))?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -215,19 +235,19 @@ async fn topics(
     State(admin): Shared,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     headers: HeaderMap,
-    InNamespace(namespace): InNamespace,
-    Params(TopicsParams { mode, properties, include_system_topic }): Params<TopicsParams>,
-) -> Result<Listed, Refusal> {
-    let properties = properties::parse(&properties).map_err(Refusal::bad_request)?;
-    exists(&admin, &namespace)?;
+    NamespacePath(namespace): NamespacePath,
+    QueryParams(TopicsParams { mode, properties, include_system_topic }): QueryParams<TopicsParams>,
+) -> Result<TopicListResponse, ApiError> {
+    let properties = properties::parse(&properties).map_err(ApiError::bad_request)?;
+    require_namespace(&admin, &namespace)?;
     if include_system_topic {
-        return all(&admin, namespace, mode, &properties).await;
+        return list_unfiltered(&admin, namespace, mode, &properties).await;
     }
     let version = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
     let client =
         Client { connection: NO_CONNECTION, peer: peer.ip().to_string(), version: version.to_owned() };
     let query = Query { request: ListRequest { namespace, mode, properties }, pattern: None, hash: None };
-    listed(&admin, admin.listing.list_for(&client, query).await)
+    listing_response(&admin, admin.listing.list_for(&client, query).await)
 }
 
 /// Placeholder connection ID. REST listings have no pattern, so no per-connection state is stored.
@@ -235,30 +255,35 @@ const NO_CONNECTION: u64 = u64::MAX;
 
 /// Lists topics through the same code path as the binary protocol. The caller supplies its own properties, so
 /// listing rules do not apply.
-pub(super) async fn list(admin: &Admin, request: ListRequest) -> Result<Listed, Refusal> {
-    listed(admin, admin.listing.list(Query { request, pattern: None, hash: None }).await)
+pub(super) async fn list(admin: &Admin, request: ListRequest) -> Result<TopicListResponse, ApiError> {
+    listing_response(admin, admin.listing.list(Query { request, pattern: None, hash: None }).await)
 }
 
 /// A JSON list of topic names. It holds its memory reservation until the response is fully sent.
-pub(super) struct Listed(Names);
+pub(super) struct TopicListResponse(Names);
 
-impl IntoResponse for Listed {
+impl IntoResponse for TopicListResponse {
     fn into_response(self) -> Response {
         /// Two quotes and one byte that covers the brackets. The comma is counted with the name.
-        const QUOTED: usize = 3;
-        let mut json = Vec::with_capacity(self.0.bytes() + QUOTED * self.0.len() + 2);
+        const OVERHEAD_PER_NAME: usize = 3;
+        let mut json = Vec::with_capacity(self.0.bytes() + OVERHEAD_PER_NAME * self.0.len() + 2);
         match serde_json::to_writer(&mut json, &self.0) {
-            Ok(()) => ([(header::CONTENT_TYPE, "application/json")], keeping(json, self.0)).into_response(),
-            Err(error) => Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+            Ok(()) => {
+                ([(header::CONTENT_TYPE, "application/json")], with_guard(json, self.0)).into_response()
+            }
+            Err(error) => ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
         }
     }
 }
 
-fn listed(admin: &Admin, answer: Result<Answer, ListError>) -> Result<Listed, Refusal> {
-    match answer {
-        Ok(answer) => {
+fn listing_response(
+    admin: &Admin,
+    result: Result<ListResponse, ListError>,
+) -> Result<TopicListResponse, ApiError> {
+    match result {
+        Ok(result) => {
             admin.metrics.listings.inc();
-            Ok(Listed(answer.topics))
+            Ok(TopicListResponse(result.topics))
         }
         Err(error) => {
             admin.metrics.listings_failed.inc();
@@ -267,9 +292,9 @@ fn listed(admin: &Admin, answer: Result<Answer, ListError>) -> Result<Listed, Re
     }
 }
 
-pub(super) fn exists(admin: &Admin, namespace: &NamespaceName) -> Result<(), Refusal> {
+pub(super) fn require_namespace(admin: &Admin, namespace: &NamespaceName) -> Result<(), ApiError> {
     match admin.broker.has_namespace(namespace) {
         true => Ok(()),
-        false => Err(Refusal::not_found("Namespace does not exist")),
+        false => Err(ApiError::not_found("Namespace does not exist")),
     }
 }

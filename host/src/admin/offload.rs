@@ -9,12 +9,12 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use weir_broker::{Domain, OffloadPolicy, PolicyOf, Position, ReadFirst, Status, TopicName};
+use weir_broker::{Domain, OffloadPolicy, PolicyScope, Position, ReadPriority, Status, TopicName};
 
-use super::api::{Api, delete, get};
-use super::errors::Refusal;
-use super::names::{InNamespace, Named, Params, Sent, from_json};
-use super::policies::{Applied, or_nothing};
+use super::errors::ApiError;
+use super::extractors::{NamespacePath, QueryParams, RequestBody, TopicPath, from_json};
+use super::policies::{AppliedParams, json_or_no_content};
+use super::route_builder::{Api, delete, get};
 use super::{Admin, Shared};
 
 /// Pulsar's offload driver names.
@@ -37,7 +37,7 @@ fn bucket(to: &str) -> Option<&str> {
 }
 
 /// Returns the topic routes.
-pub(super) fn of_topics() -> Api {
+pub(super) fn topic_routes() -> Api {
     let offload = get(status, "Get the status of the latest offload")
         .put(trigger, "Offload the ledgers before a message ID")
         .body("a message ID");
@@ -52,7 +52,7 @@ pub(super) fn of_topics() -> Api {
 }
 
 /// Returns the namespace routes.
-pub(super) fn of_namespaces() -> Api {
+pub(super) fn namespace_routes() -> Api {
     let threshold = get(threshold, "Get the offload size threshold, in bytes")
         .put(set_threshold, "Set the offload size threshold");
     let seconds = get(threshold_seconds, "Get the offload age threshold, in seconds")
@@ -85,15 +85,19 @@ struct MessageId {
 }
 
 /// Starts offloading everything before the message ID in the body. Responds once the offload has started.
-async fn trigger(State(admin): Shared, Named(name): Named, Sent(body): Sent) -> Result<StatusCode, Refusal> {
-    check_one_topic(&admin, &name)?;
+async fn trigger(
+    State(admin): Shared,
+    TopicPath(name): TopicPath,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
+    check_single_topic(&admin, &name)?;
     let body = if body.trim_ascii().is_empty() { &b"null"[..] } else { &body };
     let expected = "a message ID such as {\"ledgerId\": 7, \"entryId\": 0, \"partitionIndex\": -1}";
     let id = from_json::<Option<Map<String, Value>>>(body, expected)?;
-    let id = id.ok_or_else(|| Refusal::bad_request("messageId is null"))?;
+    let id = id.ok_or_else(|| ApiError::bad_request("messageId is null"))?;
     // Deserializing the struct directly would also accept an array of two numbers.
     let id = serde_json::from_value::<MessageId>(Value::Object(id));
-    let id = id.map_err(|error| Refusal::bad_request(format!("the body is not {expected}: {error}")))?;
+    let id = id.map_err(|error| ApiError::bad_request(format!("the body is not {expected}: {error}")))?;
     // Entry -1 is the position before the first entry of a ledger.
     let before = Position { ledger: id.ledger_id.cast_unsigned(), entry: id.entry_id.max(0).cast_unsigned() };
     admin.broker.trigger_offload(&name, before).await?;
@@ -101,8 +105,8 @@ async fn trigger(State(admin): Shared, Named(name): Named, Sent(body): Sent) -> 
 }
 
 /// Returns Pulsar's offload status, extended with the progress in bytes.
-async fn status(State(admin): Shared, Named(name): Named) -> Result<Json<Value>, Refusal> {
-    check_one_topic(&admin, &name)?;
+async fn status(State(admin): Shared, TopicPath(name): TopicPath) -> Result<Json<Value>, ApiError> {
+    check_single_topic(&admin, &name)?;
     let offload = admin.broker.offload_status(&name).await?;
     let first = match &offload.status {
         Status::Success { first_unoffloaded } => {
@@ -123,82 +127,98 @@ async fn status(State(admin): Shared, Named(name): Named) -> Result<Json<Value>,
 
 /// Checks that the name is a non-partitioned persistent topic or a single partition, because only those have
 /// ledgers.
-fn check_one_topic(admin: &Admin, name: &TopicName) -> Result<(), Refusal> {
+fn check_single_topic(admin: &Admin, name: &TopicName) -> Result<(), ApiError> {
     if name.domain() == Domain::NonPersistent {
-        return Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "Need to provide a persistent topic name"));
+        return Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "Need to provide a persistent topic name"));
     }
     match admin.broker.info(&name.base()) {
-        None => Err(Refusal::not_found(format!("Topic {name} not found"))),
-        Some(info) if info.partitions.is_some() && name.partition().is_none() => Err(Refusal::not_found(
+        None => Err(ApiError::not_found(format!("Topic {name} not found"))),
+        Some(info) if info.partitions.is_some() && name.partition().is_none() => Err(ApiError::not_found(
             format!("{name} is a partitioned topic; offload each partition separately"),
         )),
         Some(_) => Ok(()),
     }
 }
 
-async fn threshold(State(admin): Shared, InNamespace(name): InNamespace) -> Result<Json<i64>, Refusal> {
-    let policy = admin.broker.offload_policy(&PolicyOf::Namespace(name))?;
+async fn threshold(State(admin): Shared, NamespacePath(name): NamespacePath) -> Result<Json<i64>, ApiError> {
+    let policy = admin.broker.offload_policy(&PolicyScope::Namespace(name))?;
     Ok(Json(policy.threshold_bytes.unwrap_or(-1)))
 }
 
 async fn threshold_seconds(
     State(admin): Shared,
-    InNamespace(name): InNamespace,
-) -> Result<Json<i64>, Refusal> {
-    let policy = admin.broker.offload_policy(&PolicyOf::Namespace(name))?;
+    NamespacePath(name): NamespacePath,
+) -> Result<Json<i64>, ApiError> {
+    let policy = admin.broker.offload_policy(&PolicyScope::Namespace(name))?;
     Ok(Json(policy.threshold_seconds.unwrap_or(-1)))
 }
 
-async fn deletion_lag(State(admin): Shared, InNamespace(name): InNamespace) -> Result<Response, Refusal> {
-    Ok(or_nothing(admin.broker.offload_policy(&PolicyOf::Namespace(name))?.deletion_lag_millis))
+async fn deletion_lag(
+    State(admin): Shared,
+    NamespacePath(name): NamespacePath,
+) -> Result<Response, ApiError> {
+    Ok(json_or_no_content(admin.broker.offload_policy(&PolicyScope::Namespace(name))?.deletion_lag_millis))
 }
 
-async fn set_threshold(state: Shared, namespace: InNamespace, body: Sent) -> Result<StatusCode, Refusal> {
+async fn set_threshold(
+    state: Shared,
+    namespace: NamespacePath,
+    body: RequestBody,
+) -> Result<StatusCode, ApiError> {
     let bytes = from_json(&body.0, "a number of bytes (negative disables the threshold)")?;
-    change(state, PolicyOf::Namespace(namespace.0), move |policy| policy.threshold_bytes = Some(bytes)).await
+    change(state, PolicyScope::Namespace(namespace.0), move |policy| policy.threshold_bytes = Some(bytes))
+        .await
 }
 
 async fn set_threshold_seconds(
     state: Shared,
-    namespace: InNamespace,
-    body: Sent,
-) -> Result<StatusCode, Refusal> {
+    namespace: NamespacePath,
+    body: RequestBody,
+) -> Result<StatusCode, ApiError> {
     let seconds = from_json(&body.0, "a number of seconds (negative disables the threshold)")?;
-    change(state, PolicyOf::Namespace(namespace.0), move |policy| policy.threshold_seconds = Some(seconds))
+    change(state, PolicyScope::Namespace(namespace.0), move |policy| policy.threshold_seconds = Some(seconds))
         .await
 }
 
-async fn set_deletion_lag(state: Shared, namespace: InNamespace, body: Sent) -> Result<StatusCode, Refusal> {
+async fn set_deletion_lag(
+    state: Shared,
+    namespace: NamespacePath,
+    body: RequestBody,
+) -> Result<StatusCode, ApiError> {
     let lag = from_json(&body.0, "a number of milliseconds (negative disables deletion)")?;
-    change(state, PolicyOf::Namespace(namespace.0), move |policy| policy.deletion_lag_millis = Some(lag))
+    change(state, PolicyScope::Namespace(namespace.0), move |policy| policy.deletion_lag_millis = Some(lag))
         .await
 }
 
-async fn clear_deletion_lag(state: Shared, namespace: InNamespace) -> Result<StatusCode, Refusal> {
-    change(state, PolicyOf::Namespace(namespace.0), |policy| policy.deletion_lag_millis = None).await
+async fn clear_deletion_lag(state: Shared, namespace: NamespacePath) -> Result<StatusCode, ApiError> {
+    change(state, PolicyScope::Namespace(namespace.0), |policy| policy.deletion_lag_millis = None).await
 }
 
-async fn policy(State(admin): Shared, InNamespace(name): InNamespace) -> Result<Response, Refusal> {
-    let policy = admin.broker.offload_policy(&PolicyOf::Namespace(name))?;
-    Ok(or_nothing((!policy.is_empty()).then(|| Policies::show(&admin, &policy))))
+async fn policy(State(admin): Shared, NamespacePath(name): NamespacePath) -> Result<Response, ApiError> {
+    let policy = admin.broker.offload_policy(&PolicyScope::Namespace(name))?;
+    Ok(json_or_no_content((!policy.is_empty()).then(|| OffloadPolicies::show(&admin, &policy))))
 }
 
-async fn set_policy(state: Shared, namespace: InNamespace, body: Sent) -> Result<StatusCode, Refusal> {
-    set(state, PolicyOf::Namespace(namespace.0), &body).await
+async fn set_policy(
+    state: Shared,
+    namespace: NamespacePath,
+    body: RequestBody,
+) -> Result<StatusCode, ApiError> {
+    set(state, PolicyScope::Namespace(namespace.0), &body).await
 }
 
-async fn remove_policy(state: Shared, namespace: InNamespace) -> Result<StatusCode, Refusal> {
-    change(state, PolicyOf::Namespace(namespace.0), |policy| *policy = OffloadPolicy::default()).await
+async fn remove_policy(state: Shared, namespace: NamespacePath) -> Result<StatusCode, ApiError> {
+    change(state, PolicyScope::Namespace(namespace.0), |policy| *policy = OffloadPolicy::default()).await
 }
 
 /// Returns the offload policy of a topic. With `applied`, returns the effective policy merged from all
 /// levels.
 async fn topic_policy(
     State(admin): Shared,
-    Named(name): Named,
-    Params(Applied { applied }): Params<Applied>,
-) -> Result<Response, Refusal> {
-    let mut policy = admin.broker.offload_policy(&PolicyOf::Topic(name.clone()))?;
+    TopicPath(name): TopicPath,
+    QueryParams(AppliedParams { applied }): QueryParams<AppliedParams>,
+) -> Result<Response, ApiError> {
+    let mut policy = admin.broker.offload_policy(&PolicyScope::Topic(name.clone()))?;
     if applied {
         let rule = admin.broker.offload_rule(&name);
         let number = |number: Option<u64>| Some(number.map_or(-1, |n| i64::try_from(n).unwrap_or(i64::MAX)));
@@ -211,38 +231,43 @@ async fn topic_policy(
             read_first: Some(rule.read_first),
         };
     }
-    Ok(or_nothing((!policy.is_empty()).then(|| Policies::show(&admin, &policy))))
+    Ok(json_or_no_content((!policy.is_empty()).then(|| OffloadPolicies::show(&admin, &policy))))
 }
 
-async fn set_topic_policy(state: Shared, Named(name): Named, body: Sent) -> Result<StatusCode, Refusal> {
-    set(state, PolicyOf::Topic(name), &body).await
+async fn set_topic_policy(
+    state: Shared,
+    TopicPath(name): TopicPath,
+    body: RequestBody,
+) -> Result<StatusCode, ApiError> {
+    set(state, PolicyScope::Topic(name), &body).await
 }
 
-async fn remove_topic_policy(state: Shared, Named(name): Named) -> Result<StatusCode, Refusal> {
-    change(state, PolicyOf::Topic(name), |policy| *policy = OffloadPolicy::default()).await
+async fn remove_topic_policy(state: Shared, TopicPath(name): TopicPath) -> Result<StatusCode, ApiError> {
+    change(state, PolicyScope::Topic(name), |policy| *policy = OffloadPolicy::default()).await
 }
 
-async fn set(state: Shared, of: PolicyOf, body: &Sent) -> Result<StatusCode, Refusal> {
-    let said: Option<Policies> =
+async fn set(state: Shared, target: PolicyScope, body: &RequestBody) -> Result<StatusCode, ApiError> {
+    let requested: Option<OffloadPolicies> =
         from_json(&body.0, "offload policies such as {\"managedLedgerOffloadThresholdInBytes\": 0}")?;
-    let policy =
-        said.ok_or_else(|| Refusal::bad_request("the offload policies must not be null"))?.read(&state.0)?;
-    change(state, of, move |now| *now = policy).await
+    let policy = requested
+        .ok_or_else(|| ApiError::bad_request("the offload policies must not be null"))?
+        .read(&state.0)?;
+    change(state, target, move |current| *current = policy).await
 }
 
 async fn change(
     State(admin): Shared,
-    of: PolicyOf,
+    target: PolicyScope,
     change: impl FnOnce(&mut OffloadPolicy) + Send + 'static,
-) -> Result<StatusCode, Refusal> {
-    admin.broker.change_offload_policy(of, change).await?;
+) -> Result<StatusCode, ApiError> {
+    admin.broker.change_offload_policy(target, change).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// The supported subset of Pulsar's `OffloadPolicies`. All ledgers are offloaded to the same object store.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Policies {
+pub(super) struct OffloadPolicies {
     #[serde(skip_serializing_if = "Option::is_none")]
     managed_ledger_offload_driver: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -261,7 +286,7 @@ pub(super) struct Policies {
     others: Map<String, Value>,
 }
 
-impl Policies {
+impl OffloadPolicies {
     pub(super) fn show(admin: &Admin, policy: &OffloadPolicy) -> Self {
         let to = &admin.config.offload.to;
         Self {
@@ -273,8 +298,8 @@ impl Policies {
             managed_ledger_offload_deletion_lag_in_millis: policy.deletion_lag_millis,
             managed_ledger_offloaded_read_priority: policy.read_first.map(|first| {
                 match first {
-                    ReadFirst::Disk => "BOOKKEEPER_FIRST",
-                    ReadFirst::Objects => "TIERED_STORAGE_FIRST",
+                    ReadPriority::Disk => "BOOKKEEPER_FIRST",
+                    ReadPriority::Objects => "TIERED_STORAGE_FIRST",
                 }
                 .to_owned()
             }),
@@ -282,19 +307,19 @@ impl Policies {
     }
 
     /// Returns a field that selects an object store or credentials other than the configured ones.
-    fn foreign_setting(&self, admin: &Admin) -> Option<&str> {
+    fn conflicting_setting(&self, admin: &Admin) -> Option<&str> {
         let offload = &admin.config.offload;
         let own_bucket = bucket(&offload.to).unwrap_or_default();
-        if let Some(named) = &self.managed_ledger_offload_driver {
-            let named = if named.eq_ignore_ascii_case("S3") { "aws-s3" } else { named };
-            if !driver(&offload.to).is_some_and(|own| own.eq_ignore_ascii_case(named)) {
+        if let Some(requested) = &self.managed_ledger_offload_driver {
+            let requested = if requested.eq_ignore_ascii_case("S3") { "aws-s3" } else { requested };
+            if !driver(&offload.to).is_some_and(|own| own.eq_ignore_ascii_case(requested)) {
                 return Some("managedLedgerOffloadDriver");
             }
         }
         if self
             .managed_ledger_offload_bucket
             .as_ref()
-            .is_some_and(|named| !["", own_bucket].contains(&&**named))
+            .is_some_and(|requested| !["", own_bucket].contains(&&**requested))
         {
             return Some("managedLedgerOffloadBucket");
         }
@@ -319,30 +344,30 @@ impl Policies {
         ];
         let is_unset = |value: &Value| value.is_null() || value == "" || *value == json!({});
         let mut given = self.others.iter().filter(|(_, value)| !is_unset(value));
-        let foreign = given.find(|(field, value)| {
+        let conflicting = given.find(|(field, value)| {
             configured.iter().any(|(suffix, own)| field.ends_with(suffix) && value.as_str() != Some(own))
         });
-        foreign.map(|(field, _)| field.as_str())
+        conflicting.map(|(field, _)| field.as_str())
     }
 
-    pub(super) fn read(self, admin: &Admin) -> Result<OffloadPolicy, Refusal> {
-        let refuse = |reason: String| Refusal::new(StatusCode::PRECONDITION_FAILED, reason);
+    pub(super) fn read(self, admin: &Admin) -> Result<OffloadPolicy, ApiError> {
+        let reject = |reason: String| ApiError::new(StatusCode::PRECONDITION_FAILED, reason);
         if let Some(driver) = &self.managed_ledger_offload_driver
             && !DRIVERS.iter().any(|known| known.eq_ignore_ascii_case(driver))
         {
-            return Err(refuse(format!("The driver is not supported, support value: {}", DRIVERS.join(","))));
+            return Err(reject(format!("The driver is not supported, support value: {}", DRIVERS.join(","))));
         }
         let read_first = match self.managed_ledger_offloaded_read_priority.as_deref() {
             None => None,
-            Some("BOOKKEEPER_FIRST" | "bookkeeper-first") => Some(ReadFirst::Disk),
-            Some("TIERED_STORAGE_FIRST" | "tiered-storage-first") => Some(ReadFirst::Objects),
+            Some("BOOKKEEPER_FIRST" | "bookkeeper-first") => Some(ReadPriority::Disk),
+            Some("TIERED_STORAGE_FIRST" | "tiered-storage-first") => Some(ReadPriority::Objects),
             Some(other) => {
                 let expected = "expected BOOKKEEPER_FIRST or TIERED_STORAGE_FIRST";
-                return Err(refuse(format!("invalid read priority {other:?}; {expected}")));
+                return Err(reject(format!("invalid read priority {other:?}; {expected}")));
             }
         };
-        if let Some(field) = self.foreign_setting(admin) {
-            return Err(refuse(format!(
+        if let Some(field) = self.conflicting_setting(admin) {
+            return Err(reject(format!(
                 "{field} differs from weir's configuration: all ledgers go to one object store \
                      (offload.to) with one set of credentials; omit the field"
             )));

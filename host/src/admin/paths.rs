@@ -19,14 +19,14 @@ use axum::http::{Uri, header};
 use weir_broker::{Broker, TopicName};
 use weir_extension::names::MAX_NAME_BYTES;
 
-use super::errors::Refusal;
+use super::errors::ApiError;
 use super::properties::decode;
 
 /// Rewrites the request path, or rejects the request if a name in it is too long.
-pub(super) async fn normalize(request: &mut Request, broker: &Arc<Broker>) -> Result<(), Refusal> {
+pub(super) async fn normalize(request: &mut Request, broker: &Arc<Broker>) -> Result<(), ApiError> {
     let sent = without_slash(request.uri().path()).to_owned();
     let mut path = canonical(&sent)?;
-    let (as_pulsar, as_sent) = (Target::of(&path), Target::of(&sent));
+    let (as_pulsar, as_sent) = (Target::from_path(&path), Target::from_path(&sent));
     if let (Some(as_pulsar), Some(as_sent)) = (as_pulsar, as_sent)
         && as_pulsar != as_sent
         && (request.method().is_safe() || !request.headers().contains_key(header::USER_AGENT))
@@ -36,7 +36,7 @@ pub(super) async fn normalize(request: &mut Request, broker: &Arc<Broker>) -> Re
     }
     path.extend(request.uri().query().map(|query| format!("?{query}")));
     *request.uri_mut() =
-        path.parse::<Uri>().map_err(|error| Refusal::bad_request(format!("invalid URL: {error}")))?;
+        path.parse::<Uri>().map_err(|error| ApiError::bad_request(format!("invalid URL: {error}")))?;
     Ok(())
 }
 
@@ -48,7 +48,7 @@ struct Target {
 }
 
 impl Target {
-    fn of(path: &str) -> Option<Self> {
+    fn from_path(path: &str) -> Option<Self> {
         let once = |segment: &str| decode(&segment.replace('+', "%2B"));
         let segments: Vec<&str> = path.split('/').collect();
         let (domain, [tenant, namespace, topic, rest @ ..]) = (match &segments[..] {
@@ -81,14 +81,14 @@ fn without_slash(path: &str) -> &str {
 }
 
 /// Rejects a name that exceeds the maximum name length.
-pub(super) fn check_length(what: &str, name: &str) -> Result<(), Refusal> {
+pub(super) fn check_length(subject: &str, name: &str) -> Result<(), ApiError> {
     if name.len() <= MAX_NAME_BYTES {
         return Ok(());
     }
-    Err(Refusal::bad_request(format!("{what} is {} bytes, the limit is {MAX_NAME_BYTES}", name.len())))
+    Err(ApiError::bad_request(format!("{subject} is {} bytes, the limit is {MAX_NAME_BYTES}", name.len())))
 }
 
-fn canonical(path: &str) -> Result<String, Refusal> {
+fn canonical(path: &str) -> Result<String, ApiError> {
     let segments: Vec<&str> = without_slash(path).split('/').collect();
     let mut rewritten = Vec::with_capacity(segments.len());
     for (index, segment) in segments.iter().enumerate() {
@@ -154,7 +154,7 @@ mod tests {
         let form = |name: &str| encode(name).replace("%20", "+");
         let path = |topic: &str, name: &str| format!("/admin/v2/persistent/t/n/{topic}/subscription/{name}");
         for digits in 0..ALPHABET.len().pow(4) {
-            let name: String = (0..4).map(|place| ALPHABET[digits >> (3 * place) & 7]).collect();
+            let name: String = (0..4).map(|position| ALPHABET[digits >> (3 * position) & 7]).collect();
             let sent = path(&form(&name), &form(&form(&name)));
             assert_eq!(canonical(&sent), Ok(path(&encode(&name), &encode(&name))), "{name:?}");
             // An unencoded name is ambiguous, but it must not cause an error.

@@ -19,17 +19,18 @@ pub(super) fn parse(parameter: &str) -> Result<BTreeMap<String, String>, String>
     }
     let mut properties = BTreeMap::new();
     for item in parameter.split(',') {
-        let wrong =
+        let invalid =
             |reason: &str| format!("properties: item {item:?} {reason}; expected key=value,key=value");
         if item.trim().is_empty() {
-            return Err(wrong("is empty (extra comma)"));
+            return Err(invalid("is empty (extra comma)"));
         }
-        let (key, value) = item.split_once('=').ok_or_else(|| wrong("has no ="))?;
-        let key = decode(key.trim()).ok_or_else(|| wrong("has a key that is not valid percent-encoding"))?;
+        let (key, value) = item.split_once('=').ok_or_else(|| invalid("has no ="))?;
+        let key =
+            decode(key.trim()).ok_or_else(|| invalid("has a key that is not valid percent-encoding"))?;
         let value =
-            decode(value.trim()).ok_or_else(|| wrong("has a value that is not valid percent-encoding"))?;
+            decode(value.trim()).ok_or_else(|| invalid("has a value that is not valid percent-encoding"))?;
         if key.is_empty() {
-            return Err(wrong("has an empty key"));
+            return Err(invalid("has an empty key"));
         }
         properties.insert(key, value);
     }
@@ -66,7 +67,7 @@ mod tests {
     }
 
     #[track_caller]
-    fn refused(parameter: &str, item: &str) {
+    fn assert_rejected(parameter: &str, item: &str) {
         let error = parse(parameter).unwrap_err();
         assert!(error.contains(&format!("item {item:?}")), "{error}");
     }
@@ -89,15 +90,15 @@ mod tests {
 
     #[test]
     fn error_names_the_malformed_item() {
-        refused("a", "a");
-        refused("a=1,b", "b");
-        refused("=x", "=x");
-        refused(" =x", " =x");
-        refused("a=1,,b=2", "");
-        refused("a=1,", "");
-        refused(",", "");
-        refused("a=%zz", "a=%zz");
-        refused("a=%4", "a=%4");
-        refused("%ff=1", "%ff=1");
+        assert_rejected("a", "a");
+        assert_rejected("a=1,b", "b");
+        assert_rejected("=x", "=x");
+        assert_rejected(" =x", " =x");
+        assert_rejected("a=1,,b=2", "");
+        assert_rejected("a=1,", "");
+        assert_rejected(",", "");
+        assert_rejected("a=%zz", "a=%zz");
+        assert_rejected("a=%4", "a=%4");
+        assert_rejected("%ff=1", "%ff=1");
     }
 }

@@ -20,28 +20,28 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 use weir_broker::{Position, Replay, SeekTo, TopicName};
 use weir_extension::{Candidate, ClassName, Source};
-use weir_filter::Rehearsal;
+use weir_filter::ShadowReplay;
 
-use super::errors::Refusal;
-use super::extensions::{blocking, received};
-use super::names::{Class, Params};
+use super::errors::ApiError;
+use super::extensions::{blocking, read_artifact};
+use super::extractors::{ClassPath, QueryParams};
 use super::{Admin, MAX_REPLAYS, Shared};
 
 /// Number of messages to evaluate if the request has no `count` parameter.
-const COUNT: u64 = 10_000;
+const DEFAULT_COUNT: u64 = 10_000;
 
 /// Lines buffered for a slow client. Evaluation pauses while the buffer is full.
-const LINES: usize = 256;
+const LINE_BUFFER: usize = 256;
 
 /// Interval between progress lines. They are sent even without differences, because the listener closes idle
 /// connections.
-const SAID_EVERY: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval at which a throttled replay checks for cancellation.
-const LOOK: Duration = Duration::from_millis(100);
+const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Padding after a progress line, to exceed the listener's minimum progress.
-const SPACES: usize = 512;
+const PADDING_BYTES: usize = 512;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -52,30 +52,30 @@ pub(super) struct ReplayParams {
     subscription: Option<String>,
     /// `earliest`, a message ID, or milliseconds since the Unix epoch.
     #[serde(default)]
-    from: Begin,
+    from: StartPosition,
     #[serde(default = "count")]
     count: u64,
 }
 
 fn count() -> u64 {
-    COUNT
+    DEFAULT_COUNT
 }
 
 /// Start position of a replay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
-enum Begin {
+enum StartPosition {
     #[default]
     Earliest,
     At(Position),
     Since(u64),
 }
 
-impl TryFrom<String> for Begin {
+impl TryFrom<String> for StartPosition {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        let wrong = || {
+        let invalid = || {
             format!(
                 "from is {text:?}, expected earliest, a message id (ledger:entry; further parts are \
                      ignored) or milliseconds since 1970"
@@ -89,27 +89,27 @@ impl TryFrom<String> for Begin {
         match (number(parts.next()), parts.next(), parts.count()) {
             (Some(millis), None, _) => Ok(Self::Since(millis)),
             (Some(ledger), entry, 0..=2) => {
-                let entry = number(entry).ok_or_else(wrong)?;
+                let entry = number(entry).ok_or_else(invalid)?;
                 Ok(Self::At(Position { ledger, entry }))
             }
-            _ => Err(wrong()),
+            _ => Err(invalid()),
         }
     }
 }
 
 /// A running replay, owned by its thread.
-struct Run {
+struct ReplayTask {
     class: ClassName,
     replay: Replay,
-    rehearsal: Rehearsal,
-    left: u64,
-    until: Instant,
+    evaluator: ShadowReplay,
+    remaining: u64,
+    deadline: Instant,
     lines: mpsc::Sender<String>,
     stop: CancellationToken,
     /// Time of the last progress line, and the interval between such lines.
-    said: Instant,
-    says_every: Duration,
-    _place: OwnedSemaphorePermit,
+    last_progress_at: Instant,
+    progress_interval: Duration,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// Starts a replay. With an empty body it uses the candidate of the class. Otherwise it uses the component in
@@ -119,53 +119,53 @@ struct Run {
 /// `judged` progress lines, and finally either `diff` with the reason for ending, or `error`.
 pub(super) async fn replay(
     State(admin): Shared,
-    Class(class): Class,
+    ClassPath(class): ClassPath,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
-    Params(params): Params<ReplayParams>,
+    QueryParams(params): QueryParams<ReplayParams>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ApiError> {
     let name = TopicName::new(&params.topic)?;
-    let place = Arc::clone(&admin.replays).try_acquire_owned().map_err(|_all_taken| {
+    let permit = Arc::clone(&admin.replays).try_acquire_owned().map_err(|_no_permits| {
         let reason = format!("too many replays are running (the limit is {MAX_REPLAYS})");
-        Refusal::new(StatusCode::SERVICE_UNAVAILABLE, reason)
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason)
     })?;
     let candidate = candidate(&admin, &class, peer, &headers, body).await?;
-    let config = configured_by(&admin, &name, params.subscription.as_deref(), &class)?;
+    let config = binding_config(&admin, &name, params.subscription.as_deref(), &class)?;
     let topic = admin.broker.topic(&name, false).await?;
     let from = match params.from {
-        Begin::Earliest => SeekTo::Earliest,
-        Begin::At(position) => SeekTo::Position(position),
-        Begin::Since(millis) => SeekTo::PublishTime(millis),
+        StartPosition::Earliest => SeekTo::Earliest,
+        StartPosition::At(position) => SeekTo::Position(position),
+        StartPosition::Since(millis) => SeekTo::PublishTime(millis),
     };
     let replay = topic.replay(params.subscription, from).await?;
     let share = admin.config.plugins.replay_share.0;
     // This may configure an extension, which can block for up to its deadline.
-    let rehearsal =
-        blocking(&admin, move |extensions| Rehearsal::new(extensions, candidate, config.as_ref(), share));
-    let unusable = |reason| Refusal::new(StatusCode::UNPROCESSABLE_ENTITY, reason);
-    let rehearsal = rehearsal.await?.map_err(unusable)?;
-    let (lines, told) = mpsc::channel(LINES);
+    let evaluator =
+        blocking(&admin, move |extensions| ShadowReplay::new(extensions, candidate, config.as_ref(), share));
+    let unusable = |reason| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, reason);
+    let evaluator = evaluator.await?.map_err(unusable)?;
+    let (lines, receiver) = mpsc::channel(LINE_BUFFER);
     let now = Instant::now();
-    let run = Run {
+    let run = ReplayTask {
         class,
         replay,
-        rehearsal,
-        left: params.count,
-        until: now + admin.config.plugins.replay_longest,
+        evaluator,
+        remaining: params.count,
+        deadline: now + admin.config.plugins.replay_longest,
         lines,
         stop: admin.stop.clone(),
-        said: now,
-        says_every: SAID_EVERY.min(admin.config.limits.admin_idle / 4),
-        _place: place,
+        last_progress_at: now,
+        progress_interval: PROGRESS_INTERVAL.min(admin.config.limits.admin_idle / 4),
+        _permit: permit,
     };
-    let thread = std::thread::Builder::new().name("weir-replay".to_owned()).spawn(move || run.finish());
+    let thread = std::thread::Builder::new().name("weir-replay".to_owned()).spawn(move || run.run_to_end());
     thread.map_err(|error| {
-        Refusal::new(StatusCode::SERVICE_UNAVAILABLE, format!("cannot start a replay thread: {error}"))
+        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, format!("cannot start a replay thread: {error}"))
     })?;
-    let lines = stream::unfold(told, |mut told| async move {
-        let line = told.recv().await?;
-        Some((Ok::<_, std::convert::Infallible>(line), told))
+    let lines = stream::unfold(receiver, |mut receiver| async move {
+        let line = receiver.recv().await?;
+        Some((Ok::<_, std::convert::Infallible>(line), receiver))
     });
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
 }
@@ -177,54 +177,55 @@ async fn candidate(
     peer: SocketAddr,
     headers: &HeaderMap,
     body: Body,
-) -> Result<Arc<Candidate>, Refusal> {
-    let sent = received(admin, headers, body).await?;
-    if sent.bytes.is_empty() {
-        let none =
-            || Refusal::not_found(format!("{class} has no candidate, and the request contains no component"));
+) -> Result<Arc<Candidate>, ApiError> {
+    let upload = read_artifact(admin, headers, body).await?;
+    if upload.bytes.is_empty() {
+        let none = || {
+            ApiError::not_found(format!("{class} has no candidate, and the request contains no component"))
+        };
         let candidate = admin.extensions.candidate(class).ok_or_else(none)?;
         return match candidate.stopped() {
-            None => Ok(candidate.apart()),
-            Some(reason) => Err(Refusal::conflict(format!("the candidate of {class} is stopped: {reason}"))),
+            None => Ok(candidate.detached()),
+            Some(reason) => Err(ApiError::conflict(format!("the candidate of {class} is stopped: {reason}"))),
         };
     }
     let source = Source::Upload {
         class: class.clone(),
-        bytes: sent.bytes,
-        crc32: sent.crc32,
-        sha256: sent.sha256,
-        config: sent.config,
+        bytes: upload.bytes,
+        crc32: upload.crc32,
+        sha256: upload.sha256,
+        config: upload.config,
         force: false,
         from: format!("POST from {peer}"),
     };
-    Ok(blocking(admin, move |extensions| extensions.rehearsed(source)).await??)
+    Ok(blocking(admin, move |extensions| extensions.load_for_replay(source)).await??)
 }
 
 /// Returns the configuration that the subscription's binding gives to the class.
-fn configured_by(
+fn binding_config(
     admin: &Admin,
     topic: &TopicName,
     subscription: Option<&str>,
     class: &ClassName,
-) -> Result<Option<Value>, Refusal> {
+) -> Result<Option<Value>, ApiError> {
     let Some(subscription) = subscription else { return Ok(None) };
     let chain = admin.bindings.chain(topic, subscription);
     let filters = chain.iter().flat_map(|chain| &chain.binding().filters);
     match filters.into_iter().find(|filter| filter.class == *class) {
         Some(filter) => Ok(filter.config.clone()),
-        None => Err(Refusal::conflict(format!(
+        None => Err(ApiError::conflict(format!(
             "{class} is not bound to subscription {subscription} of {topic}; omit the subscription \
                  to use the configuration of the class"
         ))),
     }
 }
 
-impl Run {
-    fn finish(mut self) {
-        Rehearsal::stand_back();
-        let last = match self.judge_all() {
+impl ReplayTask {
+    fn run_to_end(mut self) {
+        ShadowReplay::lower_priority();
+        let last = match self.evaluate_all() {
             Ok(Some(ended)) => {
-                let (diff, unreadable) = (self.rehearsal.diff(), self.replay.unreadable());
+                let (diff, unreadable) = (self.evaluator.diff(), self.replay.unreadable());
                 info!(class = %self.class, messages = diff.messages, agreements = diff.agreements, ended, "replay ended");
                 json!({ "diff": diff, "unreadable": unreadable, "ended": ended })
             }
@@ -235,31 +236,31 @@ impl Run {
             Err(reason) => json!({ "error": reason }),
         };
         // The client may have disconnected.
-        let _gone = self.lines.blocking_send(format!("{last}\n"));
+        let _disconnected = self.lines.blocking_send(format!("{last}\n"));
     }
 
     /// Evaluates messages and returns the reason for ending, or `None` if the replay was cancelled.
-    fn judge_all(&mut self) -> Result<Option<String>, String> {
-        while self.left > 0 {
-            if Instant::now() >= self.until {
+    fn evaluate_all(&mut self) -> Result<Option<String>, String> {
+        while self.remaining > 0 {
+            if Instant::now() >= self.deadline {
                 return Ok(Some("time limit reached (plugins.replay-longest)".to_owned()));
             }
-            if let Some(reason) = self.rehearsal.stopped() {
+            if let Some(reason) = self.evaluator.stopped() {
                 return Ok(Some(format!("the candidate was stopped: {reason}")));
             }
             let Some(messages) = self.replay.read().map_err(|error| error.to_string())? else {
                 return Ok(Some("end of stored messages reached".to_owned()));
             };
-            let rows = messages.messages().min(self.left);
-            self.left -= rows;
+            let rows = messages.messages().min(self.remaining);
+            self.remaining -= rows;
             let rows = u32::try_from(rows).unwrap_or(u32::MAX);
-            for difference in self.rehearsal.judge(&messages, rows, messages.began)? {
+            for difference in self.evaluator.evaluate(&messages, rows, messages.started)? {
                 if self.lines.blocking_send(format!("{}\n", json!({ "difference": difference }))).is_err() {
                     return Ok(None);
                 }
             }
             drop(messages);
-            if !self.goes_on() {
+            if !self.throttle() {
                 return Ok(None);
             }
         }
@@ -267,23 +268,23 @@ impl Run {
     }
 
     /// Sleeps as needed to stay within the CPU share. Returns `false` if the replay was cancelled.
-    fn goes_on(&mut self) -> bool {
+    fn throttle(&mut self) -> bool {
         loop {
             if self.stop.is_cancelled() || self.lines.is_closed() {
                 return false;
             }
-            if self.said.elapsed() >= self.says_every {
-                self.said = Instant::now();
-                let line = json!({ "judged": self.rehearsal.diff().messages });
+            if self.last_progress_at.elapsed() >= self.progress_interval {
+                self.last_progress_at = Instant::now();
+                let line = json!({ "judged": self.evaluator.diff().messages });
                 // If the buffer is full, the client has lines to read and needs no progress line.
-                drop(self.lines.try_send(format!("{line}{:SPACES$}\n", "")));
+                drop(self.lines.try_send(format!("{line}{:PADDING_BYTES$}\n", "")));
             }
             let now = Instant::now();
-            let wait = self.rehearsal.pause().min(self.until.saturating_duration_since(now));
+            let wait = self.evaluator.pause().min(self.deadline.saturating_duration_since(now));
             if wait.is_zero() {
                 return true;
             }
-            std::thread::park_timeout(wait.min(LOOK));
+            std::thread::park_timeout(wait.min(CANCEL_CHECK_INTERVAL));
         }
     }
 }
@@ -293,22 +294,22 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check(text: &str, from: Begin) {
-        assert_eq!(Begin::try_from(text.to_owned()), Ok(from));
+    fn check(text: &str, from: StartPosition) {
+        assert_eq!(StartPosition::try_from(text.to_owned()), Ok(from));
     }
 
     #[test]
     fn parses_start_position() {
-        let at = Begin::At(Position { ledger: 7, entry: 9 });
-        check("earliest", Begin::Earliest);
+        let at = StartPosition::At(Position { ledger: 7, entry: 9 });
+        check("earliest", StartPosition::Earliest);
         check("7:9", at);
         check("7:9:-1", at);
         check("7:9:2:5", at);
-        check("1764500000000", Begin::Since(1_764_500_000_000));
-        for wrong in ["", "latest", "7:", ":9", "7:x", "7:9:1:2:3", "-1:-1"] {
-            let error = Begin::try_from(wrong.to_owned()).unwrap_err();
+        check("1764500000000", StartPosition::Since(1_764_500_000_000));
+        for invalid in ["", "latest", "7:", ":9", "7:x", "7:9:1:2:3", "-1:-1"] {
+            let error = StartPosition::try_from(invalid.to_owned()).unwrap_err();
             assert!(
-                error.contains(&format!("from is {wrong:?}, expected earliest, a message id")),
+                error.contains(&format!("from is {invalid:?}, expected earliest, a message id")),
                 "{error}"
             );
         }

@@ -14,10 +14,10 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use tokio::sync::Semaphore;
 
-use super::api::Call;
-use super::errors::Refusal;
+use super::errors::ApiError;
+use super::route_builder::Operation;
 use crate::buffers::{BufferBudget, SMALL_BUFFER_BYTES};
-use crate::kept::keeping;
+use crate::guarded_bytes::with_guard;
 
 /// Maximum concurrent handlers of one GET route. Further requests wait.
 const MAX_HANDLERS_PER_ROUTE: usize = 8;
@@ -29,9 +29,10 @@ pub(super) struct ResponseLimits {
 }
 
 impl ResponseLimits {
-    pub(super) fn new(calls: &[Call], budget: Arc<BufferBudget>) -> Self {
-        let limited = calls.iter().filter(|call| call.method == "get" && !call.is_listing);
-        let slots = limited.map(|call| (call.path.clone(), Semaphore::new(MAX_HANDLERS_PER_ROUTE)));
+    pub(super) fn new(operations: &[Operation], budget: Arc<BufferBudget>) -> Self {
+        let limited =
+            operations.iter().filter(|operation| operation.method == "get" && !operation.is_listing);
+        let slots = limited.map(|operation| (operation.path.clone(), Semaphore::new(MAX_HANDLERS_PER_ROUTE)));
         Self { budget, slots: slots.collect() }
     }
 }
@@ -42,8 +43,8 @@ pub(super) async fn limit(
     request: Request,
     next: Next,
 ) -> Response {
-    let reads = matches!(*request.method(), Method::GET | Method::HEAD);
-    let route = request.extensions().get::<MatchedPath>().filter(|_| reads);
+    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+    let route = request.extensions().get::<MatchedPath>().filter(|_| is_read);
     let Some(slots) = route.and_then(|route| limits.slots.get(route.as_str())) else {
         return next.run(request).await;
     };
@@ -55,7 +56,7 @@ pub(super) async fn limit(
     let reservation = limits.budget.reserve(size).await;
     let (parts, body) = response.into_parts();
     match to_bytes(body, size).await {
-        Ok(bytes) => Response::from_parts(parts, Body::from(keeping(bytes, reservation))),
-        Err(error) => Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+        Ok(bytes) => Response::from_parts(parts, Body::from(with_guard(bytes, reservation))),
+        Err(error) => ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
 }

@@ -11,12 +11,14 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use weir_broker::{Compatibility, Domain, PolicyOf, Schema, SchemaError, SchemaKind, TopicSchema, key_value};
+use weir_broker::{
+    Compatibility, Domain, PolicyScope, Schema, SchemaError, SchemaKind, TopicSchema, key_value,
+};
 
 use super::Shared;
-use super::api::{Api, get, post};
-use super::errors::Refusal;
-use super::names::{InNamespace, Named, Params, Segments, Sent, from_json};
+use super::errors::ApiError;
+use super::extractors::{NamespacePath, PathParams, QueryParams, RequestBody, TopicPath, from_json};
+use super::route_builder::{Api, get, post};
 
 /// Returns the routes under `/admin/v2/schemas`.
 pub(super) fn routes() -> Api {
@@ -26,13 +28,13 @@ pub(super) fn routes() -> Api {
         .body(SCHEMA)
         .delete(delete, "Delete the schemas of a topic")
         .query(&["force"]);
-    let one = get(version, "Get one schema version of a topic");
+    let by_version = get(version, "Get one schema version of a topic");
     let compatibility =
         post(compatibility, "Test whether a schema is compatible with the schemas of a topic").body(SCHEMA);
     let version = post(version_of, "Get the version number of a schema").body(SCHEMA);
     Api::new()
         .route("/{tenant}/{namespace}/{topic}/schema", schema)
-        .route("/{tenant}/{namespace}/{topic}/schema/{version}", one)
+        .route("/{tenant}/{namespace}/{topic}/schema/{version}", by_version)
         .route("/{tenant}/{namespace}/{topic}/schemas", get(all, "List the schemas of a topic"))
         .route("/{tenant}/{namespace}/{topic}/compatibility", compatibility)
         .route("/{tenant}/{namespace}/{topic}/version", version)
@@ -41,7 +43,7 @@ pub(super) fn routes() -> Api {
 }
 
 /// Returns the namespace routes.
-pub(super) fn of_namespaces() -> Api {
+pub(super) fn namespace_routes() -> Api {
     let strategy = get(strategy, "Get the schema compatibility strategy of a namespace")
         .put(set_strategy, "Set the schema compatibility strategy of a namespace");
     Api::new().route("/namespaces/{tenant}/{namespace}/schemaCompatibilityStrategy", strategy)
@@ -49,7 +51,7 @@ pub(super) fn of_namespaces() -> Api {
 
 /// Request body that contains a schema.
 #[derive(Deserialize)]
-struct Payload {
+struct SchemaRequest {
     #[serde(rename = "type")]
     kind: SchemaKind,
     #[serde(default)]
@@ -58,8 +60,8 @@ struct Payload {
     properties: Option<BTreeMap<String, String>>,
 }
 
-fn read(Sent(body): &Sent) -> Result<Schema, Refusal> {
-    let Payload { kind, schema, properties } =
+fn read(RequestBody(body): &RequestBody) -> Result<Schema, ApiError> {
+    let SchemaRequest { kind, schema, properties } =
         from_json(body, "a schema such as {\"type\": \"JSON\", \"schema\": \"…\", \"properties\": {}}")?;
     let data = match kind {
         SchemaKind::KeyValue => key_value::from_json(&schema).map_err(invalid)?,
@@ -68,12 +70,12 @@ fn read(Sent(body): &Sent) -> Result<Schema, Refusal> {
     Ok(Schema { kind, data, properties: properties.unwrap_or_default() })
 }
 
-fn invalid(error: SchemaError) -> Refusal {
+fn invalid(error: SchemaError) -> ApiError {
     weir_broker::BrokerError::from(error).into()
 }
 
 #[derive(Serialize)]
-struct Shown {
+struct SchemaResponse {
     version: u64,
     #[serde(rename = "type")]
     kind: SchemaKind,
@@ -82,8 +84,10 @@ struct Shown {
     properties: BTreeMap<String, String>,
 }
 
-impl Shown {
-    fn of(TopicSchema { version, since, schema }: TopicSchema) -> Result<Self, Refusal> {
+impl SchemaResponse {
+    fn from_stored(
+        TopicSchema { version, registered_at: since, schema }: TopicSchema,
+    ) -> Result<Self, ApiError> {
         let data = match schema.kind {
             SchemaKind::KeyValue => key_value::to_json(&schema).map_err(invalid)?,
             _ => String::from_utf8_lossy(&schema.data).into_owned(),
@@ -92,34 +96,38 @@ impl Shown {
     }
 }
 
-async fn latest(State(admin): Shared, Named(topic): Named) -> Result<Json<Shown>, Refusal> {
+async fn latest(State(admin): Shared, TopicPath(topic): TopicPath) -> Result<Json<SchemaResponse>, ApiError> {
     let found = admin.broker.schema(&topic, None).await?;
-    Shown::of(found.ok_or_else(not_found)?).map(Json)
+    SchemaResponse::from_stored(found.ok_or_else(not_found)?).map(Json)
 }
 
 async fn version(
     State(admin): Shared,
-    Named(topic): Named,
-    Segments(segments): Segments<BTreeMap<String, String>>,
-) -> Result<Json<Shown>, Refusal> {
+    TopicPath(topic): TopicPath,
+    PathParams(segments): PathParams<BTreeMap<String, String>>,
+) -> Result<Json<SchemaResponse>, ApiError> {
     let text = segments.get("version").map(String::as_str).unwrap_or_default();
-    let wanted: u64 = text.parse().map_err(|_the_text_is_shown| {
-        Refusal::bad_request(format!("invalid schema version {text:?}; expected a number"))
+    let requested: u64 = text.parse().map_err(|_parse_error| {
+        ApiError::bad_request(format!("invalid schema version {text:?}; expected a number"))
     })?;
-    let found = admin.broker.schema(&topic, Some(wanted)).await?;
-    Shown::of(found.ok_or_else(not_found)?).map(Json)
+    let found = admin.broker.schema(&topic, Some(requested)).await?;
+    SchemaResponse::from_stored(found.ok_or_else(not_found)?).map(Json)
 }
 
-fn not_found() -> Refusal {
-    Refusal::not_found("Schema not found")
+fn not_found() -> ApiError {
+    ApiError::not_found("Schema not found")
 }
 
-async fn all(State(admin): Shared, Named(topic): Named) -> Result<Json<Value>, Refusal> {
-    let schemas = admin.broker.schemas(&topic).await?.into_iter().map(Shown::of);
+async fn all(State(admin): Shared, TopicPath(topic): TopicPath) -> Result<Json<Value>, ApiError> {
+    let schemas = admin.broker.schemas(&topic).await?.into_iter().map(SchemaResponse::from_stored);
     Ok(Json(json!({ "getSchemaResponses": schemas.collect::<Result<Vec<_>, _>>()? })))
 }
 
-async fn add(State(admin): Shared, Named(topic): Named, body: Sent) -> Result<Json<Value>, Refusal> {
+async fn add(
+    State(admin): Shared,
+    TopicPath(topic): TopicPath,
+    body: RequestBody,
+) -> Result<Json<Value>, ApiError> {
     let version = admin.broker.add_schema(&topic, read(&body)?).await?;
     Ok(Json(json!({ "version": { "version": version } })))
 }
@@ -133,48 +141,58 @@ struct DeleteParams {
 /// Deletes the schemas of a topic. With `force`, their history is erased and version numbers restart.
 async fn delete(
     State(admin): Shared,
-    Named(topic): Named,
-    Params(DeleteParams { force }): Params<DeleteParams>,
-) -> Result<Json<Value>, Refusal> {
+    TopicPath(topic): TopicPath,
+    QueryParams(DeleteParams { force }): QueryParams<DeleteParams>,
+) -> Result<Json<Value>, ApiError> {
     if force {
-        admin.broker.forget_schemas(&topic).await?;
+        admin.broker.purge_schemas(&topic).await?;
         return Ok(Json(json!({ "version": -1 })));
     }
     Ok(Json(json!({ "version": admin.broker.delete_schemas(&topic).await? })))
 }
 
-async fn compatibility(State(admin): Shared, Named(topic): Named, body: Sent) -> Result<Response, Refusal> {
+async fn compatibility(
+    State(admin): Shared,
+    TopicPath(topic): TopicPath,
+    body: RequestBody,
+) -> Result<Response, ApiError> {
     let schema = read(&body)?;
     schema.validate().map_err(invalid)?;
-    let known = admin.broker.schemas(&topic).await?;
+    let stored = admin.broker.schemas(&topic).await?;
     let strategy = admin.broker.topic_rule(&topic).schema_compatibility;
     let check = move || {
-        let definitions: Vec<&Schema> = known.iter().map(|known| &known.schema).collect();
+        let definitions: Vec<&Schema> = stored.iter().map(|stored| &stored.schema).collect();
         strategy.check(&definitions, &schema).is_ok()
     };
-    let fits = tokio::task::spawn_blocking(check).await.map_err(|_panicked| Refusal::unavailable())?;
-    let answer = json!({ "compatibility": fits, "schemaCompatibilityStrategy": strategy });
-    Ok((StatusCode::ACCEPTED, Json(answer)).into_response())
+    let is_compatible =
+        tokio::task::spawn_blocking(check).await.map_err(|_panicked| ApiError::unavailable())?;
+    let body = json!({ "compatibility": is_compatible, "schemaCompatibilityStrategy": strategy });
+    Ok((StatusCode::ACCEPTED, Json(body)).into_response())
 }
 
 /// Returns the version of a schema, or −1 if the topic does not have it.
-async fn version_of(State(admin): Shared, Named(topic): Named, body: Sent) -> Result<Json<Value>, Refusal> {
+async fn version_of(
+    State(admin): Shared,
+    TopicPath(topic): TopicPath,
+    body: RequestBody,
+) -> Result<Json<Value>, ApiError> {
     let schema = read(&body)?;
-    let known = admin.broker.schemas(&topic).await?;
-    let version = known.iter().find(|known| known.schema.is_same(&schema)).map(|known| known.version);
+    let stored = admin.broker.schemas(&topic).await?;
+    let version =
+        stored.iter().find(|stored| stored.schema.is_equivalent(&schema)).map(|stored| stored.version);
     Ok(Json(json!({ "version": version.map_or(json!(-1), Value::from) })))
 }
 
 /// Returns the strategy of a namespace, or `UNDEFINED` if none is set.
-async fn strategy(State(admin): Shared, InNamespace(name): InNamespace) -> Result<Json<Value>, Refusal> {
-    let policy = admin.broker.topic_policy(&PolicyOf::Namespace(name))?;
+async fn strategy(State(admin): Shared, NamespacePath(name): NamespacePath) -> Result<Json<Value>, ApiError> {
+    let policy = admin.broker.topic_policy(&PolicyScope::Namespace(name))?;
     Ok(Json(policy.schema_compatibility.map_or(json!("UNDEFINED"), |strategy| json!(strategy))))
 }
 
 /// A compatibility strategy as sent by clients. `UNDEFINED` means unset.
 #[derive(Deserialize)]
 #[serde(untagged)]
-pub(super) enum Said {
+pub(super) enum StrategyRequest {
     Strategy(Compatibility),
     Undefined(Undefined),
 }
@@ -185,7 +203,7 @@ pub(super) enum Undefined {
     Undefined,
 }
 
-impl Said {
+impl StrategyRequest {
     pub(super) fn strategy(self) -> Option<Compatibility> {
         match self {
             Self::Strategy(strategy) => Some(strategy),
@@ -196,13 +214,13 @@ impl Said {
 
 async fn set_strategy(
     State(admin): Shared,
-    InNamespace(name): InNamespace,
-    Sent(body): Sent,
-) -> Result<StatusCode, Refusal> {
-    let said: Said =
+    NamespacePath(name): NamespacePath,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
+    let request: StrategyRequest =
         from_json(&body, "a strategy such as \"FULL\" or \"BACKWARD_TRANSITIVE\" (\"UNDEFINED\" unsets it)")?;
-    let strategy = said.strategy();
+    let strategy = request.strategy();
     let set = move |policy: &mut weir_broker::TopicPolicy| policy.schema_compatibility = strategy;
-    admin.broker.change_topic_policy(PolicyOf::Namespace(name), set).await?;
+    admin.broker.change_topic_policy(PolicyScope::Namespace(name), set).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use serde_json::{Value, json};
 
-use super::api::{Api, get};
+use super::route_builder::{Api, get};
 use super::{Admin, Shared};
 
 /// Path of the readiness endpoint.
@@ -19,10 +19,10 @@ pub(super) fn routes() -> Api {
 }
 
 /// Returns 200 if weir is ready for clients. Returns 503 with a reason during startup (see
-/// [`starting`](super::starting)), during shutdown, while the store is not writable, and while topic listing
+/// [`startup_gate`](super::startup_gate)), during shutdown, while the store is not writable, and while topic listing
 /// is unavailable.
 async fn ready(State(admin): Shared) -> impl IntoResponse {
-    match unready(&admin).await {
+    match unready_reason(&admin).await {
         None => (StatusCode::OK, Json(json!({ "ready": true }))),
         Some(reason) => not_ready(&reason),
     }
@@ -34,15 +34,15 @@ pub(super) fn not_ready(reason: &str) -> (StatusCode, Json<Value>) {
 }
 
 /// Returns the reason why weir is not ready, or `None` if it is ready.
-pub(super) async fn unready(admin: &Admin) -> Option<String> {
+pub(super) async fn unready_reason(admin: &Admin) -> Option<String> {
     if !admin.ready.load(Ordering::Relaxed) {
         return Some("weir is starting or shutting down".to_owned());
     }
     // Probe the store, because without writes a change in its state could go unnoticed for a long time.
-    admin.broker.look_at_store().await;
+    admin.broker.check_store_directory().await;
     if let Some(paused) = admin.broker.paused() {
         return Some(paused.to_string());
     }
-    let listed = admin.listing.ready().await;
-    listed.err().map(|error| format!("topic listing is unavailable (listing.class): {error}"))
+    let listing_ready = admin.listing.ready().await;
+    listing_ready.err().map(|error| format!("topic listing is unavailable (listing.class): {error}"))
 }

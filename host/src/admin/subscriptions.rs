@@ -7,12 +7,14 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use serde::Deserialize;
-use weir_broker::{BacklogAnalysis, BrokerError, MessagePlace, Position, SeekTo, Start, Topic, TopicName};
+use weir_broker::{
+    BacklogAnalysis, BrokerError, MessagePosition, Position, SeekTo, SubscriptionStart, Topic, TopicName,
+};
 
-use super::api::{Api, get, post, put};
-use super::errors::Refusal;
-use super::names::{Named, Params, Segments, Sent, from_json};
-use super::stored::SentId;
+use super::errors::ApiError;
+use super::extractors::{PathParams, QueryParams, RequestBody, TopicPath, from_json};
+use super::messages::MessageIdRequest;
+use super::route_builder::{Api, get, post, put};
 use super::{Admin, Shared};
 
 pub(super) fn routes() -> Api {
@@ -33,14 +35,14 @@ pub(super) fn routes() -> Api {
 }
 
 #[derive(Deserialize)]
-struct Subscription {
+struct SubscriptionPath {
     subscription: String,
 }
 
 /// Request body for creating a subscription.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Said {
+struct CreateRequest {
     ledger_id: Option<i64>,
     entry_id: Option<i64>,
     properties: Option<BTreeMap<String, String>>,
@@ -52,7 +54,7 @@ struct DeleteParams {
     force: bool,
 }
 
-async fn list(State(admin): Shared, Named(name): Named) -> Result<Json<Vec<String>>, Refusal> {
+async fn list(State(admin): Shared, TopicPath(name): TopicPath) -> Result<Json<Vec<String>>, ApiError> {
     let topics = topics(&admin, &name, false).await?;
     let all: BTreeSet<String> = topics.iter().flat_map(|topic| topic.subscriptions()).collect();
     Ok(Json(all.into_iter().collect()))
@@ -62,29 +64,31 @@ async fn list(State(admin): Shared, Named(name): Named) -> Result<Json<Vec<Strin
 /// default. An ID may be accompanied by `properties`, as Pulsar's clients send them.
 async fn create(
     State(admin): Shared,
-    Named(name): Named,
-    Segments(path): Segments<Subscription>,
-    Sent(body): Sent,
-) -> Result<StatusCode, Refusal> {
+    TopicPath(name): TopicPath,
+    PathParams(path): PathParams<SubscriptionPath>,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
     let (to, properties) = read_start(&body)?;
     let start = match to {
-        SeekTo::Earliest => Start::Earliest,
-        SeekTo::Position(position) | SeekTo::Message(MessagePlace { position, .. }) => Start::At(position),
-        SeekTo::Latest | SeekTo::PublishTime(_) => Start::Latest,
+        SeekTo::Earliest => SubscriptionStart::Earliest,
+        SeekTo::Position(position) | SeekTo::Message(MessagePosition { position, .. }) => {
+            SubscriptionStart::At(position)
+        }
+        SeekTo::Latest | SeekTo::PublishTime(_) => SubscriptionStart::Latest,
     };
-    let mut made = Vec::new();
+    let mut results = Vec::new();
     for topic in topics(&admin, &name, true).await? {
         let created = topic.create_subscription_with(&path.subscription, start, properties.clone()).await;
-        if created.is_ok() && matches!(to, SeekTo::Message(MessagePlace { index: 1.., .. })) {
+        if created.is_ok() && matches!(to, SeekTo::Message(MessagePosition { index: 1.., .. })) {
             topic.seek(&path.subscription, to).await?;
         }
-        made.push(created);
+        results.push(created);
     }
-    on_any(made, |error| matches!(error, BrokerError::AlreadyExists(_)))
+    combine_results(results, |error| matches!(error, BrokerError::AlreadyExists(_)))
 }
 
 /// Parses the start position and the properties of a new subscription.
-fn read_start(body: &[u8]) -> Result<(SeekTo, BTreeMap<String, String>), Refusal> {
+fn read_start(body: &[u8]) -> Result<(SeekTo, BTreeMap<String, String>), ApiError> {
     const EXPECTED: &str =
         "\"earliest\", \"latest\" or {\"ledgerId\": 5, \"entryId\": 3, \"properties\": {…}}";
     match String::from_utf8_lossy(body).trim().trim_matches('"').to_ascii_lowercase().as_str() {
@@ -92,45 +96,49 @@ fn read_start(body: &[u8]) -> Result<(SeekTo, BTreeMap<String, String>), Refusal
         "" | "null" | "latest" => return Ok((SeekTo::Latest, BTreeMap::new())),
         _ => {}
     }
-    let Said { properties, ledger_id, entry_id } = from_json(body, EXPECTED)?;
-    let to = if ledger_id.or(entry_id).is_some() { SentId::read(body)?.place() } else { SeekTo::Latest };
+    let CreateRequest { properties, ledger_id, entry_id } = from_json(body, EXPECTED)?;
+    let to = if ledger_id.or(entry_id).is_some() {
+        MessageIdRequest::read(body)?.seek_target()
+    } else {
+        SeekTo::Latest
+    };
     Ok((to, properties.unwrap_or_default()))
 }
 
 async fn delete(
     State(admin): Shared,
-    Named(name): Named,
-    Segments(path): Segments<Subscription>,
-    Params(params): Params<DeleteParams>,
-) -> Result<StatusCode, Refusal> {
+    TopicPath(name): TopicPath,
+    PathParams(path): PathParams<SubscriptionPath>,
+    QueryParams(params): QueryParams<DeleteParams>,
+) -> Result<StatusCode, ApiError> {
     let mut deleted = Vec::new();
     for topic in topics(&admin, &name, false).await? {
         deleted.push(topic.delete_subscription(&path.subscription, params.force).await);
     }
-    on_any(deleted, |error| matches!(error, BrokerError::SubscriptionNotFound(_)))
+    combine_results(deleted, |error| matches!(error, BrokerError::SubscriptionNotFound(_)))
 }
 
 async fn show_properties(
     State(admin): Shared,
-    Named(name): Named,
-    Segments(path): Segments<Subscription>,
-) -> Result<Json<BTreeMap<String, String>>, Refusal> {
-    let mut said = BTreeMap::new();
+    TopicPath(name): TopicPath,
+    PathParams(path): PathParams<SubscriptionPath>,
+) -> Result<Json<BTreeMap<String, String>>, ApiError> {
+    let mut properties = BTreeMap::new();
     for topic in topics(&admin, &name, false).await? {
-        said.extend(
+        properties.extend(
             topic.subscription_properties(&path.subscription)?.iter().map(|(k, v)| (k.clone(), v.clone())),
         );
     }
-    Ok(Json(said))
+    Ok(Json(properties))
 }
 
 /// Replaces the subscription's properties with the JSON map in the body.
 async fn set_properties(
     State(admin): Shared,
-    Named(name): Named,
-    Segments(path): Segments<Subscription>,
-    Sent(body): Sent,
-) -> Result<StatusCode, Refusal> {
+    TopicPath(name): TopicPath,
+    PathParams(path): PathParams<SubscriptionPath>,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
     let properties: BTreeMap<String, String> =
         from_json(&body, "a map of properties such as {\"region\": \"west\"}")?;
     for topic in topics(&admin, &name, false).await? {
@@ -143,20 +151,20 @@ async fn set_properties(
 /// as Pulsar's `ResetCursorData`.
 async fn analyze(
     State(admin): Shared,
-    Named(name): Named,
-    Segments(path): Segments<Subscription>,
-    Sent(body): Sent,
-) -> Result<Json<BacklogAnalysis>, Refusal> {
+    TopicPath(name): TopicPath,
+    PathParams(path): PathParams<SubscriptionPath>,
+    RequestBody(body): RequestBody,
+) -> Result<Json<BacklogAnalysis>, ApiError> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
-    struct From {
+    struct StartPosition {
         ledger_id: i64,
         entry_id: i64,
     }
     let from = match body.trim_ascii() {
         b"" | b"null" => None,
         body => {
-            let From { ledger_id, entry_id } = from_json(body, "{\"ledgerId\": 5, \"entryId\": 3}")?;
+            let StartPosition { ledger_id, entry_id } = from_json(body, "{\"ledgerId\": 5, \"entryId\": 3}")?;
             // -1:-1 is the earliest position.
             let number = |number: i64| u64::try_from(number).ok();
             number(ledger_id).map(|ledger| Position { ledger, entry: number(entry_id).unwrap_or(0) })
@@ -171,7 +179,7 @@ pub(super) async fn topics(
     admin: &Admin,
     name: &TopicName,
     create: bool,
-) -> Result<Vec<Arc<Topic>>, Refusal> {
+) -> Result<Vec<Arc<Topic>>, ApiError> {
     let names = match admin.broker.partitions(name, create)? {
         None => vec![name.clone()],
         Some(partitions) => (0..partitions).map(|index| name.with_partition(index)).collect(),
@@ -185,10 +193,10 @@ pub(super) async fn topics(
 
 /// Combines per-partition results. The operation succeeds if it succeeded on at least one partition and
 /// `is_done` accepts every error as "already done".
-pub(super) fn on_any(
+pub(super) fn combine_results(
     results: Vec<Result<(), BrokerError>>,
     is_done: fn(&BrokerError) -> bool,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     let any = results.iter().any(Result::is_ok);
     let mut errors = results.into_iter().filter_map(Result::err);
     match errors.find(|error| !any || !is_done(error)) {

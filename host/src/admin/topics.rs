@@ -15,13 +15,15 @@ use weir_broker::{
 };
 use weir_extension::{ListRequest, Mode};
 
-use super::api::{Api, get, put};
-use super::errors::Refusal;
-use super::names::{In, InNamespace, Named, Params, Segment, Segments, Sent, from_json};
-use super::namespaces::{Listed, all, exists, list};
+use super::errors::ApiError;
+use super::extractors::{
+    NamespacePath, PathParams, QueryParams, RequestBody, RouteDomain, TopicPath, TopicSegment, from_json,
+};
+use super::namespaces::{TopicListResponse, list, list_unfiltered, require_namespace};
+use super::route_builder::{Api, get, put};
 use super::{
-    Admin, Shared, backlogs, deduplication, entry_filters, ledgers, message_ttl, offload, properties,
-    retention, stored, subscriptions,
+    Admin, Shared, deduplication, entry_filters, ledgers, message_ttl, messages, namespace_operations,
+    offload, properties, retention, subscriptions,
 };
 use crate::pulsar::check_listener_name;
 
@@ -87,13 +89,13 @@ pub(super) fn routes(domain: Domain) -> Api {
         .route("/{tenant}/{namespace}/{topic}/properties", properties)
         .route("/{tenant}/{namespace}/{topic}/unload", put(unload, "Unload a topic; its clients reconnect"))
         .merge(subscriptions::routes())
-        .merge(stored::routes())
-        .merge(backlogs::of_topics())
-        .merge(offload::of_topics())
-        .merge(entry_filters::of_topics())
-        .merge(deduplication::of_topics())
-        .merge(message_ttl::of_topics())
-        .merge(retention::of_topics())
+        .merge(messages::routes())
+        .merge(namespace_operations::topic_routes())
+        .merge(offload::topic_routes())
+        .merge(entry_filters::topic_routes())
+        .merge(deduplication::topic_routes())
+        .merge(message_ttl::topic_routes())
+        .merge(retention::topic_routes())
         .map(|routes| routes.layer(Extension(domain)))
 }
 
@@ -118,22 +120,22 @@ struct ListParams {
 /// listed individually.
 async fn topics(
     State(admin): Shared,
-    In(domain): In,
-    InNamespace(namespace): InNamespace,
-    Params(params): Params<ListParams>,
-) -> Result<Listed, Refusal> {
-    let properties = properties::parse(&params.properties).map_err(Refusal::bad_request)?;
-    exists(&admin, &namespace)?;
+    RouteDomain(domain): RouteDomain,
+    NamespacePath(namespace): NamespacePath,
+    QueryParams(params): QueryParams<ListParams>,
+) -> Result<TopicListResponse, ApiError> {
+    let properties = properties::parse(&params.properties).map_err(ApiError::bad_request)?;
+    require_namespace(&admin, &namespace)?;
     if !["", BUNDLE].contains(&params.bundle.trim()) {
         let reason = format!("{namespace} has no bundle {:?}; its only bundle is {BUNDLE}", params.bundle);
-        return Err(Refusal::new(StatusCode::PRECONDITION_FAILED, reason));
+        return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason));
     }
     let mode = match domain {
         Domain::Persistent => Mode::Persistent,
         Domain::NonPersistent => Mode::NonPersistent,
     };
     if params.include_system_topic {
-        return all(&admin, namespace, mode, &properties).await;
+        return list_unfiltered(&admin, namespace, mode, &properties).await;
     }
     list(&admin, ListRequest { namespace, mode, properties }).await
 }
@@ -149,23 +151,28 @@ struct PartitionedParams {
 /// that a topic named `partitioned` can still be created and deleted.
 async fn partitioned(
     State(admin): Shared,
-    In(domain): In,
-    InNamespace(namespace): InNamespace,
-    Segment(topic): Segment,
-    Params(params): Params<PartitionedParams>,
-) -> Result<Json<Vec<TopicName>>, Refusal> {
+    RouteDomain(domain): RouteDomain,
+    NamespacePath(namespace): NamespacePath,
+    TopicSegment(topic): TopicSegment,
+    QueryParams(params): QueryParams<PartitionedParams>,
+) -> Result<Json<Vec<TopicName>>, ApiError> {
     if topic != "partitioned" {
         let reason = "GET is not supported on a topic itself; request its stats, properties or partitions";
-        return Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, reason));
+        return Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, reason));
     }
     let topics = admin.broker.list(&namespace)?;
-    let wanted = |topic: &TopicInfo| topic.partitions.is_some() && topic.name.domain() == domain;
-    let names = topics.into_iter().filter(wanted).map(|topic| topic.name);
+    let is_partitioned_in_domain =
+        |topic: &TopicInfo| topic.partitions.is_some() && topic.name.domain() == domain;
+    let names = topics.into_iter().filter(is_partitioned_in_domain).map(|topic| topic.name);
     Ok(Json(names.filter(|name| params.include_system_topic || !name.is_system()).collect()))
 }
 
 /// Creates a non-partitioned topic. The optional body is a JSON map of properties.
-async fn create(State(admin): Shared, Named(name): Named, Sent(body): Sent) -> Result<StatusCode, Refusal> {
+async fn create(
+    State(admin): Shared,
+    TopicPath(name): TopicPath,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
     let properties = json_or_default(&body, "a map of properties such as {\"env\": \"prod\"}")?;
     admin.broker.create_topic(&name, None, properties).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -174,9 +181,9 @@ async fn create(State(admin): Shared, Named(name): Named, Sent(body): Sent) -> R
 /// Creates a partitioned topic. The body is the partition count, or an object with the count and properties.
 async fn create_partitioned(
     State(admin): Shared,
-    Named(name): Named,
-    Sent(body): Sent,
-) -> Result<StatusCode, Refusal> {
+    TopicPath(name): TopicPath,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
     #[derive(Deserialize)]
     #[serde(untagged)]
     enum Body {
@@ -193,7 +200,7 @@ async fn create_partitioned(
     let (partitions, properties) = match from_json(&body, expected)? {
         Body::Number(partitions) => (partitions, None),
         Body::Metadata { deleted: true, .. } => {
-            return Err(Refusal::bad_request("deleted must be false for a new topic"));
+            return Err(ApiError::bad_request("deleted must be false for a new topic"));
         }
         Body::Metadata { partitions, properties, .. } => (partitions, properties),
     };
@@ -204,18 +211,18 @@ async fn create_partitioned(
 
 async fn update_partitions(
     State(admin): Shared,
-    Named(name): Named,
-    Sent(body): Sent,
-) -> Result<StatusCode, Refusal> {
+    TopicPath(name): TopicPath,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
     let partitions = from_json(&body, "a number of partitions")?;
     let partitions = number_of_partitions(partitions, StatusCode::UNPROCESSABLE_ENTITY)?;
     admin.broker.update_partitions(&name, partitions).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn number_of_partitions(partitions: i64, status: StatusCode) -> Result<u32, Refusal> {
+fn number_of_partitions(partitions: i64, status: StatusCode) -> Result<u32, ApiError> {
     let number = u32::try_from(partitions).ok().filter(|number| *number > 0);
-    number.ok_or_else(|| Refusal::new(status, "Number of partitions should be more than 0"))
+    number.ok_or_else(|| ApiError::new(status, "Number of partitions should be more than 0"))
 }
 
 #[derive(Deserialize)]
@@ -228,12 +235,12 @@ struct MetadataParams {
 /// Returns Pulsar's partitioned topic metadata. A non-partitioned topic has 0 partitions and no properties.
 async fn partitions(
     State(admin): Shared,
-    Named(name): Named,
-    Params(params): Params<MetadataParams>,
-) -> Result<Json<Value>, Refusal> {
-    let may_be_made = params.check_allow_auto_creation && admin.config.broker.auto_create_topics;
+    TopicPath(name): TopicPath,
+    QueryParams(params): QueryParams<MetadataParams>,
+) -> Result<Json<Value>, ApiError> {
+    let auto_creates = params.check_allow_auto_creation && admin.config.broker.auto_create_topics;
     let info = admin.broker.info(&name.base());
-    if info.is_none() && !may_be_made {
+    if info.is_none() && !auto_creates {
         return Err(not_found(&name));
     }
     let info = info.filter(|_| name.partition().is_none());
@@ -253,47 +260,47 @@ struct DeleteParams {
 
 async fn delete(
     State(admin): Shared,
-    Named(name): Named,
-    Params(params): Params<DeleteParams>,
-) -> Result<StatusCode, Refusal> {
+    TopicPath(name): TopicPath,
+    QueryParams(params): QueryParams<DeleteParams>,
+) -> Result<StatusCode, ApiError> {
     if info(&admin, &name)?.partitions.is_some() {
-        return Err(Refusal::conflict(format!(
+        return Err(ApiError::conflict(format!(
             "{name} is a partitioned topic; delete it through …/partitions"
         )));
     }
-    delete_written(&admin, &name, params.force).await
+    delete_durably(&admin, &name, params.force).await
 }
 
 async fn delete_partitioned(
     State(admin): Shared,
-    Named(name): Named,
-    Params(params): Params<DeleteParams>,
-) -> Result<StatusCode, Refusal> {
+    TopicPath(name): TopicPath,
+    QueryParams(params): QueryParams<DeleteParams>,
+) -> Result<StatusCode, ApiError> {
     if info(&admin, &name)?.partitions.is_none() {
-        return Err(Refusal::conflict(format!("Topic {name} is not the partitioned topic.")));
+        return Err(ApiError::conflict(format!("Topic {name} is not the partitioned topic.")));
     }
-    delete_written(&admin, &name, params.force).await
+    delete_durably(&admin, &name, params.force).await
 }
 
-async fn unload(State(admin): Shared, Named(name): Named) -> Result<StatusCode, Refusal> {
+async fn unload(State(admin): Shared, TopicPath(name): TopicPath) -> Result<StatusCode, ApiError> {
     admin.broker.unload_topic(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// Deletes a topic. An operator may try this to free a full disk, so a storage error explains why that cannot
 /// work yet.
-async fn delete_written(admin: &Admin, name: &TopicName, force: bool) -> Result<StatusCode, Refusal> {
+async fn delete_durably(admin: &Admin, name: &TopicName, force: bool) -> Result<StatusCode, ApiError> {
     let deleted = admin.broker.delete_topic(name, force).await;
-    let is_unwritten = matches!(deleted, Err(BrokerError::Storage(_)));
-    deleted.map(|()| StatusCode::NO_CONTENT).map_err(Refusal::from).map_err(|refusal| match is_unwritten {
-        true => Refusal {
+    let is_storage_error = matches!(deleted, Err(BrokerError::Storage(_)));
+    deleted.map(|()| StatusCode::NO_CONTENT).map_err(ApiError::from).map_err(|error| match is_storage_error {
+        true => ApiError {
             reason: format!(
                 "cannot delete {name}: the deletion must be persisted before it frees disk space; {}",
-                refusal.reason
+                error.reason
             ),
-            ..refusal
+            ..error
         },
-        false => refusal,
+        false => error,
     })
 }
 
@@ -310,7 +317,7 @@ struct StatsParams {
 }
 
 impl StatsParams {
-    async fn stats_of(&self, admin: &Admin, name: &TopicName) -> Result<TopicStats, Refusal> {
+    async fn stats_of(&self, admin: &Admin, name: &TopicName) -> Result<TopicStats, ApiError> {
         let mut stats = admin.broker.stats(name).await?;
         if self.get_earliest_time_in_backlog {
             stats = admin.broker.topic(name, false).await?.add_backlog_times(stats).await?;
@@ -327,11 +334,11 @@ impl StatsParams {
 
 async fn stats(
     State(admin): Shared,
-    Named(name): Named,
-    Params(params): Params<StatsParams>,
-) -> Result<Json<TopicStats>, Refusal> {
+    TopicPath(name): TopicPath,
+    QueryParams(params): QueryParams<StatsParams>,
+) -> Result<Json<TopicStats>, ApiError> {
     if name.partition().is_none() && info(&admin, &name)?.partitions.is_some() {
-        return Err(Refusal::not_found(format!(
+        return Err(ApiError::not_found(format!(
             "{name} is a partitioned topic; request its partitioned-stats"
         )));
     }
@@ -341,30 +348,30 @@ async fn stats(
 /// Returns the stats of each partition and the totals of the additive fields.
 async fn partitioned_stats(
     State(admin): Shared,
-    Named(name): Named,
-    Params(params): Params<StatsParams>,
-) -> Result<Json<Value>, Refusal> {
+    TopicPath(name): TopicPath,
+    QueryParams(params): QueryParams<StatsParams>,
+) -> Result<Json<Value>, ApiError> {
     let info = info(&admin, &name)?;
-    let Some(number) = info.partitions else {
-        return Err(Refusal::not_found(format!("Topic {name} is not the partitioned topic.")));
+    let Some(partition_count) = info.partitions else {
+        return Err(ApiError::not_found(format!("Topic {name} is not the partitioned topic.")));
     };
     let mut partitions = BTreeMap::new();
-    for index in 0..number {
+    for index in 0..partition_count {
         let partition = name.with_partition(index);
         let stats = params.stats_of(&admin, &partition).await?;
         partitions.insert(partition.as_str().to_owned(), stats);
     }
     let mut subscriptions = BTreeMap::<String, SubscriptionStats>::new();
-    for (name, of_partition) in partitions.values().flat_map(|stats| stats.subscriptions.clone()) {
-        subscriptions.entry(name).or_default().add(of_partition);
+    for (name, partition_stats) in partitions.values().flat_map(|stats| stats.subscriptions.clone()) {
+        subscriptions.entry(name).or_default().add(partition_stats);
     }
     let mut publishers = BTreeMap::<&str, PublisherStats>::new();
-    for of_partition in partitions.values().flat_map(|stats| &stats.publishers) {
-        let known = publishers.entry(&of_partition.producer_name);
-        known.and_modify(|known| known.add(of_partition)).or_insert_with(|| of_partition.clone());
+    for partition_stats in partitions.values().flat_map(|stats| &stats.publishers) {
+        let total = publishers.entry(&partition_stats.producer_name);
+        total.and_modify(|total| total.add(partition_stats)).or_insert_with(|| partition_stats.clone());
     }
-    let sum = |of: fn(&TopicStats) -> u64| partitions.values().map(of).sum::<u64>();
-    let rate = |of: fn(&TopicStats) -> f64| partitions.values().map(of).sum::<f64>();
+    let sum = |field: fn(&TopicStats) -> u64| partitions.values().map(field).sum::<u64>();
+    let rate = |field: fn(&TopicStats) -> f64| partitions.values().map(field).sum::<f64>();
     let mut stats = json!({
         "msgRateIn": rate(|stats| stats.msg_rate_in),
         "msgThroughputIn": rate(|stats| stats.msg_throughput_in),
@@ -384,7 +391,7 @@ async fn partitioned_stats(
         "backlogSize": sum(|stats| stats.backlog_size),
         "publishers": publishers.into_values().collect::<Vec<_>>(),
         "waitingPublishers": sum(|stats| stats.waiting_publishers),
-        "metadata": { "partitions": number, "deleted": false, "properties": info.properties },
+        "metadata": { "partitions": partition_count, "deleted": false, "properties": info.properties },
         "subscriptions": subscriptions,
         "partitions": {},
     });
@@ -399,8 +406,8 @@ async fn partitioned_stats(
 
 async fn show_properties(
     State(admin): Shared,
-    Named(name): Named,
-) -> Result<Json<BTreeMap<String, String>>, Refusal> {
+    TopicPath(name): TopicPath,
+) -> Result<Json<BTreeMap<String, String>>, ApiError> {
     Ok(Json(info(&admin, &name.base())?.properties))
 }
 
@@ -408,11 +415,11 @@ async fn show_properties(
 /// response is sent.
 async fn update_properties(
     State(admin): Shared,
-    Named(name): Named,
-    Sent(body): Sent,
-) -> Result<StatusCode, Refusal> {
+    TopicPath(name): TopicPath,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
     if name.domain() == Domain::NonPersistent {
-        return Err(Refusal::new(StatusCode::NOT_ACCEPTABLE, "Need to provide a persistent topic name"));
+        return Err(ApiError::new(StatusCode::NOT_ACCEPTABLE, "Need to provide a persistent topic name"));
     }
     let properties = from_json(&body, "a map of properties such as {\"env\": \"prod\"}")?;
     admin.broker.update_properties(&name.base(), properties).await?;
@@ -426,9 +433,9 @@ struct KeyParams {
 
 async fn remove_property(
     State(admin): Shared,
-    Named(name): Named,
-    Params(params): Params<KeyParams>,
-) -> Result<StatusCode, Refusal> {
+    TopicPath(name): TopicPath,
+    QueryParams(params): QueryParams<KeyParams>,
+) -> Result<StatusCode, ApiError> {
     admin.broker.remove_property(&name.base(), &params.key).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -451,16 +458,16 @@ struct LookupParams {
 /// Returns the advertised address of this broker, which serves every topic.
 async fn lookup(
     State(admin): Shared,
-    Segments(segments): Segments<LookupSegments>,
-    Params(params): Params<LookupParams>,
+    PathParams(segments): PathParams<LookupSegments>,
+    QueryParams(params): QueryParams<LookupParams>,
     headers: HeaderMap,
-) -> Result<Json<Value>, Refusal> {
+) -> Result<Json<Value>, ApiError> {
     let LookupSegments { domain, tenant, namespace, topic } = segments;
     let name = TopicName::new(&format!("{domain}://{tenant}/{namespace}/{topic}"))?;
-    exists(&admin, &name.namespace())?;
-    check_listener_name(&params.listener_name).map_err(Refusal::bad_request)?;
+    require_namespace(&admin, &name.namespace())?;
+    check_listener_name(&params.listener_name).map_err(ApiError::bad_request)?;
     for name in headers.get_all("X-Pulsar-ListenerName") {
-        check_listener_name(&String::from_utf8_lossy(name.as_bytes())).map_err(Refusal::bad_request)?;
+        check_listener_name(&String::from_utf8_lossy(name.as_bytes())).map_err(ApiError::bad_request)?;
     }
     let address = admin.pulsar_address();
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
@@ -490,9 +497,9 @@ impl Admin {
     }
 }
 
-pub(super) fn info(admin: &Admin, name: &TopicName) -> Result<TopicInfo, Refusal> {
+pub(super) fn info(admin: &Admin, name: &TopicName) -> Result<TopicInfo, ApiError> {
     admin.broker.info(name).ok_or_else(|| match admin.broker.info(&name.base()) {
-        Some(_) => Refusal::conflict(format!(
+        Some(_) => ApiError::conflict(format!(
             "{name} is a partition of {}; specify the partitioned topic instead",
             name.base()
         )),
@@ -500,10 +507,10 @@ pub(super) fn info(admin: &Admin, name: &TopicName) -> Result<TopicInfo, Refusal
     })
 }
 
-fn not_found(name: &TopicName) -> Refusal {
-    Refusal::not_found(format!("Topic {name} not found"))
+fn not_found(name: &TopicName) -> ApiError {
+    ApiError::not_found(format!("Topic {name} not found"))
 }
 
-fn json_or_default<T: DeserializeOwned + Default>(body: &[u8], expected: &str) -> Result<T, Refusal> {
+fn json_or_default<T: DeserializeOwned + Default>(body: &[u8], expected: &str) -> Result<T, ApiError> {
     if body.trim_ascii().is_empty() { Ok(T::default()) } else { from_json(body, expected) }
 }

@@ -16,7 +16,7 @@ pub(super) fn class(text: &str) -> Result<String, String> {
 /// # Errors
 /// Fails if the name is invalid.
 pub(super) fn topic(text: &str) -> Result<String, String> {
-    TopicName::new(text).map(|_whole| text.to_owned()).map_err(|error| error.reason)
+    TopicName::new(text).map(|_full_name| text.to_owned()).map_err(|error| error.reason)
 }
 
 /// Validates a `tenant/namespace` name.
@@ -32,7 +32,7 @@ pub(super) fn namespace(text: &str) -> Result<String, String> {
 /// # Errors
 /// Fails if the text is not a non-negative integer.
 pub(super) fn number(text: &str) -> Result<u64, String> {
-    text.parse().map_err(|_shown| "expected a whole number, 0 or more".to_owned())
+    text.parse().map_err(|_parse_error| "expected a whole number, 0 or more".to_owned())
 }
 
 /// Parses a message ID in Pulsar's format, `ledger:entry` with an optional partition and batch index, or in
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn invalid_values_report_the_expected_format() {
-        for (refused, because) in [
+        for (error, fragment) in [
             (message("5:3;5:4").err(), "expected ledger:entry"),
             (message_or_chunks("5:3;x").err(), "expected ledger:entry"),
             (message("5").err(), "expected ledger:entry"),
@@ -111,7 +111,7 @@ mod tests {
             (number("x").err(), "expected a whole number"),
             (partitions("0").err(), "expected a whole number, 1 or more"),
         ] {
-            assert!(refused.as_ref().is_some_and(|said| said.contains(because)), "{because}: {refused:?}");
+            assert!(error.as_ref().is_some_and(|text| text.contains(fragment)), "{fragment}: {error:?}");
         }
     }
 }

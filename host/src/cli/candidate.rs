@@ -15,7 +15,7 @@ use weir_client::admin::model::{Contender, Cost, Diff, Difference, Extension, Re
 use super::artifact;
 use super::extension::read_config;
 use super::output::{self, Table};
-use super::{Format, Global, arguments, watched};
+use super::{Format, GlobalOptions, arguments, stderr_is_terminal};
 
 /// Arguments of `weir extension replay`.
 #[derive(Debug, Args)]
@@ -51,9 +51,9 @@ pub(super) struct Replay {
 }
 
 /// Returns the note about an extension's candidate that the extension list prints.
-pub(super) fn in_a_list(extension: &Extension) -> Option<String> {
+pub(super) fn list_note(extension: &Extension) -> Option<String> {
     let candidate = extension.other.get("candidate")?;
-    let text = |member: &str| candidate.get(member).and_then(Value::as_str).unwrap_or("?");
+    let text = |key: &str| candidate.get(key).and_then(Value::as_str).unwrap_or("?");
     let (class, version, state) = (&extension.class, text("version"), text("state"));
     candidate.is_object().then(|| {
         format!("{class}: candidate {version} in shadow mode, state {state} (weir extension diff {class})")
@@ -62,7 +62,7 @@ pub(super) fn in_a_list(extension: &Extension) -> Option<String> {
 
 /// Registers a component as the candidate of its class.
 pub(super) async fn register(
-    global: &Global,
+    global: &GlobalOptions,
     class: &str,
     bytes: Vec<u8>,
     config: Option<&Value>,
@@ -71,34 +71,34 @@ pub(super) async fn register(
     if global.output == Format::Json {
         return output::json(&registered);
     }
-    let what = match (registered.unchanged, registered.replaced) {
+    let status = match (registered.unchanged, registered.replaced) {
         (true, _) => "is already running in shadow mode; nothing changed",
         (false, true) => "is running in shadow mode and replaces the previous candidate",
         (false, false) => "is running in shadow mode",
     };
-    output::line(&format!("the candidate of {class} {what} (sha256 {})", registered.sha256));
+    output::line(&format!("the candidate of {class} {status} (sha256 {})", registered.sha256));
     output::line(&format!("compare it with the active version: weir extension diff {class}"));
     Ok(())
 }
 
-pub(super) async fn promote(global: &Global, class: &str, force: bool) -> anyhow::Result<()> {
+pub(super) async fn promote(global: &GlobalOptions, class: &str, force: bool) -> anyhow::Result<()> {
     let registered = global.admin()?.promote_candidate(class, force).await?;
     if global.output == Format::Json {
         return output::json(&registered);
     }
     let Registered { sha256, unchanged, .. } = registered;
-    let what = if unchanged { "configuration" } else { "version" };
-    output::line(&format!("the candidate's {what} of {class} is now active (sha256 {sha256})"));
+    let promoted = if unchanged { "configuration" } else { "version" };
+    output::line(&format!("the candidate's {promoted} of {class} is now active (sha256 {sha256})"));
     Ok(())
 }
 
-pub(super) async fn diff(global: &Global, class: &str) -> anyhow::Result<()> {
+pub(super) async fn diff(global: &GlobalOptions, class: &str) -> anyhow::Result<()> {
     let diff = global.admin()?.candidate_diff(class).await?;
     if global.output == Format::Json {
         return output::json(&diff);
     }
     print(&diff);
-    output::paragraph(&format!("state: {}; compared since {}", diff.state, output::moment(diff.since)));
+    output::paragraph(&format!("state: {}; compared since {}", diff.state, output::format_time(diff.since)));
     if !diff.last.is_empty() {
         output::paragraph("most recent differences:");
         diff.last.iter().for_each(print_difference);
@@ -107,7 +107,7 @@ pub(super) async fn diff(global: &Global, class: &str) -> anyhow::Result<()> {
 }
 
 impl Replay {
-    pub(super) async fn run(self, global: &Global) -> anyhow::Result<()> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let component = match &self.file {
             Some(file) => {
                 let bytes = artifact::read(file)?;
@@ -119,15 +119,15 @@ impl Replay {
         let options = ReplayOptions {
             topic: self.topic,
             subscription: self.subscription,
-            from: moment_or_place(&self.from),
+            from: start_position(&self.from),
             count: self.count,
         };
         let component = component.as_ref().map(|(bytes, config)| (bytes.clone(), config.as_ref()));
         let mut lines = global.admin()?.replay(&self.class, &options, component).await?;
         let progress = progress(options.count);
         while let Some(line) = lines.next().await? {
-            if let Some(judged) = line.judged {
-                progress.set_position(judged);
+            if let Some(evaluated) = line.judged {
+                progress.set_position(evaluated);
                 continue;
             }
             if let Some(error) = line.error {
@@ -160,10 +160,10 @@ impl Replay {
 
 /// Converts an RFC 3339 time to milliseconds since the Unix epoch. Other values pass through for the server
 /// to validate.
-fn moment_or_place(from: &str) -> String {
+fn start_position(from: &str) -> String {
     match humantime::parse_rfc3339_weak(from) {
         Ok(time) => time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis().to_string(),
-        Err(_no_time) => from.to_owned(),
+        Err(_not_a_time) => from.to_owned(),
     }
 }
 
@@ -171,15 +171,16 @@ fn moment_or_place(from: &str) -> String {
 fn print(diff: &Diff) {
     let Diff { in_force, candidate, in_force_cost, candidate_cost, .. } = diff;
     let mut table = Table::new(&[&diff.class, "active", "candidate"]);
-    let versions = |of: fn(&Contender) -> &str| [of(in_force).to_owned(), of(candidate).to_owned()];
-    let costs = |of: fn(&Cost) -> u64| [of(in_force_cost).to_string(), of(candidate_cost).to_string()];
-    for (name, [one, other]) in [
+    let versions = |field: fn(&Contender) -> &str| [field(in_force).to_owned(), field(candidate).to_owned()];
+    let costs =
+        |field: fn(&Cost) -> u64| [field(in_force_cost).to_string(), field(candidate_cost).to_string()];
+    for (name, [active_value, candidate_value]) in [
         ("version", versions(|version| &version.version)),
         ("sha256", versions(|version| &version.sha256)),
         ("ns per message, mean", costs(|cost| cost.mean_ns)),
         ("ns per message, p99", costs(|cost| cost.p99_ns)),
     ] {
-        table.row([name.to_owned(), one, other]);
+        table.row([name.to_owned(), active_value, candidate_value]);
     }
     table.print();
     output::line("");
@@ -208,12 +209,12 @@ fn print_difference(difference: &Difference) {
     output::line(&format!("{topic}{subscription} {id} {}{reason}", arrow(in_force, candidate)));
 }
 
-fn arrow(in_force: &str, candidate: &str) -> String {
-    format!("{in_force} -> {candidate}")
+fn arrow(active: &str, candidate: &str) -> String {
+    format!("{active} -> {candidate}")
 }
 
 fn progress(count: u64) -> ProgressBar {
-    if !watched() {
+    if !stderr_is_terminal() {
         return ProgressBar::hidden();
     }
     let style = ProgressStyle::with_template("{bar:30} {pos} of up to {len} messages, {per_sec}");
@@ -226,10 +227,10 @@ mod tests {
 
     #[test]
     fn start_time_is_converted_to_milliseconds() {
-        assert_eq!(moment_or_place("1970-01-01T00:00:01.5Z"), "1500");
-        assert_eq!(moment_or_place("2026-11-30 08:00:00"), "1796025600000");
-        for place in ["earliest", "7:9:-1:0", "1764489600000", "yesterday"] {
-            assert_eq!(moment_or_place(place), place);
+        assert_eq!(start_position("1970-01-01T00:00:01.5Z"), "1500");
+        assert_eq!(start_position("2026-11-30 08:00:00"), "1796025600000");
+        for position in ["earliest", "7:9:-1:0", "1764489600000", "yesterday"] {
+            assert_eq!(start_position(position), position);
         }
     }
 }

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::{Format, Global, output, variable};
-use crate::config::{self, ConfigError, Places, Read, Sources, is_at_or_below};
-use crate::serve::named::{Rehearsed, rehearse};
+use super::{Format, GlobalOptions, env_var, output};
+use crate::config::{self, ConfigError, KeyOrigins, LoadedConfig, Sources, is_at_or_below};
 use crate::serve::offload::check_credentials_file;
+use crate::serve::validate_classes::{DryRunReport, dry_run_startup};
 use crate::token::Token;
 
 #[derive(Debug, Subcommand)]
@@ -36,12 +36,12 @@ pub(super) enum Config {
     #[command(
         after_help = "Example:\n  weir config print --config conf/host.toml --set limits.connections=50"
     )]
-    Print(Chosen),
+    Print(ConfigArgs),
 }
 
 /// Configuration sources. Environment variables override the file, and `--set` overrides both.
 #[derive(Clone, Debug, Args)]
-pub(super) struct Chosen {
+pub(super) struct ConfigArgs {
     /// Configuration file; conf/host.toml in the source tree documents every key [env: WEIR_CONFIG]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -50,28 +50,28 @@ pub(super) struct Chosen {
     set: Vec<String>,
 }
 
-impl Chosen {
+impl ConfigArgs {
     /// Merges the file, the environment, `settings` and `--set`, in increasing order of precedence. Also
     /// returns where each key was set.
-    pub(super) fn load(&self, settings: Vec<String>) -> anyhow::Result<(config::Config, Places)> {
+    pub(super) fn load(&self, settings: Vec<String>) -> anyhow::Result<(config::Config, KeyOrigins)> {
         let sources = Sources {
-            file: self.config.clone().or_else(|| variable("WEIR_CONFIG").map(PathBuf::from)),
+            file: self.config.clone().or_else(|| env_var("WEIR_CONFIG").map(PathBuf::from)),
             // A name that is not UTF-8 cannot be one of weir's variables.
             environment: std::env::vars_os()
                 .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
                 .collect(),
             settings: settings.into_iter().chain(self.set.iter().cloned()).collect(),
         };
-        Ok(config::read(&sources)?.right()?)
+        Ok(config::read(&sources)?.into_result()?)
     }
 }
 
 impl Config {
-    pub(super) fn run(self, global: &Global) -> anyhow::Result<()> {
+    pub(super) fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         match self {
             Self::Check { file, set, file_only } => check(&file, set, file_only, global.output),
-            Self::Print(chosen) => {
-                let (config, _) = chosen.load(Vec::new())?;
+            Self::Print(args) => {
+                let (config, _) = args.load(Vec::new())?;
                 match global.output {
                     Format::Table => output::write(&toml::to_string(&config)?),
                     Format::Json => output::json(&config)?,
@@ -84,96 +84,96 @@ impl Config {
 
 fn check(file: &Path, settings: Vec<String>, file_only: bool, format: Format) -> anyhow::Result<()> {
     let sources = Sources { file: Some(file.to_owned()), settings, ..Sources::default() };
-    let Read { config, mut wrong, places } = config::read(&sources)?;
+    let LoadedConfig { config, issues: mut wrong, origins: places } = config::read(&sources)?;
     if !file_only {
         let secrets = [
             (
                 "listen.token-file",
-                Token::look(&config.listen, &config.storage.data, true).map(drop).map_err(Into::into),
+                Token::find(&config.listen, &config.storage.data, true).map(drop).map_err(Into::into),
             ),
             ("offload.credentials-file", check_credentials_file(&config.offload)),
         ];
         for (key, checked) in secrets {
-            let is_known = wrong.iter().any(|issue| issue.key == key || issue.key == "offload.to");
-            if let (Err(error), false) = (checked, is_known) {
+            let already_reported = wrong.iter().any(|issue| issue.key == key || issue.key == "offload.to");
+            if let (Err(error), false) = (checked, already_reported) {
                 wrong.push(
-                    places.wrong(key.to_owned(), format!("cannot be used: {}", output::in_words(&error))),
+                    places.issue(key.to_owned(), format!("cannot be used: {}", output::format_error(&error))),
                 );
             }
         }
     }
-    let lost = wrong.iter().any(|issue| says_where_extensions_lie(&issue.key));
-    let rehearsed = (!file_only && !lost).then(|| rehearse(&config));
-    if let Some(rehearsed) = &rehearsed {
-        let named = rehearsed.named.wrong.iter().cloned();
-        wrong.extend(named.map(|(key, reason)| places.wrong(key, reason)));
+    let location_invalid = wrong.iter().any(|issue| locates_extensions(&issue.key));
+    let dry_run = (!file_only && !location_invalid).then(|| dry_run_startup(&config));
+    if let Some(dry_run) = &dry_run {
+        let class_problems = dry_run.class_report.invalid.iter().cloned();
+        wrong.extend(class_problems.map(|(key, reason)| places.issue(key, reason)));
     }
     if !wrong.is_empty() {
         // JSON output contains only the errors.
         if format == Format::Table {
-            if lost && !file_only {
+            if location_invalid && !file_only {
                 output::note("extensions were not checked because the settings that locate them are invalid");
             }
-            let unopened = rehearsed.iter().filter(|rehearsed| rehearsed.classes.is_none());
+            let unopened = dry_run.iter().filter(|dry_run| dry_run.classes.is_none());
             unopened
-                .flat_map(|r| &r.not_looked_at)
-                .for_each(|not| output::note(&format!("not checked: {not}")));
+                .flat_map(|r| &r.not_checked)
+                .for_each(|skipped| output::note(&format!("not checked: {skipped}")));
         }
-        return Err(ConfigError::Wrong(wrong).into());
+        return Err(ConfigError::Invalid(wrong).into());
     }
-    let shown = file.display().to_string();
+    let display_path = file.display().to_string();
     match format {
-        Format::Json => output::json(&as_json(&shown, rehearsed.as_ref())),
+        Format::Json => output::json(&as_json(&display_path, dry_run.as_ref())),
         Format::Table => {
-            output::line(&format!("{shown} is valid"));
-            print(rehearsed.as_ref());
+            output::line(&format!("{display_path} is valid"));
+            print(dry_run.as_ref());
             Ok(())
         }
     }
 }
 
 /// Returns whether an error in this key makes it impossible to locate the extensions.
-fn says_where_extensions_lie(key: &str) -> bool {
-    let of_storage =
+fn locates_extensions(key: &str) -> bool {
+    let is_storage_key =
         is_at_or_below(key, "storage") && !["storage.max-entries-per-ledger", "storage.sync"].contains(&key);
-    of_storage || is_at_or_below(key, "plugins")
+    is_storage_key || is_at_or_below(key, "plugins")
 }
 
-fn as_json(file: &str, rehearsed: Option<&Rehearsed>) -> serde_json::Value {
-    match rehearsed {
+fn as_json(file: &str, dry_run: Option<&DryRunReport>) -> serde_json::Value {
+    match dry_run {
         None => json!({ "file": file, "right": true, "extensions": null }),
-        Some(rehearsed) => json!({
+        Some(dry_run) => json!({
             "file": file,
             "right": true,
             "extensions": {
-                "classes": rehearsed.classes,
-                "looked-at": rehearsed.looked_at,
-                "not-looked-at": rehearsed.not_looked_at,
-                "not-checked": rehearsed.named.unknown,
-                "refused": rehearsed.refused,
+                "classes": dry_run.classes,
+                "looked-at": dry_run.checked,
+                "not-looked-at": dry_run.not_checked,
+                "not-checked": dry_run.class_report.unchecked,
+                "refused": dry_run.rejected,
             },
         }),
     }
 }
 
 /// Prints what was checked and what was not.
-fn print(rehearsed: Option<&Rehearsed>) {
-    let Some(rehearsed) = rehearsed else {
+fn print(dry_run: Option<&DryRunReport>) {
+    let Some(dry_run) = dry_run else {
         output::line("not checked: classes, and the configurations of extensions and bindings (--file-only)");
         return;
     };
-    for looked_at in &rehearsed.looked_at {
-        output::line(&format!("checked against: {looked_at}"));
+    for source in &dry_run.checked {
+        output::line(&format!("checked against: {source}"));
     }
-    if let Some(classes) = rehearsed.classes {
-        let classes = output::counted(classes as u64, "class", "classes");
+    if let Some(classes) = dry_run.classes {
+        let classes = output::pluralize(classes as u64, "class", "classes");
         output::line(&format!("{classes} would be available after startup"));
     }
-    for file in &rehearsed.refused {
+    for file in &dry_run.rejected {
         output::line(&format!("would not be active: {}: {}", file.path.display(), file.reason));
     }
-    for not in rehearsed.not_looked_at.iter().chain(&rehearsed.named.unknown) {
-        output::line(&format!("not checked: {not}"));
+    for skipped in dry_run.not_checked.iter().chain(&dry_run.class_report.unchecked) {
+        output::line(&format!("not checked: {skipped}"));
     }
 }
 
@@ -192,8 +192,8 @@ mod tests {
         fs::write(home.path().join("data/extensions/registrations"), "not a directory").unwrap();
         let data = format!("storage.data={}", home.path().join("data").display());
         let error = check(&file, vec![data], false, Format::Json).unwrap_err();
-        let Some(ConfigError::Wrong(wrong)) = error.downcast_ref() else { panic!("{error:#}") };
-        assert_eq!(wrong.iter().map(|issue| &*issue.key).collect::<Vec<_>>(), ["limits.connections"]);
+        let Some(ConfigError::Invalid(issues)) = error.downcast_ref() else { panic!("{error:#}") };
+        assert_eq!(issues.iter().map(|issue| &*issue.key).collect::<Vec<_>>(), ["limits.connections"]);
     }
 
     #[test]
@@ -219,10 +219,10 @@ mod tests {
     #[test]
     fn storage_and_plugin_keys_locate_extensions() {
         for key in ["storage", "storage.data", "storage.dta", "plugins", "plugins.folder"] {
-            assert!(says_where_extensions_lie(key), "{key}");
+            assert!(locates_extensions(key), "{key}");
         }
         for key in ["storage.max-entries-per-ledger", "limits.connections", "storages.data", ""] {
-            assert!(!says_where_extensions_lie(key), "{key}");
+            assert!(!locates_extensions(key), "{key}");
         }
     }
 }

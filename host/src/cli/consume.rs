@@ -13,10 +13,10 @@ use weir_client::{
 };
 use weir_extension::TopicName;
 
-use super::{Format, Global, arguments, output, pairs};
+use super::{Format, GlobalOptions, arguments, key_value, output};
 
 /// Maximum number of available messages that are acknowledged together.
-const TOGETHER: u64 = 256;
+const ACK_BATCH_SIZE: u64 = 256;
 
 #[derive(Debug, Args)]
 #[command(
@@ -32,7 +32,7 @@ pub(super) struct Consume {
     #[arg(short = 'n', long = "number", value_name = "N", value_parser = arguments::number, allow_negative_numbers = true)]
     number: Option<u64>,
     /// Client property. With --pattern it is passed to the active lister.
-    #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = pairs::pair)]
+    #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = key_value::parse_pair)]
     properties: Vec<(String, String)>,
     /// Start a new subscription at the earliest message instead of the latest.
     #[arg(long)]
@@ -56,23 +56,23 @@ struct Topics {
 
 /// Time without messages before the first check of whether a filter has paused delivery. Later checks run
 /// every 30 seconds.
-const SILENCE: Duration = Duration::from_secs(3);
-const LONGER_SILENCE: Duration = Duration::from_secs(30);
+const FIRST_PAUSE_CHECK: Duration = Duration::from_secs(3);
+const PAUSE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Maximum number of topics checked for paused delivery.
-const MAX_ASKED: usize = 16;
+const MAX_CHECKED_TOPICS: usize = 16;
 
 /// Topic discovery period for servers without topic list watchers. It is short because the command is
 /// interactive.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const DISCOVERY_PERIOD: Duration = Duration::from_secs(5);
 
 /// A consumer of either a fixed list of topics or topic patterns.
-enum Consuming {
+enum AnyConsumer {
     Topics(Consumer),
     Pattern(Box<PatternConsumer>),
 }
 
-impl Consuming {
+impl AnyConsumer {
     async fn receive(&mut self) -> Result<ReceivedMessage, weir_client::Error> {
         match self {
             Self::Topics(consumer) => consumer.receive().await,
@@ -80,7 +80,7 @@ impl Consuming {
         }
     }
 
-    async fn receive_at_once(&mut self) -> Result<Option<ReceivedMessage>, weir_client::Error> {
+    async fn try_receive(&mut self) -> Result<Option<ReceivedMessage>, weir_client::Error> {
         match self {
             Self::Topics(consumer) => consumer.receive_within(Duration::ZERO).await,
             Self::Pattern(consumer) => consumer.receive_within(Duration::ZERO).await,
@@ -99,7 +99,7 @@ impl Consuming {
             Self::Topics(consumer) => consumer,
             Self::Pattern(consumer) => consumer.consumer(),
         };
-        consumer.topics().filter_map(|topic| TopicName::new(topic).ok()).take(MAX_ASKED).collect()
+        consumer.topics().filter_map(|topic| TopicName::new(topic).ok()).take(MAX_CHECKED_TOPICS).collect()
     }
 
     async fn close(self) -> Result<(), weir_client::Error> {
@@ -111,7 +111,7 @@ impl Consuming {
 }
 
 impl Consume {
-    async fn subscribe(&self, client: &Client) -> anyhow::Result<Consuming> {
+    async fn subscribe(&self, client: &Client) -> anyhow::Result<AnyConsumer> {
         let options = ConsumerOptions {
             sub_type: if self.shared { SubType::Shared } else { SubType::Exclusive },
             initial_position: if self.from_start {
@@ -124,10 +124,11 @@ impl Consume {
         };
         let Topics { topics, patterns } = &self.topics;
         if patterns.is_empty() {
-            return Ok(Consuming::Topics(client.subscribe(topics, &self.subscription, options).await?));
+            return Ok(AnyConsumer::Topics(client.subscribe(topics, &self.subscription, options).await?));
         }
-        let passing = patterns.iter().filter(|pattern| pattern.starts_with("non-persistent://")).count();
-        let mode = match passing {
+        let non_persistent =
+            patterns.iter().filter(|pattern| pattern.starts_with("non-persistent://")).count();
+        let mode = match non_persistent {
             0 => TopicsMode::Persistent,
             all if all == patterns.len() => TopicsMode::NonPersistent,
             _ => anyhow::bail!(
@@ -137,8 +138,8 @@ impl Consume {
         };
         let properties = self.properties.clone();
         let discovery =
-            DiscoveryOptions { properties, mode, period: LOOK_AGAIN, ..DiscoveryOptions::default() };
-        let options = PatternOptions { consumer: options, discovery, listener: Some(failures_are_told()) };
+            DiscoveryOptions { properties, mode, period: DISCOVERY_PERIOD, ..DiscoveryOptions::default() };
+        let options = PatternOptions { consumer: options, discovery, listener: Some(failure_reporter()) };
         let consumer = client.subscribe_patterns(patterns, &self.subscription, options).await?;
         if consumer.consumer().topics().len() == 0 {
             output::note(
@@ -146,23 +147,23 @@ impl Consume {
                      list); waiting for a matching topic",
             );
         }
-        Ok(Consuming::Pattern(Box::new(consumer)))
+        Ok(AnyConsumer::Pattern(Box::new(consumer)))
     }
 
-    pub(super) async fn run(self, global: &Global) -> anyhow::Result<()> {
-        pairs::map(&self.properties)?;
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        key_value::map(&self.properties)?;
         let client = global.client().await?;
         let mut consumer = self.subscribe(&client).await?;
-        let mut left = self.number.unwrap_or(u64::MAX);
-        let (mut patience, mut is_told) = (SILENCE, false);
-        while left > 0 {
+        let mut remaining = self.number.unwrap_or(u64::MAX);
+        let (mut check_delay, mut pause_reported) = (FIRST_PAUSE_CHECK, false);
+        while remaining > 0 {
             let message = tokio::select! {
                 message = consumer.receive() => message?,
-                () = tokio::time::sleep(patience), if !is_told => {
-                    let said = self.say_why_nothing_comes(global, consumer.topics());
+                () = tokio::time::sleep(check_delay), if !pause_reported => {
+                    let check = self.report_paused_delivery(global, consumer.topics());
                     // Limit the check, because no messages are received while it runs.
-                    is_told = tokio::time::timeout(SILENCE, said).await.unwrap_or(false);
-                    patience = LONGER_SILENCE;
+                    pause_reported = tokio::time::timeout(FIRST_PAUSE_CHECK, check).await.unwrap_or(false);
+                    check_delay = PAUSE_CHECK_INTERVAL;
                     continue;
                 }
                 interrupted = tokio::signal::ctrl_c() => {
@@ -173,9 +174,9 @@ impl Consume {
             // Batch the messages that are already available: each acknowledgement waits for a disk write on
             // the server.
             let mut messages = vec![message];
-            let most = left.min(TOGETHER);
-            while (messages.len() as u64) < most
-                && let Some(message) = consumer.receive_at_once().await?
+            let batch_size = remaining.min(ACK_BATCH_SIZE);
+            while (messages.len() as u64) < batch_size
+                && let Some(message) = consumer.try_receive().await?
             {
                 messages.push(message);
             }
@@ -183,14 +184,14 @@ impl Consume {
                 print(message, global.output)?;
             }
             consumer.acknowledge(&messages).await?;
-            left -= messages.len() as u64;
+            remaining -= messages.len() as u64;
         }
         Ok(consumer.close().await?)
     }
 
     /// Prints the reason if delivery is paused and the admin API is reachable. Returns whether it printed
     /// one.
-    async fn say_why_nothing_comes(&self, global: &Global, topics: Vec<TopicName>) -> bool {
+    async fn report_paused_delivery(&self, global: &GlobalOptions, topics: Vec<TopicName>) -> bool {
         let Ok(admin) = global.admin() else { return false };
         for topic in topics {
             let Ok(stats) = admin.stats(topic.as_str()).await else { return false };
@@ -206,13 +207,13 @@ impl Consume {
 
 /// Returns a listener that reports once for each topic that subscribing failed. Other topics are still
 /// consumed, and the failed one is retried.
-fn failures_are_told() -> TopicListener {
-    let told = Mutex::new(BTreeSet::new());
+fn failure_reporter() -> TopicListener {
+    let reported = Mutex::new(BTreeSet::new());
     Arc::new(move |event| match event {
-        TopicEvent::Failed(topic, error) if told.lock().insert(topic.clone()) => {
+        TopicEvent::Failed(topic, error) if reported.lock().insert(topic.clone()) => {
             output::note(&format!("cannot consume {topic} yet: {error}"));
         }
-        TopicEvent::Gained(topic) => drop(told.lock().remove(topic)),
+        TopicEvent::Gained(topic) => drop(reported.lock().remove(topic)),
         _ => {}
     })
 }

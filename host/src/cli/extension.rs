@@ -12,7 +12,7 @@ use weir_text::json::from_slice;
 
 use super::candidate::Replay;
 use super::output::{self, Table};
-use super::{Format, Global, arguments, artifact, candidate, on_runtime};
+use super::{Format, GlobalOptions, arguments, artifact, candidate, on_runtime};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Extension {
@@ -145,7 +145,7 @@ pub(super) enum Extension {
 }
 
 impl Extension {
-    pub(super) fn run(self, global: &Global) -> anyhow::Result<()> {
+    pub(super) fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         match self {
             Self::Inspect { file } => print_inspection(&artifact::inspect(&file)?, global.output),
             Self::List => on_runtime(list(global)),
@@ -175,54 +175,56 @@ impl Extension {
                         Some(config) => admin.set_extension_config(&class, config).await?,
                         None => admin.remove_extension_config(&class).await?,
                     }
-                    let now = if config.is_some() { "is configured" } else { "is no longer configured" };
-                    done(global.output, &format!("{class} {now}"))
+                    let status = if config.is_some() { "is configured" } else { "is no longer configured" };
+                    confirm(global.output, &format!("{class} {status}"))
                 })
             }
             Self::Remove { class, shadow: true, .. } => on_runtime(async {
                 global.admin()?.remove_candidate(&class).await?;
-                done(
+                confirm(
                     global.output,
                     &format!("removed the candidate of {class}; the active version is unchanged"),
                 )
             }),
             Self::Remove { class, scope: Some(scope), .. } => on_runtime(async {
                 global.admin()?.remove_from_group(&class, &scope).await?;
-                done(global.output, &format!("removed {class} of {scope}"))
+                confirm(global.output, &format!("removed {class} of {scope}"))
             }),
             Self::Remove { class, force, .. } => on_runtime(async {
                 global.admin()?.remove_extension(&class, force).await?;
-                done(global.output, &format!("removed {class}"))
+                confirm(global.output, &format!("removed {class}"))
             }),
         }
     }
 }
 
 /// Parses a configuration given as inline JSON or as the path of a JSON file.
-pub(super) fn read_config(given: &str) -> anyhow::Result<Value> {
-    if given.trim_start_matches('\u{feff}').trim_start().starts_with(['{', '[', '"']) {
-        return from_slice(given.as_bytes()).context("the configuration is not valid JSON");
+pub(super) fn read_config(argument: &str) -> anyhow::Result<Value> {
+    if argument.trim_start_matches('\u{feff}').trim_start().starts_with(['{', '[', '"']) {
+        return from_slice(argument.as_bytes()).context("the configuration is not valid JSON");
     }
-    match weir_text::read(Path::new(given)) {
-        Ok(text) => from_slice(text.as_bytes()).with_context(|| format!("{given} is not valid JSON")),
-        Err(error) if error.kind() == ErrorKind::InvalidData => Err(anyhow!("cannot read {given}: {error}")),
+    match weir_text::read(Path::new(argument)) {
+        Ok(text) => from_slice(text.as_bytes()).with_context(|| format!("{argument} is not valid JSON")),
+        Err(error) if error.kind() == ErrorKind::InvalidData => {
+            Err(anyhow!("cannot read {argument}: {error}"))
+        }
         // A configuration can be any JSON value, such as `5` or `true`.
-        Err(error) => from_slice(given.as_bytes()).map_err(|_no_json| {
+        Err(error) => from_slice(argument.as_bytes()).map_err(|_not_json| {
             anyhow!(
-                "{given:?} is neither JSON, such as '{{\"minutes\": 30}}', nor a readable file: \
+                "{argument:?} is neither JSON, such as '{{\"minutes\": 30}}', nor a readable file: \
                      {error}"
             )
         }),
     }
 }
 
-async fn list(global: &Global) -> anyhow::Result<()> {
+async fn list(global: &GlobalOptions) -> anyhow::Result<()> {
     let admin = global.admin()?;
     let extensions = admin.extensions().await?;
-    let refused = admin.refused_files().await?;
+    let rejected = admin.refused_files().await?;
     let missing = admin.missing_classes().await?;
     if global.output == Format::Json {
-        let all = serde_json::json!({ "extensions": extensions, "refused": refused, "missing": missing });
+        let all = serde_json::json!({ "extensions": extensions, "refused": rejected, "missing": missing });
         return output::json(&all);
     }
     let mut table = Table::new(&["class", "kind", "form", "version", "crc32", "state", "source"]);
@@ -252,38 +254,38 @@ async fn list(global: &Global) -> anyhow::Result<()> {
         ));
     }
     for extension in &extensions {
-        if let Some(text) = candidate::in_a_list(extension) {
+        if let Some(text) = candidate::list_note(extension) {
             output::paragraph(&text);
         }
     }
     for extension in &extensions {
         // Skip errors about inactive files, which are printed below.
-        let of_file = |file: &model::RefusedFile| {
+        let is_about_file = |file: &model::RefusedFile| {
             extension.last_error.as_ref() == Some(&format!("{}: {}", file.path, file.reason))
         };
-        if let Some(refusal) = last_refusal(extension).filter(|_| !refused.iter().any(of_file)) {
-            output::paragraph(&format!("{}: last error: {refusal}", extension.class));
+        if let Some(last_error) = last_error_text(extension).filter(|_| !rejected.iter().any(is_about_file)) {
+            output::paragraph(&format!("{}: last error: {last_error}", extension.class));
         }
     }
     for model::MissingClass { class, reason, .. } in &missing {
         output::paragraph(&format!("not registered: {class}: {reason}"));
     }
-    for model::RefusedFile { path, reason, since, .. } in &refused {
-        output::paragraph(&format!("not active: {path} (since {}): {reason}", output::moment(*since)));
+    for model::RefusedFile { path, reason, since, .. } in &rejected {
+        output::paragraph(&format!("not active: {path} (since {}): {reason}", output::format_time(*since)));
     }
     Ok(())
 }
 
 /// Returns the last error of an extension, prefixed with its time.
-fn last_refusal(extension: &model::Extension) -> Option<String> {
+fn last_error_text(extension: &model::Extension) -> Option<String> {
     let error = extension.last_error.as_ref()?;
     Some(match extension.last_error_at {
-        Some(at) => format!("{}: {error}", output::moment(at)),
+        Some(at) => format!("{}: {error}", output::format_time(at)),
         None => error.clone(),
     })
 }
 
-async fn show(global: &Global, class: &str, scope: Option<&str>) -> anyhow::Result<()> {
+async fn show(global: &GlobalOptions, class: &str, scope: Option<&str>) -> anyhow::Result<()> {
     let admin = global.admin()?;
     let extension = match scope {
         Some(scope) => admin.extension_of_group(class, scope).await?,
@@ -292,7 +294,7 @@ async fn show(global: &Global, class: &str, scope: Option<&str>) -> anyhow::Resu
     if global.output == Format::Json {
         return output::json(&extension);
     }
-    let last_refusal = last_refusal(&extension);
+    let last_error_text = last_error_text(&extension);
     let model::Extension { kinds, form, version, state, since, source, crc32, sha256, mut other, .. } =
         extension;
     let config = match (other.remove("config"), other.remove("config-set-by")) {
@@ -304,31 +306,31 @@ async fn show(global: &Global, class: &str, scope: Option<&str>) -> anyhow::Resu
         Some(Value::Array(reads)) => reads.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", "),
         _ => String::new(),
     };
-    let mut table = Table::of_facts();
+    let mut table = Table::without_headings();
     table.row(["class".to_owned(), class.to_owned()]);
     for (name, value) in [
         ("kind", kinds.join(", ")),
         ("form", form),
         ("version", version),
         ("state", state),
-        ("since", output::moment(since)),
+        ("since", output::format_time(since)),
         ("source", source),
         ("configuration", config),
         ("reads", or_dash(&reads)),
         ("crc32", or_dash(&crc32)),
         ("sha256", or_dash(&sha256)),
-        ("last error", last_refusal.unwrap_or_else(|| "-".into())),
+        ("last error", last_error_text.unwrap_or_else(|| "-".into())),
     ] {
         table.row([name.to_owned(), value]);
     }
     for (name, value) in &other {
-        rows_of(name, value, &mut table);
+        add_rows(name, value, &mut table);
     }
     table.print();
     Ok(())
 }
 
-async fn logs(global: &Global, class: &str, follow: bool, n: u64) -> anyhow::Result<()> {
+async fn logs(global: &GlobalOptions, class: &str, follow: bool, n: u64) -> anyhow::Result<()> {
     let n = usize::try_from(n).unwrap_or(usize::MAX);
     let mut lines = global.admin()?.extension_logs(class, n, follow).await?;
     while let Some(line) = lines.next().await? {
@@ -338,34 +340,34 @@ async fn logs(global: &Global, class: &str, follow: bool, n: u64) -> anyhow::Res
         }
         let model::LogLine { at, level, version, about, text, .. } = line;
         let level = level.to_uppercase();
-        let about = about.map(|about| format!("[{about}] ")).unwrap_or_default();
-        output::line(&format!("{} {level:5} {version} {about}{text}", output::moment(at)));
+        let context = about.map(|context| format!("[{context}] ")).unwrap_or_default();
+        output::line(&format!("{} {level:5} {version} {context}{text}", output::format_time(at)));
     }
     Ok(())
 }
 
 /// Adds a row for a scalar, or one for each nested value. For example, `counts` becomes "counts calls",
 /// "counts accepted" and so on.
-fn rows_of(name: &str, value: &Value, table: &mut Table) {
+fn add_rows(name: &str, value: &Value, table: &mut Table) {
     let name = name.replace('-', " ");
     let explained = |value: String| match explanation(&name) {
-        Some(what) => format!("{value} ({what})"),
+        Some(note) => format!("{value} ({note})"),
         None => value,
     };
     match value {
         Value::Object(values) => {
-            values.iter().for_each(|(of, value)| rows_of(&format!("{name} {of}"), value, table));
+            values.iter().for_each(|(key, value)| add_rows(&format!("{name} {key}"), value, table));
         }
         Value::Array(values) => {
             // Array elements are numbered from 1.
             values
                 .iter()
                 .zip(1..)
-                .for_each(|(value, n): (_, usize)| rows_of(&format!("{name} {n}"), value, table));
+                .for_each(|(value, n): (_, usize)| add_rows(&format!("{name} {n}"), value, table));
         }
         Value::String(text) => table.row([name.clone(), explained(text.clone())]),
-        Value::Number(millis) if [" since", " until", " at"].iter().any(|of| name.ends_with(of)) => {
-            table.row([name, millis.as_u64().map_or_else(|| "-".into(), output::moment)]);
+        Value::Number(millis) if [" since", " until", " at"].iter().any(|key| name.ends_with(key)) => {
+            table.row([name, millis.as_u64().map_or_else(|| "-".into(), output::format_time)]);
         }
         Value::Null => table.row([name, "-".into()]),
         other => table.row([name.clone(), explained(other.to_string())]),
@@ -400,7 +402,7 @@ fn explanation(name: &str) -> Option<&'static str> {
 }
 
 async fn register(
-    global: &Global,
+    global: &GlobalOptions,
     class: &str,
     bytes: Vec<u8>,
     config: Option<&Value>,
@@ -410,24 +412,24 @@ async fn register(
     if global.output == Format::Json {
         return output::json(&registered);
     }
-    let what = match (registered.unchanged, registered.replaced) {
+    let status = match (registered.unchanged, registered.replaced) {
         (true, _) if registered.configured => "was already active; its configuration was updated",
         (true, _) => "was already active; nothing changed",
         (false, true) => "is now active and replaces the previous version",
         (false, false) => "is now active",
     };
-    output::line(&format!("{class} {what} (sha256 {})", registered.sha256));
+    output::line(&format!("{class} {status} (sha256 {})", registered.sha256));
     Ok(())
 }
 
-async fn roll_back(global: &Global, class: &str, force: bool) -> anyhow::Result<()> {
+async fn roll_back(global: &GlobalOptions, class: &str, force: bool) -> anyhow::Result<()> {
     let rolled_back = global.admin()?.roll_back_extension(class, force).await?;
     if global.output == Format::Json {
         return output::json(&rolled_back);
     }
     let model::RolledBack { version, sha256, from_version, from_sha256, configuration_too, .. } = rolled_back;
-    let with = if configuration_too { " and its previous configuration" } else { "" };
-    output::line(&format!("rolled back {class} to version {version}{with} (sha256 {sha256})"));
+    let config_note = if configuration_too { " and its previous configuration" } else { "" };
+    output::line(&format!("rolled back {class} to version {version}{config_note} (sha256 {sha256})"));
     output::line(&format!(
         "version {from_version} can be activated again only with --force (sha256 {from_sha256})"
     ));
@@ -438,7 +440,7 @@ fn print_inspection(inspection: &Inspection, format: Format) -> anyhow::Result<(
     if format == Format::Json {
         return output::json(inspection);
     }
-    let mut table = Table::of_facts();
+    let mut table = Table::without_headings();
     table.row(["class".to_owned(), inspection.class.to_string()]);
     let kinds: Vec<&str> = inspection.kinds.iter().map(|kind| kind.as_str()).collect();
     let reads = match (&inspection.reads, &inspection.reads_note) {
@@ -454,7 +456,7 @@ fn print_inspection(inspection: &Inspection, format: Format) -> anyhow::Result<(
         ("contract", inspection.contract.clone()),
         ("crc32", inspection.crc32.clone()),
         ("sha256", inspection.sha256.clone()),
-        ("size", output::counted(inspection.size, "byte", "bytes")),
+        ("size", output::pluralize(inspection.size, "byte", "bytes")),
         ("reads", reads),
         ("configuration", inspection.schema.to_string()),
     ] {
@@ -465,7 +467,7 @@ fn print_inspection(inspection: &Inspection, format: Format) -> anyhow::Result<(
 }
 
 /// Prints a confirmation in table format. JSON output has none.
-pub(super) fn done(format: Format, text: &str) -> anyhow::Result<()> {
+pub(super) fn confirm(format: Format, text: &str) -> anyhow::Result<()> {
     if format == Format::Table {
         output::line(text);
     }

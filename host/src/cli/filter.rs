@@ -5,10 +5,10 @@ use weir_client::admin::model::{Binding, Filter as FilterSpec};
 use weir_extension::TopicName;
 use weir_text::needs_escape;
 
-use super::extension::{done, read_config};
+use super::extension::{confirm, read_config};
 use super::output::{self, Table};
 use super::trace::Trace;
-use super::{Format, Global, arguments};
+use super::{Format, GlobalOptions, arguments};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Filter {
@@ -27,11 +27,11 @@ pub(super) enum Filter {
     Trace(Trace),
     /// Remove a binding. All messages are then delivered, unless another binding applies.
     #[command(after_help = "Example:\n  weir filter unbind --topic flights --subscription late")]
-    Unbind(Which),
+    Unbind(BindingSelector),
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Which {
+pub(super) struct BindingSelector {
     #[command(flatten)]
     target: Target,
     /// Subscription name. If omitted, the binding applies to all subscriptions of the topic.
@@ -56,7 +56,7 @@ struct Target {
 #[derive(Debug, Args)]
 pub(super) struct Bind {
     #[command(flatten)]
-    which: Which,
+    which: BindingSelector,
     /// Filter class names, in evaluation order.
     #[arg(required = true, value_name = "CLASS", value_parser = arguments::class)]
     filters: Vec<String>,
@@ -65,15 +65,15 @@ pub(super) struct Bind {
     #[arg(long, value_name = "FILE|JSON")]
     config: Option<String>,
     /// What to do with a message that a filter fails on.
-    #[arg(long, value_enum, default_value_t = Policy::Withhold)]
-    on_failure: Policy,
+    #[arg(long, value_enum, default_value_t = FailurePolicy::Withhold)]
+    on_failure: FailurePolicy,
     /// Replace an existing binding even if the new classes are not registered yet.
     #[arg(long)]
     force: bool,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Policy {
+enum FailurePolicy {
     /// Deliver the message as if it had been accepted.
     Deliver,
     /// Withhold the message and re-evaluate it with backoff.
@@ -82,7 +82,7 @@ enum Policy {
     Discard,
 }
 
-impl Policy {
+impl FailurePolicy {
     fn as_str(self) -> &'static str {
         match self {
             Self::Deliver => "deliver",
@@ -92,7 +92,7 @@ impl Policy {
     }
 }
 
-impl Which {
+impl BindingSelector {
     /// Builds the binding for a request, with the fully qualified topic name.
     fn binding(&self) -> anyhow::Result<Binding> {
         let topic = self.target.topic.as_deref().map(TopicName::new).transpose()?;
@@ -107,13 +107,13 @@ impl Which {
 }
 
 impl Filter {
-    pub(super) async fn run(self, global: &Global) -> anyhow::Result<()> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let admin = global.admin()?;
         match self {
             Self::List => print(&admin.bindings().await?, global.output),
             Self::Trace(trace) => trace.run(global).await,
             Self::Bind(Bind { which, filters, config, on_failure, force }) => {
-                let own = match (config, &filters[..]) {
+                let configured = match (config, &filters[..]) {
                     (None, _) => None,
                     (Some(config), [class]) => {
                         let config = Some(read_config(&config)?);
@@ -126,69 +126,74 @@ impl Filter {
                     ),
                 };
                 let binding = Binding {
-                    filters: own.unwrap_or_else(|| filters.iter().cloned().map(FilterSpec::Class).collect()),
+                    filters: configured
+                        .unwrap_or_else(|| filters.iter().cloned().map(FilterSpec::Class).collect()),
                     on_failure: Some(on_failure.as_str().to_owned()),
                     ..which.binding()?
                 };
-                let known = admin.extensions().await?;
-                let is_missing = |class: &str| known.iter().all(|extension| extension.class != class);
+                let registered = admin.extensions().await?;
+                let is_missing = |class: &str| registered.iter().all(|extension| extension.class != class);
                 let missing: Vec<&String> = filters.iter().filter(|class| is_missing(class)).collect();
-                let works = |one: &Binding| !one.filters.iter().any(|filter| is_missing(filter.class()));
+                let is_resolvable =
+                    |existing: &Binding| !existing.filters.iter().any(|filter| is_missing(filter.class()));
                 if let Some(first) = missing.first().filter(|_| !force)
-                    && let Some(before) = admin.bindings().await?.iter().find(|one| is_of_same(one, &binding))
-                    && works(before)
+                    && let Some(replaced) =
+                        admin.bindings().await?.iter().find(|existing| has_same_target(existing, &binding))
+                    && is_resolvable(replaced)
                 {
                     anyhow::bail!(
                         "{first} is not registered and would replace {}; see weir extension list for \
                              the registered classes, or use --force to bind it anyway",
-                        before.filters.iter().map(FilterSpec::class).collect::<Vec<_>>().join(", ")
+                        replaced.filters.iter().map(FilterSpec::class).collect::<Vec<_>>().join(", ")
                     );
                 }
                 admin.put_binding(&binding).await?;
-                let of = match &binding.group {
+                let scope = match &binding.group {
                     Some(group) => format!("class filter consumers of {group}"),
-                    None => in_words(&binding),
+                    None => describe_scope(&binding),
                 };
                 for filter in missing {
-                    output::note(&not_registered(filter, on_failure, &of));
+                    output::note(&not_registered(filter, on_failure, &scope));
                 }
-                let text = format!("{of}: filtered by {}", filters.join(", then "));
-                done(global.output, &text)
+                let text = format!("{scope}: filtered by {}", filters.join(", then "));
+                confirm(global.output, &text)
             }
             Self::Unbind(which) => {
                 let binding = which.binding()?;
                 admin.remove_binding(&binding).await?;
-                done(global.output, &format!("{}: binding removed", in_words(&binding)))
+                confirm(global.output, &format!("{}: binding removed", describe_scope(&binding)))
             }
         }
     }
 }
 
 /// Returns whether two bindings have the same target and subscription, so that one replaces the other.
-fn is_of_same(one: &Binding, other: &Binding) -> bool {
-    let of = |binding: &Binding| {
+fn has_same_target(first: &Binding, other: &Binding) -> bool {
+    let key = |binding: &Binding| {
         let Binding { topic, pattern, group, subscription, .. } = binding;
         [topic, pattern, group, subscription].map(Clone::clone)
     };
-    of(one) == of(other)
+    key(first) == key(other)
 }
 
 /// Returns the warning for a bound filter that is not registered.
-fn not_registered(filter: &str, on_failure: Policy, of: &str) -> String {
-    let meanwhile = match on_failure {
-        Policy::Deliver => {
-            format!("until it is, messages are delivered to {of} without being evaluated by it")
+fn not_registered(filter: &str, on_failure: FailurePolicy, scope: &str) -> String {
+    let consequence = match on_failure {
+        FailurePolicy::Deliver => {
+            format!("until it is, messages are delivered to {scope} without being evaluated by it")
         }
-        Policy::Withhold | Policy::Discard => format!("until it is, nothing is delivered to {of}"),
+        FailurePolicy::Withhold | FailurePolicy::Discard => {
+            format!("until it is, nothing is delivered to {scope}")
+        }
     };
     format!(
-        "{filter} is not registered: {meanwhile} (use weir extension register, or put its file in \
+        "{filter} is not registered: {consequence} (use weir extension register, or put its file in \
              the plugin directory)"
     )
 }
 
 /// Describes the topics and subscriptions that a binding applies to.
-pub(super) fn in_words(binding: &Binding) -> String {
+pub(super) fn describe_scope(binding: &Binding) -> String {
     let target = target(binding);
     match &binding.subscription {
         _ if binding.group.is_some() => target,
@@ -198,7 +203,7 @@ pub(super) fn in_words(binding: &Binding) -> String {
 }
 
 /// Returns the command or instruction that removes a binding.
-pub(super) fn how_to_unbind(binding: &Binding) -> String {
+pub(super) fn unbind_hint(binding: &Binding) -> String {
     if binding.origin.as_deref() == Some("file") {
         return "remove it from [[bindings]] in the configuration file".to_owned();
     }
@@ -211,8 +216,8 @@ pub(super) fn how_to_unbind(binding: &Binding) -> String {
     ] {
         if let Some(value) = value {
             // A value that starts with a dash would be parsed as an option.
-            let between = if value.starts_with('-') { '=' } else { ' ' };
-            command.push_str(&format!(" --{option}{between}{}", in_quotes(value)));
+            let separator = if value.starts_with('-') { '=' } else { ' ' };
+            command.push_str(&format!(" --{option}{separator}{}", shell_quote(value)));
         }
     }
     command
@@ -220,7 +225,7 @@ pub(super) fn how_to_unbind(binding: &Binding) -> String {
 
 /// Quotes any text as a single shell word. Control characters, which a terminal interprets and pasting loses,
 /// use the `$'\033'` syntax of bash, zsh and POSIX 2024.
-fn in_quotes(word: &str) -> String {
+fn shell_quote(word: &str) -> String {
     if !word.contains(needs_escape) {
         return format!("'{}'", word.replace('\'', r"'\''"));
     }
@@ -301,7 +306,7 @@ mod tests {
                 subscription: Some(subscription.to_owned()),
                 ..Binding::default()
             };
-            let command = how_to_unbind(&binding);
+            let command = unbind_hint(&binding);
             assert!(!command.contains(needs_escape), "{command:?}");
             let topic = "<--topic><persistent://public/default/flights>";
             let subscription = match subscription {

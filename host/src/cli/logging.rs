@@ -18,7 +18,7 @@ use crate::config::{Log, LogFormat, log_filter};
 /// Fails if `log.filter` is invalid.
 pub(super) fn init(log: &Log) -> anyhow::Result<()> {
     let filter = log_filter(&log.filter).map_err(|reason| anyhow!("log.filter {reason}"))?;
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(super::watched());
+    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(super::stderr_is_terminal());
     match log.format {
         LogFormat::Text => {
             subscriber.with_target(false).fmt_fields(TextFields).with_writer(io::stderr).init();
@@ -33,16 +33,16 @@ struct TextFields;
 
 impl<'w> FormatFields<'w> for TextFields {
     fn format_fields<R: RecordFields>(&self, mut writer: Writer<'w>, fields: R) -> fmt::Result {
-        let mut words = Words::default();
-        fields.record(&mut words);
-        writer.write_str(&escape(&words.0.join(" ")))
+        let mut formatted = FormattedFields::default();
+        fields.record(&mut formatted);
+        writer.write_str(&escape(&formatted.0.join(" ")))
     }
 }
 
 #[derive(Default)]
-struct Words(Vec<String>);
+struct FormattedFields(Vec<String>);
 
-impl Visit for Words {
+impl Visit for FormattedFields {
     fn record_str(&mut self, field: &Field, value: &str) {
         match field.name() {
             "message" => self.0.push(value.to_owned()),

@@ -5,7 +5,7 @@ use weir_client::admin::model::{Decision, WhyMessage};
 use weir_extension::TopicName;
 
 use super::output::{self, Table};
-use super::{Format, Global, arguments};
+use super::{Format, GlobalOptions, arguments};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Message {
@@ -32,14 +32,14 @@ pub(super) enum Message {
 }
 
 impl Message {
-    pub(super) async fn run(self, global: &Global) -> anyhow::Result<()> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let Self::Why { topic, message, subscription, again } = self;
         let topic = TopicName::new(&topic)?.to_string();
-        let why = global.admin()?.why(&topic, &subscription, &message, again).await?;
+        let diagnosis = global.admin()?.why(&topic, &subscription, &message, again).await?;
         match global.output {
-            Format::Json => output::json(&why),
+            Format::Json => output::json(&diagnosis),
             Format::Table => {
-                print(&why);
+                print(&diagnosis);
                 Ok(())
             }
         }
@@ -54,10 +54,10 @@ fn message_id(text: &str) -> Result<String, String> {
     }
 }
 
-fn print(why: &WhyMessage) {
-    let WhyMessage { topic, subscription, id, reason, stored, decisions, again, .. } = why;
+fn print(diagnosis: &WhyMessage) {
+    let WhyMessage { topic, subscription, id, reason, stored, decisions, again, .. } = diagnosis;
     output::line(&format!("message {id} of {topic} {reason} (subscription {subscription})"));
-    if id.split(':').count() == 4 && !why.filters.is_empty() {
+    if id.split(':').count() == 4 && !diagnosis.filters.is_empty() {
         output::line(
             "the batch index refers to the batch as published; a consumer's index refers to the \
                  filtered batch that it received",
@@ -66,39 +66,43 @@ fn print(why: &WhyMessage) {
     if !stored {
         output::line("the message is no longer stored: all subscriptions had acknowledged it");
     }
-    let now = again.as_ref().and_then(|again| again.decision.as_ref());
-    if now.is_some() || !decisions.is_empty() {
+    let reevaluation = again.as_ref().and_then(|again| again.decision.as_ref());
+    if reevaluation.is_some() || !decisions.is_empty() {
         output::line("");
         let mut table = Table::new(&["evaluated", "outcome", "filter", "version", "verdict", "reason"]);
-        now.into_iter().for_each(|decision| add(&mut table, "now (dry run)", decision));
-        decisions.iter().for_each(|decision| add(&mut table, &output::moment(decision.at), decision));
+        reevaluation
+            .into_iter()
+            .for_each(|decision| add_decision_rows(&mut table, "now (dry run)", decision));
+        decisions
+            .iter()
+            .for_each(|decision| add_decision_rows(&mut table, &output::format_time(decision.at), decision));
         table.print();
     }
     if let Some(reason) = again.as_ref().and_then(|again| again.reason.as_ref()) {
         output::line(&format!("cannot re-evaluate the message: {reason}"));
     }
-    if decisions.is_empty() && !why.filters.is_empty() {
-        output::line(&unknown(why));
+    if decisions.is_empty() && !diagnosis.filters.is_empty() {
+        output::line(&no_decision_hint(diagnosis));
     }
 }
 
 /// Returns the hint printed when no decision is recorded for a message that filters may have evaluated.
-fn unknown(why: &WhyMessage) -> String {
-    let since = match why.remembered_since {
+fn no_decision_hint(diagnosis: &WhyMessage) -> String {
+    let since = match diagnosis.remembered_since {
         Some(since) => {
-            format!("the decision log of this subscription goes back to {}", output::moment(since))
+            format!("the decision log of this subscription goes back to {}", output::format_time(since))
         }
         None => "the decision log of this subscription is empty".to_owned(),
     };
-    let again = if why.again.is_none() { "; use --again to evaluate it now" } else { "" };
+    let again = if diagnosis.again.is_none() { "; use --again to evaluate it now" } else { "" };
     format!("no decision is recorded for this message: {since}{again}")
 }
 
 /// Adds a row for each filter of a decision. Shared columns appear only in the first row.
-fn add(table: &mut Table, when: &str, decision: &Decision) {
+fn add_decision_rows(table: &mut Table, when: &str, decision: &Decision) {
     let Decision { outcome, filters, reason, .. } = decision;
-    for (nth, filter) in filters.iter().enumerate() {
-        let first = |text: &str| if nth == 0 { text.to_owned() } else { String::new() };
+    for (index, filter) in filters.iter().enumerate() {
+        let first = |text: &str| if index == 0 { text.to_owned() } else { String::new() };
         table.row([
             first(when),
             first(outcome),

@@ -9,54 +9,60 @@ use serde_json::{Value, json};
 use weir_client::admin::{Planned, Progress};
 use weir_client::{Admin, OffloadStatus, Plan};
 
-use super::{Format, Global, output, watched};
+use super::{Format, GlobalOptions, output, stderr_is_terminal};
 
 /// Polling interval for a running offload.
-const BETWEEN_LOOKS: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Offloads a topic's older data so that at most `size` bytes remain on local disk.
-pub(super) async fn by_size(global: &Global, topic: &str, size: u64, wait: bool) -> anyhow::Result<()> {
+pub(super) async fn by_size(
+    global: &GlobalOptions,
+    topic: &str,
+    size: u64,
+    wait: bool,
+) -> anyhow::Result<()> {
     let admin = global.admin()?;
     let planned = admin.trigger_offload_by_size(topic, size).await?;
-    if planned.iter().all(|one| one.plan == Plan::NoData) {
+    if planned.iter().all(|item| item.plan == Plan::NoData) {
         bail!("{}", Plan::NoData.tell(topic));
     }
     match global.output {
         Format::Json => output::json(&planned.iter().map(as_json).collect::<Vec<_>>())?,
-        Format::Table => planned.iter().for_each(|one| output::line(&one.plan.tell(&one.topic))),
+        Format::Table => planned.iter().for_each(|item| output::line(&item.plan.tell(&item.topic))),
     }
-    let triggered = planned.iter().any(|one| matches!(one.plan, Plan::Trigger(_)));
+    let triggered = planned.iter().any(|item| matches!(item.plan, Plan::Trigger(_)));
     if wait && triggered { status(global, topic, true).await } else { Ok(()) }
 }
 
-fn as_json(one: &Planned) -> Value {
-    let (offload, before) = match one.plan {
+fn as_json(item: &Planned) -> Value {
+    let (offload, before) = match item.plan {
         Plan::NoData => ("no-data", None),
         Plan::Nothing => ("nothing", None),
         Plan::Trigger(before) => ("triggered", Some(before.to_string())),
     };
-    json!({ "topic": one.topic, "offload": offload, "before": before })
+    json!({ "topic": item.topic, "offload": offload, "before": before })
 }
 
 /// Prints the offload status of a topic. With `wait`, first waits for the offload to finish.
-pub(super) async fn status(global: &Global, topic: &str, wait: bool) -> anyhow::Result<()> {
+pub(super) async fn status(global: &GlobalOptions, topic: &str, wait: bool) -> anyhow::Result<()> {
     let admin = global.admin()?;
-    let all = if wait { ended(&admin, topic).await? } else { admin.offload_status(topic).await? };
+    let all =
+        if wait { wait_until_finished(&admin, topic).await? } else { admin.offload_status(topic).await? };
     match global.output {
         Format::Json => {
-            let of = |one: &Progress| {
+            let to_json = |item: &Progress| {
                 json!({
-                    "topic": one.topic, "status": one.status.word(), "lastError": one.status.last_error(),
-                    "offloadedBytes": one.done_bytes, "totalBytes": one.total_bytes,
+                    "topic": item.topic, "status": item.status.word(), "lastError": item.status.last_error(),
+                    "offloadedBytes": item.done_bytes, "totalBytes": item.total_bytes,
                 })
             };
-            output::json(&all.iter().map(of).collect::<Vec<_>>())?;
+            output::json(&all.iter().map(to_json).collect::<Vec<_>>())?;
         }
         Format::Table => {
-            for one in &all {
-                let partition = if all.len() > 1 { format!("{}: ", one.topic) } else { String::new() };
-                output::line(&format!("{partition}{}", one.status.tell(&one.topic)));
-                if matches!(one.status, OffloadStatus::Success { .. }) && one.total_bytes == 0 {
+            for item in &all {
+                let partition = if all.len() > 1 { format!("{}: ", item.topic) } else { String::new() };
+                output::line(&format!("{partition}{}", item.status.tell(&item.topic)));
+                if matches!(item.status, OffloadStatus::Success { .. }) && item.total_bytes == 0 {
                     output::line(
                         "No ledger was offloaded: each is either already offloaded or still open for \
                          writing",
@@ -65,55 +71,56 @@ pub(super) async fn status(global: &Global, topic: &str, wait: bool) -> anyhow::
             }
         }
     }
-    let failure = all.iter().find_map(|one| Some(one.status.failure()?.to_string()));
+    let failure = all.iter().find_map(|item| Some(item.status.failure()?.to_string()));
     failure.map_or(Ok(()), |failure| Err(anyhow!(failure)))
 }
 
 /// Polls until the offload finishes, showing progress bars on a terminal.
-async fn ended(admin: &Admin, topic: &str) -> anyhow::Result<Vec<Progress>> {
-    let target = if watched() { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
-    let mut bars = Bars::new(target);
+async fn wait_until_finished(admin: &Admin, topic: &str) -> anyhow::Result<Vec<Progress>> {
+    let target =
+        if stderr_is_terminal() { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
+    let mut bars = ProgressBars::new(target);
     loop {
         let all = admin.offload_status(topic).await?;
-        if all.iter().all(|one| one.status != OffloadStatus::Running) {
-            bars.together.clear()?;
+        if all.iter().all(|item| item.status != OffloadStatus::Running) {
+            bars.multi.clear()?;
             return Ok(all);
         }
         bars.show(&all)?;
-        tokio::time::sleep(BETWEEN_LOOKS).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// A progress bar for each topic or partition being offloaded. A finished bar stays visible until all have
 /// finished.
-struct Bars {
-    together: MultiProgress,
-    each: BTreeMap<String, ProgressBar>,
+struct ProgressBars {
+    multi: MultiProgress,
+    by_topic: BTreeMap<String, ProgressBar>,
 }
 
-impl Bars {
+impl ProgressBars {
     fn new(target: ProgressDrawTarget) -> Self {
-        Self { together: MultiProgress::with_draw_target(target), each: BTreeMap::new() }
+        Self { multi: MultiProgress::with_draw_target(target), by_topic: BTreeMap::new() }
     }
 
     fn show(&mut self, all: &[Progress]) -> anyhow::Result<()> {
-        for one in all {
-            let bar = match self.each.get(&one.topic) {
+        for item in all {
+            let bar = match self.by_topic.get(&item.topic) {
                 Some(bar) => bar,
-                None if one.status != OffloadStatus::Running => continue,
+                None if item.status != OffloadStatus::Running => continue,
                 None => {
-                    let bar = self.together.add(ProgressBar::new(one.total_bytes));
+                    let bar = self.multi.add(ProgressBar::new(item.total_bytes));
                     let template = "{prefix}{bar:40} {bytes} of {total_bytes}, {eta} remaining";
                     bar.set_style(ProgressStyle::with_template(template)?);
-                    if let Some((_, partition)) = one.topic.rsplit_once("-partition-") {
+                    if let Some((_, partition)) = item.topic.rsplit_once("-partition-") {
                         bar.set_prefix(format!("partition {:>3} ", weir_text::escape(partition)));
                     }
-                    self.each.entry(one.topic.clone()).or_insert(bar)
+                    self.by_topic.entry(item.topic.clone()).or_insert(bar)
                 }
             };
-            bar.set_length(one.total_bytes);
-            bar.set_position(one.done_bytes);
-            if one.status != OffloadStatus::Running {
+            bar.set_length(item.total_bytes);
+            bar.set_position(item.done_bytes);
+            if item.status != OffloadStatus::Running {
                 bar.abandon();
             }
         }
@@ -132,7 +139,7 @@ mod tests {
 
     #[test]
     fn each_partition_has_a_bar() {
-        let mut bars = Bars::new(ProgressDrawTarget::hidden());
+        let mut bars = ProgressBars::new(ProgressDrawTarget::hidden());
         bars.show(&[
             progress(0, OffloadStatus::Running, 10),
             progress(1, OffloadStatus::Running, 70),
@@ -145,10 +152,10 @@ mod tests {
             progress(2, OffloadStatus::NotRun, 0),
         ])
         .unwrap();
-        let shown: Vec<_> =
-            bars.each.values().map(|bar| (bar.prefix(), bar.position(), bar.is_finished())).collect();
+        let states: Vec<_> =
+            bars.by_topic.values().map(|bar| (bar.prefix(), bar.position(), bar.is_finished())).collect();
         assert_eq!(
-            shown,
+            states,
             [("partition   0 ".to_owned(), 20, false), ("partition   1 ".to_owned(), 100, true)]
         );
     }

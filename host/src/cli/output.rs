@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::time::{Duration, UNIX_EPOCH};
-use weir_units::LAST_MOMENT;
+use weir_units::MAX_TIMESTAMP_MILLIS;
 
 use clap::error::{ContextKind, ContextValue};
 use serde::Serialize;
@@ -57,27 +57,27 @@ pub(super) fn json_line(value: &impl Serialize) -> anyhow::Result<()> {
 
 /// Writes an error and any hint to standard error.
 pub(super) fn error(error: &anyhow::Error, format: Format) {
-    let (said, advice) = (in_words(error), advice(error));
+    let (description, hint) = (format_error(error), hint(error));
     match format {
         Format::Table => {
             // Only this error spans several lines, and it escapes each of them itself.
-            let is_list = matches!(error.downcast_ref(), Some(ConfigError::Wrong(_)));
-            let said = if is_list { said.as_str().into() } else { escape(&said) };
-            let advice = advice.map(|advice| format!("\n{}", escape(&advice))).unwrap_or_default();
-            let _nobody_reads = writeln!(std::io::stderr(), "weir: {said}{advice}");
+            let is_list = matches!(error.downcast_ref(), Some(ConfigError::Invalid(_)));
+            let description = if is_list { description.as_str().into() } else { escape(&description) };
+            let hint = hint.map(|hint| format!("\n{}", escape(&hint))).unwrap_or_default();
+            let _write_result = writeln!(std::io::stderr(), "weir: {description}{hint}");
         }
-        Format::Json => error_as_json(&of_error(error, &said, advice.as_deref())),
+        Format::Json => write_json_error(&error_to_json(error, &description, hint.as_deref())),
     }
 }
 
 /// Writes a usage error as JSON and returns exit code 2.
-pub(super) fn wrong_usage(error: &clap::Error) -> ExitCode {
+pub(super) fn usage_error(error: &clap::Error) -> ExitCode {
     let text = error.render().to_string();
     // Clap's first paragraph is the error. The others are tips and the usage line.
     let mut paragraphs = text.split("\n\n").map(|text| text.split_whitespace().collect::<Vec<_>>().join(" "));
-    let said = paragraphs.next().unwrap_or_default();
+    let description = paragraphs.next().unwrap_or_default();
     let usage = paragraphs.find_map(|text| text.strip_prefix("Usage: ").map(str::to_owned));
-    error_as_json(&json!({ "error": said.trim_start_matches("error: "), "usage": usage }));
+    write_json_error(&json!({ "error": description.trim_start_matches("error: "), "usage": usage }));
     ExitCode::from(2)
 }
 
@@ -95,20 +95,20 @@ pub(super) fn escape_arguments(mut error: clap::Error) -> clap::Error {
     error
 }
 
-fn error_as_json(value: &Value) {
-    let _nobody_reads = writeln!(std::io::stderr(), "{}", escape_json(&format!("{value:#}")));
+fn write_json_error(value: &Value) {
+    let _write_result = writeln!(std::io::stderr(), "{}", escape_json(&format!("{value:#}")));
 }
 
 /// Writes an informational note to standard error.
 pub(super) fn note(text: &str) {
-    let _nobody_reads = writeln!(std::io::stderr(), "weir: {}", escape(text));
+    let _write_result = writeln!(std::io::stderr(), "weir: {}", escape(text));
 }
 
 /// Converts an error to JSON: the message, plus fields that a program can branch on.
-fn of_error(error: &anyhow::Error, said: &str, advice: Option<&str>) -> Value {
-    let mut value = json!({ "error": said });
-    if let Some(advice) = advice {
-        value["hint"] = advice.into();
+fn error_to_json(error: &anyhow::Error, description: &str, hint: Option<&str>) -> Value {
+    let mut value = json!({ "error": description });
+    if let Some(hint) = hint {
+        value["hint"] = hint.into();
     }
     for cause in error.chain() {
         if let Some(status) = cause.downcast_ref::<AdminError>().and_then(AdminError::status) {
@@ -117,21 +117,21 @@ fn of_error(error: &anyhow::Error, said: &str, advice: Option<&str>) -> Value {
         if let Some(weir_client::Error::Server { error, .. }) = cause.downcast_ref::<weir_client::Error>() {
             value["code"] = error.to_string().into();
         }
-        if let Some(ConfigError::Wrong(wrong)) = cause.downcast_ref::<ConfigError>() {
-            value["wrong"] = json!(wrong);
+        if let Some(ConfigError::Invalid(issues)) = cause.downcast_ref::<ConfigError>() {
+            value["wrong"] = json!(issues);
         }
     }
     value
 }
 
 /// Formats an error and its causes as one message.
-pub(super) fn in_words(error: &anyhow::Error) -> String {
+pub(super) fn format_error(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain() {
-        let of_admin = cause.downcast_ref::<AdminError>();
-        let of_client = cause.downcast_ref::<weir_client::Error>();
-        let said = match (of_admin, of_client) {
-            (Some(error), _) => of_admin_call(error),
+        let admin_error = cause.downcast_ref::<AdminError>();
+        let client_error = cause.downcast_ref::<weir_client::Error>();
+        let description = match (admin_error, client_error) {
+            (Some(error), _) => format_admin_error(error),
             // Omit the names of these requests, which are only preliminary steps.
             (
                 _,
@@ -142,14 +142,14 @@ pub(super) fn in_words(error: &anyhow::Error) -> String {
             _ => cause.to_string(),
         };
         // Many errors already include their cause in their message.
-        if !text.ends_with(&said) {
+        if !text.ends_with(&description) {
             if !text.is_empty() {
                 text.push_str(": ");
             }
-            text.push_str(&said);
+            text.push_str(&description);
         }
         // These errors already include all their causes.
-        if of_admin.is_some() || of_client.is_some() || cause.is::<ConfigError>() {
+        if admin_error.is_some() || client_error.is_some() || cause.is::<ConfigError>() {
             break;
         }
     }
@@ -157,29 +157,29 @@ pub(super) fn in_words(error: &anyhow::Error) -> String {
 }
 
 /// Formats an admin API error without the request path, which the user did not choose.
-fn of_admin_call(error: &AdminError) -> String {
+fn format_admin_error(error: &AdminError) -> String {
     match error {
         AdminError::Refused { reason, .. } => reason.clone(),
         AdminError::Transport { reason, source, .. } => {
             // An error in the middle of a response has no URL.
-            let at = source.url().map(|url| format!(" at {}", url.origin().ascii_serialization()));
-            let what = if source.is_connect() { "is unreachable" } else { "did not respond" };
-            format!("weir{} {what}: {reason}", at.unwrap_or_default())
+            let location = source.url().map(|url| format!(" at {}", url.origin().ascii_serialization()));
+            let failure = if source.is_connect() { "is unreachable" } else { "did not respond" };
+            format!("weir{} {failure}: {reason}", location.unwrap_or_default())
         }
         other => other.to_string(),
     }
 }
 
 /// Returns a hint for errors that always have the same remedy.
-fn advice(error: &anyhow::Error) -> Option<String> {
+fn hint(error: &anyhow::Error) -> Option<String> {
     error.chain().find_map(|cause| match (cause.downcast_ref::<AdminError>(), cause.downcast_ref()) {
-        (Some(error), _) => after_admin_call(error),
-        (_, Some(error)) => after_request(error),
+        (Some(error), _) => admin_error_hint(error),
+        (_, Some(error)) => client_error_hint(error),
         (None, None) => None,
     })
 }
 
-fn after_admin_call(error: &AdminError) -> Option<String> {
+fn admin_error_hint(error: &AdminError) -> Option<String> {
     match error {
         AdminError::Transport { source, .. } if source.is_connect() => {
             Some("is weir running at that address? Set another one with --url or WEIR_URL".to_owned())
@@ -188,12 +188,12 @@ fn after_admin_call(error: &AdminError) -> Option<String> {
         AdminError::Transport { .. } | AdminError::Answer { .. } => {
             Some("is that weir's admin address? Set another one with --url or WEIR_URL".to_owned())
         }
-        AdminError::Refused { path, status, reason, .. } => after_refusal(path, status.as_u16(), reason),
+        AdminError::Refused { path, status, reason, .. } => rejection_hint(path, status.as_u16(), reason),
         _ => None,
     }
 }
 
-fn after_request(error: &weir_client::Error) -> Option<String> {
+fn client_error_hint(error: &weir_client::Error) -> Option<String> {
     match error {
         weir_client::Error::Connect { .. } => Some(
             "is weir running at that address? Set another one with --service-url or WEIR_SERVICE_URL"
@@ -203,17 +203,19 @@ fn after_request(error: &weir_client::Error) -> Option<String> {
             "is that weir's Pulsar address? Set another one with --service-url or WEIR_SERVICE_URL"
                 .to_owned(),
         ),
-        weir_client::Error::Server { message, .. } if is_of_namespace(message) => Some(NAMESPACES.to_owned()),
+        weir_client::Error::Server { message, .. } if is_missing_namespace(message) => {
+            Some(NAMESPACE_HINT.to_owned())
+        }
         _ => None,
     }
 }
 
 /// Hint for a missing namespace. The CLI has no command that creates one.
-const NAMESPACES: &str = "public/default exists by default; create other namespaces with PUT \
+const NAMESPACE_HINT: &str = "public/default exists by default; create other namespaces with PUT \
          /admin/v2/namespaces/TENANT/NAMESPACE";
 
 /// Returns whether an error message reports a missing namespace or tenant.
-fn is_of_namespace(reason: &str) -> bool {
+fn is_missing_namespace(reason: &str) -> bool {
     let reason = reason.to_ascii_lowercase();
     ["namespace ", "tenant "].iter().any(|word| reason.starts_with(word))
         && reason.ends_with("does not exist")
@@ -221,7 +223,7 @@ fn is_of_namespace(reason: &str) -> bool {
 
 /// Returns a hint for a rejected request: how to pass the token, or the command that lists the existing
 /// resources.
-fn after_refusal(path: &str, status: u16, reason: &str) -> Option<String> {
+fn rejection_hint(path: &str, status: u16, reason: &str) -> Option<String> {
     let segments: Vec<&str> = path.trim_start_matches('/').split('/').collect();
     match (status, &segments[..]) {
         (401, _) => Some(
@@ -236,7 +238,7 @@ fn after_refusal(path: &str, status: u16, reason: &str) -> Option<String> {
             Some("weir quarantine list TOPIC shows the quarantined messages".to_owned())
         }
         (404, ["weir", "v1", "bindings", ..]) => Some("weir filter list shows the bindings".to_owned()),
-        (404, ["admin", ..]) if is_of_namespace(reason) => Some(NAMESPACES.to_owned()),
+        (404, ["admin", ..]) if is_missing_namespace(reason) => Some(NAMESPACE_HINT.to_owned()),
         (404, ["admin", "v2", _, tenant, namespace, ..]) => {
             Some(format!("weir topic list {tenant}/{namespace} shows the topics"))
         }
@@ -245,13 +247,14 @@ fn after_refusal(path: &str, status: u16, reason: &str) -> Option<String> {
 }
 
 /// Formats a count with its singular or plural noun: `1 message`, `2 messages`.
-pub(super) fn counted(number: u64, one: &str, more: &str) -> String {
-    format!("{number} {}", if number == 1 { one } else { more })
+pub(super) fn pluralize(number: u64, singular: &str, plural: &str) -> String {
+    format!("{number} {}", if number == 1 { singular } else { plural })
 }
 
 /// Formats milliseconds since the Unix epoch as an RFC 3339 time.
-pub(super) fn moment(millis: u64) -> String {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(millis.min(LAST_MOMENT))).to_string()
+pub(super) fn format_time(millis: u64) -> String {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(millis.min(MAX_TIMESTAMP_MILLIS)))
+        .to_string()
 }
 
 /// A text table with columns sized to their content. Numeric columns are right-aligned.
@@ -267,7 +270,7 @@ impl Table {
     }
 
     /// Creates a table without headings, for rows of a name and a value.
-    pub(super) fn of_facts() -> Self {
+    pub(super) fn without_headings() -> Self {
         Self { rows: Vec::new() }
     }
 
@@ -337,8 +340,8 @@ mod tests {
         }
         let source = std::io::Error::other("it is gone");
         let error = anyhow::Error::from(Outer { source }).context("line 3");
-        assert_eq!(in_words(&error), "line 3: x cannot be read: it is gone");
+        assert_eq!(format_error(&error), "line 3: x cannot be read: it is gone");
         let plain = anyhow::anyhow!("it is gone").context("x cannot be read");
-        assert_eq!(in_words(&plain), "x cannot be read: it is gone");
+        assert_eq!(format_error(&plain), "x cannot be read: it is gone");
     }
 }

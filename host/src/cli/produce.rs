@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 use tokio::sync::mpsc;
 use weir_client::{OutgoingMessage, Producer, ProducerOptions, Receipt};
 
-use super::{Global, arguments, output, pairs, watched};
+use super::{GlobalOptions, arguments, key_value, output, stderr_is_terminal};
 
 #[derive(Debug, Args)]
 #[command(
@@ -29,7 +29,7 @@ pub(super) struct Produce {
     #[arg(value_parser = arguments::topic)]
     topic: String,
     /// Property to set on every message.
-    #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = pairs::pair)]
+    #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = key_value::parse_pair)]
     properties: Vec<(String, String)>,
     /// Key to set on every message.
     #[arg(long)]
@@ -43,18 +43,18 @@ pub(super) struct Produce {
 }
 
 /// Maximum number of messages awaiting a receipt.
-const MOST_UNANSWERED: usize = 1000;
+const MAX_IN_FLIGHT: usize = 1000;
 
 /// Maximum number of lines read ahead of sending.
-const MOST_READ_AHEAD: usize = 100;
+const READ_AHEAD_LINES: usize = 100;
 
 /// The future receipt of a message in flight.
-type Answer = Pin<Box<dyn Future<Output = anyhow::Result<()>>>>;
+type PendingReceipt = Pin<Box<dyn Future<Output = anyhow::Result<()>>>>;
 
 /// An input line in `--json` mode.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Line {
+struct JsonLine {
     /// Raw JSON, so that numbers keep all their digits.
     #[serde(default, deserialize_with = "present")]
     payload: Option<Box<RawValue>>,
@@ -69,24 +69,24 @@ fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawV
 }
 
 impl Produce {
-    pub(super) async fn run(self, global: &Global) -> anyhow::Result<()> {
-        pairs::map(&self.properties)?;
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        key_value::map(&self.properties)?;
         let client = global.client().await?;
         let producer = client.producer(&self.topic, ProducerOptions::default()).await?;
         let mut lines = self.lines()?;
         let progress = progress();
-        let mut answers = VecDeque::<Answer>::new();
+        let mut pending = VecDeque::<PendingReceipt>::new();
         let mut sent = 0;
-        let result = self.send(&producer, &mut lines, &mut answers, &mut sent, &progress).await;
+        let result = self.send(&producer, &mut lines, &mut pending, &mut sent, &progress).await;
         if let Err(error) = result {
             // Messages in flight may still be accepted.
-            for answer in answers {
-                sent += u64::from(answer.await.is_ok());
+            for receipt in pending {
+                sent += u64::from(receipt.await.is_ok());
             }
             progress.finish_and_clear();
             let sent = match sent {
                 0 => "nothing was sent".to_owned(),
-                sent => format!("{} sent, then", output::counted(sent, "message was", "messages were")),
+                sent => format!("{} sent, then", output::pluralize(sent, "message was", "messages were")),
             };
             return Err(error.context(sent));
         }
@@ -95,7 +95,7 @@ impl Produce {
         match global.output {
             super::Format::Json => output::json(&serde_json::json!({ "sent": sent })),
             super::Format::Table => {
-                let sent = output::counted(sent, "message", "messages");
+                let sent = output::pluralize(sent, "message", "messages");
                 output::line(&format!("{sent} sent to {}", self.topic));
                 Ok(())
             }
@@ -108,23 +108,23 @@ impl Produce {
         &self,
         producer: &Producer,
         lines: &mut mpsc::Receiver<(u64, io::Result<String>)>,
-        answers: &mut VecDeque<Answer>,
+        pending: &mut VecDeque<PendingReceipt>,
         sent: &mut u64,
         progress: &ProgressBar,
     ) -> anyhow::Result<()> {
         let (mut ended, mut has_blank) = (false, false);
-        while !(ended && answers.is_empty()) {
-            let full = answers.len() >= MOST_UNANSWERED;
+        while !(ended && pending.is_empty()) {
+            let full = pending.len() >= MAX_IN_FLIGHT;
             let oldest = async {
-                match answers.front_mut() {
-                    Some(answer) => answer.await,
+                match pending.front_mut() {
+                    Some(receipt) => receipt.await,
                     None => std::future::pending().await,
                 }
             };
             tokio::select! {
-                answered = oldest => {
-                    answers.pop_front();
-                    answered?;
+                result = oldest => {
+                    pending.pop_front();
+                    result?;
                     *sent += 1;
                     progress.set_position(*sent);
                 }
@@ -143,7 +143,7 @@ impl Produce {
                         }
                         let message = self.message(&line).with_context(|| format!("line {number}"))?;
                         let receipt = producer.enqueue(message).await?;
-                        answers.push_back(Box::pin(answered(number, receipt)));
+                        pending.push_back(Box::pin(wait_for_receipt(number, receipt)));
                     }
                 },
             }
@@ -165,7 +165,7 @@ impl Produce {
                 Box::new(BufReader::new(opened))
             }
         };
-        let (sender, lines) = mpsc::channel(MOST_READ_AHEAD);
+        let (sender, lines) = mpsc::channel(READ_AHEAD_LINES);
         tokio::task::spawn_blocking(move || {
             for line in (1..).zip(weir_text::Lines::new(input)) {
                 // The receiver is dropped after a line fails.
@@ -189,7 +189,7 @@ impl Produce {
             if line.trim_start().starts_with('[') {
                 return Err(not_a_message("found an array"));
             }
-            let read: Line = serde_json::from_str(line).map_err(|error| {
+            let parsed: JsonLine = serde_json::from_str(line).map_err(|error| {
                 // The context already names the input line, and serde's line number is always 1.
                 let reason = error.to_string().replace(" at line 1 column ", ", at character ");
                 match weir_text::json::hint(line, &error) {
@@ -197,9 +197,9 @@ impl Produce {
                     None => not_a_message(&reason),
                 }
             })?;
-            properties.extend(read.properties);
-            key = read.key.or(key);
-            let payload = read.payload.context("the message has no payload")?;
+            properties.extend(parsed.properties);
+            key = parsed.key.or(key);
+            let payload = parsed.payload.context("the message has no payload")?;
             let payload = match payload.get() {
                 text if text.starts_with('"') => {
                     serde_json::from_str(text).context("the payload is not a valid string")?
@@ -215,13 +215,13 @@ impl Produce {
 }
 
 /// Waits for the receipt of a line.
-async fn answered(number: u64, receipt: Receipt) -> anyhow::Result<()> {
+async fn wait_for_receipt(number: u64, receipt: Receipt) -> anyhow::Result<()> {
     receipt.wait().await.with_context(|| format!("failed to publish line {number}"))?;
     Ok(())
 }
 
 fn progress() -> ProgressBar {
-    if !watched() {
+    if !stderr_is_terminal() {
         return ProgressBar::hidden();
     }
     let style = ProgressStyle::with_template("{spinner} messages sent: {pos}, {per_sec}");

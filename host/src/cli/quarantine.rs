@@ -6,7 +6,7 @@ use weir_client::admin::model::{QuarantineChanged, Quarantined, QuarantinedMessa
 use weir_extension::TopicName;
 
 use super::output::{self, Table};
-use super::{Format, Global, arguments};
+use super::{Format, GlobalOptions, arguments};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Quarantine {
@@ -40,17 +40,17 @@ pub(super) enum Quarantine {
     #[command(
         after_help = "Examples:\n  weir quarantine release orders 5:3:-1 -s urgent\n  weir quarantine release orders -s urgent --all"
     )]
-    Release(Which),
+    Release(MessageSelector),
     /// Acknowledge quarantined messages permanently. The subscription will never receive them.
     #[command(
         after_help = "Examples:\n  weir quarantine drop orders 5:3:-1:0 -s urgent\n  weir quarantine drop orders -s urgent --all"
     )]
-    Drop(Which),
+    Drop(MessageSelector),
 }
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("which").required(true).args(["messages", "all"]))]
-pub(super) struct Which {
+pub(super) struct MessageSelector {
     /// Topic name.
     #[arg(value_parser = arguments::topic)]
     topic: String,
@@ -68,20 +68,21 @@ pub(super) struct Which {
 
 /// An operation on quarantined messages.
 #[derive(Clone, Copy, Debug)]
-enum Change {
+enum QuarantineAction {
     Release,
     Drop,
 }
 
 impl Quarantine {
-    pub(super) async fn run(self, global: &Global) -> anyhow::Result<()> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         match self {
             Self::List { topic, subscription, number } => {
-                list(global, &full(&topic)?, subscription.as_deref(), number).await
+                list(global, &qualified_name(&topic)?, subscription.as_deref(), number).await
             }
             Self::Show { topic, message, subscription } => {
                 let admin = global.admin()?;
-                let found = admin.quarantined_message(&full(&topic)?, &subscription, &message).await?;
+                let found =
+                    admin.quarantined_message(&qualified_name(&topic)?, &subscription, &message).await?;
                 match global.output {
                     Format::Json => output::json(&found),
                     Format::Table => {
@@ -90,23 +91,28 @@ impl Quarantine {
                     }
                 }
             }
-            Self::Release(which) => change(global, &which, Change::Release).await,
-            Self::Drop(which) => change(global, &which, Change::Drop).await,
+            Self::Release(selector) => change(global, &selector, QuarantineAction::Release).await,
+            Self::Drop(selector) => change(global, &selector, QuarantineAction::Drop).await,
         }
     }
 }
 
 /// Returns the fully qualified form of a topic name.
-fn full(topic: &str) -> anyhow::Result<String> {
+fn qualified_name(topic: &str) -> anyhow::Result<String> {
     Ok(TopicName::new(topic)?.to_string())
 }
 
-async fn list(global: &Global, topic: &str, subscription: Option<&str>, number: u64) -> anyhow::Result<()> {
+async fn list(
+    global: &GlobalOptions,
+    topic: &str,
+    subscription: Option<&str>,
+    number: u64,
+) -> anyhow::Result<()> {
     let admin = global.admin()?;
-    let most = usize::try_from(number).unwrap_or(usize::MAX);
+    let limit = usize::try_from(number).unwrap_or(usize::MAX);
     let (mut found, mut next) = (Vec::new(), None);
-    while found.len() < most {
-        let page = admin.quarantine(topic, subscription, next.as_deref(), most - found.len()).await?;
+    while found.len() < limit {
+        let page = admin.quarantine(topic, subscription, next.as_deref(), limit - found.len()).await?;
         found.extend(page.messages);
         next = page.next;
         if next.is_none() {
@@ -125,42 +131,46 @@ async fn list(global: &Global, topic: &str, subscription: Option<&str>, number: 
 
 fn print_list(found: &[Quarantined]) {
     let mut table = Table::new(&["message", "subscription", "since", "attempts", "kind", "class", "reason"]);
-    for one in found {
+    for message in found {
         table.row([
-            one.id.clone(),
-            one.subscription.clone(),
-            output::moment(one.since),
-            one.times.to_string(),
-            one.kind.clone(),
-            or_dash(&one.class),
-            one.reason.clone(),
+            message.id.clone(),
+            message.subscription.clone(),
+            output::format_time(message.since),
+            message.times.to_string(),
+            message.kind.clone(),
+            or_dash(&message.class),
+            message.reason.clone(),
         ]);
     }
     table.print();
 }
 
-async fn change(global: &Global, which: &Which, change: Change) -> anyhow::Result<()> {
+async fn change(
+    global: &GlobalOptions,
+    selector: &MessageSelector,
+    change: QuarantineAction,
+) -> anyhow::Result<()> {
     let admin = global.admin()?;
-    let done = match change {
-        Change::Release => "released",
-        Change::Drop => "dropped",
+    let verb = match change {
+        QuarantineAction::Release => "released",
+        QuarantineAction::Drop => "dropped",
     };
-    let (topic, subscription) = (full(&which.topic)?, which.subscription.as_str());
-    let targets: Vec<QuarantineTarget<'_>> = match which.all {
+    let (topic, subscription) = (qualified_name(&selector.topic)?, selector.subscription.as_str());
+    let targets: Vec<QuarantineTarget<'_>> = match selector.all {
         true => vec![QuarantineTarget::All],
-        false => which.messages.iter().map(|message| QuarantineTarget::Message(message)).collect(),
+        false => selector.messages.iter().map(|message| QuarantineTarget::Message(message)).collect(),
     };
     let mut changed = QuarantineChanged::default();
     for target in targets {
-        let one = match change {
-            Change::Release => admin.release_quarantined(&topic, subscription, target).await,
-            Change::Drop => admin.drop_quarantined(&topic, subscription, target).await,
+        let result = match change {
+            QuarantineAction::Release => admin.release_quarantined(&topic, subscription, target).await,
+            QuarantineAction::Drop => admin.drop_quarantined(&topic, subscription, target).await,
         };
-        match one {
-            Ok(one) => changed.messages += one.messages,
+        match result {
+            Ok(result) => changed.messages += result.messages,
             Err(error) if changed.messages > 0 => {
-                let before = output::counted(changed.messages, "message", "messages");
-                return Err(anyhow::Error::from(error).context(format!("{before} {done}, then")));
+                let before = output::pluralize(changed.messages, "message", "messages");
+                return Err(anyhow::Error::from(error).context(format!("{before} {verb}, then")));
             }
             Err(error) => return Err(error.into()),
         }
@@ -169,8 +179,8 @@ async fn change(global: &Global, which: &Which, change: Change) -> anyhow::Resul
         Format::Json => output::json(&changed),
         Format::Table => {
             output::line(&format!(
-                "{} of subscription {subscription} {done}",
-                output::counted(changed.messages, "message", "messages")
+                "{} of subscription {subscription} {verb}",
+                output::pluralize(changed.messages, "message", "messages")
             ));
             Ok(())
         }
@@ -178,18 +188,18 @@ async fn change(global: &Global, which: &Which, change: Change) -> anyhow::Resul
 }
 
 fn print_message(found: &QuarantinedMessage) {
-    let QuarantinedMessage { quarantined: why, message, missing } = found;
+    let QuarantinedMessage { quarantined: record, message, missing } = found;
     let mut rows = vec![
-        ("topic", why.topic.clone()),
-        ("subscription", why.subscription.clone()),
-        ("evaluated", format!("{} times", why.times)),
-        ("withheld since", output::moment(why.since)),
-        ("quarantined at", output::moment(why.quarantined_at)),
-        ("failure", why.kind.clone()),
-        ("class", or_dash(&why.class)),
-        ("version", or_dash(&why.version)),
-        ("sha256", or_dash(&why.sha256)),
-        ("reason", why.reason.clone()),
+        ("topic", record.topic.clone()),
+        ("subscription", record.subscription.clone()),
+        ("evaluated", format!("{} times", record.times)),
+        ("withheld since", output::format_time(record.since)),
+        ("quarantined at", output::format_time(record.quarantined_at)),
+        ("failure", record.kind.clone()),
+        ("class", or_dash(&record.class)),
+        ("version", or_dash(&record.version)),
+        ("sha256", or_dash(&record.sha256)),
+        ("reason", record.reason.clone()),
     ];
     if let Some(missing) = missing {
         rows.push(("message", missing.clone()));
@@ -202,8 +212,8 @@ fn print_message(found: &QuarantinedMessage) {
         rows.extend([
             ("producer", producer.clone()),
             ("sequence id", sequence_id.to_string()),
-            ("published", output::moment(*publish_time)),
-            ("event time", event_time.map_or_else(|| "-".to_owned(), output::moment)),
+            ("published", output::format_time(*publish_time)),
+            ("event time", event_time.map_or_else(|| "-".to_owned(), output::format_time)),
             ("key", or_dash(key.as_deref().unwrap_or_default())),
         ]);
         rows.extend(ordering_key.as_ref().map(|key| ("ordering key", key.clone())));
@@ -214,10 +224,10 @@ fn print_message(found: &QuarantinedMessage) {
             .collect();
         payload = Some(match &message.unreadable {
             Some(reason) => format!("{size} bytes, unreadable: {reason}"),
-            None => in_words(message),
+            None => payload_preview(message),
         });
     }
-    let mut table = Table::new(&["", &why.id]);
+    let mut table = Table::new(&["", &record.id]);
     for (name, value) in rows {
         table.row([name.to_owned(), value]);
     }
@@ -231,11 +241,11 @@ fn print_message(found: &QuarantinedMessage) {
 }
 
 /// Formats the size of a payload and its first bytes.
-fn in_words(message: &ShownMessage) -> String {
+fn payload_preview(message: &ShownMessage) -> String {
     let ShownMessage { size, payload, payload_encoding, payload_is_cut, .. } = message;
-    let cut = if *payload_is_cut { "…" } else { "" };
-    let what = if payload_encoding == "hex" { ", in hex" } else { "" };
-    format!("{size} bytes{what}: {payload}{cut}")
+    let ellipsis = if *payload_is_cut { "…" } else { "" };
+    let encoding = if payload_encoding == "hex" { ", in hex" } else { "" };
+    format!("{size} bytes{encoding}: {payload}{ellipsis}")
 }
 
 fn or_dash(text: &str) -> String {

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 
 use super::output::{self, Table};
-use super::{Format, Global};
+use super::{Format, GlobalOptions};
 
 /// Subcommands of `weir rocketmq`.
 #[derive(Debug, Subcommand)]
@@ -17,7 +17,7 @@ pub(super) enum Rocketmq {
 }
 
 impl Rocketmq {
-    pub(super) async fn run(self, global: &Global) -> anyhow::Result<()> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let Self::Topics { topic } = self;
         let topics = global.admin()?.rocketmq_topics(topic.as_deref()).await?;
         if global.output == Format::Json {
@@ -26,8 +26,8 @@ impl Rocketmq {
         let mut table = Table::new(&["topic", "queues", "messages", "group", "lag"]);
         for topic in &topics {
             let messages: u64 = topic.queues.iter().map(|queue| queue.end - queue.begin.min(queue.end)).sum();
-            let row = |group: String, behind: String| {
-                [topic.topic.clone(), topic.queues.len().to_string(), messages.to_string(), group, behind]
+            let row = |group: String, lag: String| {
+                [topic.topic.clone(), topic.queues.len().to_string(), messages.to_string(), group, lag]
             };
             if topic.groups.is_empty() {
                 table.row(row("-".to_owned(), "-".to_owned()));

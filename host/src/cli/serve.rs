@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use clap::Args;
 use tracing::warn;
 
-use super::config::Chosen;
+use super::config::ConfigArgs;
 use crate::config::foreign_variables;
 
 /// Arguments of `weir serve`. See [`crate::serve`].
@@ -16,7 +16,7 @@ use crate::config::foreign_variables;
 )]
 pub(super) struct Serve {
     #[command(flatten)]
-    chosen: Chosen,
+    chosen: ConfigArgs,
     /// Data directory. Same as --set storage.data=DIR.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -28,26 +28,25 @@ pub(super) struct Serve {
 impl Serve {
     pub(super) fn run(self) -> anyhow::Result<()> {
         let mut settings = Vec::new();
-        for (key, folder) in [("storage.data", &self.data), ("plugins.folder", &self.plugins)] {
-            if let Some(folder) = folder {
-                let folder =
-                    folder.to_str().with_context(|| format!("{} is not valid UTF-8", folder.display()))?;
-                settings.push(format!("{key}={folder}"));
+        for (key, dir) in [("storage.data", &self.data), ("plugins.folder", &self.plugins)] {
+            if let Some(dir) = dir {
+                let dir = dir.to_str().with_context(|| format!("{} is not valid UTF-8", dir.display()))?;
+                settings.push(format!("{key}={dir}"));
             }
         }
-        let (config, places) = self.chosen.load(settings)?;
+        let (config, origins) = self.chosen.load(settings)?;
         super::logging::init(&config.log)?;
         let names: Vec<String> =
             std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).collect();
-        let foreign = foreign_variables(names.iter().map(String::as_str));
-        if !foreign.is_empty() {
+        let unknown = foreign_variables(names.iter().map(String::as_str));
+        if !unknown.is_empty() {
             warn!(
-                variables = foreign.join(", "),
+                variables = unknown.join(", "),
                 "ignoring unknown environment variables with the WEIR_ prefix"
             );
         }
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-        let result = runtime.block_on(crate::serve::run(config, places));
+        let result = runtime.block_on(crate::serve::run(config, origins));
         // A thread blocked on the disk or in a native library must not keep the process alive.
         runtime.shutdown_background();
         result

@@ -8,9 +8,9 @@ use serde_json::Value;
 use weir_client::{Admin, Client, TopicsMode};
 use weir_extension::TopicName;
 
-use super::extension::done;
+use super::extension::confirm;
 use super::output::{self, Table};
-use super::{Format, Global, arguments, filter, offload, pairs};
+use super::{Format, GlobalOptions, arguments, filter, key_value, offload};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Topic {
@@ -23,7 +23,7 @@ pub(super) enum Topic {
         #[arg(value_parser = arguments::namespace)]
         namespace: String,
         /// Client property to pass to the active lister.
-        #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = pairs::pair)]
+        #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = key_value::parse_pair)]
         properties: Vec<(String, String)>,
         /// List only topics whose full name matches this regular expression, such as public/default/orders.*.
         /// This includes non-persistent topics, and all partitions of a topic whose base name matches. The
@@ -41,7 +41,7 @@ pub(super) enum Topic {
         #[arg(value_parser = arguments::topic)]
         topic: String,
         /// Topic property, which listers can read.
-        #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = pairs::pair)]
+        #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = key_value::parse_pair)]
         properties: Vec<(String, String)>,
         /// Number of partitions. If omitted, the topic is non-partitioned.
         #[arg(long, value_name = "N", value_parser = arguments::partitions, allow_negative_numbers = true)]
@@ -64,7 +64,7 @@ pub(super) enum Topic {
         #[arg(value_parser = arguments::topic)]
         topic: String,
         #[command(flatten)]
-        change: Change,
+        change: TopicUpdate,
     },
     /// Offload a topic's older ledgers to the object store (offload.to). Their messages remain readable.
     #[command(after_help = "Example:\n  weir topic offload orders -s 10G")]
@@ -107,9 +107,9 @@ pub(super) enum Topic {
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
-pub(super) struct Change {
+pub(super) struct TopicUpdate {
     /// Property to add or update.
-    #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = pairs::pair)]
+    #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = key_value::parse_pair)]
     properties: Vec<(String, String)>,
     /// Property to remove.
     #[arg(long, value_name = "KEY")]
@@ -120,7 +120,7 @@ pub(super) struct Change {
 }
 
 impl Topic {
-    pub(super) async fn run(self, global: &Global) -> anyhow::Result<()> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let admin = global.admin()?;
         match self {
             Self::List { namespace, all: true, .. } => {
@@ -130,16 +130,16 @@ impl Topic {
                 list(global, &namespace, &properties, pattern).await
             }
             Self::Create { topic, properties, partitions } => {
-                let topic = full(&topic)?;
-                admin.create_topic(&topic, partitions, &pairs::map(&properties)?).await?;
-                done(global.output, &format!("created {topic}"))
+                let topic = qualified_name(&topic)?;
+                admin.create_topic(&topic, partitions, &key_value::map(&properties)?).await?;
+                confirm(global.output, &format!("created {topic}"))
             }
             Self::Stats { topic } => {
                 let topic = TopicName::new(&topic)?;
                 match global.output {
                     Format::Json => output::json(&admin.stats(topic.as_str()).await?),
                     Format::Table => {
-                        let properties = show(&admin, &topic, print_stats).await?;
+                        let properties = show_stats(&admin, &topic, print_stats).await?;
                         if !properties.is_empty() {
                             output::line("");
                             let mut table = Table::new(&["property", "value"]);
@@ -153,34 +153,38 @@ impl Topic {
             Self::Set { topic, change } => {
                 // Partitions share the properties of their topic.
                 let topic = TopicName::new(&topic)?.base().to_string();
-                change.make(&admin, &topic).await?;
-                done(global.output, &format!("updated {topic}"))
+                change.apply(&admin, &topic).await?;
+                confirm(global.output, &format!("updated {topic}"))
             }
-            Self::Offload { topic, size, wait } => offload::by_size(global, &full(&topic)?, size, wait).await,
-            Self::OffloadStatus { topic, wait } => offload::status(global, &full(&topic)?, wait).await,
+            Self::Offload { topic, size, wait } => {
+                offload::by_size(global, &qualified_name(&topic)?, size, wait).await
+            }
+            Self::OffloadStatus { topic, wait } => {
+                offload::status(global, &qualified_name(&topic)?, wait).await
+            }
             Self::Delete { topic, force } => {
-                let topic = full(&topic)?;
+                let topic = qualified_name(&topic)?;
                 admin.delete_topic(&topic, force).await?;
-                done(global.output, &format!("deleted {topic}"))?;
-                left_of(&admin, &topic).await.iter().for_each(|note| output::note(note));
+                confirm(global.output, &format!("deleted {topic}"))?;
+                remaining_binding_notes(&admin, &topic).await.iter().for_each(|note| output::note(note));
                 Ok(())
             }
         }
     }
 }
 
-impl Change {
+impl TopicUpdate {
     /// Applies the update. The steps most likely to be rejected come first, so that a rejection changes
     /// nothing.
-    async fn make(self, admin: &Admin, topic: &str) -> anyhow::Result<()> {
-        let properties = pairs::map(&self.properties)?;
+    async fn apply(self, admin: &Admin, topic: &str) -> anyhow::Result<()> {
+        let properties = key_value::map(&self.properties)?;
         if let Some(key) = self.remove.iter().find(|key| properties.contains_key(*key)) {
             anyhow::bail!("the property {key:?} cannot be both set and removed");
         }
         if !self.remove.is_empty() {
-            let known = admin.properties(topic).await?;
-            if let Some(key) = self.remove.iter().find(|key| !known.contains_key(*key)) {
-                let keys: Vec<&str> = known.keys().map(String::as_str).collect();
+            let existing = admin.properties(topic).await?;
+            if let Some(key) = self.remove.iter().find(|key| !existing.contains_key(*key)) {
+                let keys: Vec<&str> = existing.keys().map(String::as_str).collect();
                 anyhow::bail!("{topic} has no property {key:?}; its properties are: {}", keys.join(", "));
             }
         }
@@ -199,7 +203,7 @@ impl Change {
 
 /// Prints a topic's stats with `print` and returns its properties. The properties are fetched last, so that
 /// the stats are shown even if that request fails.
-async fn show(
+async fn show_stats(
     admin: &Admin,
     topic: &TopicName,
     print: impl FnOnce(&Value),
@@ -211,47 +215,47 @@ async fn show(
 }
 
 /// Returns a note for each binding that remains after a topic was deleted.
-async fn left_of(admin: &Admin, topic: &str) -> Vec<String> {
+async fn remaining_binding_notes(admin: &Admin, topic: &str) -> Vec<String> {
     let bindings = match admin.bindings().await {
         Ok(bindings) => bindings,
         // A server other than weir has no bindings.
         Err(error) if error.status().is_some_and(|status| status.as_u16() == 404) => Vec::new(),
         Err(error) => {
-            let reason = output::in_words(&error.into());
+            let reason = output::format_error(&error.into());
             return vec![format!(
                 "cannot check for remaining bindings of the topic (see weir filter list): {reason}"
             )];
         }
     };
-    let of_it = bindings.iter().filter(|binding| binding.topic.as_deref() == Some(topic));
-    of_it
+    let matches = bindings.iter().filter(|binding| binding.topic.as_deref() == Some(topic));
+    matches
         .map(|binding| {
             format!(
                 "the binding of {} remains and will apply if the topic is created again; to unbind: \
                      {}",
-                filter::in_words(binding),
-                filter::how_to_unbind(binding)
+                filter::describe_scope(binding),
+                filter::unbind_hint(binding)
             )
         })
         .collect()
 }
 
 async fn list(
-    global: &Global,
+    global: &GlobalOptions,
     namespace: &str,
     properties: &[(String, String)],
     pattern: Option<String>,
 ) -> anyhow::Result<()> {
-    pairs::map(properties)?;
+    key_value::map(properties)?;
     let topics = match pattern {
         None => global.admin()?.topics(namespace, properties).await?,
         // Only the binary protocol supports patterns.
         Some(pattern) => {
             let topics = matching(&global.client().await?, namespace, &pattern, properties).await?;
             // Omitting the namespace is a common mistake that matches nothing.
-            let is_whole = pattern.contains('/') || pattern.starts_with(['.', '^', '(']);
+            let has_namespace = pattern.contains('/') || pattern.starts_with(['.', '^', '(']);
             anyhow::ensure!(
-                is_whole || !topics.is_empty(),
+                has_namespace || !topics.is_empty(),
                 "no topic matches {pattern:?}: the pattern must match the full name; try \
                      {namespace}/{pattern}"
             );
@@ -261,7 +265,7 @@ async fn list(
     print_names(global, &topics)
 }
 
-fn print_names(global: &Global, topics: &[String]) -> anyhow::Result<()> {
+fn print_names(global: &GlobalOptions, topics: &[String]) -> anyhow::Result<()> {
     match global.output {
         Format::Json => output::json(&topics),
         Format::Table => {
@@ -272,7 +276,7 @@ fn print_names(global: &Global, topics: &[String]) -> anyhow::Result<()> {
 }
 
 /// Returns the fully qualified form of a topic name.
-fn full(topic: &str) -> anyhow::Result<String> {
+fn qualified_name(topic: &str) -> anyhow::Result<String> {
     Ok(TopicName::new(topic)?.to_string())
 }
 
@@ -290,11 +294,11 @@ async fn matching(
         return Ok(list.topics);
     }
     let without_domain = pattern.split_once("://").map_or(pattern, |(_, rest)| rest);
-    let whole = regex::Regex::new(&format!("^(?:{without_domain})$")).with_context(|| {
+    let anchored = regex::Regex::new(&format!("^(?:{without_domain})$")).with_context(|| {
         format!("the server did not apply the pattern {pattern:?}, and it cannot be compiled locally")
     })?;
     let matches = |topic: &String| {
-        TopicName::new(topic).is_ok_and(|topic| whole.is_match(topic.base().without_domain()))
+        TopicName::new(topic).is_ok_and(|topic| anchored.is_match(topic.base().without_domain()))
     };
     Ok(list.topics.into_iter().filter(matches).collect())
 }
@@ -304,11 +308,12 @@ fn print_stats(stats: &Value) {
     let number = |value: &Value, name: &str| value[name].as_u64().unwrap_or(0).to_string();
     let mut totals =
         Table::new(&["messages in", "bytes in", "messages out", "bytes out", "stored bytes", "dropped"]);
-    let counted = ["msgInCounter", "bytesInCounter", "msgOutCounter", "bytesOutCounter", "storageSize"];
-    let [messages_in, bytes_in, messages_out, bytes_out, stored] = counted.map(|name| number(stats, name));
+    let counters = ["msgInCounter", "bytesInCounter", "msgOutCounter", "bytesOutCounter", "storageSize"];
+    let [messages_in, bytes_in, messages_out, bytes_out, stored] = counters.map(|name| number(stats, name));
     // Only non-persistent topics drop messages, when consumers are too slow or absent.
-    let lost = stats["msgDropCounter"].as_u64().map_or_else(|| "-".to_owned(), |lost| lost.to_string());
-    totals.row([messages_in, bytes_in, messages_out, bytes_out, stored, lost]);
+    let dropped =
+        stats["msgDropCounter"].as_u64().map_or_else(|| "-".to_owned(), |dropped| dropped.to_string());
+    totals.row([messages_in, bytes_in, messages_out, bytes_out, stored, dropped]);
     totals.print();
     let partitions: Vec<(&str, &Value)> = match stats["partitions"].as_object() {
         Some(partitions) => partitions.iter().map(|(name, stats)| (name.as_str(), stats)).collect(),
@@ -333,9 +338,9 @@ fn print_stats(stats: &Value) {
         let index = partition.rsplit_once("-partition-").map_or("", |(_, index)| index);
         for (name, subscription) in stats["subscriptions"].as_object().into_iter().flatten() {
             let name = if index.is_empty() { name.clone() } else { format!("{name} [{index}]") };
-            let broke: u64 = ["Delivered", "Withheld", "Discarded"]
+            let failed: u64 = ["Delivered", "Withheld", "Discarded"]
                 .iter()
-                .filter_map(|what| subscription[format!("filterBroke{what}MsgCount")].as_u64())
+                .filter_map(|disposition| subscription[format!("filterBroke{disposition}MsgCount")].as_u64())
                 .sum();
             table.row([
                 name,
@@ -346,7 +351,7 @@ fn print_stats(stats: &Value) {
                 number(subscription, "filterAcceptedMsgCount"),
                 number(subscription, "filterRejectedMsgCount"),
                 number(subscription, "filterRescheduledMsgCount"),
-                broke.to_string(),
+                failed.to_string(),
                 number(subscription, "withheldMsgNow"),
                 number(subscription, "quarantinedMsgNow"),
                 paused(&subscription["paused"]),
@@ -365,7 +370,7 @@ fn paused(paused: &Value) -> String {
     match (paused["reason"].as_str(), paused["since"].as_u64()) {
         (None, _) => "-".to_owned(),
         (Some(reason), None) => reason.to_owned(),
-        (Some(reason), Some(since)) => format!("since {}: {reason}", output::moment(since)),
+        (Some(reason), Some(since)) => format!("since {}: {reason}", output::format_time(since)),
     }
 }
 
@@ -381,16 +386,16 @@ mod tests {
     const TOPIC: &str = "persistent://public/default/flights";
 
     /// Starts a mock server that selects its response by the last path segment.
-    async fn server(answers: &'static [(&'static str, u16, &'static str)]) -> Admin {
-        let answer = move |Path(path): Path<String>| async move {
+    async fn server(responses: &'static [(&'static str, u16, &'static str)]) -> Admin {
+        let respond = move |Path(path): Path<String>| async move {
             let last = path.rsplit('/').next().unwrap().to_owned();
-            let of_it = answers.iter().find(|(name, ..)| *name == last);
-            let (_, status, body) = of_it.unwrap_or(&("", 404, "{}"));
+            let matches = responses.iter().find(|(name, ..)| *name == last);
+            let (_, status, body) = matches.unwrap_or(&("", 404, "{}"));
             (StatusCode::from_u16(*status).unwrap(), *body)
         };
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let router = Router::new().route("/{*path}", get(answer));
+        let router = Router::new().route("/{*path}", get(respond));
         tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
         Admin::new(&address, None).unwrap()
     }
@@ -405,24 +410,25 @@ mod tests {
         .await;
         let mut shown = None;
         let topic = TopicName::new(TOPIC).unwrap();
-        let error = show(&admin, &topic, |stats| shown = stats["msgInCounter"].as_u64()).await.unwrap_err();
+        let error =
+            show_stats(&admin, &topic, |stats| shown = stats["msgInCounter"].as_u64()).await.unwrap_err();
         assert_eq!(shown, Some(7));
         assert!(format!("{error:#}").contains("on fire"), "{error:#}");
     }
 
     #[tokio::test]
     async fn remaining_bindings_and_lookup_failures_are_reported() {
-        let broken = server(&[("bindings", 500, r#"{"reason": "on fire"}"#)]).await;
-        let said = left_of(&broken, TOPIC).await;
-        assert!(said.len() == 1 && said[0].contains("on fire"), "{said:?}");
+        let failing = server(&[("bindings", 500, r#"{"reason": "on fire"}"#)]).await;
+        let notes = remaining_binding_notes(&failing, TOPIC).await;
+        assert!(notes.len() == 1 && notes[0].contains("on fire"), "{notes:?}");
         assert_eq!(
-            left_of(&server(&[]).await, TOPIC).await,
+            remaining_binding_notes(&server(&[]).await, TOPIC).await,
             Vec::<String>::new(),
             "a server without bindings"
         );
         const ONE_OF_TWO: &str = r#"[{"topic": "persistent://public/default/flights", "filters": []},
             {"pattern": "a", "filters": []}]"#;
-        let bound = left_of(&server(&[("bindings", 200, ONE_OF_TWO)]).await, TOPIC).await;
+        let bound = remaining_binding_notes(&server(&[("bindings", 200, ONE_OF_TWO)]).await, TOPIC).await;
         assert!(bound.len() == 1 && bound[0].contains("weir filter unbind --topic"), "{bound:?}");
     }
 }

@@ -6,7 +6,7 @@ use weir_client::admin::model::{Decision, TraceLine, Traced};
 use weir_extension::TopicName;
 
 use super::output;
-use super::{Format, Global, arguments};
+use super::{Format, GlobalOptions, arguments};
 
 /// Arguments of `weir filter trace`.
 #[derive(Debug, Args)]
@@ -29,7 +29,7 @@ pub(super) struct Trace {
 }
 
 impl Trace {
-    pub(super) async fn run(self, global: &Global) -> anyhow::Result<()> {
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let topic = self.topic.as_deref().map(TopicName::new).transpose()?.map(|topic| topic.to_string());
         let options = TraceOptions {
             topic: topic.as_deref(),
@@ -38,11 +38,11 @@ impl Trace {
             sample: self.sample,
         };
         let mut lines = global.admin()?.trace(&options).await?;
-        let mut left = self.number.unwrap_or(u64::MAX);
-        while left > 0
+        let mut remaining = self.number.unwrap_or(u64::MAX);
+        while remaining > 0
             && let Some(line) = lines.next().await?
         {
-            left -= u64::from(line.decision.is_some());
+            remaining -= u64::from(line.decision.is_some());
             match global.output {
                 Format::Json => output::json_line(&line)?,
                 Format::Table => print(&line),
@@ -56,7 +56,7 @@ fn print(TraceLine { decision, lost }: &TraceLine) {
     if let Some(lost) = lost {
         output::note(&format!(
             "{} lost because the output could not keep up; use --sample to reduce the rate",
-            output::counted(*lost, "decision", "decisions")
+            output::pluralize(*lost, "decision", "decisions")
         ));
     }
     let Some(Traced { topic, subscription, id, decision }) = decision else { return };
@@ -66,5 +66,5 @@ fn print(TraceLine { decision, lost }: &TraceLine) {
     let reason = reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
     let text =
         format!("{outcome:11} {id} {topic}, subscription {subscription}: {}{reason}", chain.join(", "));
-    output::line(&format!("{} {text}", output::moment(*at)));
+    output::line(&format!("{} {text}", output::format_time(*at)));
 }

@@ -10,16 +10,16 @@ use super::load::defaults;
 
 /// Line numbers of a file, by dotted key.
 #[derive(Debug, Default)]
-pub(super) struct Lines(BTreeMap<String, usize>);
+pub(super) struct KeyLines(BTreeMap<String, usize>);
 
 /// Parses TOML text into its values and their line numbers.
 ///
 /// # Errors
 /// Returns every syntax error that the parser finds, with its line.
-pub(super) fn toml_of(text: &str) -> Result<(Table, Lines), Vec<(usize, String)>> {
+pub(super) fn parse_toml(text: &str) -> Result<(Table, KeyLines), Vec<(usize, String)>> {
     let line_at =
-        |at: usize| 1 + text.as_bytes()[..at.min(text.len())].iter().filter(|b| **b == b'\n').count();
-    let told = |error: &Error| {
+        |offset: usize| 1 + text.as_bytes()[..offset.min(text.len())].iter().filter(|b| **b == b'\n').count();
+    let describe = |error: &Error| {
         let span = error.span().unwrap_or_default();
         let mut reason = one_line(error.message());
         // A no-break space or a typographic quote looks correct in an editor.
@@ -31,21 +31,21 @@ pub(super) fn toml_of(text: &str) -> Result<(Table, Lines), Vec<(usize, String)>
     };
     let (table, errors) = DeTable::parse_recoverable(text);
     if !errors.is_empty() {
-        let mut found: Vec<_> = errors.iter().map(told).collect();
-        found.dedup();
-        return Err(found);
+        let mut problems: Vec<_> = errors.iter().map(describe).collect();
+        problems.dedup();
+        return Err(problems);
     }
     // Only this second parse detects integers that exceed 64 bits.
-    let values = text.parse().map_err(|error| vec![told(&error)])?;
-    let mut lines = Lines::default();
+    let values = text.parse().map_err(|error| vec![describe(&error)])?;
+    let mut lines = KeyLines::default();
     lines.add_table(table.get_ref(), &mut Vec::new(), &line_at);
     Ok((values, lines))
 }
 
-impl Lines {
+impl KeyLines {
     /// Returns the line of a key or, if the key is absent, of its nearest ancestor.
     pub(super) fn line(&self, key: &str) -> Option<usize> {
-        let ends = key.match_indices(['.', '[']).map(|(at, _)| at).chain([key.len()]);
+        let ends = key.match_indices(['.', '[']).map(|(offset, _)| offset).chain([key.len()]);
         ends.rev().find_map(|end| self.0.get(&key[..end]).copied())
     }
 
@@ -114,16 +114,16 @@ fn has_non_finite(value: &Value) -> bool {
 /// Removes each value that does not parse from `table`, and returns the keys and reasons in order.
 ///
 /// The list of bindings is removed as a whole, because bindings are identified by their index.
-pub(super) fn take_unreadable(table: &mut Table) -> Vec<(String, String)> {
+pub(super) fn remove_invalid(table: &mut Table) -> Vec<(String, String)> {
     let sections = defaults();
-    let mut found: Vec<(String, String)> = Vec::new();
-    let mut good = Table::new();
+    let mut problems: Vec<(String, String)> = Vec::new();
+    let mut valid = Table::new();
     for (name, value) in std::mem::take(table) {
         if let ("bindings", Value::Array(bindings)) = (name.as_str(), &value) {
-            let before = found.len();
-            bindings.iter().enumerate().for_each(|(i, binding)| look_at_binding(i, binding, &mut found));
-            if found.len() == before {
-                good.insert(name, value);
+            let before = problems.len();
+            bindings.iter().enumerate().for_each(|(i, binding)| check_binding(i, binding, &mut problems));
+            if problems.len() == before {
+                valid.insert(name, value);
             }
             continue;
         }
@@ -132,66 +132,66 @@ pub(super) fn take_unreadable(table: &mut Table) -> Vec<(String, String)> {
             name if sections.get(name).is_some_and(Value::is_table) => 2,
             _ => 1,
         };
-        let mut alone = Vec::new();
-        split(&mut vec![name], value, depth, &mut alone);
-        for (path, value) in alone {
-            let mut one = Table::new();
-            insert(&mut one, &path, value.clone());
-            match parse(&one) {
-                Ok(_) => insert(&mut good, &path, value),
+        let mut parts = Vec::new();
+        split(&mut vec![name], value, depth, &mut parts);
+        for (path, value) in parts {
+            let mut single = Table::new();
+            insert(&mut single, &path, value.clone());
+            match parse(&single) {
+                Ok(_) => insert(&mut valid, &path, value),
                 Err(error) => {
-                    let reason = why(&path, error.message());
+                    let reason = describe_error(&path, error.message());
                     // An invalid class name fails every key of its extension. Report it once.
-                    if found.last().is_none_or(|(_, last)| *last != reason || path.len() < 3) {
-                        found.push((dotted(&path), reason));
+                    if problems.last().is_none_or(|(_, last)| *last != reason || path.len() < 3) {
+                        problems.push((dotted(&path), reason));
                     }
                 }
             }
         }
     }
-    *table = good;
-    found
+    *table = valid;
+    problems
 }
 
 /// Checks each key of a binding separately, then the whole binding, which detects missing keys.
-fn look_at_binding(i: usize, binding: &Value, found: &mut Vec<(String, String)>) {
+fn check_binding(i: usize, binding: &Value, problems: &mut Vec<(String, String)>) {
     let number = format!("[{i}]");
     let path = ["bindings".to_owned(), number];
     let read = |binding: Value| {
-        let mut one = Table::new();
-        one.insert("bindings".to_owned(), Value::Array(vec![binding]));
-        parse(&one)
+        let mut single = Table::new();
+        single.insert("bindings".to_owned(), Value::Array(vec![binding]));
+        parse(&single)
     };
-    let before = found.len();
+    let before = problems.len();
     for (key, value) in binding.as_table().into_iter().flatten() {
-        let mut one = Table::new();
+        let mut single = Table::new();
         // `filters` is required for any binding to parse.
-        one.insert("filters".to_owned(), Value::Array(Vec::new()));
-        one.insert(key.clone(), value.clone());
-        if let Err(error) = read(Value::Table(one)) {
+        single.insert("filters".to_owned(), Value::Array(Vec::new()));
+        single.insert(key.clone(), value.clone());
+        if let Err(error) = read(Value::Table(single)) {
             let path = [&path[..], std::slice::from_ref(key)].concat();
-            found.push((dotted(&path), why(&path, error.message())));
+            problems.push((dotted(&path), describe_error(&path, error.message())));
         }
     }
-    if found.len() == before
+    if problems.len() == before
         && let Err(error) = read(binding.clone())
     {
-        found.push((dotted(&path), why(&path, error.message())));
+        problems.push((dotted(&path), describe_error(&path, error.message())));
     }
 }
 
 /// Splits a value into parts that can be parsed independently, with their paths: the values at `depth`, and
 /// any non-table or empty values above it.
-fn split(path: &mut Vec<String>, value: Value, depth: usize, alone: &mut Vec<(Vec<String>, Value)>) {
+fn split(path: &mut Vec<String>, value: Value, depth: usize, parts: &mut Vec<(Vec<String>, Value)>) {
     match value {
         Value::Table(table) if path.len() < depth && !table.is_empty() => {
             for (key, value) in table {
                 path.push(key);
-                split(path, value, depth, alone);
+                split(path, value, depth, parts);
                 path.pop();
             }
         }
-        value => alone.push((path.clone(), value)),
+        value => parts.push((path.clone(), value)),
     }
 }
 
@@ -208,27 +208,27 @@ fn insert(table: &mut Table, path: &[String], value: Value) {
 }
 
 /// Rewrites a deserialization error so that it can follow the key in a sentence.
-pub(super) fn why(path: &[String], message: &str) -> String {
+pub(super) fn describe_error(path: &[String], message: &str) -> String {
     let message = one_line(message);
     let Some(rest) = message.strip_prefix("unknown field ") else {
         // Hide Rust type names from the operator.
         return match message.split_once(", expected struct ") {
-            Some((found, _)) => format!("is invalid: {found}, expected a table"),
+            Some((actual, _)) => format!("is invalid: {actual}, expected a table"),
             None => format!("is invalid: {message}"),
         };
     };
     let names: Vec<&str> = rest.split('`').skip(1).step_by(2).collect();
     let Some((unknown, known)) = names.split_first() else { return format!("is not a known key: {message}") };
-    let instead = match nearest(unknown, known) {
+    let suggestion = match nearest(unknown, known) {
         Some(best) => format!("did you mean `{best}`?"),
         None => format!("expected one of {}", known.join(", ")),
     };
     match path.last() {
-        Some(last) if last == unknown => format!("is not a known key; {instead}"),
+        Some(last) if last == unknown => format!("is not a known key; {suggestion}"),
         _ if path.first().is_some_and(|first| first == unknown) => {
-            format!("is not a known key: there is no section `{unknown}`; {instead}")
+            format!("is not a known key: there is no section `{unknown}`; {suggestion}")
         }
-        _ => format!("has an unknown key `{unknown}`; {instead}"),
+        _ => format!("has an unknown key `{unknown}`; {suggestion}"),
     }
 }
 

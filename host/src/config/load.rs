@@ -9,9 +9,9 @@ use serde::Serialize;
 use toml::{Table, Value};
 
 use super::Config;
-use super::check::problems;
-use super::document::{Lines, dotted, parse, take_unreadable, toml_of, why};
-use super::variables::{self, Variable};
+use super::document::{KeyLines, describe_error, dotted, parse, parse_toml, remove_invalid};
+use super::env::{self, VariableKind};
+use super::validate::problems;
 
 /// Configuration sources, in increasing order of precedence.
 #[derive(Clone, Debug, Default)]
@@ -36,15 +36,16 @@ pub(crate) enum ConfigError {
         source: std::io::Error,
     },
     /// Validation errors, displayed one per line.
-    #[error("{}", in_lines(.0))]
-    Wrong(Vec<Wrong>),
+    #[error("{}", format_issues(.0))]
+    Invalid(Vec<ConfigIssue>),
 }
 
 /// One configuration error, with its location and the expected value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Wrong {
+pub(crate) struct ConfigIssue {
     /// The file, variable or option that contains the error.
-    pub(crate) place: String,
+    #[serde(rename = "place")]
+    pub(crate) origin: String,
     /// Line number, if the origin is a file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) line: Option<usize>,
@@ -56,34 +57,34 @@ pub(crate) struct Wrong {
 }
 
 /// A loaded configuration together with its errors. Keys that failed to parse have their defaults.
-pub(crate) struct Read {
+pub(crate) struct LoadedConfig {
     /// The values that parsed.
     pub(crate) config: Config,
     /// All errors found.
-    pub(crate) wrong: Vec<Wrong>,
+    pub(crate) issues: Vec<ConfigIssue>,
     /// The origin of each key.
-    pub(crate) places: Places,
+    pub(crate) origins: KeyOrigins,
 }
 
 /// Records where each key was set.
 #[derive(Default)]
-pub(crate) struct Places {
+pub(crate) struct KeyOrigins {
     /// The file's name and the line numbers of its keys.
-    file: Option<(String, Lines)>,
+    file: Option<(String, KeyLines)>,
     /// Keys set outside the file, with their origin. Later entries take precedence.
-    set_in: Vec<(String, String)>,
+    overrides: Vec<(String, String)>,
 }
 
-impl Read {
+impl LoadedConfig {
     /// Returns the configuration and the origin of each key.
     ///
     /// # Errors
     /// Fails if the configuration has any error.
-    pub(crate) fn right(self) -> Result<(Config, Places), ConfigError> {
-        if self.wrong.is_empty() {
-            Ok((self.config, self.places))
+    pub(crate) fn into_result(self) -> Result<(Config, KeyOrigins), ConfigError> {
+        if self.issues.is_empty() {
+            Ok((self.config, self.origins))
         } else {
-            Err(ConfigError::Wrong(self.wrong))
+            Err(ConfigError::Invalid(self.issues))
         }
     }
 }
@@ -92,99 +93,103 @@ impl Read {
 ///
 /// # Errors
 /// Fails if the file is unreadable or not valid TOML, because none of its keys can be checked then.
-pub(crate) fn read(sources: &Sources) -> Result<Read, ConfigError> {
-    let mut places = Places::default();
+pub(crate) fn read(sources: &Sources) -> Result<LoadedConfig, ConfigError> {
+    let mut origins = KeyOrigins::default();
     let mut table = Table::new();
     if let Some(file) = &sources.file {
         let text =
             weir_text::read(file).map_err(|source| ConfigError::Unreadable { file: file.clone(), source })?;
-        let place = file.display().to_string();
-        let (read, lines) = toml_of(&text).map_err(|errors| {
-            let wrong = |(line, reason)| Wrong {
-                place: place.clone(),
+        let origin = file.display().to_string();
+        let (read, lines) = parse_toml(&text).map_err(|errors| {
+            let issues = |(line, reason)| ConfigIssue {
+                origin: origin.clone(),
                 line: Some(line),
                 key: String::new(),
                 reason: format!("is not valid TOML: {reason}"),
             };
-            ConfigError::Wrong(errors.into_iter().map(wrong).collect())
+            ConfigError::Invalid(errors.into_iter().map(issues).collect())
         })?;
         table = read;
-        places.file = Some((place, lines));
+        origins.file = Some((origin, lines));
     }
-    let unreadable = take_unreadable(&mut table);
-    let mut wrong: Vec<Wrong> =
-        unreadable.iter().map(|(key, reason)| places.wrong(key.clone(), reason.clone())).collect();
-    wrong.sort_by_key(|issue| issue.line);
-    let mut unread: Vec<String> = unreadable.into_iter().map(|(key, _)| key).collect();
+    let unreadable = remove_invalid(&mut table);
+    let mut issues: Vec<ConfigIssue> =
+        unreadable.iter().map(|(key, reason)| origins.issue(key.clone(), reason.clone())).collect();
+    issues.sort_by_key(|issue| issue.line);
+    let mut unparsed_keys: Vec<String> = unreadable.into_iter().map(|(key, _)| key).collect();
 
-    let mut set_one = |place: String, path: Vec<String>, value: &str| {
+    let mut set_one = |origin: String, path: Vec<String>, value: &str| {
         let key = dotted(&path);
         let mut changed = table.clone();
-        let taken = set(&mut changed, &path, value)
-            .and_then(|()| parse(&changed).map(drop).map_err(|error| why(&path, error.message())));
-        match taken {
+        let result = set(&mut changed, &path, value)
+            .and_then(|()| parse(&changed).map(drop).map_err(|error| describe_error(&path, error.message())));
+        match result {
             Ok(()) => {
                 table = changed;
                 // The override replaces any invalid value in the file.
-                unread.retain(|unread| *unread != key);
-                places.set_in.push((key, place));
+                unparsed_keys.retain(|unparsed_keys| *unparsed_keys != key);
+                origins.overrides.push((key, origin));
             }
             Err(reason) => {
-                unread.push(key.clone());
-                wrong.push(Wrong { place, line: None, key, reason });
+                unparsed_keys.push(key.clone());
+                issues.push(ConfigIssue { origin, line: None, key, reason });
             }
         }
     };
-    let mut mistaken = Vec::new();
-    let mut no_key = |place: String, reason: String| {
-        mistaken.push(Wrong { place, line: None, key: String::new(), reason });
+    let mut origin_issues = Vec::new();
+    let mut add_origin_issue = |origin: String, reason: String| {
+        origin_issues.push(ConfigIssue { origin, line: None, key: String::new(), reason });
     };
     for (name, value) in &sources.environment {
-        match (variables::of(name), value.to_str()) {
-            (Variable::Key(path), Some(value)) => set_one(name.clone(), path, value),
-            (Variable::Key(_), None) => no_key(name.clone(), "is not valid UTF-8".to_owned()),
-            (Variable::Mistaken(reason), _) => no_key(name.clone(), reason),
-            (Variable::Foreign, _) => {}
+        match (env::classify(name), value.to_str()) {
+            (VariableKind::Key(path), Some(value)) => set_one(name.clone(), path, value),
+            (VariableKind::Key(_), None) => add_origin_issue(name.clone(), "is not valid UTF-8".to_owned()),
+            (VariableKind::Misspelled(reason), _) => add_origin_issue(name.clone(), reason),
+            (VariableKind::Unrelated, _) => {}
         }
     }
     for setting in &sources.settings {
-        let place = format!("--set {setting}");
+        let origin = format!("--set {setting}");
         match setting.split_once('=').map(|(key, value)| (path_of_key(key.trim()), value.trim())) {
             None => {
-                no_key(place, "is malformed; expected key=value, such as listen.pulsar=0.0.0.0:6650".into());
+                add_origin_issue(
+                    origin,
+                    "is malformed; expected key=value, such as listen.pulsar=0.0.0.0:6650".into(),
+                );
             }
-            Some((Err(reason), _)) => no_key(place, reason),
-            Some((Ok(path), value)) => set_one(place, path, value),
+            Some((Err(reason), _)) => add_origin_issue(origin, reason),
+            Some((Ok(path), value)) => set_one(origin, path, value),
         }
     }
-    wrong.extend(mistaken);
+    issues.extend(origin_issues);
 
     let config = parse(&table).expect("each value parsed separately, and values are independent");
     // A value that failed to parse has its default, so conflicts with it would be spurious.
-    let of_unread = |key: &str| unread.iter().any(|unread| is_at_or_below(key, unread));
+    let is_unparsed =
+        |key: &str| unparsed_keys.iter().any(|unparsed_keys| is_at_or_below(key, unparsed_keys));
     let rest = problems(&config)
         .into_iter()
-        .filter(|problem| !of_unread(&problem.key) && !keys_in(&problem.reason).any(of_unread));
-    wrong.extend(rest.map(|problem| places.wrong(problem.key, problem.reason)));
-    Ok(Read { config, wrong, places })
+        .filter(|problem| !is_unparsed(&problem.key) && !keys_in(&problem.reason).any(is_unparsed));
+    issues.extend(rest.map(|problem| origins.issue(problem.key, problem.reason)));
+    Ok(LoadedConfig { config, issues, origins })
 }
 
-impl Places {
+impl KeyOrigins {
     /// Creates an error for a key, attributed to the origin that set it.
-    pub(crate) fn wrong(&self, key: String, reason: String) -> Wrong {
-        let set = self.set_in.iter().rev().find(|(set, _)| is_at_or_below(&key, set));
-        let (place, line) = match (set, &self.file) {
-            (Some((_, place)), _) => (place.clone(), None),
+    pub(crate) fn issue(&self, key: String, reason: String) -> ConfigIssue {
+        let set = self.overrides.iter().rev().find(|(set, _)| is_at_or_below(&key, set));
+        let (origin, line) = match (set, &self.file) {
+            (Some((_, origin)), _) => (origin.clone(), None),
             (None, Some((file, lines))) => (file.clone(), lines.line(&key)),
             (None, None) => ("configuration".to_owned(), None),
         };
-        Wrong { place, line, key, reason }
+        ConfigIssue { origin, line, key, reason }
     }
 }
 
-impl fmt::Display for Wrong {
+impl fmt::Display for ConfigIssue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { place, line, key, reason } = self;
+        let Self { origin: place, line, key, reason } = self;
         f.write_str(place)?;
         if let Some(line) = line {
             write!(f, ", line {line}")?;
@@ -197,20 +202,20 @@ impl fmt::Display for Wrong {
 }
 
 /// Returns whether the dotted `key` is `ancestor` or is nested under it.
-pub(crate) fn is_at_or_below(key: &str, above: &str) -> bool {
-    key.strip_prefix(above).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+pub(crate) fn is_at_or_below(key: &str, ancestor: &str) -> bool {
+    key.strip_prefix(ancestor).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
 }
 
 /// Returns the dotted keys mentioned in a message.
-fn keys_in(sentence: &str) -> impl Iterator<Item = &str> {
-    let of_key = |c: char| c.is_alphanumeric() || matches!(c, '.' | '-' | '_' | '[' | ']' | '"');
-    let words = sentence.split(move |c: char| !of_key(c)).map(|word| word.trim_end_matches('.'));
+fn keys_in(message: &str) -> impl Iterator<Item = &str> {
+    let is_key_char = |c: char| c.is_alphanumeric() || matches!(c, '.' | '-' | '_' | '[' | ']' | '"');
+    let words = message.split(move |c: char| !is_key_char(c)).map(|word| word.trim_end_matches('.'));
     // A section name alone is treated as an ordinary word.
     words.filter(|word| word.contains(['.', '[']))
 }
 
-fn in_lines(wrong: &[Wrong]) -> String {
-    wrong
+fn format_issues(issues: &[ConfigIssue]) -> String {
+    issues
         .iter()
         .map(|issue| weir_text::escape(&issue.to_string()).into_owned())
         .collect::<Vec<_>>()
@@ -223,8 +228,7 @@ fn path_of_key(key: &str) -> Result<Vec<String>, String> {
     if key.contains(['\n', '#']) {
         return Err(bad());
     }
-    let table: Table =
-        format!("{key} = 0").parse().map_err(|_shown_in_other_words: toml::de::Error| bad())?;
+    let table: Table = format!("{key} = 0").parse().map_err(|_parse_error: toml::de::Error| bad())?;
     let mut path = Vec::new();
     let mut level = Some(&table);
     while let Some((part, value)) = level.and_then(|table| table.iter().next()) {
@@ -238,15 +242,15 @@ fn path_of_key(key: &str) -> Result<Vec<String>, String> {
 /// parsed as TOML, falling back to a string.
 fn set(table: &mut Table, path: &[String], text: &str) -> Result<(), String> {
     let default = path.iter().try_fold(&Value::Table(defaults()), |value, part| value.get(part)).cloned();
-    let written =
+    let parse_as_toml =
         || format!("value = {text}").parse::<Table>().ok().and_then(|mut table| table.remove("value"));
     let value = match default {
         Some(Value::String(_)) => Value::String(text.to_owned()),
-        _ => written().unwrap_or_else(|| Value::String(text.to_owned())),
+        _ => parse_as_toml().unwrap_or_else(|| Value::String(text.to_owned())),
     };
-    let (last, above) = path.split_last().ok_or("has no key")?;
+    let (last, parents) = path.split_last().ok_or("has no key")?;
     let mut level = table;
-    for part in above {
+    for part in parents {
         level = level
             .entry(part.clone())
             .or_insert_with(|| Value::Table(Table::new()))

@@ -6,14 +6,14 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The `rocketmq.upload` policy: `true`, `false` or `"loopback"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Upload {
+pub(crate) enum UploadPolicy {
     Always,
     Never,
     /// Allowed only if remote clients cannot connect, because a RocketMQ registration carries no token.
     Loopback,
 }
 
-impl Upload {
+impl UploadPolicy {
     /// Returns whether consumers may upload filters. `on_loopback` is whether RocketMQ is served only on
     /// loopback.
     pub(crate) fn is_allowed(self, on_loopback: bool) -> bool {
@@ -25,7 +25,7 @@ impl Upload {
     }
 }
 
-impl Serialize for Upload {
+impl Serialize for UploadPolicy {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Always => serializer.serialize_bool(true),
@@ -35,19 +35,19 @@ impl Serialize for Upload {
     }
 }
 
-impl<'de> Deserialize<'de> for Upload {
+impl<'de> Deserialize<'de> for UploadPolicy {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
         #[serde(untagged, expecting = "true, false or \"loopback\"")]
-        enum Written {
+        enum RawValue {
             Flag(bool),
             // Values from the command line are always strings.
             Text(String),
         }
-        match Written::deserialize(deserializer)? {
-            Written::Flag(true) => Ok(Self::Always),
-            Written::Flag(false) => Ok(Self::Never),
-            Written::Text(text) => match text.as_str() {
+        match RawValue::deserialize(deserializer)? {
+            RawValue::Flag(true) => Ok(Self::Always),
+            RawValue::Flag(false) => Ok(Self::Never),
+            RawValue::Text(text) => match text.as_str() {
                 "true" => Ok(Self::Always),
                 "false" => Ok(Self::Never),
                 "loopback" => Ok(Self::Loopback),

@@ -1,23 +1,23 @@
-use super::{Config, Read, Sources, read};
+use super::{Config, LoadedConfig, Sources, read};
 
-const FILE: &str = include_str!("../../../conf/host.toml");
+const SAMPLE_FILE: &str = include_str!("../../../conf/host.toml");
 
-fn with_text(text: &str, environment: &[(&str, &str)], settings: &[&str]) -> Result<Config, String> {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("host.toml");
+fn load(text: &str, environment: &[(&str, &str)], settings: &[&str]) -> Result<Config, String> {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("host.toml");
     std::fs::write(&file, text).unwrap();
     let sources = Sources {
         file: Some(file),
         environment: environment.iter().map(|(k, v)| ((*k).to_owned(), (*v).into())).collect(),
         settings: settings.iter().map(|s| (*s).to_owned()).collect(),
     };
-    let read = read(&sources).and_then(Read::right);
+    let read = read(&sources).and_then(LoadedConfig::into_result);
     read.map(|(config, _)| config).map_err(|error| error.to_string())
 }
 
 #[track_caller]
-fn refused(text: &str, settings: &[&str], parts: &[&str]) {
-    let error = with_text(text, &[], settings).unwrap_err();
+fn assert_rejected(text: &str, settings: &[&str], parts: &[&str]) {
+    let error = load(text, &[], settings).unwrap_err();
     for part in parts {
         assert!(error.contains(part), "{part:?} is not in:\n{error}");
     }
@@ -25,9 +25,9 @@ fn refused(text: &str, settings: &[&str], parts: &[&str]) {
 
 #[test]
 fn sample_file_lists_every_key_with_its_default() {
-    assert_eq!(toml::from_str::<Config>(FILE).unwrap(), Config::default());
+    assert_eq!(toml::from_str::<Config>(SAMPLE_FILE).unwrap(), Config::default());
 
-    let shown: toml::Table = FILE.parse().unwrap();
+    let shown: toml::Table = SAMPLE_FILE.parse().unwrap();
     let defaults = toml::Table::try_from(Config::default()).unwrap();
     for (section, keys) in defaults.iter().filter_map(|(name, value)| Some((name, value.as_table()?))) {
         for key in keys.keys() {
@@ -41,7 +41,7 @@ fn sample_file_lists_every_key_with_its_default() {
 
 #[test]
 fn every_key_in_sample_file_has_a_comment() {
-    let lines: Vec<&str> = FILE.lines().collect();
+    let lines: Vec<&str> = SAMPLE_FILE.lines().collect();
     for pair in lines.windows(2).filter(|pair| pair[1].contains(" = ") && !pair[1].starts_with('#')) {
         assert!(pair[0].starts_with("# "), "{:?} has no comment", pair[1]);
     }
@@ -49,13 +49,13 @@ fn every_key_in_sample_file_has_a_comment() {
 
 #[test]
 fn examples_in_sample_file_are_valid() {
-    let start = FILE.find("# [extensions.").unwrap();
-    let example: String = FILE[start..]
+    let start = SAMPLE_FILE.find("# [extensions.").unwrap();
+    let example: String = SAMPLE_FILE[start..]
         .lines()
         .filter_map(|line| line.strip_prefix("# "))
         .filter(|l| !l.contains("None by"))
         .fold(String::new(), |text, line| text + line + "\n");
-    let config = with_text(&example, &[], &[]).unwrap();
+    let config = load(&example, &[], &[]).unwrap();
     assert_eq!(config.bindings().unwrap().len(), 1);
     assert_eq!(config.extensions.len(), 1);
 }
@@ -64,7 +64,7 @@ fn examples_in_sample_file_are_valid() {
 fn command_line_overrides_environment_which_overrides_file() {
     let text = "[listen]\npulsar = '1.1.1.1:1'\nadmin = '1.1.1.1:1'\nadvertised = 'a'";
     let environment = [("WEIR_LISTEN_ADMIN", "2.2.2.2:2"), ("WEIR_LISTEN_PULSAR", "2.2.2.2:2")];
-    let config = with_text(text, &environment, &["listen.pulsar=3.3.3.3:3"]).unwrap();
+    let config = load(text, &environment, &["listen.pulsar=3.3.3.3:3"]).unwrap();
     assert_eq!(config.listen.pulsar, "3.3.3.3:3");
     assert_eq!(config.listen.admin, "2.2.2.2:2");
     assert_eq!(config.listen.advertised, "a");
@@ -82,7 +82,7 @@ fn settings_are_parsed_by_key_type() {
         "extensions.\"demo.A\".deadline=\"5ms\"",
         "extensions.\"demo.A\".config={ minutes = 3 }",
     ];
-    let config = with_text("", &[], &settings).unwrap();
+    let config = load("", &[], &settings).unwrap();
     assert_eq!(config.listen.token, "12345");
     assert_eq!(config.limits.connections, 7);
     assert_eq!(config.limits.keep_alive.as_secs(), 120);
@@ -97,55 +97,67 @@ fn settings_are_parsed_by_key_type() {
 fn cli_and_unrelated_variables_are_ignored() {
     let environment =
         [("WEIR_URL", "x"), ("WEIR_SERVICE_URL", "x"), ("HOME", "x"), ("WEIR_OTHER_THING", "x")];
-    assert_eq!(with_text("", &environment, &[]).unwrap(), Config::default());
+    assert_eq!(load("", &environment, &[]).unwrap(), Config::default());
 }
 
 #[test]
 fn unknown_key_reports_its_origin_and_a_suggestion() {
-    refused(
+    assert_rejected(
         "[listen]\npulzar = 'x'",
         &[],
         &["host.toml, line 2: listen.pulzar is not a known key; did you mean `pulsar`?"],
     );
-    refused("[listn]\n", &[], &["line 1: listn is not a known key; did you mean `listen`?"]);
-    refused("", &["limits.conections=5"], &["--set limits.conections=5: ", "did you mean `connections`?"]);
-    refused(
+    assert_rejected("[listn]\n", &[], &["line 1: listn is not a known key; did you mean `listen`?"]);
+    assert_rejected(
+        "",
+        &["limits.conections=5"],
+        &["--set limits.conections=5: ", "did you mean `connections`?"],
+    );
+    assert_rejected(
         "",
         &["x.y=5"],
         &["--set x.y=5: x.y is not a known key: there is no section `x`; expected one of "],
     );
     let binding = "[[bindings]]\ntopic = 'a'\nfilters = ['a']\nsubscribtion = 's'";
-    refused(
+    assert_rejected(
         binding,
         &[],
         &["line 4: bindings[0].subscribtion is not a known key; did you mean `subscription`?"],
     );
-    for (name, meant) in [
+    for (name, suggestion) in [
         ("WEIR_LIMITS_KEEPALIVE", "WEIR_LIMITS_KEEP_ALIVE"),
         ("WEIR_LISTN_PULSAR", "WEIR_LISTEN_PULSAR"),
         ("WEIR_DATA", "WEIR_STORAGE_DATA"),
         ("WEIR_SERVICE_ULR", "WEIR_SERVICE_URL"),
     ] {
-        let error = with_text("", &[(name, "1s")], &[]).unwrap_err();
-        assert_eq!(error, format!("{name} is not a known variable; did you mean {meant}?"));
+        let error = load("", &[(name, "1s")], &[]).unwrap_err();
+        assert_eq!(error, format!("{name} is not a known variable; did you mean {suggestion}?"));
     }
 }
 
 #[test]
 fn invalid_value_reports_the_expected_format() {
-    refused("[limits]\nkeep-alive = 'soon'", &[], &["line 2", "\"soon\" is not a duration", "\"50ms\""]);
-    refused("[limits]\nmax-message-size = '5 stone'", &[], &["\"5 stone\" is not a size", "\"64MiB\""]);
-    refused("", &["listen.pulsar=6650"], &["listen.pulsar is \"6650\"", "expected host:port"]);
-    refused("", &["listen.advertised=pulsar://x"], &["without a scheme"]);
-    refused("", &["nonsense"], &["expected key=value"]);
-    refused("[[bindings]]\nfilters = ['a']", &[], &["bindings[0] has no topic, pattern or group"]);
-    refused("[[bindings]]\ntopic = 'a'\nfilters = []", &[], &["bindings[0] has no filters"]);
-    refused("[[bindings]]\ntopic = 'x://'\nfilters = ['a']", &[], &["is not a valid topic name"]);
-    refused("[extensions.\"a b\"]\n", &[], &["contains ' '"]);
+    assert_rejected(
+        "[limits]\nkeep-alive = 'soon'",
+        &[],
+        &["line 2", "\"soon\" is not a duration", "\"50ms\""],
+    );
+    assert_rejected(
+        "[limits]\nmax-message-size = '5 stone'",
+        &[],
+        &["\"5 stone\" is not a size", "\"64MiB\""],
+    );
+    assert_rejected("", &["listen.pulsar=6650"], &["listen.pulsar is \"6650\"", "expected host:port"]);
+    assert_rejected("", &["listen.advertised=pulsar://x"], &["without a scheme"]);
+    assert_rejected("", &["nonsense"], &["expected key=value"]);
+    assert_rejected("[[bindings]]\nfilters = ['a']", &[], &["bindings[0] has no topic, pattern or group"]);
+    assert_rejected("[[bindings]]\ntopic = 'a'\nfilters = []", &[], &["bindings[0] has no filters"]);
+    assert_rejected("[[bindings]]\ntopic = 'x://'\nfilters = ['a']", &[], &["is not a valid topic name"]);
+    assert_rejected("[extensions.\"a b\"]\n", &[], &["contains ' '"]);
 }
 
 /// An invalid setting for each key, with the expected error.
-const REFUSED: &[(&str, &str)] = &[
+const INVALID_SETTINGS: &[(&str, &str)] = &[
     ("listen.pulsar=6650", "listen.pulsar is \"6650\", expected host:port"),
     ("listen.admin=localhost:http", "listen.admin is \"localhost:http\", expected host:port"),
     ("listen.rocketmq-name-server=9876", "listen.rocketmq-name-server is \"9876\", expected host:port"),
@@ -295,18 +307,19 @@ const ANY_VALUE: &[(&str, &str)] = &[
 
 #[test]
 fn every_key_is_validated_or_exempt() {
-    for (setting, reason) in REFUSED {
-        refused("", &[setting], &[reason, &format!("--set {setting}")]);
+    for (setting, reason) in INVALID_SETTINGS {
+        assert_rejected("", &[setting], &[reason, &format!("--set {setting}")]);
     }
     let longest =
         "broker.withhold-longest-pause is 1m, expected at least broker.withhold-first-pause, which is 2m";
-    refused("", &["broker.withhold-first-pause=2m"], &[longest]);
+    assert_rejected("", &["broker.withhold-first-pause=2m"], &[longest]);
     let defaults = toml::Table::try_from(Config::default()).unwrap();
     for (section, keys) in defaults.iter().filter_map(|(name, value)| Some((name, value.as_table()?))) {
         for key in keys.keys().map(|key| format!("{section}.{key}")) {
-            let tried = REFUSED.iter().any(|(setting, _)| setting.split('=').next() == Some(&key));
-            let any = ANY_VALUE.iter().any(|(name, _)| *name == key);
-            assert!(tried ^ any, "{key} needs either an invalid example or an exemption");
+            let has_example =
+                INVALID_SETTINGS.iter().any(|(setting, _)| setting.split('=').next() == Some(&key));
+            let is_exempt = ANY_VALUE.iter().any(|(name, _)| *name == key);
+            assert!(has_example ^ is_exempt, "{key} needs either an invalid example or an exemption");
         }
     }
 }
@@ -318,21 +331,21 @@ fn every_duration_rejects_a_bare_capital_m() {
     for (section, table) in defaults.iter().filter_map(|(name, value)| Some((name, value.as_table()?))) {
         keys.extend(table.keys().map(|key| format!("{section}.{key}")));
     }
-    let error = |key: &str, value: &str| with_text("", &[], &[&format!("{key}={value}")]).err();
+    let error = |key: &str, value: &str| load("", &[], &[&format!("{key}={value}")]).err();
     keys.retain(|key| error(key, "soon").is_some_and(|error| error.contains("is not a duration")));
     assert!(keys.len() >= 20, "{keys:?}");
     for key in keys {
-        refused("", &[&format!("{key}=10M")], &["\"10M\" is ambiguous", "write min or months"]);
+        assert_rejected("", &[&format!("{key}=10M")], &["\"10M\" is ambiguous", "write min or months"]);
     }
 }
 
 #[test]
 fn bare_number_is_bytes_for_sizes_and_invalid_for_durations() {
     let text = "[storage]\nretention-size = 4096\nretention-time = 'Unlimited'\nmin-ledger-age = 0";
-    let storage = with_text(text, &[], &[]).unwrap().storage;
+    let storage = load(text, &[], &[]).unwrap().storage;
     assert_eq!((storage.retention_size, storage.retention_time), (Some(super::ByteSize(4096)), None));
     assert!(storage.min_ledger_age.is_zero());
-    refused("[limits]\nkeep-alive = 30", &[], &["\"30\" is not a duration", "a number and a unit"]);
+    assert_rejected("[limits]\nkeep-alive = 30", &[], &["\"30\" is not a duration", "a number and a unit"]);
 }
 
 #[test]
@@ -346,22 +359,19 @@ fn paths_that_need_shell_expansion_are_rejected() {
         "plugins.folder",
     ] {
         for path in ["~", "~/weir", "~me/weir", "$HOME/weir", "${HOME}/weir", "%APPDATA%/weir"] {
-            refused("", &[&format!("{key}={path}")], &[key, "does not expand ~ or variables"]);
+            assert_rejected("", &[&format!("{key}={path}")], &[key, "does not expand ~ or variables"]);
         }
     }
-    refused("", &["offload.to=file://~/objects"], &["does not expand ~ or variables"]);
-    refused("", &["storage.data=s3://bucket/data"], &["expected a local path"]);
-    refused("[storage]\ndata = \"weir\\new\"", &[], &["contains a control character"]);
-    assert_eq!(
-        with_text("", &[], &["storage.data=./~/weir"]).unwrap().storage.data.to_str(),
-        Some("./~/weir")
-    );
+    assert_rejected("", &["offload.to=file://~/objects"], &["does not expand ~ or variables"]);
+    assert_rejected("", &["storage.data=s3://bucket/data"], &["expected a local path"]);
+    assert_rejected("[storage]\ndata = \"weir\\new\"", &[], &["contains a control character"]);
+    assert_eq!(load("", &[], &["storage.data=./~/weir"]).unwrap().storage.data.to_str(), Some("./~/weir"));
 }
 
 #[test]
 fn invalid_addresses_are_rejected() {
     for good in ["localhost:1", "weir_1.example:1", "0:1", "127.1:1", "[::1]:1", "::1:1", "fe80::1%eth0:1"] {
-        with_text("", &[], &[&format!("listen.pulsar={good}")]).unwrap();
+        load("", &[], &[&format!("listen.pulsar={good}")]).unwrap();
     }
     for bad in [
         "pulsar://127.0.0.1:1",
@@ -374,22 +384,22 @@ fn invalid_addresses_are_rejected() {
         "[::1:1",
         "a:1/",
     ] {
-        refused("", &[&format!("listen.pulsar={bad}")], &["expected host:port without a scheme"]);
-        refused("", &[&format!("gateway.rocketmq-name-servers=['{bad}']")], &["expected host:port"]);
+        assert_rejected("", &[&format!("listen.pulsar={bad}")], &["expected host:port without a scheme"]);
+        assert_rejected("", &[&format!("gateway.rocketmq-name-servers=['{bad}']")], &["expected host:port"]);
     }
-    refused("", &["listen.admin=127.0.0.1:10909"], &["also listens two ports lower"]);
+    assert_rejected("", &["listen.admin=127.0.0.1:10909"], &["also listens two ports lower"]);
     for good in ["http://127.0.0.1:9000/account", "https://minio.example", "http://[::1]:9000"] {
-        with_text("", &[], &[&format!("offload.endpoint={good}")]).unwrap();
+        load("", &[], &[&format!("offload.endpoint={good}")]).unwrap();
     }
     for bad in ["http://", "http://a b", "http://minio:port", "http://minio:99999", "s3://minio"] {
-        refused("", &[&format!("offload.endpoint={bad}")], &["expected http://host:port"]);
+        assert_rejected("", &[&format!("offload.endpoint={bad}")], &["expected http://host:port"]);
     }
 }
 
 #[test]
 fn conflicting_listen_addresses_are_rejected() {
-    let with = |pulsar: &str, admin: &str| {
-        with_text("", &[], &[&format!("listen.pulsar={pulsar}"), &format!("listen.admin={admin}")]).map(drop)
+    let load_with = |pulsar: &str, admin: &str| {
+        load("", &[], &[&format!("listen.pulsar={pulsar}"), &format!("listen.admin={admin}")]).map(drop)
     };
     for (pulsar, admin) in [
         ("127.0.0.1:7000", "127.0.0.1:7000"),
@@ -398,87 +408,102 @@ fn conflicting_listen_addresses_are_rejected() {
         ("127.0.0.1:7000", "[::]:7000"),
         ("weir.example:7000", "weir.example:7000"),
     ] {
-        let error = with(pulsar, admin).unwrap_err();
+        let error = load_with(pulsar, admin).unwrap_err();
         assert!(error.contains("which conflicts with listen.pulsar"), "{pulsar} and {admin}: {error}");
     }
     for (pulsar, admin) in [("127.0.0.1:0", "127.0.0.1:0"), ("127.0.0.1:7000", "127.0.0.2:7000")] {
-        with(pulsar, admin).unwrap();
+        load_with(pulsar, admin).unwrap();
     }
 }
 
 #[test]
 fn rocketmq_requires_both_addresses_or_neither() {
     let off = ["listen.rocketmq-name-server=", "listen.rocketmq-broker="];
-    with_text("", &[], &off).unwrap();
-    refused("", &off[..1], &["listen.rocketmq-broker is set, but listen.rocketmq-name-server is not"]);
-    refused("", &off[1..], &["listen.rocketmq-broker is empty, but listen.rocketmq-name-server is not"]);
+    load("", &[], &off).unwrap();
+    assert_rejected(
+        "",
+        &off[..1],
+        &["listen.rocketmq-broker is set, but listen.rocketmq-name-server is not"],
+    );
+    assert_rejected(
+        "",
+        &off[1..],
+        &["listen.rocketmq-broker is empty, but listen.rocketmq-name-server is not"],
+    );
 }
 
 #[test]
 fn gateway_requires_a_filter_server_but_no_name_server() {
     let gateway = "gateway.rocketmq-name-servers=['127.0.0.1:9999']";
-    with_text("", &[], &[gateway, "listen.rocketmq-name-server="]).unwrap();
+    load("", &[], &[gateway, "listen.rocketmq-name-server="]).unwrap();
     let reason = "listen.rocketmq-filter-server is empty, expected host:port because \
          gateway.rocketmq-name-servers is set";
-    refused("", &[gateway, "listen.rocketmq-filter-server="], &[reason]);
+    assert_rejected("", &[gateway, "listen.rocketmq-filter-server="], &[reason]);
 }
 
 #[test]
 fn advertised_address_is_validated() {
     for good in ["weir.example", "weir.example:7650", "10.0.0.1", "::1", "[::1]", "[::1]:6650"] {
-        with_text("", &[], &[&format!("listen.advertised={good}")]).unwrap();
+        load("", &[], &[&format!("listen.advertised={good}")]).unwrap();
     }
     for bad in ["pulsar://x", "x/y", "x:0", "x:port", "[::1", "a b", ":6650"] {
-        refused("", &[&format!("listen.advertised={bad}")], &["listen.advertised is", "without a scheme"]);
+        assert_rejected(
+            "",
+            &[&format!("listen.advertised={bad}")],
+            &["listen.advertised is", "without a scheme"],
+        );
     }
 }
 
 #[test]
 fn valid_log_filters_are_accepted() {
     for good in ["info", "off", "WARN", "info,fjall=warn", "weir[pulsar{peer=1}]=debug,warn"] {
-        with_text("", &[], &[&format!("log.filter={good}")])
-            .unwrap_or_else(|error| panic!("{good}: {error}"));
+        load("", &[], &[&format!("log.filter={good}")]).unwrap_or_else(|error| panic!("{good}: {error}"));
     }
 }
 
 #[test]
 fn invalid_bindings_are_rejected() {
-    let one = |text: &str| format!("[[bindings]]\nfilters = ['demo.A']\n{text}\n");
-    let pattern = one("pattern = 'public/default/('");
-    refused(
+    let binding = |text: &str| format!("[[bindings]]\nfilters = ['demo.A']\n{text}\n");
+    let pattern = binding("pattern = 'public/default/('");
+    assert_rejected(
         &pattern,
         &[],
         &["bindings[0] is invalid: invalid pattern \"public/default/(\"", "unclosed group"],
     );
-    let flights = one("topic = 'flights'\nsubscription = 's'");
-    let full = one("topic = 'persistent://public/default/flights'\nsubscription = 's'");
-    let twice = format!("{flights}{}{full}", one("topic = 'flights'"));
-    refused(
+    let flights = binding("topic = 'flights'\nsubscription = 's'");
+    let full = binding("topic = 'persistent://public/default/flights'\nsubscription = 's'");
+    let twice = format!("{flights}{}{full}", binding("topic = 'flights'"));
+    assert_rejected(
         &twice,
         &[],
         &["host.toml, line 8: bindings[2] has the same topic and subscription as bindings[0]"],
     );
-    let twice = one("pattern = 'a/b/.*'").repeat(2);
-    refused(&twice, &[], &["bindings[1] has the same pattern and subscription as bindings[0]"]);
-    let same = format!("{}{}", one("pattern = 'a/b/.*'"), one("pattern = 'persistent://a/b/.*'"));
-    refused(&same, &[], &["bindings[1] is invalid: patterns", "both match the same topics"]);
-    refused(&one("topic = 'flights-partition-1'"), &[], &["bindings[0] is invalid", "is a single partition"]);
-    refused(
-        &one("topic = 'a'\nsubscription = ''"),
+    let twice = binding("pattern = 'a/b/.*'").repeat(2);
+    assert_rejected(&twice, &[], &["bindings[1] has the same pattern and subscription as bindings[0]"]);
+    let same = format!("{}{}", binding("pattern = 'a/b/.*'"), binding("pattern = 'persistent://a/b/.*'"));
+    assert_rejected(&same, &[], &["bindings[1] is invalid: patterns", "both match the same topics"]);
+    assert_rejected(
+        &binding("topic = 'flights-partition-1'"),
+        &[],
+        &["bindings[0] is invalid", "is a single partition"],
+    );
+    assert_rejected(
+        &binding("topic = 'a'\nsubscription = ''"),
         &[],
         &["bindings[0] is invalid: the subscription name has 0 bytes"],
     );
     let lister = "[[bindings]]\ntopic = 'a'\nfilters = ['weir.PropertyEquality']";
-    refused(lister, &[], &["bindings[0] is invalid: weir.PropertyEquality is not a filter"]);
+    assert_rejected(lister, &[], &["bindings[0] is invalid: weir.PropertyEquality is not a filter"]);
     let filters = vec!["'demo.A'"; 33].join(",");
     let many = format!("[[bindings]]\ntopic = 'a'\nfilters = [{filters}]");
-    refused(&many, &[], &["bindings[0] is invalid: the binding has 33 filters; the limit is 32"]);
+    assert_rejected(&many, &[], &["bindings[0] is invalid: the binding has 33 filters; the limit is 32"]);
 }
 
 #[test]
 fn all_errors_are_reported_with_their_origins() {
     let text = "[limits]\nconnections = 0\nkeep-alive = '0s'";
-    let error = with_text(text, &[("WEIR_LISTEN_ADMIN", "nowhere")], &["limits.connections=0"]).unwrap_err();
+    let error = load(text, &[("WEIR_LISTEN_ADMIN", "nowhere")], &["limits.connections=0"]).unwrap_err();
     let lines: Vec<&str> = error.lines().collect();
     assert_eq!(lines.len(), 3, "{error}");
     assert!(lines[0].starts_with("WEIR_LISTEN_ADMIN: listen.admin is"), "{error}");
@@ -492,7 +517,7 @@ fn parse_and_validation_errors_are_reported_together() {
         [listing]\nclass = 5\n[log]\nfilter = 'inof'\n[extensions.'a b']\ndeadline = '1ms'\nmemory = '1MiB'\n\
         [extensions.'demo.A']\nmemory = '1KiB'\ndeadlin = '1ms'\n\
         [[bindings]]\ntopic = 'x://'\nfilters = ['a b']\n[[bindings]]\ntopic = 'a'\n";
-    let error = with_text(text, &[("WEIR_LIMITS_CONNECTIONS", "many")], &["broker.max-partitions=0"]);
+    let error = load(text, &[("WEIR_LIMITS_CONNECTIONS", "many")], &["broker.max-partitions=0"]);
     let error = error.unwrap_err();
     let found: Vec<&str> =
         error.lines().map(|line| line.split_once("host.toml").map_or(line, |(_, l)| l)).collect();
@@ -519,60 +544,68 @@ fn parse_and_validation_errors_are_reported_together() {
 /// `listen.token` is a prefix of `listen.token-file`, but neither is nested under the other.
 #[test]
 fn key_is_not_confused_with_one_that_it_prefixes() {
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path().display();
-    let file = format!("[listen]\ntoken-file = \"{folder}\"\n");
-    let is_a_folder = "line 2: listen.token-file is ";
-    refused(&file, &["listen.token=secret"], &[is_a_folder]);
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path().display();
+    let file = format!("[listen]\ntoken-file = \"{dir}\"\n");
+    let is_a_directory = "line 2: listen.token-file is ";
+    assert_rejected(&file, &["listen.token=secret"], &[is_a_directory]);
     let unreadable = format!("{file}token = 5\n");
-    refused(&unreadable, &[], &["line 3: listen.token is invalid", is_a_folder]);
+    assert_rejected(&unreadable, &[], &["line 3: listen.token is invalid", is_a_directory]);
     let class = "[extensions.'demo.A.B']\nmemory = '1KiB'\n";
-    refused(
+    assert_rejected(
         class,
         &["extensions.\"demo.A\"={ memory = \"1MiB\" }"],
         &["line 2: extensions.\"demo.A.B\".memory is"],
     );
     // Setting a whole section makes that setting the origin of all its keys.
     let bindings = "bindings=[{topic=\"t\", filters=[]}]";
-    refused("", &[bindings], &["--set bindings=", ": bindings[0] has no filters"]);
+    assert_rejected("", &[bindings], &["--set bindings=", ": bindings[0] has no filters"]);
 }
 
 #[test]
 fn toml_syntax_errors_are_reported_with_line_numbers() {
-    refused("[limits\nconnections = 5\n", &[], &["host.toml, line 1 is not valid TOML: "]);
-    refused(
+    assert_rejected("[limits\nconnections = 5\n", &[], &["host.toml, line 1 is not valid TOML: "]);
+    assert_rejected(
         "[limits]\nconnections = \n[log]\nfilter = info\n",
         &[],
         &["line 2 is not valid TOML", "line 4 is not valid TOML"],
     );
-    refused("[limits]\nconnections = 99999999999999999999\n", &[], &["line 2"]);
-    refused("[limits]\nconnections\u{a0}= 5\n", &[], &["line 2 is not valid TOML", "found U+00A0"]);
-    refused(
+    assert_rejected("[limits]\nconnections = 99999999999999999999\n", &[], &["line 2"]);
+    assert_rejected("[limits]\nconnections\u{a0}= 5\n", &[], &["line 2 is not valid TOML", "found U+00A0"]);
+    assert_rejected(
         "[extensions.'demo.A']\nconfig = { a = [nan] }",
         &[],
         &["line 2", "nan and inf are not supported"],
     );
-    refused("listen = 5", &[], &["line 1: listen is invalid: invalid type: integer `5`, expected a table"]);
+    assert_rejected(
+        "listen = 5",
+        &[],
+        &["line 1: listen is invalid: invalid type: integer `5`, expected a table"],
+    );
 }
 
 #[test]
 fn file_and_directory_mixups_are_reported() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("file");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("file");
     std::fs::write(&file, "").unwrap();
     for key in ["storage.data", "plugins.folder"] {
         let setting = format!("{key}={}", file.display());
-        refused("", &[&setting], &[&format!("{key} is "), "file, which is a file; expected a directory"]);
+        assert_rejected(
+            "",
+            &[&setting],
+            &[&format!("{key} is "), "file, which is a file; expected a directory"],
+        );
     }
-    let setting = format!("listen.token-file={}", folder.path().display());
-    refused("", &[&setting], &["which is a directory; expected a file"]);
+    let setting = format!("listen.token-file={}", dir.path().display());
+    assert_rejected("", &[&setting], &["which is a directory; expected a file"]);
 }
 
 #[test]
 fn printed_configuration_round_trips() {
     let settings =
         ["extensions.\"demo.A\".config={ a = [1] }", "bindings=[{topic=\"t\", filters=[\"demo.A\"]}]"];
-    let config = with_text("", &[], &settings).unwrap();
+    let config = load("", &[], &settings).unwrap();
     assert_eq!(toml::from_str::<Config>(&toml::to_string(&config).unwrap()).unwrap(), config);
 }
 

@@ -7,53 +7,57 @@ use weir_wire::pulsar::command::{
 };
 use weir_wire::pulsar::{ServerError, ack_set};
 
-use super::connection::{Connection, Ended};
+use super::connection::{Connection, ConnectionError};
 use super::consumer::NO_EPOCH;
-use super::errors::Refused;
+use super::errors::RequestError;
 use super::frames;
 
 impl Connection<'_> {
     /// Handles ACK. Responds only if the command has a request ID. An unknown consumer was closed while the
     /// command was in flight, and the messages that it acknowledged will be redelivered.
-    pub(super) async fn acknowledge(&self, request: CommandAck) -> Result<(), Ended> {
+    pub(super) async fn acknowledge(&self, request: CommandAck) -> Result<(), ConnectionError> {
         if request.txnid_least_bits() != 0 || request.txnid_most_bits() != 0 {
-            return self.ack_response(&request, Some(Refused::transactions())).await;
+            return self.send_ack_response(&request, Some(RequestError::transactions())).await;
         }
         let kind = match request.ack_type() {
             AckType::Individual => AckKind::Individual,
             AckType::Cumulative if request.message_id.len() == 1 => AckKind::Cumulative,
             AckType::Cumulative => {
                 let n = request.message_id.len();
-                return Err(Ended::Violation(format!("a cumulative ACK has {n} message ids, expected one")));
+                return Err(ConnectionError::Violation(format!(
+                    "a cumulative ACK has {n} message ids, expected one"
+                )));
             }
         };
-        let Some(consuming) = self.consumers.get(&request.consumer_id) else {
+        let Some(handle) = self.consumers.get(&request.consumer_id) else {
             debug!(consumer = request.consumer_id, "ACK for an unknown consumer");
-            return self.ack_response(&request, None).await;
+            return self.send_ack_response(&request, None).await;
         };
         if let Some(error) = request.validation_error {
-            warn!(topic = %consuming.topic, error, "a client acknowledged a message that it could not read");
+            warn!(topic = %handle.topic, error, "a client acknowledged a message that it could not read");
         }
         if !request.properties.is_empty() {
-            warn!(topic = %consuming.topic, "rejected an acknowledgement with cursor properties");
+            warn!(topic = %handle.topic, "rejected an acknowledgement with cursor properties");
             let text = "cursor properties are not supported: acknowledge without properties";
-            return self.ack_response(&request, Some(Refused::new(ServerError::NotAllowedError, text))).await;
+            return self
+                .send_ack_response(&request, Some(RequestError::new(ServerError::NotAllowedError, text)))
+                .await;
         }
         // An alias sorts before its whole ledger, although its messages may come after the seek's position.
         let is_unseen =
-            |id: Position| is_alias(id) && consuming.discards_below.is_some_and(|at| at.ledger >= id.ledger);
-        let acks = request.message_id.iter().filter_map(|id| ack(id, kind));
+            |id: Position| is_alias(id) && handle.discards_below.is_some_and(|at| at.ledger >= id.ledger);
+        let acks = request.message_id.iter().filter_map(|id| to_ack(id, kind));
         let acks: Vec<Ack> = acks.filter(|ack| !is_unseen(ack.position)).collect();
-        let acknowledged = consuming.consumer.acknowledge(kind, &acks);
-        let response = answer(&request, None);
+        let acknowledged = handle.consumer.acknowledge(kind, &acks);
+        let response = build_ack_response(&request, None);
         if request.request_id.is_some() {
-            let answered = async move {
+            let respond = async move {
                 Some(match acknowledged.await {
                     Ok(()) => frames::simple(response),
-                    Err(error) => frames::simple(with_error(response, Refused::from(error))),
+                    Err(error) => frames::simple(with_error(response, RequestError::from(error))),
                 })
             };
-            return Ok(self.answers.push(answered).await?);
+            return Ok(self.responses.push(respond).await?);
         }
         let written = async move {
             if let Err(error) = acknowledged.await {
@@ -64,9 +68,15 @@ impl Connection<'_> {
         Ok(self.acks.push(written).await?)
     }
 
-    async fn ack_response(&self, request: &CommandAck, refused: Option<Refused>) -> Result<(), Ended> {
+    async fn send_ack_response(
+        &self,
+        request: &CommandAck,
+        error: Option<RequestError>,
+    ) -> Result<(), ConnectionError> {
         match request.request_id {
-            Some(_) => Ok(self.answers.answer(frames::simple(answer(request, refused))).await?),
+            Some(_) => {
+                Ok(self.responses.push_ready(frames::simple(build_ack_response(request, error))).await?)
+            }
             None => Ok(()),
         }
     }
@@ -74,13 +84,13 @@ impl Connection<'_> {
     /// Handles REDELIVER_UNACKNOWLEDGED_MESSAGES. Without message IDs, redelivers all unacknowledged messages
     /// of the consumer.
     pub(super) fn redeliver(&self, request: &CommandRedeliverUnacknowledgedMessages) {
-        let Some(consuming) = self.consumers.get(&request.consumer_id) else { return };
+        let Some(handle) = self.consumers.get(&request.consumer_id) else { return };
         let position = |id: &MessageIdData| Position { ledger: id.ledger_id, entry: id.entry_id };
         let positions: Vec<Position> = request.message_ids.iter().map(position).collect();
         match request.consumer_epoch {
-            _ if !positions.is_empty() => consuming.consumer.redeliver(Some(&positions)),
-            None | Some(NO_EPOCH) => consuming.consumer.redeliver(None),
-            Some(epoch) => consuming.consumer.begin_epoch(epoch),
+            _ if !positions.is_empty() => handle.consumer.redeliver(Some(&positions)),
+            None | Some(NO_EPOCH) => handle.consumer.redeliver(None),
+            Some(epoch) => handle.consumer.begin_epoch(epoch),
         }
     }
 }
@@ -90,7 +100,7 @@ impl Connection<'_> {
 ///
 /// A client that cumulatively acknowledges part of a ledger's first batch without ack sets names the
 /// preceding entry, −1. That stands for the end of the previous ledger, if there is one.
-fn ack(id: &MessageIdData, kind: AckKind) -> Option<Ack> {
+fn to_ack(id: &MessageIdData, kind: AckKind) -> Option<Ack> {
     if id.entry_id == u64::MAX {
         let ledger = id.ledger_id.checked_sub(1).filter(|_| id.ledger_id != u64::MAX)?;
         let position = Position { ledger, entry: u64::MAX };
@@ -104,21 +114,21 @@ fn ack(id: &MessageIdData, kind: AckKind) -> Option<Ack> {
     Some(Ack { position, unacked: (!unacked.is_empty()).then_some(unacked), batch_size })
 }
 
-fn answer(request: &CommandAck, refused: Option<Refused>) -> CommandAckResponse {
+fn build_ack_response(request: &CommandAck, error: Option<RequestError>) -> CommandAckResponse {
     let response = CommandAckResponse {
         consumer_id: request.consumer_id,
         request_id: request.request_id,
         ..CommandAckResponse::default()
     };
-    match refused {
-        Some(refused) => with_error(response, refused),
+    match error {
+        Some(error) => with_error(response, error),
         None => response,
     }
 }
 
-fn with_error(mut response: CommandAckResponse, refused: Refused) -> CommandAckResponse {
-    response.error = Some(refused.code as i32);
-    response.message = Some(refused.text);
+fn with_error(mut response: CommandAckResponse, error: RequestError) -> CommandAckResponse {
+    response.error = Some(error.code as i32);
+    response.message = Some(error.text);
     response
 }
 
@@ -135,15 +145,15 @@ mod tests {
             batch_size,
             ..MessageIdData::default()
         };
-        assert_eq!(ack(&id, AckKind::Individual).unwrap().unacked.as_deref(), unacked);
+        assert_eq!(to_ack(&id, AckKind::Individual).unwrap().unacked.as_deref(), unacked);
     }
 
     #[test]
     fn entry_minus_one_acks_previous_ledger() {
         let up_to = |ledger_id| {
             let id = MessageIdData { ledger_id, entry_id: u64::MAX, ..MessageIdData::default() };
-            assert!(ack(&id, AckKind::Individual).is_none());
-            ack(&id, AckKind::Cumulative).map(|ack| ack.position)
+            assert!(to_ack(&id, AckKind::Individual).is_none());
+            to_ack(&id, AckKind::Cumulative).map(|ack| ack.position)
         };
         assert_eq!(up_to(7), Some(Position { ledger: 6, entry: u64::MAX }));
         assert_eq!((up_to(0), up_to(u64::MAX)), (None, None));

@@ -6,7 +6,7 @@ use weir_broker::PartialBatches;
 use weir_wire::pulsar::ServerError;
 use weir_wire::pulsar::command::{CommandConnect, FeatureFlags};
 
-use super::errors::Refused;
+use super::errors::RequestError;
 
 /// The consumer property by which an application declares that it has enabled batch index acknowledgement.
 const INDEX_ACK_PROPERTY: &str = "weir.batch-index-ack";
@@ -46,12 +46,12 @@ impl ClientKind {
         self,
         properties: &BTreeMap<String, String>,
         is_reader: bool,
-    ) -> Result<PartialBatches, Refused> {
+    ) -> Result<PartialBatches, RequestError> {
         let declared =
             properties.get(INDEX_ACK_PROPERTY).map(|value| value.trim().to_ascii_lowercase().parse());
         let acknowledges_by_index = declared.unwrap_or(Ok(false)).map_err(|_not_a_boolean| {
             let text = format!("the consumer property {INDEX_ACK_PROPERTY} must be true or false");
-            Refused::new(ServerError::NotAllowedError, text)
+            RequestError::new(ServerError::NotAllowedError, text)
         })?;
         // Whether the client skips the messages that an `ack_set` hides, and whether it fully acknowledges
         // such a batch with default options.
@@ -86,7 +86,7 @@ mod tests {
         has_flag: bool,
         property: Option<&str>,
         is_reader: bool,
-    ) -> Result<bool, Refused> {
+    ) -> Result<bool, RequestError> {
         let flags =
             FeatureFlags { supports_broker_entry_metadata: Some(has_flag), ..FeatureFlags::default() };
         let connect = CommandConnect {
@@ -120,8 +120,8 @@ mod tests {
             assert_eq!(is_masked(version, has_flag, Some("True"), false), Ok(true), "{version}");
             assert_eq!(is_masked(version, has_flag, Some("false"), false), Ok(consumer), "{version}");
         }
-        let refused = is_masked("", false, Some("yes"), false).unwrap_err();
-        assert_eq!(refused.text, "the consumer property weir.batch-index-ack must be true or false");
+        let error = is_masked("", false, Some("yes"), false).unwrap_err();
+        assert_eq!(error.text, "the consumer property weir.batch-index-ack must be true or false");
     }
 
     #[test]

@@ -20,43 +20,43 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
-use weir_broker::{ClientOrigin, Share};
+use weir_broker::{ClientOrigin, ConnectionBudget};
 use weir_listing::Client;
 use weir_wire::pulsar::command::{Command, CommandPing, CommandPong};
 use weir_wire::pulsar::{Frame, Limits};
 
 use super::Service;
 use super::client_kind::ClientKind;
-use super::consumer::Consuming;
-use super::errors::Refused;
+use super::consumer::ConsumerHandle;
+use super::errors::RequestError;
 use super::frames;
-use super::lane::Lane;
 use super::memory::SharedMemory;
 use super::outbox::{Closed, Outbox, outbox};
-use super::producer::Producing;
+use super::producer::ProducerHandle;
 use super::reader::FrameReader;
+use super::response_queue::ResponseQueue;
 use super::transactions;
 use super::watch::Watcher;
 use crate::buffers::{BufferBudget, EvictingSocket};
 
 /// Maximum frame size before the handshake: just enough for a CONNECT with a token.
-const MAX_FIRST_FRAME: usize = 64 * 1024;
+const MAX_HANDSHAKE_FRAME: usize = 64 * 1024;
 
 /// Maximum number of pending topic list and schema requests per connection. Reading pauses at the limit.
 const MAX_LARGE_REQUESTS: usize = 8;
 
 /// Number of closed producer IDs to remember, so that SENDs still in flight at the close can be ignored.
-const MAX_CLOSED_REMEMBERED: usize = 256;
+const MAX_CLOSED_PRODUCERS: usize = 256;
 
 /// The next connection ID.
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(0);
 
 /// The reason why a connection ends.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Ended {
+pub(super) enum ConnectionError {
     /// The peer disconnected.
     #[error(transparent)]
-    Gone(#[from] Closed),
+    Disconnected(#[from] Closed),
     /// The socket failed.
     #[error(transparent)]
     Socket(#[from] std::io::Error),
@@ -79,27 +79,27 @@ pub(super) struct Connection<'s> {
     /// The client's address and version, for statistics.
     pub(super) origin: ClientOrigin,
     /// Whether the CONNECT handshake is complete.
-    pub(super) greeted: bool,
+    pub(super) is_connected: bool,
     /// Queue for frames that are sent immediately: pings and messages.
     pub(super) outbox: Outbox,
     /// Responses to requests, in order.
-    pub(super) answers: Lane,
+    pub(super) responses: ResponseQueue,
     /// Send receipts, in order.
-    pub(super) receipts: Lane,
+    pub(super) receipts: ResponseQueue,
     /// Acknowledgements that need no response.
-    pub(super) acks: Lane,
+    pub(super) acks: ResponseQueue,
     /// GET_LAST_MESSAGE_ID responses, each sent when it is ready.
-    pub(super) last_messages: Lane,
+    pub(super) last_messages: ResponseQueue,
     /// Delivery memory budget shared by the connection's consumers.
-    pub(super) share: Share,
+    pub(super) share: ConnectionBudget,
     /// One permit per byte that is published but not yet durable.
-    pub(super) publishing: Arc<Semaphore>,
+    pub(super) publish_permits: Arc<Semaphore>,
     /// One permit for each of [`MAX_LARGE_REQUESTS`].
     large_requests: Arc<Semaphore>,
     /// Memory reservations for large requests and responses.
     pub(super) memory: Arc<SharedMemory>,
-    pub(super) producers: HashMap<u64, Producing>,
-    pub(super) consumers: HashMap<u64, Consuming>,
+    pub(super) producers: HashMap<u64, ProducerHandle>,
+    pub(super) consumers: HashMap<u64, ConsumerHandle>,
     /// Topic list watchers by watcher ID. They end with the connection.
     pub(super) watchers: HashMap<u64, Watcher>,
     closed_producers: VecDeque<u64>,
@@ -126,18 +126,19 @@ pub(super) async fn run(
     let limits = &service.limits;
     let (reader, writer_half) = socket.into_split();
     let (outbox, writer) = outbox(limits.pending_output.bytes(), limits.keep_alive.saturating_mul(2));
-    let (answers, answering) = Lane::new(limits.pending_requests, outbox.clone());
-    let (receipts, receipting) = Lane::new(limits.pending_requests, outbox.clone());
-    let (acks, acking) = Lane::new(limits.pending_requests, outbox.clone());
-    let (last_messages, finding) = Lane::in_any_order(limits.pending_requests, outbox.clone());
+    let (responses, response_task) = ResponseQueue::new(limits.pending_requests, outbox.clone());
+    let (receipts, receipt_task) = ResponseQueue::new(limits.pending_requests, outbox.clone());
+    let (acks, ack_task) = ResponseQueue::new(limits.pending_requests, outbox.clone());
+    let (last_messages, last_message_task) =
+        ResponseQueue::unordered(limits.pending_requests, outbox.clone());
     let liveness = Liveness::default();
-    let publishing = limits.pending_publish.bytes().clamp(1, Semaphore::MAX_PERMITS);
+    let publish_permits = limits.pending_publish.bytes().clamp(1, Semaphore::MAX_PERMITS);
 
-    let mut work = JoinSet::new();
-    work.spawn(answering);
-    work.spawn(receipting);
-    work.spawn(acking);
-    work.spawn(finding);
+    let mut tasks = JoinSet::new();
+    tasks.spawn(response_task);
+    tasks.spawn(receipt_task);
+    tasks.spawn(ack_task);
+    tasks.spawn(last_message_task);
     let memory = SharedMemory::new(budget, Arc::clone(&service.listing));
     let mut writing = tokio::spawn(writer.run(EvictingSocket::new(writer_half, memory.blocks_others())));
 
@@ -148,14 +149,14 @@ pub(super) async fn run(
         protocol: 0,
         kind: ClientKind::default(),
         origin,
-        greeted: false,
+        is_connected: false,
         outbox: outbox.clone(),
-        answers,
+        responses,
         receipts,
         acks,
         last_messages,
-        share: service.broker.share(),
-        publishing: Arc::new(Semaphore::new(publishing)),
+        share: service.broker.connection_budget(),
+        publish_permits: Arc::new(Semaphore::new(publish_permits)),
         large_requests: Arc::new(Semaphore::new(MAX_LARGE_REQUESTS)),
         memory,
         producers: HashMap::new(),
@@ -168,13 +169,13 @@ pub(super) async fn run(
         biased;
         result = &mut writing => { written = Some(result); Ok(()) }
         () = stop.cancelled() => Ok(()),
-        reason = liveness.watch(limits, outbox) => Err(Ended::Violation(reason.to_owned())),
+        reason = liveness.watch(limits, outbox) => Err(ConnectionError::Violation(reason.to_owned())),
         ended = connection.read(reader, &liveness) => ended,
     };
     match &ended {
         Ok(()) => debug!("closed"),
-        Err(Ended::Gone(_) | Ended::Socket(_)) => debug!("the peer disconnected"),
-        Err(Ended::Violation(reason)) => {
+        Err(ConnectionError::Disconnected(_) | ConnectionError::Socket(_)) => debug!("the peer disconnected"),
+        Err(ConnectionError::Violation(reason)) => {
             service.metrics.protocol_errors.inc();
             info!(%reason, "closing the connection");
         }
@@ -186,51 +187,51 @@ pub(super) async fn run(
     // Unless the peer violated the protocol, finish in-flight requests, so that a publish that becomes
     // durable gets its receipt. Allow only half of the drain timeout: the broker also needs time to shut down
     // cleanly, even if the peer does not read.
-    let violated = matches!(ended, Err(Ended::Violation(_)));
-    let patience = if violated { Duration::ZERO } else { limits.drain_timeout / 2 };
+    let violated = matches!(ended, Err(ConnectionError::Violation(_)));
+    let drain_timeout = if violated { Duration::ZERO } else { limits.drain_timeout / 2 };
     let abort = writing.abort_handle();
     let finish = async {
-        while work.join_next().await.is_some() {}
+        while tasks.join_next().await.is_some() {}
         writing.await
     };
     // On timeout, dropping the `JoinSet` aborts the response queue tasks.
-    if tokio::time::timeout(patience, finish).await.is_err() {
+    if tokio::time::timeout(drain_timeout, finish).await.is_err() {
         abort.abort();
     }
 }
 
 impl Connection<'_> {
-    async fn read(&mut self, socket: OwnedReadHalf, liveness: &Liveness) -> Result<(), Ended> {
+    async fn read(&mut self, socket: OwnedReadHalf, liveness: &Liveness) -> Result<(), ConnectionError> {
         let limits = Limits::server(self.service.limits.max_message_size.bytes());
-        let first = Limits { frame: limits.frame.min(MAX_FIRST_FRAME), ..limits };
+        let first = Limits { frame: limits.frame.min(MAX_HANDSHAKE_FRAME), ..limits };
         let mut reader = FrameReader::new(socket, first, Arc::clone(&self.memory));
         while let Some(frame) = reader.next().await? {
-            liveness.heard.store(true, Ordering::Relaxed);
+            liveness.received.store(true, Ordering::Relaxed);
             self.frame(frame).await?;
-            if self.greeted {
-                liveness.greeted.store(true, Ordering::Relaxed);
+            if self.is_connected {
+                liveness.is_connected.store(true, Ordering::Relaxed);
                 reader.set_limits(limits);
             }
         }
         Ok(())
     }
 
-    async fn frame(&mut self, frame: Frame) -> Result<(), Ended> {
+    async fn frame(&mut self, frame: Frame) -> Result<(), ConnectionError> {
         let command = match frame {
             Frame::Simple(command) => command,
             Frame::Payload(Command::Send(send), entry) => {
-                self.handshaken("SEND")?;
+                self.require_handshake("SEND")?;
                 return self.send(&send, entry).await;
             }
-            Frame::Payload(command, _) => return Err(not_for_servers(command.name())),
+            Frame::Payload(command, _) => return Err(unexpected_command(command.name())),
             Frame::Unknown(number) => {
-                return Err(Ended::Violation(format!("unsupported command type {number}")));
+                return Err(ConnectionError::Violation(format!("unsupported command type {number}")));
             }
         };
         if let Command::Connect(connect) = command {
             return self.connect(connect).await;
         }
-        self.handshaken(command.name())?;
+        self.require_handshake(command.name())?;
         match command {
             Command::Ping(_) => Ok(self.outbox.send(frames::simple(CommandPong {})).await?),
             // Receiving the frame has already updated the liveness state.
@@ -256,24 +257,24 @@ impl Connection<'_> {
             Command::GetOrCreateSchema(request) => self.register_schema(request).await,
             Command::WatchTopicList(request) => self.watch_topics(request).await,
             Command::WatchTopicListClose(request) => self.close_watch(request).await,
-            other => match transactions::refusal(&other) {
-                Some(refusal) => Ok(self.answers.answer(frames::simple(refusal)).await?),
-                None => Err(not_for_servers(other.name())),
+            other => match transactions::error_response(&other) {
+                Some(response) => Ok(self.responses.push_ready(frames::simple(response)).await?),
+                None => Err(unexpected_command(other.name())),
             },
         }
     }
 
-    fn handshaken(&self, command: &str) -> Result<(), Ended> {
-        match self.greeted {
+    fn require_handshake(&self, command: &str) -> Result<(), ConnectionError> {
+        match self.is_connected {
             true => Ok(()),
-            false => Err(Ended::Violation(format!("received {command} before CONNECT"))),
+            false => Err(ConnectionError::Violation(format!("received {command} before CONNECT"))),
         }
     }
 
     /// Responds to a request with an error.
-    pub(super) async fn refuse(&self, request_id: u64, refused: Refused) -> Result<(), Ended> {
-        debug!(request_id, code = %refused.code, text = refused.text, "request rejected");
-        Ok(self.answers.answer(frames::error(request_id, refused.code, refused.text)).await?)
+    pub(super) async fn reject(&self, request_id: u64, error: RequestError) -> Result<(), ConnectionError> {
+        debug!(request_id, code = %error.code, text = error.text, "request rejected");
+        Ok(self.responses.push_ready(frames::error(request_id, error.code, error.text)).await?)
     }
 
     /// Waits for a permit for another request with a large response.
@@ -282,7 +283,7 @@ impl Connection<'_> {
     }
 
     /// Returns whether the connection may open another producer, consumer or watcher.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn can_open_handle(&self) -> bool {
         self.producers.len() + self.consumers.len() + self.watchers.len()
             < self.service.limits.handles_per_connection
     }
@@ -290,7 +291,7 @@ impl Connection<'_> {
     /// Records that a producer was closed, so that its in-flight SENDs are not treated as protocol
     /// violations.
     pub(super) fn remember_closed(&mut self, producer_id: u64) {
-        if self.closed_producers.len() == MAX_CLOSED_REMEMBERED {
+        if self.closed_producers.len() == MAX_CLOSED_PRODUCERS {
             self.closed_producers.pop_front();
         }
         self.closed_producers.push_back(producer_id);
@@ -304,27 +305,27 @@ impl Connection<'_> {
     async fn close(mut self) {
         // Watchers hold clones of the response queue, which ends only when all clones are dropped.
         self.watchers.clear();
-        self.service.listing.forget(self.client.connection);
-        for (_, producing) in self.producers.drain() {
-            producing.close().await;
+        self.service.listing.remove_connection(self.client.connection);
+        for (_, producer) in self.producers.drain() {
+            producer.close().await;
         }
-        for (_, consuming) in self.consumers.drain() {
-            consuming.close().await;
+        for (_, consumer) in self.consumers.drain() {
+            consumer.close().await;
         }
     }
 }
 
-fn not_for_servers(command: &str) -> Ended {
-    Ended::Violation(format!("{command} is not a valid command for a server"))
+fn unexpected_command(command: &str) -> ConnectionError {
+    ConnectionError::Violation(format!("{command} is not a valid command for a server"))
 }
 
 /// Keep-alive state of a connection.
 #[derive(Default)]
 struct Liveness {
     /// A command was received since the last check.
-    heard: AtomicBool,
+    received: AtomicBool,
     /// The handshake is complete.
-    greeted: AtomicBool,
+    is_connected: AtomicBool,
 }
 
 impl Liveness {
@@ -332,24 +333,24 @@ impl Liveness {
     /// not complete the handshake in time. Only complete commands count as activity.
     async fn watch(&self, limits: &crate::config::Limits, outbox: Outbox) -> &'static str {
         tokio::time::sleep(limits.handshake_timeout).await;
-        if !self.greeted.load(Ordering::Relaxed) {
+        if !self.is_connected.load(Ordering::Relaxed) {
             return "no CONNECT within the handshake timeout";
         }
         loop {
-            let heard = self.heard.swap(false, Ordering::Relaxed);
-            let ask = async {
+            let received = self.received.swap(false, Ordering::Relaxed);
+            let ping = async {
                 // If the peer is not reading, the ping blocks, and the keep-alive timer closes the
                 // connection.
-                if !heard {
+                if !received {
                     let _closed = outbox.send(frames::simple(CommandPing {})).await;
                 }
                 std::future::pending::<()>().await;
             };
             tokio::select! {
-                () = ask => {}
+                () = ping => {}
                 () = tokio::time::sleep(limits.keep_alive) => {}
             }
-            if !heard && !self.heard.load(Ordering::Relaxed) {
+            if !received && !self.received.load(Ordering::Relaxed) {
                 return "keep-alive timeout: the peer did not respond to PING";
             }
         }

@@ -8,13 +8,14 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use murmur3::{murmur3_32, murmur3_x64_128};
 use weir_broker::{
-    DecodeError, EntryDecoder, Head, KeyHash, Messages, OpenedEntry, Piece, Sequence, TopicName,
+    Chunk, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, KeyHash, Messages, Sequence,
+    TopicName,
 };
 use weir_extension::{Field, Properties};
 use weir_wire::pulsar::entry::{self, Entry, EntryError, Message, OpenEntry};
 
 /// Decoder for Pulsar entries.
-pub(crate) struct PulsarEntries {
+pub(crate) struct PulsarEntryDecoder {
     /// Maximum decompressed size of an entry in bytes.
     limit: usize,
     max_message_size: usize,
@@ -22,63 +23,67 @@ pub(crate) struct PulsarEntries {
 
 /// Maximum decompressed size of an entry, as a multiple of the maximum message size. Producers limit a batch
 /// by its compressed size.
-pub(crate) const MOST_UNPACKED: usize = 8;
+pub(crate) const MAX_DECOMPRESSION_RATIO: usize = 8;
 
-impl PulsarEntries {
+impl PulsarEntryDecoder {
     /// Creates a decoder for entries of at most `max_message_size` bytes on the wire. An entry that
     /// decompresses to more than eight times that size is treated as unreadable.
     pub(crate) fn new(max_message_size: usize) -> Self {
-        Self { limit: max_message_size.saturating_mul(MOST_UNPACKED), max_message_size }
+        Self { limit: max_message_size.saturating_mul(MAX_DECOMPRESSION_RATIO), max_message_size }
     }
 
-    fn opened(&self, entry: OpenEntry) -> Opened {
-        Opened { entry, payload_error: None, max_message_size: self.max_message_size }
+    fn decoded(&self, entry: OpenEntry) -> DecodedEntry {
+        DecodedEntry { entry, payload_error: None, max_message_size: self.max_message_size }
     }
 }
 
-impl EntryDecoder for PulsarEntries {
-    fn open(&self, entry: &Bytes) -> Result<Box<dyn OpenedEntry>, DecodeError> {
-        let parse = || Entry::parse(entry).map_err(|error| unreadable(&error));
-        let (entry, payload_error) = match parse()?.open(self.limit).map_err(|error| unreadable(&error)) {
-            Ok(opened) => (opened, None),
+impl EntryDecoder for PulsarEntryDecoder {
+    fn decode(&self, entry: &Bytes) -> Result<Box<dyn DecodedMessages>, DecodeError> {
+        let parse = || Entry::parse(entry).map_err(|error| decode_error(&error));
+        let (entry, payload_error) = match parse()?.open(self.limit).map_err(|error| decode_error(&error)) {
+            Ok(decoded) => (decoded, None),
             Err(error) => (parse()?.open_without_payload().ok_or_else(|| error.clone())?, Some(error)),
         };
-        Ok(Box::new(Opened { payload_error, ..self.opened(entry) }))
+        Ok(Box::new(DecodedEntry { payload_error, ..self.decoded(entry) }))
     }
 
     /// Opens only uncompressed entries with one message. For other entries, the stored size does not bound
     /// the number of messages or the decompressed size.
-    fn open_ahead(&self, entry: &Bytes) -> Option<Box<dyn OpenedEntry>> {
-        let entry = Entry::parse(entry).ok().filter(|entry| entry.is_single() && !entry.is_packed())?;
-        Some(Box::new(self.opened(entry.open(self.limit).ok()?)))
+    fn decode_ahead(&self, entry: &Bytes) -> Option<Box<dyn DecodedMessages>> {
+        let entry = Entry::parse(entry).ok().filter(|entry| entry.is_single() && !entry.is_compressed())?;
+        Some(Box::new(self.decoded(entry.open(self.limit).ok()?)))
     }
 
-    fn open_whole(&self, first: &Bytes, others: &[Bytes]) -> Result<Box<dyn OpenedEntry>, DecodeError> {
+    fn decode_chunked(
+        &self,
+        first: &Bytes,
+        others: &[Bytes],
+    ) -> Result<Box<dyn DecodedMessages>, DecodeError> {
         let others: Result<Vec<Entry>, _> = others.iter().map(Entry::parse).collect();
-        let opened = others
+        let decoded = others
             .and_then(|others| Entry::parse(first)?.open_with(&others, self.limit))
-            .map_err(|error| unreadable(&error))?;
-        Ok(Box::new(self.opened(opened)))
+            .map_err(|error| decode_error(&error))?;
+        Ok(Box::new(self.decoded(decoded)))
     }
 
     fn publish_time(&self, entry: &Bytes) -> Result<u64, DecodeError> {
-        Entry::parse(entry).map(|entry| entry.publish_time()).map_err(|error| unreadable(&error))
+        Entry::parse(entry).map(|entry| entry.publish_time()).map_err(|error| decode_error(&error))
     }
 
-    fn head(&self, entry: &Bytes) -> Head {
-        let entry::Head { deliver_at, chunk } = entry::head(entry);
-        let piece = chunk.map(|chunk| Piece {
+    fn delivery_metadata(&self, entry: &Bytes) -> DeliveryMetadata {
+        let entry::DispatchMetadata { deliver_at, chunk } = entry::dispatch_metadata(entry);
+        let chunk_info = chunk.map(|chunk| Chunk {
             message: murmur3_x64_128(&mut &*chunk.uuid, 0).expect("reading from a slice cannot fail"),
-            is_first: chunk.nth == 0,
-            is_last: chunk.nth.checked_add(1) == Some(chunk.chunks),
+            is_first: chunk.index == 0,
+            is_last: chunk.index.checked_add(1) == Some(chunk.total),
         });
-        Head { deliver_at, piece }
+        DeliveryMetadata { deliver_at, chunk: chunk_info }
     }
 
     fn sequence(&self, entry: &Bytes) -> Option<(String, Sequence)> {
         let entry = Entry::parse(entry).ok()?;
         // All chunks of a message share its sequence ID.
-        let sequence = Sequence { last: entry.last_sequence_id(), is_whole: entry.is_last_chunk() };
+        let sequence = Sequence { last: entry.last_sequence_id(), is_complete: entry.is_last_chunk() };
         Some((entry.producer_name().to_owned(), sequence))
     }
 
@@ -106,7 +111,7 @@ fn key_hash(entry: &Entry) -> KeyHash {
     (hash & 0xffff) as KeyHash
 }
 
-pub(super) fn unreadable(error: &EntryError) -> DecodeError {
+pub(super) fn decode_error(error: &EntryError) -> DecodeError {
     let mut text = error.to_string();
     if let Some(cause) = std::error::Error::source(error) {
         text = format!("{text}: {cause}");
@@ -114,17 +119,17 @@ pub(super) fn unreadable(error: &EntryError) -> DecodeError {
     DecodeError(text)
 }
 
-struct Opened {
+struct DecodedEntry {
     entry: OpenEntry,
     payload_error: Option<DecodeError>,
     max_message_size: usize,
 }
 
-impl Opened {
+impl DecodedEntry {
     /// Rejects a filtered batch that is too large for clients. It may compress less well than the producer's
     /// batch.
     fn deliverable(&self, reduced: Result<Bytes, EntryError>) -> Result<Bytes, DecodeError> {
-        let reduced = reduced.map_err(|error| unreadable(&error))?;
+        let reduced = reduced.map_err(|error| decode_error(&error))?;
         let limit = self.max_message_size.max(self.entry.entry().stored_bytes());
         if reduced.len() > limit {
             let size = reduced.len();
@@ -134,13 +139,13 @@ impl Opened {
     }
 }
 
-impl OpenedEntry for Opened {
+impl DecodedMessages for DecodedEntry {
     fn len(&self) -> usize {
         self.entry.len()
     }
 
-    fn unpacked_bytes(&self) -> usize {
-        self.entry.unpacked_bytes()
+    fn decompressed_bytes(&self) -> usize {
+        self.entry.decompressed_bytes()
     }
 
     fn is_batch(&self) -> bool {
@@ -153,11 +158,12 @@ impl OpenedEntry for Opened {
         let Some(any) = messages().next() else { return };
         let first = view.append(messages().len());
         // Check for duplicate property names only if a filter reads properties.
-        if view.reads_properties() && messages().any(|message| message.may_repeat_a_name()) {
-            let lists: Vec<Vec<(&str, &str)>> = messages().map(|message| last_of_each(&message)).collect();
+        if view.reads_properties() && messages().any(|message| message.may_have_duplicate_names()) {
+            let lists: Vec<Vec<(&str, &str)>> =
+                messages().map(|message| deduplicated_properties(&message)).collect();
             view.fill_properties(first, lists.iter().map(Vec::as_slice));
         } else {
-            view.fill_properties(first, messages().map(InPlace));
+            view.fill_properties(first, messages().map(BorrowedProperties));
         }
         if !view.reads_more_than_properties() {
             return;
@@ -166,16 +172,16 @@ impl OpenedEntry for Opened {
         view.fill_text(&Field::Producer, first, any.producer_name());
         view.fill_texts(&Field::Key, first, messages().map(|message| message.key()));
         view.fill_bytes(&Field::OrderingKey, first, messages().map(|message| message.ordering_key()));
-        let published = messages().map(|message| Some(signed(message.publish_time())));
-        view.fill_numbers(&Field::PublishTime, first, published);
-        let happened = messages().map(|message| message.event_time().map(signed));
-        view.fill_numbers(&Field::EventTime, first, happened);
+        let publish_times = messages().map(|message| Some(signed(message.publish_time())));
+        view.fill_numbers(&Field::PublishTime, first, publish_times);
+        let event_times = messages().map(|message| message.event_time().map(signed));
+        view.fill_numbers(&Field::EventTime, first, event_times);
         let sequence_ids = messages().map(|message| Some(signed(message.sequence_id())));
         view.fill_numbers(&Field::SequenceId, first, sequence_ids);
         view.fill_payloads(first, messages().map(|message| message.payload()));
     }
 
-    fn keep(&self, keep: &[bool]) -> Result<Bytes, DecodeError> {
+    fn retain(&self, keep: &[bool]) -> Result<Bytes, DecodeError> {
         self.deliverable(self.entry.keep(keep))
     }
 
@@ -189,28 +195,28 @@ impl OpenedEntry for Opened {
 }
 
 /// The properties of a message without duplicate names, borrowed from the entry.
-struct InPlace<'a>(Message<'a>);
+struct BorrowedProperties<'a>(Message<'a>);
 
-impl<'a> Properties<'a> for InPlace<'a> {
+impl<'a> Properties<'a> for BorrowedProperties<'a> {
     #[inline(always)]
     fn count(&self) -> usize {
         self.0.property_count()
     }
 
     #[inline(always)]
-    fn name(&self, nth: usize) -> Option<&[u8]> {
-        self.0.property_name(nth)
+    fn name(&self, index: usize) -> Option<&[u8]> {
+        self.0.property_name(index)
     }
 
     #[inline(always)]
-    fn value(&self, nth: usize) -> &'a str {
-        self.0.property_value(nth)
+    fn value(&self, index: usize) -> &'a str {
+        self.0.property_value(index)
     }
 }
 
 /// Returns the properties of a message, keeping the last value of a duplicate name as Pulsar's clients do.
 /// They never send duplicates, but other producers may.
-fn last_of_each<'a>(message: &Message<'a>) -> Vec<(&'a str, &'a str)> {
+fn deduplicated_properties<'a>(message: &Message<'a>) -> Vec<(&'a str, &'a str)> {
     let mut properties: Vec<(&str, &str)> = message.properties().collect();
     properties.reverse();
     let mut names = HashSet::with_capacity(properties.len());
@@ -250,7 +256,7 @@ mod tests {
     #[track_caller]
     fn check(messages: &[&[(&str, &str)]], name: &str, expected: &[Option<&str>]) {
         let topic = TopicName::new("t").unwrap();
-        let opened = PulsarEntries::new(1 << 20).open(&batch(messages)).unwrap();
+        let opened = PulsarEntryDecoder::new(1 << 20).decode(&batch(messages)).unwrap();
         let fields: Arc<[Field]> = [Field::Property(name.into()), Field::Topic].into();
         for mut view in [Messages::new(fields.clone()), Messages::for_components(fields)] {
             opened.view(&topic, &mut view);
@@ -268,7 +274,7 @@ mod tests {
     fn check_metadata(entry: &Bytes, expected: &[[Cell<'_>; 6]]) {
         use Field::{EventTime, Key, OrderingKey, Producer, PublishTime, SequenceId};
         let topic = TopicName::new("t").unwrap();
-        let opened = PulsarEntries::new(1 << 20).open(entry).unwrap();
+        let opened = PulsarEntryDecoder::new(1 << 20).decode(entry).unwrap();
         let fields: Arc<[Field]> = [Key, OrderingKey, PublishTime, EventTime, Producer, SequenceId].into();
         for mut view in [Messages::new(fields.clone()), Messages::for_components(fields)] {
             // Add the entry twice, since an entry is rarely the first in its view.
@@ -294,8 +300,8 @@ mod tests {
             sequence_id: 7,
             ..MessageMetadata::default()
         };
-        let alone = [Text("key"), Cell::Bytes(b"order"), Number(2000), Number(1000), Text("p"), Number(7)];
-        check_metadata(&entry::write(&outer, b""), &[alone]);
+        let single = [Text("key"), Cell::Bytes(b"order"), Number(2000), Number(1000), Text("p"), Number(7)];
+        check_metadata(&entry::write(&outer, b""), &[single]);
 
         let own = SingleMessageMetadata {
             partition_key: Some("own".into()),
@@ -314,30 +320,36 @@ mod tests {
 
     #[test]
     fn only_uncompressed_single_messages_are_opened_ahead() {
-        let ahead = |entry: &Bytes| PulsarEntries::new(1 << 20).open_ahead(entry).map(|it| it.is_batch());
+        let ahead =
+            |entry: &Bytes| PulsarEntryDecoder::new(1 << 20).decode_ahead(entry).map(|it| it.is_batch());
         assert_eq!(ahead(&entry::write(&MessageMetadata::default(), b"")), Some(false));
         assert_eq!(ahead(&batch(&[&[]])), Some(true));
         let two = batch(&[&[], &[]]);
         assert_eq!(ahead(&two), None);
         // The metadata claims one message, but lists two compacted indices.
         let (num_messages_in_batch, compacted_batch_indexes) = (Some(1), vec![0, 1]);
-        let lie =
+        let inconsistent =
             MessageMetadata { num_messages_in_batch, compacted_batch_indexes, ..MessageMetadata::default() };
-        assert_eq!(ahead(&entry::write(&lie, &Entry::parse(&two).unwrap().payload())), None);
-        let mut packed = BatchBuilder::new();
-        packed.push(SingleMessageMetadata::default(), b"");
-        assert_eq!(ahead(&packed.finish(MessageMetadata::default(), CompressionType::Lz4).unwrap()), None);
+        assert_eq!(ahead(&entry::write(&inconsistent, &Entry::parse(&two).unwrap().payload())), None);
+        let mut compressed = BatchBuilder::new();
+        compressed.push(SingleMessageMetadata::default(), b"");
+        assert_eq!(
+            ahead(&compressed.finish(MessageMetadata::default(), CompressionType::Lz4).unwrap()),
+            None
+        );
     }
 
     #[test]
     fn key_hashes_match_pulsar() {
-        let of =
+        let with_key =
             |key: &str| MessageMetadata { partition_key: Some(key.into()), ..MessageMetadata::default() };
-        let key_hash = |metadata: &MessageMetadata| PulsarEntries::new(0).key(&entry::write(metadata, b""));
-        let plain = key_hash(&of("key"));
+        let key_hash =
+            |metadata: &MessageMetadata| PulsarEntryDecoder::new(0).key(&entry::write(metadata, b""));
+        let plain = key_hash(&with_key("key"));
         assert_eq!(plain, 27_204);
-        let encoded = MessageMetadata { partition_key_b64_encoded: Some(true), ..of("a2V5") };
-        let ordering = MessageMetadata { ordering_key: Some(Bytes::from_static(b"key")), ..of("other") };
+        let encoded = MessageMetadata { partition_key_b64_encoded: Some(true), ..with_key("a2V5") };
+        let ordering =
+            MessageMetadata { ordering_key: Some(Bytes::from_static(b"key")), ..with_key("other") };
         assert_eq!([key_hash(&encoded), key_hash(&ordering)], [plain; 2]);
         let numbered = |sequence_id| MessageMetadata { sequence_id, ..MessageMetadata::default() };
         assert_ne!(key_hash(&numbered(1)), key_hash(&numbered(2)));

@@ -11,14 +11,14 @@ const MAX_TEXT_BYTES: usize = 10_000;
 
 /// The error response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refused {
+pub(super) struct RequestError {
     /// The error code, on which clients branch.
     pub(super) code: ServerError,
     /// The human-readable error message.
     pub(super) text: String,
 }
 
-impl Refused {
+impl RequestError {
     pub(super) fn new(code: ServerError, text: impl Into<String>) -> Self {
         let mut text: String = text.into();
         if text.len() > MAX_TEXT_BYTES {
@@ -50,31 +50,31 @@ impl Refused {
     }
 }
 
-impl From<NameError> for Refused {
+impl From<NameError> for RequestError {
     fn from(error: NameError) -> Self {
         // Pulsar has no code for a malformed namespace, and this one is the closest.
         Self::new(ServerError::InvalidTopicName, error.to_string())
     }
 }
 
-impl Refused {
+impl RequestError {
     /// Maps an invalid topic name in PARTITIONED_METADATA, the first request that clients make for a topic.
     /// The C++ client retries `InvalidTopicName` until it times out, so weir's own length limit gets a
     /// non-retryable code.
-    pub(super) fn of_partitions(error: NameError) -> Self {
+    pub(super) fn for_partition_metadata(error: NameError) -> Self {
         if error.is_too_long { Self::not_allowed(error.to_string()) } else { error.into() }
     }
 }
 
-impl From<BrokerError> for Refused {
+impl From<BrokerError> for RequestError {
     fn from(error: BrokerError) -> Self {
         Self::new(code(&error), error.to_string())
     }
 }
 
-impl Refused {
+impl RequestError {
     /// Maps a failed SEND. Every storage error gets a code that makes the client resend the message.
-    pub(super) fn of_send(error: BrokerError) -> Self {
+    pub(super) fn for_send(error: BrokerError) -> Self {
         match error {
             BrokerError::Storage(_) => Self::new(ServerError::PersistenceError, error.to_string()),
             other => Self::from(other),
@@ -82,13 +82,13 @@ impl Refused {
     }
 }
 
-impl From<ListError> for Refused {
+impl From<ListError> for RequestError {
     fn from(error: ListError) -> Self {
         let code = match &error {
             ListError::TooManyListings { .. }
             | ListError::TooManyWaiting { .. }
-            | ListError::NoRoom { .. } => ServerError::TooManyRequests,
-            ListError::Stopped => ServerError::ServiceNotReady,
+            | ListError::MemoryTimeout { .. } => ServerError::TooManyRequests,
+            ListError::Aborted => ServerError::ServiceNotReady,
             // Pulsar uses this code for any exception from its listing plugin, and for invalid patterns.
             _ => ServerError::MetadataError,
         };
@@ -96,14 +96,14 @@ impl From<ListError> for Refused {
     }
 }
 
-impl Refused {
+impl RequestError {
     /// Maps a failed topic list watch. Uses Pulsar's wording, which clients and operators may rely on.
-    pub(super) fn of_watch(error: ListError) -> Self {
+    pub(super) fn for_watch(error: ListError) -> Self {
         let code = match &error {
             ListError::BadPattern { reason, .. } => {
                 return Self::new(ServerError::InvalidTopicName, format!("Invalid topics pattern: {reason}"));
             }
-            ListError::PatternRefused { .. }
+            ListError::UnwatchablePattern { .. }
             | ListError::AmbiguousWatch { .. }
             | ListError::UnlistedWatch { .. } => ServerError::NotAllowedError,
             _ => return Self::from(error),
@@ -166,7 +166,7 @@ mod tests {
             (BrokerError::TooMany(text()), ServerError::TooManyRequests),
             (BrokerError::Closing(text()), ServerError::ServiceNotReady),
         ] {
-            assert_eq!(Refused::from(error).code, code);
+            assert_eq!(RequestError::from(error).code, code);
         }
     }
 
@@ -177,15 +177,15 @@ mod tests {
             BrokerError::Storage(StoreError::Paused(Paused { cause: "no space".into(), retry_in }))
         };
         let text = "storage is paused: no space; retrying in 3 s";
-        assert_eq!(Refused::from(paused()), Refused::new(ServerError::ServiceNotReady, text));
-        assert_eq!(Refused::of_send(paused()), Refused::new(ServerError::PersistenceError, text));
+        assert_eq!(RequestError::from(paused()), RequestError::new(ServerError::ServiceNotReady, text));
+        assert_eq!(RequestError::for_send(paused()), RequestError::new(ServerError::PersistenceError, text));
     }
 
     #[test]
     fn invalid_name_error_quotes_the_name() {
         let error = weir_extension::TopicName::new("x://y").unwrap_err();
-        let refused = Refused::from(error);
-        assert_eq!(refused.code, ServerError::InvalidTopicName);
-        assert!(refused.text.contains("x://y"), "{}", refused.text);
+        let rejection = RequestError::from(error);
+        assert_eq!(rejection.code, ServerError::InvalidTopicName);
+        assert!(rejection.text.contains("x://y"), "{}", rejection.text);
     }
 }

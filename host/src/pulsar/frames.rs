@@ -7,8 +7,8 @@ use weir_wire::pulsar::{FRAME_PADDING, ServerError, frame};
 use std::collections::BTreeMap;
 
 use super::Service;
-use super::outbox::Outgoing;
-use crate::kept::keeping;
+use super::outbox::OutboundFrame;
+use crate::guarded_bytes::with_guard;
 
 /// Returns the maximum frame size that clients accept, including the length field. They close the connection
 /// on a larger frame.
@@ -17,15 +17,15 @@ pub(super) fn max_frame_bytes(service: &Service) -> usize {
 }
 
 /// Encodes a command without a payload.
-pub(super) fn simple(command: impl Into<Command>) -> Outgoing {
+pub(super) fn simple(command: impl Into<Command>) -> OutboundFrame {
     let mut head = BytesMut::new();
     frame::encode(&command.into(), &mut head);
-    Outgoing::from(head.freeze())
+    OutboundFrame::from(head.freeze())
 }
 
 /// Attaches `guard` to a frame, to be dropped once the frame has been written.
-pub(super) fn holding(frame: Outgoing, kept: impl Send + 'static) -> Outgoing {
-    Outgoing { head: keeping(frame.head, kept), body: frame.body }
+pub(super) fn attach_guard(frame: OutboundFrame, guard: impl Send + 'static) -> OutboundFrame {
+    OutboundFrame { head: with_guard(frame.head, guard), body: frame.body }
 }
 
 /// Encodes a command with `names` in field `tag` of its body, without an intermediate copy. `guard` is
@@ -34,27 +34,27 @@ pub(super) fn with_names<'n>(
     command: impl Into<Command>,
     tag: u32,
     names: impl Iterator<Item = &'n str> + Clone,
-    kept: impl Send + 'static,
-) -> Outgoing {
+    guard: impl Send + 'static,
+) -> OutboundFrame {
     let mut head = BytesMut::new();
-    frame::encode_with_texts(&command.into(), tag, names, &mut head);
-    Outgoing::from(keeping(head.freeze(), kept))
+    frame::encode_with_strings(&command.into(), tag, names, &mut head);
+    OutboundFrame::from(with_guard(head.freeze(), guard))
 }
 
 /// Encodes a delivery. The entry is shared, not copied.
-pub(super) fn message(command: CommandMessage, entry: Bytes) -> Outgoing {
+pub(super) fn message(command: CommandMessage, entry: Bytes) -> OutboundFrame {
     let mut head = BytesMut::new();
     frame::encode_header(&command.into(), entry.len(), &mut head);
-    Outgoing { head: head.freeze(), body: entry }
+    OutboundFrame { head: head.freeze(), body: entry }
 }
 
 /// Encodes a SUCCESS response.
-pub(super) fn success(request_id: u64) -> Outgoing {
+pub(super) fn success(request_id: u64) -> OutboundFrame {
     simple(CommandSuccess { request_id, schema: None })
 }
 
 /// Encodes an ERROR response.
-pub(super) fn error(request_id: u64, error: ServerError, message: String) -> Outgoing {
+pub(super) fn error(request_id: u64, error: ServerError, message: String) -> OutboundFrame {
     simple(CommandError { request_id, error: error as i32, message })
 }
 

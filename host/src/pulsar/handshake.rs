@@ -5,23 +5,23 @@ use weir_wire::pulsar::PROTOCOL_VERSION;
 use weir_wire::pulsar::command::{CommandConnect, CommandConnected, FeatureFlags};
 
 use super::client_kind::ClientKind;
-use super::connection::{Connection, Ended};
+use super::connection::{Connection, ConnectionError};
 use super::frames;
 
 /// Clients log this version, and the C++ client fails without it.
 const SERVER_VERSION: &str = concat!("Pulsar Server (weir ", env!("CARGO_PKG_VERSION"), ")");
 
 /// Maximum number of characters of the client version that are logged.
-const MAX_SHOWN: usize = 100;
+const MAX_CLIENT_VERSION_CHARS: usize = 100;
 
 impl Connection<'_> {
     /// Handles CONNECT. There is no authentication: any client that reaches the port is served.
-    pub(super) async fn connect(&mut self, request: CommandConnect) -> Result<(), Ended> {
-        if self.greeted {
-            return Err(Ended::Violation("received a second CONNECT".into()));
+    pub(super) async fn connect(&mut self, request: CommandConnect) -> Result<(), ConnectionError> {
+        if self.is_connected {
+            return Err(ConnectionError::Violation("received a second CONNECT".into()));
         }
         let protocol = request.protocol_version.unwrap_or(0).min(PROTOCOL_VERSION);
-        let client: String = request.client_version.chars().take(MAX_SHOWN).collect();
+        let client: String = request.client_version.chars().take(MAX_CLIENT_VERSION_CHARS).collect();
         info!(client, protocol, "connected");
         (self.protocol, self.kind) = (protocol, ClientKind::of(&request));
         self.origin.client_version.clone_from(&client);
@@ -42,7 +42,7 @@ impl Connection<'_> {
                 ..FeatureFlags::default()
             }),
         };
-        self.greeted = true;
+        self.is_connected = true;
         // Bypass the response queue: CONNECTED must be the first frame, and PONG also bypasses the queue.
         Ok(self.outbox.send(frames::simple(connected)).await?)
     }

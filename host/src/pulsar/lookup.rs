@@ -6,10 +6,10 @@ use weir_wire::pulsar::command::{
     CommandPartitionedTopicMetadataResponse, LookupType, MetadataLookupType,
 };
 
-use super::connection::{Connection, Ended};
-use super::errors::Refused;
+use super::connection::{Connection, ConnectionError};
+use super::errors::RequestError;
 use super::frames;
-use super::transactions::COORDINATORS;
+use super::transactions::COORDINATOR_TOPIC;
 
 /// Validates the listener name in a lookup. weir has one advertised address and no named listeners.
 ///
@@ -28,46 +28,49 @@ pub(crate) fn check_listener_name(name: &str) -> Result<(), String> {
 impl Connection<'_> {
     /// Handles PARTITIONED_METADATA. Creates the topic if the client requests that and the configuration
     /// allows it.
-    pub(super) async fn partitions(&self, request: CommandPartitionedTopicMetadata) -> Result<(), Ended> {
+    pub(super) async fn partitions(
+        &self,
+        request: CommandPartitionedTopicMetadata,
+    ) -> Result<(), ConnectionError> {
         let may_create = request.metadata_auto_creation_enabled();
         let found = match TopicName::new(&request.topic) {
             // A client with transactions enabled queries this topic first, and takes zero partitions to mean
             // that they are unavailable.
-            Ok(topic) if topic.as_str() == COORDINATORS => Ok(None),
-            Ok(topic) => self.service.broker.partitions(&topic, may_create).map_err(Refused::from),
-            Err(error) => Err(Refused::of_partitions(error)),
+            Ok(topic) if topic.as_str() == COORDINATOR_TOPIC => Ok(None),
+            Ok(topic) => self.service.broker.partitions(&topic, may_create).map_err(RequestError::from),
+            Err(error) => Err(RequestError::for_partition_metadata(error)),
         };
-        let mut answer = CommandPartitionedTopicMetadataResponse {
+        let mut response = CommandPartitionedTopicMetadataResponse {
             request_id: request.request_id,
             ..CommandPartitionedTopicMetadataResponse::default()
         };
         match found {
             // Write both fields even when zero: clients treat a missing field as a failure.
             Ok(partitions) => {
-                answer.partitions = Some(partitions.unwrap_or(0));
-                answer.response = Some(MetadataLookupType::Success as i32);
+                response.partitions = Some(partitions.unwrap_or(0));
+                response.response = Some(MetadataLookupType::Success as i32);
             }
-            Err(refused) => {
-                answer.response = Some(MetadataLookupType::Failed as i32);
-                answer.error = Some(refused.code as i32);
-                answer.message = Some(refused.text);
+            Err(error) => {
+                response.response = Some(MetadataLookupType::Failed as i32);
+                response.error = Some(error.code as i32);
+                response.message = Some(error.text);
             }
         }
-        Ok(self.answers.answer(frames::simple(answer)).await?)
+        Ok(self.responses.push_ready(frames::simple(response)).await?)
     }
 
     /// Handles LOOKUP. Returns this broker if the namespace exists. As in Pulsar, PRODUCER and SUBSCRIBE
     /// check whether the topic exists.
-    pub(super) async fn lookup(&self, request: &CommandLookupTopic) -> Result<(), Ended> {
-        let mut answer = CommandLookupTopicResponse {
+    pub(super) async fn lookup(&self, request: &CommandLookupTopic) -> Result<(), ConnectionError> {
+        let mut response = CommandLookupTopicResponse {
             request_id: request.request_id,
             ..CommandLookupTopicResponse::default()
         };
-        let name = TopicName::new(&request.topic).map_err(Refused::from).and_then(|name| {
-            check_listener_name(request.advertised_listener_name()).map_err(Refused::not_allowed)?;
+        let name = TopicName::new(&request.topic).map_err(RequestError::from).and_then(|name| {
+            check_listener_name(request.advertised_listener_name()).map_err(RequestError::not_allowed)?;
             match self.service.broker.has_namespace(&name.namespace()) {
                 true => {
-                    self.service.listing.looked_up(&self.client, &name, &request.topic);
+                    self.service.listing.record_lookup(&self.client, &name, &request.topic);
                     Ok(())
                 }
                 false => Err(BrokerError::NamespaceNotFound(name.namespace().to_string()).into()),
@@ -76,17 +79,17 @@ impl Connection<'_> {
         match name {
             Ok(()) => {
                 let address = self.service.advertised.address(self.local);
-                answer.broker_service_url = Some(format!("pulsar://{address}"));
-                answer.response = Some(LookupType::Connect as i32);
-                answer.authoritative = Some(true);
-                answer.proxy_through_service_url = Some(false);
+                response.broker_service_url = Some(format!("pulsar://{address}"));
+                response.response = Some(LookupType::Connect as i32);
+                response.authoritative = Some(true);
+                response.proxy_through_service_url = Some(false);
             }
-            Err(refused) => {
-                answer.response = Some(LookupType::Failed as i32);
-                answer.error = Some(refused.code as i32);
-                answer.message = Some(refused.text);
+            Err(error) => {
+                response.response = Some(LookupType::Failed as i32);
+                response.error = Some(error.code as i32);
+                response.message = Some(error.text);
             }
         }
-        Ok(self.answers.answer(frames::simple(answer)).await?)
+        Ok(self.responses.push_ready(frames::simple(response)).await?)
     }
 }

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use weir_broker::Held;
+use weir_broker::Reservation;
 use weir_gateway::outbox::Writer;
 
-pub(crate) use weir_gateway::outbox::{Closed, Outgoing};
+pub(crate) use weir_gateway::outbox::{Closed, OutboundFrame};
 
 /// Maximum bytes of responses in one queue of a connection. A larger response is queued alone.
 const MAX_RESPONSE_BYTES: u32 = 256 << 10;
@@ -31,7 +31,7 @@ impl Default for ResponseLimit {
 
 impl ResponseLimit {
     /// Waits until the queue has capacity for `frame`.
-    pub(super) async fn admit(&self, frame: &Outgoing) -> OwnedSemaphorePermit {
+    pub(super) async fn admit(&self, frame: &OutboundFrame) -> OwnedSemaphorePermit {
         let bytes = frame.head.len() + frame.body.len() + FRAME_OVERHEAD_BYTES;
         self.acquire(u32::try_from(bytes).unwrap_or(u32::MAX).min(MAX_RESPONSE_BYTES)).await
     }
@@ -43,7 +43,7 @@ impl ResponseLimit {
 
 /// The resource that a queued frame releases once it has been written.
 pub(crate) enum Charge {
-    Delivery { _held: Held },
+    Delivery { _reservation: Reservation },
     Response { _permit: OwnedSemaphorePermit },
 }
 
@@ -65,7 +65,7 @@ impl Outbox {
     ///
     /// # Errors
     /// When the connection is closed.
-    pub(crate) async fn send(&self, frame: impl Into<Outgoing>) -> Result<(), Closed> {
+    pub(crate) async fn send(&self, frame: impl Into<OutboundFrame>) -> Result<(), Closed> {
         let frame = frame.into();
         let charge = Charge::Response { _permit: self.responses.admit(&frame).await };
         self.queue.deliver(frame, charge).await
@@ -75,8 +75,8 @@ impl Outbox {
     ///
     /// # Errors
     /// When the connection is closed.
-    pub(crate) async fn deliver(&self, frame: Outgoing, held: Held) -> Result<(), Closed> {
-        self.queue.deliver(frame, Charge::Delivery { _held: held }).await
+    pub(crate) async fn deliver(&self, frame: OutboundFrame, reservation: Reservation) -> Result<(), Closed> {
+        self.queue.deliver(frame, Charge::Delivery { _reservation: reservation }).await
     }
 
     /// Waits until the responses queued so far have been written, or the connection is closed.

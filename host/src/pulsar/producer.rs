@@ -6,41 +6,41 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use weir_broker::{
-    AccessMode, Admitted, BrokerError, Domain, Producer, ProducerOptions, StoreError, TopicName,
+    AccessMode, Admission, BrokerError, Domain, Producer, ProducerOptions, StoreError, TopicName,
 };
 use weir_wire::pulsar::command::{
     CommandCloseProducer, CommandProducer, CommandProducerSuccess, ProducerAccessMode,
 };
 use weir_wire::pulsar::{NO_REQUEST, ServerError};
 
-use super::connection::{Connection, Ended};
-use super::errors::Refused;
+use super::connection::{Connection, ConnectionError};
+use super::errors::RequestError;
 use super::frames;
-use super::lane::Lane;
-use super::outbox::{Outbox, Outgoing};
+use super::outbox::{OutboundFrame, Outbox};
+use super::response_queue::ResponseQueue;
 
 /// A producer of this connection, which may still be waiting for exclusive access.
-pub(super) struct Producing {
+pub(super) struct ProducerHandle {
     /// Set once the producer may send.
     producer: Arc<OnceLock<Producer>>,
     /// The data for its PRODUCER_SUCCESS response.
-    welcome: Welcome,
+    response: ProducerResponse,
     /// The task that waits for exclusive access and then for the broker to close the producer, and notifies
     /// the client of each.
-    watch: JoinHandle<()>,
+    watch_task: JoinHandle<()>,
 }
 
 /// The data of a PRODUCER_SUCCESS response.
 #[derive(Clone)]
-struct Welcome {
+struct ProducerResponse {
     name: String,
     /// The version of the producer's schema.
     schema_version: Bytes,
 }
 
-impl Welcome {
+impl ProducerResponse {
     /// Encodes the response. `producer` is `None` while it waits for exclusive access.
-    fn frame(&self, request_id: u64, producer: Option<&Producer>) -> Outgoing {
+    fn frame(&self, request_id: u64, producer: Option<&Producer>) -> OutboundFrame {
         frames::simple(CommandProducerSuccess {
             request_id,
             producer_name: self.name.clone(),
@@ -54,115 +54,119 @@ impl Welcome {
     }
 }
 
-impl Producing {
+impl ProducerHandle {
     /// Creates the handle. `request_id` identifies the PRODUCER command, which gets a second response when a
     /// waiting producer becomes ready.
     fn new(
-        admitted: Admitted,
-        welcome: Welcome,
+        admitted: Admission,
+        response: ProducerResponse,
         (id, request_id): (u64, u64),
-        answers: &Lane,
+        responses: &ResponseQueue,
         outbox: Outbox,
     ) -> Self {
-        let place = Arc::new(OnceLock::new());
+        let slot = Arc::new(OnceLock::new());
         let queued = match admitted {
-            Admitted::Now(producer) => {
-                place.get_or_init(|| producer);
+            Admission::Connected(producer) => {
+                slot.get_or_init(|| producer);
                 None
             }
-            Admitted::Later(queued) => Some((queued, answers.clone())),
+            Admission::Queued(queued) => Some((queued, responses.clone())),
         };
-        let (watched, told) = (Arc::clone(&place), welcome.clone());
-        let watch = tokio::spawn(async move {
-            if let Some((queued, answers)) = queued {
-                let answer = match queued.ready().await {
-                    Ok(producer) => told.frame(request_id, Some(watched.get_or_init(|| producer))),
+        let (task_slot, task_response) = (Arc::clone(&slot), response.clone());
+        let watch_task = tokio::spawn(async move {
+            if let Some((queued, responses)) = queued {
+                let frame = match queued.ready().await {
+                    Ok(producer) => task_response.frame(request_id, Some(task_slot.get_or_init(|| producer))),
                     Err(error) => {
-                        let refused = Refused::from(error);
-                        frames::error(request_id, refused.code, refused.text)
+                        let rejection = RequestError::from(error);
+                        frames::error(request_id, rejection.code, rejection.text)
                     }
                 };
-                if answers.answer(answer).await.is_err() {
+                if responses.push_ready(frame).await.is_err() {
                     return;
                 }
             }
-            let Some(producer) = watched.get() else { return };
+            let Some(producer) = task_slot.get() else { return };
             producer.closed().await;
             let closed = CommandCloseProducer {
                 producer_id: id,
                 request_id: NO_REQUEST,
                 ..CommandCloseProducer::default()
             };
-            let _gone = outbox.send(frames::simple(closed)).await;
+            let _closed = outbox.send(frames::simple(closed)).await;
         });
-        Self { producer: place, welcome, watch }
+        Self { producer: slot, response, watch_task }
     }
 
     /// Returns the broker's producer, or `None` while it waits for access and after the broker has closed it.
     pub(super) fn sender(&self) -> Option<&Producer> {
-        self.producer.get().filter(|_| !self.watch.is_finished())
+        self.producer.get().filter(|_| !self.watch_task.is_finished())
     }
 
     /// Returns whether the producer is still waiting for exclusive access.
-    fn waits(&self) -> bool {
-        self.producer.get().is_none() && !self.watch.is_finished()
+    fn is_waiting(&self) -> bool {
+        self.producer.get().is_none() && !self.watch_task.is_finished()
     }
 
     /// Closes the producer in the broker. Its name is free again when this returns.
     pub(super) async fn close(self) {
-        self.watch.abort();
+        self.watch_task.abort();
         // The task holds the producer until it ends. The cancellation error is expected.
-        let _aborted = self.watch.await;
+        let _aborted = self.watch_task.await;
     }
 }
 
 impl Connection<'_> {
-    pub(super) async fn add_producer(&mut self, request: CommandProducer) -> Result<(), Ended> {
+    pub(super) async fn add_producer(&mut self, request: CommandProducer) -> Result<(), ConnectionError> {
         let (id, request_id) = (request.producer_id, request.request_id);
-        if let Some(known) = self.producers.get(&id) {
-            if let Some(producer) = known.sender().filter(|producer| !producer.has_failed()) {
-                return Ok(self.answers.answer(known.welcome.frame(request_id, Some(producer))).await?);
+        if let Some(existing) = self.producers.get(&id) {
+            if let Some(producer) = existing.sender().filter(|producer| !producer.has_failed()) {
+                return Ok(self
+                    .responses
+                    .push_ready(existing.response.frame(request_id, Some(producer)))
+                    .await?);
             }
-            if known.waits() {
+            if existing.is_waiting() {
                 let text = "Producer is already present on the connection";
-                return self.refuse(request_id, Refused::new(ServerError::ServiceNotReady, text)).await;
+                return self.reject(request_id, RequestError::new(ServerError::ServiceNotReady, text)).await;
             }
         }
-        if let Some(of_no_use) = self.producers.remove(&id) {
-            of_no_use.close().await;
+        if let Some(stale) = self.producers.remove(&id) {
+            stale.close().await;
         }
         match self.new_producer(request).await {
             Ok((admitted, schema_version)) => {
-                let (name, now) = match &admitted {
-                    Admitted::Now(producer) => (producer.name(), Some(producer)),
-                    Admitted::Later(queued) => (queued.name(), None),
+                let (name, ready) = match &admitted {
+                    Admission::Connected(producer) => (producer.name(), Some(producer)),
+                    Admission::Queued(queued) => (queued.name(), None),
                 };
-                let welcome = Welcome { name: name.to_owned(), schema_version };
-                self.answers.answer(welcome.frame(request_id, now)).await?;
+                let response = ProducerResponse { name: name.to_owned(), schema_version };
+                self.responses.push_ready(response.frame(request_id, ready)).await?;
                 let ids = (id, request_id);
-                let producing = Producing::new(admitted, welcome, ids, &self.answers, self.outbox.clone());
-                self.producers.insert(id, producing);
+                let handle =
+                    ProducerHandle::new(admitted, response, ids, &self.responses, self.outbox.clone());
+                self.producers.insert(id, handle);
                 Ok(())
             }
-            Err(refused) => self.refuse(request_id, refused).await,
+            Err(rejection) => self.reject(request_id, rejection).await,
         }
     }
 
     /// Creates a producer and returns it with its schema version.
-    async fn new_producer(&self, request: CommandProducer) -> Result<(Admitted, Bytes), Refused> {
+    async fn new_producer(&self, request: CommandProducer) -> Result<(Admission, Bytes), RequestError> {
         let mode = request.producer_access_mode.unwrap_or_default();
         let access = match ProducerAccessMode::try_from(mode) {
             Ok(ProducerAccessMode::Shared) => AccessMode::Shared,
             Ok(ProducerAccessMode::Exclusive) => AccessMode::Exclusive,
             Ok(ProducerAccessMode::WaitForExclusive) => AccessMode::WaitForExclusive,
             Ok(ProducerAccessMode::ExclusiveWithFencing) => AccessMode::ExclusiveWithFencing,
-            Err(_) => return Err(Refused::not_allowed(format!("unknown producer_access_mode {mode}"))),
+            Err(_) => return Err(RequestError::not_allowed(format!("unknown producer_access_mode {mode}"))),
         };
         if request.txn_enabled() {
-            return Err(Refused::transactions());
+            return Err(RequestError::transactions());
         }
-        if !self.has_room() {
-            return Err(too_many(self.service.limits.handles_per_connection));
+        if !self.can_open_handle() {
+            return Err(too_many_handles(self.service.limits.handles_per_connection));
         }
         let topic = TopicName::new(&request.topic)?;
         // The first SEND would fail and make the client drop its connection, so have it retry later instead.
@@ -176,7 +180,7 @@ impl Connection<'_> {
             && topic.is_persistent()
             && !topic.subscriptions().contains(&subscription)
         {
-            match topic.create_subscription(&subscription, weir_broker::Start::Earliest).await {
+            match topic.create_subscription(&subscription, weir_broker::SubscriptionStart::Earliest).await {
                 // Another producer created the same subscription first.
                 Ok(()) | Err(BrokerError::AlreadyExists(_)) => {}
                 Err(other) => return Err(other.into()),
@@ -195,33 +199,36 @@ impl Connection<'_> {
 
     /// Handles CLOSE_PRODUCER. Responds after the receipts for all earlier SENDs. An unknown producer is
     /// treated as already closed.
-    pub(super) async fn close_producer(&mut self, request: CommandCloseProducer) -> Result<(), Ended> {
-        if let Some(producing) = self.producers.remove(&request.producer_id) {
-            producing.close().await;
+    pub(super) async fn close_producer(
+        &mut self,
+        request: CommandCloseProducer,
+    ) -> Result<(), ConnectionError> {
+        if let Some(handle) = self.producers.remove(&request.producer_id) {
+            handle.close().await;
             self.remember_closed(request.producer_id);
         }
-        let (sent, is_sent) = oneshot::channel();
+        let (receipts_done, wait_for_receipts) = oneshot::channel();
         self.receipts
             .push(async move {
-                let _nobody_waits = sent.send(());
+                let _receiver_dropped = receipts_done.send(());
                 None
             })
             .await?;
         let success = frames::success(request.request_id);
-        let answer = async move {
+        let respond = async move {
             // The sender is dropped unused only when the connection closes.
-            let _sent_or_gone = is_sent.await;
+            let _sent_or_closed = wait_for_receipts.await;
             Some(success)
         };
-        Ok(self.answers.push(answer).await?)
+        Ok(self.responses.push(respond).await?)
     }
 }
 
 /// Returns the error for a connection that has reached its limit of producers and consumers.
-pub(super) fn too_many(limit: usize) -> Refused {
+pub(super) fn too_many_handles(limit: usize) -> RequestError {
     let text = format!(
         "too many producers and consumers on this connection; the limit is {limit} \
              (limits.handles-per-connection)"
     );
-    Refused::new(ServerError::TooManyRequests, text)
+    RequestError::new(ServerError::TooManyRequests, text)
 }

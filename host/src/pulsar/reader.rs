@@ -9,7 +9,7 @@ use tokio::net::tcp::OwnedReadHalf;
 use tokio::time::{Instant, timeout_at};
 use weir_wire::pulsar::{Decoder, Frame, Limits};
 
-use super::connection::Ended;
+use super::connection::ConnectionError;
 use super::memory::{Reservation, SharedMemory};
 use crate::buffers::{SMALL_BUFFER_BYTES, STALL_TIMEOUT};
 
@@ -39,14 +39,14 @@ impl FrameReader {
     }
 
     /// Returns the next frame, or `None` when the peer has closed the connection.
-    pub(super) async fn next(&mut self) -> Result<Option<Frame>, Ended> {
+    pub(super) async fn next(&mut self) -> Result<Option<Frame>, ConnectionError> {
         if self.reservation.take().is_some() {
             // Otherwise an idle connection keeps the allocation of its largest frame.
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
         loop {
             let decoded = self.decoder.decode(&mut self.buffer);
-            if let Some(frame) = decoded.map_err(|error| Ended::Violation(error.to_string()))? {
+            if let Some(frame) = decoded.map_err(|error| ConnectionError::Violation(error.to_string()))? {
                 return Ok(Some(frame));
             }
             // A length prefix alone does not get a reservation: the start of the frame must arrive first.
@@ -62,9 +62,9 @@ impl FrameReader {
     }
 
     /// Reserves memory for the frame in the buffer, whose length the decoder has checked, and reads the rest of it.
-    async fn read_large_frame(&mut self) -> Result<(), Ended> {
-        let announced = self.buffer.first_chunk().expect("the buffer holds more than the length field");
-        let length = LENGTH_BYTES + u32::from_be_bytes(*announced) as usize;
+    async fn read_large_frame(&mut self) -> Result<(), ConnectionError> {
+        let length_field = self.buffer.first_chunk().expect("the buffer holds more than the length field");
+        let length = LENGTH_BYTES + u32::from_be_bytes(*length_field) as usize;
         self.reservation = Some(self.memory.reserve(length).await);
         let mut frame = BytesMut::with_capacity(length);
         frame.extend_from_slice(&self.buffer);
@@ -78,7 +78,7 @@ impl FrameReader {
                 Err(_) if self.buffer.len() - checked < SMALL_BUFFER_BYTES && self.memory.has_waiters() => {
                     let reason = "the peer stalled in the middle of a large frame while other connections \
                              wait for memory";
-                    return Err(Ended::Violation(reason.to_owned()));
+                    return Err(ConnectionError::Violation(reason.to_owned()));
                 }
                 Err(_) => (deadline, checked) = (Instant::now() + STALL_TIMEOUT, self.buffer.len()),
             }

@@ -16,33 +16,33 @@ use weir_wire::pulsar::command::{
 };
 
 use super::Service;
-use super::connection::{Connection, Ended};
-use super::errors::Refused;
+use super::connection::{Connection, ConnectionError};
+use super::errors::RequestError;
 use super::frames;
-use super::outbox::Outgoing;
+use super::outbox::OutboundFrame;
 
 /// Memory reserved for one GET_SCHEMA: the largest definition and its frame.
-const RESPONSE_BYTES: usize = 2 * weir_broker::MAX_DEFINITION;
+const RESPONSE_BYTES: usize = 2 * weir_broker::MAX_DEFINITION_BYTES;
 
 /// The version that a GET_SCHEMA requests.
 #[derive(Clone, Copy)]
-enum WantedVersion {
+enum RequestedVersion {
     Latest,
     Number(u64),
     /// The empty version that producers of plain bytes get. The Go client writes it into messages and looks it up.
     PlainBytes,
 }
 
-impl WantedVersion {
-    fn read(bytes: Option<&[u8]>) -> Result<Self, Refused> {
+impl RequestedVersion {
+    fn read(bytes: Option<&[u8]>) -> Result<Self, RequestError> {
         match bytes {
             None => Ok(Self::Latest),
             Some([]) => Ok(Self::PlainBytes),
             Some(bytes) => {
-                bytes.try_into().map(u64::from_be_bytes).map(Self::Number).map_err(|_its_length_is_told| {
+                bytes.try_into().map(u64::from_be_bytes).map(Self::Number).map_err(|_wrong_length| {
                     let text =
                         format!("a schema version must have 8 bytes, but this one has {}", bytes.len());
-                    Refused::new(ServerError::IncompatibleSchema, text)
+                    RequestError::new(ServerError::IncompatibleSchema, text)
                 })
             }
         }
@@ -50,17 +50,17 @@ impl WantedVersion {
 }
 
 /// Converts the schema that a client declares. Returns `None` for the schema type `None`.
-pub(super) fn read(said: &command::Schema) -> Result<Option<Schema>, Refused> {
-    let kind = SchemaKind::from_number(said.schema_type).ok_or_else(|| {
-        let text = format!("unknown schema type {}", said.schema_type);
-        Refused::new(ServerError::IncompatibleSchema, text)
+pub(super) fn read(declared: &command::Schema) -> Result<Option<Schema>, RequestError> {
+    let kind = SchemaKind::from_number(declared.schema_type).ok_or_else(|| {
+        let text = format!("unknown schema type {}", declared.schema_type);
+        RequestError::new(ServerError::IncompatibleSchema, text)
     })?;
-    let properties = frames::properties(said.properties.clone());
-    let schema = Schema { kind, data: said.schema_data.to_vec(), properties };
+    let properties = frames::properties(declared.properties.clone());
+    let schema = Schema { kind, data: declared.schema_data.to_vec(), properties };
     Ok(Some(schema).filter(|schema| schema.kind != SchemaKind::None))
 }
 
-fn show(topic: &TopicName, schema: Schema) -> command::Schema {
+fn to_wire(topic: &TopicName, schema: Schema) -> command::Schema {
     command::Schema {
         name: topic.base().without_domain().to_owned(),
         schema_data: schema.data.into(),
@@ -78,30 +78,30 @@ async fn find_schema(
     service: &Service,
     request_id: u64,
     topic: &TopicName,
-    wanted: WantedVersion,
-) -> Result<Outgoing, Refused> {
+    requested: RequestedVersion,
+) -> Result<OutboundFrame, RequestError> {
     let stored = async |number| {
         let found = service.broker.schema(topic, number).await?.ok_or_else(|| {
-            Refused::new(ServerError::TopicNotFound, format!("Topic not found or no-schema {topic}"))
+            RequestError::new(ServerError::TopicNotFound, format!("Topic not found or no-schema {topic}"))
         })?;
-        Ok::<_, Refused>((version(found.version), found.schema))
+        Ok::<_, RequestError>((version(found.version), found.schema))
     };
-    let (schema_version, schema) = match wanted {
-        WantedVersion::Latest => stored(None).await?,
-        WantedVersion::Number(number) => stored(Some(number)).await?,
-        WantedVersion::PlainBytes => {
+    let (schema_version, schema) = match requested {
+        RequestedVersion::Latest => stored(None).await?,
+        RequestedVersion::Number(number) => stored(Some(number)).await?,
+        RequestedVersion::PlainBytes => {
             (Bytes::new(), Schema { kind: SchemaKind::None, data: Vec::new(), properties: BTreeMap::new() })
         }
     };
     let frame = frames::simple(CommandGetSchemaResponse {
         request_id,
         schema_version: Some(schema_version),
-        schema: Some(show(topic, schema)),
+        schema: Some(to_wire(topic, schema)),
         ..CommandGetSchemaResponse::default()
     });
     let (size, max) = (frame.head.len(), frames::max_frame_bytes(service));
     if size > max {
-        return Err(Refused::not_allowed(format!(
+        return Err(RequestError::not_allowed(format!(
             "the schema needs {size} bytes, but clients accept at most {max} \
                  (limits.max-message-size)"
         )));
@@ -114,39 +114,42 @@ impl Connection<'_> {
     pub(super) async fn add_schema(
         &self,
         topic: &Arc<Topic>,
-        said: Option<command::Schema>,
-    ) -> Result<Bytes, Refused> {
-        match said.as_ref().map(read).transpose()?.flatten() {
+        declared: Option<command::Schema>,
+    ) -> Result<Bytes, RequestError> {
+        match declared.as_ref().map(read).transpose()?.flatten() {
             None => Ok(Bytes::new()),
             Some(schema) => Ok(version(topic.add_schema(schema).await?)),
         }
     }
 
-    pub(super) async fn schema(&self, request: CommandGetSchema) -> Result<(), Ended> {
+    pub(super) async fn schema(&self, request: CommandGetSchema) -> Result<(), ConnectionError> {
         let request_id = request.request_id;
         let topic = TopicName::new(&request.topic);
-        let wanted = WantedVersion::read(request.schema_version.as_deref());
-        let admitted = self.admit_large_request().await;
+        let requested = RequestedVersion::read(request.schema_version.as_deref());
+        let permit = self.admit_large_request().await;
         let (service, memory) = (Arc::clone(self.service), Arc::clone(&self.memory));
         let find = async move {
-            let (_admitted, topic, wanted) = (admitted, topic?, wanted?);
+            let (_permit, topic, requested) = (permit, topic?, requested?);
             let reservation = memory.reserve(RESPONSE_BYTES).await;
-            let frame = find_schema(&service, request_id, &topic, wanted).await?;
-            Ok(frames::holding(frame, reservation))
+            let frame = find_schema(&service, request_id, &topic, requested).await?;
+            Ok(frames::attach_guard(frame, reservation))
         };
-        let failed = move |refused: Refused| {
+        let failed = move |error: RequestError| {
             frames::simple(CommandGetSchemaResponse {
                 request_id,
-                error_code: Some(refused.code as i32),
-                error_message: Some(refused.text),
+                error_code: Some(error.code as i32),
+                error_message: Some(error.text),
                 ..CommandGetSchemaResponse::default()
             })
         };
-        Ok(self.answers.push_large(async move { Some(find.await.unwrap_or_else(failed)) }).await?)
+        Ok(self.responses.push_large(async move { Some(find.await.unwrap_or_else(failed)) }).await?)
     }
 
-    pub(super) async fn register_schema(&self, request: CommandGetOrCreateSchema) -> Result<(), Ended> {
-        let mut answer = CommandGetOrCreateSchemaResponse {
+    pub(super) async fn register_schema(
+        &self,
+        request: CommandGetOrCreateSchema,
+    ) -> Result<(), ConnectionError> {
+        let mut response = CommandGetOrCreateSchemaResponse {
             request_id: request.request_id,
             ..CommandGetOrCreateSchemaResponse::default()
         };
@@ -155,12 +158,12 @@ impl Connection<'_> {
             self.add_schema(&topic, Some(request.schema)).await
         };
         match added.await {
-            Ok(version) => answer.schema_version = Some(version),
-            Err(refused) => {
-                answer.error_code = Some(refused.code as i32);
-                answer.error_message = Some(refused.text);
+            Ok(version) => response.schema_version = Some(version),
+            Err(error) => {
+                response.error_code = Some(error.code as i32);
+                response.error_message = Some(error.text);
             }
         }
-        Ok(self.answers.answer(frames::simple(answer)).await?)
+        Ok(self.responses.push_ready(frames::simple(response)).await?)
     }
 }

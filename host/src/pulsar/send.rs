@@ -8,11 +8,11 @@ use weir_wire::pulsar::command::{CommandSend, CommandSendError, CommandSendRecei
 use weir_wire::pulsar::entry::{Entry, EntryError, verify_checksum};
 use weir_wire::pulsar::{FRAME_PADDING, ServerError};
 
-use super::connection::{Connection, Ended};
-use super::errors::Refused;
+use super::connection::{Connection, ConnectionError};
+use super::errors::RequestError;
 use super::frames;
-use super::outbox::{Closed, Outgoing};
-use super::producer::Producing;
+use super::outbox::{Closed, OutboundFrame};
+use super::producer::ProducerHandle;
 
 /// Maximum number of messages that a batch may declare. Each costs the consumer a permit, and weir a row and
 /// an index when the batch is filtered. Clients limit a batch to 1,000 by default.
@@ -26,44 +26,49 @@ const MESSAGE_OVERHEAD_BYTES: usize = 128;
 const ACK_SET_WORD_BYTES: usize = 11;
 
 impl Connection<'_> {
-    pub(super) async fn send(&mut self, send: &CommandSend, entry: Bytes) -> Result<(), Ended> {
-        let Some(producer) = self.producers.get(&send.producer_id).and_then(Producing::sender) else {
+    pub(super) async fn send(&mut self, send: &CommandSend, entry: Bytes) -> Result<(), ConnectionError> {
+        let Some(producer) = self.producers.get(&send.producer_id).and_then(ProducerHandle::sender) else {
             // SEND has no request ID to reject. The client resends messages that were in flight when the
             // producer was closed; any other case is a client bug.
             if self.producers.contains_key(&send.producer_id) || self.was_closed(send.producer_id) {
                 return Ok(());
             }
-            return Err(Ended::Violation(format!("SEND for unknown producer {}", send.producer_id)));
+            return Err(ConnectionError::Violation(format!(
+                "SEND for unknown producer {}",
+                send.producer_id
+            )));
         };
-        let messages = match accept(send, &entry, self.service.limits.max_message_size.bytes()) {
+        let messages = match validate(send, &entry, self.service.limits.max_message_size.bytes()) {
             Ok(messages) => messages,
-            Err(refused) => return Ok(self.receipts.answer(Sent::from(send).error(refused)).await?),
+            Err(error) => return Ok(self.receipts.push_ready(SendIds::from(send).error(error)).await?),
         };
         let size = entry.len();
-        let most = self.service.limits.pending_publish.bytes();
-        let permits = u32::try_from(size.clamp(1, most.max(1))).unwrap_or(u32::MAX);
-        let permit =
-            Arc::clone(&self.publishing).acquire_many_owned(permits).await.map_err(|_never_closed| Closed)?;
+        let limit = self.service.limits.pending_publish.bytes();
+        let permits = u32::try_from(size.clamp(1, limit.max(1))).unwrap_or(u32::MAX);
+        let permit = Arc::clone(&self.publish_permits)
+            .acquire_many_owned(permits)
+            .await
+            .map_err(|_never_closed| Closed)?;
         // The total publish budget is smaller than the sum of the per-connection limits, so connections may
         // wait for each other.
-        let room = producer.room(size).await;
+        let reservation = producer.reserve(size).await;
         // The publish order is the call order, regardless of the order in which the futures are polled.
-        let published = producer.publish_in(room, entry, messages);
+        let published = producer.publish_reserved(reservation, entry, messages);
         // Clone the service rather than its metrics, which would clone sixteen counters per message.
-        let (service, sent) = (Arc::clone(self.service), Sent::from(send));
+        let (service, ids) = (Arc::clone(self.service), SendIds::from(send));
         let receipt = async move {
             let published = published.await;
             drop(permit);
             match published {
-                Ok(Published { position: None }) => Some(sent.receipt(None)),
+                Ok(Published { position: None }) => Some(ids.receipt(None)),
                 Ok(Published { position }) => {
                     service.metrics.published_messages.inc_by(u64::from(messages));
                     service.metrics.published_bytes.inc_by(size as u64);
-                    Some(sent.receipt(position))
+                    Some(ids.receipt(position))
                 }
                 // The client gets CLOSE_PRODUCER and resends the message through a new producer.
                 Err(BrokerError::Closing(_)) => None,
-                Err(error) => Some(sent.error(Refused::of_send(error))),
+                Err(error) => Some(ids.error(RequestError::for_send(error))),
             }
         };
         Ok(self.receipts.push(receipt).await?)
@@ -71,23 +76,23 @@ impl Connection<'_> {
 }
 
 /// Checks that the entry can be stored and that consumers can receive it. Returns its number of messages.
-fn accept(send: &CommandSend, entry: &Bytes, max_message_size: usize) -> Result<u32, Refused> {
+fn validate(send: &CommandSend, entry: &Bytes, max_message_size: usize) -> Result<u32, RequestError> {
     if send.txnid_least_bits() != 0 || send.txnid_most_bits() != 0 {
-        return Err(Refused::transactions());
+        return Err(RequestError::transactions());
     }
     if send.marker() {
-        return Err(marker());
+        return Err(marker_error());
     }
     if send.message_id.is_some() {
-        return Err(Refused::not_allowed(
+        return Err(RequestError::not_allowed(
             "a SEND with a message_id is for shadow topics, which are not supported",
         ));
     }
-    let (parsed, messages) = check(entry)?;
+    let (parsed, messages) = parse_entry(entry)?;
     // The Java and C++ clients acknowledge such a message as corrupt, without delivering it.
     let payload = parsed.payload().len();
     if payload > max_message_size && !parsed.is_chunk() {
-        return Err(Refused::not_allowed(format!(
+        return Err(RequestError::not_allowed(format!(
             "a payload of {payload} bytes exceeds the maximum message size of {max_message_size} \
              (limits.max-message-size)"
         )));
@@ -95,7 +100,7 @@ fn accept(send: &CommandSend, entry: &Bytes, max_message_size: usize) -> Result<
     let overhead = MESSAGE_OVERHEAD_BYTES + messages.div_ceil(64) as usize * ACK_SET_WORD_BYTES;
     let (size, max) = (entry.len(), (max_message_size + FRAME_PADDING).saturating_sub(overhead));
     if size > max {
-        return Err(Refused::not_allowed(format!(
+        return Err(RequestError::not_allowed(format!(
             "an entry of {size} bytes, metadata included, exceeds the maximum message size: consumers can receive at \
              most {max} bytes in an entry of {messages} message(s) (limits.max-message-size)"
         )));
@@ -103,27 +108,28 @@ fn accept(send: &CommandSend, entry: &Bytes, max_message_size: usize) -> Result<
     Ok(messages)
 }
 
-fn marker() -> Refused {
-    Refused::not_allowed(
+fn marker_error() -> RequestError {
+    RequestError::not_allowed(
         "marker messages belong to geo-replication and transactions, which are not supported",
     )
 }
 
 /// Verifies the checksum and parses the entry. Returns it with the number of messages that a consumer will
 /// count.
-fn check(entry: &Bytes) -> Result<(Entry, u32), Refused> {
-    let unreadable =
-        |error| Refused::new(ServerError::NotAllowedError, format!("the message cannot be read: {error}"));
+fn parse_entry(entry: &Bytes) -> Result<(Entry, u32), RequestError> {
+    let unreadable = |error| {
+        RequestError::new(ServerError::NotAllowedError, format!("the message cannot be read: {error}"))
+    };
     match verify_checksum(entry) {
         Ok(_) => {}
         Err(EntryError::Checksum { .. }) => {
-            return Err(Refused::new(ServerError::ChecksumError, "Checksum failed on the broker"));
+            return Err(RequestError::new(ServerError::ChecksumError, "Checksum failed on the broker"));
         }
         Err(error) => return Err(unreadable(error)),
     }
     let entry = Entry::parse(entry).map_err(unreadable)?;
     if entry.is_marker() {
-        return Err(marker());
+        return Err(marker_error());
     }
     // The presence of the field makes the entry a batch, whatever its value.
     let messages = match entry.messages_in_batch().map(u32::try_from) {
@@ -134,7 +140,7 @@ fn check(entry: &Bytes) -> Result<(Entry, u32), Refused> {
                 "the batch declares {} messages; expected 1 to {MAX_MESSAGES_IN_BATCH}",
                 entry.messages_in_batch().unwrap_or(1)
             );
-            return Err(Refused::new(ServerError::NotAllowedError, text));
+            return Err(RequestError::new(ServerError::NotAllowedError, text));
         }
     };
     Ok((entry, messages))
@@ -142,23 +148,23 @@ fn check(entry: &Bytes) -> Result<(Entry, u32), Refused> {
 
 /// The fields of a SEND that its response repeats.
 #[derive(Clone, Copy)]
-struct Sent {
+struct SendIds {
     producer_id: u64,
     sequence_id: u64,
     highest_sequence_id: Option<u64>,
 }
 
-impl From<&CommandSend> for Sent {
+impl From<&CommandSend> for SendIds {
     fn from(send: &CommandSend) -> Self {
         let CommandSend { producer_id, sequence_id, highest_sequence_id, .. } = *send;
         Self { producer_id, sequence_id, highest_sequence_id }
     }
 }
 
-impl Sent {
+impl SendIds {
     /// Encodes the receipt. Without a position it has the ID −1:−1, which tells the client that the message
     /// was a duplicate.
-    fn receipt(self, position: Option<Position>) -> Outgoing {
+    fn receipt(self, position: Option<Position>) -> OutboundFrame {
         let Position { ledger, entry } = position.unwrap_or(Position { ledger: u64::MAX, entry: u64::MAX });
         frames::simple(CommandSendReceipt {
             producer_id: self.producer_id,
@@ -172,12 +178,12 @@ impl Sent {
         })
     }
 
-    fn error(self, refused: Refused) -> Outgoing {
+    fn error(self, error: RequestError) -> OutboundFrame {
         frames::simple(CommandSendError {
             producer_id: self.producer_id,
             sequence_id: self.sequence_id,
-            error: refused.code as i32,
-            message: refused.text,
+            error: error.code as i32,
+            message: error.text,
         })
     }
 }

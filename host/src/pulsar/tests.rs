@@ -1,8 +1,8 @@
 //! Wire-level tests of the Pulsar listener, with a real broker and store on an ephemeral port.
 
 mod options;
-mod returning;
-mod watching;
+mod resubscribe;
+mod topic_watch;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use weir_broker::{Bindings, Broker, BrokerOptions, Index, Listing, Store, Workers};
-use weir_extension::Extensions;
+use weir_extension::Registry;
 use weir_wire::pulsar::command::{
     AckType, Command, CommandAck, CommandCloseProducer, CommandConnect, CommandFlow,
     CommandGetTopicsOfNamespace, CommandLookupTopic, CommandPartitionedTopicMetadata, CommandPing,
@@ -23,18 +23,18 @@ use weir_wire::pulsar::command::{
 use weir_wire::pulsar::metadata::MessageMetadata;
 use weir_wire::pulsar::{Decoder, Frame, Limits as FrameLimits, ServerError, entry, frame};
 
-use super::{Advertised, PulsarEntries, Service, serve};
+use super::{AdvertisedAddress, PulsarEntryDecoder, Service, serve};
 use crate::config::{ByteSize, Limits};
 use crate::metrics::Metrics;
 
 /// Timeout for any expected event.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Host {
     address: SocketAddr,
     broker: Arc<Broker>,
     stop: CancellationToken,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 impl Host {
@@ -43,25 +43,25 @@ impl Host {
     }
 
     async fn start_with(limits: Limits, listing: weir_listing::Config) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let (store, _) = Store::open(&folder.path().join("store"), weir_store::Options::default()).unwrap();
-        let extensions = Extensions::with_builtins(vec![weir_listing::property_equality()]);
+        let dir = tempfile::tempdir().unwrap();
+        let (store, _) = Store::open(&dir.path().join("store"), weir_store::Options::default()).unwrap();
+        let extensions = Registry::with_builtins(vec![weir_listing::property_equality()]);
         let bindings = Arc::new(Bindings::new(Arc::clone(&extensions)));
         let index = Arc::new(Index::default());
         let listing = Arc::new(Listing::new(extensions, Arc::clone(&index), listing));
         let size = limits.max_message_size.bytes();
         let options = BrokerOptions { max_message_size: size, ..BrokerOptions::default() };
         let workers = Arc::new(Workers::new(1));
-        let decoder = Arc::new(PulsarEntries::new(size));
+        let decoder = Arc::new(PulsarEntryDecoder::new(size));
         let broker = Broker::open(&store, index, bindings, workers, decoder, options).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let advertised = Advertised::new("", address.port());
+        let advertised = AdvertisedAddress::new("", address.port());
         let service =
             Service { broker: Arc::clone(&broker), listing, limits, advertised, metrics: Metrics::default() };
         let stop = CancellationToken::new();
         tokio::spawn(serve(listener, Arc::new(service), stop.clone()));
-        Self { address, broker, stop, _folder: folder }
+        Self { address, broker, stop, _dir: dir }
     }
 
     async fn connect(&self) -> Peer {
@@ -69,7 +69,7 @@ impl Host {
         Peer { socket, buffer: BytesMut::new(), decoder: Decoder::new(FrameLimits::client(5 << 20)) }
     }
 
-    async fn greeted(&self) -> Peer {
+    async fn connect_with_handshake(&self) -> Peer {
         let mut peer = self.connect().await;
         peer.send(connect()).await;
         assert!(matches!(peer.command().await, Command::Connected(_)));
@@ -118,7 +118,7 @@ impl Peer {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, next).await.expect("timed out waiting for a frame or a close")
+        tokio::time::timeout(TEST_TIMEOUT, next).await.expect("timed out waiting for a frame or a close")
     }
 
     async fn command(&mut self) -> Command {
@@ -128,12 +128,12 @@ impl Peer {
         }
     }
 
-    async fn closed(&mut self) {
+    async fn expect_closed(&mut self) {
         let frame = self.frame().await;
         assert!(frame.is_none(), "expected the connection to close, got {frame:?}");
     }
 
-    async fn works(&mut self) {
+    async fn assert_alive(&mut self) {
         self.send(CommandPing {}).await;
         assert!(matches!(self.command().await, Command::Pong(_)));
     }
@@ -146,8 +146,8 @@ impl Peer {
             ..CommandProducer::default()
         })
         .await;
-        let answer = self.command().await;
-        assert!(matches!(answer, Command::ProducerSuccess(_)), "{answer:?}");
+        let response = self.command().await;
+        assert!(matches!(response, Command::ProducerSuccess(_)), "{response:?}");
     }
 }
 
@@ -191,20 +191,20 @@ fn subscribe(topic: &str, consumer_id: u64, request_id: u64) -> CommandSubscribe
 async fn pipelined_requests_are_answered_in_order() {
     let host = Host::start(Limits::default()).await;
     let mut peer = host.connect().await;
-    let mut together = frame_of(connect()).to_vec();
-    together.extend(frame_of(CommandGetTopicsOfNamespace {
+    let mut pipelined = frame_of(connect()).to_vec();
+    pipelined.extend(frame_of(CommandGetTopicsOfNamespace {
         request_id: 1,
         namespace: "public/default".into(),
         ..CommandGetTopicsOfNamespace::default()
     }));
-    together.extend(frame_of(lookup("a", 2)));
-    together.extend(frame_of(CommandPartitionedTopicMetadata {
+    pipelined.extend(frame_of(lookup("a", 2)));
+    pipelined.extend(frame_of(CommandPartitionedTopicMetadata {
         topic: "a".into(),
         request_id: 3,
         ..CommandPartitionedTopicMetadata::default()
     }));
-    together.extend(frame_of(CommandPing {}));
-    peer.write(&together).await;
+    pipelined.extend(frame_of(CommandPing {}));
+    peer.write(&pipelined).await;
 
     // A PONG may overtake responses, but never CONNECTED.
     let Command::Connected(connected) = peer.command().await else { panic!("expected CONNECTED") };
@@ -215,15 +215,15 @@ async fn pipelined_requests_are_answered_in_order() {
         (flags.supports_topic_watchers, flags.supports_topic_watcher_reconcile),
         (Some(true), Some(true))
     );
-    let mut answers = Vec::new();
-    while answers.len() < 3 {
+    let mut responses = Vec::new();
+    while responses.len() < 3 {
         match peer.command().await {
             Command::Pong(_) => {}
-            answer => answers.push(answer),
+            response => responses.push(response),
         }
     }
-    let mut answers = answers.into_iter();
-    let mut next = || answers.next().expect("three were collected");
+    let mut responses = responses.into_iter();
+    let mut next = || responses.next().expect("three were collected");
     let Command::GetTopicsOfNamespaceResponse(list) = next() else { panic!("expected a topic list") };
     assert_eq!((list.request_id, list.topics_hash.as_deref()), (1, Some("00000000")));
     let Command::LookupTopicResponse(found) = next() else { panic!("expected a lookup response") };
@@ -238,10 +238,10 @@ async fn pipelined_requests_are_answered_in_order() {
 #[tokio::test]
 async fn protocol_violation_closes_only_that_connection() {
     let host = Host::start(Limits::default()).await;
-    let mut normal = host.greeted().await;
-    let mut send_to_nobody = BytesMut::new();
+    let mut normal = host.connect_with_handshake().await;
+    let mut send_to_unknown_producer = BytesMut::new();
     let send = CommandSend { producer_id: 7, ..CommandSend::default() };
-    frame::encode_with_payload(&send.into(), &message(b"x"), &mut send_to_nobody);
+    frame::encode_with_payload(&send.into(), &message(b"x"), &mut send_to_unknown_producer);
     let bad: [(&str, bool, &[u8]); 13] = [
         ("a command before CONNECT", false, &frame_of(lookup("a", 1))),
         ("a second CONNECT", true, &frame_of(connect())),
@@ -252,7 +252,7 @@ async fn protocol_violation_closes_only_that_connection() {
             &frame_of(weir_wire::pulsar::command::CommandSuccess::default()),
         ),
         ("LOOKUP without its topic", true, b"\x00\x00\x00\x0b\x00\x00\x00\x07\x08\x17\xba\x01\x02\x10\x01"),
-        ("SEND for an unknown producer", true, &send_to_nobody),
+        ("SEND for an unknown producer", true, &send_to_unknown_producer),
         ("FLOW with zero permits", true, &frame_of(CommandFlow { consumer_id: 1, message_permits: 0 })),
         ("a frame that is too large", true, b"\x7f\xff\xff\xff\x00\x00\x00\x05"),
         ("a negative length", true, b"\xff\xff\xff\xff\x00\x00\x00\x05"),
@@ -261,35 +261,36 @@ async fn protocol_violation_closes_only_that_connection() {
         ("random bytes", true, b"\x00\x00\x00\x09\x00\x00\x00\x05\x9c\x11\xfe\xc0\x7b"),
         ("an HTTP request", false, b"GET / HTTP/1.1\r\nHost: weir\r\n\r\n"),
     ];
-    for (what, after_greeting, bytes) in bad {
-        let mut peer = if after_greeting { host.greeted().await } else { host.connect().await };
+    for (what, after_handshake, bytes) in bad {
+        let mut peer =
+            if after_handshake { host.connect_with_handshake().await } else { host.connect().await };
         peer.write(bytes).await;
         let frame = peer.frame().await;
         assert!(frame.is_none(), "{what}: expected the connection to close, got {frame:?}");
-        normal.works().await;
+        normal.assert_alive().await;
     }
 }
 
 #[tokio::test]
 async fn invalid_name_fails_only_its_request() {
     let host = Host::start(Limits::default()).await;
-    let mut peer = host.greeted().await;
+    let mut peer = host.connect_with_handshake().await;
     peer.producer("good", 1).await;
     let invalid = ServerError::InvalidTopicName as i32;
 
     peer.send(lookup("x://a/b/c", 10)).await;
-    let Command::LookupTopicResponse(answer) = peer.command().await else {
+    let Command::LookupTopicResponse(response) = peer.command().await else {
         panic!("expected a lookup response")
     };
-    assert_eq!((answer.request_id, answer.response, answer.error), (10, Some(2), Some(invalid)));
+    assert_eq!((response.request_id, response.response, response.error), (10, Some(2), Some(invalid)));
 
     let metadata =
         CommandPartitionedTopicMetadata { topic: "a/b".into(), request_id: 11, ..Default::default() };
     peer.send(metadata).await;
-    let Command::PartitionedTopicMetadataResponse(answer) = peer.command().await else {
+    let Command::PartitionedTopicMetadataResponse(response) = peer.command().await else {
         panic!("expected partition metadata")
     };
-    assert_eq!((answer.request_id, answer.response, answer.error), (11, Some(1), Some(invalid)));
+    assert_eq!((response.request_id, response.response, response.error), (11, Some(1), Some(invalid)));
 
     let requests: [Command; 3] = [
         subscribe("persistent://a b/c/d", 5, 12).into(),
@@ -309,7 +310,7 @@ async fn invalid_name_fails_only_its_request() {
 #[tokio::test]
 async fn entries_are_delivered_byte_for_byte() {
     let host = Host::start(Limits::default()).await;
-    let mut peer = host.greeted().await;
+    let mut peer = host.connect_with_handshake().await;
     peer.producer("t", 1).await;
     let entries = [message(b"one"), message(b"two"), message(&[0xff; 100_000])];
     for (sequence_id, entry) in entries.iter().enumerate() {
@@ -348,11 +349,11 @@ async fn entries_are_delivered_byte_for_byte() {
 #[tokio::test]
 async fn wrong_checksum_rejects_only_that_message() {
     let host = Host::start(Limits::default()).await;
-    let mut peer = host.greeted().await;
+    let mut peer = host.connect_with_handshake().await;
     peer.producer("t", 1).await;
-    let mut broken = message(b"hello").to_vec();
-    *broken.last_mut().unwrap() ^= 1;
-    peer.publish(1, 4, &broken).await;
+    let mut corrupt = message(b"hello").to_vec();
+    *corrupt.last_mut().unwrap() ^= 1;
+    peer.publish(1, 4, &corrupt).await;
     let Command::SendError(error) = peer.command().await else { panic!("expected a send error") };
     assert_eq!((error.sequence_id, error.error), (4, ServerError::ChecksumError as i32));
     peer.publish(1, 5, &message(b"hello")).await;
@@ -362,7 +363,7 @@ async fn wrong_checksum_rejects_only_that_message() {
 #[tokio::test]
 async fn sends_to_recently_closed_producer_are_ignored() {
     let host = Host::start(Limits::default()).await;
-    let mut peer = host.greeted().await;
+    let mut peer = host.connect_with_handshake().await;
     peer.producer("t", 1).await;
     peer.publish(1, 0, &message(b"before")).await;
     peer.send(CommandCloseProducer { producer_id: 1, request_id: 40, ..CommandCloseProducer::default() })
@@ -371,7 +372,7 @@ async fn sends_to_recently_closed_producer_are_ignored() {
     // The receipt precedes the close response, so earlier messages are durable by then.
     assert!(matches!(peer.command().await, Command::SendReceipt(_)));
     assert!(matches!(peer.command().await, Command::Success(_)));
-    peer.works().await;
+    peer.assert_alive().await;
     // The producer's name is free immediately.
     peer.producer("t", 1).await;
 }
@@ -381,7 +382,7 @@ async fn concurrent_producers_share_initial_subscription() {
     let host = Host::start(Limits::default()).await;
     let mut peers = Vec::new();
     for _ in 0..8 {
-        peers.push(host.greeted().await);
+        peers.push(host.connect_with_handshake().await);
     }
     for i in 0..20 {
         let producer = CommandProducer {
@@ -395,8 +396,8 @@ async fn concurrent_producers_share_initial_subscription() {
             peer.send(producer.clone()).await;
         }
         for peer in &mut peers {
-            let answer = peer.command().await;
-            assert!(matches!(answer, Command::ProducerSuccess(_)), "{answer:?}");
+            let response = peer.command().await;
+            assert!(matches!(response, Command::ProducerSuccess(_)), "{response:?}");
         }
     }
 }
@@ -405,7 +406,7 @@ async fn concurrent_producers_share_initial_subscription() {
 async fn stalled_handshakes_do_not_affect_other_clients() {
     let limits = Limits { handshake_timeout: Duration::from_secs(3), ..Limits::default() };
     let host = Host::start(limits).await;
-    let mut normal = host.greeted().await;
+    let mut normal = host.connect_with_handshake().await;
     let mut bad = Vec::new();
     for i in 0..200_u32 {
         let mut peer = host.connect().await;
@@ -413,12 +414,12 @@ async fn stalled_handshakes_do_not_affect_other_clients() {
         peer.write(&[0x00, 0x00, 0x40, 0x00][..1 + i as usize % 4]).await;
         bad.push(peer);
     }
-    normal.works().await;
-    host.greeted().await.works().await;
+    normal.assert_alive().await;
+    host.connect_with_handshake().await.assert_alive().await;
     for mut peer in bad {
-        peer.closed().await;
+        peer.expect_closed().await;
     }
-    normal.works().await;
+    normal.assert_alive().await;
 }
 
 #[tokio::test]
@@ -429,7 +430,7 @@ async fn silent_peer_is_pinged_then_closed() {
         ..Limits::default()
     };
     let host = Host::start(limits).await;
-    let mut peer = host.greeted().await;
+    let mut peer = host.connect_with_handshake().await;
     assert!(matches!(peer.command().await, Command::Ping(_)));
     while let Some(frame) = peer.frame().await {
         assert!(matches!(frame, Frame::Simple(Command::Ping(_))), "{frame:?}");
@@ -439,7 +440,7 @@ async fn silent_peer_is_pinged_then_closed() {
 #[tokio::test]
 async fn peer_that_never_reads_is_closed() {
     let host = Host::start(Limits { keep_alive: Duration::from_millis(500), ..Limits::default() }).await;
-    let mut peer = host.greeted().await;
+    let mut peer = host.connect_with_handshake().await;
     peer.producer("t", 1).await;
     let large = message(&vec![7; 4 << 20]);
     for sequence_id in 0..10 {
@@ -448,8 +449,8 @@ async fn peer_that_never_reads_is_closed() {
     }
     peer.send(subscribe("t", 2, 3)).await;
     let flow = frame_of(CommandFlow { consumer_id: 2, message_permits: 100 });
-    let talking = async { while peer.socket.write_all(&flow).await.is_ok() {} };
-    tokio::time::timeout(PATIENCE, talking)
+    let sending = async { while peer.socket.write_all(&flow).await.is_ok() {} };
+    tokio::time::timeout(TEST_TIMEOUT, sending)
         .await
         .expect("the connection is closed although the peer keeps sending");
 }
@@ -457,49 +458,49 @@ async fn peer_that_never_reads_is_closed() {
 #[tokio::test]
 async fn connection_over_limit_gets_an_error() {
     let host = Host::start(Limits { connections: 1, ..Limits::default() }).await;
-    let mut first = host.greeted().await;
+    let mut first = host.connect_with_handshake().await;
     let mut second = host.connect().await;
     let Command::Error(error) = second.command().await else { panic!("expected an error") };
     assert_eq!((error.request_id, error.error), (u64::MAX, ServerError::NotAllowedError as i32));
-    second.closed().await;
-    first.works().await;
+    second.expect_closed().await;
+    first.assert_alive().await;
 }
 
 #[tokio::test]
 async fn oversized_entry_is_rejected() {
     let limits = Limits { max_message_size: ByteSize(2000), ..Limits::default() };
     let host = Host::start(limits).await;
-    let mut peer = host.greeted().await;
+    let mut peer = host.connect_with_handshake().await;
     peer.producer("t", 1).await;
     peer.publish(1, 0, &message(&[0; 3000])).await;
     let Command::SendError(error) = peer.command().await else { panic!("expected a send error") };
     assert_eq!(error.error, ServerError::NotAllowedError as i32);
-    peer.works().await;
+    peer.assert_alive().await;
 }
 
 #[tokio::test]
 async fn listings_beyond_pending_limit_are_all_answered() {
     let host = Host::start(Limits::default()).await;
-    let mut peer = host.greeted().await;
+    let mut peer = host.connect_with_handshake().await;
     let list = |request_id| CommandGetTopicsOfNamespace {
         request_id,
         namespace: "public/default".into(),
         ..CommandGetTopicsOfNamespace::default()
     };
-    let together: Vec<u8> = (0..100).flat_map(|request_id| frame_of(list(request_id))).collect();
-    peer.write(&together).await;
+    let pipelined: Vec<u8> = (0..100).flat_map(|request_id| frame_of(list(request_id))).collect();
+    peer.write(&pipelined).await;
     for request_id in 0..100 {
-        let Command::GetTopicsOfNamespaceResponse(answer) = peer.command().await else {
+        let Command::GetTopicsOfNamespaceResponse(response) = peer.command().await else {
             panic!("expected a topic list")
         };
-        assert_eq!(answer.request_id, request_id);
+        assert_eq!(response.request_id, request_id);
     }
 }
 
 #[tokio::test]
 async fn batch_with_excessive_message_count_is_rejected() {
     let host = Host::start(Limits::default()).await;
-    let mut peer = host.greeted().await;
+    let mut peer = host.connect_with_handshake().await;
     peer.producer("t", 1).await;
     let metadata = MessageMetadata {
         producer_name: "p".into(),
@@ -511,13 +512,13 @@ async fn batch_with_excessive_message_count_is_rejected() {
     let Command::SendError(error) = peer.command().await else { panic!("expected a send error") };
     assert_eq!(error.error, ServerError::NotAllowedError as i32);
     assert!(error.message.contains("2147483647 messages"), "{}", error.message);
-    peer.works().await;
+    peer.assert_alive().await;
 }
 
 #[tokio::test]
 async fn unacked_messages_are_redelivered_after_close() {
     let host = Host::start(Limits::default()).await;
-    let mut peer = host.greeted().await;
+    let mut peer = host.connect_with_handshake().await;
     peer.producer("t", 1).await;
     peer.publish(1, 0, &message(b"x")).await;
     assert!(matches!(peer.command().await, Command::SendReceipt(_)));
@@ -544,7 +545,7 @@ async fn unacked_messages_are_redelivered_after_close() {
 #[track_caller]
 fn check_advertised(configured: &str, address: &str) {
     let local = "10.0.0.7:40000".parse().unwrap();
-    assert_eq!(Advertised::new(configured, 6650).address(local), address);
+    assert_eq!(AdvertisedAddress::new(configured, 6650).address(local), address);
 }
 
 #[test]

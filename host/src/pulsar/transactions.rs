@@ -7,16 +7,16 @@ use weir_wire::pulsar::command::{
     CommandNewTxnResponse, CommandTcClientConnectResponse,
 };
 
-use super::errors::Refused;
+use super::errors::RequestError;
 
 /// The topic whose partitions are the transaction coordinators.
 ///
 /// Source: Pulsar `SystemTopicNames.TRANSACTION_COORDINATOR_ASSIGN`.
-pub(super) const COORDINATORS: &str = "persistent://pulsar/system/transaction_coordinator_assign";
+pub(super) const COORDINATOR_TOPIC: &str = "persistent://pulsar/system/transaction_coordinator_assign";
 
 /// Returns the error response for a transaction command, or `None` for any other command.
-pub(super) fn refusal(command: &Command) -> Option<Command> {
-    let Refused { code, text } = Refused::transactions();
+pub(super) fn error_response(command: &Command) -> Option<Command> {
+    let RequestError { code, text } = RequestError::transactions();
     let (error, message) = (Some(code as i32), Some(text));
     macro_rules! reject {
         ($request:ident, $response:ident) => {

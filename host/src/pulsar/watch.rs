@@ -25,13 +25,13 @@ use weir_wire::pulsar::command::{
 };
 
 use super::Service;
-use super::connection::{Connection, Ended};
-use super::errors::Refused;
+use super::connection::{Connection, ConnectionError};
+use super::errors::RequestError;
 use super::frames;
-use super::lane::Lane;
 use super::memory::SharedMemory;
-use super::outbox::{Closed, Outgoing};
-use super::topics::{FRAMED, NARROW, fits, plausible_hash};
+use super::outbox::{Closed, OutboundFrame};
+use super::response_queue::ResponseQueue;
+use super::topic_list::{NAME_OVERHEAD_BYTES, NARROW_REQUEST_ADVICE, check_list_size, plausible_hash};
 
 /// The hash in a hint. Real hashes are hexadecimal.
 const HINT_HASH: &str = "unknown";
@@ -50,22 +50,25 @@ pub(super) struct Watcher {
 impl Connection<'_> {
     /// Starts or restarts a watch. A client that is unsure of its list repeats the request with the same
     /// watcher ID.
-    pub(super) async fn watch_topics(&mut self, request: CommandWatchTopicList) -> Result<(), Ended> {
+    pub(super) async fn watch_topics(
+        &mut self,
+        request: CommandWatchTopicList,
+    ) -> Result<(), ConnectionError> {
         let CommandWatchTopicList { request_id, watcher_id, namespace, topics_pattern, topics_hash } =
             request;
         self.watchers.retain(|_, watcher| !watcher.task.is_finished());
         let previous = self.watchers.remove(&watcher_id).map(|watcher| watcher.must_list);
         let namespace = match self.check_watch(&namespace) {
             Ok(namespace) => namespace,
-            Err(refused) => return self.refuse(request_id, refused).await,
+            Err(error) => return self.reject(request_id, error).await,
         };
-        let admitted = self.admit_large_request().await;
+        let permit = self.admit_large_request().await;
         let is_repeated = previous.is_some();
         let must_list = previous.unwrap_or_default();
         let task = WatchTask {
             service: Arc::clone(self.service),
             client: self.client.clone(),
-            answers: self.answers.clone(),
+            responses: self.responses.clone(),
             memory: Arc::clone(&self.memory),
             request_id,
             watcher_id,
@@ -73,25 +76,29 @@ impl Connection<'_> {
             is_repeated,
             must_list: Arc::clone(&must_list),
         };
-        let (ask, turn) = oneshot::channel();
-        let task = AbortOnDropHandle::new(tokio::spawn(task.run(namespace, topics_pattern, turn)));
+        let (slot_sender, response_slot) = oneshot::channel();
+        let task = AbortOnDropHandle::new(tokio::spawn(task.run(namespace, topics_pattern, response_slot)));
         self.watchers.insert(watcher_id, Watcher { task, must_list });
         let response = async move {
-            let _admitted = admitted;
+            let _permit = permit;
             let (respond, response) = oneshot::channel();
             // If the watch was closed or restarted first, its task has ended and the receive below fails.
-            let _gone = ask.send(respond);
-            let closed = Refused::not_allowed("the watch was closed before it started");
-            Some(response.await.unwrap_or_else(|_gone| frames::error(request_id, closed.code, closed.text)))
+            let _task_ended = slot_sender.send(respond);
+            let closed = RequestError::not_allowed("the watch was closed before it started");
+            Some(
+                response
+                    .await
+                    .unwrap_or_else(|_task_ended| frames::error(request_id, closed.code, closed.text)),
+            )
         };
-        Ok(self.answers.push_large(response).await?)
+        Ok(self.responses.push_large(response).await?)
     }
 
-    fn check_watch(&self, namespace: &str) -> Result<NamespaceName, Refused> {
-        if !self.has_room() {
-            let most = self.service.limits.handles_per_connection;
-            return Err(Refused::not_allowed(format!(
-                "too many producers, consumers and watchers on this connection; the limit is {most}"
+    fn check_watch(&self, namespace: &str) -> Result<NamespaceName, RequestError> {
+        if !self.can_open_handle() {
+            let limit = self.service.limits.handles_per_connection;
+            return Err(RequestError::not_allowed(format!(
+                "too many producers, consumers and watchers on this connection; the limit is {limit}"
             )));
         }
         let namespace = NamespaceName::new(namespace)?;
@@ -102,20 +109,23 @@ impl Connection<'_> {
     }
 
     /// Closes a watch. An unknown watch is treated as already closed.
-    pub(super) async fn close_watch(&mut self, request: CommandWatchTopicListClose) -> Result<(), Ended> {
+    pub(super) async fn close_watch(
+        &mut self,
+        request: CommandWatchTopicListClose,
+    ) -> Result<(), ConnectionError> {
         self.watchers.remove(&request.watcher_id);
-        Ok(self.answers.answer(frames::success(request.request_id)).await?)
+        Ok(self.responses.push_ready(frames::success(request.request_id)).await?)
     }
 }
 
 /// Yields the sender for a response once that response reaches the front of the queue.
-type Turn = oneshot::Receiver<oneshot::Sender<Outgoing>>;
+type ResponseSlot = oneshot::Receiver<oneshot::Sender<OutboundFrame>>;
 
 /// The task of one watch.
 struct WatchTask {
     service: Arc<Service>,
     client: Client,
-    answers: Lane,
+    responses: ResponseQueue,
     memory: Arc<SharedMemory>,
     request_id: u64,
     watcher_id: u64,
@@ -128,24 +138,24 @@ struct WatchTask {
 
 impl WatchTask {
     /// Sends the response, then updates or hints until the watch or its connection ends.
-    async fn run(self, namespace: NamespaceName, pattern: String, turn: Turn) {
+    async fn run(self, namespace: NamespaceName, pattern: String, response_slot: ResponseSlot) {
         // Subscribe before responding, so that the client's next listing misses no change.
         let changes = self.service.listing.changes(&namespace);
-        let begun = self.begin(namespace, pattern).await;
-        let Ok(place) = turn.await else { return };
+        let started = self.begin(namespace, pattern).await;
+        let Ok(sender) = response_slot.await else { return };
         // Sending fails only when the connection is closed, which also ends this task.
-        let respond = |frame| drop(place.send(frame));
-        match begun {
+        let respond = |frame| drop(sender.send(frame));
+        match started {
             Ok(Some(watch)) => match self.first_list(&watch).await {
                 Ok(frame) => {
                     respond(frame);
                     let _closed = self.send_updates(watch).await;
                 }
-                Err(refused) => respond(self.refusal(refused)),
+                Err(error) => respond(self.error_frame(error)),
             },
             Ok(None) if self.is_repeated => {
                 let text = "a watch carries no properties; list the topics of the namespace instead";
-                respond(self.refusal(Refused::not_allowed(text)));
+                respond(self.error_frame(RequestError::not_allowed(text)));
                 let _closed = self.send_hints(changes, false).await;
             }
             Ok(None) => {
@@ -153,29 +163,29 @@ impl WatchTask {
                 respond(frames::simple(self.success(self.known_hash.clone().unwrap_or_default())));
                 let _closed = self.send_hints(changes, true).await;
             }
-            Err(refused) => respond(self.refusal(refused)),
+            Err(error) => respond(self.error_frame(error)),
         }
     }
 
     /// Starts the watch. Returns `None` if the client's properties are uncertain and it must get hints
     /// instead.
-    async fn begin(&self, namespace: NamespaceName, pattern: String) -> Result<Option<Watch>, Refused> {
+    async fn begin(&self, namespace: NamespaceName, pattern: String) -> Result<Option<Watch>, RequestError> {
         if self.must_list.swap(false, Ordering::Relaxed) {
             return Ok(None);
         }
-        let takes_hints = self.client.can_send_properties() && self.known_hash.is_some();
+        let supports_hints = self.client.can_send_properties() && self.known_hash.is_some();
         match self.service.listing.watch_for(&self.client, namespace, pattern).await {
             // The properties may be those of another consumer of the same client.
-            Ok(watch) if takes_hints && !self.is_repeated && !self.is_known(&watch) => Ok(None),
+            Ok(watch) if supports_hints && !self.is_repeated && !self.matches_known_hash(&watch) => Ok(None),
             Ok(watch) => Ok(Some(watch)),
-            Err(ListError::UnlistedWatch { .. } | ListError::AmbiguousWatch { .. }) if takes_hints => {
+            Err(ListError::UnlistedWatch { .. } | ListError::AmbiguousWatch { .. }) if supports_hints => {
                 Ok(None)
             }
-            Err(error) => Err(Refused::of_watch(error)),
+            Err(error) => Err(RequestError::for_watch(error)),
         }
     }
 
-    fn is_known(&self, watch: &Watch) -> bool {
+    fn matches_known_hash(&self, watch: &Watch) -> bool {
         self.known_hash.as_deref() == Some(watch.hash())
     }
 
@@ -184,20 +194,21 @@ impl WatchTask {
         CommandWatchTopicListSuccess { request_id, watcher_id, topic: Vec::new(), topics_hash }
     }
 
-    fn refusal(&self, refused: Refused) -> Outgoing {
-        debug!(request_id = self.request_id, code = %refused.code, text = refused.text, "watch rejected");
-        frames::error(self.request_id, refused.code, refused.text)
+    fn error_frame(&self, error: RequestError) -> OutboundFrame {
+        debug!(request_id = self.request_id, code = %error.code, text = error.text, "watch rejected");
+        frames::error(self.request_id, error.code, error.text)
     }
 
-    async fn first_list(&self, watch: &Watch) -> Result<Outgoing, Refused> {
+    async fn first_list(&self, watch: &Watch) -> Result<OutboundFrame, RequestError> {
         let success = self.success(watch.hash().to_owned());
-        if self.is_known(watch) {
+        if self.matches_known_hash(watch) {
             return Ok(frames::simple(success));
         }
         let topics = watch.topics();
-        fits(&self.service, topics, NARROW)?;
-        let room = self.service.listing.room(topics.bytes() + FRAMED * topics.len()).await?;
-        Ok(frames::with_names(success, 3, topics.iter(), self.memory.track(room)))
+        check_list_size(&self.service, topics, NARROW_REQUEST_ADVICE)?;
+        let reservation =
+            self.service.listing.reserve_memory(topics.bytes() + NAME_OVERHEAD_BYTES * topics.len()).await?;
+        Ok(frames::with_names(success, 3, topics.iter(), self.memory.track(reservation)))
     }
 
     async fn send_updates(&self, mut watch: Watch) -> Result<(), Closed> {
@@ -208,9 +219,9 @@ impl WatchTask {
             let update = async move {
                 let _encoded = encoded;
                 let reservation = memory.reserve(change.max_bytes().min(max_frame)).await;
-                Some(frames::holding(update_frame(watcher_id, &change, max_frame), reservation))
+                Some(frames::attach_guard(update_frame(watcher_id, &change, max_frame), reservation))
             };
-            self.answers.push_large(update).await?;
+            self.responses.push_large(update).await?;
             // Changes in the meantime are merged into one update.
             let _dropped = is_encoded.await;
         }
@@ -218,17 +229,17 @@ impl WatchTask {
     }
 
     /// Sends a hint after each change, and also at the start if `immediately` is set.
-    async fn send_hints(&self, mut changes: ChangeSignal, at_once: bool) -> Result<(), Closed> {
+    async fn send_hints(&self, mut changes: ChangeSignal, immediately: bool) -> Result<(), Closed> {
         let hint = || frames::simple(empty_update(self.watcher_id, HINT_HASH));
-        if at_once {
-            self.answers.answer(hint()).await?;
+        if immediately {
+            self.responses.push_ready(hint()).await?;
         }
         loop {
             tokio::time::sleep(HINT_INTERVAL).await;
             if !changes.changed().await {
                 return Ok(());
             }
-            self.answers.answer(hint()).await?;
+            self.responses.push_ready(hint()).await?;
         }
     }
 }
@@ -238,7 +249,7 @@ fn empty_update(watcher_id: u64, hash: &str) -> CommandWatchTopicUpdate {
     CommandWatchTopicUpdate { watcher_id, new_topics: Vec::new(), deleted_topics: Vec::new(), topics_hash }
 }
 
-fn update_frame(watcher_id: u64, change: &ListChange, max_frame: usize) -> Outgoing {
+fn update_frame(watcher_id: u64, change: &ListChange, max_frame: usize) -> OutboundFrame {
     let ListUpdate { new, deleted, hash } = change.update();
     let empty = empty_update(watcher_id, &hash);
     let frame =

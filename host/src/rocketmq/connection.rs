@@ -20,22 +20,22 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 use weir_gateway::memory::{Reservation, Share};
-use weir_gateway::outbox::{Closed, Outbox, Outgoing, outbox};
-use weir_gateway::rocketmq::frames::{Frames, RawFrame, SMALL_FRAME};
-use weir_gateway::rocketmq::large::{self, Large};
+use weir_gateway::outbox::{Closed, OutboundFrame, Outbox, outbox};
+use weir_gateway::rocketmq::frames::{FrameReader, RawFrame, SMALL_FRAME};
+use weir_gateway::rocketmq::oversized_request::{self, OversizedRequest};
 use weir_wire::rocketmq::frame::{DecodeError, encode_head};
 use weir_wire::rocketmq::header::Header;
 use weir_wire::rocketmq::message::MAX_BODY;
 use weir_wire::rocketmq::{Fields, Frame, Language, Limits, RequestCode, ResponseCode};
 
 use super::Service;
-use super::errors::{Fault, Refused};
+use super::errors::{ErrorKind, RequestError};
 
 /// Memory reserved for one read from the store: the largest message plus smaller ones before it.
 const READ_BYTES: usize = MAX_BODY + 512 * 1024;
 
 /// Maximum length in bytes of a response remark. Remarks quote the request, which may be large.
-const MAX_REMARK: usize = 4 * 1024;
+const MAX_REMARK_BYTES: usize = 4 * 1024;
 
 /// Allowance for the frame header on top of the maximum message size.
 const FRAME_PADDING: usize = 256 * 1024;
@@ -49,16 +49,16 @@ const IDLE_KEEP_ALIVES: u32 = 4;
 const STOP_GRACE: Duration = Duration::from_millis(250);
 
 /// Timeout for a request that weir sends to a client.
-pub(super) const ANSWERED: Duration = Duration::from_secs(3);
+pub(super) const CLIENT_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(1);
 
 /// The reason why a connection ends.
 #[derive(Debug, thiserror::Error)]
-enum Ended {
+enum ConnectionError {
     /// The peer disconnected.
     #[error(transparent)]
-    Gone(#[from] Closed),
+    Disconnected(#[from] Closed),
     /// The socket failed.
     #[error(transparent)]
     Socket(#[from] std::io::Error),
@@ -67,11 +67,13 @@ enum Ended {
     Violation(String),
 }
 
-impl From<large::Ended> for Ended {
-    fn from(ended: large::Ended) -> Self {
+impl From<oversized_request::ReadError> for ConnectionError {
+    fn from(ended: oversized_request::ReadError) -> Self {
         match ended {
-            large::Ended::Socket(error) => Self::Socket(error),
-            large::Ended::Violation(_) | large::Ended::Stalled => Self::Violation(ended.to_string()),
+            oversized_request::ReadError::Socket(error) => Self::Socket(error),
+            oversized_request::ReadError::Violation(_) | oversized_request::ReadError::Stalled => {
+                Self::Violation(ended.to_string())
+            }
         }
     }
 }
@@ -92,11 +94,11 @@ pub(super) struct Peer {
     /// Memory budget for other large responses, which must not compete with the connection's own pulls.
     lists: Share,
     /// One permit per long-polling pull.
-    pub(super) waiting: Arc<Semaphore>,
+    pub(super) long_poll_permits: Arc<Semaphore>,
     /// One permit per byte that is sent but not yet durable.
-    pub(super) publishing: Arc<Semaphore>,
+    pub(super) publish_permits: Arc<Semaphore>,
     /// When the peer connected.
-    pub(super) connected: std::time::Instant,
+    pub(super) connected_at: std::time::Instant,
     /// The client version from the last heartbeat.
     pub(super) version: AtomicI32,
     /// The client's language from the last heartbeat.
@@ -105,14 +107,14 @@ pub(super) struct Peer {
     pub(super) closed: CancellationToken,
     next_opaque: AtomicI32,
     /// Pending requests to the client, by request ID.
-    asked: Mutex<HashMap<i32, oneshot::Sender<Frame>>>,
+    pending_requests: Mutex<HashMap<i32, oneshot::Sender<Frame>>>,
     /// End of the backoff after the client did not answer a subscription query. Locked during a query.
-    pub(super) silent_until: tokio::sync::Mutex<Option<Instant>>,
+    pub(super) query_backoff_until: tokio::sync::Mutex<Option<Instant>>,
 }
 
 /// The response to a request.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct Response {
     pub(super) code: ResponseCode,
     pub(super) remark: Option<String>,
     pub(super) fields: Fields,
@@ -125,16 +127,16 @@ pub(super) struct Answer {
 /// that does not read.
 pub(super) struct Permits {
     /// A permit of `limits.pending-requests`.
-    pub(super) working: Option<OwnedSemaphorePermit>,
+    pub(super) request: Option<OwnedSemaphorePermit>,
     /// Replaces `request` while a pull waits for messages.
-    pub(super) waiting: Option<OwnedSemaphorePermit>,
+    pub(super) long_poll: Option<OwnedSemaphorePermit>,
     /// The reservation for the request's frame.
     pub(super) frame: Option<Reservation>,
 }
 
-impl Answer {
+impl Response {
     /// Returns an empty success response.
-    pub(super) fn done() -> Self {
+    pub(super) fn success() -> Self {
         Self {
             code: ResponseCode::Success,
             remark: None,
@@ -146,7 +148,7 @@ impl Answer {
 
     /// Returns a success response with this header.
     pub(super) fn header(header: &impl Header) -> Self {
-        Self { fields: header.write(), ..Self::done() }
+        Self { fields: header.write(), ..Self::success() }
     }
 
     /// Returns a success response with this JSON body.
@@ -156,14 +158,14 @@ impl Answer {
 
     /// Returns a success response with this body.
     pub(super) fn body(body: Vec<u8>) -> Self {
-        Self { body: body.into(), ..Self::done() }
+        Self { body: body.into(), ..Self::success() }
     }
 }
 
-impl From<Refused> for Answer {
-    fn from(refused: Refused) -> Self {
-        let remark = refused.remark[..refused.remark.floor_char_boundary(MAX_REMARK)].to_owned();
-        Self { code: refused.code, remark: Some(remark), ..Self::done() }
+impl From<RequestError> for Response {
+    fn from(rejection: RequestError) -> Self {
+        let remark = rejection.remark[..rejection.remark.floor_char_boundary(MAX_REMARK_BYTES)].to_owned();
+        Self { code: rejection.code, remark: Some(remark), ..Self::success() }
     }
 }
 
@@ -183,7 +185,7 @@ pub(super) async fn run(
     let idle = limits.keep_alive.saturating_mul(IDLE_KEEP_ALIVES);
     let (reader, writer_half) = socket.into_split();
     let (outbox, writer) = outbox(limits.pending_output.bytes(), idle);
-    let mut writing = tokio::spawn(writer.yielding(service.memory.clone()).run(writer_half));
+    let mut writing = tokio::spawn(writer.with_stall_detection(service.memory.clone()).run(writer_half));
     let peer = Arc::new(Peer {
         id: NEXT_CONNECTION.fetch_add(1, Ordering::Relaxed),
         service: Arc::clone(service),
@@ -192,15 +194,19 @@ pub(super) async fn run(
         outbox,
         responses: service.memory.responses.share(),
         lists: service.memory.responses.share(),
-        waiting: Arc::new(Semaphore::new(limits.handles_per_connection.min(Semaphore::MAX_PERMITS))),
-        publishing: Arc::new(Semaphore::new(limits.pending_publish.bytes().clamp(1, Semaphore::MAX_PERMITS))),
+        long_poll_permits: Arc::new(Semaphore::new(
+            limits.handles_per_connection.min(Semaphore::MAX_PERMITS),
+        )),
+        publish_permits: Arc::new(Semaphore::new(
+            limits.pending_publish.bytes().clamp(1, Semaphore::MAX_PERMITS),
+        )),
         closed: CancellationToken::new(),
-        connected: std::time::Instant::now(),
+        connected_at: std::time::Instant::now(),
         version: AtomicI32::new(0),
         language: Mutex::default(),
         next_opaque: AtomicI32::new(1),
-        asked: Mutex::default(),
-        silent_until: tokio::sync::Mutex::default(),
+        pending_requests: Mutex::default(),
+        query_backoff_until: tokio::sync::Mutex::default(),
     });
     let requests = TaskTracker::new();
     let stopped = async {
@@ -217,29 +223,29 @@ pub(super) async fn run(
     };
     match &ended {
         Ok(()) => debug!("closed"),
-        Err(Ended::Gone(_) | Ended::Socket(_)) => debug!("the peer disconnected"),
-        Err(Ended::Violation(reason)) => {
+        Err(ConnectionError::Disconnected(_) | ConnectionError::Socket(_)) => debug!("the peer disconnected"),
+        Err(ConnectionError::Violation(reason)) => {
             service.metrics.rocketmq_protocol_errors.inc();
             info!(%reason, "closing the connection");
         }
     }
     peer.closed.cancel();
     peer.leave();
-    service.filters.gone(peer.id);
+    service.filters.remove_member(peer.id);
     requests.close();
     if written {
         return;
     }
     // Finish in-flight requests, unless the peer violated the protocol.
-    let violated = matches!(ended, Err(Ended::Violation(_)));
-    let patience = if violated { Duration::ZERO } else { limits.drain_timeout / 2 };
+    let violated = matches!(ended, Err(ConnectionError::Violation(_)));
+    let drain_timeout = if violated { Duration::ZERO } else { limits.drain_timeout / 2 };
     let abort = writing.abort_handle();
     let finish = async {
         requests.wait().await;
         drop(peer);
         writing.await
     };
-    if timeout(patience, finish).await.is_err() {
+    if timeout(drain_timeout, finish).await.is_err() {
         abort.abort();
     }
 }
@@ -252,11 +258,11 @@ impl Peer {
 
     /// Reserves the memory for one read from the store, waiting if necessary. The caller must not already
     /// hold a part of that budget.
-    pub(super) async fn reserve_read(&self) -> Result<Reservation, Refused> {
+    pub(super) async fn reserve_read(&self) -> Result<Reservation, RequestError> {
         tokio::select! {
             biased;
             reservation = self.responses.reserve(READ_BYTES) => Ok(reservation),
-            () = self.closed.cancelled() => Err(Refused::internal(&Closed)),
+            () = self.closed.cancelled() => Err(RequestError::internal(&Closed)),
         }
     }
 
@@ -270,55 +276,66 @@ impl Peer {
         socket: OwnedReadHalf,
         idle: Duration,
         requests: &TaskTracker,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), ConnectionError> {
         let limits = &self.service.limits;
         let frame = limits.max_message_size.bytes().saturating_add(FRAME_PADDING);
         let memory = self.service.memory.requests.share();
-        let mut frames = Frames::new(socket, Limits { frame, ..Limits::default() }, memory);
+        let mut frames = FrameReader::new(socket, Limits { frame, ..Limits::default() }, memory);
         // One permit per request in progress.
-        let working = Arc::new(Semaphore::new(limits.pending_requests));
-        let silent = |_elapsed| Ended::Violation(format!("no complete frame received for {idle:?}"));
-        let mut has_asked = false;
+        let request_permits = Arc::new(Semaphore::new(limits.pending_requests));
+        let idle_error =
+            |_elapsed| ConnectionError::Violation(format!("no complete frame received for {idle:?}"));
+        let mut has_valid_request = false;
         loop {
-            let RawFrame { bytes, reservation } = match timeout(idle, frames.next()).await.map_err(silent)? {
+            let RawFrame { bytes, reservation } = match timeout(idle, frames.next())
+                .await
+                .map_err(idle_error)?
+            {
                 Ok(Some(raw)) => raw,
                 Ok(None) => return Ok(()),
-                Err(large::Ended::Violation(DecodeError::FrameTooLarge { .. })) if has_asked => {
-                    timeout(idle, self.read_large(&mut frames, requests)).await.map_err(silent)??;
+                Err(oversized_request::ReadError::Violation(DecodeError::FrameTooLarge { .. }))
+                    if has_valid_request =>
+                {
+                    timeout(idle, self.read_oversized(&mut frames, requests)).await.map_err(idle_error)??;
                     continue;
                 }
                 Err(ended) => return Err(ended.into()),
             };
-            let frame = frames.decoder().read(bytes).map_err(large::Ended::from)?;
+            let frame = frames.decoder().read(bytes).map_err(oversized_request::ReadError::from)?;
             if frame.is_response() {
-                match self.asked.lock().remove(&frame.opaque) {
+                match self.pending_requests.lock().remove(&frame.opaque) {
                     // The requester may have stopped waiting.
-                    Some(asked) => drop(asked.send(frame)),
+                    Some(sender) => drop(sender.send(frame)),
                     None => debug!(opaque = frame.opaque, "received a response to no pending request"),
                 }
                 continue;
             }
-            has_asked = true;
-            let permit = Arc::clone(&working).acquire_owned().await.map_err(|_never_closed| Closed)?;
-            let permits = Permits { working: Some(permit), waiting: None, frame: reservation };
+            has_valid_request = true;
+            let permit =
+                Arc::clone(&request_permits).acquire_owned().await.map_err(|_never_closed| Closed)?;
+            let permits = Permits { request: Some(permit), long_poll: None, frame: reservation };
             self.start(frame, permits, requests).await;
         }
     }
 
     /// Handles a request that exceeds the frame size limit.
-    async fn read_large(self: &Arc<Self>, frames: &mut Frames, requests: &TaskTracker) -> Result<(), Ended> {
+    async fn read_oversized(
+        self: &Arc<Self>,
+        frames: &mut FrameReader,
+        requests: &TaskTracker,
+    ) -> Result<(), ConnectionError> {
         let service = &self.service;
-        match frames.large(service.largest_filter, &service.large).await? {
-            Large::Filter(frame, place) => {
+        match frames.read_oversized(service.max_filter_size, &service.oversized_permits).await? {
+            OversizedRequest::Filter(frame, permit) => {
                 let peer = Arc::clone(self);
                 requests.spawn(async move {
-                    let answer = peer.register_class(&frame).await;
-                    peer.answer(&frame, answer, None).await;
-                    drop(place);
+                    let result = peer.register_class(&frame).await;
+                    peer.respond(&frame, result, None).await;
+                    drop(permit);
                 });
             }
-            Large::Refused(request, remark) => {
-                self.answer(&request, Err(Refused::new(Fault::Message, remark)), None).await;
+            OversizedRequest::Rejected(request, remark) => {
+                self.respond(&request, Err(RequestError::new(ErrorKind::InvalidMessage, remark)), None).await;
             }
         }
         Ok(())
@@ -335,11 +352,11 @@ impl Peer {
                 let sending = self.send(send, &frame).await;
                 frame.body = Bytes::new();
                 requests.spawn(async move {
-                    let answer = match sending {
+                    let result = match sending {
                         Ok(sending) => sending.await,
-                        Err(refused) => Err(refused),
+                        Err(rejection) => Err(rejection),
                     };
-                    peer.answer(&frame, answer, Some(permits)).await;
+                    peer.respond(&frame, result, Some(permits)).await;
                 })
             }
             Some(RequestCode::PullMessage | RequestCode::LitePullMessage) => {
@@ -347,30 +364,30 @@ impl Peer {
                 let fields = std::mem::take(&mut frame.fields);
                 (frame.body, frame.remark) = (Bytes::new(), None);
                 requests.spawn(async move {
-                    let answer = peer.pull(fields, frame.version, &mut permits).await;
-                    peer.answer(&frame, answer, Some(permits)).await;
+                    let result = peer.pull(fields, frame.version, &mut permits).await;
+                    peer.respond(&frame, result, Some(permits)).await;
                 })
             }
             code => requests.spawn(async move {
-                let answer = match code {
+                let result = match code {
                     Some(code) => peer.handle(code, &frame).await,
-                    None => Err(Refused::not_served(frame.code)),
+                    None => Err(RequestError::unsupported(frame.code)),
                 };
-                peer.answer(&frame, answer, Some(permits)).await;
+                peer.respond(&frame, result, Some(permits)).await;
             }),
         };
     }
 
     /// Reserves `bytes` of the connection's limit on data that is not yet durable, waiting if necessary.
     /// Dropping the permit releases them.
-    pub(super) async fn publish(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Closed> {
-        let most = self.service.limits.pending_publish.bytes().max(1);
-        let bytes = u32::try_from(bytes.clamp(1, most)).unwrap_or(u32::MAX);
-        let held = Arc::clone(&self.publishing).acquire_many_owned(bytes).await;
-        held.map_err(|_never_closed| Closed)
+    pub(super) async fn reserve_publish(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Closed> {
+        let limit = self.service.limits.pending_publish.bytes().max(1);
+        let bytes = u32::try_from(bytes.clamp(1, limit)).unwrap_or(u32::MAX);
+        let permit = Arc::clone(&self.publish_permits).acquire_many_owned(bytes).await;
+        permit.map_err(|_never_closed| Closed)
     }
 
-    async fn handle(self: &Arc<Self>, code: RequestCode, frame: &Frame) -> Result<Answer, Refused> {
+    async fn handle(self: &Arc<Self>, code: RequestCode, frame: &Frame) -> Result<Response, RequestError> {
         match code {
             RequestCode::GetRouteInfoByTopic => self.route(frame),
             RequestCode::GetBrokerClusterInfo => Ok(self.cluster(frame)),
@@ -382,17 +399,17 @@ impl Peer {
             RequestCode::ConsumerSendMsgBack => self.send_back(frame).await,
             RequestCode::DeleteTopicInBroker => self.delete_topic(frame).await,
             // Deleting the topic in the broker already removed it from the name server.
-            RequestCode::DeleteTopicInNameServer => Ok(Answer::done()),
+            RequestCode::DeleteTopicInNameServer => Ok(Response::success()),
             // Admin tools send this when they delete a topic. There is nothing to delete, because weir
             // rejects KV configuration.
-            RequestCode::DeleteKvConfig => Ok(Answer::done()),
+            RequestCode::DeleteKvConfig => Ok(Response::success()),
             RequestCode::GetConsumerListByGroup => self.members(frame),
             RequestCode::CheckClientConfig => self.check_client(frame),
             RequestCode::LockBatchMq => self.lock(frame),
             RequestCode::UnlockBatchMq => self.unlock(frame),
             RequestCode::QueryConsumerOffset => self.consumer_offset(frame),
             RequestCode::UpdateConsumerOffset => self.commit(frame),
-            RequestCode::ViewMessageById => self.view(frame).await,
+            RequestCode::ViewMessageById => self.view_message(frame).await,
             RequestCode::QueryMessage => self.query(frame).await,
             RequestCode::GetMaxOffset => self.max_offset(frame),
             RequestCode::GetMinOffset => self.min_offset(frame),
@@ -419,30 +436,35 @@ impl Peer {
             RequestCode::GetProducerConnectionList => self.producer_connections(frame),
             RequestCode::GetAllProducerInfo => Ok(self.all_producers()),
             RequestCode::ViewBrokerStatsData => self.traffic_stats(frame),
-            other => Err(Refused::not_served(other.number())),
+            other => Err(RequestError::unsupported(other.number())),
         }
     }
 
-    async fn answer(&self, request: &Frame, result: Result<Answer, Refused>, mut permits: Option<Permits>) {
-        let response = result.and_then(|response| self.within_budget(response)).unwrap_or_else(|refused| {
-            debug!(request = request.code, code = ?refused.code, remark = refused.remark, "request rejected");
-            refused.into()
+    async fn respond(
+        &self,
+        request: &Frame,
+        result: Result<Response, RequestError>,
+        mut permits: Option<Permits>,
+    ) {
+        let response = result.and_then(|response| self.within_budget(response)).unwrap_or_else(|rejection| {
+            debug!(request = request.code, code = ?rejection.code, remark = rejection.remark, "request rejected");
+            rejection.into()
         });
         if request.is_one_way() {
             return;
         }
-        let Answer { code, remark, fields, body, reservation } = response;
+        let Response { code, remark, fields, body, reservation } = response;
         let frame = Frame { fields, ..request.response(code, remark) };
         // The request's reservation covers a header that grows with the request, such as the IDs of a batch.
-        let of_request = permits.as_mut().and_then(|permits| permits.frame.take());
+        let request_reservation = permits.as_mut().and_then(|permits| permits.frame.take());
         // If the client has disconnected, the response is not needed.
-        let _gone = self.send_frame(&frame, body, [of_request, reservation]).await;
+        let _closed = self.send_frame(&frame, body, [request_reservation, reservation]).await;
     }
 
     /// Adjusts a response's reservation to its body. Fails if the body is large and no memory is available.
-    fn within_budget(&self, mut answer: Answer) -> Result<Answer, Refused> {
-        let size = answer.body.len();
-        match &mut answer.reservation {
+    fn within_budget(&self, mut response: Response) -> Result<Response, RequestError> {
+        let size = response.body.len();
+        match &mut response.reservation {
             Some(reservation) => reservation.shrink(size),
             None if size < SMALL_FRAME => {}
             None => {
@@ -451,12 +473,12 @@ impl Peer {
                         "not enough memory for a response of {size} bytes \
                              (limits.pending-deliveries, limits.all-deliveries); try again"
                     );
-                    Refused::new(Fault::TooMany, remark)
+                    RequestError::new(ErrorKind::Busy, remark)
                 };
-                answer.reservation = Some(self.lists.try_reserve(size).ok_or_else(busy)?);
+                response.reservation = Some(self.lists.try_reserve(size).ok_or_else(busy)?);
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 
     async fn send_frame(
@@ -468,54 +490,54 @@ impl Peer {
         let mut head = BytesMut::new();
         if let Err(error) = encode_head(frame, body.len(), &mut head) {
             info!(%error, "the response is too large");
-            let refused = Refused::new(Fault::Request, error.to_string());
-            let refused = Frame {
-                code: refused.code.number(),
-                remark: Some(refused.remark),
+            let rejection = RequestError::new(ErrorKind::InvalidRequest, error.to_string());
+            let rejection = Frame {
+                code: rejection.code.number(),
+                remark: Some(rejection.remark),
                 fields: Fields::new(),
                 ..frame.clone()
             };
             // An error message always fits.
-            let _written = encode_head(&refused, 0, &mut head);
+            let _written = encode_head(&rejection, 0, &mut head);
             return self.outbox.send(head.freeze()).await;
         }
-        self.outbox.deliver(Outgoing { head: head.freeze(), body }, reservations).await
+        self.outbox.deliver(OutboundFrame { head: head.freeze(), body }, reservations).await
     }
 
     /// Sends a request to the client and waits up to [`CLIENT_REQUEST_TIMEOUT`] for the response. Not every
     /// client supports every request.
-    pub(super) async fn ask(&self, code: RequestCode, header: &impl Header) -> Option<Frame> {
+    pub(super) async fn call(&self, code: RequestCode, header: &impl Header) -> Option<Frame> {
         let opaque = self.next_opaque.fetch_add(1, Ordering::Relaxed);
-        let (asked, answer) = oneshot::channel();
-        self.asked.lock().insert(opaque, asked);
-        let question = Frame::request(code, opaque, header.write());
-        let asking = async {
-            self.send_frame(&question, Bytes::new(), [None, None]).await.ok()?;
-            answer.await.ok()
+        let (sender, receiver) = oneshot::channel();
+        self.pending_requests.lock().insert(opaque, sender);
+        let request = Frame::request(code, opaque, header.write());
+        let exchange = async {
+            self.send_frame(&request, Bytes::new(), [None, None]).await.ok()?;
+            receiver.await.ok()
         };
         let response = tokio::select! {
-            result = timeout(ANSWERED, asking) => result.ok().flatten(),
+            result = timeout(CLIENT_REQUEST_TIMEOUT, exchange) => result.ok().flatten(),
             () = self.closed.cancelled() => None,
         };
-        self.asked.lock().remove(&opaque);
+        self.pending_requests.lock().remove(&opaque);
         response
     }
 
     /// Sends a one-way request to the client without waiting. It is queued in the background, and dropped if
     /// the client disconnects.
-    pub(super) fn tell(self: &Arc<Self>, code: RequestCode, header: &impl Header) {
-        self.tell_with(code, header, Bytes::new());
+    pub(super) fn notify(self: &Arc<Self>, code: RequestCode, header: &impl Header) {
+        self.notify_with_body(code, header, Bytes::new());
     }
 
     /// Like [`notify`](Self::notify), with a body.
-    pub(super) fn tell_with(self: &Arc<Self>, code: RequestCode, header: &impl Header, body: Bytes) {
+    pub(super) fn notify_with_body(self: &Arc<Self>, code: RequestCode, header: &impl Header, body: Bytes) {
         let opaque = self.next_opaque.fetch_add(1, Ordering::Relaxed);
         let frame = Frame::one_way(code, opaque, header.write());
         let peer = Arc::clone(self);
         tokio::spawn(async move {
             let closed = peer.closed.clone();
             tokio::select! {
-                _told = peer.send_frame(&frame, body, [None, None]) => {}
+                _sent = peer.send_frame(&frame, body, [None, None]) => {}
                 () = closed.cancelled() => {}
             }
         });

@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use weir_broker::queues::{Queue, QueueTopic};
-use weir_broker::{Again, BrokerError, Decision, OutcomeKind};
+use weir_broker::{BrokerError, Decision, OutcomeKind, Reevaluation};
 use weir_extension::ClassName;
 use weir_filter::{Chain, FilterVersion, Worker};
-use weir_gateway::rocketmq::judging::evaluate;
-use weir_gateway::rocketmq::marks::RETRY;
+use weir_gateway::rocketmq::evaluate::evaluate;
+use weir_gateway::rocketmq::retry_properties::RETRY_PREFIX;
 use weir_wire::rocketmq::{Message, MessageId, properties};
 
 use super::Service;
-use super::errors::Refused;
-use super::later::{self, DEAD, now};
+use super::delay::{self, DLQ_PREFIX, now};
+use super::errors::RequestError;
+use super::message_selector::{CompiledExpression, MessageSelector};
 use super::offsets::blocking;
-use super::selection::{Selection, Wanted};
-use super::verdicts::batch_of;
+use super::verdicts::to_batch_record;
 
 /// The delivery diagnosis of a message for one group.
 pub(crate) struct Diagnosis {
@@ -29,9 +29,9 @@ pub(crate) struct Diagnosis {
     /// The logged decisions about the message, newest first.
     pub(crate) decisions: Vec<Decision>,
     /// The time of the oldest decision in the group's log, in milliseconds since the Unix epoch.
-    pub(crate) remembered_since: Option<u64>,
+    pub(crate) log_start: Option<u64>,
     /// The result of a dry run, if one was requested.
-    pub(crate) again: Option<Again>,
+    pub(crate) reevaluation: Option<Reevaluation>,
 }
 
 /// Returns whether `text` has the format of a message ID from a RocketMQ broker or producer.
@@ -40,7 +40,7 @@ pub(crate) fn is_message_id(text: &str) -> bool {
 }
 
 /// A stored message.
-struct Stored {
+struct StoredMessage {
     queue: Arc<Queue>,
     offset: u64,
     bytes: Bytes,
@@ -49,8 +49,8 @@ struct Stored {
 }
 
 /// The way in which a group selects its messages.
-enum Selector {
-    Expression(Selection),
+enum GroupSelector {
+    Expression(CompiledExpression),
     Class(Arc<Chain>),
     /// The group's expression or filter class is unusable, for the given reason.
     Missing(String),
@@ -69,38 +69,39 @@ impl Service {
         topic: &str,
         group: &str,
         id: &str,
-        again: bool,
+        reevaluate: bool,
     ) -> Result<Diagnosis, BrokerError> {
         let queues = self.queues.topic(topic).ok_or_else(|| BrokerError::TopicNotFound(topic.to_owned()))?;
-        let stored = self.find(&queues, id).await.map_err(|refused| BrokerError::Closing(refused.remark))?;
+        let stored = self.find(&queues, id).await.map_err(|error| BrokerError::Closing(error.remark))?;
         let stored = stored.ok_or_else(|| {
             BrokerError::MessageNotFound(format!("the RocketMQ topic {topic} has no stored message {id}"))
         })?;
         let locator = stored.queue.locator(stored.offset);
-        let (decisions, remembered_since) = self.decisions.find(topic, group, locator);
+        let (decisions, log_start) = self.decisions.find(topic, group, locator);
         let selector = self.selector(topic, group);
-        let is_unknown = matches!(selector, Selector::Unknown) && remembered_since.is_none();
+        let is_unknown = matches!(selector, GroupSelector::Unknown) && log_start.is_none();
         if is_unknown && !self.queues.topics_of(group).contains(topic) {
             return Err(BrokerError::SubscriptionNotFound(format!("{group} of the RocketMQ topic {topic}")));
         }
         let (state, reason) = self.state(group, &stored, &selector, &decisions);
         let filters = match &selector {
-            Selector::Class(chain) => {
+            GroupSelector::Class(chain) => {
                 chain.binding().filters.iter().map(|filter| filter.class.clone()).collect()
             }
             _ => Vec::new(),
         };
-        let again = if again { Some(self.dry_run(topic, stored.bytes, selector).await?) } else { None };
-        Ok(Diagnosis { state, reason, filters, decisions, remembered_since, again })
+        let reevaluate =
+            if reevaluate { Some(self.dry_run(topic, stored.bytes, selector).await?) } else { None };
+        Ok(Diagnosis { state, reason, filters, decisions, log_start, reevaluation: reevaluate })
     }
 
-    async fn find(&self, topic: &QueueTopic, id: &str) -> Result<Option<Stored>, Refused> {
+    async fn find(&self, topic: &QueueTopic, id: &str) -> Result<Option<StoredMessage>, RequestError> {
         let by_offset = match id.parse::<MessageId>() {
             Ok(id) => self.read_stored(topic, id.physical_offset).await?,
             Err(_not_an_offset_id) => None,
         };
         let key = match &by_offset {
-            Some(stored) if stored.is_delayed && self.has_passed(later::GROUP, stored) => {
+            Some(stored) if stored.is_delayed && self.is_committed(delay::GROUP, stored) => {
                 // The message has moved to its topic or to another delay level.
                 let key = Message::properties_of(&stored.bytes);
                 key.and_then(|text| properties::get(text, properties::UNIQUE_KEY))
@@ -109,9 +110,9 @@ impl Service {
             None => Some(id),
         };
         let Some(key) = key else { return Ok(by_offset) };
-        let waiting = self.queues.topic(later::TOPIC).filter(|_| by_offset.is_none());
-        for place in [Some(topic), waiting.as_deref()].into_iter().flatten() {
-            if let Some(locator) = self.find_unique_key(place, key).await? {
+        let delay_topic = self.queues.topic(delay::TOPIC).filter(|_| by_offset.is_none());
+        for source_topic in [Some(topic), delay_topic.as_deref()].into_iter().flatten() {
+            if let Some(locator) = self.find_unique_key(source_topic, key).await? {
                 return self.read_stored(topic, locator).await;
             }
         }
@@ -119,61 +120,67 @@ impl Service {
     }
 
     /// Reads the message at a physical offset, if it was sent to this topic.
-    async fn read_stored(&self, topic: &QueueTopic, locator: i64) -> Result<Option<Stored>, Refused> {
-        let Some((place, number, offset)) = self.queues.locate(locator) else { return Ok(None) };
-        let Some(queue) = place.queue(number).cloned() else { return Ok(None) };
-        let reading = Arc::clone(&queue);
-        let entries = blocking(move || reading.read(offset, 1, 0)).await?;
+    async fn read_stored(
+        &self,
+        topic: &QueueTopic,
+        locator: i64,
+    ) -> Result<Option<StoredMessage>, RequestError> {
+        let Some((source_topic, number, offset)) = self.queues.locate(locator) else { return Ok(None) };
+        let Some(queue) = source_topic.queue(number).cloned() else { return Ok(None) };
+        let reader = Arc::clone(&queue);
+        let entries = blocking(move || reader.read(offset, 1, 0)).await?;
         let entry = entries.into_iter().find(|entry| {
             let message = Message::decode(&mut &entry.bytes[..]);
             entry.offset == offset && message.is_ok_and(|message| message.topic == topic.name())
         });
-        let is_delayed = place.name() == later::TOPIC;
-        Ok(entry.map(|entry| Stored { queue, offset, bytes: entry.bytes, is_delayed }))
+        let is_delayed = source_topic.name() == delay::TOPIC;
+        Ok(entry.map(|entry| StoredMessage { queue, offset, bytes: entry.bytes, is_delayed }))
     }
 
-    fn has_passed(&self, group: &str, stored: &Stored) -> bool {
+    fn is_committed(&self, group: &str, stored: &StoredMessage) -> bool {
         self.queues.offset(group, &stored.queue).is_some_and(|committed| committed > stored.offset)
     }
 
-    fn selector(&self, topic: &str, group: &str) -> Selector {
+    fn selector(&self, topic: &str, group: &str) -> GroupSelector {
         let subscription = self.groups.subscription(group, topic).ok();
-        let named = match subscription.map(|known| known.for_version(i64::MIN)) {
-            Some(Ok(Wanted::Expression(selection))) => return Selector::Expression(selection),
-            Some(Err(refused)) => return Selector::Missing(refused.remark),
-            Some(Ok(Wanted::Class(named))) => named,
+        let class = match subscription.map(|subscription| subscription.for_version(i64::MIN)) {
+            Some(Ok(MessageSelector::Expression(selection))) => return GroupSelector::Expression(selection),
+            Some(Err(error)) => return GroupSelector::Missing(error.remark),
+            Some(Ok(MessageSelector::Class(class))) => class,
             None => None,
         };
-        match self.filters.chain(topic, group, named.as_ref()) {
-            Ok(chain) => Selector::Class(chain),
-            Err(unfiltered) if named.is_some() => Selector::Missing(unfiltered.to_string()),
-            Err(_) => Selector::Unknown,
+        match self.filters.chain(topic, group, class.as_ref()) {
+            Ok(chain) => GroupSelector::Class(chain),
+            Err(unfiltered) if class.is_some() => GroupSelector::Missing(unfiltered.to_string()),
+            Err(_) => GroupSelector::Unknown,
         }
     }
 
     fn state(
         &self,
         group: &str,
-        stored: &Stored,
-        selector: &Selector,
+        stored: &StoredMessage,
+        selector: &GroupSelector,
         decisions: &[Decision],
     ) -> (&'static str, String) {
         let state = |state, reason: &str| (state, reason.to_owned());
         if stored.is_delayed {
-            return match self.has_passed(later::GROUP, stored) {
+            return match self.is_committed(delay::GROUP, stored) {
                 true => {
                     state("delayed", "was sent with a delay, and has left the queue that this id refers to")
                 }
                 false => state("delayed", "is waiting for the delay that its producer requested"),
             };
         }
-        let has_passed = self.has_passed(group, stored);
+        let is_committed = self.is_committed(group, stored);
         if let Some(last) = decisions.first() {
             let failures =
                 decisions.iter().filter(|decision| decision.outcome == OutcomeKind::Withheld).count();
-            let has_no_retries = self.queues.topic(&format!("{RETRY}{group}")).is_none();
-            let is_given_up = last.by.is_none() || (self.tries > 0 && failures >= self.tries as usize);
-            let dead_letter = ("quarantined", format!("got no verdict, and was moved to {DEAD}{group}"));
+            let has_no_retries = self.queues.topic(&format!("{RETRY_PREFIX}{group}")).is_none();
+            let is_exhausted = last.decided_by.is_none()
+                || (self.max_attempts > 0 && failures >= self.max_attempts as usize);
+            let dead_letter =
+                ("quarantined", format!("got no verdict, and was moved to {DLQ_PREFIX}{group}"));
             return match last.outcome {
                 OutcomeKind::Rejected => state("rejected", "was filtered out by the group's filter"),
                 OutcomeKind::Discarded => state(
@@ -181,7 +188,7 @@ impl Service {
                     "caused a filter failure, and was skipped under its binding's failure policy",
                 ),
                 OutcomeKind::Rescheduled | OutcomeKind::Withheld if has_no_retries => dead_letter,
-                OutcomeKind::Withheld if is_given_up => dead_letter,
+                OutcomeKind::Withheld if is_exhausted => dead_letter,
                 OutcomeKind::Withheld => {
                     state("withheld", "caused a filter failure, and will be evaluated again after a delay")
                 }
@@ -190,9 +197,11 @@ impl Service {
                     matches!(decision.outcome, OutcomeKind::Rescheduled | OutcomeKind::Withheld)
                 }) =>
                 {
-                    ("out", format!("passed the filter on a retry, and was moved to {RETRY}{group}"))
+                    ("out", format!("passed the filter on a retry, and was moved to {RETRY_PREFIX}{group}"))
                 }
-                _ if has_passed => state("acknowledged", "passed the filter, and the group has committed it"),
+                _ if is_committed => {
+                    state("acknowledged", "passed the filter, and the group has committed it")
+                }
                 _ => state(
                     "out",
                     "passed the filter and was sent to a consumer; the group has not committed it",
@@ -200,18 +209,18 @@ impl Service {
             };
         }
         match selector {
-            Selector::Expression(selection) if !selection.wants(&stored.bytes) => {
+            GroupSelector::Expression(selection) if !selection.matches(&stored.bytes) => {
                 state("rejected", "is filtered out by the group's current expression")
             }
-            _ if has_passed => state("done", "comes before the offset that the group has committed"),
-            Selector::Missing(reason) => ("paused", format!("is waiting because {reason}")),
+            _ if is_committed => state("done", "comes before the offset that the group has committed"),
+            GroupSelector::Missing(reason) => ("paused", format!("is waiting because {reason}")),
             _ => {
                 let committed =
                     self.queues.offset(group, &stored.queue).unwrap_or(0).max(stored.queue.begin());
-                let (before, members) =
+                let (ahead, members) =
                     (stored.offset.saturating_sub(committed), self.groups.members(group).len());
                 let reason = format!(
-                    "has not been committed yet: {before} messages of its queue come first, and {members} consumers \
+                    "has not been committed yet: {ahead} messages of its queue come first, and {members} consumers \
                      are connected"
                 );
                 ("unread", reason)
@@ -219,25 +228,34 @@ impl Service {
         }
     }
 
-    async fn dry_run(&self, topic: &str, message: Bytes, selector: Selector) -> Result<Again, BrokerError> {
+    async fn dry_run(
+        &self,
+        topic: &str,
+        message: Bytes,
+        selector: GroupSelector,
+    ) -> Result<Reevaluation, BrokerError> {
         let chain = match selector {
-            Selector::Class(chain) => chain,
-            Selector::Expression(selection) => return Ok(Again::Judged(decision_of(&selection, &message))),
-            Selector::Missing(reason) => return Ok(Again::Paused(reason)),
-            Selector::Unknown => {
-                return Ok(Again::Paused(
+            GroupSelector::Class(chain) => chain,
+            GroupSelector::Expression(selection) => {
+                return Ok(Reevaluation::Evaluated(decision_of(&selection, &message)));
+            }
+            GroupSelector::Missing(reason) => return Ok(Reevaluation::Paused(reason)),
+            GroupSelector::Unknown => {
+                return Ok(Reevaluation::Paused(
                     "the group's subscription is unknown without a consumer".to_owned(),
                 ));
             }
         };
-        let (topic, limit) = (topic.to_owned(), self.largest_unpacked());
+        let (topic, limit) = (topic.to_owned(), self.max_decompressed_size());
         let work = move |worker: &mut Worker| {
-            let ask = |worker: &mut Worker, chain: &_, messages: &weir_filter::Messages<'_>, _first| {
-                worker.judge_aside(chain, messages)
+            let dry_run = |worker: &mut Worker, chain: &_, messages: &weir_filter::Messages<'_>, _first| {
+                worker.evaluate_dry_run(chain, messages)
             };
-            match evaluate(worker, ask, &chain.pin(), &topic, &[&message], limit) {
-                Ok((_, verdicts)) => batch_of(&verdicts, [0]).find(0).map_or(Again::Gone, Again::Judged),
-                Err(paused) => Again::Paused(paused.reason.to_string()),
+            match evaluate(worker, dry_run, &chain.pin(), &topic, &[&message], limit) {
+                Ok((_, verdicts)) => to_batch_record(&verdicts, [0])
+                    .find(0)
+                    .map_or(Reevaluation::Deleted, Reevaluation::Evaluated),
+                Err(paused) => Reevaluation::Paused(paused.reason.to_string()),
             }
         };
         self.decisions.dry_run(work).await
@@ -245,12 +263,12 @@ impl Service {
 }
 
 /// Represents the result of an expression as a decision of the built-in filter for its language.
-fn decision_of(selection: &Selection, message: &[u8]) -> Decision {
+fn decision_of(selection: &CompiledExpression, message: &[u8]) -> Decision {
     let class = ClassName::new(if selection.is_sql92() { "weir.Sql92" } else { "weir.Tag" });
     let filter = FilterVersion { class: class.expect("both are valid class names"), identity: None };
-    let (outcome, by) = match selection.wants(message) {
+    let (outcome, decided_by) = match selection.matches(message) {
         true => (OutcomeKind::Accepted, None),
         false => (OutcomeKind::Rejected, Some(0)),
     };
-    Decision { at: now().unsigned_abs(), filters: [filter].into(), outcome, by, reason: None }
+    Decision { at: now().unsigned_abs(), filters: [filter].into(), outcome, decided_by, reason: None }
 }

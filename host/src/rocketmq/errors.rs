@@ -7,7 +7,7 @@ use weir_wire::rocketmq::{FieldError, ResponseCode};
 
 /// The error response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refused {
+pub(super) struct RequestError {
     /// The response code, on which clients branch.
     pub(super) code: ResponseCode,
     /// The human-readable error message.
@@ -16,113 +16,113 @@ pub(super) struct Refused {
 
 /// The kind of a request error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(super) enum ErrorKind {
     /// The request is invalid.
-    Request,
+    InvalidRequest,
     /// weir does not support the request.
-    NotServed,
+    Unsupported,
     /// The client is not permitted to make the request.
     Forbidden,
     /// The message is invalid, so a retry cannot succeed.
-    Message,
+    InvalidMessage,
     /// The topic does not exist.
-    NoTopic,
+    TopicNotFound,
     /// The requested group offset or message does not exist.
     NotFound,
     /// An expression or class name in the request is invalid.
-    Expression,
+    InvalidExpression,
     /// An expression or class name from the group's heartbeats is invalid.
-    Unusable,
+    InvalidSubscription,
     /// The group's heartbeats reported no such subscription.
-    Unsubscribed,
+    SubscriptionNotFound,
     /// The group's heartbeats reported an older version of the subscription.
-    Outdated,
+    SubscriptionOutdated,
     /// The group has no members.
     NotOnline,
     /// A limit was reached; a retry may succeed.
-    TooMany,
+    Busy,
     /// weir is shutting down, or its storage is unavailable.
-    Stopping,
+    Unavailable,
 }
 
 /// Maps an error kind to its response code.
-fn code(fault: Fault) -> ResponseCode {
-    match fault {
-        Fault::Request => ResponseCode::SystemError,
-        Fault::NotServed => ResponseCode::RequestCodeNotSupported,
-        Fault::Forbidden => ResponseCode::NoPermission,
-        Fault::Message => ResponseCode::MessageIllegal,
-        Fault::NoTopic => ResponseCode::TopicNotExist,
-        Fault::NotFound => ResponseCode::QueryNotFound,
-        Fault::Expression => ResponseCode::SubscriptionParseFailed,
-        Fault::Unusable => ResponseCode::FilterDataNotExist,
-        Fault::Unsubscribed => ResponseCode::SubscriptionNotExist,
-        Fault::Outdated => ResponseCode::SubscriptionNotLatest,
-        Fault::NotOnline => ResponseCode::ConsumerNotOnline,
-        Fault::TooMany => ResponseCode::SystemBusy,
-        Fault::Stopping => ResponseCode::ServiceNotAvailable,
+fn code(kind: ErrorKind) -> ResponseCode {
+    match kind {
+        ErrorKind::InvalidRequest => ResponseCode::SystemError,
+        ErrorKind::Unsupported => ResponseCode::RequestCodeNotSupported,
+        ErrorKind::Forbidden => ResponseCode::NoPermission,
+        ErrorKind::InvalidMessage => ResponseCode::MessageIllegal,
+        ErrorKind::TopicNotFound => ResponseCode::TopicNotExist,
+        ErrorKind::NotFound => ResponseCode::QueryNotFound,
+        ErrorKind::InvalidExpression => ResponseCode::SubscriptionParseFailed,
+        ErrorKind::InvalidSubscription => ResponseCode::FilterDataNotExist,
+        ErrorKind::SubscriptionNotFound => ResponseCode::SubscriptionNotExist,
+        ErrorKind::SubscriptionOutdated => ResponseCode::SubscriptionNotLatest,
+        ErrorKind::NotOnline => ResponseCode::ConsumerNotOnline,
+        ErrorKind::Busy => ResponseCode::SystemBusy,
+        ErrorKind::Unavailable => ResponseCode::ServiceNotAvailable,
     }
 }
 
-impl Refused {
-    pub(super) fn new(fault: Fault, remark: impl Into<String>) -> Self {
-        Self { code: code(fault), remark: remark.into() }
+impl RequestError {
+    pub(super) fn new(kind: ErrorKind, remark: impl Into<String>) -> Self {
+        Self { code: code(kind), remark: remark.into() }
     }
 
     /// Returns the error for an unsupported request code. The leading space matches RocketMQ's text.
-    pub(super) fn not_served(code: i32) -> Self {
-        Self::new(Fault::NotServed, format!(" request type {code} not supported"))
+    pub(super) fn unsupported(code: i32) -> Self {
+        Self::new(ErrorKind::Unsupported, format!(" request type {code} not supported"))
     }
 
     /// Returns the error for aborted work, which happens only during shutdown or after a panic.
-    pub(super) fn internal(given_up: &impl std::fmt::Display) -> Self {
-        Self::new(Fault::Stopping, format!("the request was aborted: {given_up}"))
+    pub(super) fn internal(cause: &impl std::fmt::Display) -> Self {
+        Self::new(ErrorKind::Unavailable, format!("the request was aborted: {cause}"))
     }
 
-    pub(super) fn no_topic(topic: &str) -> Self {
-        Self::new(Fault::NoTopic, format!("topic[{topic}] not exist, apply first please!"))
+    pub(super) fn topic_not_found(topic: &str) -> Self {
+        Self::new(ErrorKind::TopicNotFound, format!("topic[{topic}] not exist, apply first please!"))
     }
 
     /// Returns whether the message itself is invalid, so that a retry cannot succeed.
-    pub(super) fn is_for_good(&self) -> bool {
-        self.code == code(Fault::Message)
+    pub(super) fn is_permanent(&self) -> bool {
+        self.code == code(ErrorKind::InvalidMessage)
     }
 }
 
 /// A header field is missing or invalid.
-impl From<FieldError> for Refused {
+impl From<FieldError> for RequestError {
     fn from(error: FieldError) -> Self {
-        Self::new(Fault::Request, error.to_string())
+        Self::new(ErrorKind::InvalidRequest, error.to_string())
     }
 }
 
 /// The request body is invalid.
-impl From<JsonError> for Refused {
+impl From<JsonError> for RequestError {
     fn from(error: JsonError) -> Self {
-        Self::new(Fault::Request, format!("cannot decode the request body: {error}"))
+        Self::new(ErrorKind::InvalidRequest, format!("cannot decode the request body: {error}"))
     }
 }
 
 /// The message is invalid.
-impl From<MessageError> for Refused {
+impl From<MessageError> for RequestError {
     fn from(error: MessageError) -> Self {
-        Self::new(Fault::Message, error.to_string())
+        Self::new(ErrorKind::InvalidMessage, error.to_string())
     }
 }
 
-impl From<BrokerError> for Refused {
+impl From<BrokerError> for RequestError {
     fn from(error: BrokerError) -> Self {
-        let fault = match &error {
-            BrokerError::TopicNotFound(_) => Fault::NoTopic,
+        let kind = match &error {
+            BrokerError::TopicNotFound(_) => ErrorKind::TopicNotFound,
             BrokerError::TooLarge { .. } | BrokerError::Storage(StoreError::EntryTooLarge { .. }) => {
-                Fault::Message
+                ErrorKind::InvalidMessage
             }
-            BrokerError::TooMany(_) | BrokerError::Storage(StoreError::Busy { .. }) => Fault::TooMany,
-            BrokerError::Closing(_) | BrokerError::Storage(_) => Fault::Stopping,
-            BrokerError::NotAllowed(_) => Fault::Forbidden,
-            _ => Fault::Request,
+            BrokerError::TooMany(_) | BrokerError::Storage(StoreError::Busy { .. }) => ErrorKind::Busy,
+            BrokerError::Closing(_) | BrokerError::Storage(_) => ErrorKind::Unavailable,
+            BrokerError::NotAllowed(_) => ErrorKind::Forbidden,
+            _ => ErrorKind::InvalidRequest,
         };
-        Self::new(fault, error.to_string())
+        Self::new(kind, error.to_string())
     }
 }
 
@@ -143,10 +143,10 @@ mod tests {
             (BrokerError::Closing("shutting down".into()), ResponseCode::ServiceNotAvailable),
             (BrokerError::Invalid("no".into()), ResponseCode::SystemError),
         ] {
-            let refused = Refused::from(error.clone());
-            assert_eq!((refused.code, &refused.remark), (code, &error.to_string()));
-            assert_eq!(refused.is_for_good(), code == ResponseCode::MessageIllegal);
+            let rejection = RequestError::from(error.clone());
+            assert_eq!((rejection.code, &rejection.remark), (code, &error.to_string()));
+            assert_eq!(rejection.is_permanent(), code == ResponseCode::MessageIllegal);
         }
-        assert_eq!(Refused::not_served(351).remark, " request type 351 not supported");
+        assert_eq!(RequestError::unsupported(351).remark, " request type 351 not supported");
     }
 }

@@ -17,8 +17,8 @@ use weir_wire::rocketmq::body::{ConsumerData, SubscriptionData};
 use weir_wire::rocketmq::header::Group as GroupHeader;
 
 use super::connection::Peer;
-use super::errors::{Fault, Refused};
-use super::selection::Wanted;
+use super::errors::{ErrorKind, RequestError};
+use super::message_selector::MessageSelector;
 
 /// Maximum number of groups. Each uses a few hundred bytes in addition to its members and subscriptions.
 const MAX_GROUPS: usize = 100_000;
@@ -33,7 +33,7 @@ const MAX_SUBSCRIPTIONS: usize = 1_000;
 const MAX_BYTES: usize = 128 << 20;
 
 /// Approximate memory overhead of a member or subscription, excluding its strings.
-const OVERHEAD: usize = 256;
+const ENTRY_OVERHEAD_BYTES: usize = 256;
 
 /// How long subscriptions outlive the last connection of their group. RocketMQ: `channelExpiredTimeout`.
 const RETENTION: Duration = Duration::from_secs(120);
@@ -62,11 +62,11 @@ struct Group {
     /// Members by client ID.
     members: BTreeMap<String, Arc<Peer>>,
     /// The consumer data of the latest heartbeat from any member.
-    said: Option<ConsumerData>,
+    last_heartbeat: Option<ConsumerData>,
     /// Subscriptions by topic.
     subscriptions: HashMap<String, Subscription>,
     /// The time when the last member left.
-    deserted: Option<Instant>,
+    empty_since: Option<Instant>,
 }
 
 /// A group's subscription to a topic.
@@ -78,23 +78,28 @@ pub(super) struct Subscription {
     /// version is active.
     pub(super) data: Arc<SubscriptionData>,
     /// The compiled expression or filter class, or the reason why it is invalid.
-    selection: Result<Wanted, Refused>,
+    selector: Result<MessageSelector, RequestError>,
     /// A newer version that was rejected, with the error. The active version is unchanged.
-    refused: Option<(i64, Refused)>,
+    rejected: Option<(i64, RequestError)>,
 }
 
 impl Subscription {
     /// Returns the filter class that the consumers name, if this is a class filter subscription.
     pub(super) fn class(self) -> Option<ClassName> {
-        match self.selection {
-            Ok(Wanted::Class(class)) => class,
-            Ok(Wanted::Expression(_)) | Err(_) => None,
+        match self.selector {
+            Ok(MessageSelector::Class(class)) => class,
+            Ok(MessageSelector::Expression(_)) | Err(_) => None,
         }
     }
 
     fn new(data: &SubscriptionData) -> Self {
         let data = SubscriptionData { tags_set: Vec::new(), code_set: Vec::new(), ..data.clone() };
-        Self { since: Instant::now(), selection: Wanted::new(&data), data: Arc::new(data), refused: None }
+        Self {
+            since: Instant::now(),
+            selector: MessageSelector::new(&data),
+            data: Arc::new(data),
+            rejected: None,
+        }
     }
 
     /// Applies `data` if its version is newer, and returns whether it is. An invalid version does not replace
@@ -104,32 +109,32 @@ impl Subscription {
             return false;
         }
         let new = Self::new(data);
-        match (&self.selection, new.selection) {
-            (Ok(_), Err(refused)) => self.refused = Some((data.sub_version, refused)),
-            (_, selection) => *self = Self { selection, since: self.since, ..new },
+        match (&self.selector, new.selector) {
+            (Ok(_), Err(error)) => self.rejected = Some((data.sub_version, error)),
+            (_, selector) => *self = Self { selector, since: self.since, ..new },
         }
         true
     }
 
     /// Returns the newest known version, whether valid or not.
     fn newest(&self) -> i64 {
-        self.refused.as_ref().map_or(self.data.sub_version, |(version, _)| *version)
+        self.rejected.as_ref().map_or(self.data.sub_version, |(version, _)| *version)
     }
 
     /// Returns the selector for a pull that carries this subscription version.
-    pub(super) fn for_version(self, version: i64) -> Result<Wanted, Refused> {
-        let unusable = |refused: Refused| {
-            let remark = format!("the group's expression is invalid: {}", refused.remark);
-            Refused::new(Fault::Unusable, remark)
+    pub(super) fn for_version(self, version: i64) -> Result<MessageSelector, RequestError> {
+        let invalid = |error: RequestError| {
+            let remark = format!("the group's expression is invalid: {}", error.remark);
+            RequestError::new(ErrorKind::InvalidSubscription, remark)
         };
         if version <= self.data.sub_version {
-            return self.selection.map_err(unusable);
+            return self.selector.map_err(invalid);
         }
-        match self.refused {
-            Some((newest, refused)) if version <= newest => Err(unusable(refused)),
+        match self.rejected {
+            Some((newest, error)) if version <= newest => Err(invalid(error)),
             _ => {
                 let remark = "the consumer's subscription not latest";
-                Err(Refused::new(Fault::Outdated, remark))
+                Err(RequestError::new(ErrorKind::SubscriptionOutdated, remark))
             }
         }
     }
@@ -138,43 +143,49 @@ impl Subscription {
 impl Groups {
     /// Records a member's heartbeat with its group's subscriptions. Notifies all members if the membership or
     /// the set of topics has changed.
-    pub(super) fn join(&self, peer: &Arc<Peer>, client: &str, data: &ConsumerData) -> Result<(), Refused> {
+    pub(super) fn join(
+        &self,
+        peer: &Arc<Peer>,
+        client: &str,
+        data: &ConsumerData,
+    ) -> Result<(), RequestError> {
         let name = &data.group_name;
-        let too_many = |what: &str, most: usize| {
-            Refused::new(Fault::TooMany, format!("there are too many {what}; the limit is {most}"))
+        let too_many = |what: &str, limit: usize| {
+            RequestError::new(ErrorKind::Busy, format!("there are too many {what}; the limit is {limit}"))
         };
         let state = &mut *self.state.lock();
-        let known = state.groups.get(name);
-        if known.is_none() && state.groups.len() >= MAX_GROUPS {
+        let existing = state.groups.get(name);
+        if existing.is_none() && state.groups.len() >= MAX_GROUPS {
             return Err(too_many("groups", MAX_GROUPS));
         }
         if data.subscription_data_set.len() > MAX_SUBSCRIPTIONS {
             return Err(too_many("subscriptions in the group", MAX_SUBSCRIPTIONS));
         }
-        let is_member = known.is_some_and(|group| group.members.contains_key(client));
-        if !is_member && known.is_some_and(|group| group.members.len() >= MAX_MEMBERS) {
+        let is_member = existing.is_some_and(|group| group.members.contains_key(client));
+        if !is_member && existing.is_some_and(|group| group.members.len() >= MAX_MEMBERS) {
             return Err(too_many("members in the group", MAX_MEMBERS));
         }
-        let said = known.and_then(|group| group.said.as_ref());
-        let grows = !is_member || said.is_none_or(|said| bytes_of(data) > bytes_of(said));
+        let last_heartbeat = existing.and_then(|group| group.last_heartbeat.as_ref());
+        let grows = !is_member
+            || last_heartbeat.is_none_or(|last_heartbeat| bytes_of(data) > bytes_of(last_heartbeat));
         if grows && state.bytes >= MAX_BYTES {
             return Err(too_many("bytes of subscriptions", MAX_BYTES));
         }
         let group = state.groups.entry(name.clone()).or_default();
         state.bytes = state.bytes.saturating_sub(group.bytes());
-        if group.deserted.take().is_some() {
+        if group.empty_since.take().is_some() {
             // The first new member's subscriptions apply, whatever versions the previous members had.
             group.subscriptions.clear();
         }
-        group.said = Some(data.clone());
+        group.last_heartbeat = Some(data.clone());
         let before = group.members.insert(client.to_owned(), Arc::clone(peer));
         let joined = before.is_none_or(|before| before.id != peer.id);
-        let has_other_topics = group.set_topics(&data.subscription_data_set);
-        if group.update(&data.subscription_data_set) || has_other_topics {
+        let topics_changed = group.set_topics(&data.subscription_data_set);
+        if group.update(&data.subscription_data_set) || topics_changed {
             state.unsaved.insert(name.clone());
         }
-        if has_other_topics || joined {
-            group.tell(name);
+        if topics_changed || joined {
+            group.notify_members(name);
         }
         state.bytes += group.bytes();
         Ok(())
@@ -193,10 +204,10 @@ impl Groups {
     }
 
     /// Returns whether `version` is newer than the subscription version that the group has reported.
-    pub(super) fn is_behind(&self, name: &str, topic: &str, version: i64) -> bool {
+    pub(super) fn is_outdated(&self, name: &str, topic: &str, version: i64) -> bool {
         let state = self.state.lock();
-        let known = state.groups.get(name).and_then(|group| group.subscriptions.get(topic));
-        known.is_some_and(|known| known.newest() < version)
+        let existing = state.groups.get(name).and_then(|group| group.subscriptions.get(topic));
+        existing.is_some_and(|existing| existing.newest() < version)
     }
 
     /// Returns the client ID under which a connection is a member of a group.
@@ -212,7 +223,7 @@ impl Groups {
         if let Some(group) = state.groups.get_mut(name)
             && group.members.remove(client).is_some()
         {
-            group.tell(name);
+            group.notify_members(name);
             state.remove_if_empty(name);
         }
     }
@@ -228,8 +239,8 @@ impl Groups {
             let before = group.members.len();
             group.members.retain(|_, peer| peer.id != connection);
             if group.members.len() < before {
-                group.tell(name);
-                group.deserted = group.members.is_empty().then(Instant::now);
+                group.notify_members(name);
+                group.empty_since = group.members.is_empty().then(Instant::now);
             }
         }
     }
@@ -237,7 +248,7 @@ impl Groups {
     /// Drops the groups that have had no members for [`RETENTION`].
     fn expire(&self, now: Instant) {
         let state = &mut *self.state.lock();
-        let is_expired = |group: &Group| group.deserted.is_some_and(|since| now >= since + RETENTION);
+        let is_expired = |group: &Group| group.empty_since.is_some_and(|since| now >= since + RETENTION);
         let expired = state.groups.extract_if(|_, group| is_expired(group));
         state.unsaved.extend(expired.map(|(name, _)| name));
         state.bytes = state.groups.values().map(Group::bytes).sum();
@@ -266,19 +277,19 @@ impl Groups {
     pub(super) fn connections(&self, name: &str) -> Option<(BTreeMap<String, Arc<Peer>>, ConsumerData)> {
         let state = self.state.lock();
         let group = state.groups.get(name).filter(|group| !group.members.is_empty())?;
-        Some((group.members.clone(), group.said.clone()?))
+        Some((group.members.clone(), group.last_heartbeat.clone()?))
     }
 
     /// Returns a group's subscription to a topic.
-    pub(super) fn subscription(&self, name: &str, topic: &str) -> Result<Subscription, Refused> {
-        let refuse = |remark: &str| Err(Refused::new(Fault::Unsubscribed, remark));
+    pub(super) fn subscription(&self, name: &str, topic: &str) -> Result<Subscription, RequestError> {
+        let reject = |remark: &str| Err(RequestError::new(ErrorKind::SubscriptionNotFound, remark));
         let state = self.state.lock();
         let Some(group) = state.groups.get(name) else {
-            return refuse("the consumer's group info not exist");
+            return reject("the consumer's group info not exist");
         };
         match group.subscriptions.get(topic) {
             Some(subscription) => Ok(subscription.clone()),
-            None => refuse("the consumer's subscription not exist"),
+            None => reject("the consumer's subscription not exist"),
         }
     }
 }
@@ -300,7 +311,12 @@ fn bytes_of(data: &ConsumerData) -> usize {
 fn subscription_bytes(data: &SubscriptionData) -> usize {
     let tags: usize = data.tags_set.iter().map(|tag| size_of::<String>() + tag.len()).sum();
     let kind = data.expression_type.as_ref().map_or(0, String::len);
-    OVERHEAD + data.topic.len() + data.sub_string.len() + kind + tags + size_of_val(&data.code_set[..])
+    ENTRY_OVERHEAD_BYTES
+        + data.topic.len()
+        + data.sub_string.len()
+        + kind
+        + tags
+        + size_of_val(&data.code_set[..])
 }
 
 impl Group {
@@ -322,22 +338,23 @@ impl Group {
     fn update(&mut self, data: &[SubscriptionData]) -> bool {
         let mut changed = false;
         for data in data {
-            changed |= self.subscriptions.get_mut(&data.topic).is_some_and(|known| known.update(data));
+            changed |= self.subscriptions.get_mut(&data.topic).is_some_and(|existing| existing.update(data));
         }
         changed
     }
 
     /// Estimates the group's memory use.
     fn bytes(&self) -> usize {
-        let members: usize = self.members.keys().map(|client| OVERHEAD + client.len()).sum();
-        let active: usize = self.subscriptions.values().map(|known| subscription_bytes(&known.data)).sum();
-        members + active + self.said.as_ref().map_or(0, bytes_of)
+        let members: usize = self.members.keys().map(|client| ENTRY_OVERHEAD_BYTES + client.len()).sum();
+        let active: usize =
+            self.subscriptions.values().map(|existing| subscription_bytes(&existing.data)).sum();
+        members + active + self.last_heartbeat.as_ref().map_or(0, bytes_of)
     }
 
-    fn tell(&self, name: &str) {
+    fn notify_members(&self, name: &str) {
         let header = GroupHeader { consumer_group: name.to_owned() };
         for peer in self.members.values() {
-            peer.tell(RequestCode::NotifyConsumerIdsChanged, &header);
+            peer.notify(RequestCode::NotifyConsumerIdsChanged, &header);
         }
     }
 }

@@ -12,9 +12,9 @@ use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::body::{LockRequest, LockResponse, MessageQueue};
 use weir_wire::rocketmq::json::{from_body, to_body};
 
-use super::clients::MAX_CLIENT_ID;
-use super::connection::{Answer, Peer};
-use super::errors::{Fault, Refused};
+use super::connection::{Peer, Response};
+use super::errors::{ErrorKind, RequestError};
+use super::heartbeat::MAX_CLIENT_ID_BYTES;
 
 /// Lifetime of a lock that is not renewed. RocketMQ: `REBALANCE_LOCK_MAX_LIVE_TIME`.
 const LEASE: Duration = Duration::from_secs(60);
@@ -33,7 +33,7 @@ impl Locks {
     fn lock(&self, request: LockRequest, now: Instant) -> Vec<MessageQueue> {
         let mut locks = self.0.lock();
         if locks.len() >= MAX_LOCKS {
-            locks.retain(|_, (_, until)| *until > now);
+            locks.retain(|_, (_, expires_at)| *expires_at > now);
         }
         let LockRequest { consumer_group, client_id, mq_set } = request;
         let (group, client_id) = (Arc::<str>::from(consumer_group), Arc::<str>::from(client_id));
@@ -41,7 +41,7 @@ impl Locks {
         for queue in mq_set {
             let key = (Arc::clone(&group), queue);
             let free = match locks.get(&key) {
-                Some((client, until)) => *client == client_id || *until <= now,
+                Some((client, expires_at)) => *client == client_id || *expires_at <= now,
                 None => locks.len() < MAX_LOCKS,
             };
             if free {
@@ -66,31 +66,31 @@ impl Locks {
 }
 
 /// Parses a lock request. Its names are stored with each lock, so their lengths are limited.
-fn checked(frame: &Frame) -> Result<LockRequest, Refused> {
+fn parse_request(frame: &Frame) -> Result<LockRequest, RequestError> {
     let request: LockRequest = from_body(&frame.body)?;
     check_group_name(&request.consumer_group)?;
     request.mq_set.iter().try_for_each(|queue| check_topic_name(&queue.topic))?;
     let has_long_broker = request.mq_set.iter().any(|queue| queue.broker_name.len() > MAX_GROUP_NAME);
-    if has_long_broker || request.client_id.len() > MAX_CLIENT_ID {
+    if has_long_broker || request.client_id.len() > MAX_CLIENT_ID_BYTES {
         let remark = format!(
-            "clientId may have at most {MAX_CLIENT_ID} bytes, and brokerName at most {MAX_GROUP_NAME}"
+            "clientId may have at most {MAX_CLIENT_ID_BYTES} bytes, and brokerName at most {MAX_GROUP_NAME}"
         );
-        return Err(Refused::new(Fault::Request, remark));
+        return Err(RequestError::new(ErrorKind::InvalidRequest, remark));
     }
     Ok(request)
 }
 
 impl Peer {
     /// Locks queues for a consumer.
-    pub(super) fn lock(&self, frame: &Frame) -> Result<Answer, Refused> {
-        let locked = self.service.locks.lock(checked(frame)?, Instant::now());
-        Ok(Answer::body(to_body(&LockResponse { locked })))
+    pub(super) fn lock(&self, frame: &Frame) -> Result<Response, RequestError> {
+        let locked = self.service.locks.lock(parse_request(frame)?, Instant::now());
+        Ok(Response::body(to_body(&LockResponse { locked })))
     }
 
     /// Releases a consumer's queue locks.
-    pub(super) fn unlock(&self, frame: &Frame) -> Result<Answer, Refused> {
-        self.service.locks.unlock(checked(frame)?);
-        Ok(Answer::done())
+    pub(super) fn unlock(&self, frame: &Frame) -> Result<Response, RequestError> {
+        self.service.locks.unlock(parse_request(frame)?);
+        Ok(Response::success())
     }
 }
 

@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::header::{Header, ProducerGroup};
 
-use super::connection::{Answer, Peer};
-use super::errors::{Fault, Refused};
-use super::later::now;
+use super::connection::{Peer, Response};
+use super::delay::now;
+use super::errors::{ErrorKind, RequestError};
 
 /// The clients with producers, by connection.
 #[derive(Default)]
@@ -24,13 +24,13 @@ struct Client {
     peer: Arc<Peer>,
     groups: BTreeSet<String>,
     /// The time of the last heartbeat, in milliseconds since the Unix epoch.
-    heard: i64,
+    last_heartbeat: i64,
 }
 
 impl Producers {
     /// Records the producer groups of a connection.
     pub(super) fn set(&self, peer: &Arc<Peer>, client: &str, groups: BTreeSet<String>) {
-        let client = Client { id: client.to_owned(), peer: Arc::clone(peer), groups, heard: now() };
+        let client = Client { id: client.to_owned(), peer: Arc::clone(peer), groups, last_heartbeat: now() };
         self.0.lock().insert(peer.id, client);
     }
 
@@ -55,27 +55,30 @@ impl Peer {
     }
 
     /// Returns the connections of a producer group (request 204).
-    pub(super) fn producer_connections(&self, frame: &Frame) -> Result<Answer, Refused> {
+    pub(super) fn producer_connections(&self, frame: &Frame) -> Result<Response, RequestError> {
         let ProducerGroup { producer_group: group } = ProducerGroup::read(&frame.fields)?;
         let clients = self.service.producers.0.lock();
         let members = clients.values().filter(|client| client.groups.contains(&group));
         let connections: Vec<Value> = members.map(|client| client.peer.describe(&client.id)).collect();
         if connections.is_empty() {
-            return Err(Refused::new(Fault::Request, format!("the producer group[{group}] not exist")));
+            return Err(RequestError::new(
+                ErrorKind::InvalidRequest,
+                format!("the producer group[{group}] not exist"),
+            ));
         }
-        Ok(Answer::json(&json!({ "connectionSet": connections })))
+        Ok(Response::json(&json!({ "connectionSet": connections })))
     }
 
     /// Returns the connections of all producer groups (request 328).
-    pub(super) fn all_producers(&self) -> Answer {
+    pub(super) fn all_producers(&self) -> Response {
         let clients = self.service.producers.0.lock();
         let mut groups = BTreeMap::<&str, Vec<Value>>::new();
         for client in clients.values() {
             let mut info = client.peer.describe(&client.id);
             info["remoteIP"] = client.peer.remote.to_string().into();
-            info["lastUpdateTimestamp"] = client.heard.into();
+            info["lastUpdateTimestamp"] = client.last_heartbeat.into();
             client.groups.iter().for_each(|group| groups.entry(group).or_default().push(info.clone()));
         }
-        Answer::json(&json!({ "data": groups }))
+        Response::json(&json!({ "data": groups }))
     }
 }

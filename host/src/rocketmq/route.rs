@@ -1,14 +1,14 @@
 //! Name server requests: topic routes, cluster info, topic lists and topic creation.
 
-use weir_gateway::rocketmq::marks::RETRY;
+use weir_gateway::rocketmq::retry_properties::RETRY_PREFIX;
 use weir_wire::rocketmq::Frame;
-use weir_wire::rocketmq::body::{BrokerData, ClusterInfo, Keys, QueueData, RouteData, TopicList};
+use weir_wire::rocketmq::body::{BrokerData, ClusterInfo, KeyFormat, QueueData, RouteData, TopicList};
 use weir_wire::rocketmq::header::{CreateTopic, Header, RouteRequest};
 use weir_wire::rocketmq::json::to_body;
 
-use super::connection::{Answer, Peer};
-use super::errors::{Fault, Refused};
-use super::later;
+use super::connection::{Peer, Response};
+use super::delay;
+use super::errors::{ErrorKind, RequestError};
 
 /// The template topic for auto-creation. It holds no messages.
 pub(super) const DEFAULT_TOPIC: &str = "TBW102";
@@ -20,7 +20,7 @@ pub(super) const READ_WRITE: i32 = 6;
 const READ_WRITE_INHERIT: i32 = 7;
 
 /// The topic attributes that are accepted, because every weir topic satisfies them.
-const ATTRIBUTES: [&str; 7] = [
+const SUPPORTED_ATTRIBUTES: [&str; 7] = [
     "+message.type=UNSPECIFIED",
     "+message.type=NORMAL",
     "+message.type=FIFO",
@@ -32,7 +32,7 @@ const ATTRIBUTES: [&str; 7] = [
 
 impl Peer {
     /// Returns a topic's route, which always names this broker.
-    pub(super) fn route(&self, frame: &Frame) -> Result<Answer, Refused> {
+    pub(super) fn route(&self, frame: &Frame) -> Result<Response, RequestError> {
         let header = RouteRequest::read(&frame.fields)?;
         let service = &self.service;
         let (queues, perm) = match service.queues.topic(&header.topic) {
@@ -41,14 +41,14 @@ impl Peer {
                 (service.config.default_queues as usize, READ_WRITE_INHERIT)
             }
             // Admin tools locate a group by its retry topic, which a broadcasting group does not have.
-            None if self.is_of_online_group(&header.topic) => (1, READ_WRITE),
+            None if self.is_retry_topic_of_online_group(&header.topic) => (1, READ_WRITE),
             None => {
                 let topic = header.topic;
                 let remark = format!(
                     "No topic route info in name server for the topic: {topic}\n\
                      See http://rocketmq.apache.org/docs/faq/ for further details."
                 );
-                return Err(Refused::new(Fault::NoTopic, remark));
+                return Err(RequestError::new(ErrorKind::TopicNotFound, remark));
             }
         };
         let queues = i32::try_from(queues).unwrap_or(i32::MAX);
@@ -71,45 +71,45 @@ impl Peer {
             }],
             ..RouteData::default()
         };
-        let keys = Keys::of(frame.version, header.accept_standard_json_only == Some(true));
-        Ok(Answer::body(route.to_body(keys)))
+        let keys = KeyFormat::for_client(frame.version, header.accept_standard_json_only == Some(true));
+        Ok(Response::body(route.to_body(keys)))
     }
 
     /// Returns the cluster info, which lists only this broker.
-    pub(super) fn cluster(&self, frame: &Frame) -> Answer {
+    pub(super) fn cluster(&self, frame: &Frame) -> Response {
         let name = &self.service.config.broker_name;
         let info = ClusterInfo {
             broker_addr_table: [(name.clone(), self.broker())].into(),
             cluster_addr_table: [(self.service.cluster.clone(), vec![name.clone()])].into(),
         };
-        Answer::body(info.to_body(Keys::of(frame.version, false)))
+        Response::body(info.to_body(KeyFormat::for_client(frame.version, false)))
     }
 
     /// Returns the names of all topics.
-    pub(super) fn topics(&self) -> Answer {
-        Answer::body(to_body(&TopicList { topic_list: self.service.queues.names() }))
+    pub(super) fn topics(&self) -> Response {
+        Response::body(to_body(&TopicList { topic_list: self.service.queues.names() }))
     }
 
     /// Creates a topic or adds queues to it. Unsupported settings are rejected, because the tools report
     /// success otherwise.
-    pub(super) async fn create_topic(&self, frame: &Frame) -> Result<Answer, Refused> {
+    pub(super) async fn create_topic(&self, frame: &Frame) -> Result<Response, RequestError> {
         let header = CreateTopic::read(&frame.fields)?;
         check_not_reserved(&header.topic)?;
-        check_settings(&header).map_err(|remark| Refused::new(Fault::Request, remark))?;
+        check_settings(&header).map_err(|remark| RequestError::new(ErrorKind::InvalidRequest, remark))?;
         let queues = u32::try_from(header.write_queue_nums).unwrap_or(0);
-        let there = self.service.queues.create(&header.topic, queues).await?.len();
-        if there > queues as usize {
+        let existing = self.service.queues.create(&header.topic, queues).await?.len();
+        if existing > queues as usize {
             let remark = format!(
-                "the topic {} has {there} queues and cannot be reduced to {queues}: their messages would be lost",
+                "the topic {} has {existing} queues and cannot be reduced to {queues}: their messages would be lost",
                 header.topic
             );
-            return Err(Refused::new(Fault::Request, remark));
+            return Err(RequestError::new(ErrorKind::InvalidRequest, remark));
         }
-        Ok(Answer::done())
+        Ok(Response::success())
     }
 
-    fn is_of_online_group(&self, topic: &str) -> bool {
-        let group = topic.strip_prefix(RETRY);
+    fn is_retry_topic_of_online_group(&self, topic: &str) -> bool {
+        let group = topic.strip_prefix(RETRY_PREFIX);
         group.is_some_and(|group| self.service.groups.connections(group).is_some())
     }
 
@@ -146,17 +146,17 @@ fn check_settings(header: &CreateTopic) -> Result<(), String> {
         return Err("order is true, expected false; every queue is ordered without it".to_owned());
     }
     let mut attributes = header.attributes.as_deref().unwrap_or_default().split(',');
-    match attributes.find(|attribute| !attribute.is_empty() && !ATTRIBUTES.contains(attribute)) {
+    match attributes.find(|attribute| !attribute.is_empty() && !SUPPORTED_ATTRIBUTES.contains(attribute)) {
         Some(attribute) => Err(format!("attributes contains {attribute}, which is not supported")),
         None => Ok(()),
     }
 }
 
 /// Rejects the names of the broker's system topics.
-pub(super) fn check_not_reserved(topic: &str) -> Result<(), Refused> {
-    if [DEFAULT_TOPIC, later::TOPIC].contains(&topic) {
+pub(super) fn check_not_reserved(topic: &str) -> Result<(), RequestError> {
+    if [DEFAULT_TOPIC, delay::TOPIC].contains(&topic) {
         let remark = format!("the topic[{topic}] is conflict with system reserved words.");
-        return Err(Refused::new(Fault::Request, remark));
+        return Err(RequestError::new(ErrorKind::InvalidRequest, remark));
     }
     Ok(())
 }

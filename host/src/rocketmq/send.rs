@@ -8,23 +8,23 @@ use std::sync::Arc;
 use bytes::Bytes;
 use weir_broker::BrokerError;
 use weir_broker::queues::{Queue, QueueTopic};
-use weir_gateway::rocketmq::marks::{self, GATEWAY_RETRY_TOPIC, RETRY};
+use weir_gateway::rocketmq::retry_properties::{self, GATEWAY_RETRY_TOPIC, RETRY_PREFIX};
 use weir_wire::rocketmq::batch::Record;
 use weir_wire::rocketmq::header::{SendMessage, SendResult};
 use weir_wire::rocketmq::message::{MessageError, sys_flag};
 use weir_wire::rocketmq::properties::MAX_PROPERTIES;
 use weir_wire::rocketmq::{Frame, Message, MessageId, RequestCode, batch, compression, properties};
 
-use super::connection::{Answer, Peer};
-use super::errors::{Fault, Refused};
-use super::later::{DEAD, MAX_RECONSUME_TIMES, encoded, now, timed};
+use super::connection::{Peer, Response};
+use super::delay::{DLQ_PREFIX, MAX_RECONSUME_TIMES, encode, now, timer};
+use super::errors::{ErrorKind, RequestError};
 use super::offsets::signed;
 use super::route::{DEFAULT_TOPIC, check_not_reserved};
 use super::traffic::Event;
 
 /// Maximum number of messages per batch: as many as the store can queue at once. A stock client's message has
 /// over 70 bytes, so its batches reach `limits.max-message-size` first.
-const MAX_BATCH: usize = 120_000;
+const MAX_BATCH_MESSAGES: usize = 120_000;
 
 /// The broker's region. RocketMQ: the default of `regionId`.
 const REGION: &str = "DefaultRegion";
@@ -43,26 +43,30 @@ const SENDER_FLAGS: i32 = sys_flag::COMPRESSED
     | sys_flag::STORE_HOST_V6;
 
 /// A future that yields the response to a send once its messages are durable.
-type Sending = Pin<Box<dyn Future<Output = Result<Answer, Refused>> + Send>>;
+type SendFuture = Pin<Box<dyn Future<Output = Result<Response, RequestError>> + Send>>;
 
 impl Peer {
     /// Appends the request's messages to their queue. The returned future yields the response once they are
     /// durable.
-    pub(super) async fn send(self: &Arc<Self>, code: RequestCode, frame: &Frame) -> Result<Sending, Refused> {
-        let mut header = SendMessage::of(code, &frame.fields)?;
+    pub(super) async fn send(
+        self: &Arc<Self>,
+        code: RequestCode,
+        frame: &Frame,
+    ) -> Result<SendFuture, RequestError> {
+        let mut header = SendMessage::parse(code, &frame.fields)?;
         // Validate before the topic is auto-created.
         self.check_message(&header, &frame.body).await?;
         let text = header.properties.take().unwrap_or_default();
-        if header.batch == Some(true) && (delay_level(&text)? > 0 || timed::is_timed(&text)) {
-            return Err(Refused::new(Fault::Message, "a batch cannot be delayed"));
+        if header.batch == Some(true) && (delay_level(&text)? > 0 || timer::is_timed(&text)) {
+            return Err(RequestError::new(ErrorKind::InvalidMessage, "a batch cannot be delayed"));
         }
-        let (text, level) = if self.give_up(&mut header).await? {
+        let (text, level) = if self.redirect_exhausted_retry(&mut header).await? {
             // The delay was meant for a retry.
             (properties::without(&text, properties::DELAY), 0)
         } else {
             match delay_level(&text)? {
-                0 => timed::begin(&text, self.service.later.levels(), now())?,
-                level => (properties::without(&text, timed::DUE), level),
+                0 => timer::schedule(&text, self.service.delay.levels(), now())?,
+                level => (properties::without(&text, timer::DUE_PROPERTY), level),
             }
         };
         let records = || records(&header, &text, &frame.body);
@@ -71,39 +75,41 @@ impl Peer {
         let topic = self.topic_for(&header).await?;
         let queue_id = queue_for(&header, &topic, frame.opaque)?;
         // A delayed message is stored unchanged in the delay topic until it is due.
-        let (topic, stored_in) = if level > 0 { self.service.level(level).await? } else { (topic, queue_id) };
-        let queue = Arc::clone(topic.queue(stored_in).ok_or_else(|| Refused::no_topic(topic.name()))?);
+        let (topic, queue_number) =
+            if level > 0 { self.service.delay_queue(level).await? } else { (topic, queue_id) };
+        let queue =
+            Arc::clone(topic.queue(queue_number).ok_or_else(|| RequestError::topic_not_found(topic.name()))?);
 
         // A batch of small messages grows severalfold, so its memory is reserved before it is encoded.
         let template = self.template(&header, queue_id);
         let size = content + n * (template.encoded_len() + TRACE_BYTES);
-        let held = self.publish(size).await.map_err(|closed| Refused::internal(&closed))?;
-        let room = self.service.queues.room().take(n, size).await;
+        let permit = self.reserve_publish(size).await.map_err(|closed| RequestError::internal(&closed))?;
+        let reservation = self.service.queues.write_budget().reserve(n, size).await;
         let entries = records().map(|record| {
             let Record { flag, body, properties } = record?;
             let properties = &stored_properties(properties, &header.topic);
-            encoded(&Message { flag, body, properties, ..template })
+            encode(&Message { flag, body, properties, ..template })
         });
-        let entries = entries.collect::<Result<Vec<Bytes>, Refused>>()?;
+        let entries = entries.collect::<Result<Vec<Bytes>, RequestError>>()?;
         let bytes = entries.iter().map(Bytes::len).sum();
-        let appending = queue.append_in(Some(room), entries);
+        let appending = queue.append_reserved(Some(reservation), entries);
         let (peer, topic) = (Arc::clone(self), header.topic.clone());
         Ok(Box::pin(async move {
             let first = appending.await?;
-            drop(held);
+            drop(permit);
             peer.service.traffic.count(Event::Put, topic, n, bytes);
-            peer.sent(&queue, queue_id, first, n, bytes)
+            peer.send_response(&queue, queue_id, first, n, bytes)
         }))
     }
 
-    fn sent(
+    fn send_response(
         &self,
         queue: &Queue,
         queue_id: usize,
         first: u64,
         n: usize,
         bytes: usize,
-    ) -> Result<Answer, Refused> {
+    ) -> Result<Response, RequestError> {
         self.service.metrics.published_messages.inc_by(n as u64);
         self.service.metrics.published_bytes.inc_by(bytes as u64);
         let mut msg_id = String::with_capacity(33 * n);
@@ -112,7 +118,7 @@ impl Peer {
             let comma = if offset > first { "," } else { "" };
             write!(msg_id, "{comma}{id}").expect("writing to a String cannot fail");
         }
-        Ok(Answer::header(&SendResult {
+        Ok(Response::header(&SendResult {
             msg_id,
             queue_id: i32::try_from(queue_id).unwrap_or(i32::MAX),
             queue_offset: signed(first),
@@ -124,69 +130,77 @@ impl Peer {
     /// Redirects a retried message to the dead-letter topic once it has reached its maximum reconsume count,
     /// and returns whether it did. A consumer sends a message to its retry topic itself when the send-back
     /// request fails.
-    async fn give_up(&self, header: &mut SendMessage) -> Result<bool, Refused> {
-        let most = header.max_reconsume_times.unwrap_or(MAX_RECONSUME_TIMES);
-        let is_given_up = header.reconsume_times.unwrap_or(0) >= most;
-        let Some(group) = header.topic.strip_prefix(RETRY).filter(|_| is_given_up) else { return Ok(false) };
-        header.topic = format!("{DEAD}{group}");
+    async fn redirect_exhausted_retry(&self, header: &mut SendMessage) -> Result<bool, RequestError> {
+        let max_times = header.max_reconsume_times.unwrap_or(MAX_RECONSUME_TIMES);
+        let is_exhausted = header.reconsume_times.unwrap_or(0) >= max_times;
+        let Some(group) = header.topic.strip_prefix(RETRY_PREFIX).filter(|_| is_exhausted) else {
+            return Ok(false);
+        };
+        header.topic = format!("{DLQ_PREFIX}{group}");
         header.queue_id = 0;
         self.service.queues.create(&header.topic, 1).await?;
         Ok(true)
     }
 
     /// Rejects a request that is not supported, or that consumers could not decode.
-    async fn check_message(&self, header: &SendMessage, body: &Bytes) -> Result<(), Refused> {
+    async fn check_message(&self, header: &SendMessage, body: &Bytes) -> Result<(), RequestError> {
         check_not_reserved(&header.topic)?;
         let (flags, text) = (header.sys_flag, header.properties.as_deref().unwrap_or_default());
         // Clients before 4.6.1 leave the property on a message that they send to their retry topic.
         let is_half = is_half_message(text) && header.reconsume_times.unwrap_or(0) == 0;
         if flags & sys_flag::TRANSACTION != 0 || is_half {
-            return Err(Refused::new(Fault::NotServed, "transactional messages are not supported"));
+            return Err(RequestError::new(
+                ErrorKind::Unsupported,
+                "transactional messages are not supported",
+            ));
         }
         if properties::get(text, properties::REPLY_TO).is_some() {
-            return Err(Refused::new(Fault::NotServed, "request-reply messages are not supported"));
+            return Err(RequestError::new(
+                ErrorKind::Unsupported,
+                "request-reply messages are not supported",
+            ));
         }
-        let refuse = |remark: String| Err(Refused::new(Fault::Message, remark));
+        let reject = |remark: String| Err(RequestError::new(ErrorKind::InvalidMessage, remark));
         if flags & !SENDER_FLAGS != 0 {
-            return refuse(format!(
+            return reject(format!(
                 "sysFlag has the bits {:#x}, which are not supported",
                 flags & !SENDER_FLAGS
             ));
         }
-        let largest = self.service.limits.max_message_size.bytes();
-        if body.len() > largest {
-            return Err(BrokerError::TooLarge { size: body.len(), max: largest }.into());
+        let max_size = self.service.limits.max_message_size.bytes();
+        if body.len() > max_size {
+            return Err(BrokerError::TooLarge { size: body.len(), max: max_size }.into());
         }
         if flags & sys_flag::COMPRESSED == 0 {
             return Ok(());
         }
         // A client that fails to decompress a message also drops the messages after it in the pull response.
         let (is_batch, body, limit) =
-            (header.batch == Some(true), body.clone(), self.service.largest_unpacked());
+            (header.batch == Some(true), body.clone(), self.service.max_decompressed_size());
         if is_batch {
-            return refuse("sysFlag marks the batch as compressed, which is not supported".to_owned());
+            return reject("sysFlag marks the batch as compressed, which is not supported".to_owned());
         }
         match self.service.decompress(move || compression::verify(flags, &body, limit)).await? {
             Ok(()) => Ok(()),
-            Err(error) => refuse(format!("sysFlag marks the message as compressed, but {error}")),
+            Err(error) => reject(format!("sysFlag marks the message as compressed, but {error}")),
         }
     }
 
     /// Returns the request's topic, auto-creating it from the default topic if allowed. As in RocketMQ, a
     /// retry topic is always created, with one queue.
-    async fn topic_for(&self, header: &SendMessage) -> Result<Arc<QueueTopic>, Refused> {
+    async fn topic_for(&self, header: &SendMessage) -> Result<Arc<QueueTopic>, RequestError> {
         let queues = &self.service.queues;
         if let Some(topic) = queues.topic(&header.topic) {
             return Ok(topic);
         }
-        if header.topic.starts_with(RETRY) {
+        if header.topic.starts_with(RETRY_PREFIX) {
             return Ok(queues.create(&header.topic, 1).await?);
         }
         if !self.service.auto_create_topics || header.default_topic != DEFAULT_TOPIC {
-            return Err(Refused::no_topic(&header.topic));
+            return Err(RequestError::topic_not_found(&header.topic));
         }
-        let wanted = u32::try_from(header.default_topic_queue_nums).unwrap_or(1).max(1);
-        Ok(queues.create(&header.topic, wanted.min(self.service.config.default_queues)).await?)
+        let requested = u32::try_from(header.default_topic_queue_nums).unwrap_or(1).max(1);
+        Ok(queues.create(&header.topic, requested.min(self.service.config.default_queues)).await?)
     }
 
     /// Returns the fields that all messages of a request share. Their offsets are filled in when they are
@@ -227,17 +241,17 @@ fn records<'a>(
 fn measure<'a>(
     header: &SendMessage,
     records: impl Iterator<Item = Result<Record<'a>, MessageError>>,
-) -> Result<(usize, usize), Refused> {
-    let refuse = |remark: &str| Err(Refused::new(Fault::Message, remark));
+) -> Result<(usize, usize), RequestError> {
+    let reject = |remark: &str| Err(RequestError::new(ErrorKind::InvalidMessage, remark));
     let (mut n, mut bytes) = (0, 0);
     for record in records {
         let Record { body, properties: text, .. } = record?;
         if header.batch == Some(true) {
-            if delay_level(text)? > 0 || timed::is_timed(text) {
-                return refuse("a message in a batch cannot be delayed");
+            if delay_level(text)? > 0 || timer::is_timed(text) {
+                return reject("a message in a batch cannot be delayed");
             }
             if is_half_message(text) || properties::get(text, properties::REPLY_TO).is_some() {
-                return refuse(
+                return reject(
                     "a message in a batch cannot be transactional or a request that expects a reply",
                 );
             }
@@ -245,9 +259,9 @@ fn measure<'a>(
         (n, bytes) = (n + 1, bytes + body.len() + text.len());
     }
     match n {
-        0 => refuse("the batch is empty"),
-        1..=MAX_BATCH => Ok((n, bytes)),
-        _ => refuse(&format!("the batch has {n} messages; the limit is {MAX_BATCH}")),
+        0 => reject("the batch is empty"),
+        1..=MAX_BATCH_MESSAGES => Ok((n, bytes)),
+        _ => reject(&format!("the batch has {n} messages; the limit is {MAX_BATCH_MESSAGES}")),
     }
 }
 
@@ -257,15 +271,18 @@ fn is_half_message(text: &str) -> bool {
 }
 
 /// Returns the delay level of a message, or 0 if it has none. RocketMQ also writes −1 for none.
-fn delay_level(text: &str) -> Result<usize, Refused> {
+fn delay_level(text: &str) -> Result<usize, RequestError> {
     let Some(level) = properties::get(text, properties::DELAY) else { return Ok(0) };
     match level.parse::<i32>() {
         Ok(level) => Ok(usize::try_from(level).unwrap_or(0)),
-        Err(_) => Err(Refused::new(Fault::Message, format!("DELAY is {level:?}, expected a whole number"))),
+        Err(_) => Err(RequestError::new(
+            ErrorKind::InvalidMessage,
+            format!("DELAY is {level:?}, expected a whole number"),
+        )),
     }
 }
 
-fn queue_for(header: &SendMessage, topic: &QueueTopic, opaque: i32) -> Result<usize, Refused> {
+fn queue_for(header: &SendMessage, topic: &QueueTopic, opaque: i32) -> Result<usize, RequestError> {
     match usize::try_from(header.queue_id) {
         // A negative queue ID lets the broker choose any queue.
         Err(_negative) => Ok((opaque.unsigned_abs() as usize) % topic.len()),
@@ -273,7 +290,7 @@ fn queue_for(header: &SendMessage, topic: &QueueTopic, opaque: i32) -> Result<us
         Ok(queue_id) => {
             let remark =
                 format!("request queueId[{queue_id}] is illegal, topic {} has {}", topic.name(), topic.len());
-            Err(Refused::new(Fault::Request, remark))
+            Err(RequestError::new(ErrorKind::InvalidRequest, remark))
         }
     }
 }
@@ -281,8 +298,8 @@ fn queue_for(header: &SendMessage, topic: &QueueTopic, opaque: i32) -> Result<us
 /// Returns the properties to store: without forged retry properties, and with the trace properties if they
 /// fit.
 fn stored_properties(sent: &str, topic: &str) -> String {
-    let is_marked = sent.contains("WEIR_") && topic != GATEWAY_RETRY_TOPIC;
-    let mut text = if is_marked { marks::unmarked(sent) } else { sent.to_owned() };
+    let has_retry_properties = sent.contains("WEIR_") && topic != GATEWAY_RETRY_TOPIC;
+    let mut text = if has_retry_properties { retry_properties::strip(sent) } else { sent.to_owned() };
     if text.len() + TRACE_BYTES <= MAX_PROPERTIES {
         text.reserve(TRACE_BYTES);
         for (name, value) in TRACE_PROPERTIES {

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::header::{Header, ViewStats};
 
-use super::connection::{Answer, Peer};
-use super::errors::{Fault, Refused};
-use super::later::now;
+use super::connection::{Peer, Response};
+use super::delay::now;
+use super::errors::{ErrorKind, RequestError};
 
 const SECOND: i64 = 1_000;
 const MINUTE: i64 = 60 * SECOND;
@@ -88,16 +88,16 @@ struct Total {
     /// The UTC day of the last update, counted from the Unix epoch.
     day: i64,
     /// The message count at the start of yesterday and at the start of today.
-    mornings: [u64; 2],
+    day_start_counts: [u64; 2],
 }
 
 impl Total {
-    fn turn_to(&mut self, now: i64) {
+    fn advance_day(&mut self, now: i64) {
         let (day, messages) = (now / DAY, self.sums.messages);
         match day - self.day {
             ..=0 => return,
-            1 => self.mornings = [self.mornings[1], messages],
-            _ => self.mornings = [messages; 2],
+            1 => self.day_start_counts = [self.day_start_counts[1], messages],
+            _ => self.day_start_counts = [messages; 2],
         }
         self.day = day;
     }
@@ -137,7 +137,7 @@ impl Traffic {
             Event::SendBack => None,
         };
         if let Some(total) = total {
-            total.turn_to(now);
+            total.advance_day(now);
             total.sums = total.sums.plus(sums);
             total.series.add(now, sums);
         }
@@ -173,12 +173,12 @@ impl Traffic {
     /// traffic.
     fn view(&self, name: &str, key: &str, cluster: &str, now: i64) -> Option<Value> {
         let state = self.state.lock();
-        let of = |event| state.series.get(&(event, key.to_owned()));
+        let series_for = |event| state.series.get(&(event, key.to_owned()));
         let (subject, unit) = name.rsplit_once('_')?;
         let series = match subject {
-            "TOPIC_PUT" => of(Event::Put)?,
-            "GROUP_GET" => of(Event::Get)?,
-            "SNDBCK_PUT" => of(Event::SendBack)?,
+            "TOPIC_PUT" => series_for(Event::Put)?,
+            "GROUP_GET" => series_for(Event::Get)?,
+            "SNDBCK_PUT" => series_for(Event::SendBack)?,
             "BROKER_PUT" if key == cluster => &state.put.series,
             "BROKER_GET" if key == cluster => &state.get.series,
             _ => return None,
@@ -210,8 +210,8 @@ impl Traffic {
         for (total, name, rates) in
             [(&mut state.put, "Put", &["putTps"][..]), (&mut state.get, "Get", &get_rates)]
         {
-            total.turn_to(now);
-            let [yesterday, today] = total.mornings;
+            total.advance_day(now);
+            let [yesterday, today] = total.day_start_counts;
             let counts =
                 [("YesterdayMorning", yesterday), ("TodayMorning", today), ("TodayNow", total.sums.messages)];
             entries.extend(counts.map(|(when, count)| (format!("msg{name}Total{when}"), count.to_string())));
@@ -224,27 +224,30 @@ impl Traffic {
 
 impl Peer {
     /// Returns one statistic (request 315).
-    pub(super) fn traffic_stats(&self, frame: &Frame) -> Result<Answer, Refused> {
+    pub(super) fn traffic_stats(&self, frame: &Frame) -> Result<Response, RequestError> {
         let ViewStats { stats_name: name, stats_key: key } = ViewStats::read(&frame.fields)?;
         match self.service.traffic.view(&name, &key, &self.service.cluster, now()) {
-            Some(stats) => Ok(Answer::json(&stats)),
-            None => Err(Refused::new(Fault::Request, format!("The stats <{name}> <{key}> not exist"))),
+            Some(stats) => Ok(Response::json(&stats)),
+            None => Err(RequestError::new(
+                ErrorKind::InvalidRequest,
+                format!("The stats <{name}> <{key}> not exist"),
+            )),
         }
     }
 
     /// Returns the broker's runtime information (request 28). weir has no request queues, so their metrics
     /// are 0.
-    pub(super) fn runtime_info(&self) -> Answer {
+    pub(super) fn runtime_info(&self) -> Response {
         let mut table = json!({ "brokerVersionDesc": concat!("weir ", env!("CARGO_PKG_VERSION")), "brokerActive": "true" });
-        for of in ["sendThreadPoolQueue", "pullThreadPoolQueue", "ackThreadPoolQueue"] {
-            table[format!("{of}Size")] = "0".into();
-            table[format!("{of}HeadWaitTimeMills")] = "0".into();
+        for queue in ["sendThreadPoolQueue", "pullThreadPoolQueue", "ackThreadPoolQueue"] {
+            table[format!("{queue}Size")] = "0".into();
+            table[format!("{queue}HeadWaitTimeMills")] = "0".into();
         }
         table["pageCacheLockTimeMills"] = "0".into();
         for (name, value) in self.service.traffic.runtime_entries(now()) {
             table[name] = value.into();
         }
-        Answer::json(&json!({ "table": table }))
+        Response::json(&json!({ "table": table }))
     }
 }
 
@@ -262,7 +265,7 @@ mod tests {
         let view = |name, key, after| traffic.view(name, key, "cluster", start + after);
         let minute = view("TOPIC_PUT_SIZE", "T", 20 * SECOND).unwrap()["statsMinute"].clone();
         assert_eq!(minute, json!({ "sum": 1000, "tps": 50.0, "avgpt": 500.0 }));
-        for (after, sums, mornings) in [
+        for (after, sums, day_start_counts) in [
             (MINUTE, [20, 20, 20], ["0", "0"]),
             (2 * MINUTE, [0, 20, 20], ["0", "0"]),
             (2 * HOUR, [0, 0, 20], ["0", "0"]),
@@ -277,7 +280,7 @@ mod tests {
             let entries: HashMap<_, _> = traffic.runtime_entries(start + after).into_iter().collect();
             assert_eq!(
                 ["Yesterday", "Today"].map(|day| &entries[&format!("msgPutTotal{day}Morning")]),
-                mornings
+                day_start_counts
             );
         }
         for (name, key) in

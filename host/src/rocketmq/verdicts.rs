@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use weir_broker::OutcomeKind;
 use weir_broker::decisions::{GroupBatch, GroupDecisions};
-use weir_gateway::rocketmq::judging::{Verdict, Verdicts};
-use weir_gateway::rocketmq::{VerdictObserver, marks};
+use weir_gateway::rocketmq::evaluate::{Verdict, Verdicts};
+use weir_gateway::rocketmq::{VerdictObserver, retry_properties};
 use weir_wire::rocketmq::{Message, MessageId};
 
 use super::Service;
@@ -21,10 +21,10 @@ impl Service {
         store_host: SocketAddr,
         physical_offsets: impl IntoIterator<Item = i64>,
     ) {
-        let batch = batch_of(verdicts, physical_offsets);
+        let batch = to_batch_record(verdicts, physical_offsets);
         let id = |physical_offset| MessageId { store_host, physical_offset }.to_string();
         self.decisions.trace(topic, group, &batch, &id);
-        self.decisions.keep(topic, group, batch);
+        self.decisions.append(topic, group, batch);
     }
 }
 
@@ -40,20 +40,23 @@ pub(crate) fn trace_gateway(decisions: GroupDecisions) -> VerdictObserver {
             return;
         };
         let offsets = messages.iter().map(|message| {
-            let origin = Message::properties_of(message).and_then(marks::origin);
+            let origin = Message::properties_of(message).and_then(retry_properties::origin);
             origin.or_else(|| Some(Message::id_of(message)?.physical_offset)).unwrap_or_default()
         });
         let id = |physical_offset| MessageId { store_host, physical_offset }.to_string();
-        decisions.trace(topic, group, &batch_of(verdicts, offsets), &id);
+        decisions.trace(topic, group, &to_batch_record(verdicts, offsets), &id);
     })
 }
 
 /// Converts verdicts to a batch record for the decision log.
-pub(super) fn batch_of(verdicts: &Verdicts, physical_offsets: impl IntoIterator<Item = i64>) -> GroupBatch {
+pub(super) fn to_batch_record(
+    verdicts: &Verdicts,
+    physical_offsets: impl IntoIterator<Item = i64>,
+) -> GroupBatch {
     let mut batch = GroupBatch::new(&verdicts.filters);
-    for (verdict, offset) in verdicts.each.iter().zip(physical_offsets) {
+    for (verdict, offset) in verdicts.per_message.iter().zip(physical_offsets) {
         match verdict {
-            Some(Verdict::Given(outcome, by)) => batch.push(offset, outcome, *by),
+            Some(Verdict::Decided(outcome, filter_index)) => batch.push(offset, outcome, *filter_index),
             Some(Verdict::Unreadable { reason, is_delivered }) => {
                 let outcome = if *is_delivered { OutcomeKind::Delivered } else { OutcomeKind::Withheld };
                 batch.push_unreadable(offset, outcome, Arc::clone(reason));

@@ -5,16 +5,16 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use weir_extension::{ExtensionInfo, RefusedFile};
+use weir_extension::{ExtensionInfo, RejectedFile};
 
 use crate::cli::output;
 use crate::token::Token;
 
 /// Maximum number of extensions listed.
-const MOST_SHOWN: usize = 8;
+const MAX_LISTED: usize = 8;
 
 /// Contents of the startup banner.
-pub(super) struct Facts<'a> {
+pub(super) struct BannerInfo<'a> {
     pub(super) pulsar: SocketAddr,
     pub(super) admin: SocketAddr,
     /// Address of the RocketMQ name server, if enabled.
@@ -23,28 +23,28 @@ pub(super) struct Facts<'a> {
     pub(super) plugins: PathBuf,
     pub(super) token: Option<&'a Token>,
     pub(super) extensions: &'a [ExtensionInfo],
-    pub(super) refused: &'a [RefusedFile],
+    pub(super) rejected: &'a [RejectedFile],
 }
 
-pub(super) fn print(facts: &Facts<'_>) {
-    output::write(&render(facts));
+pub(super) fn print(info: &BannerInfo<'_>) {
+    output::write(&render(info));
 }
 
-fn render(facts: &Facts<'_>) -> String {
+fn render(info: &BannerInfo<'_>) -> String {
     let mut text = String::new();
     let mut line = |line: std::fmt::Arguments<'_>| {
         writeln!(text, "{}", weir_text::escape(&line.to_string())).expect("writing to a string cannot fail");
     };
     line(format_args!("weir {}", env!("CARGO_PKG_VERSION")));
-    line(format_args!("pulsar   pulsar://{}", facts.pulsar));
-    line(format_args!("admin    http://{}", facts.admin));
-    if let Some(name_server) = facts.rocketmq {
+    line(format_args!("pulsar   pulsar://{}", info.pulsar));
+    line(format_args!("admin    http://{}", info.admin));
+    if let Some(name_server) = info.rocketmq {
         line(format_args!("rocketmq {name_server}"));
     }
-    line(format_args!("data     {}", facts.data.display()));
-    line(format_args!("plugins  {}", facts.plugins.display()));
-    if let Some(token) = facts.token {
-        match &token.made {
+    line(format_args!("data     {}", info.data.display()));
+    line(format_args!("plugins  {}", info.plugins.display()));
+    if let Some(token) = info.token {
+        match &token.generated_file {
             Some(file) => {
                 line(format_args!(
                     "token    {} (shown only once; stored in {})",
@@ -61,18 +61,18 @@ fn render(facts: &Facts<'_>) -> String {
     }
     line(format_args!(""));
     line(format_args!("extensions"));
-    for row in rows(facts.extensions) {
+    for row in rows(info.extensions) {
         line(format_args!("  {row}"));
     }
-    if facts.extensions.len() > MOST_SHOWN {
-        line(format_args!("  … and {} more: weir extension list", facts.extensions.len() - MOST_SHOWN));
+    if info.extensions.len() > MAX_LISTED {
+        line(format_args!("  … and {} more: weir extension list", info.extensions.len() - MAX_LISTED));
     }
-    for file in facts.refused.iter().take(MOST_SHOWN) {
+    for file in info.rejected.iter().take(MAX_LISTED) {
         line(format_args!("  not active: {}: {}", file.path.display(), file.reason));
     }
     line(format_args!(""));
     line(format_args!("try next"));
-    for command in commands(facts) {
+    for command in commands(info) {
         line(format_args!("  {command}"));
     }
     text
@@ -80,7 +80,7 @@ fn render(facts: &Facts<'_>) -> String {
 
 /// Formats the name, form, version and state of each extension in columns.
 fn rows(extensions: &[ExtensionInfo]) -> Vec<String> {
-    let shown = &extensions[..extensions.len().min(MOST_SHOWN)];
+    let shown = &extensions[..extensions.len().min(MAX_LISTED)];
     let width = shown.iter().map(|e| e.class.as_str().len()).max().unwrap_or(0);
     shown
         .iter()
@@ -92,18 +92,18 @@ fn rows(extensions: &[ExtensionInfo]) -> Vec<String> {
 }
 
 /// Returns three example commands that can be pasted into another terminal.
-fn commands(facts: &Facts<'_>) -> [String; 3] {
+fn commands(info: &BannerInfo<'_>) -> [String; 3] {
     let reachable = |address: SocketAddr| match address.ip().is_unspecified() {
         true => SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), address.port()),
         false => address,
     };
     let mut url = String::new();
-    if facts.admin.port() != 8080 || !facts.admin.ip().is_loopback() {
-        url = format!(" --url http://{}", reachable(facts.admin));
+    if info.admin.port() != 8080 || !info.admin.ip().is_loopback() {
+        url = format!(" --url http://{}", reachable(info.admin));
     }
     let mut service = String::new();
-    if facts.pulsar.port() != 6650 || !facts.pulsar.ip().is_loopback() {
-        service = format!(" --service-url pulsar://{}", reachable(facts.pulsar));
+    if info.pulsar.port() != 6650 || !info.pulsar.ip().is_loopback() {
+        service = format!(" --service-url pulsar://{}", reachable(info.pulsar));
     }
     [
         format!("weir extension list{url}"),
@@ -118,8 +118,8 @@ fn commands(facts: &Facts<'_>) -> [String; 3] {
 mod tests {
     use super::*;
 
-    fn facts<'a>(pulsar: &str, admin: &str, token: Option<&'a Token>) -> Facts<'a> {
-        Facts {
+    fn info<'a>(pulsar: &str, admin: &str, token: Option<&'a Token>) -> BannerInfo<'a> {
+        BannerInfo {
             pulsar: pulsar.parse().unwrap(),
             admin: admin.parse().unwrap(),
             rocketmq: Some("127.0.0.1:9876".parse().unwrap()),
@@ -127,13 +127,13 @@ mod tests {
             plugins: "/p".into(),
             token,
             extensions: &[],
-            refused: &[],
+            rejected: &[],
         }
     }
 
     #[test]
     fn address_lines_have_a_fixed_format() {
-        let text = render(&facts("127.0.0.1:6650", "127.0.0.1:8080", None));
+        let text = render(&info("127.0.0.1:6650", "127.0.0.1:8080", None));
         for line in [
             "pulsar   pulsar://127.0.0.1:6650",
             "admin    http://127.0.0.1:8080",
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn example_commands_include_non_default_addresses() {
-        let text = render(&facts("0.0.0.0:7000", "127.0.0.1:41000", None));
+        let text = render(&info("0.0.0.0:7000", "127.0.0.1:41000", None));
         assert!(text.contains("--service-url pulsar://127.0.0.1:7000"), "{text}");
         assert!(text.contains("--url http://127.0.0.1:41000"), "{text}");
     }

@@ -35,12 +35,12 @@ fn assignment(line: &str) -> Result<(String, String), &'static str> {
     let is_name = |name: &str| {
         !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-'))
     };
-    let (name, written) =
+    let (name, raw_value) =
         line.split_once('=').filter(|(name, _)| is_name(name.trim())).ok_or("expected NAME=value")?;
-    let value = match written.trim_start().chars().next() {
+    let value = match raw_value.trim_start().chars().next() {
         Some(quote @ ('"' | '\'')) => {
             // Inner quotes need no escaping, so that JSON can be pasted.
-            let inside = &written.trim_start()[1..];
+            let inside = &raw_value.trim_start()[1..];
             let mut ends = inside.match_indices(quote).map(|(at, _)| at);
             let end = ends.find(|at| without_comment(&inside[at + 1..]).is_empty());
             &inside[..end.ok_or("the value has no closing quote at its end")?]
@@ -48,12 +48,12 @@ fn assignment(line: &str) -> Result<(String, String), &'static str> {
         Some('“' | '”' | '„' | '‘' | '’') => {
             return Err("the value is in typographic quotes; use \" or '");
         }
-        _ => without_comment(written).trim_start(),
+        _ => without_comment(raw_value).trim_start(),
     };
     let is_reference = value.strip_prefix('$').is_some_and(|rest| {
         rest.starts_with(['{', '(']) || rest.bytes().all(|b| b.is_ascii_uppercase() || b == b'_')
     });
-    if is_reference && !written.trim_start().starts_with('\'') {
+    if is_reference && !raw_value.trim_start().starts_with('\'') {
         return Err(
             "variables are not expanded; write the value itself, in single quotes if it starts with $",
         );

@@ -6,10 +6,10 @@ use tokio_util::sync::CancellationToken;
 use weir_filter::GroupFilters;
 use weir_gateway::rocketmq::{Gateway, Limits, Listeners, Options};
 
-use super::House;
+use super::Server;
 use crate::config::Config;
 use crate::metrics::Metrics;
-use crate::pulsar::{Advertised, MOST_UNPACKED};
+use crate::pulsar::{AdvertisedAddress, MAX_DECOMPRESSION_RATIO};
 
 /// Bytes that a frame may have beyond the maximum message size, for its header and other messages in the same
 /// response.
@@ -28,8 +28,8 @@ pub(super) async fn bind(config: &Config) -> anyhow::Result<Option<Listeners>> {
         return Ok(None);
     }
     let name_server = Some(config.listen.rocketmq_name_server.as_str()).filter(|address| !address.is_empty());
-    let door = &config.listen.rocketmq_filter_server;
-    let bound = Listeners::bind(name_server, door).await;
+    let filter_server = &config.listen.rocketmq_filter_server;
+    let bound = Listeners::bind(name_server, filter_server).await;
     bound.map(Some).map_err(|(address, error)| {
         anyhow::Error::from(error).context(format!(
             "cannot listen on {address} for RocketMQ clients; is the real name server using it? \
@@ -42,38 +42,37 @@ pub(super) async fn bind(config: &Config) -> anyhow::Result<Option<Listeners>> {
 
 /// Runs the gateway until `stop` is cancelled.
 pub(super) fn serve(
-    house: &House,
+    server: &Server,
     config: &Config,
-    advertised: &Advertised,
+    advertised: &AdvertisedAddress,
     metrics: &Metrics,
     listeners: Listeners,
     stop: CancellationToken,
 ) -> impl Future<Output = ()> + Send + 'static {
     let uploads = config.rocketmq.upload.is_allowed(listeners.are_loopback());
-    let filters = GroupFilters::new(Arc::clone(&house.bindings), uploads);
+    let filters = GroupFilters::new(Arc::clone(&server.bindings), uploads);
     let (limits, advertised) = (&config.limits, advertised.clone());
-    let largest = limits.max_message_size.bytes();
+    let max_message_size = limits.max_message_size.bytes();
     let options = Options {
         name_servers: config.gateway.rocketmq_name_servers.clone(),
         limits: Limits {
             connections: limits.connections,
             pulls: limits.handles_per_connection,
-            frame: largest.saturating_add(FRAME_PADDING),
+            frame: max_message_size.saturating_add(FRAME_PADDING),
             filter: config.plugins.max_artifact_size.bytes(),
             pending_output: limits.pending_output.bytes(),
             pending_requests: limits.pending_publish.bytes(),
             pending_deliveries: limits.pending_deliveries.bytes(),
-            all_deliveries: limits.all_deliveries.bytes(),
-            largest_unpacked: largest.saturating_mul(MOST_UNPACKED),
-            idle: limits.keep_alive.saturating_mul(IDLE_KEEP_ALIVES),
+            total_pending_deliveries: limits.all_deliveries.bytes(),
+            max_decompressed_size: max_message_size.saturating_mul(MAX_DECOMPRESSION_RATIO),
+            idle_timeout: limits.keep_alive.saturating_mul(IDLE_KEEP_ALIVES),
         },
         advertise: Box::new(move |local| advertised.with_port(local.port()).address(local)),
         delay_levels: config.rocketmq.delay_levels.0.clone(),
-        tries: config.broker.quarantine_after,
-        registrations: Some(config.gateway.registrations.clone())
-            .filter(|folder| !folder.as_os_str().is_empty()),
-        on_verdicts: crate::rocketmq::trace_gateway(house.broker.group_decisions()),
-        metrics: metrics.of_gateway(),
+        max_attempts: config.broker.quarantine_after,
+        registrations: Some(config.gateway.registrations.clone()).filter(|dir| !dir.as_os_str().is_empty()),
+        on_verdicts: crate::rocketmq::trace_gateway(server.broker.group_decisions()),
+        metrics: metrics.for_gateway(),
     };
-    Gateway::serve(filters, Arc::clone(&house.workers), options, listeners, stop)
+    Gateway::serve(filters, Arc::clone(&server.workers), options, listeners, stop)
 }

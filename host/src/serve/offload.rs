@@ -2,8 +2,8 @@
 
 use anyhow::Context as _;
 use tracing::{error, info};
-use weir_broker::{Automatic, OffloadRule, Store};
-use weir_store::Address;
+use weir_broker::{OffloadRule, OffloadThresholds, Store};
+use weir_store::OffloadAddress;
 
 use super::credentials;
 use crate::config::{Config, Offload};
@@ -16,7 +16,7 @@ use crate::config::{Config, Offload};
 pub(super) fn open(config: &Config, store: &Store) -> anyhow::Result<()> {
     let offload = &config.offload;
     if offload.to.is_empty() {
-        if store.offload().is_needed()? {
+        if store.offload().has_remote_only_ledgers()? {
             error!("older messages are in an object store but offload.to is not set, so they cannot be read");
         } else if store.offload().is_used() {
             info!("offload.to is not set; offloaded ledgers are kept on local disk and read from there");
@@ -33,7 +33,7 @@ pub(super) fn open(config: &Config, store: &Store) -> anyhow::Result<()> {
 
 /// Returns the default offload options, for topics without an overriding policy.
 pub(super) fn options(offload: &Offload) -> weir_broker::OffloadOptions {
-    let automatic = Automatic {
+    let automatic = OffloadThresholds {
         bytes: offload.threshold_size.map(|size| size.0),
         seconds: offload.threshold_time.map(|time| time.as_secs()),
     };
@@ -57,7 +57,7 @@ pub(crate) fn check_credentials_file(offload: &Offload) -> anyhow::Result<()> {
 
 /// Returns the environment's variables, overridden by those in the credentials file.
 fn merge(
-    address: &Address,
+    address: &OffloadAddress,
     environment: Vec<(String, String)>,
     offload: &Offload,
 ) -> anyhow::Result<Vec<(String, String)>> {
@@ -71,7 +71,7 @@ fn merge(
 
 /// Returns the variables for the object store in increasing order of precedence: the environment, the
 /// credentials file, and weir's configuration keys.
-fn variables(address: &Address, offload: &Offload) -> anyhow::Result<Vec<(String, String)>> {
+fn variables(address: &OffloadAddress, offload: &Offload) -> anyhow::Result<Vec<(String, String)>> {
     // Variables that are not UTF-8 cannot be credentials.
     let environment = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));

@@ -9,10 +9,10 @@ fn open(home: &Path, change: impl FnOnce(&mut Config)) -> anyhow::Result<Option<
     config.plugins.folder = home.join("data/plugins");
     change(&mut config);
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let _inside = runtime.enter();
-    let mut data = Folder::make(&config.storage.data)?;
-    let (_house, token) =
-        House::open(&config, &config::Places::default(), false, &mut data, &admin::Start::new())?;
+    let _runtime_guard = runtime.enter();
+    let mut data = StartupDir::create(&config.storage.data)?;
+    let (_server, token) =
+        Server::open(&config, &config::KeyOrigins::default(), false, &mut data, &admin::StartupGate::new())?;
     data.keep();
     Ok(token)
 }
@@ -33,10 +33,10 @@ fn failed_startup_generates_no_token() {
     open(home.path(), unknown_lister).unwrap_err();
     let token = open(home.path(), |_config| {}).unwrap().unwrap();
     assert!(
-        token.made.is_some_and(|file| file.exists()),
+        token.generated_file.is_some_and(|file| file.exists()),
         "the token must be newly generated so that it is shown"
     );
-    assert_eq!(open(home.path(), |_config| {}).unwrap().unwrap().made, None);
+    assert_eq!(open(home.path(), |_config| {}).unwrap().unwrap().generated_file, None);
 }
 
 #[test]
@@ -47,16 +47,18 @@ fn failed_startup_keeps_foreign_files_in_a_new_data_directory() {
     config.storage.data = home.path().join("data");
     config.plugins.folder = home.path().join("data/plugins");
     unknown_lister(&mut config);
-    let mut data = Folder::make(&config.storage.data).unwrap();
+    let mut data = StartupDir::create(&config.storage.data).unwrap();
     // Simulate a file copied in during startup.
     fs::create_dir(artifact.parent().unwrap()).unwrap();
     fs::write(&artifact, "<html>").unwrap();
-    House::open(&config, &config::Places::default(), true, &mut data, &admin::Start::new()).err().unwrap();
+    Server::open(&config, &config::KeyOrigins::default(), true, &mut data, &admin::StartupGate::new())
+        .err()
+        .unwrap();
     drop(data);
-    let left = |folder: &str| {
-        let entries = fs::read_dir(home.path().join(folder)).unwrap();
+    let remaining = |dir: &str| {
+        let entries = fs::read_dir(home.path().join(dir)).unwrap();
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect::<Vec<_>>()
     };
     assert!(artifact.exists());
-    assert_eq!((left(""), left("data")), (vec!["data".to_owned()], vec!["plugins".to_owned()]));
+    assert_eq!((remaining(""), remaining("data")), (vec!["data".to_owned()], vec!["plugins".to_owned()]));
 }

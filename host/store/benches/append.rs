@@ -24,30 +24,42 @@ use weir_store::{Options, Store, TopicId};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// One benchmark case: an entry size and the number of messages per entry.
-struct Kind {
+struct Case {
     name: &'static str,
     bytes: usize,
     messages: usize,
     /// Number of in-flight messages.
     pending: usize,
     /// Minimum throughput of durable appends, as a fraction of the plain file's throughput.
-    bar: Option<f64>,
+    target: Option<f64>,
 }
 
-const KINDS: [Kind; 5] = [
-    Kind { name: "1 KiB, serial", bytes: 1024, messages: 1, pending: 1, bar: Some(0.25) },
-    Kind { name: "100 B", bytes: 100, messages: 1, pending: PENDING, bar: None },
-    Kind { name: "1 KiB", bytes: 1024, messages: 1, pending: PENDING, bar: Some(0.25) },
-    Kind { name: "100 x 100 B", bytes: 100 * 100, messages: 100, pending: PENDING, bar: Some(0.5) },
-    Kind { name: "100 x 1 KiB", bytes: 100 * 1024, messages: 100, pending: PENDING, bar: Some(0.5) },
+const CASES: [Case; 5] = [
+    Case { name: "1 KiB, serial", bytes: 1024, messages: 1, pending: 1, target: Some(0.25) },
+    Case { name: "100 B", bytes: 100, messages: 1, pending: MAX_PENDING_MESSAGES, target: None },
+    Case { name: "1 KiB", bytes: 1024, messages: 1, pending: MAX_PENDING_MESSAGES, target: Some(0.25) },
+    Case {
+        name: "100 x 100 B",
+        bytes: 100 * 100,
+        messages: 100,
+        pending: MAX_PENDING_MESSAGES,
+        target: Some(0.5),
+    },
+    Case {
+        name: "100 x 1 KiB",
+        bytes: 100 * 1024,
+        messages: 100,
+        pending: MAX_PENDING_MESSAGES,
+        target: Some(0.5),
+    },
 ];
 
 /// Number of in-flight messages: a default client's limit on pending messages.
-const PENDING: usize = 1000;
+const MAX_PENDING_MESSAGES: usize = 1000;
 
-const TURNS: usize = 7;
+const ROUNDS: usize = 7;
 /// Approximate duration of one round.
-const TURN: Duration = Duration::from_millis(150);
+const ROUND_DURATION: Duration = Duration::from_millis(150);
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -58,36 +70,36 @@ fn main() -> Result<ExitCode, Failure> {
         "{:>14} {:>8} {:>14} {:>14} {:>7}  target",
         "entries", "synced", "store/s", "plain file/s", "ratio"
     )?;
-    let mut held = true;
+    let mut all_met = true;
     for synced in [true, false] {
-        for kind in KINDS {
-            let [store, bare, ratio] = measure(&kind, synced)?;
-            let bar = kind.bar.filter(|_| synced).map(|bar| {
-                held &= ratio >= bar;
-                format!("{bar}x {}", if ratio >= bar { "met" } else { "NOT MET" })
+        for case in CASES {
+            let [store, plain, ratio] = measure(&case, synced)?;
+            let target = case.target.filter(|_| synced).map(|target| {
+                all_met &= ratio >= target;
+                format!("{target}x {}", if ratio >= target { "met" } else { "NOT MET" })
             });
-            let (name, bar) = (kind.name, bar.unwrap_or_default());
-            writeln!(out, "{name:>14} {synced:>8} {store:>14.0} {bare:>14.0} {ratio:>6.2}x  {bar}")?;
+            let (name, target) = (case.name, target.unwrap_or_default());
+            writeln!(out, "{name:>14} {synced:>8} {store:>14.0} {plain:>14.0} {ratio:>6.2}x  {target}")?;
         }
     }
-    Ok(if held { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if all_met { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Returns entries per second for the store and for a plain file, and their ratio.
-fn measure(kind: &Kind, synced: bool) -> Result<[f64; 3], Failure> {
-    let folder = tempfile::tempdir()?;
+fn measure(case: &Case, synced: bool) -> Result<[f64; 3], Failure> {
+    let dir = tempfile::tempdir()?;
     let options = Options { sync_appends: synced, ..Options::default() };
-    let (store, _) = Store::open(&folder.path().join("store"), options)?;
-    let (payload, pending) = (Bytes::from(pattern(kind.bytes)), kind.pending / kind.messages);
-    let (mut stores, mut bares, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..TURNS {
+    let (store, _) = Store::open(&dir.path().join("store"), options)?;
+    let (payload, pending) = (Bytes::from(pattern(case.bytes)), case.pending / case.messages);
+    let (mut store_rates, mut plain_rates, mut ratios) = (Vec::new(), Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
         let through_store = through_store(&store, &payload, pending)?;
-        let bare = bare_file(folder.path(), &payload, pending, synced)?;
-        ratios.push(through_store / bare);
-        stores.push(through_store);
-        bares.push(bare);
+        let plain = plain_file(dir.path(), &payload, pending, synced)?;
+        ratios.push(through_store / plain);
+        store_rates.push(through_store);
+        plain_rates.push(plain);
     }
-    Ok([stores, bares, ratios].map(median))
+    Ok([store_rates, plain_rates, ratios].map(median))
 }
 
 fn median(mut values: Vec<f64>) -> f64 {
@@ -106,11 +118,11 @@ fn pattern(size: usize) -> Vec<u8> {
 }
 
 /// Writes `pending` entries at a time to a plain file. Returns entries per second.
-fn bare_file(folder: &Path, payload: &[u8], pending: usize, synced: bool) -> Result<f64, Failure> {
-    let mut file = File::create(folder.join("bare"))?;
+fn plain_file(dir: &Path, payload: &[u8], pending: usize, synced: bool) -> Result<f64, Failure> {
+    let mut file = File::create(dir.join("bare"))?;
     let mut buffer = Vec::with_capacity(payload.len() * pending);
-    let (mut written, begin) = (0, Instant::now());
-    while begin.elapsed() < TURN {
+    let (mut written, start) = (0, Instant::now());
+    while start.elapsed() < ROUND_DURATION {
         buffer.clear();
         (0..pending).for_each(|_| buffer.extend_from_slice(payload));
         file.write_all(&buffer)?;
@@ -119,28 +131,28 @@ fn bare_file(folder: &Path, payload: &[u8], pending: usize, synced: bool) -> Res
         }
         written += pending;
     }
-    Ok(written as f64 / begin.elapsed().as_secs_f64())
+    Ok(written as f64 / start.elapsed().as_secs_f64())
 }
 
 /// Appends a new entry for each acknowledged one, as a client does. Returns entries per second.
 fn through_store(store: &Store, payload: &Bytes, pending: usize) -> Result<f64, Failure> {
     let log = store.entries();
-    let (sender, answers) = unbounded();
-    let (mut written, mut under_way, begin) = (0_usize, 0, Instant::now());
+    let (sender, results) = unbounded();
+    let (mut written, mut in_flight, start) = (0_usize, 0, Instant::now());
     loop {
-        while under_way < pending && begin.elapsed() < TURN {
+        while in_flight < pending && start.elapsed() < ROUND_DURATION {
             let sender = sender.clone();
             // The receiver lives until all appends have completed.
-            let done = Box::new(move |answer| drop(sender.send(answer)));
+            let done = Box::new(move |result| drop(sender.send(result)));
             log.append(TopicId(1), payload.clone(), 1, done);
-            under_way += 1;
+            in_flight += 1;
         }
-        if under_way == 0 {
-            return Ok(written as f64 / begin.elapsed().as_secs_f64());
+        if in_flight == 0 {
+            return Ok(written as f64 / start.elapsed().as_secs_f64());
         }
-        for answer in std::iter::once(answers.recv()?).chain(answers.try_iter()) {
-            answer?;
-            under_way -= 1;
+        for result in std::iter::once(results.recv()?).chain(results.try_iter()) {
+            result?;
+            in_flight -= 1;
             written += 1;
         }
     }

@@ -41,45 +41,45 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const TOPIC: TopicId = TopicId(1);
 
 /// Entries per ledger, about 35 MB. All ledgers have the same content.
-const ENTRIES: u64 = 4096;
+const ENTRIES_PER_LEDGER: u64 = 4096;
 const LEDGERS: u64 = 12;
 /// Number of ledgers that are offloaded and read back with no other load.
-const TIMED: usize = 6;
+const LEDGERS_WITHOUT_LOAD: usize = 6;
 /// Number of ledgers offloaded in sequence while a producer publishes. This takes at least a second, because
 /// a percentile of only a few appends is meaningless.
-const BESIDE: usize = 5;
+const LEDGERS_UNDER_LOAD: usize = 5;
 /// Number of rounds of offloading under publish load.
-const TURNS: usize = 4;
+const ROUNDS: usize = 4;
 
 /// Size of one read, in bytes.
-const READ: usize = 1 << 20;
+const READ_BYTES: usize = 1 << 20;
 
 /// Minimum throughput of reads and offloads, as a fraction of plain reads and copies.
-const READ_BAR: Bar = Bar::Least(0.5);
-const OFFLOAD_BAR: Bar = Bar::Least(0.7);
+const READ_TARGET: Target = Target::AtLeast(0.5);
+const OFFLOAD_TARGET: Target = Target::AtLeast(0.7);
 /// Maximum slowdown that an offload may cause in the p99 latency of durable appends.
-const BESIDE_BAR: Bar = Bar::Most(1.5);
+const PUBLISH_LATENCY_TARGET: Target = Target::AtMost(1.5);
 
 /// Interval between those appends.
-const PAUSE: Duration = Duration::from_millis(1);
+const APPEND_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Time to wait for throttling to end: an offload is throttled for one second after an append.
-const QUIET: Duration = Duration::from_millis(1100);
+const SETTLE_INTERVAL: Duration = Duration::from_millis(1100);
 
 /// The process counts as idle below this fraction of one CPU.
-const AT_REST: f64 = 0.05;
+const IDLE_CPU_FRACTION: f64 = 0.05;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
 /// Destination of the baseline's plain copies.
-trait Plain {
+trait Baseline {
     fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure>;
     fn get(&self, name: &str) -> Result<usize, Failure>;
 }
 
-struct Folder(PathBuf);
+struct Directory(PathBuf);
 
-impl Plain for Folder {
+impl Baseline for Directory {
     fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
         let mut file = File::create(self.0.join(name))?;
         file.write_all(&bytes)?;
@@ -92,7 +92,7 @@ impl Plain for Folder {
 }
 
 /// Minimal S3 client that only signs and sends requests.
-struct Server {
+struct S3Client {
     signer: Box<dyn Signer>,
     runtime: Runtime,
     client: Client,
@@ -115,7 +115,7 @@ impl HttpService for NoRequests {
     }
 }
 
-impl Server {
+impl S3Client {
     fn new(s3: &S3) -> Result<Self, Failure> {
         let builder = AmazonS3Builder::new().with_bucket_name(BUCKET).with_region("us-east-1");
         let builder = builder.with_endpoint(format!("http://{}", s3.address)).with_allow_http(true);
@@ -125,28 +125,28 @@ impl Server {
         Ok(Self { signer, runtime, client: Client::new() })
     }
 
-    fn ask(&self, method: Method, name: &str, body: Bytes) -> Result<Bytes, Failure> {
+    fn request(&self, method: Method, name: &str, body: Bytes) -> Result<Bytes, Failure> {
         self.runtime.block_on(async {
             let hour = Duration::from_secs(3600);
             let url = self.signer.signed_url(method.clone(), &name.into(), hour).await?;
-            let answer = self.client.request(method, url.as_str()).body(body).send().await?;
-            Ok(answer.error_for_status()?.bytes().await?)
+            let response = self.client.request(method, url.as_str()).body(body).send().await?;
+            Ok(response.error_for_status()?.bytes().await?)
         })
     }
 }
 
-impl Plain for Server {
+impl Baseline for S3Client {
     fn put(&self, name: &str, bytes: Bytes) -> Result<(), Failure> {
-        self.ask(Method::PUT, name, bytes).map(drop)
+        self.request(Method::PUT, name, bytes).map(drop)
     }
 
     fn get(&self, name: &str) -> Result<usize, Failure> {
-        Ok(self.ask(Method::GET, name, Bytes::new())?.len())
+        Ok(self.request(Method::GET, name, Bytes::new())?.len())
     }
 }
 
 fn read_file(path: &Path) -> Result<usize, Failure> {
-    let (mut file, mut buffer, mut read) = (File::open(path)?, vec![0; READ], 0);
+    let (mut file, mut buffer, mut read) = (File::open(path)?, vec![0; READ_BYTES], 0);
     loop {
         match file.read(&mut buffer)? {
             0 => return Ok(read),
@@ -156,11 +156,11 @@ fn read_file(path: &Path) -> Result<usize, Failure> {
 }
 
 /// Evicts all files under a directory from the page cache.
-fn forget(folder: &Path) -> Result<(), Failure> {
-    for entry in fs::read_dir(folder)? {
+fn evict_page_cache(dir: &Path) -> Result<(), Failure> {
+    for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {
-            forget(&path)?;
+            evict_page_cache(&path)?;
         } else if let Ok(file) = File::open(&path) {
             // Dirty pages cannot be evicted.
             file.sync_all()?;
@@ -191,14 +191,14 @@ fn append(store: &Store, entries: &[Bytes], count: u64) -> Result<(), Failure> {
     for group in 0..count.div_ceil(1000) {
         // The std channel blocks immediately, like a client on a socket. Crossbeam's would yield the CPU
         // first.
-        let (sender, answers) = mpsc::channel();
+        let (sender, responses) = mpsc::channel();
         let (first, group) = (group * 1000, (count - group * 1000).min(1000));
         for entry in entries.iter().cycle().skip(first as usize).take(group as usize) {
             let sender = sender.clone();
-            log.append(TOPIC, entry.clone(), 100, Box::new(move |answer| drop(sender.send(answer))));
+            log.append(TOPIC, entry.clone(), 100, Box::new(move |response| drop(sender.send(response))));
         }
         for _ in 0..group {
-            answers.recv()??;
+            responses.recv()??;
         }
     }
     Ok(())
@@ -207,8 +207,8 @@ fn append(store: &Store, entries: &[Bytes], count: u64) -> Result<(), Failure> {
 /// Reads a ledger like a consumer that is catching up. Returns the total size of the entries in bytes.
 fn read_ledger(store: &Store, ledger: u64) -> Result<usize, Failure> {
     let (log, mut from, mut read) = (store.entries(), Position { ledger, entry: 0 }, 0);
-    while from.entry < ENTRIES {
-        let entries: Vec<StoredEntry> = log.read(TOPIC, from, usize::MAX, READ)?;
+    while from.entry < ENTRIES_PER_LEDGER {
+        let entries: Vec<StoredEntry> = log.read(TOPIC, from, usize::MAX, READ_BYTES)?;
         let Some(last) = entries.last() else { break };
         from = Position { entry: last.position.entry + 1, ..last.position };
         read += entries
@@ -225,20 +225,20 @@ fn read_ledger(store: &Store, ledger: u64) -> Result<usize, Failure> {
 
 /// Waits until publishing has stopped and the engine has finished flushing and compacting.
 fn settle() -> Result<(), Failure> {
-    let taken = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime));
+    let cpu_time = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime));
     loop {
-        let before = taken()?;
-        after(QUIET).recv()?;
-        if (taken()? - before).as_secs_f64() < AT_REST * QUIET.as_secs_f64() {
+        let before = cpu_time()?;
+        after(SETTLE_INTERVAL).recv()?;
+        if (cpu_time()? - before).as_secs_f64() < IDLE_CPU_FRACTION * SETTLE_INTERVAL.as_secs_f64() {
             return Ok(());
         }
     }
 }
 
 fn timed<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<(T, f64), Failure> {
-    let begun = Instant::now();
+    let start = Instant::now();
     let done = work()?;
-    Ok((done, begun.elapsed().as_secs_f64()))
+    Ok((done, start.elapsed().as_secs_f64()))
 }
 
 fn median(mut values: Vec<f64>) -> f64 {
@@ -247,25 +247,29 @@ fn median(mut values: Vec<f64>) -> f64 {
 }
 
 /// Makes sequential durable appends until `stop` is set. Returns their p99 latency in milliseconds.
-fn publish(store: &Store, entry: &Bytes, enough: &AtomicBool) -> Result<f64, Failure> {
+fn publish(store: &Store, entry: &Bytes, stop: &AtomicBool) -> Result<f64, Failure> {
     let mut times = Vec::new();
-    while times.is_empty() || !enough.load(Ordering::Relaxed) {
-        let begun = Instant::now();
+    while times.is_empty() || !stop.load(Ordering::Relaxed) {
+        let start = Instant::now();
         append(store, std::slice::from_ref(entry), 1)?;
-        times.push(begun.elapsed().as_secs_f64() * 1e3);
-        after(PAUSE.saturating_sub(begun.elapsed())).recv()?;
+        times.push(start.elapsed().as_secs_f64() * 1e3);
+        after(APPEND_INTERVAL.saturating_sub(start.elapsed())).recv()?;
     }
     times.sort_by(f64::total_cmp);
     Ok(times[times.len() * 99 / 100])
 }
 
 /// Runs `work` while another thread publishes. Returns the p99 publish latency.
-fn beside(store: &Store, entry: &Bytes, work: impl FnOnce() -> Result<(), Failure>) -> Result<f64, Failure> {
-    let enough = AtomicBool::new(false);
+fn with_publisher(
+    store: &Store,
+    entry: &Bytes,
+    work: impl FnOnce() -> Result<(), Failure>,
+) -> Result<f64, Failure> {
+    let stop = AtomicBool::new(false);
     thread::scope(|scope| {
-        let publishing = scope.spawn(|| publish(store, entry, &enough));
+        let publishing = scope.spawn(|| publish(store, entry, &stop));
         let done = work();
-        enough.store(true, Ordering::Relaxed);
+        stop.store(true, Ordering::Relaxed);
         let tail = publishing.join().expect("the publishing thread does not panic");
         done.and(tail)
     })
@@ -273,23 +277,24 @@ fn beside(store: &Store, entry: &Bytes, work: impl FnOnce() -> Result<(), Failur
 
 /// Limit that a ratio must meet.
 #[derive(Clone, Copy)]
-enum Bar {
-    Least(f64),
-    Most(f64),
+enum Target {
+    AtLeast(f64),
+    AtMost(f64),
 }
 
 /// Prints the result rows and tracks whether all targets were met.
 struct Table(bool);
 
 impl Table {
-    fn row(&mut self, what: &str, [weir, plain]: [f64; 2], unit: &str, ratio: f64, bar: Bar) {
-        let (is_held, bar) = match bar {
-            Bar::Least(bar) => (ratio >= bar, bar),
-            Bar::Most(bar) => (ratio <= bar, bar),
+    fn row(&mut self, label: &str, [weir, plain]: [f64; 2], unit: &str, ratio: f64, target: Target) {
+        let (is_met, target) = match target {
+            Target::AtLeast(target) => (ratio >= target, target),
+            Target::AtMost(target) => (ratio <= target, target),
         };
-        self.0 &= is_held;
-        let said = if is_held { "met" } else { "NOT MET" };
-        let line = format!("{what:<38}{weir:>10.1}{plain:>10.1} {unit:<5}{ratio:>7.2}x  {bar}x {said}\n");
+        self.0 &= is_met;
+        let status = if is_met { "met" } else { "NOT MET" };
+        let line =
+            format!("{label:<38}{weir:>10.1}{plain:>10.1} {unit:<5}{ratio:>7.2}x  {target}x {status}\n");
         // The reader may have closed stdout.
         let _ = io::stdout().write_all(line.as_bytes());
     }
@@ -302,15 +307,19 @@ fn measure(
     name: &str,
     to: &str,
     variables: &[(String, String)],
-    plain: &dyn Plain,
+    plain: &dyn Baseline,
     files: &Path,
 ) -> Result<(), Failure> {
-    let folder = tempfile::tempdir()?;
-    let options = Options { max_entries_per_ledger: ENTRIES, sync_appends: true };
-    let (store, _) = Store::open(folder.path(), options)?;
+    let dir = tempfile::tempdir()?;
+    let options = Options { max_entries_per_ledger: ENTRIES_PER_LEDGER, sync_appends: true };
+    let (store, _) = Store::open(dir.path(), options)?;
     store.offload_to(&to.parse()?, variables, OffloadOptions::default())?;
     let entries = batches();
-    append(&store, &entries, (TIMED + BESIDE * TURNS) as u64 * ENTRIES + 1)?;
+    append(
+        &store,
+        &entries,
+        (LEDGERS_WITHOUT_LOAD + LEDGERS_UNDER_LOAD * ROUNDS) as u64 * ENTRIES_PER_LEDGER + 1,
+    )?;
     let ledgers: Vec<u64> = store
         .entries()
         .ledgers(TOPIC)?
@@ -318,42 +327,54 @@ fn measure(
         .filter(|one| one.closed_at.is_some())
         .map(|one| one.ledger)
         .collect();
-    let whole: Bytes =
-        entries.iter().cycle().take(ENTRIES as usize).flatten().copied().collect::<Vec<u8>>().into();
-    let megabytes = whole.len() as f64 / 1e6;
+    let ledger_bytes: Bytes = entries
+        .iter()
+        .cycle()
+        .take(ENTRIES_PER_LEDGER as usize)
+        .flatten()
+        .copied()
+        .collect::<Vec<u8>>()
+        .into();
+    let megabytes = ledger_bytes.len() as f64 / 1e6;
     let offload = store.offload();
     let (mut times, mut tails): (Vec<[f64; 4]>, Vec<[f64; 3]>) = (Vec::new(), Vec::new());
-    let (alone, crowded) = ledgers.split_at(TIMED);
+    let (without_load, under_load) = ledgers.split_at(LEDGERS_WITHOUT_LOAD);
     settle()?;
-    for &ledger in alone {
+    for &ledger in without_load {
         let ((), offloaded) = timed(|| Ok(offload.offload(TOPIC, ledger, "t", &|_| true).map(drop)?))?;
-        let ((), copied) = timed(|| plain.put(&format!("plain-{ledger}"), whole.clone()))?;
+        let ((), copied) = timed(|| plain.put(&format!("plain-{ledger}"), ledger_bytes.clone()))?;
         while !offload.drop_local(TOPIC, ledger, &|| true)? {}
-        forget(files)?;
-        let (read, back) = timed(|| read_ledger(&store, ledger))?;
-        let (_, got) = timed(|| plain.get(&format!("plain-{ledger}")))?;
-        assert_eq!(read, whole.len(), "the whole ledger is read back");
-        times.push([offloaded, copied, back, got]);
+        evict_page_cache(files)?;
+        let (read, read_time) = timed(|| read_ledger(&store, ledger))?;
+        let (_, get_time) = timed(|| plain.get(&format!("plain-{ledger}")))?;
+        assert_eq!(read, ledger_bytes.len(), "the whole ledger is read back");
+        times.push([offloaded, copied, read_time, get_time]);
     }
-    for ledgers in crowded.chunks_exact(BESIDE) {
-        let begun = Instant::now();
-        let busy = beside(&store, &entries[0], || {
+    for ledgers in under_load.chunks_exact(LEDGERS_UNDER_LOAD) {
+        let start = Instant::now();
+        let busy = with_publisher(&store, &entries[0], || {
             ledgers
                 .iter()
                 .try_for_each(|ledger| Ok(offload.offload(TOPIC, *ledger, "t", &|_| true).map(drop)?))
         })?;
-        let as_long = begun.elapsed();
-        let quiet = beside(&store, &entries[0], || Ok(after(as_long).recv().map(drop)?))?;
-        tails.push([busy, quiet, megabytes * BESIDE as f64 / as_long.as_secs_f64()]);
+        let elapsed = start.elapsed();
+        let quiet = with_publisher(&store, &entries[0], || Ok(after(elapsed).recv().map(drop)?))?;
+        tails.push([busy, quiet, megabytes * LEDGERS_UNDER_LOAD as f64 / elapsed.as_secs_f64()]);
     }
-    let rate = |nth: usize| megabytes / median(times.iter().map(|times| times[nth]).collect());
+    let rate = |index: usize| megabytes / median(times.iter().map(|times| times[index]).collect());
     let ratio =
         |one: usize, other: usize| median(times.iter().map(|times| times[other] / times[one]).collect());
-    table.row(&format!("offload to {name}"), [rate(0), rate(1)], "MB/s", ratio(0, 1), OFFLOAD_BAR);
-    table.row(&format!("catch up from {name}"), [rate(2), rate(3)], "MB/s", ratio(2, 3), READ_BAR);
-    let tail = |nth: usize| median(tails.iter().map(|tails| tails[nth]).collect());
+    table.row(&format!("offload to {name}"), [rate(0), rate(1)], "MB/s", ratio(0, 1), OFFLOAD_TARGET);
+    table.row(&format!("catch up from {name}"), [rate(2), rate(3)], "MB/s", ratio(2, 3), READ_TARGET);
+    let tail = |index: usize| median(tails.iter().map(|tails| tails[index]).collect());
     let slower = median(tails.iter().map(|[busy, quiet, _]| busy / quiet).collect());
-    table.row(&format!("publish p99, offload to {name}"), [tail(0), tail(1)], "ms", slower, BESIDE_BAR);
+    table.row(
+        &format!("publish p99, offload to {name}"),
+        [tail(0), tail(1)],
+        "ms",
+        slower,
+        PUBLISH_LATENCY_TARGET,
+    );
     writeln!(io::stdout(), "{:<38}{:>10.1}{:>10} MB/s", "  concurrent offload", tail(2), "")?;
     Ok(())
 }
@@ -361,16 +382,19 @@ fn measure(
 /// Compares catch-up reads from local disk with reading a file of the same bytes. The engine holds the most
 /// recent ledgers in memory.
 fn local(table: &mut Table) -> Result<(), Failure> {
-    let folder = tempfile::tempdir()?;
-    let options = Options { max_entries_per_ledger: ENTRIES, sync_appends: false };
-    let (store, _) = Store::open(&folder.path().join("store"), options)?;
+    let dir = tempfile::tempdir()?;
+    let options = Options { max_entries_per_ledger: ENTRIES_PER_LEDGER, sync_appends: false };
+    let (store, _) = Store::open(&dir.path().join("store"), options)?;
     let entries = batches();
-    append(&store, &entries, LEDGERS * ENTRIES)?;
-    let path = folder.path().join("plain");
-    fs::write(&path, entries.iter().cycle().take(ENTRIES as usize).flatten().copied().collect::<Vec<u8>>())?;
+    append(&store, &entries, LEDGERS * ENTRIES_PER_LEDGER)?;
+    let path = dir.path().join("plain");
+    fs::write(
+        &path,
+        entries.iter().cycle().take(ENTRIES_PER_LEDGER as usize).flatten().copied().collect::<Vec<u8>>(),
+    )?;
     let (mut store_times, mut plain_times) = (Vec::new(), Vec::new());
     for ledger in store.entries().ledgers(TOPIC)?.iter().take(5) {
-        forget(folder.path())?;
+        evict_page_cache(dir.path())?;
         let (read, time) = timed(|| read_ledger(&store, ledger.ledger))?;
         let (plain, plain_time) = timed(|| read_file(&path))?;
         assert_eq!(read, plain, "both reads return the same number of bytes");
@@ -380,7 +404,7 @@ fn local(table: &mut Table) -> Result<(), Failure> {
     let megabytes = fs::metadata(&path)?.len() as f64 / 1e6;
     let ratio = median(store_times.iter().zip(&plain_times).map(|(store, plain)| plain / store).collect());
     let rate = |times| megabytes / median(times);
-    table.row("catch up from disk", [rate(store_times), rate(plain_times)], "MB/s", ratio, READ_BAR);
+    table.row("catch up from disk", [rate(store_times), rate(plain_times)], "MB/s", ratio, READ_TARGET);
     Ok(())
 }
 
@@ -389,12 +413,12 @@ fn main() -> Result<ExitCode, Failure> {
     println!("{:<38}{:>10}{:>10} {:<5}{:>8}  target", "", "weir", "plain", "", "ratio");
     let mut table = Table(true);
     local(&mut table)?;
-    let folder = tempfile::tempdir()?;
-    let to = folder.path().join("objects").display().to_string();
-    measure(&mut table, "a directory", &to, &[], &Folder(folder.path().to_owned()), folder.path())?;
+    let dir = tempfile::tempdir()?;
+    let to = dir.path().join("objects").display().to_string();
+    measure(&mut table, "a directory", &to, &[], &Directory(dir.path().to_owned()), dir.path())?;
     let memory = tempfile::tempdir_in("/dev/shm")?;
     if let Some(s3) = S3::start(memory.path()) {
-        s3.stand_back();
+        s3.lower_priority();
         let endpoint = format!("http://{}", s3.address);
         let variables = [
             ("AWS_ACCESS_KEY_ID", KEY),
@@ -408,7 +432,7 @@ fn main() -> Result<ExitCode, Failure> {
             "an S3 server",
             &format!("s3://{BUCKET}/weir"),
             &variables,
-            &Server::new(&s3)?,
+            &S3Client::new(&s3)?,
             memory.path(),
         )?;
     }

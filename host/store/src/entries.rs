@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::health::Paused;
-use crate::ledgers::{LedgerInfo, Roll};
+use crate::ledgers::{LedgerInfo, RolloverCondition};
 use crate::store::StoreError;
 
 /// Permanent numeric ID of a topic. It is never reused after the topic is deleted.
@@ -36,12 +36,12 @@ pub struct StoredEntry {
 }
 
 /// An entry of at least this size may keep sharing the buffer that it was read into.
-const SHARE_FROM_BYTES: usize = 32 * 1024;
+const MIN_SHARED_BYTES: usize = 32 * 1024;
 
 /// Detaches an entry returned by [`EntryLog::read_shared`] from its read buffer. Small entries are copied, so
 /// that a 100-byte message does not keep a 64 KiB block alive.
 pub fn detach(bytes: &mut Bytes) {
-    if bytes.len() < SHARE_FROM_BYTES {
+    if bytes.len() < MIN_SHARED_BYTES {
         *bytes = Bytes::copy_from_slice(bytes);
     }
 }
@@ -55,24 +55,24 @@ pub struct Search<'a> {
     /// to skipped entries.
     pub max_bytes: usize,
     /// Maximum number of entries to scan.
-    pub max_looked: usize,
+    pub max_scanned: usize,
     /// A byte string that every matching entry contains. Entries without it can be skipped in bulk.
-    pub required: &'a [u8],
+    pub required_bytes: &'a [u8],
     /// Returns whether an entry with these bytes matches. It is called during the read, so it should take no
     /// longer than the read itself.
-    pub wanted: &'a dyn Fn(&[u8]) -> bool,
+    pub predicate: &'a dyn Fn(&[u8]) -> bool,
 }
 
 impl Default for Search<'_> {
     fn default() -> Self {
         let all = usize::MAX;
-        Self { max_entries: all, max_bytes: all, max_looked: all, required: b"", wanted: &|_| true }
+        Self { max_entries: all, max_bytes: all, max_scanned: all, required_bytes: b"", predicate: &|_| true }
     }
 }
 
 /// Result of a search.
 #[derive(Clone, Debug, Default)]
-pub struct Found {
+pub struct SearchResult {
     /// The matching entries, in order.
     pub entries: Vec<StoredEntry>,
     /// Position of the last entry scanned, if any.
@@ -81,26 +81,26 @@ pub struct Found {
 
 /// Callback invoked once an append is durable or has failed. It runs on the writer thread, so it must only
 /// forward the result.
-pub type Appended = Box<dyn FnOnce(Result<Position, StoreError>) + Send>;
+pub type AppendCallback = Box<dyn FnOnce(Result<Position, StoreError>) + Send>;
 
 /// An ordered sequence of appends from one producer. After one append fails, no later one is stored, so a
 /// resent message cannot end up after its successors. Clones are cheap and refer to the same sequence.
 #[derive(Clone, Debug, Default)]
-pub struct Series(Arc<AtomicU8>);
+pub struct AppendSequence(Arc<AtomicU8>);
 
-impl Series {
+impl AppendSequence {
     /// New appends are rejected, but queued ones are still written.
     const ENDED: u8 = 1;
     /// Queued appends are rejected too.
-    const BROKEN: u8 = 2;
+    const FAILED: u8 = 2;
 
     /// Returns whether an append in this sequence has failed, in which case all further appends fail too.
     pub fn has_ended(&self) -> bool {
         self.0.load(Ordering::Acquire) >= Self::ENDED
     }
 
-    pub(crate) fn is_broken(&self) -> bool {
-        self.0.load(Ordering::Acquire) >= Self::BROKEN
+    pub(crate) fn has_failed(&self) -> bool {
+        self.0.load(Ordering::Acquire) >= Self::FAILED
     }
 
     /// Records that an append was rejected before it was queued. Appends queued earlier can still be stored.
@@ -109,8 +109,8 @@ impl Series {
     }
 
     /// Records that a queued append has failed.
-    pub(crate) fn break_off(&self) {
-        self.0.fetch_max(Self::BROKEN, Ordering::AcqRel);
+    pub(crate) fn fail(&self) {
+        self.0.fetch_max(Self::FAILED, Ordering::AcqRel);
     }
 }
 
@@ -133,15 +133,22 @@ pub trait EntryLog: Send + Sync {
     /// with a backoff of up to ten seconds, during which appends are rejected with [`StoreError::Paused`].
     /// The entry of a failed append may still become readable later, but never between acknowledged entries
     /// of its ledger. The topic continues in a new ledger.
-    fn append(&self, topic: TopicId, bytes: Bytes, messages: u32, done: Appended) {
-        self.append_in(&Series::default(), topic, bytes, messages, done);
+    fn append(&self, topic: TopicId, bytes: Bytes, messages: u32, done: AppendCallback) {
+        self.append_in(&AppendSequence::default(), topic, bytes, messages, done);
     }
 
     /// Like [`append`](Self::append), as part of a sequence. After an append in the sequence has failed or
     /// was rejected, nothing more is stored, and `done` receives [`StoreError::AfterFailure`], or
     /// [`StoreError::Paused`] while the store is paused. An oversized entry is rejected without ending the
     /// sequence.
-    fn append_in(&self, series: &Series, topic: TopicId, bytes: Bytes, messages: u32, done: Appended);
+    fn append_in(
+        &self,
+        sequence: &AppendSequence,
+        topic: TopicId,
+        bytes: Bytes,
+        messages: u32,
+        done: AppendCallback,
+    );
 
     /// Returns why appends are currently rejected, or `None` if they are accepted. Does not block on the
     /// disk.
@@ -159,7 +166,7 @@ pub trait EntryLog: Send + Sync {
         max_entries: usize,
         max_bytes: usize,
     ) -> Result<Vec<StoredEntry>, StoreError> {
-        let mut entries = self.lend(topic, from, max_entries, max_bytes)?;
+        let mut entries = self.read_shared(topic, from, max_entries, max_bytes)?;
         entries.iter_mut().for_each(|entry| detach(&mut entry.bytes));
         Ok(entries)
     }
@@ -169,7 +176,7 @@ pub trait EntryLog: Send + Sync {
     ///
     /// # Errors
     /// Fails if the disk cannot be read.
-    fn lend(
+    fn read_shared(
         &self,
         topic: TopicId,
         from: Position,
@@ -184,7 +191,7 @@ pub trait EntryLog: Send + Sync {
     ///
     /// # Errors
     /// Fails if the disk cannot be read.
-    fn search(&self, topic: TopicId, from: Position, search: Search<'_>) -> Result<Found, StoreError>;
+    fn search(&self, topic: TopicId, from: Position, search: Search<'_>) -> Result<SearchResult, StoreError>;
 
     /// Lists the topics that have ever stored an entry and are not deleted, even if no entries remain. Reads
     /// one key per topic.
@@ -230,7 +237,7 @@ pub trait EntryLog: Send + Sync {
     ///
     /// # Errors
     /// See [`ledgers`](Self::ledgers).
-    fn taken_before(&self, topic: TopicId) -> Result<Vec<(u64, u64)>, StoreError>;
+    fn ledger_offsets(&self, topic: TopicId) -> Result<Vec<(u64, u64)>, StoreError>;
 
     /// Closes a topic's open ledger and starts a new one, if the ledger is not empty and the condition `when`
     /// holds. Blocks for one write. Returns whether the ledger was rolled over. A topic that receives entries
@@ -238,7 +245,7 @@ pub trait EntryLog: Send + Sync {
     ///
     /// # Errors
     /// Fails if the disk cannot be written.
-    fn roll(&self, topic: TopicId, when: Roll) -> Result<bool, StoreError>;
+    fn roll(&self, topic: TopicId, when: RolloverCondition) -> Result<bool, StoreError>;
 
     /// Permanently deletes the closed ledgers before ledger `first_retained`. The open ledger is never
     /// deleted. Once this call has started, those ledgers are invisible, even after a crash. Like
@@ -249,7 +256,12 @@ pub trait EntryLog: Send + Sync {
     ///
     /// # Errors
     /// Fails if the disk cannot be written.
-    fn trim(&self, topic: TopicId, first_kept: u64, go_on: &dyn Fn() -> bool) -> Result<bool, StoreError>;
+    fn trim(
+        &self,
+        topic: TopicId,
+        first_retained: u64,
+        should_continue: &dyn Fn() -> bool,
+    ) -> Result<bool, StoreError>;
 
     /// Durably marks a topic as deleted. Its entries become invisible, even after a power failure, and later
     /// appends are rejected with [`StoreError::TopicDeleted`]. Blocks for one write, regardless of the
@@ -257,7 +269,7 @@ pub trait EntryLog: Send + Sync {
     ///
     /// # Errors
     /// Fails if the disk cannot be written.
-    fn forget(&self, topic: TopicId) -> Result<(), StoreError>;
+    fn mark_deleted(&self, topic: TopicId) -> Result<(), StoreError>;
 
     /// Removes the entries, cursors and rows of a topic that is marked as deleted. Blocks for about 1 µs per
     /// entry. It works in steps of about 1,000 entries; between steps, other requests run and
@@ -266,13 +278,13 @@ pub trait EntryLog: Send + Sync {
     ///
     /// # Errors
     /// Fails if the disk cannot be written.
-    fn remove(&self, topic: TopicId, go_on: &dyn Fn() -> bool) -> Result<bool, StoreError>;
+    fn remove(&self, topic: TopicId, should_continue: &dyn Fn() -> bool) -> Result<bool, StoreError>;
 
     /// Lists the topics that are marked as deleted but not removed yet. Reads a few bytes per topic.
     ///
     /// # Errors
     /// Fails if the disk cannot be read.
-    fn forgotten(&self) -> Result<Vec<TopicId>, StoreError>;
+    fn marked_deleted(&self) -> Result<Vec<TopicId>, StoreError>;
 }
 
 /// Totals for a range of entries.

@@ -19,12 +19,12 @@ pub struct Paused {
 }
 
 /// The cause that is reported while the disk is full except for the reserve.
-pub(crate) const FULL: &str = "the disk is full (acknowledge, delete or offload messages to free space)";
+pub(crate) const DISK_FULL: &str = "the disk is full (acknowledge, delete or offload messages to free space)";
 
 impl Paused {
     /// Returns whether cursor and record writes are rejected too, and not only appends.
-    pub fn is_of_everything(&self) -> bool {
-        *self.cause != *FULL
+    pub fn affects_all_writes(&self) -> bool {
+        *self.cause != *DISK_FULL
     }
 }
 
@@ -53,11 +53,11 @@ impl Health {
         self.failure.lock().as_ref().map(|(_, at)| *at)
     }
 
-    pub(crate) fn failed(&self, cause: &str, retry_at: Instant) {
+    pub(crate) fn set_failed(&self, cause: &str, retry_at: Instant) {
         *self.failure.lock() = Some((cause.into(), retry_at));
     }
 
-    pub(crate) fn recovered(&self) {
+    pub(crate) fn set_recovered(&self) {
         *self.failure.lock() = None;
     }
 }

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::disk::{ENTRIES_ID, SYNCED};
+use crate::engine::{ENTRIES_TABLE_ID, SYNCED_KEY};
 use crate::store::StoreError;
 
 /// Magic bytes at the end of each write.
@@ -31,7 +31,7 @@ const END_BYTES: u64 = 1 + 8 + 4;
 
 /// First data format with sync markers. In earlier formats, every write that contains entries is assumed to
 /// be synced.
-const SAYS_SYNCED: u32 = 5;
+const FIRST_FORMAT_WITH_SYNC_MARKER: u32 = 5;
 
 const TAG_START: u8 = 1;
 const TAG_ITEM: u8 = 2;
@@ -40,31 +40,32 @@ const TAG_CLEAR: u8 = 4;
 
 /// Truncates the newest journal in `engine` after its last complete write. Returns a message if the tail
 /// contained anything but the zeros that the engine preallocates. `format` is the data directory's format.
-pub(crate) fn cut_torn_tail(engine: &Path, format: u32) -> Result<Option<String>, StoreError> {
+pub(crate) fn truncate_torn_tail(engine: &Path, format: u32) -> Result<Option<String>, StoreError> {
     let Some(path) = newest_journal(engine)? else { return Ok(None) };
     let file = File::options().read(true).write(true).open(&path)?;
     let length = file.metadata()?.len();
-    let mut journal = Journal { input: BufReader::with_capacity(1 << 20, file), position: 0, length, format };
-    let mut whole = 0;
-    while journal.write()?.is_some() {
-        whole = journal.position;
+    let mut journal =
+        JournalReader { input: BufReader::with_capacity(1 << 20, file), position: 0, length, format };
+    let mut valid_end = 0;
+    while journal.read_write()?.is_some() {
+        valid_end = journal.position;
     }
-    let Some(torn) = journal.bytes_until_zeros(whole)? else { return Ok(None) };
-    if journal.syncs_after(whole + 1)? > 1 {
+    let Some(torn_bytes) = journal.bytes_until_zeros(valid_end)? else { return Ok(None) };
+    if journal.syncs_after(valid_end + 1)? > 1 {
         return Err(StoreError::damaged(&format!(
-            "journal {} is corrupt at byte {whole} but later writes are intact, so this is not a \
+            "journal {} is corrupt at byte {valid_end} but later writes are intact, so this is not a \
                  torn tail",
             path.display()
         )));
     }
     let file = journal.input.into_inner();
-    file.set_len(whole)?;
+    file.set_len(valid_end)?;
     file.sync_all()?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     Ok(Some(format!(
-        "truncated an incomplete, unacknowledged write at the end of journal {name}: bytes {whole} \
+        "truncated an incomplete, unacknowledged write at the end of journal {name}: bytes {valid_end} \
              to {}",
-        whole + torn
+        valid_end + torn_bytes
     )))
 }
 
@@ -82,38 +83,39 @@ fn newest_journal(engine: &Path) -> Result<Option<PathBuf>, StoreError> {
     Ok(newest.map(|(_, path)| path))
 }
 
-struct Journal {
+struct JournalReader {
     input: BufReader<File>,
     position: u64,
     length: u64,
     format: u32,
 }
 
-impl Journal {
+impl JournalReader {
     /// Reads one write and returns whether it was synced before the next one began. Returns `None` if no
     /// complete write starts here; the position is then unspecified.
-    fn write(&mut self) -> Result<Option<bool>, StoreError> {
-        let Some(head) = self.take::<{ START_BYTES as usize }>()? else { return Ok(None) };
-        if head[0] != TAG_START {
+    fn read_write(&mut self) -> Result<Option<bool>, StoreError> {
+        let Some(header) = self.take::<{ START_BYTES as usize }>()? else { return Ok(None) };
+        if header[0] != TAG_START {
             return Ok(None);
         }
-        let items = u32::from_le_bytes([head[1], head[2], head[3], head[4]]);
+        let items = u32::from_le_bytes([header[1], header[2], header[3], header[4]]);
         let mut checksum = Xxh3::new();
         let mut is_synced = false;
         for _ in 0..items {
-            match self.item(&mut checksum)? {
+            match self.read_item(&mut checksum)? {
                 None => return Ok(None),
-                Some(shows_sync) => is_synced |= shows_sync,
+                Some(is_sync_marker) => is_synced |= is_sync_marker,
             }
         }
         let Some(end) = self.take::<{ END_BYTES as usize }>()? else { return Ok(None) };
         let (&tag, rest) = end.split_first().unwrap_or((&0, &[]));
-        let whole = tag == TAG_END && rest[..8] == checksum.finish().to_le_bytes() && rest[8..] == TRAILER;
-        Ok(whole.then_some(is_synced))
+        let is_complete =
+            tag == TAG_END && rest[..8] == checksum.finish().to_le_bytes() && rest[8..] == TRAILER;
+        Ok(is_complete.then_some(is_synced))
     }
 
     /// Reads one item and adds it to the checksum. Returns whether the item marks its write as synced.
-    fn item(&mut self, checksum: &mut Xxh3) -> Result<Option<bool>, StoreError> {
+    fn read_item(&mut self, checksum: &mut Xxh3) -> Result<Option<bool>, StoreError> {
         let Some([tag]) = self.take::<1>()? else { return Ok(None) };
         checksum.update(&[tag]);
         match tag {
@@ -124,20 +126,20 @@ impl Journal {
             }
             TAG_ITEM => {
                 // Value type, compression, table ID, key length, value length, stored value length.
-                let Some(head) = self.take::<{ 1 + 1 + 8 + 2 + 4 + 4 }>()? else { return Ok(None) };
-                checksum.update(&head);
-                let [_, _, t0, t1, t2, t3, t4, t5, t6, t7, k0, k1, _, _, _, _, v0, v1, v2, v3] = head;
+                let Some(header) = self.take::<{ 1 + 1 + 8 + 2 + 4 + 4 }>()? else { return Ok(None) };
+                checksum.update(&header);
+                let [_, _, t0, t1, t2, t3, t4, t5, t6, t7, k0, k1, _, _, _, _, v0, v1, v2, v3] = header;
                 let table = u64::from_le_bytes([t0, t1, t2, t3, t4, t5, t6, t7]);
                 let mut key = vec![0; u16::from_le_bytes([k0, k1]).into()];
                 if !self.fill(&mut key)? {
                     return Ok(None);
                 }
                 checksum.update(&key);
-                let shows_sync =
-                    key == SYNCED.as_bytes() || (self.format < SAYS_SYNCED && table == ENTRIES_ID);
+                let is_sync_marker = key == SYNCED_KEY.as_bytes()
+                    || (self.format < FIRST_FORMAT_WITH_SYNC_MARKER && table == ENTRIES_TABLE_ID);
                 Ok(self
                     .skip_into(u32::from_le_bytes([v0, v1, v2, v3]).into(), checksum)?
-                    .then_some(shows_sync))
+                    .then_some(is_sync_marker))
             }
             _ => Ok(None),
         }
@@ -204,7 +206,7 @@ impl Journal {
         while let Some(start) = self.after_trailer(from)? {
             self.seek(start)?;
             from = start;
-            while let Some(is_synced) = self.write()? {
+            while let Some(is_synced) = self.read_write()? {
                 syncs += usize::from(is_synced);
                 from = self.position;
             }

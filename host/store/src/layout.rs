@@ -12,7 +12,7 @@ use std::ops::{Bound, RangeInclusive};
 
 use crate::entries::{Position, TopicId};
 use crate::ledgers::trim::Floor;
-use crate::quarantine::{self, MAX_REASON_BYTES, MAX_WORD_BYTES, MessagePlace};
+use crate::quarantine::{self, MAX_FIELD_BYTES, MAX_REASON_BYTES, MessagePosition};
 use crate::store::StoreError;
 
 mod cursor;
@@ -22,10 +22,10 @@ mod object;
 mod run;
 
 pub(crate) use cursor::{decode_cursor, encode_cursor};
-pub(crate) use file::{Extent, Frame, Marks, Record, Written};
-pub(crate) use ledger::{Row, decode_ledger_key, ledger_key};
+pub(crate) use file::{Extent, FileRecord, Frame, Marks, WriteMark};
+pub(crate) use ledger::{LedgerRow, decode_ledger_key, ledger_key};
 pub(crate) use object::{ObjectRow, decode_object_key, object_key};
-pub(crate) use run::{Body, Entries, FILED_RUN_BYTES, HEADER_BYTES, NewRun, RUN_BYTES, Run};
+pub(crate) use run::{Body, HEADER_BYTES, MAX_FILE_RUN_BYTES, MAX_RUN_BYTES, NewRun, Run, RunEntries};
 
 /// Size of an entry key: topic, ledger and entry, eight bytes each.
 pub(crate) const ENTRY_KEY_BYTES: usize = 24;
@@ -36,10 +36,10 @@ pub(crate) const MAX_KEY_BYTES: usize = 32 * 1024;
 
 /// Size of a quarantine row's key without the subscription name: topic, name length, ledger, entry, batch
 /// index.
-pub(crate) const ROW_KEY_BYTES: usize = 8 + 2 + PLACE_BYTES;
+pub(crate) const ROW_KEY_BYTES: usize = 8 + 2 + MESSAGE_POSITION_BYTES;
 
 /// Size of the ledger, entry and batch index at the end of a quarantine row's key.
-const PLACE_BYTES: usize = 8 + 8 + 4;
+const MESSAGE_POSITION_BYTES: usize = 8 + 8 + 4;
 
 const ROW_LAYOUT: u8 = 0;
 
@@ -72,7 +72,7 @@ pub(crate) fn deleting_topic() -> Vec<u8> {
 }
 
 pub(crate) fn decode_topic(value: &[u8]) -> Result<TopicState, StoreError> {
-    let mut input = Input(value);
+    let mut input = Decoder(value);
     match (input.u8()?, input.0.is_empty()) {
         (TOPIC_DELETING, true) => Ok(TopicState::Deleting),
         (TOPIC_LIVE, true) => Ok(TopicState::Live(Floor::default())),
@@ -90,7 +90,7 @@ pub(crate) fn topic_key(topic: TopicId) -> [u8; 8] {
 
 /// Decodes the topic ID at the start of a key.
 pub(crate) fn decode_topic_key(key: &[u8]) -> Result<TopicId, StoreError> {
-    Input(key).u64_be().map(TopicId)
+    Decoder(key).u64_be().map(TopicId)
 }
 
 pub(crate) fn entry_key(topic: TopicId, position: Position) -> [u8; ENTRY_KEY_BYTES] {
@@ -102,7 +102,7 @@ pub(crate) fn entry_key(topic: TopicId, position: Position) -> [u8; ENTRY_KEY_BY
 }
 
 pub(crate) fn decode_entry_key(key: &[u8]) -> Result<Position, StoreError> {
-    let mut input = Input(key);
+    let mut input = Decoder(key);
     let _topic = input.u64_be()?;
     Ok(Position { ledger: input.u64_be()?, entry: input.u64_be()? })
 }
@@ -148,20 +148,20 @@ pub(crate) fn row_prefix(topic: TopicId, subscription: &str) -> Result<Vec<u8>, 
     Ok(prefix)
 }
 
-pub(crate) fn row_key(prefix: &[u8], place: MessagePlace) -> Vec<u8> {
-    let mut key = Vec::with_capacity(prefix.len() + PLACE_BYTES);
+pub(crate) fn row_key(prefix: &[u8], message: MessagePosition) -> Vec<u8> {
+    let mut key = Vec::with_capacity(prefix.len() + MESSAGE_POSITION_BYTES);
     key.extend_from_slice(prefix);
-    key.extend_from_slice(&place.position.ledger.to_be_bytes());
-    key.extend_from_slice(&place.position.entry.to_be_bytes());
-    key.extend_from_slice(&place.index.to_be_bytes());
+    key.extend_from_slice(&message.position.ledger.to_be_bytes());
+    key.extend_from_slice(&message.position.entry.to_be_bytes());
+    key.extend_from_slice(&message.index.to_be_bytes());
     key
 }
 
 /// Returns the key range of the rows after `after`, or of all rows if it is `None`.
-pub(crate) fn rows_after(prefix: &[u8], after: Option<MessagePlace>) -> (Bound<Vec<u8>>, Bound<Vec<u8>>) {
+pub(crate) fn rows_after(prefix: &[u8], after: Option<MessagePosition>) -> (Bound<Vec<u8>>, Bound<Vec<u8>>) {
     const FIRST: Position = Position { ledger: 0, entry: 0 };
     const LAST: Position = Position { ledger: u64::MAX, entry: u64::MAX };
-    let key = |position, index| row_key(prefix, MessagePlace { position, index });
+    let key = |position, index| row_key(prefix, MessagePosition { position, index });
     let from = match after {
         None => Bound::Included(key(FIRST, 0)),
         Some(after) => Bound::Excluded(key(after.position, after.index)),
@@ -171,31 +171,31 @@ pub(crate) fn rows_after(prefix: &[u8], after: Option<MessagePlace>) -> (Bound<V
 
 /// Returns the key range of one entry's rows.
 pub(crate) fn rows_of_entry(prefix: &[u8], position: Position) -> RangeInclusive<Vec<u8>> {
-    let key = |index| row_key(prefix, MessagePlace { position, index });
+    let key = |index| row_key(prefix, MessagePosition { position, index });
     key(0)..=key(u32::MAX)
 }
 
-pub(crate) fn decode_row_key(key: &[u8]) -> Result<MessagePlace, StoreError> {
-    let Some((_, place)) = key.split_last_chunk::<PLACE_BYTES>() else {
+pub(crate) fn decode_row_key(key: &[u8]) -> Result<MessagePosition, StoreError> {
+    let Some((_, message)) = key.split_last_chunk::<MESSAGE_POSITION_BYTES>() else {
         return Err(StoreError::damaged("a quarantine row key is truncated"));
     };
-    let mut input = Input(place);
+    let mut input = Decoder(message);
     let position = Position { ledger: input.u64_be()?, entry: input.u64_be()? };
-    Ok(MessagePlace { position, index: u32::from_be_bytes(input.take()?) })
+    Ok(MessagePosition { position, index: u32::from_be_bytes(input.take()?) })
 }
 
 /// Encodes a quarantine row, truncating its strings to their limits.
-pub(crate) fn encode_row(row: &quarantine::Row) -> Vec<u8> {
+pub(crate) fn encode_row(row: &quarantine::QuarantineRow) -> Vec<u8> {
     let mut value = vec![ROW_LAYOUT];
     value.extend_from_slice(&row.messages.to_le_bytes());
-    value.extend_from_slice(&row.since.to_le_bytes());
-    value.extend_from_slice(&row.at.to_le_bytes());
-    value.extend_from_slice(&row.times.to_le_bytes());
+    value.extend_from_slice(&row.first_withheld_at.to_le_bytes());
+    value.extend_from_slice(&row.quarantined_at.to_le_bytes());
+    value.extend_from_slice(&row.attempts.to_le_bytes());
     for (text, limit) in [
-        (&row.kind, MAX_WORD_BYTES),
-        (&row.class, MAX_WORD_BYTES),
-        (&row.version, MAX_WORD_BYTES),
-        (&row.sha256, MAX_WORD_BYTES),
+        (&row.kind, MAX_FIELD_BYTES),
+        (&row.class, MAX_FIELD_BYTES),
+        (&row.version, MAX_FIELD_BYTES),
+        (&row.sha256, MAX_FIELD_BYTES),
         (&row.reason, MAX_REASON_BYTES),
     ] {
         let text = &text.as_bytes()[..text.floor_char_boundary(limit)];
@@ -206,17 +206,17 @@ pub(crate) fn encode_row(row: &quarantine::Row) -> Vec<u8> {
     value
 }
 
-pub(crate) fn decode_row(value: &[u8]) -> Result<quarantine::Row, StoreError> {
-    let mut input = Input(value);
+pub(crate) fn decode_row(value: &[u8]) -> Result<quarantine::QuarantineRow, StoreError> {
+    let mut input = Decoder(value);
     match input.u8()? {
         ROW_LAYOUT => {}
         _ => return Err(StoreError::damaged("a quarantine row has an unknown layout")),
     }
-    let row = quarantine::Row {
+    let row = quarantine::QuarantineRow {
         messages: u32::from_le_bytes(input.take()?),
-        since: u64::from_le_bytes(input.take()?),
-        at: u64::from_le_bytes(input.take()?),
-        times: u32::from_le_bytes(input.take()?),
+        first_withheld_at: u64::from_le_bytes(input.take()?),
+        quarantined_at: u64::from_le_bytes(input.take()?),
+        attempts: u32::from_le_bytes(input.take()?),
         kind: input.text()?,
         class: input.text()?,
         version: input.text()?,
@@ -232,9 +232,9 @@ fn put_position(value: &mut Vec<u8>, position: Position) {
 }
 
 /// Decoder for the remaining bytes of a stored value.
-struct Input<'a>(&'a [u8]);
+struct Decoder<'a>(&'a [u8]);
 
-impl Input<'_> {
+impl Decoder<'_> {
     fn take<const N: usize>(&mut self) -> Result<[u8; N], StoreError> {
         let Some((head, rest)) = self.0.split_first_chunk::<N>() else {
             return Err(StoreError::damaged("a stored value is truncated"));
@@ -267,7 +267,7 @@ impl Input<'_> {
         };
         self.0 = rest;
         String::from_utf8(head.to_vec())
-            .map_err(|_not_text| StoreError::damaged("a stored string is not valid UTF-8"))
+            .map_err(|_not_utf8| StoreError::damaged("a stored string is not valid UTF-8"))
     }
 }
 
@@ -284,12 +284,12 @@ mod tests {
     proptest! {
         #[test]
         fn quarantine_row_round_trips(
-            (messages, times, since, at) in any::<(u32, u32, u64, u64)>(),
+            (messages, attempts, first_withheld_at, quarantined_at) in any::<(u32, u32, u64, u64)>(),
             words in prop::array::uniform4(".{0,40}"),
             reason in ".{0,200}",
         ) {
             let [kind, class, version, sha256] = words;
-            let row = quarantine::Row { messages, since, at, times, kind, class, version, sha256, reason };
+            let row = quarantine::QuarantineRow { messages, first_withheld_at, quarantined_at, attempts, kind, class, version, sha256, reason };
             prop_assert_eq!(decode_row(&encode_row(&row)).unwrap(), row);
         }
 
@@ -303,10 +303,10 @@ mod tests {
         #[test]
         fn row_keys_sort_by_message_position(a in (positions(), 0_u32..4), b in (positions(), 0_u32..4)) {
             let prefix = row_prefix(TopicId(7), "s").unwrap();
-            let place = |(position, index)| MessagePlace { position, index };
-            let key = |at| row_key(&prefix, place(at));
-            prop_assert_eq!(key(a).cmp(&key(b)), place(a).cmp(&place(b)));
-            prop_assert_eq!(decode_row_key(&key(a)).unwrap(), place(a));
+            let message = |(position, index)| MessagePosition { position, index };
+            let key = |at| row_key(&prefix, message(at));
+            prop_assert_eq!(key(a).cmp(&key(b)), message(a).cmp(&message(b)));
+            prop_assert_eq!(decode_row_key(&key(a)).unwrap(), message(a));
         }
 
         #[test]
@@ -318,21 +318,21 @@ mod tests {
 
     #[test]
     fn long_row_strings_are_truncated() {
-        let word = "ü".repeat(MAX_WORD_BYTES);
-        let row = quarantine::Row {
+        let word = "ü".repeat(MAX_FIELD_BYTES);
+        let row = quarantine::QuarantineRow {
             messages: 1,
-            since: 1,
-            at: 2,
-            times: 3,
+            first_withheld_at: 1,
+            quarantined_at: 2,
+            attempts: 3,
             kind: word.clone(),
             class: word.clone(),
             version: word.clone(),
             sha256: word.clone(),
             reason: format!("x{}", "ü".repeat(MAX_REASON_BYTES)),
         };
-        let kept = decode_row(&encode_row(&row)).unwrap();
-        assert_eq!(kept.class, "ü".repeat(MAX_WORD_BYTES / 2));
-        assert_eq!(kept.reason.len(), MAX_REASON_BYTES - 1, "truncation respects character boundaries");
+        let decoded = decode_row(&encode_row(&row)).unwrap();
+        assert_eq!(decoded.class, "ü".repeat(MAX_FIELD_BYTES / 2));
+        assert_eq!(decoded.reason.len(), MAX_REASON_BYTES - 1, "truncation respects character boundaries");
     }
 
     #[test]

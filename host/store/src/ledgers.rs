@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::entries::Counts;
-use crate::offload::Offloaded;
+use crate::offload::OffloadInfo;
 
 pub(crate) mod rows;
 pub(crate) mod trim;
@@ -33,16 +33,16 @@ pub struct LedgerInfo {
     /// Close time, in the same unit. It is `None` for the topic's last ledger.
     pub closed_at: Option<u64>,
     /// The ledger's durable entries, their messages and their payload bytes.
-    pub holds: Counts,
+    pub contents: Counts,
     /// Offload details, or `None` if the ledger is not in an object store.
-    pub offloaded: Option<Offloaded>,
+    pub offloaded: Option<OffloadInfo>,
 }
 
 /// Conditions for closing the open ledger, in addition to its entry count
 /// ([`Options::max_entries_per_ledger`](crate::Options::max_entries_per_ledger)). An empty ledger is never
 /// closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Rolling {
+pub struct RolloverPolicy {
     /// Size in bytes at which a ledger is closed. Pulsar: `managedLedgerMaxSizePerLedgerMbytes`, 2048.
     pub max_bytes: u64,
     /// Age at which a ledger is closed. Pulsar: `managedLedgerMaxLedgerRolloverTimeMinutes`, 240.
@@ -52,22 +52,22 @@ pub struct Rolling {
     pub min_age: Duration,
 }
 
-impl Rolling {
+impl RolloverPolicy {
     /// Rolls over by entry count only, with no minimum age.
     pub const BY_ENTRIES: Self =
         Self { max_bytes: u64::MAX, max_age: Duration::MAX, min_age: Duration::ZERO };
 
     /// Returns whether a ledger with these contents must be closed before the next entry. `age` is in
     /// milliseconds.
-    pub(crate) fn is_full(&self, holds: Counts, max_entries: u64, age: u64) -> bool {
+    pub(crate) fn is_full(&self, contents: Counts, max_entries: u64, age: u64) -> bool {
         let age = Duration::from_millis(age);
-        holds.entries > 0
+        contents.entries > 0
             && age >= self.min_age
-            && (holds.entries >= max_entries || holds.bytes >= self.max_bytes || age >= self.max_age)
+            && (contents.entries >= max_entries || contents.bytes >= self.max_bytes || age >= self.max_age)
     }
 }
 
-impl Default for Rolling {
+impl Default for RolloverPolicy {
     /// Returns Pulsar's defaults.
     fn default() -> Self {
         Self {
@@ -80,7 +80,7 @@ impl Default for Rolling {
 
 /// Condition for [`EntryLog::roll`](crate::EntryLog::roll).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Roll {
+pub enum RolloverCondition {
     /// Close the ledger if the [`RolloverPolicy`] requires it. This is for topics that receive no entries.
     IfDue,
     /// Close the ledger unless it is empty.

@@ -26,33 +26,34 @@
 //! | `journal` | Torn-tail repair before the engine opens its journal |
 //! | `layout` | On-disk encoding of keys and values |
 
-mod aside;
-mod disk;
+mod background_pool;
+mod engine;
 pub mod entries;
-mod files;
 mod health;
+mod io_throttle;
 mod journal;
 mod layout;
+mod ledger_files;
 pub mod ledgers;
 mod log;
-mod neighbours;
 pub mod object;
 pub mod offload;
 pub mod quarantine;
+mod recent_topics;
 pub mod records;
-mod room;
 pub mod store;
-mod traffic;
+mod write_budget;
 mod writer;
 
 pub use entries::{
-    Appended, Counts, EntryLog, Found, Position, Search, Series, StoredEntry, TopicId, detach,
+    AppendCallback, AppendSequence, Counts, EntryLog, Position, Search, SearchResult, StoredEntry, TopicId,
+    detach,
 };
 pub use health::Paused;
-pub use ledgers::{LedgerInfo, Roll, Rolling};
-pub use neighbours::Neighbours;
-pub use offload::{Address, Local, Offload, OffloadOptions, Offloaded, ReadFirst};
-pub use quarantine::{MessagePlace, Row, RowChanges, row_key_bytes};
-pub use records::{AliasedPart, CursorState, Filtered, Records};
-pub use room::{Room, Taken};
-pub use store::{FORMAT, Options, Recovered, Store, StoreError};
+pub use ledgers::{LedgerInfo, RolloverCondition, RolloverPolicy};
+pub use offload::{LocalCopy, Offload, OffloadAddress, OffloadInfo, OffloadOptions, ReadPriority};
+pub use quarantine::{MessagePosition, QuarantineChanges, QuarantineRow, row_key_bytes};
+pub use recent_topics::RecentTopics;
+pub use records::{AliasedPart, CursorFilterState, CursorState, Records};
+pub use store::{FORMAT, Options, RecoveryReport, Store, StoreError};
+pub use write_budget::{WriteBudget, WritePermit};

@@ -6,18 +6,20 @@ use std::thread::{self, JoinHandle};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
-use crate::disk::{Disk, Topics};
-use crate::entries::{Appended, Counts, EntryLog, Found, Position, Search, Series, TopicId};
+use crate::engine::{Disk, StoredTopics};
+use crate::entries::{
+    AppendCallback, AppendSequence, Counts, EntryLog, Position, Search, SearchResult, TopicId,
+};
 use crate::health::Paused;
+use crate::io_throttle::IoThrottle;
 use crate::layout::HEADER_BYTES;
-use crate::ledgers::rows::View;
+use crate::ledgers::rows::LedgerView;
 use crate::ledgers::trim::Floors;
-use crate::ledgers::{Clock, LedgerInfo, Roll, Rolling};
+use crate::ledgers::{Clock, LedgerInfo, RolloverCondition, RolloverPolicy};
 use crate::offload::tiers::{self, Tiers};
-use crate::offload::{Batch, Objects};
+use crate::offload::{Objects, SearchCollector};
 use crate::store::{Options, StoreError};
-use crate::traffic::Traffic;
-use crate::writer::{Append, Bulk, Deleted, Placing, Queue, Syncer, Tails, Writer};
+use crate::writer::{Append, BulkWriter, DeletedTopics, PositionAssigner, Syncer, Tails, WriteQueue, Writer};
 
 /// The engine's value size limit minus the run header.
 const MAX_ENTRY_BYTES: usize = u32::MAX as usize - HEADER_BYTES;
@@ -27,16 +29,16 @@ pub(crate) const FIRST: Position = Position { ledger: 0, entry: 0 };
 
 pub(crate) struct Log {
     pub(crate) disk: Arc<Disk>,
-    queue: Arc<Queue>,
-    deleted: Arc<Deleted>,
+    queue: Arc<WriteQueue>,
+    deleted: Arc<DeletedTopics>,
     floors: Arc<Floors>,
     pub(crate) tiers: Arc<Tiers>,
     /// The object store, once it has been configured.
     pub(crate) objects: OnceLock<Objects>,
-    rolling: Arc<RwLock<Rolling>>,
+    rollover_policy: Arc<RwLock<RolloverPolicy>>,
     writer: Option<JoinHandle<()>>,
     /// Held while a topic ID is allocated. Only the disk lock is taken while it is held.
-    pub(crate) new_topic: Mutex<()>,
+    pub(crate) topic_id_lock: Mutex<()>,
 }
 
 impl Log {
@@ -44,45 +46,45 @@ impl Log {
     pub(crate) fn start(
         disk: Arc<Disk>,
         options: &Options,
-        topics: Topics,
+        topics: StoredTopics,
         clock: Clock,
     ) -> Result<Self, StoreError> {
-        let queue = Arc::new(Queue::new(disk.health(), options.sync_appends));
-        let deleted: Arc<Deleted> = Arc::new(RwLock::new(topics.deleting.into_iter().collect()));
+        let queue = Arc::new(WriteQueue::new(disk.health(), options.sync_appends));
+        let deleted: Arc<DeletedTopics> = Arc::new(RwLock::new(topics.deleting.into_iter().collect()));
         let floors: Arc<Floors> = Arc::new(RwLock::new(topics.floors.into_iter().collect()));
         let tiers = Arc::new(Tiers::new(topics.offloaded));
-        let rolling = Arc::new(RwLock::new(Rolling::BY_ENTRIES));
-        let waiting = queue.clone();
-        disk.on_failure(move || waiting.look_again());
-        let synced = disk.clone();
-        let placing = Placing {
+        let rollover_policy = Arc::new(RwLock::new(RolloverPolicy::BY_ENTRIES));
+        let listener_queue = queue.clone();
+        disk.on_failure(move || listener_queue.wake_writer());
+        let sync_disk = disk.clone();
+        let assigner = PositionAssigner {
             deleted: deleted.clone(),
             max_entries_per_ledger: options.max_entries_per_ledger.max(1),
-            rolling: rolling.clone(),
+            rollover_policy: rollover_policy.clone(),
             clock,
         };
         let writer = Writer {
-            bulk: Bulk::start(disk.clone(), queue.clone(), placing.clone())?,
-            syncer: Syncer::start(move || synced.sync())?,
+            bulk: BulkWriter::start(disk.clone(), queue.clone(), assigner.clone())?,
+            syncer: Syncer::start(move || sync_disk.sync())?,
             disk: disk.clone(),
             queue: queue.clone(),
             floors: floors.clone(),
             tiers: tiers.clone(),
-            placing,
+            assigner,
             tails: Tails::new(),
         };
         let writer = thread::Builder::new().name("weir-store".to_owned()).spawn(|| writer.run())?;
-        let (objects, new_topic) = (OnceLock::new(), Mutex::new(()));
+        let (objects, topic_id_lock) = (OnceLock::new(), Mutex::new(()));
         let writer = Some(writer);
-        Ok(Self { disk, queue, deleted, floors, tiers, objects, rolling, writer, new_topic })
+        Ok(Self { disk, queue, deleted, floors, tiers, objects, rollover_policy, writer, topic_id_lock })
     }
 
-    pub(crate) fn set_rolling(&self, rolling: Rolling) {
-        *self.rolling.write() = rolling;
+    pub(crate) fn set_rollover_policy(&self, rollover_policy: RolloverPolicy) {
+        *self.rollover_policy.write() = rollover_policy;
     }
 
     /// Returns `from`, or the position of the topic's floor if that is later.
-    pub(crate) fn not_below_floor(&self, topic: TopicId, from: Position) -> Position {
+    pub(crate) fn clamp_to_floor(&self, topic: TopicId, from: Position) -> Position {
         let floor = self.floors.read().get(&topic).map_or(0, |floor| floor.ledger);
         from.max(Position { ledger: floor, entry: 0 })
     }
@@ -93,10 +95,10 @@ impl Log {
         if self.is_deleted(topic) {
             return Ok(None);
         }
-        if self.disk.read(|engine| View::new(engine, topic).is_missing_rows())? {
-            self.on_writer(move |writer| writer.adopt(topic))?;
+        if self.disk.read(|engine| LedgerView::new(engine, topic).is_missing_rows())? {
+            self.on_writer(move |writer| writer.write_missing_rows(topic))?;
         }
-        Ok(Some(self.not_below_floor(topic, FIRST).ledger))
+        Ok(Some(self.clamp_to_floor(topic, FIRST).ledger))
     }
 
     /// Runs `work` on the writer thread between two group commits, and waits for the result.
@@ -104,24 +106,24 @@ impl Log {
         &self,
         work: impl FnOnce(&mut Writer) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let (answer, answered) = crossbeam_channel::bounded(1);
+        let (sender, receiver) = crossbeam_channel::bounded(1);
         // The receiver stays alive because the caller blocks on it below.
-        self.queue.run(Box::new(move |writer| drop(answer.send(work(writer)))));
+        self.queue.run(Box::new(move |writer| drop(sender.send(work(writer)))));
         // The writer completes all queued work before it exits.
-        answered.recv().map_err(|_writer_gone| StoreError::Closed)?
+        receiver.recv().map_err(|_writer_gone| StoreError::Closed)?
     }
 
     /// Returns the position after `after`, or the first position if `after` is `None`. Returns `None` if the
     /// topic is deleted.
-    fn behind(&self, topic: TopicId, after: Option<Position>) -> Option<Position> {
-        let first = self.not_below_floor(topic, FIRST);
+    fn position_after(&self, topic: TopicId, after: Option<Position>) -> Option<Position> {
+        let first = self.clamp_to_floor(topic, FIRST);
         let next = |after: Position| Position { entry: after.entry.saturating_add(1), ..after };
         (!self.is_deleted(topic)).then(|| after.map_or(first, next).max(first))
     }
 
     /// Returns the tracker of durable append traffic.
-    pub(crate) fn traffic(&self) -> &Arc<Traffic> {
-        &self.queue.traffic
+    pub(crate) fn traffic(&self) -> &Arc<IoThrottle> {
+        &self.queue.throttle
     }
 
     pub(crate) fn sync_soon(&self) {
@@ -134,21 +136,28 @@ impl Log {
 }
 
 impl EntryLog for Log {
-    fn append_in(&self, series: &Series, topic: TopicId, bytes: Bytes, messages: u32, done: Appended) {
+    fn append_in(
+        &self,
+        sequence: &AppendSequence,
+        topic: TopicId,
+        bytes: Bytes,
+        messages: u32,
+        done: AppendCallback,
+    ) {
         if bytes.len() > MAX_ENTRY_BYTES {
             return done(Err(StoreError::EntryTooLarge { bytes: bytes.len(), limit: MAX_ENTRY_BYTES }));
         }
-        self.queue.push(Append { series: series.clone(), topic, bytes, messages, done });
+        self.queue.push(Append { sequence: sequence.clone(), topic, bytes, messages, done });
     }
 
     fn paused(&self) -> Option<Paused> {
         self.disk.health().paused()
     }
 
-    fn search(&self, topic: TopicId, from: Position, search: Search<'_>) -> Result<Found, StoreError> {
-        let mut batch = Batch::new(search);
+    fn search(&self, topic: TopicId, from: Position, search: Search<'_>) -> Result<SearchResult, StoreError> {
+        let mut batch = SearchCollector::new(search);
         self.read_into(topic, from, &mut batch)?;
-        Ok(batch.found)
+        Ok(batch.result)
     }
 
     fn topics(&self) -> Result<Vec<TopicId>, StoreError> {
@@ -158,55 +167,60 @@ impl EntryLog for Log {
     fn bounds(&self, topic: TopicId) -> Result<Option<(Position, Position)>, StoreError> {
         match self.is_deleted(topic) {
             true => Ok(None),
-            false => self.ends(topic, self.not_below_floor(topic, FIRST)),
+            false => self.bounds_from(topic, self.clamp_to_floor(topic, FIRST)),
         }
     }
 
     fn count_after(&self, topic: TopicId, after: Option<Position>) -> Result<Counts, StoreError> {
-        let Some(from) = self.behind(topic, after) else { return Ok(Counts::default()) };
+        let Some(from) = self.position_after(topic, after) else { return Ok(Counts::default()) };
         self.count_from(topic, from, |row, object| self.before_inside(topic, from, row, object))
     }
 
     fn estimate_after(&self, topic: TopicId, after: Option<Position>) -> Result<Counts, StoreError> {
-        let Some(from) = self.behind(topic, after) else { return Ok(Counts::default()) };
+        let Some(from) = self.position_after(topic, after) else { return Ok(Counts::default()) };
         self.count_from(topic, from, |row, _object| tiers::average_before(from, row))
     }
 
     fn ledgers(&self, topic: TopicId) -> Result<Vec<LedgerInfo>, StoreError> {
         let Some(floor) = self.first_ledger(topic)? else { return Ok(Vec::new()) };
-        self.disk.read(|engine| View::new(engine, topic).list(floor))
+        self.disk.read(|engine| LedgerView::new(engine, topic).list(floor))
     }
 
-    fn taken_before(&self, topic: TopicId) -> Result<Vec<(u64, u64)>, StoreError> {
+    fn ledger_offsets(&self, topic: TopicId) -> Result<Vec<(u64, u64)>, StoreError> {
         let Some(floor) = self.first_ledger(topic)? else { return Ok(Vec::new()) };
-        self.disk.read(|engine| View::new(engine, topic).taken_before(floor))
+        self.disk.read(|engine| LedgerView::new(engine, topic).ledger_offsets(floor))
     }
 
-    fn roll(&self, topic: TopicId, when: Roll) -> Result<bool, StoreError> {
+    fn roll(&self, topic: TopicId, when: RolloverCondition) -> Result<bool, StoreError> {
         self.on_writer(move |writer| writer.roll(topic, when))
     }
 
-    fn trim(&self, topic: TopicId, first_kept: u64, go_on: &dyn Fn() -> bool) -> Result<bool, StoreError> {
-        let floor = self.on_writer(move |writer| writer.raise_floor(topic, first_kept))?;
+    fn trim(
+        &self,
+        topic: TopicId,
+        first_retained: u64,
+        should_continue: &dyn Fn() -> bool,
+    ) -> Result<bool, StoreError> {
+        let floor = self.on_writer(move |writer| writer.raise_floor(topic, first_retained))?;
         if !floor.pending {
             return Ok(true);
         }
-        if !self.disk.clear_below(topic, floor.ledger, go_on)? {
+        if !self.disk.clear_below(topic, floor.ledger, should_continue)? {
             return Ok(false);
         }
-        self.on_writer(move |writer| writer.cleared_below(topic, floor.ledger))?;
+        self.on_writer(move |writer| writer.mark_cleared_below(topic, floor.ledger))?;
         Ok(true)
     }
 
-    fn forget(&self, topic: TopicId) -> Result<(), StoreError> {
+    fn mark_deleted(&self, topic: TopicId) -> Result<(), StoreError> {
         self.on_writer(move |writer| writer.begin_deletion(topic))
     }
 
-    fn remove(&self, topic: TopicId, go_on: &dyn Fn() -> bool) -> Result<bool, StoreError> {
-        self.disk.finish_deletion(topic, go_on)
+    fn remove(&self, topic: TopicId, should_continue: &dyn Fn() -> bool) -> Result<bool, StoreError> {
+        self.disk.finish_deletion(topic, should_continue)
     }
 
-    fn forgotten(&self) -> Result<Vec<TopicId>, StoreError> {
+    fn marked_deleted(&self) -> Result<Vec<TopicId>, StoreError> {
         Ok(self.disk.topics()?.deleting)
     }
 }

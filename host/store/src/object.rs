@@ -68,14 +68,14 @@ use std::io;
 use std::sync::Arc;
 
 pub use codec::Compression;
-pub use format::{BlockInfo, Head, VERSION};
-pub use reader::{Index, Plan, Source};
-pub use verify::{Verified, verify};
-pub use writer::{Writer, Written};
+pub use format::{BlockInfo, ObjectMetadata, VERSION};
+pub use reader::{ObjectIndex, ObjectSource, ReadPlan};
+pub use verify::{VerifiedObject, verify};
+pub use writer::{ObjectWriter, WriteSummary};
 
 /// Maximum uncompressed size of a block: the largest entry that any weir configuration accepts, plus its
 /// header.
-pub const MAX_UNPACKED_BYTES: usize = (1 << 30) + (1 << 20);
+pub const MAX_UNCOMPRESSED_BYTES: usize = (1 << 30) + (1 << 20);
 
 /// An error in writing or reading an object.
 #[derive(Clone, Debug, thiserror::Error)]

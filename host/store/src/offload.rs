@@ -32,14 +32,14 @@
 //! | `orphan_gc` | Deleting objects that no ledger needs |
 
 mod attempts;
+mod backend;
 mod cloud;
-mod copy;
-mod folder;
-mod place;
+mod filesystem;
+mod orphan_gc;
 pub(crate) mod reader;
 pub(crate) mod rows;
-mod sweep;
 pub(crate) mod tiers;
+mod upload;
 mod variables;
 
 #[cfg(test)]
@@ -59,26 +59,26 @@ use memchr::memmem::Finder;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::entries::{Found, Position, Search, StoredEntry, TopicId};
-use crate::layout::Entries;
+use crate::entries::{Position, Search, SearchResult, StoredEntry, TopicId};
+use crate::layout::RunEntries;
 use crate::log::Log;
-use crate::object::{self, Compression, Index, ObjectError};
+use crate::object::{self, Compression, ObjectError, ObjectIndex};
 use crate::store::{Store, StoreError};
 
-pub use place::{Address, AddressError, PlaceError};
-pub use sweep::Swept;
+pub use backend::{AddressError, ObjectStoreError, OffloadAddress};
+pub use orphan_gc::SweepReport;
 
 use attempts::Attempts;
-use place::Place;
-use reader::Reader;
+use backend::OffloadBackend;
+use reader::OffloadReader;
 
 /// Table and key of the record that stores the most recently used offload address.
-const PLACE: &str = "offload";
-const ADDRESS: &str = "address";
+const OFFLOAD_TABLE: &str = "offload";
+const ADDRESS_KEY: &str = "address";
 
-fn not_here(address: &Address, before: &str) -> AddressError {
+fn objects_not_found(address: &OffloadAddress, previous: &str) -> AddressError {
     let reason = format!(
-        "none of the ledgers offloaded to {before} are at this address; restore the previous \
+        "none of the ledgers offloaded to {previous} are at this address; restore the previous \
              address, or copy its objects here first"
     );
     AddressError { to: address.to_string(), reason }
@@ -86,31 +86,31 @@ fn not_here(address: &Address, before: &str) -> AddressError {
 
 /// State of the local copy of an offloaded ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Local {
+pub enum LocalCopy {
     /// The local copy is complete.
-    Kept,
+    Present,
     /// The local copy is being deleted. [`Offload::drop_local`] resumes the deletion.
-    Going,
+    Deleting,
     /// The local copy has been deleted.
-    Gone,
+    Deleted,
 }
 
 /// Offload details of a ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Offloaded {
+pub struct OffloadInfo {
     /// Time of the offload, in milliseconds since the Unix epoch.
     pub at: u64,
     /// Size of the object in bytes.
     pub object_bytes: u64,
     /// State of the local copy.
-    pub local: Local,
+    pub local: LocalCopy,
 }
 
 /// The tier from which an offloaded ledger is read while it still has a local copy. If that read fails, the
 /// other tier is used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum ReadFirst {
+pub enum ReadPriority {
     /// Local disk. Pulsar: `bookkeeper-first`.
     #[default]
     Disk,
@@ -135,32 +135,32 @@ impl Default for OffloadOptions {
 
 /// Offload steps at which tests can kill the process. The table in the module documentation describes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum OffloadStep {
     Begun,
-    Opened,
-    Noted,
+    UploadCreated,
+    UploadIdStored,
     Written,
     Checked,
     Recorded,
-    Hidden,
-    Dropped,
-    Disowned,
+    LocalCopyHidden,
+    LocalCopyDropped,
+    DeletionQueued,
     Deleted,
 }
 
 #[cfg(feature = "fault-points")]
-impl Step {
+impl OffloadStep {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Begun => "begun",
-            Self::Opened => "opened",
-            Self::Noted => "noted",
+            Self::UploadCreated => "opened",
+            Self::UploadIdStored => "noted",
             Self::Written => "written",
             Self::Checked => "checked",
             Self::Recorded => "recorded",
-            Self::Hidden => "hidden",
-            Self::Dropped => "dropped",
-            Self::Disowned => "disowned",
+            Self::LocalCopyHidden => "hidden",
+            Self::LocalCopyDropped => "dropped",
+            Self::DeletionQueued => "disowned",
             Self::Deleted => "deleted",
         }
     }
@@ -179,10 +179,10 @@ pub(crate) fn random() -> Result<u64, StoreError> {
     getrandom::u64().map_err(|error| io::Error::other(error).into())
 }
 
-impl Index {
+impl ObjectIndex {
     /// Returns whether the index's metadata names the topic and ledger of `object`.
-    fn is_of(&self, object: ObjectId) -> bool {
-        (self.head().topic, self.head().ledger) == (Some(object.topic), object.ledger)
+    fn belongs_to(&self, object: ObjectId) -> bool {
+        (self.metadata().topic, self.metadata().ledger) == (Some(object.topic), object.ledger)
     }
 }
 
@@ -209,113 +209,113 @@ impl FromStr for ObjectId {
 
 /// An offloaded ledger, as located by a read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Remote {
+pub(crate) struct RemoteLedger {
     pub(crate) object: ObjectId,
-    pub(crate) local: Local,
+    pub(crate) local: LocalCopy,
     /// The object of the next offloaded ledger.
     pub(crate) next: Option<ObjectId>,
 }
 
 /// Collects the results of one search, up to its limits.
-pub(crate) struct Batch<'a> {
-    pub(crate) found: Found,
+pub(crate) struct SearchCollector<'a> {
+    pub(crate) result: SearchResult,
     search: Search<'a>,
     /// Finder for the search's required bytes, if it has any.
     required: Option<Finder<'a>>,
-    looked: usize,
+    scanned: usize,
     /// Total size of the collected entries.
     bytes: usize,
     /// Total size of the skipped entries.
-    passed: usize,
+    skipped_bytes: usize,
 }
 
-impl<'a> Batch<'a> {
+impl<'a> SearchCollector<'a> {
     pub(crate) fn new(search: Search<'a>) -> Self {
-        let required = Some(search.required).filter(|required| !required.is_empty()).map(Finder::new);
-        Self { found: Found::default(), search, required, looked: 0, bytes: 0, passed: 0 }
+        let required = Some(search.required_bytes).filter(|required| !required.is_empty()).map(Finder::new);
+        Self { result: SearchResult::default(), search, required, scanned: 0, bytes: 0, skipped_bytes: 0 }
     }
 
     /// Returns whether no further entry fits, however small.
     pub(crate) fn is_full(&self) -> bool {
-        let entries = self.found.entries.len();
-        self.looked >= self.search.max_looked
-            || self.passed > self.search.max_bytes
+        let entries = self.result.entries.len();
+        self.scanned >= self.search.max_scanned
+            || self.skipped_bytes > self.search.max_bytes
             || entries >= self.search.max_entries
             || (self.bytes > self.search.max_bytes && entries > 0)
     }
 
     /// Returns the number of bytes left before the size limit.
-    pub(crate) fn room(&self) -> usize {
+    pub(crate) fn remaining_bytes(&self) -> usize {
         self.search.max_bytes.saturating_sub(self.bytes)
     }
 
     /// Skips the leading entries of `entries` that do not contain the required bytes.
-    pub(crate) fn pass_over_lacking(&mut self, entries: &mut Entries<'_>) {
+    pub(crate) fn skip_without_required(&mut self, entries: &mut RunEntries<'_>) {
         let Some(required) = self.required.as_ref().filter(|_| !self.is_full()) else { return };
         let bytes = entries.bytes();
-        let end = required.find(bytes).unwrap_or(bytes.len()).min(self.search.max_bytes - self.passed);
-        if let Some(last) = entries.pass_over(end, self.search.max_looked - self.looked) {
-            self.looked += last.number;
-            self.passed = self.passed.saturating_add(last.bytes);
-            self.found.last = Some(last.position);
+        let end = required.find(bytes).unwrap_or(bytes.len()).min(self.search.max_bytes - self.skipped_bytes);
+        if let Some(last) = entries.skip_until(end, self.search.max_scanned - self.scanned) {
+            self.scanned += last.count;
+            self.skipped_bytes = self.skipped_bytes.saturating_add(last.bytes);
+            self.result.last = Some(last.position);
         }
     }
 
     /// Skips an entry if it does not match the predicate. Returns whether it was skipped.
-    pub(crate) fn pass_over(&mut self, position: Position, bytes: &[u8]) -> bool {
-        if self.is_full() || (self.search.wanted)(bytes) {
+    pub(crate) fn skip_if_unmatched(&mut self, position: Position, bytes: &[u8]) -> bool {
+        if self.is_full() || (self.search.predicate)(bytes) {
             return false;
         }
-        self.looked += 1;
-        self.passed = self.passed.saturating_add(bytes.len());
-        self.found.last = Some(position);
+        self.scanned += 1;
+        self.skipped_bytes = self.skipped_bytes.saturating_add(bytes.len());
+        self.result.last = Some(position);
         true
     }
 
     /// Adds an entry and returns whether it fitted. After one entry does not fit, no later one does.
     pub(crate) fn push(&mut self, entry: StoredEntry) -> bool {
         let bytes = self.bytes.saturating_add(entry.bytes.len());
-        if self.is_full() || (bytes > self.search.max_bytes && !self.found.entries.is_empty()) {
-            self.search.max_entries = self.found.entries.len();
+        if self.is_full() || (bytes > self.search.max_bytes && !self.result.entries.is_empty()) {
+            self.search.max_entries = self.result.entries.len();
             return false;
         }
         self.bytes = bytes;
-        self.looked += 1;
-        self.found.last = Some(entry.position);
-        self.found.entries.push(entry);
+        self.scanned += 1;
+        self.result.last = Some(entry.position);
+        self.result.entries.push(entry);
         true
     }
 }
 
 /// Adapter that lets the object reader read from a backend.
-struct Source<'a> {
-    place: &'a Place,
+struct BackendSource<'a> {
+    backend: &'a OffloadBackend,
     name: String,
     /// Called before each read. Returning false cancels the read.
-    go_on: &'a (dyn Fn() -> bool + Sync),
+    should_continue: &'a (dyn Fn() -> bool + Sync),
 }
 
-impl<'a> Source<'a> {
-    fn new(place: &'a Place, object: ObjectId) -> Self {
-        Self { place, name: object.to_string(), go_on: &|| true }
+impl<'a> BackendSource<'a> {
+    fn new(backend: &'a OffloadBackend, object: ObjectId) -> Self {
+        Self { backend, name: object.to_string(), should_continue: &|| true }
     }
 }
 
-impl object::Source for Source<'_> {
+impl object::ObjectSource for BackendSource<'_> {
     fn length(&self) -> io::Result<u64> {
-        self.place.length(&self.name).map_err(io::Error::other)
+        self.backend.length(&self.name).map_err(io::Error::other)
     }
 
     fn read(&self, range: Range<u64>) -> io::Result<Bytes> {
-        if !(self.go_on)() {
-            return Err(io::Error::other(PlaceError::Failed("the read was cancelled".to_owned())));
+        if !(self.should_continue)() {
+            return Err(io::Error::other(ObjectStoreError::Failed("the read was cancelled".to_owned())));
         }
-        self.place.read(&self.name, range).map_err(io::Error::other)
+        self.backend.read(&self.name, range).map_err(io::Error::other)
     }
 }
 
-impl From<PlaceError> for StoreError {
-    fn from(error: PlaceError) -> Self {
+impl From<ObjectStoreError> for StoreError {
+    fn from(error: ObjectStoreError) -> Self {
         Self::Objects(error)
     }
 }
@@ -325,9 +325,9 @@ impl From<ObjectError> for StoreError {
         match &error {
             // I/O errors come from the backend that stores the object.
             ObjectError::Io(cause) => {
-                match cause.get_ref().and_then(|cause| cause.downcast_ref::<PlaceError>()) {
-                    Some(of_the_place) => Self::Objects(of_the_place.clone()),
-                    None => Self::Objects(PlaceError::Failed(cause.to_string())),
+                match cause.get_ref().and_then(|cause| cause.downcast_ref::<ObjectStoreError>()) {
+                    Some(backend_error) => Self::Objects(backend_error.clone()),
+                    None => Self::Objects(ObjectStoreError::Failed(cause.to_string())),
                 }
             }
             _ => Self::Damaged(error.to_string().into()),
@@ -337,11 +337,11 @@ impl From<ObjectError> for StoreError {
 
 /// State of a store's configured object store.
 pub(crate) struct Objects {
-    pub(crate) reader: Arc<Reader>,
+    pub(crate) reader: Arc<OffloadReader>,
     compression: Compression,
     attempts: Attempts,
     /// Objects that are being uploaded. They must not be deleted, although no ledger references them yet.
-    under_way: Mutex<HashSet<ObjectId>>,
+    uploading: Mutex<HashSet<ObjectId>>,
 }
 
 /// Handle for offloading the ledgers of one store. All calls block on the disk and the object store. Cheap to
@@ -366,19 +366,21 @@ impl Store {
     /// check that, the object store is queried if the address has changed since the last start.
     pub fn offload_to(
         &self,
-        address: &Address,
+        address: &OffloadAddress,
         variables: &[(String, String)],
         options: OffloadOptions,
     ) -> Result<(), StoreError> {
-        let number = self.log.disk.number()?;
-        let (records, place) = (self.records(), place::name(address, variables));
-        let before: Option<String> = records.get(PLACE, ADDRESS)?;
-        let moved_from = before.filter(|before| *before != place);
+        let store_id = self.log.disk.store_id()?;
+        let (records, location) = (self.records(), backend::name(address, variables));
+        let previous: Option<String> = records.get(OFFLOAD_TABLE, ADDRESS_KEY)?;
+        let moved_from = previous.filter(|previous| *previous != location);
         // If the directory of offloaded ledgers is missing, it may not be mounted, and creating a new one
         // would hide that.
-        if self.log.tiers.is_used() && !address.has_store(number) {
+        if self.log.tiers.is_used() && !address.has_store(store_id) {
             match &moved_from {
-                Some(before) if self.offload().is_needed()? => return Err(not_here(address, before).into()),
+                Some(previous) if self.offload().has_remote_only_ledgers()? => {
+                    return Err(objects_not_found(address, previous).into());
+                }
                 // All offloaded ledgers still have local copies, so they can be offloaded again.
                 Some(_) => {}
                 None => {
@@ -388,23 +390,23 @@ impl Store {
                 }
             }
         }
-        let to = Place::open(address, number, variables, self.log.traffic())?;
-        if let Some(before) = moved_from
-            && self.offload().is_needed()?
-            && !self.has_any(&to)?
+        let backend = OffloadBackend::open(address, store_id, variables, self.log.traffic())?;
+        if let Some(previous) = moved_from
+            && self.offload().has_remote_only_ledgers()?
+            && !self.has_any_object(&backend)?
         {
-            return Err(not_here(address, &before).into());
+            return Err(objects_not_found(address, &previous).into());
         }
-        records.put(PLACE, ADDRESS, &place)?;
-        self.offload_into(to, options)
+        records.put(OFFLOAD_TABLE, ADDRESS_KEY, &location)?;
+        self.offload_to_backend(backend, options)
     }
 
     /// Returns whether a backend contains any of the offloaded objects. If it has none, it is the wrong one:
     /// ledgers would be offloaded to it again, and the valid objects in the right one would later be deleted
     /// as orphans.
-    fn has_any(&self, place: &Place) -> Result<bool, StoreError> {
+    fn has_any_object(&self, backend: &OffloadBackend) -> Result<bool, StoreError> {
         let mut found = false;
-        place.list(&mut |name| {
+        backend.list(&mut |name| {
             if let Ok(object) = name.parse::<ObjectId>() {
                 let row = self.log.disk.read(|engine| rows::object(engine, object.topic, object.ledger))?;
                 found |= row.is_some_and(|row| row.attempt == object.attempt);
@@ -414,15 +416,19 @@ impl Store {
         Ok(found)
     }
 
-    pub(crate) fn offload_into(&self, place: Place, options: OffloadOptions) -> Result<(), StoreError> {
+    pub(crate) fn offload_to_backend(
+        &self,
+        backend: OffloadBackend,
+        options: OffloadOptions,
+    ) -> Result<(), StoreError> {
         let objects = Objects {
-            reader: Arc::new(Reader::new(Arc::new(place), options.cache_bytes)),
+            reader: Arc::new(OffloadReader::new(Arc::new(backend), options.cache_bytes)),
             compression: options.compression,
             attempts: Attempts::new()?,
-            under_way: Mutex::default(),
+            uploading: Mutex::default(),
         };
-        let said_before = || io::Error::other("an object store is already configured").into();
-        self.log.objects.set(objects).map_err(|_objects| said_before())
+        let already_configured = || io::Error::other("an object store is already configured").into();
+        self.log.objects.set(objects).map_err(|_objects| already_configured())
     }
 
     /// Returns the handle for offloading.
@@ -433,8 +439,8 @@ impl Store {
 
 impl Offload {
     /// Returns the address of the object store, or `None` if none is configured.
-    pub fn address(&self) -> Option<&Address> {
-        self.log.objects.get().map(|objects| objects.reader.place().address())
+    pub fn address(&self) -> Option<&OffloadAddress> {
+        self.log.objects.get().map(|objects| objects.reader.backend().address())
     }
 
     /// Returns whether any ledger has been offloaded.
@@ -447,12 +453,12 @@ impl Offload {
     ///
     /// # Errors
     /// Fails if the disk cannot be read.
-    pub fn is_needed(&self) -> Result<bool, StoreError> {
+    pub fn has_remote_only_ledgers(&self) -> Result<bool, StoreError> {
         let topics = self.log.disk.last_offloaded()?;
         self.log.disk.read(|engine| {
             let at = engine.snapshot();
             for (topic, _) in &topics {
-                if rows::next_remote(engine, &at, *topic, 0, ReadFirst::Disk)?.is_some() {
+                if rows::next_remote(engine, &at, *topic, 0, ReadPriority::Disk)?.is_some() {
                     return Ok(true);
                 }
             }
@@ -461,14 +467,14 @@ impl Offload {
     }
 
     /// Sets the tier from which a topic's ledgers are read while they exist in both.
-    pub fn read_first(&self, topic: TopicId, first: ReadFirst) {
-        self.log.tiers.read_first(topic, first);
+    pub fn set_read_priority(&self, topic: TopicId, priority: ReadPriority) {
+        self.log.tiers.set_read_priority(topic, priority);
     }
 
     /// Returns whether the object store responds. After a failure for one ledger, use this to decide whether
     /// to try others.
-    pub fn answers(&self) -> bool {
-        self.log.objects.get().is_some_and(|objects| objects.reader.place().answers())
+    pub fn is_reachable(&self) -> bool {
+        self.log.objects.get().is_some_and(|objects| objects.reader.backend().is_reachable())
     }
 
     /// Resolves when a read that was rejected with [`StoreError::ObjectsBusy`] can be retried. Wait with a

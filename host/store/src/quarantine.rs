@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use fjall::Readable as _;
 use serde::{Deserialize, Serialize};
 
-use crate::disk::Durability;
+use crate::engine::Durability;
 use crate::entries::{Position, TopicId};
 use crate::layout;
 use crate::records::{CursorState, Records};
@@ -19,11 +19,11 @@ use crate::store::StoreError;
 pub const MAX_REASON_BYTES: usize = 1024;
 
 /// Maximum length of a row's other strings, in bytes. Longer strings are truncated.
-pub const MAX_WORD_BYTES: usize = 256;
+pub const MAX_FIELD_BYTES: usize = 256;
 
 /// Position of one message within the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct MessagePlace {
+pub struct MessagePosition {
     /// Position of the message's entry.
     pub position: Position,
     /// Batch index of the message, counted from 0.
@@ -32,15 +32,15 @@ pub struct MessagePlace {
 
 /// Record of a quarantined message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Row {
+pub struct QuarantineRow {
     /// Number of messages in the entry.
     pub messages: u32,
     /// Time at which the message was first withheld, in milliseconds since the Unix epoch.
-    pub since: u64,
+    pub first_withheld_at: u64,
     /// Time at which the message was quarantined, in milliseconds since the Unix epoch.
-    pub at: u64,
+    pub quarantined_at: u64,
     /// Number of attempts before it was quarantined.
-    pub times: u32,
+    pub attempts: u32,
     /// Kind of the last failure, as one word.
     pub kind: String,
     /// The class that failed, or empty if none was called.
@@ -54,7 +54,7 @@ pub struct Row {
 }
 
 /// Rows to write (`Some`) or remove (`None`).
-pub type RowChanges = BTreeMap<MessagePlace, Option<Row>>;
+pub type QuarantineChanges = BTreeMap<MessagePosition, Option<QuarantineRow>>;
 
 /// Returns the size of a row key for this subscription, in bytes.
 pub fn row_key_bytes(subscription: &str) -> usize {
@@ -72,18 +72,18 @@ impl Records {
         topic: TopicId,
         subscription: &str,
         cursor: &CursorState,
-        rows: &RowChanges,
+        rows: &QuarantineChanges,
     ) -> Result<(), StoreError> {
         let key = layout::cursor_key(topic, subscription)?;
         let value = layout::encode_cursor(cursor);
         let prefix = layout::row_prefix(topic, subscription)?;
         self.log.disk.commit(Durability::Process, |engine, batch| {
             batch.insert(&engine.cursors, key, value);
-            for (place, row) in rows {
-                let key = layout::row_key(&prefix, *place);
+            for (message, row) in rows {
+                let key = layout::row_key(&prefix, *message);
                 match row {
-                    Some(row) => batch.insert(&engine.rows, key, layout::encode_row(row)),
-                    None => batch.remove(&engine.rows, key),
+                    Some(row) => batch.insert(&engine.quarantine, key, layout::encode_row(row)),
+                    None => batch.remove(&engine.quarantine, key),
                 }
             }
             Ok(())
@@ -100,14 +100,14 @@ impl Records {
         &self,
         topic: TopicId,
         subscription: &str,
-        after: Option<MessagePlace>,
+        after: Option<MessagePosition>,
         limit: usize,
-    ) -> Result<Vec<(MessagePlace, Row)>, StoreError> {
+    ) -> Result<Vec<(MessagePosition, QuarantineRow)>, StoreError> {
         let prefix = layout::row_prefix(topic, subscription)?;
         let range = layout::rows_after(&prefix, after);
         self.log.disk.read(|engine| {
             let mut rows = Vec::new();
-            for guard in engine.snapshot().range(&engine.rows, range).take(limit) {
+            for guard in engine.snapshot().range(&engine.quarantine, range).take(limit) {
                 let (key, value) = guard.into_inner()?;
                 rows.push((layout::decode_row_key(&key)?, layout::decode_row(&value)?));
             }
@@ -119,17 +119,17 @@ impl Records {
     ///
     /// # Errors
     /// Fails if the disk cannot be read.
-    pub fn rows_of(
+    pub fn rows_of_entry(
         &self,
         topic: TopicId,
         subscription: &str,
         position: Position,
-    ) -> Result<Vec<(MessagePlace, Row)>, StoreError> {
+    ) -> Result<Vec<(MessagePosition, QuarantineRow)>, StoreError> {
         let prefix = layout::row_prefix(topic, subscription)?;
         let range = layout::rows_of_entry(&prefix, position);
         self.log.disk.read(|engine| {
             let mut rows = Vec::new();
-            for guard in engine.snapshot().range(&engine.rows, range) {
+            for guard in engine.snapshot().range(&engine.quarantine, range) {
                 let (key, value) = guard.into_inner()?;
                 rows.push((layout::decode_row_key(&key)?, layout::decode_row(&value)?));
             }
@@ -142,10 +142,14 @@ impl Records {
     ///
     /// # Errors
     /// Fails if the disk cannot be read.
-    pub fn row_places(&self, topic: TopicId, subscription: &str) -> Result<Vec<MessagePlace>, StoreError> {
+    pub fn quarantined_positions(
+        &self,
+        topic: TopicId,
+        subscription: &str,
+    ) -> Result<Vec<MessagePosition>, StoreError> {
         let prefix = layout::row_prefix(topic, subscription)?;
         self.log.disk.read(|engine| {
-            let keys = engine.snapshot().prefix(&engine.rows, &prefix);
+            let keys = engine.snapshot().prefix(&engine.quarantine, &prefix);
             keys.map(|guard| layout::decode_row_key(&guard.key()?)).collect()
         })
     }

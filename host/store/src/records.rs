@@ -6,13 +6,13 @@ use std::sync::Arc;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Serialize};
 
-use crate::disk::Durability;
+use crate::engine::Durability;
 use crate::entries::{Position, TopicId};
 use crate::layout;
 use crate::log::Log;
 use crate::store::StoreError;
 
-const NEXT_TOPIC: &str = "next-topic";
+const NEXT_TOPIC_COUNTER: &str = "next-topic";
 
 /// Handle for metadata and cursors. Cheap to clone. All calls block on the disk.
 ///
@@ -36,17 +36,19 @@ pub struct CursorState {
     /// entry.
     pub mark_delete: Option<Position>,
     /// Acknowledged ranges after `mark_delete`, in ascending order. Each is (exclusive start, inclusive end).
-    pub done: Vec<(Position, Position)>,
+    #[serde(rename = "done")]
+    pub acked_ranges: Vec<(Position, Position)>,
     /// Partly acknowledged batches after `mark_delete`, in ascending order, each with its unacknowledged
     /// indexes.
-    pub partly: Vec<(Position, Vec<u32>)>,
+    #[serde(rename = "partly")]
+    pub partly_acked: Vec<(Position, Vec<u32>)>,
     /// Unacknowledged messages that were moved from their batch's ID to an alias. For an entry listed here,
     /// the messages still under its own ID are those in `partly_acked`, or none if it is not listed there.
     pub aliased: Vec<AliasedPart>,
     /// Clients may hold rewritten batches up to this position, whose indexes differ from the producer's.
     pub rewritten_up_to: Option<Position>,
     /// Set if filters may have evaluated some of the unacknowledged messages.
-    pub filtered: Option<Filtered>,
+    pub filtered: Option<CursorFilterState>,
 }
 
 /// Messages of a batch that one subscription delivers under a separate ID.
@@ -64,10 +66,11 @@ pub struct AliasedPart {
 
 /// The effect of filters on messages that clients received before a restart and may acknowledge after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Filtered {
+pub struct CursorFilterState {
     /// Filters may have deferred some messages. A cumulative acknowledgement then does not imply that earlier
     /// messages were delivered.
-    pub has_kept_back: bool,
+    #[serde(rename = "has_kept_back")]
+    pub has_deferred: bool,
     /// No client has received an entry after this position. `None` while consumers are active.
     pub sent_up_to: Option<Position>,
     /// The last entry that later entries may have overtaken, where cumulative acknowledgements apply.
@@ -94,8 +97,8 @@ impl Records {
 
     /// Checks that the data directory still exists. If it does not, the store rejects writes and reports that
     /// through [`EntryLog::paused`](crate::EntryLog::paused). Accesses the disk.
-    pub fn look(&self) {
-        self.log.disk.look();
+    pub fn check_directory(&self) {
+        self.log.disk.check_directory();
     }
 
     /// Allocates an ID for a new topic. IDs are never reused, even after a crash.
@@ -103,7 +106,7 @@ impl Records {
     /// # Errors
     /// Fails if the disk cannot be written.
     pub fn new_topic_id(&self) -> Result<TopicId, StoreError> {
-        self.take_topic_ids(1).map(TopicId)
+        self.allocate_topic_ids(1).map(TopicId)
     }
 
     /// Allocates IDs for `topics` new topics in one write.
@@ -111,16 +114,16 @@ impl Records {
     /// # Errors
     /// Fails if the disk cannot be written.
     pub fn new_topic_ids(&self, topics: u32) -> Result<Vec<TopicId>, StoreError> {
-        let first = self.take_topic_ids(topics)?;
+        let first = self.allocate_topic_ids(topics)?;
         Ok((first..first + u64::from(topics)).map(TopicId).collect())
     }
 
-    fn take_topic_ids(&self, topics: u32) -> Result<u64, StoreError> {
+    fn allocate_topic_ids(&self, topics: u32) -> Result<u64, StoreError> {
         // Two threads must not read the same counter value.
-        let _one_at_a_time = self.log.new_topic.lock();
+        let _guard = self.log.topic_id_lock.lock();
         self.log.disk.commit(Durability::Machine, |engine, batch| {
-            let next = engine.counter(NEXT_TOPIC)?;
-            batch.insert(&engine.counters, NEXT_TOPIC, (next + u64::from(topics)).to_be_bytes());
+            let next = engine.counter(NEXT_TOPIC_COUNTER)?;
+            batch.insert(&engine.counters, NEXT_TOPIC_COUNTER, (next + u64::from(topics)).to_be_bytes());
             Ok(next)
         })
     }
@@ -209,11 +212,11 @@ impl Records {
     /// Fails if the disk cannot be written.
     pub fn delete_all(&self, table: &str, prefix: &str) -> Result<(), StoreError> {
         let start = layout::record_key(table, prefix)?;
-        let is_there = self.log.disk.read(|engine| match engine.records.prefix(&start).next() {
+        let exists = self.log.disk.read(|engine| match engine.records.prefix(&start).next() {
             Some(guard) => guard.key().map(|_| true).map_err(StoreError::from),
             None => Ok(false),
         })?;
-        if !is_there {
+        if !exists {
             return Ok(());
         }
         self.log.disk.commit(Durability::Machine, |engine, batch| {
@@ -250,18 +253,18 @@ impl Records {
         &self,
         table: &str,
         prefix: &str,
-        mut each: impl FnMut(&str, T) -> Result<(), E>,
+        mut visitor: impl FnMut(&str, T) -> Result<(), E>,
     ) -> Result<(), E> {
         let start = layout::record_key(table, prefix)?;
         let skip = start.len() - prefix.len();
         let visited = self.log.disk.read(|engine| {
             for guard in engine.records.prefix(&start) {
                 let (key, value) = guard.into_inner()?;
-                let key = std::str::from_utf8(&key[skip..]).map_err(|_its_place_says_nothing| not_text())?;
+                let key = std::str::from_utf8(&key[skip..]).map_err(|_not_utf8| key_not_utf8())?;
                 // Validate UTF-8 once for the whole value instead of for each string.
                 let value = std::str::from_utf8(&value).map_err(serde_json::Error::custom);
                 let record = value.and_then(serde_json::from_str).map_err(record_error(table, key))?;
-                if let Err(error) = each(key, record) {
+                if let Err(error) = visitor(key, record) {
                     return Ok(Err(error));
                 }
             }
@@ -326,8 +329,8 @@ impl Records {
         let rows = layout::row_prefix(topic, subscription)?;
         self.log.disk.commit(Durability::Machine, |engine, batch| {
             batch.remove(&engine.cursors, key);
-            for guard in engine.rows.prefix(&rows) {
-                batch.remove(&engine.rows, guard.key()?);
+            for guard in engine.quarantine.prefix(&rows) {
+                batch.remove(&engine.quarantine, guard.key()?);
             }
             Ok(())
         })
@@ -349,9 +352,9 @@ fn record_error(table: &str, key: &str) -> impl FnOnce(serde_json::Error) -> Sto
 }
 
 fn text(bytes: &[u8]) -> Result<String, StoreError> {
-    String::from_utf8(bytes.to_vec()).map_err(|_its_place_says_nothing| not_text())
+    String::from_utf8(bytes.to_vec()).map_err(|_not_utf8| key_not_utf8())
 }
 
-fn not_text() -> StoreError {
+fn key_not_utf8() -> StoreError {
     StoreError::damaged("a key is not valid UTF-8")
 }

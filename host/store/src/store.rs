@@ -9,15 +9,15 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::disk::{Disk, Faults};
+use crate::engine::{Disk, Faults};
 use crate::entries::EntryLog;
 use crate::health::Paused;
 use crate::journal;
-use crate::ledgers::{Clock, Rolling, system_clock};
+use crate::ledgers::{Clock, RolloverPolicy, system_clock};
 use crate::log::Log;
-use crate::offload::{AddressError, PlaceError};
+use crate::offload::{AddressError, ObjectStoreError};
 use crate::records::Records;
-use crate::room::Room;
+use crate::write_budget::WriteBudget;
 
 /// The data format version that this weir writes.
 pub const FORMAT: u32 = 7;
@@ -27,11 +27,11 @@ pub const FORMAT: u32 = 7;
 const OLDEST_FORMAT: u32 = 1;
 
 const FORMAT_FILE: &str = "format";
-const FORMAT_WORDS: &str = "weir store format ";
+const FORMAT_PREFIX: &str = "weir store format ";
 pub(crate) const LOCK_FILE: &str = "lock";
-pub(crate) const ENGINE_FOLDER: &str = "engine";
-pub(crate) const LEDGERS_FOLDER: &str = "ledgers";
-const NEW_ENGINE_FOLDER: &str = "engine.new";
+pub(crate) const ENGINE_DIR: &str = "engine";
+pub(crate) const LEDGERS_DIR: &str = "ledgers";
+const NEW_ENGINE_DIR: &str = "engine.new";
 
 /// Options for opening a store.
 #[derive(Clone, Debug)]
@@ -53,11 +53,11 @@ impl Default for Options {
 
 /// Summary of the recovery performed while opening a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoveryReport {
     /// Number of topics that have stored entries.
     pub topics: usize,
     /// One message for each torn tail that was truncated. Empty after a clean shutdown.
-    pub repaired: Vec<String>,
+    pub repairs: Vec<String>,
 }
 
 /// An error from the store.
@@ -118,14 +118,14 @@ pub enum StoreError {
     },
     /// A request to the object store failed.
     #[error("the object store failed: {0}")]
-    Objects(PlaceError),
+    Objects(ObjectStoreError),
     /// An object is missing or differs from what was written. The ledger's local copy is retained.
-    #[error("offloaded object {object} failed verification: {what}")]
-    NotKept {
+    #[error("offloaded object {object} failed verification: {problem}")]
+    VerificationFailed {
         /// Name of the object.
         object: String,
         /// Description of the problem.
-        what: String,
+        problem: String,
     },
     /// Too many reads are waiting for the object store. [`Offload::until_free`](crate::Offload::until_free)
     /// resolves when a retry can succeed.
@@ -138,43 +138,43 @@ pub enum StoreError {
     #[error(transparent)]
     Address(#[from] AddressError),
     /// The ledger is not eligible for offloading.
-    #[error("ledger {ledger} cannot be offloaded: it {why}")]
+    #[error("ledger {ledger} cannot be offloaded: it {reason}")]
     CannotOffload {
         /// The ledger ID.
         ledger: u64,
         /// The reason, as a predicate such as "is open".
-        why: &'static str,
+        reason: &'static str,
     },
     /// The store is shutting down.
     #[error("the store is closed")]
     Closed,
     /// The directory has an unsupported data format.
-    #[error("{folder} has data format {found}, but this weir reads formats up to {expected}")]
+    #[error("{dir} has data format {found}, but this weir reads formats up to {expected}")]
     Format {
         /// Path of the directory.
-        folder: String,
+        dir: String,
         /// The format that was found.
         found: String,
         /// The newest supported format.
         expected: u32,
     },
     /// The data directory no longer exists.
-    #[error("data directory {folder} is missing or has been replaced; restore it or stop weir")]
-    Gone {
+    #[error("data directory {dir} is missing or has been replaced; restore it or stop weir")]
+    DirectoryMissing {
         /// Path of the directory.
-        folder: String,
+        dir: String,
     },
     /// Another process has the directory open.
-    #[error("{folder} is in use by another process")]
+    #[error("{dir} is in use by another process")]
     InUse {
         /// Path of the directory.
-        folder: String,
+        dir: String,
     },
 }
 
 impl StoreError {
-    pub(crate) fn damaged(what: &str) -> Self {
-        Self::Damaged(what.into())
+    pub(crate) fn damaged(problem: &str) -> Self {
+        Self::Damaged(problem.into())
     }
 }
 
@@ -205,7 +205,7 @@ impl From<fjall::Error> for StoreError {
 /// written.
 pub struct Store {
     pub(crate) log: Arc<Log>,
-    room: Arc<Room>,
+    write_budget: Arc<WriteBudget>,
 }
 
 impl Store {
@@ -218,62 +218,65 @@ impl Store {
     /// # Errors
     /// Fails if the directory has an unsupported format, is in use, or cannot be read.
     #[expect(clippy::needless_pass_by_value, reason = "callers build the options for this call")]
-    pub fn open(folder: &Path, options: Options) -> Result<(Self, Recovered), StoreError> {
-        Self::open_at(folder, &options, Faults::in_use(), system_clock())
+    pub fn open(dir: &Path, options: Options) -> Result<(Self, RecoveryReport), StoreError> {
+        Self::open_with_clock(dir, &options, Faults::from_env(), system_clock())
     }
 
     #[cfg(test)]
     pub(crate) fn open_with(
-        folder: &Path,
+        dir: &Path,
         options: &Options,
         faults: Faults,
-    ) -> Result<(Self, Recovered), StoreError> {
-        Self::open_at(folder, options, faults, system_clock())
+    ) -> Result<(Self, RecoveryReport), StoreError> {
+        Self::open_with_clock(dir, options, faults, system_clock())
     }
 
-    pub(crate) fn open_at(
-        folder: &Path,
+    pub(crate) fn open_with_clock(
+        dir: &Path,
         options: &Options,
         faults: Faults,
         clock: Clock,
-    ) -> Result<(Self, Recovered), StoreError> {
-        fs::create_dir_all(folder)?;
-        let lock = lock(folder)?;
-        let format = check_format(folder)?;
-        let engine = folder.join(ENGINE_FOLDER);
-        let mut repaired = Vec::new();
+    ) -> Result<(Self, RecoveryReport), StoreError> {
+        fs::create_dir_all(dir)?;
+        let lock = lock(dir)?;
+        let format = check_format(dir)?;
+        let engine = dir.join(ENGINE_DIR);
+        let mut repairs = Vec::new();
         if engine.try_exists()? {
-            repaired.extend(journal::cut_torn_tail(&engine, format)?);
+            repairs.extend(journal::truncate_torn_tail(&engine, format)?);
         } else {
-            let new = folder.join(NEW_ENGINE_FOLDER);
+            let new = dir.join(NEW_ENGINE_DIR);
             if new.try_exists()? {
                 fs::remove_dir_all(&new)?;
             }
             Disk::create(&new)?;
             fs::rename(&new, &engine)?;
-            File::open(folder)?.sync_all()?;
+            File::open(dir)?.sync_all()?;
         }
         if format < FORMAT {
             // Upgrade the format file before writing any new-format data, so that an older weir cannot
             // misread it.
-            write_format(folder)?;
+            write_format(dir)?;
         }
         let disk = Arc::new(Disk::open(&engine, lock, faults)?);
-        repaired.extend(disk.recover_files()?);
-        for sentence in &repaired {
-            tracing::warn!(directory = %folder.display(), "{sentence}");
+        repairs.extend(disk.recover_files()?);
+        for message in &repairs {
+            tracing::warn!(directory = %dir.display(), "{message}");
         }
         let mut topics = disk.topics()?;
         topics.offloaded = disk.last_offloaded()?;
         let live = topics.live.len();
         let log = Log::start(disk, options, topics, clock)?;
-        Ok((Self { log: Arc::new(log), room: Arc::default() }, Recovered { topics: live, repaired }))
+        Ok((
+            Self { log: Arc::new(log), write_budget: Arc::default() },
+            RecoveryReport { topics: live, repairs },
+        ))
     }
 
     /// Sets the rollover policy, effective from the next entry. The initial policy is
     /// [`RolloverPolicy::BY_ENTRIES`].
-    pub fn set_rolling(&self, rolling: Rolling) {
-        self.log.set_rolling(rolling);
+    pub fn set_rollover_policy(&self, policy: RolloverPolicy) {
+        self.log.set_rollover_policy(policy);
     }
 
     /// Returns the entry log.
@@ -282,8 +285,8 @@ impl Store {
     }
 
     /// Returns the memory budget that all high-volume writers share.
-    pub fn room(&self) -> Arc<Room> {
-        Arc::clone(&self.room)
+    pub fn write_budget(&self) -> Arc<WriteBudget> {
+        Arc::clone(&self.write_budget)
     }
 
     /// Returns the handle for metadata and cursors.
@@ -292,21 +295,21 @@ impl Store {
     }
 }
 
-fn lock(folder: &Path) -> Result<File, StoreError> {
-    let file = File::options().create(true).truncate(false).write(true).open(folder.join(LOCK_FILE))?;
+fn lock(dir: &Path) -> Result<File, StoreError> {
+    let file = File::options().create(true).truncate(false).write(true).open(dir.join(LOCK_FILE))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(fs::TryLockError::WouldBlock) => Err(StoreError::InUse { folder: folder.display().to_string() }),
+        Err(fs::TryLockError::WouldBlock) => Err(StoreError::InUse { dir: dir.display().to_string() }),
         Err(fs::TryLockError::Error(error)) => Err(error.into()),
     }
 }
 
 /// Returns the directory's format if it is supported. A directory without data is initialised with the
 /// current format.
-fn check_format(folder: &Path) -> Result<u32, StoreError> {
-    let path = folder.join(FORMAT_FILE);
+fn check_format(dir: &Path) -> Result<u32, StoreError> {
+    let path = dir.join(FORMAT_FILE);
     let found = match fs::read_to_string(&path) {
-        Ok(text) => match text.trim_end().strip_prefix(FORMAT_WORDS) {
+        Ok(text) => match text.trim_end().strip_prefix(FORMAT_PREFIX) {
             Some(version) => match version.parse() {
                 Ok(found @ OLDEST_FORMAT..=FORMAT) => return Ok(found),
                 _ => version.chars().take(16).collect(),
@@ -317,24 +320,24 @@ fn check_format(folder: &Path) -> Result<u32, StoreError> {
             "unknown (the `format` file is not text)".to_owned()
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            if !folder.join(ENGINE_FOLDER).try_exists()? {
-                return write_format(folder).map(|()| FORMAT);
+            if !dir.join(ENGINE_DIR).try_exists()? {
+                return write_format(dir).map(|()| FORMAT);
             }
             "unknown (the `format` file is missing)".to_owned()
         }
         Err(error) => return Err(error.into()),
     };
-    Err(StoreError::Format { folder: folder.display().to_string(), found, expected: FORMAT })
+    Err(StoreError::Format { dir: dir.display().to_string(), found, expected: FORMAT })
 }
 
-fn write_format(folder: &Path) -> Result<(), StoreError> {
-    let path = folder.join(FORMAT_FILE);
+fn write_format(dir: &Path) -> Result<(), StoreError> {
+    let path = dir.join(FORMAT_FILE);
     let new = path.with_extension("new");
     let mut file = File::create(&new)?;
-    writeln!(file, "{FORMAT_WORDS}{FORMAT}")?;
+    writeln!(file, "{FORMAT_PREFIX}{FORMAT}")?;
     file.sync_all()?;
     fs::rename(&new, path)?;
-    File::open(folder)?.sync_all()?;
+    File::open(dir)?.sync_all()?;
     Ok(())
 }
 

@@ -8,9 +8,9 @@
 //! The next group accumulates while the current one is synced, so a slower disk gives larger groups instead
 //! of a longer queue. A single append and a thousand concurrent appends both cost one fsync.
 
+mod assign_positions;
 mod bulk;
 mod ledgers;
-mod placing;
 mod queue;
 mod syncer;
 
@@ -21,34 +21,34 @@ use std::time::Instant;
 
 use parking_lot::RwLock;
 
-use crate::disk::{Disk, Durability};
-use crate::entries::{Appended, Position, TopicId};
+use crate::engine::{Disk, Durability};
+use crate::entries::{AppendCallback, Position, TopicId};
 use crate::ledgers::trim::Floors;
 use crate::offload::tiers::Tiers;
 use crate::store::StoreError;
 
-pub(crate) use bulk::Bulk;
-use bulk::Returned;
-use placing::Placed;
-pub(crate) use placing::{Placing, Tails};
+use assign_positions::Assignment;
+pub(crate) use assign_positions::{PositionAssigner, Tails};
+use bulk::BulkResult;
+pub(crate) use bulk::BulkWriter;
 use queue::Work;
-pub(crate) use queue::{Append, MAX_HELD_BYTES, MAX_HELD_ENTRIES, Queue};
+pub(crate) use queue::{Append, MAX_PENDING_BYTES, MAX_PENDING_ENTRIES, WriteQueue};
 pub(crate) use syncer::Syncer;
 
 /// Topics deleted since startup, so that a late append cannot recreate one. Uses eight bytes per deletion.
-pub(crate) type Deleted = RwLock<HashSet<TopicId>>;
+pub(crate) type DeletedTopics = RwLock<HashSet<TopicId>>;
 
 /// The group's positions and the journal's durability, or the error that prevented the write.
-type Committed = Result<(Placed, Durability), StoreError>;
+type CommitResult = Result<(Assignment, Durability), StoreError>;
 
 pub(crate) struct Writer {
     pub(crate) disk: Arc<Disk>,
-    pub(crate) queue: Arc<Queue>,
+    pub(crate) queue: Arc<WriteQueue>,
     pub(crate) syncer: Syncer,
-    pub(crate) bulk: Bulk,
+    pub(crate) bulk: BulkWriter,
     pub(crate) floors: Arc<Floors>,
     pub(crate) tiers: Arc<Tiers>,
-    pub(crate) placing: Placing,
+    pub(crate) assigner: PositionAssigner,
     /// Tails of the topics that have received entries since startup.
     pub(crate) tails: Tails,
 }
@@ -68,12 +68,12 @@ impl Writer {
                         (false, None) => self.queue.sync_soon(),
                     }
                 }
-                Work::Returned(Returned { appends, committed }) => {
+                Work::BulkFinished(BulkResult { appends, committed }) => {
                     let is_synced = match committed {
-                        Some(committed) => self.settle(appends, Durability::Machine, committed),
+                        Some(committed) => self.complete_group(appends, Durability::Machine, committed),
                         None => self.write(appends, Durability::Machine),
                     };
-                    self.queue.let_on();
+                    self.queue.release_held();
                     if !is_synced {
                         self.queue.sync_soon();
                     }
@@ -81,7 +81,7 @@ impl Writer {
                 Work::Run(task) => task(&mut self),
                 Work::Sync => self.syncer.sync(),
                 // The result is logged by the callee.
-                Work::Recover => drop(self.disk.take_entries()),
+                Work::Recover => drop(self.disk.ensure_appendable()),
                 Work::Stop => return,
             }
         }
@@ -89,35 +89,40 @@ impl Writer {
 
     /// Writes a group and runs its callbacks in order. Returns whether the journal was synced.
     fn write(&mut self, appends: Vec<Append>, durability: Durability) -> bool {
-        let begun = Instant::now();
-        let committed = self.disk.take_entries().and_then(|()| {
-            let fill = |engine: &_, batch: &mut _| self.placing.fill(engine, batch, &self.tails, &appends);
+        let start = Instant::now();
+        let committed = self.disk.ensure_appendable().and_then(|()| {
+            let fill = |engine: &_, batch: &mut _| self.assigner.assign(engine, batch, &self.tails, &appends);
             self.disk.commit_entries(durability, fill)
         });
-        let sync = (committed.is_ok() && durability == Durability::Machine).then(|| begun.elapsed());
+        let sync = (committed.is_ok() && durability == Durability::Machine).then(|| start.elapsed());
         self.queue.expect_again(appends.len(), sync);
-        self.settle(appends, durability, committed)
+        self.complete_group(appends, durability, committed)
     }
 
     /// Applies the result of a group commit and runs its callbacks in order. Returns whether the journal was
     /// synced.
-    fn settle(&mut self, appends: Vec<Append>, durability: Durability, committed: Committed) -> bool {
+    fn complete_group(
+        &mut self,
+        appends: Vec<Append>,
+        durability: Durability,
+        committed: CommitResult,
+    ) -> bool {
         let bytes = appends.iter().map(|append| append.bytes.len()).sum();
         // Release the queue capacity before the callbacks run, so that a caller that releases its write
         // permit finds the capacity available.
-        self.queue.give_back(appends.len(), bytes);
+        self.queue.release_capacity(appends.len(), bytes);
         match committed {
-            Ok((Placed { tails, positions }, journal)) => {
+            Ok((Assignment { tails, positions }, journal)) => {
                 // Unsynced appends are not delayed by background work, so they do not count.
                 if durability == Durability::Machine {
-                    self.queue.traffic.appended(bytes);
+                    self.queue.throttle.appended(bytes);
                 }
                 self.tails.extend(tails);
                 for (append, position) in appends.into_iter().zip(positions) {
                     if position.is_err() {
-                        append.series.break_off();
+                        append.sequence.fail();
                     }
-                    answer(append.done, position);
+                    run_callback(append.done, position);
                 }
                 journal == Durability::Machine
             }
@@ -126,10 +131,10 @@ impl Writer {
                     // The failed entries may reappear when the engine is reopened. These topics therefore
                     // continue in a new ledger, after whatever is recovered.
                     self.tails.remove(&append.topic);
-                    append.series.break_off();
+                    append.sequence.fail();
                 }
                 for append in appends {
-                    answer(append.done, Err(error.clone()));
+                    run_callback(append.done, Err(error.clone()));
                 }
                 false
             }
@@ -138,16 +143,16 @@ impl Writer {
 
     pub(crate) fn begin_deletion(&mut self, topic: TopicId) -> Result<(), StoreError> {
         self.disk.begin_deletion(topic)?;
-        self.placing.deleted.write().insert(topic);
+        self.assigner.deleted.write().insert(topic);
         self.tails.remove(&topic);
         self.floors.write().remove(&topic);
-        self.tiers.forget(topic);
+        self.tiers.remove(topic);
         Ok(())
     }
 }
 
 /// Runs an append callback. A panic in it is caught, so that the remaining callbacks still run.
-fn answer(done: Appended, result: Result<Position, StoreError>) {
+fn run_callback(done: AppendCallback, result: Result<Position, StoreError>) {
     if catch_unwind(AssertUnwindSafe(|| done(result))).is_err() {
         tracing::error!("an append callback panicked");
     }

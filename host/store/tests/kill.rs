@@ -24,7 +24,7 @@ const WINDOW: usize = 64;
 const ROUNDS: [usize; 10] = [1, 1, 700, 700, 40, 40, 2_000, 2_000, 3, 3];
 /// Length of a phase. Phases alternate between appending to one topic, which uses its ledger file, and
 /// round-robin over all topics.
-const IN_A_ROW: u64 = 300;
+const PHASE_LENGTH: u64 = 300;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -40,8 +40,8 @@ fn main() -> Result<(), Failure> {
 
 /// The child process. It prints `a topic sequence ledger entry` for each acknowledged append and a `c` line
 /// for each cursor write.
-fn append_until_killed(folder: &Path, sync_appends: bool) -> Result<(), Failure> {
-    let (store, _) = Store::open(folder, Options { sync_appends, ..OPTIONS })?;
+fn append_until_killed(dir: &Path, sync_appends: bool) -> Result<(), Failure> {
+    let (store, _) = Store::open(dir, Options { sync_appends, ..OPTIONS })?;
     let (log, records) = (store.entries(), store.records());
     let mut next = HashMap::new();
     for topic in 0..TOPICS {
@@ -49,54 +49,54 @@ fn append_until_killed(folder: &Path, sync_appends: bool) -> Result<(), Failure>
     }
     let (permit, permits) = bounded(WINDOW);
     let stop = Arc::new(AtomicBool::new(false));
-    for turn in 0_u64.. {
+    for iteration in 0_u64.. {
         permit.send(())?;
         if stop.load(Ordering::SeqCst) {
             return Ok(());
         }
-        let row = turn / IN_A_ROW;
-        let topic = if row.is_multiple_of(2) { row } else { turn } % TOPICS;
+        let phase = iteration / PHASE_LENGTH;
+        let topic = if phase.is_multiple_of(2) { phase } else { iteration } % TOPICS;
         let number = next.get_mut(&topic).ok_or("an unknown topic")?;
         let (sent, permits, stop) = (*number, permits.clone(), stop.clone());
         *number += 1;
-        let payload = sent.to_le_bytes().repeat(1 + usize::try_from(turn % 200)?);
-        let done = Box::new(move |answer: Result<Position, _>| {
-            let told = match answer {
+        let payload = sent.to_le_bytes().repeat(1 + usize::try_from(iteration % 200)?);
+        let done = Box::new(move |result: Result<Position, _>| {
+            let reported = match result {
                 Ok(at) => writeln!(io::stdout(), "a {topic} {sent} {} {}", at.ledger, at.entry),
                 Err(_) => Err(io::ErrorKind::Other.into()),
             };
             // The parent is gone or an append failed. The parent reports that, so just stop.
-            if told.is_err() {
+            if reported.is_err() {
                 stop.store(true, Ordering::SeqCst);
             }
             let _ = permits.recv();
         });
         log.append(TopicId(topic), Bytes::from(payload), 1, done);
-        if turn % 50 == 0 {
-            let mark_delete = Some(Position { ledger: sent, entry: turn });
+        if iteration % 50 == 0 {
+            let mark_delete = Some(Position { ledger: sent, entry: iteration });
             records.put_cursor(
                 TopicId(topic),
                 "sub",
                 &CursorState { mark_delete, ..CursorState::default() },
             )?;
-            writeln!(io::stdout(), "c {topic} {sent} {turn} 0")?;
+            writeln!(io::stdout(), "c {topic} {sent} {iteration} 0")?;
         }
     }
     Ok(())
 }
 
 fn acknowledged_appends_survive_a_kill() -> Result<(), Failure> {
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let mut acknowledged: HashMap<(u64, u64), Position> = HashMap::new();
-    for (round, enough) in ROUNDS.into_iter().enumerate() {
+    for (round, kill_after) in ROUNDS.into_iter().enumerate() {
         let mut child = Command::new(std::env::current_exe()?)
             .arg("append-until-killed")
-            .arg(folder.path())
+            .arg(dir.path())
             .arg((round % 2 == 0).to_string())
             .stdout(Stdio::piped())
             .spawn()?;
-        let cursors = watch(&mut child, enough, &mut acknowledged)?;
-        let (store, recovered) = Store::open(folder.path(), OPTIONS)?;
+        let cursors = watch(&mut child, kill_after, &mut acknowledged)?;
+        let (store, recovered) = Store::open(dir.path(), OPTIONS)?;
         for topic in 0..TOPICS {
             let entries = read(&store, topic)?;
             let numbers: Vec<u64> = entries.iter().map(number).collect();
@@ -108,23 +108,25 @@ fn acknowledged_appends_survive_a_kill() -> Result<(), Failure> {
             assert!(entries.is_sorted_by(|a, b| a.position < b.position));
             let at: HashMap<u64, Position> =
                 entries.iter().map(|entry| (number(entry), entry.position)).collect();
-            for ((_, sent), position) in acknowledged.iter().filter(|((of, _), _)| *of == topic) {
+            for ((_, sent), position) in
+                acknowledged.iter().filter(|((acked_topic, _), _)| *acked_topic == topic)
+            {
                 assert_eq!(at.get(sent), Some(position), "entry {sent} of topic {topic} was acknowledged");
             }
-            if let Some(told) = cursors.get(&topic) {
-                let kept = store.records().cursors(TopicId(topic))?;
-                let mark_delete = kept[0].1.mark_delete.ok_or("a cursor lost its position")?;
-                assert!(mark_delete.entry >= *told, "the cursor of topic {topic} moved backwards");
+            if let Some(reported) = cursors.get(&topic) {
+                let stored = store.records().cursors(TopicId(topic))?;
+                let mark_delete = stored[0].1.mark_delete.ok_or("a cursor lost its position")?;
+                assert!(mark_delete.entry >= *reported, "the cursor of topic {topic} moved backwards");
             }
         }
         writeln!(
             io::stdout(),
             "round {round}: killed, all {} acknowledged appends present; repairs: {:?}",
             acknowledged.len(),
-            recovered.repaired
+            recovered.repairs
         )?;
     }
-    assert!(folder.path().join("ledgers").read_dir()?.count() > 0, "no entry was written to a ledger file");
+    assert!(dir.path().join("ledgers").read_dir()?.count() > 0, "no entry was written to a ledger file");
     assert!(acknowledged.len() >= ROUNDS.iter().sum());
     Ok(())
 }
@@ -133,18 +135,18 @@ fn acknowledged_appends_survive_a_kill() -> Result<(), Failure> {
 /// remaining output. Returns the last iteration stored in each topic's cursor.
 fn watch(
     child: &mut Child,
-    enough: usize,
+    kill_after: usize,
     acknowledged: &mut HashMap<(u64, u64), Position>,
 ) -> Result<HashMap<u64, u64>, Failure> {
     let before = acknowledged.len();
     let mut cursors = HashMap::new();
     let mut killed = false;
-    let mut said = BufReader::new(child.stdout.take().ok_or("no pipe")?);
+    let mut output = BufReader::new(child.stdout.take().ok_or("no pipe")?);
     let mut line = String::new();
-    while said.read_line(&mut line)? > 0 {
+    while output.read_line(&mut line)? > 0 {
         // The kill may truncate the last line.
-        let Some(whole) = line.strip_suffix('\n') else { break };
-        let (kind, numbers) = whole.split_once(' ').ok_or("malformed line")?;
+        let Some(complete) = line.strip_suffix('\n') else { break };
+        let (kind, numbers) = complete.split_once(' ').ok_or("malformed line")?;
         let numbers: Vec<u64> = numbers.split(' ').map(str::parse).collect::<Result<_, _>>()?;
         let &[topic, sent, a, b] = &numbers[..] else { return Err("expected four numbers".into()) };
         match kind {
@@ -155,7 +157,7 @@ fn watch(
                 cursors.insert(topic, a);
             }
         }
-        if !killed && acknowledged.len() - before >= enough {
+        if !killed && acknowledged.len() - before >= kill_after {
             killed = true;
             child.kill()?;
         }

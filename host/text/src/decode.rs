@@ -43,7 +43,7 @@ pub enum Encoding {
     /// UTF-8 without a byte order mark.
     Utf8,
     /// UTF-8 with a byte order mark.
-    MarkedUtf8,
+    Utf8WithBom,
     /// Little-endian UTF-16, which Windows PowerShell writes with `>`.
     Utf16Le,
     /// Big-endian UTF-16.
@@ -60,7 +60,7 @@ impl Encoding {
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(TextError::Unsupported("UTF-32")),
             [0xff, 0xfe, ..] => Ok(Self::Utf16Le),
             [0xfe, 0xff, ..] => Ok(Self::Utf16Be),
-            [0xef, 0xbb, 0xbf, ..] => Ok(Self::MarkedUtf8),
+            [0xef, 0xbb, 0xbf, ..] => Ok(Self::Utf8WithBom),
             [1..=0x7f, 0, 1..=0x7f, 0, ..] | [0, 1..=0x7f, 0, 1..=0x7f, ..] => {
                 Err(TextError::Unsupported("UTF-16 without a byte order mark"))
             }
@@ -73,7 +73,7 @@ impl Encoding {
         let unit = match self {
             Self::Utf16Le => u16::from_le_bytes,
             Self::Utf16Be => u16::from_be_bytes,
-            Self::Utf8 | Self::MarkedUtf8 => {
+            Self::Utf8 | Self::Utf8WithBom => {
                 return str::from_utf8(bytes).map(Cow::Borrowed).map_err(|error| {
                     let line_ends = bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n');
                     TextError::NotUtf8 { line: line + line_ends.count() }
@@ -120,9 +120,9 @@ pub(crate) mod tests {
 
     /// Returns `text` in each supported encoding.
     pub(crate) fn encodings(text: &str) -> Vec<Vec<u8>> {
-        let marked = format!("\u{feff}{text}");
-        let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect();
-        vec![text.into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes), marked.into()]
+        let with_bom = format!("\u{feff}{text}");
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| with_bom.encode_utf16().flat_map(bytes).collect();
+        vec![text.into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes), with_bom.into()]
     }
 
     #[test]

@@ -34,7 +34,7 @@ impl<R: BufRead> Lines<R> {
         match encoding {
             Encoding::Utf16Le => self.complete_utf16(&mut bytes, *b"\n\0")?,
             Encoding::Utf16Be => self.complete_utf16(&mut bytes, *b"\0\n")?,
-            Encoding::Utf8 | Encoding::MarkedUtf8 => {}
+            Encoding::Utf8 | Encoding::Utf8WithBom => {}
         }
         let text = encoding.decode(&bytes, self.count)?;
         let text = text.trim_start_matches(BYTE_ORDER_MARK);

@@ -41,15 +41,15 @@ impl fmt::Display for Before {
 /// never offloaded, even if it exceeds the threshold.
 ///
 /// Source: PIP-416 and Pulsar's `CmdTopics`; test vectors from `TestCmdTopics` and `PulsarAdminToolTest`.
-pub fn before(ledgers: &[LedgerSize], threshold: u64) -> Option<Before> {
-    let mut kept = ledgers.last()?.ledger;
+pub fn offload_boundary(ledgers: &[LedgerSize], threshold: u64) -> Option<Before> {
+    let mut first_retained = ledgers.last()?.ledger;
     let mut sum = 0_u64;
     for ledger in ledgers.iter().rev() {
         sum = sum.saturating_add(ledger.bytes);
         if sum > threshold {
-            return Some(Before { ledger: kept });
+            return Some(Before { ledger: first_retained });
         }
-        kept = ledger.ledger;
+        first_retained = ledger.ledger;
     }
     None
 }
@@ -83,12 +83,12 @@ impl Plan {
 pub fn plan(mut ledgers: Vec<LedgerSize>, current_ledger_bytes: u64, threshold: u64) -> Plan {
     let Some(current) = ledgers.last_mut() else { return Plan::NoData };
     current.bytes = current_ledger_bytes;
-    before(&ledgers, threshold).map_or(Plan::Nothing, Plan::Trigger)
+    offload_boundary(&ledgers, threshold).map_or(Plan::Nothing, Plan::Trigger)
 }
 
 /// The state of a ledger on which the broker bases offload decisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Closed {
+pub struct LedgerState {
     /// Ledger ID.
     pub ledger: u64,
     /// Total size of the ledger's entries, in bytes.
@@ -103,15 +103,16 @@ pub struct Closed {
 /// not empty and not yet offloaded. A ledger that is only partly before a position is not included.
 ///
 /// Source: Pulsar `ManagedLedgerImpl.asyncOffloadPrefix`.
-pub fn candidates(ledgers: &[Closed], ledger: u64) -> Vec<u64> {
-    let moves =
-        |one: &&Closed| one.ledger < ledger && one.closed_at.is_some() && one.bytes > 0 && !one.offloaded;
-    ledgers.iter().filter(moves).map(|one| one.ledger).collect()
+pub fn candidates(ledgers: &[LedgerState], ledger: u64) -> Vec<u64> {
+    let is_candidate = |one: &&LedgerState| {
+        one.ledger < ledger && one.closed_at.is_some() && one.bytes > 0 && !one.offloaded
+    };
+    ledgers.iter().filter(is_candidate).map(|one| one.ledger).collect()
 }
 
 /// Thresholds for automatic offloading. They are checked when a ledger is closed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Automatic {
+pub struct OffloadThresholds {
     /// Offload the closed ledgers beyond this many bytes, counted from the newest. With 0, each ledger is
     /// offloaded as soon as it is closed. `None` disables the size threshold. Pulsar:
     /// `managedLedgerOffloadThresholdInBytes`.
@@ -121,7 +122,7 @@ pub struct Automatic {
     pub seconds: Option<u64>,
 }
 
-impl Automatic {
+impl OffloadThresholds {
     /// Converts Pulsar's policy values, in which a negative number disables the threshold.
     pub fn from_policy(bytes: i64, seconds: i64) -> Self {
         Self { bytes: u64::try_from(bytes).ok(), seconds: u64::try_from(seconds).ok() }
@@ -133,13 +134,15 @@ impl Automatic {
 /// [`offload_boundary`], counting offloaded ledgers and treating the open ledger as empty.
 ///
 /// Source: Pulsar `ManagedLedgerImpl.maybeOffload`.
-pub fn due(ledgers: &[Closed], policy: Automatic, now: u64) -> Vec<u64> {
+pub fn due(ledgers: &[LedgerState], policy: OffloadThresholds, now: u64) -> Vec<u64> {
     let closed = || ledgers.iter().filter_map(|one| Some((one, one.closed_at?)));
     let sizes = closed().map(|(one, _)| LedgerSize { ledger: one.ledger, bytes: one.bytes });
     let sizes: Vec<LedgerSize> = sizes.chain([LedgerSize { ledger: u64::MAX, bytes: 0 }]).collect();
-    let first_kept = policy.bytes.and_then(|most| before(&sizes, most)).map_or(0, |kept| kept.ledger);
-    let is_old = |at| policy.seconds.is_some_and(|most| now.saturating_sub(at) >= most.saturating_mul(1000));
-    let due = closed().filter(|(one, at)| one.ledger < first_kept || is_old(*at));
+    let first_retained =
+        policy.bytes.and_then(|limit| offload_boundary(&sizes, limit)).map_or(0, |boundary| boundary.ledger);
+    let is_old =
+        |at| policy.seconds.is_some_and(|limit| now.saturating_sub(at) >= limit.saturating_mul(1000));
+    let due = closed().filter(|(one, at)| one.ledger < first_retained || is_old(*at));
     due.filter(|(one, _)| one.bytes > 0 && !one.offloaded).map(|(one, _)| one.ledger).collect()
 }
 

@@ -15,6 +15,8 @@ pub mod ledgers;
 pub mod size;
 pub mod status;
 
-pub use ledgers::{Automatic, Before, Closed, LedgerSize, Plan, before, candidates, due, plan};
+pub use ledgers::{
+    Before, LedgerSize, LedgerState, OffloadThresholds, Plan, candidates, due, offload_boundary, plan,
+};
 pub use size::{SizeError, parse_policy, parse_size, show_size};
 pub use status::Status;

@@ -83,8 +83,8 @@ mod tests {
     }
 
     #[track_caller]
-    fn refused(text: &str, sentence: &str) {
-        assert_eq!(parse_size(text).unwrap_err().to_string(), sentence, "{text:?}");
+    fn assert_rejected(text: &str, message: &str) {
+        assert_eq!(parse_size(text).unwrap_err().to_string(), message, "{text:?}");
     }
 
     #[test]
@@ -108,8 +108,8 @@ mod tests {
     fn maximum_is_the_largest_signed_64_bit_integer() {
         check("9223372036854775807", MAX_SIZE);
         check("8388607T", 8_388_607 << 40);
-        refused("8388608T", "Invalid size '8388608T'. The maximum is 9223372036854775807 bytes");
-        refused(
+        assert_rejected("8388608T", "Invalid size '8388608T'. The maximum is 9223372036854775807 bytes");
+        assert_rejected(
             "9223372036854775808",
             "Invalid size '9223372036854775808'. The maximum is 9223372036854775807 bytes",
         );
@@ -120,9 +120,12 @@ mod tests {
 
     #[test]
     fn invalid_sizes_report_the_valid_formats() {
-        refused("", "byte string cannot be empty");
+        assert_rejected("", "byte string cannot be empty");
         for text in ["K", "1Z", "10X", "1.5", "1,5G", "--1", "+1", "-", "-K", "1e3", "ß", "1ß", "K1"] {
-            refused(text, &format!("Invalid size '{text}'. Valid formats are: (4096, 100K, 10M, 16G, 2T)"));
+            assert_rejected(
+                text,
+                &format!("Invalid size '{text}'. Valid formats are: (4096, 100K, 10M, 16G, 2T)"),
+            );
             assert!(parse_policy(text).is_err(), "{text}");
         }
     }
@@ -130,7 +133,7 @@ mod tests {
     #[test]
     fn negative_size_disables_a_policy_and_is_rejected_otherwise() {
         for text in ["-1", "-5", "-1K", "-9223372036854775807"] {
-            refused(text, &format!("Invalid size '{text}'. The size threshold cannot be negative"));
+            assert_rejected(text, &format!("Invalid size '{text}'. The size threshold cannot be negative"));
             assert_eq!(parse_policy(text), Ok(None), "{text}");
         }
     }

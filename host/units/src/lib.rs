@@ -12,7 +12,7 @@ pub use size::{ByteSize, SizeError};
 
 /// The latest timestamp with a four-digit year, in milliseconds since the Unix epoch. Clients can send later
 /// ones.
-pub const LAST_MOMENT: u64 = 253_402_300_799_999;
+pub const MAX_TIMESTAMP_MILLIS: u64 = 253_402_300_799_999;
 
 /// Deserializes a quantity as a string for its parser. A quantity without a unit may also be written as an
 /// integer.
@@ -22,63 +22,62 @@ pub const LAST_MOMENT: u64 = 253_402_300_799_999;
 pub fn quantity<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "expected a number and a unit in quotes, as in \"64MiB\" or \"50ms\"")]
-    enum Written {
+    enum RawQuantity {
         Integer(i64),
         Text(String),
     }
-    Ok(match Written::deserialize(deserializer)? {
-        Written::Integer(number) => number.to_string(),
-        Written::Text(text) => text,
+    Ok(match RawQuantity::deserialize(deserializer)? {
+        RawQuantity::Integer(number) => number.to_string(),
+        RawQuantity::Text(text) => text,
     })
 }
 
 /// A fraction in parts per million. It is written as a percentage, such as `"1%"`, with up to four decimal
 /// places.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Share(pub u32);
+pub struct Percentage(pub u32);
 
-impl Share {
-    const WHOLE: u32 = 1_000_000;
+impl Percentage {
+    const MAX_PPM: u32 = 1_000_000;
     /// Number of decimal places that a percentage can have.
-    const DIGITS: usize = 4;
+    const MAX_DECIMALS: usize = 4;
 }
 
-impl FromStr for Share {
+impl FromStr for Percentage {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bad = || {
+        let invalid = || {
             format!(
                 "{text:?} is not a percentage; expected a number from 0 to 100 followed by %, as in \
                  \"0.5%\""
             )
         };
-        let number = text.trim().strip_suffix('%').ok_or_else(bad)?.trim_end();
-        let (whole, behind) = number.split_once('.').unwrap_or((number, "0"));
+        let number = text.trim().strip_suffix('%').ok_or_else(invalid)?.trim_end();
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
         let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-        if !is_digits(whole) || !is_digits(behind) || behind.len() > Self::DIGITS {
-            return Err(bad());
+        if !is_digits(whole) || !is_digits(fraction) || fraction.len() > Self::MAX_DECIMALS {
+            return Err(invalid());
         }
-        let millionths: u32 =
-            format!("{whole}{behind:0<4}").parse().map_err(|_ignored_as_the_text_is_shown| bad())?;
-        if millionths > Self::WHOLE { Err(bad()) } else { Ok(Self(millionths)) }
+        let millionths: u32 = format!("{whole}{fraction:0<4}").parse().map_err(|_overflow| invalid())?;
+        if millionths > Self::MAX_PPM { Err(invalid()) } else { Ok(Self(millionths)) }
     }
 }
 
-impl fmt::Display for Share {
+impl fmt::Display for Percentage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = format!("{}.{:04}", self.0 / 10_000, self.0 % 10_000);
         write!(f, "{}%", text.trim_end_matches('0').trim_end_matches('.'))
     }
 }
 
-impl Serialize for Share {
+impl Serialize for Percentage {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
 }
 
-impl<'de> Deserialize<'de> for Share {
+impl<'de> Deserialize<'de> for Percentage {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
     }

@@ -15,9 +15,9 @@ pub mod ack_set;
 pub mod codec;
 pub mod command;
 pub mod entry;
-mod fields;
 pub mod frame;
 pub mod metadata;
+mod protobuf_reader;
 
 pub use command::{Command, ServerError};
 pub use entry::{Entry, EntryError, OpenEntry};

@@ -96,7 +96,7 @@ impl Batch {
                 let at = bytes.add(HEADER + DESCRIPTOR * column);
                 let slot = usize::from(read_u16(at));
                 // Ignore slots that were not requested; a later minor version may add some.
-                if let Some(place) = self.columns.get_mut(slot) {
+                if let Some(target) = self.columns.get_mut(slot) {
                     let flags = *at.add(3);
                     let section = |field| bytes.add(read_u32(at.add(field)) as usize);
                     let cells = Cells {
@@ -110,19 +110,19 @@ impl Batch {
                         data: section(12),
                     };
                     match *at.add(2) {
-                        BYTES => place.bytes = cells,
-                        UTF8 => (place.bytes, place.text) = (cells, cells),
-                        I64 => place.number = cells,
+                        BYTES => target.bytes = cells,
+                        UTF8 => (target.bytes, target.text) = (cells, cells),
+                        I64 => target.number = cells,
                         _ => {}
                     }
                 }
             }
-            for ((field, room), Column { text, number, .. }) in
+            for ((field, buffer), Column { text, number, .. }) in
                 self.declared.iter_mut().zip(&mut self.columns)
             {
                 match field {
-                    Field::Property(_) if text.mask == 0 => text.repeat_text(self.len, room),
-                    Field::Number(_) if number.mask == 0 => number.repeat_number(self.len, room),
+                    Field::Property(_) if text.mask == 0 => text.repeat_text(self.len, buffer),
+                    Field::Number(_) if number.mask == 0 => number.repeat_number(self.len, buffer),
                     _ => {}
                 }
             }
@@ -162,21 +162,21 @@ impl Cells {
     /// # Safety
     /// The column must have a text cell.
     #[cold]
-    unsafe fn repeat_text(&mut self, n: u32, room: &mut Vec<u8>) {
+    unsafe fn repeat_text(&mut self, n: u32, buffer: &mut Vec<u8>) {
         // SAFETY: the caller guarantees a text cell.
         let text = unsafe { self.bytes(self.offsets) };
         // This panics if the result is too large for the offsets.
         let data = text.repeat(n as usize);
-        *room = (0..=n).flat_map(|row| (row * text.len() as u32).to_le_bytes()).chain(data).collect();
-        (self.offsets, self.data) = (room.as_ptr(), room[4 * (n as usize + 1)..].as_ptr());
+        *buffer = (0..=n).flat_map(|row| (row * text.len() as u32).to_le_bytes()).chain(data).collect();
+        (self.offsets, self.data) = (buffer.as_ptr(), buffer[4 * (n as usize + 1)..].as_ptr());
     }
 
     /// Like [`repeat_text`](Self::repeat_text), for a number.
     #[cold]
-    unsafe fn repeat_number(&mut self, n: u32, room: &mut Vec<u8>) {
+    unsafe fn repeat_number(&mut self, n: u32, buffer: &mut Vec<u8>) {
         // SAFETY: the caller guarantees a number cell.
-        *room = unsafe { std::slice::from_raw_parts(self.data, 8) }.repeat(n as usize);
-        self.data = room.as_ptr();
+        *buffer = unsafe { std::slice::from_raw_parts(self.data, 8) }.repeat(n as usize);
+        self.data = buffer.as_ptr();
     }
 
     /// Returns the bytes of one cell.
@@ -221,10 +221,12 @@ impl<'a> Row<'a> {
 
     /// Returns the address of this row's cell in a section with `cell_size` bytes per cell.
     #[inline(always)]
-    fn within(&self, place: Place, column: &Cells, section: *const u8, each: usize) -> *const u8 {
+    fn cell_address(&self, place: Place, column: &Cells, section: *const u8, cell_size: usize) -> *const u8 {
         match place {
-            Place::Property(_) => section.wrapping_add(each * self.first).wrapping_add(each * self.nth),
-            Place::Declared(_) | Place::Added(_) => section.wrapping_add(each * self.cell(column)),
+            Place::Property(_) => {
+                section.wrapping_add(cell_size * self.first).wrapping_add(cell_size * self.nth)
+            }
+            Place::Declared(_) | Place::Added(_) => section.wrapping_add(cell_size * self.cell(column)),
         }
     }
 
@@ -242,7 +244,7 @@ impl<'a> Row<'a> {
     #[inline(always)]
     unsafe fn slice(&self, place: Place, column: &Cells) -> Option<&'a [u8]> {
         // SAFETY: each cell of these types has two offsets.
-        let bytes = unsafe { column.bytes(self.within(place, column, column.offsets, 4)) };
+        let bytes = unsafe { column.bytes(self.cell_address(place, column, column.offsets, 4)) };
         if bytes.is_empty() { self.is_present(column).then_some(&[]) } else { Some(bytes) }
     }
 
@@ -264,8 +266,9 @@ impl<'a> Row<'a> {
     pub(crate) fn number(&self, place: Place) -> Option<i64> {
         let column = &self.column(place).number;
         // SAFETY: a number column has eight bytes per cell; the read is unaligned.
-        match i64::from_le(unsafe { ptr::read_unaligned(self.within(place, column, column.data, 8).cast()) })
-        {
+        match i64::from_le(unsafe {
+            ptr::read_unaligned(self.cell_address(place, column, column.data, 8).cast())
+        }) {
             0 => self.is_present(column).then_some(0),
             number => Some(number),
         }

@@ -58,14 +58,14 @@ pub fn describe_lister<L: TopicLister>(version: &str, contract: &str) -> RString
 
 /// Implements `Root::filter` for a filter.
 pub extern "C" fn filter<F: MessageFilter>(config: RStr<'_>) -> RResult<FilterBox, Failure> {
-    caught(|| Ready::<F>::new(config.as_str()))
+    catch_failure(|| Ready::<F>::new(config.as_str()))
         .map(|ready| Filter_TO::from_value(Guarded::new(ready), TD_Opaque))
         .into()
 }
 
 /// Implements `Root::lister` for a lister.
 pub extern "C" fn lister<L: TopicLister>(config: RStr<'_>) -> RResult<ListerBox, Failure> {
-    caught(|| L::new(<L::Config as crate::Config>::parse(config.as_str())?))
+    catch_failure(|| L::new(<L::Config as crate::Config>::parse(config.as_str())?))
         .map(|lister| Lister_TO::from_value(Guarded::new(lister), TD_Opaque))
         .into()
 }
@@ -109,7 +109,7 @@ impl<F: MessageFilter> Filter for Guarded<Ready<F>> {
         let verdicts = verdicts.as_mut_slice();
         // Catch once per batch instead of per message, because a panic invalidates all of the batch's
         // verdicts.
-        let judged = catch_unwind(AssertUnwindSafe(|| {
+        let outcome = catch_unwind(AssertUnwindSafe(|| {
             let declared = batch.declared(Ready::<F>::READS.len());
             for (row, verdict) in batch.messages(&declared).zip(verdicts) {
                 let message = Message::new(row, Ready::<F>::READS, reads);
@@ -117,7 +117,7 @@ impl<F: MessageFilter> Filter for Guarded<Ready<F>> {
                 *verdict = u64::from(code) | u64::from(delay) << 32;
             }
         }));
-        match judged {
+        match outcome {
             Ok(()) => RNone,
             Err(payload) => RSome(panic_text(payload).into()),
         }
@@ -127,7 +127,7 @@ impl<F: MessageFilter> Filter for Guarded<Ready<F>> {
 impl<L: TopicLister> Lister for Guarded<L> {
     fn answer(&mut self, request: RStr<'_>, topics: TopicSetsRef<'_>) -> RResult<u32, Failure> {
         let sets = Sets(topics);
-        caught(|| {
+        catch_failure(|| {
             let request = Request::parse(request.as_str())?;
             Ok(self.0.answer(&request, &Topics::new(&sets))?.into_handle())
         })
@@ -169,7 +169,7 @@ impl crate::lister::Host for Sets<'_> {
 }
 
 /// Runs the author's code and converts an error or a panic to a [`Failure`].
-fn caught<T>(code: impl FnOnce() -> Result<T, Error>) -> Result<T, Failure> {
+fn catch_failure<T>(code: impl FnOnce() -> Result<T, Error>) -> Result<T, Failure> {
     match catch_unwind(AssertUnwindSafe(code)) {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(error)) => Err(Failure::Error(error.into_sentence().into())),

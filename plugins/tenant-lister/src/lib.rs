@@ -37,16 +37,16 @@ impl TopicLister for TenantLister {
     }
 
     fn answer<'t>(&mut self, request: &Request, topics: &Topics<'t>) -> Result<Set<'t>, Error> {
-        let mut seen = topics.all();
+        let mut visible = topics.all();
         for rule in &self.rules {
-            let of_topic = rule.topic_property.as_ref().unwrap_or(&rule.property);
+            let topic_property = rule.topic_property.as_ref().unwrap_or(&rule.property);
             match request.properties.get(&rule.property) {
-                Some(value) => seen = seen.intersect(&topics.with_property(of_topic, value))?,
+                Some(value) => visible = visible.intersect(&topics.with_property(topic_property, value))?,
                 None if rule.required => return topics.named::<&str>(&[]),
                 None => {}
             }
         }
-        Ok(seen)
+        Ok(visible)
     }
 }
 

@@ -11,13 +11,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant, SystemTime};
 
 /// Maximum number of bytes of a failing input to print.
-const SHOWN: usize = 4096;
+const MAX_PRINTED_BYTES: usize = 4096;
 
 /// Xorshift random number generator. A failure prints its seed; set `WEIR_FUZZ_SEED` to reproduce it.
 #[derive(Debug)]
-pub struct Dice(u64);
+pub struct FuzzRng(u64);
 
-impl Dice {
+impl FuzzRng {
     /// Returns the next random number.
     pub fn number(&mut self) -> u64 {
         self.0 ^= self.0 << 13;
@@ -33,9 +33,9 @@ impl Dice {
 
     /// Returns a random seed input with one to four mutations: bit flips, byte changes, boundary lengths,
     /// truncation, repetition, or splicing with another seed.
-    pub fn changed(&mut self, seeds: &[Vec<u8>]) -> Vec<u8> {
+    pub fn mutate(&mut self, seeds: &[Vec<u8>]) -> Vec<u8> {
         /// Boundary values for length and offset fields.
-        const ODD: [u32; 8] = [0, 1, 0x7f, 0x80, 0xffff, 0x7fff_ffff, 0x8000_0000, 0xffff_ffff];
+        const BOUNDARY_VALUES: [u32; 8] = [0, 1, 0x7f, 0x80, 0xffff, 0x7fff_ffff, 0x8000_0000, 0xffff_ffff];
         let mut bytes = seeds[self.below(seeds.len())].clone();
         for _ in 0..=self.below(4) {
             let at = self.below(bytes.len());
@@ -45,10 +45,11 @@ impl Dice {
                 2 => bytes.truncate(at),
                 3 => bytes.insert(at, self.number() as u8),
                 4 => {
-                    let number = ODD[self.below(8)];
-                    let odd = if self.below(2) == 0 { number.to_be_bytes() } else { number.to_le_bytes() };
+                    let number = BOUNDARY_VALUES[self.below(8)];
+                    let boundary =
+                        if self.below(2) == 0 { number.to_be_bytes() } else { number.to_le_bytes() };
                     let len = [1, 2, 4][self.below(3)];
-                    bytes.iter_mut().skip(at).zip(&odd[..len]).for_each(|(to, from)| *to = *from);
+                    bytes.iter_mut().skip(at).zip(&boundary[..len]).for_each(|(to, from)| *to = *from);
                 }
                 5 => {
                     let other = &seeds[self.below(seeds.len())];
@@ -57,8 +58,8 @@ impl Dice {
                 }
                 _ => {
                     let until = at + self.below(bytes.len() - at);
-                    let again = bytes[at..until].to_vec();
-                    bytes.splice(at..at, again.into_iter().take(1000));
+                    let repeated = bytes[at..until].to_vec();
+                    bytes.splice(at..at, repeated.into_iter().take(1000));
                 }
             }
         }
@@ -70,27 +71,27 @@ impl Dice {
 ///
 /// # Panics
 /// Panics if `target` panics. The message contains the random seed and the input.
-pub fn fuzz(seeds: &[Vec<u8>], mut target: impl FnMut(&[u8], &mut Dice)) {
-    let told = |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
-    let time = told("WEIR_FUZZ_SECONDS").map_or(Duration::from_millis(200), Duration::from_secs);
-    let seed = told("WEIR_FUZZ_SEED").unwrap_or_else(|| {
+pub fn fuzz(seeds: &[Vec<u8>], mut target: impl FnMut(&[u8], &mut FuzzRng)) {
+    let env_number = |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
+    let time = env_number("WEIR_FUZZ_SECONDS").map_or(Duration::from_millis(200), Duration::from_secs);
+    let seed = env_number("WEIR_FUZZ_SEED").unwrap_or_else(|| {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         now.as_nanos() as u64 | 1
     });
-    let mut dice = Dice(seed);
+    let mut rng = FuzzRng(seed);
     let mut input = Vec::new();
     let mut runs = 0_u64;
-    let begun = Instant::now();
-    let found = catch_unwind(AssertUnwindSafe(|| {
+    let start = Instant::now();
+    let result = catch_unwind(AssertUnwindSafe(|| {
         for seed in seeds {
             input.clone_from(seed);
-            target(&input, &mut dice);
+            target(&input, &mut rng);
         }
-        while begun.elapsed() < time {
-            input = dice.changed(seeds);
-            target(&input, &mut dice);
+        while start.elapsed() < time {
+            input = rng.mutate(seeds);
+            target(&input, &mut rng);
             runs += 1;
         }
     }));
-    assert!(found.is_ok(), "seed {seed}, run {runs}: {:02x?}", &input[..input.len().min(SHOWN)]);
+    assert!(result.is_ok(), "seed {seed}, run {runs}: {:02x?}", &input[..input.len().min(MAX_PRINTED_BYTES)]);
 }

@@ -13,7 +13,7 @@ use super::Home;
 use crate::wait;
 
 /// A weir process during startup. Killed when dropped.
-pub struct Starting {
+pub struct StartingWeir {
     home: Option<Home>,
     child: Child,
     log: Arc<Mutex<Vec<String>>>,
@@ -25,7 +25,7 @@ impl Home {
     /// # Panics
     /// Panics if the process cannot be spawned.
     #[must_use]
-    pub fn begin(self) -> Starting {
+    pub fn spawn(self) -> StartingWeir {
         let mut child = self.serve().spawn().expect("weir starts");
         let log = Arc::new(Mutex::new(Vec::new()));
         let (stderr, lines) = (child.stderr.take().expect("stderr is piped"), Arc::clone(&log));
@@ -34,11 +34,11 @@ impl Home {
                 lines.lock().push(line);
             }
         });
-        Starting { home: Some(self), child, log }
+        StartingWeir { home: Some(self), child, log }
     }
 }
 
-impl Starting {
+impl StartingWeir {
     /// Returns the admin address, which weir logs before it opens any storage.
     ///
     /// # Panics
@@ -70,7 +70,7 @@ impl Starting {
     }
 }
 
-impl Drop for Starting {
+impl Drop for StartingWeir {
     fn drop(&mut self) {
         // The process may have exited already.
         let _ = self.child.kill();

@@ -52,9 +52,9 @@ fn each_option_is_honoured_or_rejected() {
         ("PUT", format!("/admin/v2/tenants/{long}"), "", 400, "4096"),
         ("GET", format!("/weir/v1/quarantine?topic=t&subscription={long}"), "", 400, "4096"),
     ] {
-        let answer = weir.call(method, &path, body.as_bytes());
-        assert_eq!(answer.status, status, "{method} {path:.200} {body}: {answer}");
-        assert!(reason.is_empty() || answer.reason().contains(reason), "{method} {path:.200}: {answer}");
+        let response = weir.call(method, &path, body.as_bytes());
+        assert_eq!(response.status, status, "{method} {path:.200} {body}: {response}");
+        assert!(reason.is_empty() || response.reason().contains(reason), "{method} {path:.200}: {response}");
     }
     let by_header = weir.try_call("GET", &lookup(""), &[("X-Pulsar-ListenerName", "outside")], b"");
     assert_eq!(by_header.unwrap().status, 400);
@@ -91,8 +91,8 @@ fn java_admin_client_handles_special_characters_in_names() {
     let weir = Home::new().start();
     let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
     let mut call = |line: String| -> Value {
-        let answer = admin.ask(&line).unwrap_or_else(|refused| panic!("{line}: {refused:?}"));
-        serde_json::from_str(&answer.unwrap()["result"]).unwrap()
+        let response = admin.request(&line).unwrap_or_else(|error| panic!("{line}: {error:?}"));
+        serde_json::from_str(&response.unwrap()["result"]).unwrap()
     };
     let mut client = Connection::open(weir.pulsar);
     for (id, name) in (0..).zip(["night job", "a+b", "app:one", "50%", "%41", "größe"]) {

@@ -36,11 +36,11 @@ fn publish(weir: &Weir, topic: &str, compression: &str, batched: bool) -> Vec<St
             let line = json!({ "payload": payload, "properties": { "delay": delay.to_string() } });
             script.send(&line.to_string());
         }
-        let said = script.rest();
-        assert_eq!(said.len(), batch.len(), "{said:?}");
+        let receipts = script.rest();
+        assert_eq!(receipts.len(), batch.len(), "{receipts:?}");
         let entries: std::collections::BTreeSet<String> =
-            said.iter().map(|line| format!("{}:{}", line["id"][0], line["id"][1])).collect();
-        assert_eq!(entries.len(), if batched { 1 } else { batch.len() }, "unexpected batching: {said:?}");
+            receipts.iter().map(|line| format!("{}:{}", line["id"][0], line["id"][1])).collect();
+        assert_eq!(entries.len(), if batched { 1 } else { batch.len() }, "unexpected batching: {receipts:?}");
     }
     matching
 }
@@ -49,10 +49,10 @@ fn payloads(messages: &[Value]) -> Vec<String> {
     messages.iter().map(|message| message["payload"].as_str().expect("a payload").to_owned()).collect()
 }
 
-fn consume(weir: &Weir, topic: &str, subscription: &str, more: &[&str]) -> Script {
+fn consume(weir: &Weir, topic: &str, subscription: &str, options: &[&str]) -> Script {
     let url = weir.service_url();
     let mut arguments = vec![url.as_str(), topic, subscription];
-    arguments.extend_from_slice(more);
+    arguments.extend_from_slice(options);
     let script = python::start("consume.py", &arguments).expect("the interpreter was checked at startup");
     assert_eq!(script.json(), json!({ "subscribed": true }));
     script
@@ -63,16 +63,16 @@ fn check(weir: &Weir, topic: &str, compression: &str, batched: bool) {
     let name = format!("persistent://public/default/{topic}");
     let subscriptions =
         [("default", &[][..]), ("index", &["--batch-index-ack"][..]), ("shared", &["--shared"][..])];
-    for (subscription, more) in subscriptions {
+    for (subscription, options) in subscriptions {
         weir.bind(&name, subscription, CLASS, &json!({ "minutes": 60 }), "withhold");
-        let mut only_subscribe = more.to_vec();
+        let mut only_subscribe = options.to_vec();
         only_subscribe.extend_from_slice(&["--count", "0"]);
         assert_eq!(consume(weir, &name, subscription, &only_subscribe).rest(), Vec::<Value>::new());
     }
     let matching = publish(weir, &name, compression, batched);
     let count = matching.len().to_string();
-    for (subscription, more) in subscriptions {
-        let mut all = more.to_vec();
+    for (subscription, options) in subscriptions {
+        let mut all = options.to_vec();
         all.extend_from_slice(&["--count", &count]);
         let mut again = all.clone();
         again.push("--no-ack");
@@ -81,7 +81,7 @@ fn check(weir: &Weir, topic: &str, compression: &str, batched: bool) {
         let received = payloads(&consume(weir, &name, subscription, &all).rest());
         assert_eq!(received, matching, "{topic}, {subscription}, redelivered");
         weir.wait_for_backlog(&format!("public/default/{topic}"), subscription, 0);
-        let nothing = consume(weir, &name, subscription, more).rest();
+        let nothing = consume(weir, &name, subscription, options).rest();
         assert_eq!(nothing, Vec::<Value>::new(), "{topic}, {subscription}, after acknowledging everything");
     }
 }
@@ -110,9 +110,9 @@ fn subscriptions_filter_shared_batches_independently() {
         let Some((filter, _)) = artifacts::read("late-flights", form).zip(python::interpreter()) else {
             return;
         };
-        let weir = Home::new().patient_with(CLASS).start();
-        weir.home().drop_file(file, &filter);
-        weir.wait_in_force(CLASS, &filter);
+        let weir = Home::new().with_long_deadline(CLASS).start();
+        weir.home().install_plugin(file, &filter);
+        weir.wait_until_active(CLASS, &filter);
         let consumers = [5, 60, 100].map(|minutes| {
             let subscription = format!("over-{minutes}");
             weir.bind(TOPIC, &subscription, CLASS, &json!({ "minutes": minutes }), "withhold");

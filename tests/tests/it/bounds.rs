@@ -5,7 +5,7 @@ use weir_tests::pulsar::{Connection, Fields, Received, entry, entry_of, error, f
 use weir_tests::weir::{Home, Weir};
 
 const TOPIC: &str = "persistent://public/default/bounds";
-const LONGEST_NAME: usize = 4096;
+const MAX_NAME_LENGTH: usize = 4096;
 
 fn pairs(mut body: Fields, field: u64, count: usize, value: &str) -> Fields {
     for n in 0..count {
@@ -24,10 +24,10 @@ fn subscribe(subscription: &str, id: u64, request: u64) -> Fields {
 
 /// Asserts an error response to `request` with this code and a message that contains all of `words`.
 #[track_caller]
-fn check_refused(answer: &Received, request: u64, code: u64, words: &[&str]) {
-    let said = (answer.kind, answer.body.int(1), answer.body.int(2));
-    assert_eq!(said, (kind::ERROR, Some(request), Some(code)), "{answer:?}");
-    let text = answer.body.text(3);
+fn assert_rejected(response: &Received, request: u64, code: u64, words: &[&str]) {
+    let actual = (response.kind, response.body.int(1), response.body.int(2));
+    assert_eq!(actual, (kind::ERROR, Some(request), Some(code)), "{response:?}");
+    let text = response.body.text(3);
     assert!(words.iter().all(|word| text.contains(word)), "{text:?} does not contain all of {words:?}");
 }
 
@@ -35,24 +35,24 @@ fn check_refused(answer: &Received, request: u64, code: u64, words: &[&str]) {
 fn client_names_and_properties_are_limited() {
     let weir = Home::new().start();
     let mut connection = Connection::open(weir.pulsar);
-    let (longest, longer) = ("n".repeat(LONGEST_NAME), "n".repeat(LONGEST_NAME + 1));
+    let (longest, longer) = ("n".repeat(MAX_NAME_LENGTH), "n".repeat(MAX_NAME_LENGTH + 1));
     let large = "v".repeat(100);
-    let taken = [
+    let accepted = [
         (kind::PRODUCER, producer(1, 1).bytes(4, &longest)),
         (kind::PRODUCER, pairs(producer(2, 2), 6, 1000, "")),
         (kind::SUBSCRIBE, subscribe(&longest, 3, 3).bytes(6, &longest)),
         (kind::SUBSCRIBE, pairs(subscribe("many", 4, 4), 10, 1000, "")),
     ];
-    for (command, body) in taken {
+    for (command, body) in accepted {
         connection.send(command, body);
-        let answer = connection.read();
-        assert!([kind::PRODUCER_SUCCESS, kind::SUCCESS].contains(&answer.kind), "{answer:?}");
+        let response = connection.read();
+        assert!([kind::PRODUCER_SUCCESS, kind::SUCCESS].contains(&response.kind), "{response:?}");
     }
     let name: &[&str] = &["name", "at most 4096 bytes", "4097"];
     let subscription: &[&str] = &["subscription's name", "1 to 4096 bytes"];
     let count: &[&str] = &["1000 properties", "these are 1001"];
     let size: &[&str] = &["65536 bytes", "these are 800 of "];
-    let refused = [
+    let rejected = [
         (kind::PRODUCER, producer(5, 5).bytes(4, &longer), name),
         (kind::PRODUCER, pairs(producer(6, 6), 6, 1001, ""), count),
         (kind::PRODUCER, pairs(producer(7, 7), 6, 800, &large), size),
@@ -63,9 +63,9 @@ fn client_names_and_properties_are_limited() {
         (kind::SUBSCRIBE, subscribe("", 12, 12), subscription),
         (kind::SUBSCRIBE, subscribe(&longer, 13, 13), subscription),
     ];
-    for (n, (command, body, words)) in refused.into_iter().enumerate() {
+    for (n, (command, body, words)) in rejected.into_iter().enumerate() {
         connection.send(command, body);
-        check_refused(&connection.read(), 5 + n as u64, error::NOT_ALLOWED, words);
+        assert_rejected(&connection.read(), 5 + n as u64, error::NOT_ALLOWED, words);
     }
 }
 
@@ -92,13 +92,13 @@ fn overlong_topic_or_namespace_gets_non_retriable_error() {
             (kind::WATCH_TOPIC_LIST, in_namespace(), 2, 3),
         ] {
             connection.send(command, body);
-            let answer = connection.read().body;
+            let response = connection.read().body;
             // Java does not retry either code. C++ retries InvalidTopicName, but requests the partition
             // metadata first.
             let is_first = command == kind::PARTITIONED_METADATA;
             let expected = if is_first { error::NOT_ALLOWED } else { error::INVALID_TOPIC_NAME };
-            assert_eq!(answer.int(code), Some(expected), "command {command}");
-            assert!(answer.text(text).ends_with("longer than 4096 bytes"), "{}", answer.text(text));
+            assert_eq!(response.int(code), Some(expected), "command {command}");
+            assert!(response.text(text).ends_with("longer than 4096 bytes"), "{}", response.text(text));
         }
     }
 }
@@ -120,10 +120,10 @@ fn batch_size_must_be_between_1_and_100000() {
     let mut connection = Connection::open(weir.pulsar);
     assert_eq!(connection.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
     for (n, claimed) in [0, -1, i64::from(i32::MIN), 100_001, i64::from(i32::MAX)].into_iter().enumerate() {
-        let answer = publish_batch(&mut connection, n as u64, claimed);
-        let said = (answer.kind, answer.body.int(2), answer.body.int(3));
-        assert_eq!(said, (kind::SEND_ERROR, Some(n as u64), Some(error::NOT_ALLOWED)), "{answer:?}");
-        let text = answer.body.text(4);
+        let response = publish_batch(&mut connection, n as u64, claimed);
+        let actual = (response.kind, response.body.int(2), response.body.int(3));
+        assert_eq!(actual, (kind::SEND_ERROR, Some(n as u64), Some(error::NOT_ALLOWED)), "{response:?}");
+        let text = response.body.text(4);
         assert_eq!(text, format!("a batch says that it has {claimed} messages; it may have 1 to 100000"));
     }
     for (n, claimed) in [(10, 1), (11, 100_000)] {
@@ -131,7 +131,7 @@ fn batch_size_must_be_between_1_and_100000() {
     }
 }
 
-fn published(weir: &Weir, count: u64) -> Connection {
+fn publish_messages(weir: &Weir, count: u64) -> Connection {
     let mut connection = Connection::open(weir.pulsar);
     assert_eq!(connection.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
     for n in 0..count {
@@ -144,7 +144,7 @@ fn published(weir: &Weir, count: u64) -> Connection {
 #[test]
 fn flow_accepts_any_permit_count_except_zero() {
     let weir = Home::new().start();
-    let mut connection = published(&weir, 3);
+    let mut connection = publish_messages(&weir, 3);
     assert_eq!(connection.subscribe(TOPIC, "s", 2, 2).kind, kind::SUCCESS);
     for _ in 0..3 {
         connection.send(kind::FLOW, Fields::new().int(1, 2).int(2, u64::from(u32::MAX)));
@@ -165,14 +165,14 @@ fn request_ids_are_echoed_unchanged() {
     let mut connection = Connection::open(weir.pulsar);
     // Negative IDs such as −1 take ten bytes on the wire.
     for (n, request) in [0, u64::MAX, i64::MAX as u64, 1 << 63].into_iter().enumerate() {
-        let answer = connection.producer(TOPIC, n as u64, request);
-        assert_eq!((answer.kind, answer.body.int(1)), (kind::PRODUCER_SUCCESS, Some(request)));
+        let response = connection.producer(TOPIC, n as u64, request);
+        assert_eq!((response.kind, response.body.int(1)), (kind::PRODUCER_SUCCESS, Some(request)));
         connection.send(kind::LOOKUP, Fields::new().bytes(1, TOPIC).int(2, request));
-        let answer = connection.read();
-        assert_eq!((answer.kind, answer.body.int(4)), (kind::LOOKUP_RESPONSE, Some(request)));
+        let response = connection.read();
+        assert_eq!((response.kind, response.body.int(4)), (kind::LOOKUP_RESPONSE, Some(request)));
         connection.send(kind::SUBSCRIBE, subscribe("", 9, request));
-        let answer = connection.read();
-        assert_eq!((answer.kind, answer.body.int(1)), (kind::ERROR, Some(request)));
+        let response = connection.read();
+        assert_eq!((response.kind, response.body.int(1)), (kind::ERROR, Some(request)));
     }
 }
 
@@ -183,12 +183,12 @@ fn unknown_producer_and_consumer_ids_are_handled() {
     let id = u64::MAX;
     for (command, code) in [(kind::SEEK, error::METADATA), (kind::GET_LAST_MESSAGE_ID, error::METADATA)] {
         connection.send(command, Fields::new().int(1, id).int(2, 7));
-        check_refused(&connection.read(), 7, code, &["Consumer not found"]);
+        assert_rejected(&connection.read(), 7, code, &["Consumer not found"]);
     }
     for command in [kind::CLOSE_PRODUCER, kind::CLOSE_CONSUMER] {
         connection.send(command, Fields::new().int(1, id).int(2, 8));
-        let answer = connection.read();
-        assert_eq!((answer.kind, answer.body.int(1)), (kind::SUCCESS, Some(8)));
+        let response = connection.read();
+        assert_eq!((response.kind, response.body.int(1)), (kind::SUCCESS, Some(8)));
     }
     // These commands have no response, and the consumer may just have been closed.
     connection.send(kind::FLOW, Fields::new().int(1, id).int(2, 1));
@@ -207,16 +207,16 @@ fn unknown_producer_and_consumer_ids_are_handled() {
 #[test]
 fn out_of_range_start_positions_are_clamped() {
     let weir = Home::new().start();
-    let mut publisher = published(&weir, 2);
+    let mut publisher = publish_messages(&weir, 2);
     let mut connection = Connection::open(weir.pulsar);
-    let place = |ledger, entry| Fields::new().int(1, ledger).int(2, entry).done();
+    let message_id = |ledger, entry| Fields::new().int(1, ledger).int(2, entry).done();
     for (n, (body, first)) in [
         (Fields::new().int(16, u64::MAX), b'0'),
-        (Fields::new().bytes(9, place(0, u64::MAX)), b'0'),
-        (Fields::new().bytes(9, place(u64::MAX, 0)), b'0'),
-        (Fields::new().bytes(9, place(0, 1 << 40)), b'2'),
-        (Fields::new().bytes(9, place(1 << 62, 1)), b'2'),
-        (Fields::new().bytes(9, place(i64::MAX as u64, 0)), b'2'),
+        (Fields::new().bytes(9, message_id(0, u64::MAX)), b'0'),
+        (Fields::new().bytes(9, message_id(u64::MAX, 0)), b'0'),
+        (Fields::new().bytes(9, message_id(0, 1 << 40)), b'2'),
+        (Fields::new().bytes(9, message_id(1 << 62, 1)), b'2'),
+        (Fields::new().bytes(9, message_id(i64::MAX as u64, 0)), b'2'),
     ]
     .into_iter()
     .enumerate()
@@ -239,19 +239,19 @@ fn out_of_range_start_positions_are_clamped() {
 #[test]
 fn oversized_pattern_is_ignored_and_oversized_properties_are_rejected() {
     let weir = Home::new().start();
-    let mut connection = published(&weir, 0);
+    let mut connection = publish_messages(&weir, 0);
     let list = |request| Fields::new().int(1, request).bytes(2, "public/default");
     // The broker does not evaluate an overlong pattern; the client filters the list itself.
     connection.send(kind::GET_TOPICS_OF_NAMESPACE, list(1).bytes(4, "x".repeat(1 << 20)));
-    let answer = connection.read();
-    assert_eq!(answer.kind, kind::GET_TOPICS_OF_NAMESPACE_RESPONSE, "{answer:?}");
-    assert_eq!((answer.body.texts(2), answer.body.int(3)), (vec![TOPIC.to_owned()], Some(0)));
+    let response = connection.read();
+    assert_eq!(response.kind, kind::GET_TOPICS_OF_NAMESPACE_RESPONSE, "{response:?}");
+    assert_eq!((response.body.texts(2), response.body.int(3)), (vec![TOPIC.to_owned()], Some(0)));
     for (request, body, words) in [
         (2, pairs(list(2), 6, 65, "v"), ["65", "64"]),
         (3, pairs(list(3), 6, 1, &"v".repeat(5000)), ["5000", "4096"]),
     ] {
         connection.send(kind::GET_TOPICS_OF_NAMESPACE, body);
-        check_refused(&connection.read(), request, error::METADATA, &words);
+        assert_rejected(&connection.read(), request, error::METADATA, &words);
     }
 }
 
@@ -269,9 +269,14 @@ fn configured_limits_are_range_checked() {
         "storage.max-entries-per-ledger=0",
         "broker.max-partitions=0",
     ] {
-        let refused = home.set(setting).try_start().err().unwrap_or_else(|| panic!("{setting} was accepted"));
+        let rejected =
+            home.set(setting).try_start().err().unwrap_or_else(|| panic!("{setting} was accepted"));
         let key = setting.split('=').next().unwrap_or_default();
-        assert!(refused.log.contains(key) && refused.log.contains("expected"), "{setting}: {}", refused.log);
-        home = refused.home.without_settings();
+        assert!(
+            rejected.log.contains(key) && rejected.log.contains("expected"),
+            "{setting}: {}",
+            rejected.log
+        );
+        home = rejected.home.without_settings();
     }
 }

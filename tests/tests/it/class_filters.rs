@@ -6,20 +6,20 @@ use std::time::Duration;
 use base64::Engine as _;
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
-use weir_tests::java::{check_bodies, consume, lines, produce, receive_all, until_passed};
-use weir_tests::rocketmq::{Remoting, bodies, sending};
+use weir_tests::java::{check_bodies, consume, lines, produce, receive_all, wait_until_committed};
+use weir_tests::rocketmq::{Remoting, bodies, send_header};
 use weir_tests::weir::{Home, Weir};
 
 /// Writes a component as a base64 file for a client to upload, and returns the driver argument.
 fn source(weir: &Weir, name: &str) -> Option<String> {
     let component = artifacts::read(name, Form::Component)?;
-    let path = weir.home().folder().join(format!("{name}.base64"));
+    let path = weir.home().directory().join(format!("{name}.base64"));
     std::fs::write(&path, base64::prelude::BASE64_STANDARD.encode(component)).unwrap();
     Some(format!("source={}", path.display()))
 }
 
 /// Returns the scope, form and checksum of each extension that a consumer group has registered.
-fn of_groups(weir: &Weir) -> Vec<[String; 3]> {
+fn group_extensions(weir: &Weir) -> Vec<[String; 3]> {
     let all = weir.get("/weir/v1/extensions");
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     let own = all.as_array().unwrap().iter().filter(|extension| extension["scope"].is_string());
@@ -41,21 +41,21 @@ fn check_version(version: &str) {
     let crc32 = |name| artifacts::crc32(&artifacts::read(name, Form::Component).unwrap());
     let registered = [("T@even", "even"), ("T@odd", "odd")]
         .map(|(scope, name)| [scope.to_owned(), "component".to_owned(), crc32(name)]);
-    assert_eq!(of_groups(&weir), registered);
+    assert_eq!(group_extensions(&weir), registered);
 
     // Both consumers are long-polling by now, so new messages are evaluated on arrival.
     produce(&weir, version, "T", "one", &lines(20..30)).unwrap();
     check_bodies(&receive_all(&first, 5), (20..30).filter(|n| n % 2 == 1));
     check_bodies(&receive_all(&second, 5), (20..30).filter(|n| n % 2 == 0));
 
-    until_passed(&weir, "odd", "T");
+    wait_until_committed(&weir, "odd", "T");
     // The consumer commits its offsets on exit. Its filter stays registered and applies to group members that
     // cannot upload one.
     first.end_input();
     assert_eq!(first.line(), None);
     drop(second);
     let weir = weir.stop().0.start();
-    assert_eq!(of_groups(&weir), registered);
+    assert_eq!(group_extensions(&weir), registered);
     produce(&weir, version, "T", "one", &lines(30..40)).unwrap();
     let newer = consume(&weir, "5.4.0", &[&["T", "odd"][..], &class, &[&even]].concat()).unwrap();
     check_bodies(&receive_all(&newer, 5), (30..40).filter(|n| n % 2 == 1));
@@ -84,7 +84,7 @@ fn client_without_upload_uses_installed_class() {
     if produce(&weir, version, "T", "one", &lines(0..10)).is_none() {
         return;
     }
-    let path = weir.home().folder().join("Source.java");
+    let path = weir.home().directory().join("Source.java");
     std::fs::write(&path, "package demo; public class Swap { }").unwrap();
     let source = format!("source={}", path.display());
     let consumer = consume(&weir, version, &["T", "G", "CLASS", "demo.Swap", &source]).unwrap();
@@ -107,12 +107,12 @@ fn pull_waits_for_group_upload_despite_installed_class() {
     let connect = || Remoting::connect(weir.rocketmq.unwrap());
     let mut member = connect();
     for n in ["0", "1"] {
-        assert_eq!(member.ask(310, &sending("T", "a", n), n.as_bytes()).code, 0);
+        assert_eq!(member.request(310, &send_header("T", "a", n), n.as_bytes()).code, 0);
     }
     let heartbeat = json!({ "clientID": "c", "consumerDataSet": [{ "groupName": "G", "subscriptionDataSet": [
         { "topic": "T", "subString": "demo.Swap", "classFilterMode": true },
     ] }] });
-    assert_eq!(member.ask(34, &json!({}), heartbeat.to_string().as_bytes()).code, 0);
+    assert_eq!(member.request(34, &json!({}), heartbeat.to_string().as_bytes()).code, 0);
     let pull = json!({
         "consumerGroup": "G", "topic": "T", "queueId": "0", "queueOffset": "0", "maxMsgNums": "32", "sysFlag": "10",
         "commitOffset": "0", "suspendTimeoutMillis": "60000", "subVersion": "0",
@@ -122,16 +122,16 @@ fn pull_waits_for_group_upload_despite_installed_class() {
     let pulled = member.send(11, &pull, b"");
     assert!(member.is_silent(pulled, Duration::from_millis(300)));
     let fields = json!({ "consumerGroup": "G", "topic": "T", "className": "demo.Swap", "classCRC": "0" });
-    assert_eq!(connect().ask(302, &fields, b"sql92:n = '0'").code, 0);
-    assert_eq!(bodies(&member.answer(pulled)), ["0"]);
+    assert_eq!(connect().request(302, &fields, b"sql92:n = '0'").code, 0);
+    assert_eq!(bodies(&member.wait_for_response(pulled)), ["0"]);
     // A client version that never uploads a filter does not have to wait.
     let mut newer = connect();
     newer.version = 435;
     let mut pull = pull;
     pull["consumerGroup"] = json!("H");
     let heartbeat = heartbeat.to_string().replace("\"G\"", "\"H\"");
-    assert_eq!(newer.ask(34, &json!({}), heartbeat.as_bytes()).code, 0);
+    assert_eq!(newer.request(34, &json!({}), heartbeat.as_bytes()).code, 0);
     let pulled = newer.send(11, &pull, b"");
     assert!(!newer.is_silent(pulled, Duration::from_secs(5)));
-    assert_eq!(bodies(&newer.answer(pulled)), ["1"]);
+    assert_eq!(bodies(&newer.wait_for_response(pulled)), ["1"]);
 }

@@ -10,9 +10,9 @@ use weir_client::{
     PatternConsumer, PatternOptions, ProducerOptions, TopicEvent, TopicsMode,
 };
 use weir_tests::standalone::Standalone;
-use weir_tests::wait::PATIENCE;
+use weir_tests::wait::TEST_TIMEOUT;
 
-const SECOND: &str = "public/second";
+const SECOND_NAMESPACE: &str = "public/second";
 
 fn env(value: &str) -> BTreeMap<String, String> {
     [("env".to_owned(), value.to_owned())].into()
@@ -35,7 +35,8 @@ async fn publish(client: &Client, topic: &str, payloads: impl IntoIterator<Item 
 async fn receive(consumer: &mut PatternConsumer, count: usize) -> Vec<String> {
     let mut payloads = Vec::new();
     while payloads.len() < count {
-        let message = consumer.receive_within(PATIENCE).await.unwrap().expect("a message arrives in time");
+        let message =
+            consumer.receive_within(TEST_TIMEOUT).await.unwrap().expect("a message arrives in time");
         let payload = String::from_utf8(message.payload.to_vec()).unwrap();
         assert_eq!(message.property("of"), Some(&*payload));
         consumer.consumer().acknowledge(&message).await.unwrap();
@@ -47,7 +48,7 @@ async fn receive(consumer: &mut PatternConsumer, count: usize) -> Vec<String> {
 
 /// Checks pattern subscriptions in two namespaces, restricted by properties, while topics are created and
 /// deleted.
-async fn follows_patterns(client: &Client, admin: &Admin) {
+async fn check_pattern_subscription(client: &Client, admin: &Admin) {
     let topics = [
         ("public/default/orders-eu", "prod", None),
         ("public/default/orders-test", "test", None),
@@ -65,7 +66,7 @@ async fn follows_patterns(client: &Client, admin: &Admin) {
     assert_eq!(listed.topics, ["persistent://public/default/orders-eu"]);
 
     let events = Arc::new(Mutex::new(BTreeSet::new()));
-    let told = Arc::clone(&events);
+    let listener_events = Arc::clone(&events);
     let options = PatternOptions {
         consumer: ConsumerOptions { initial_position: InitialPosition::Earliest, ..Default::default() },
         discovery: DiscoveryOptions {
@@ -74,7 +75,7 @@ async fn follows_patterns(client: &Client, admin: &Admin) {
             ..Default::default()
         },
         listener: Some(Arc::new(move |event: &TopicEvent| {
-            told.lock().insert(match event {
+            listener_events.lock().insert(match event {
                 TopicEvent::Gained(topic) => format!("+{topic}"),
                 TopicEvent::Lost(topic) => format!("-{topic}"),
                 other => format!("{other:?}"),
@@ -91,14 +92,14 @@ async fn follows_patterns(client: &Client, admin: &Admin) {
     publish(client, "public/default/orders-late", ["late".to_owned()]).await;
     assert_eq!(receive(&mut consumer, 1).await, ["late"]);
     admin.delete_topic("public/default/orders-eu", true).await.unwrap();
-    let gone = "-persistent://public/default/orders-eu";
-    let begun = std::time::Instant::now();
-    while !events.lock().contains(gone) {
-        assert!(begun.elapsed() < PATIENCE, "{:?}", events.lock());
+    let lost = "-persistent://public/default/orders-eu";
+    let start = std::time::Instant::now();
+    while !events.lock().contains(lost) {
+        assert!(start.elapsed() < TEST_TIMEOUT, "{:?}", events.lock());
         assert!(consumer.receive_within(Duration::from_millis(100)).await.unwrap().is_none());
     }
-    let came = ["default/orders-eu", "default/orders-late", "second/orders-us-partition-0"];
-    for topic in came.map(|topic| format!("+persistent://public/{topic}")) {
+    let gained = ["default/orders-eu", "default/orders-late", "second/orders-us-partition-0"];
+    for topic in gained.map(|topic| format!("+persistent://public/{topic}")) {
         assert!(events.lock().contains(&topic), "{topic}: {:?}", events.lock());
     }
     assert!(!events.lock().iter().any(|event| event.contains("orders-test")), "{:?}", events.lock());
@@ -106,13 +107,14 @@ async fn follows_patterns(client: &Client, admin: &Admin) {
 }
 
 /// Checks a topic list that changes during consumption. Only unacknowledged messages are redelivered.
-async fn consumes_a_list(client: &Client) {
+async fn check_topic_list(client: &Client) {
     let topics = ["public/default/a", "public/default/b"].map(str::to_owned);
     let options = ConsumerOptions { initial_position: InitialPosition::Earliest, ..Default::default() };
     let mut consumer = client.subscribe(&topics[..1], "list", options.clone()).await.unwrap();
     publish(client, &topics[0], (0..100).map(|n| format!("{n:02}"))).await;
     for n in 0..100 {
-        let message = consumer.receive_within(PATIENCE).await.unwrap().expect("a message arrives in time");
+        let message =
+            consumer.receive_within(TEST_TIMEOUT).await.unwrap().expect("a message arrives in time");
         assert_eq!(message.payload, format!("{n:02}"));
         if n % 2 == 0 {
             consumer.acknowledge(&message).await.unwrap();
@@ -120,7 +122,7 @@ async fn consumes_a_list(client: &Client) {
     }
     consumer.subscribe_topic(&topics[1]).await.unwrap();
     publish(client, &topics[1], ["of b".to_owned()]).await;
-    let message = consumer.receive_within(PATIENCE).await.unwrap().expect("a message arrives in time");
+    let message = consumer.receive_within(TEST_TIMEOUT).await.unwrap().expect("a message arrives in time");
     assert_eq!(message.payload, "of b");
     consumer.acknowledge(&message).await.unwrap();
     consumer.unsubscribe_topic(&topics[1]).await.unwrap();
@@ -128,16 +130,18 @@ async fn consumes_a_list(client: &Client) {
 
     consumer.redeliver().await.unwrap();
     for n in (0..100).filter(|n| n % 2 == 1) {
-        let message = consumer.receive_within(PATIENCE).await.unwrap().expect("a message arrives in time");
+        let message =
+            consumer.receive_within(TEST_TIMEOUT).await.unwrap().expect("a message arrives in time");
         assert_eq!(message.payload, format!("{n:02}"));
         consumer.acknowledge(&message).await.unwrap();
     }
     consumer.close().await.unwrap();
-    let mut again = client.subscribe(&topics, "list", options).await.unwrap();
+    let mut resubscribed = client.subscribe(&topics, "list", options).await.unwrap();
     // The subscription on the second topic was deleted, so it starts from the beginning.
-    let message = again.receive_within(PATIENCE).await.unwrap().expect("a message arrives in time");
+    let message =
+        resubscribed.receive_within(TEST_TIMEOUT).await.unwrap().expect("a message arrives in time");
     assert_eq!(message.payload, "of b");
-    assert!(again.receive_within(Duration::from_secs(1)).await.unwrap().is_none());
+    assert!(resubscribed.receive_within(Duration::from_secs(1)).await.unwrap().is_none());
 }
 
 #[test]
@@ -147,10 +151,10 @@ fn client_works_with_real_pulsar() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
         let admin = Admin::new(&format!("http://{}", pulsar.admin), None).unwrap();
-        admin.create_namespace(SECOND).await.unwrap();
+        admin.create_namespace(SECOND_NAMESPACE).await.unwrap();
         let url = format!("pulsar://{}", pulsar.pulsar);
         let client = Client::connect(&url, ClientOptions::default()).await.unwrap();
-        follows_patterns(&client, &admin).await;
-        consumes_a_list(&client).await;
+        check_pattern_subscription(&client, &admin).await;
+        check_topic_list(&client).await;
     });
 }

@@ -73,8 +73,8 @@ fn partitioned_topic_delivers_all_messages() {
     let Some(_) = python::interpreter() else { return };
     let topic = "persistent://public/default/parts";
     let weir = Home::new().start();
-    let answer = weir.call("PUT", "/admin/v2/persistent/public/default/parts/partitions", b"3");
-    assert_eq!(answer.status, 204, "{answer}");
+    let response = weir.call("PUT", "/admin/v2/persistent/public/default/parts/partitions", b"3");
+    assert_eq!(response.status, 204, "{response}");
     let url = weir.service_url();
     let consumer = python::start("consume.py", &[&url, topic, "sub", "--count", "60"]).unwrap();
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
@@ -117,9 +117,9 @@ fn message_skipped_by_client_goes_to_next_consumer() {
         assert_eq!(consumer.json(), json!({ "subscribed": true }));
         consumer
     };
-    let publish = |payload: &str, what: &str| {
+    let publish = |payload: &str, action: &str| {
         let mut producer = python::start("produce.py", &[&url, TOPIC, "--batch", "1"]).unwrap();
-        producer.send(&json!({ "payload": payload, "properties": { "do": what } }).to_string());
+        producer.send(&json!({ "payload": payload, "properties": { "do": action } }).to_string());
         assert_eq!(producer.rest().len(), 1);
     };
     let unacked = |n: u64| {

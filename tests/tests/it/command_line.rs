@@ -61,16 +61,16 @@ fn consume_accepts_multiple_topics_and_patterns() {
     let topics = ["one", "persistent://public/more/two", "persistent://public/more/other"];
     for topic in topics {
         let mut producing = weir.start_command(&["produce", topic]);
-        producing.type_line(topic.rsplit('/').next().unwrap());
+        producing.write_line(topic.rsplit('/').next().unwrap());
         assert!(producing.end().status.success());
     }
-    let check = |subscription: &str, what: [&str; 2], expected: [&str; 2]| {
-        let consume = ["consume", "-s", subscription, "--from-start", "-n", "2", what[0], what[1]];
+    let check = |subscription: &str, sources: [&str; 2], expected: [&str; 2]| {
+        let consume = ["consume", "-s", subscription, "--from-start", "-n", "2", sources[0], sources[1]];
         let output = weir.start_command(&consume).end();
         assert!(output.status.success(), "{output:?}");
         let mut lines: Vec<String> = text(&output.stdout).lines().map(str::to_owned).collect();
         lines.sort();
-        assert_eq!(lines, expected, "{what:?}");
+        assert_eq!(lines, expected, "{sources:?}");
     };
     check("topics", [topics[0], topics[1]], ["one", "two"]);
     check("patterns", ["--pattern=public/default/o.*", "--pattern=public/more/o.*"], ["one", "other"]);
@@ -94,7 +94,7 @@ fn consume_pattern_discovers_new_topics() {
     ]);
     for topic in ["found-a", "other", "found-b"] {
         let mut producing = weir.start_command(&["produce", topic]);
-        producing.type_line(topic);
+        producing.write_line(topic);
         assert!(producing.end().status.success());
     }
     let output = consuming.end();
@@ -154,13 +154,13 @@ fn usage_lists_only_required_arguments() {
 #[test]
 fn config_check_reports_the_same_errors_as_serve() {
     let home = Home::new().config("[log]\nfilter = 'inof'\n[limits]\nconnections = 0\n");
-    let file = home.folder().join("host.toml").display().to_string();
+    let file = home.directory().join("host.toml").display().to_string();
     let refused = home.try_start().err().expect("weir should fail to start");
     let weir = Home::new().start();
     let output = run(&weir, &["config", "check", &file], 1);
-    let said = text(&output.stderr);
+    let message = text(&output.stderr);
     for line in ["limits.connections is 0, expected at least 1", "log.filter is \"inof\", of which"] {
-        assert!(said.lines().any(|said| said.contains(line)), "{line} is not in {said}");
+        assert!(message.lines().any(|message| message.contains(line)), "{line} is not in {message}");
         assert!(refused.log.contains(line), "{line} is not in {}", refused.log);
     }
 }
@@ -177,23 +177,27 @@ fn register_with_config_is_atomic() {
     };
     let output = register(&path, r#"{"minutes": "many"}"#, 1);
     assert!(text(&output.stderr).contains("at /minutes: "), "{output:?}");
-    assert_eq!(weir.in_force(class), None, "the configuration should be validated before registration");
+    assert_eq!(
+        weir.active_checksum(class),
+        None,
+        "the configuration should be validated before registration"
+    );
 
     register(&path, r#"{"minutes": 30}"#, 0);
-    assert_eq!((weir.in_force(class), minutes(&weir)), (Some(artifacts::crc32(&late)), json!(30)));
+    assert_eq!((weir.active_checksum(class), minutes(&weir)), (Some(artifacts::crc32(&late)), json!(30)));
 
     // A different artifact of the same class, with a custom section appended.
-    let other = weir.home().folder().join("other.wasm");
+    let other = weir.home().directory().join("other.wasm");
     std::fs::write(&other, [&late[..], &[0, 2, 1, b'x']].concat()).unwrap();
     let other = other.display().to_string();
-    let file = weir.home().folder().join("config.json");
+    let file = weir.home().directory().join("config.json");
     std::fs::write(&file, r#"{"minutes": 40, "hours": 1}"#).unwrap();
     let file = file.display().to_string();
     register(&other, &file, 1);
-    assert_eq!((weir.in_force(class), minutes(&weir)), (Some(artifacts::crc32(&late)), json!(30)));
+    assert_eq!((weir.active_checksum(class), minutes(&weir)), (Some(artifacts::crc32(&late)), json!(30)));
     std::fs::write(&file, r#"{"minutes": 40}"#).unwrap();
     register(&other, &file, 0);
-    assert_ne!(weir.in_force(class), Some(artifacts::crc32(&late)));
+    assert_ne!(weir.active_checksum(class), Some(artifacts::crc32(&late)));
     assert_eq!(minutes(&weir), json!(40));
 
     run(&weir, &["extension", "configure", class, r#"{"minutes": 50}"#], 0);
@@ -201,9 +205,12 @@ fn register_with_config_is_atomic() {
     assert_eq!(text(&refused.stderr).matches("/minutes").count(), 1, "{refused:?}");
     assert_eq!(minutes(&weir), json!(50));
     let shown = text(&run(&weir, &["extension", "show", class], 0).stdout);
-    let refusal =
+    let rejection =
         shown.lines().find(|line| line.starts_with("last refusal")).expect("the last rejection is shown");
-    assert!(refusal.contains("T") && refusal.contains("Z: ") && refusal.contains("at /minutes"), "{refusal}");
+    assert!(
+        rejection.contains("T") && rejection.contains("Z: ") && rejection.contains("at /minutes"),
+        "{rejection}"
+    );
     for row in [&["configuration", r#"{"minutes":50}"#, "(set by rest)"][..], &["reads", "property delay"]] {
         assert!(has_row(&shown, row), "no {row:?} in {shown}");
     }
@@ -225,11 +232,11 @@ fn register_accepts_large_config() {
     let class = "demo.TenantLister";
     let rule = json!({ "property": "team", "topic_property": "r\u{e9}gion", "required": true });
     let config = json!({ "rules": vec![rule; 4000] });
-    let file = weir.home().folder().join("config.json");
+    let file = weir.home().directory().join("config.json");
     std::fs::write(&file, config.to_string()).unwrap();
     assert!(config.to_string().len() > 200 << 10, "the configuration should be close to the size limit");
     run(&weir, &["extension", "register", &path, "--config", &file.display().to_string()], 0);
-    assert_eq!(weir.in_force(class), Some(artifacts::crc32(&lister)));
+    assert_eq!(weir.active_checksum(class), Some(artifacts::crc32(&lister)));
     assert_eq!(weir.get(&format!("/weir/v1/extensions/{class}/config")), config);
 
     // If it is sent in a header, the error names the alternatives, provided that the request head is still
@@ -237,10 +244,10 @@ fn register_accepts_large_config() {
     let put = |headers: &[(&str, &str)], body: &[u8]| {
         weir.try_call("PUT", &format!("/weir/v1/extensions/{class}"), headers, body).unwrap()
     };
-    let answer = put(&[("X-Weir-Config", &config.to_string().replace('\u{e9}', "e"))], &lister);
-    assert_eq!(answer.status, 431, "{answer}");
+    let response = put(&[("X-Weir-Config", &config.to_string().replace('\u{e9}', "e"))], &lister);
+    assert_eq!(response.status, 431, "{response}");
     for part in ["at most 65536 are taken", "X-Weir-Config-Bytes", "weir extension configure"] {
-        assert!(answer.reason().contains(part), "{answer}");
+        assert!(response.reason().contains(part), "{response}");
     }
     for (length, status, part) in [
         ("many", 400, "expected a number of bytes"),
@@ -248,8 +255,12 @@ fn register_accepts_large_config() {
         ("4", 400, "what X-Weir-Config-Bytes says comes first is not a configuration in JSON"),
         ("99999999", 413, "limits.admin-body"),
     ] {
-        let answer = put(&[("X-Weir-Config-Bytes", length)], b"{min");
-        assert_eq!((answer.status, answer.reason().contains(part)), (status, true), "{length}: {answer}");
+        let response = put(&[("X-Weir-Config-Bytes", length)], b"{min");
+        assert_eq!(
+            (response.status, response.reason().contains(part)),
+            (status, true),
+            "{length}: {response}"
+        );
     }
     let both = [("X-Weir-Config-Bytes", "2"), ("X-Weir-Config", "{}")];
     assert_eq!(put(&both, b"{}").status, 400);
@@ -269,7 +280,7 @@ fn filter_list_shows_binding_config() {
 #[test]
 fn errors_state_their_cause_once() {
     let weir = Home::new().start();
-    let folder = weir.home().folder();
+    let folder = weir.home().directory();
     let html = folder.join("page.wasm");
     std::fs::write(&html, "<html>").unwrap();
     let html = html.display().to_string();
@@ -289,11 +300,14 @@ fn errors_state_their_cause_once() {
         &["consume", "orders", "-s", "s", "--service-url", "pulsar://127.0.0.1:1"],
         &["filter", "bind", "--pattern", "public/default/(", "demo.A"],
     ] {
-        let said = text(&run(&weir, arguments, 1).stderr);
+        let message = text(&run(&weir, arguments, 1).stderr);
         let parts: Vec<&str> =
-            said.trim_start_matches("weir: ").lines().flat_map(|l| l.split(": ")).collect();
+            message.trim_start_matches("weir: ").lines().flat_map(|l| l.split(": ")).collect();
         for (i, part) in parts.iter().enumerate().filter(|(_, part)| part.len() > 3) {
-            assert!(!parts[..i].iter().any(|before| before.contains(part)), "{part:?} is repeated: {said}");
+            assert!(
+                !parts[..i].iter().any(|before| before.contains(part)),
+                "{part:?} is repeated: {message}"
+            );
         }
     }
 }
@@ -301,17 +315,17 @@ fn errors_state_their_cause_once() {
 #[test]
 fn oversized_artifact_reports_server_error() {
     let weir = Home::new().set("plugins.max-artifact-size=64KiB").start();
-    let large = weir.home().folder().join("large.wasm");
+    let large = weir.home().directory().join("large.wasm");
     std::fs::write(&large, vec![0; 32 << 20]).unwrap();
     let large = large.display().to_string();
     // A client that is still sending when the connection closes would miss the error. Repeat to catch that
     // race.
     for _ in 0..5 {
         let refused = run(&weir, &["extension", "register", &large, "--class", "demo.Large"], 1);
-        let said = text(&refused.stderr);
-        let sentence =
+        let message = text(&refused.stderr);
+        let expected_message =
             "weir: the artifact has 33554432 bytes, at most 65536 are taken (plugins.max-artifact-size)";
-        assert_eq!(said.trim_end(), sentence);
+        assert_eq!(message.trim_end(), expected_message);
     }
     let arguments = ["extension", "register", &large, "--class", "demo.Large", "-o", "json"];
     assert_eq!(error_of(&run(&weir, &arguments, 1))["status"], 413);
@@ -344,7 +358,10 @@ fn errors_support_json_output() {
         (&["consume", "t", "-s", "s", "-n", "many"], 2, "invalid value 'many'"),
     ] {
         let error = error_of(&run(&weir, &[arguments, &["-o", "json"]].concat(), code));
-        assert!(error["error"].as_str().is_some_and(|said| said.contains(part)), "{arguments:?}: {error}");
+        assert!(
+            error["error"].as_str().is_some_and(|message| message.contains(part)),
+            "{arguments:?}: {error}"
+        );
     }
     let missing = error_of(&run(&weir, &["extension", "show", "demo.None", "-o", "json"], 1));
     assert_eq!(missing["status"], 404);
@@ -360,7 +377,7 @@ fn errors_support_json_output() {
 #[test]
 fn errors_use_cli_terms() {
     let weir = Home::new().start();
-    let folder = weir.home().folder();
+    let folder = weir.home().directory();
     let page = folder.join("page.wasm");
     std::fs::write(&page, "<html>").unwrap();
     let library = folder.join("library.so");
@@ -368,7 +385,7 @@ fn errors_use_cli_terms() {
     let (page, library) = (page.display().to_string(), library.display().to_string());
     let folder = folder.display().to_string();
     let admin = format!("http://{}", weir.admin);
-    for (arguments, code, sentence) in [
+    for (arguments, code, expected_message) in [
         (&["extension", "register", &page][..], 1, "weir: PAGE: not an extension: it is an HTML page"),
         (
             &["extension", "register", &library],
@@ -435,12 +452,15 @@ fn errors_use_cli_terms() {
     ] {
         let output = run(&weir, arguments, code);
         assert!(output.stdout.is_empty(), "{output:?}");
-        let said = text(&output.stderr).replace(&page, "PAGE");
-        assert!(said.contains(sentence), "{sentence:?} is not in {said:?} of {arguments:?}");
-        for wire in
+        let message = text(&output.stderr).replace(&page, "PAGE");
+        assert!(
+            message.contains(expected_message),
+            "{expected_message:?} is not in {message:?} of {arguments:?}"
+        );
+        for protocol_term in
             ["SUBSCRIBE", "GET_TOPICS", "MetadataError", "GET /weir", "PUT /weir", "DELETE /weir", ": 404)"]
         {
-            assert!(!said.contains(wire), "{wire} in {said:?} of {arguments:?}");
+            assert!(!message.contains(protocol_term), "{protocol_term} in {message:?} of {arguments:?}");
         }
     }
     // The scheme of an address is optional.
@@ -462,8 +482,11 @@ fn binding_unregistered_class_explains_the_effect() {
         "{delivered}"
     );
     for policy in ["withhold", "discard"] {
-        let waits = bind(policy);
-        assert!(waits.contains("until it is, nothing is delivered to subscription s"), "{waits}");
+        let paused_notice = bind(policy);
+        assert!(
+            paused_notice.contains("until it is, nothing is delivered to subscription s"),
+            "{paused_notice}"
+        );
     }
 }
 
@@ -506,9 +529,9 @@ fn binding_survives_topic_deletion_with_a_notice() {
     run(&weir, &["topic", "create", "flights"], 0);
     run(&weir, &["filter", "bind", "--topic", "flights", "-s", "late", "demo.None"], 0);
     let deleted = run(&weir, &["topic", "delete", "flights"], 0);
-    let said = text(&deleted.stderr);
+    let message = text(&deleted.stderr);
     let unbind = "weir filter unbind --topic 'persistent://public/default/flights' --subscription 'late'";
-    assert!(said.contains(unbind), "{said}");
+    assert!(message.contains(unbind), "{message}");
     // The binding remains, so a recreated topic is never unfiltered.
     run(&weir, &["topic", "create", "flights"], 0);
     let bindings: Value = weir.get("/weir/v1/bindings");
@@ -526,11 +549,11 @@ fn consume_reports_paused_delivery() {
     run(&weir, &["filter", "bind", "--topic", "orders", "-s", "s", "demo.None"], 0);
     let mut consuming = weir.start_command(&["consume", "orders", "-s", "s", "-n", "1", "--from-start"]);
     let mut producing = weir.start_command(&["produce", "orders"]);
-    producing.type_line("one");
+    producing.write_line("one");
     assert!(producing.end().status.success());
-    let said = consuming.next_word();
+    let message = consuming.next_stderr_line();
     let paused = "weir: persistent://public/default/orders: delivery is paused: demo.None is not registered";
-    assert_eq!(said, paused);
+    assert_eq!(message, paused);
     run(&weir, &["filter", "unbind", "--topic", "orders", "-s", "s"], 0);
     assert_eq!(text(&consuming.end().stdout), "one\n");
 }
@@ -538,20 +561,20 @@ fn consume_reports_paused_delivery() {
 #[test]
 fn single_message_is_reported_in_singular() {
     let weir = Home::new().start();
-    let mut typing = weir.start_command(&["produce", TOPIC, "--json"]);
-    typing.type_line(r#"{"payload": "a"}"#);
-    let output = typing.end();
+    let mut producer = weir.start_command(&["produce", TOPIC, "--json"]);
+    producer.write_line(r#"{"payload": "a"}"#);
+    let output = producer.end();
     assert!(text(&output.stdout).starts_with("1 message sent to "), "{output:?}");
-    let mut typing = weir.start_command(&["produce", TOPIC, "--json"]);
-    typing.type_line(r#"{"payload": "a"}"#);
-    typing.type_line("nonsense");
-    let output = typing.end();
+    let mut producer = weir.start_command(&["produce", TOPIC, "--json"]);
+    producer.write_line(r#"{"payload": "a"}"#);
+    producer.write_line("nonsense");
+    let output = producer.end();
     assert!(text(&output.stderr).starts_with("weir: 1 message was sent, then: line 2: "), "{output:?}");
-    let mut typing = weir.start_command(&["produce", TOPIC, "--json"]);
-    typing.type_line(r#"{"paylod": "a"}"#);
-    let said = text(&typing.end().stderr);
-    let sentence = "weir: nothing was sent: line 1: it is not a message in JSON (unknown field `paylod`, expected one of";
-    assert!(said.starts_with(sentence) && !said.contains("column"), "{said}");
+    let mut producer = weir.start_command(&["produce", TOPIC, "--json"]);
+    producer.write_line(r#"{"paylod": "a"}"#);
+    let message = text(&producer.end().stderr);
+    let expected_message = "weir: nothing was sent: line 1: it is not a message in JSON (unknown field `paylod`, expected one of";
+    assert!(message.starts_with(expected_message) && !message.contains("column"), "{message}");
     let shown = text(&run(&weir, &["extension", "show", "weir.PropertyEquality"], 0).stdout);
     let class = shown.lines().next().unwrap_or_default().split_whitespace().collect::<Vec<_>>().join(" ");
     assert_eq!(class, "class weir.PropertyEquality", "{shown}");
@@ -560,11 +583,11 @@ fn single_message_is_reported_in_singular() {
 #[test]
 fn produce_reports_messages_sent_before_invalid_line() {
     let weir = Home::new().start();
-    let mut typing = weir.start_command(&["produce", TOPIC, "--json"]);
+    let mut producer = weir.start_command(&["produce", TOPIC, "--json"]);
     for line in [r#"{"payload": "a"}"#, r#"{"payload": "b"}"#, "nonsense"] {
-        typing.type_line(line);
+        producer.write_line(line);
     }
-    let output = typing.end();
+    let output = producer.end();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     assert!(text(&output.stderr).starts_with("weir: 2 messages were sent, then: line 3: "), "{output:?}");
     assert_eq!(weir.stats("public/default/lines")["msgInCounter"], 2);
@@ -573,17 +596,17 @@ fn produce_reports_messages_sent_before_invalid_line() {
 #[test]
 fn produce_sends_each_line_immediately() {
     let weir = Home::new().start();
-    let mut typing = weir.start_command(&["produce", TOPIC]);
+    let mut producer = weir.start_command(&["produce", TOPIC]);
     let mut connection = Connection::open(weir.pulsar);
     assert_eq!(connection.subscribe(TOPIC, "s", 1, 1).kind, kind::SUCCESS);
     connection.send(kind::FLOW, Fields::new().int(1, 1).int(2, 10));
     for line in ["one", "two"] {
-        typing.type_line(line);
+        producer.write_line(line);
         // Standard input stays open throughout.
         let message = connection.read_kind(kind::MESSAGE);
         assert!(message.entry.ends_with(line.as_bytes()), "{line}: {:02x?}", message.entry);
     }
-    let output = typing.end();
+    let output = producer.end();
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     assert!(text(&output.stdout).contains("2 messages sent"), "{output:?}");
 }

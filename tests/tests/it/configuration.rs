@@ -11,12 +11,12 @@ use weir_tests::artifacts::{self, Form};
 use weir_tests::weir::{Home, Weir};
 
 const CLASS: &str = "demo.LateFlights";
-const WRONG: &str = "{ minutes = \"many\" }";
+const INVALID_CONFIG: &str = "{ minutes = \"many\" }";
 
 /// Runs `weir config check` on this text against the directories of `home`. `weir` is only used to run the
 /// command.
 fn check(weir: &Weir, home: &Home, text: &str, more: &[&str]) -> Output {
-    let file = weir.home().folder().join("checked.toml");
+    let file = weir.home().directory().join("checked.toml");
     fs::write(&file, text).unwrap();
     let file = file.display().to_string();
     let data = format!("storage.data={}", home.data().display());
@@ -28,11 +28,11 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn of_extension(config: &str) -> String {
+fn extension_section(config: &str) -> String {
     format!("[extensions.\"{CLASS}\"]\nconfig = {config}\n")
 }
 
-fn of_binding(config: &str) -> String {
+fn binding_section(config: &str) -> String {
     format!("[[bindings]]\ntopic = \"flights\"\nfilters = [{{ class = \"{CLASS}\", config = {config} }}]\n")
 }
 
@@ -40,49 +40,57 @@ fn of_binding(config: &str) -> String {
 fn invalid_extension_config_fails_startup_in_any_section() {
     let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
     let other = Home::new().start();
-    let extension = ("line 2: extensions.\"demo.LateFlights\".config is refused: ", of_extension(WRONG));
-    let binding = ("line 3: bindings[0].filters.\"demo.LateFlights\".config is refused: ", of_binding(WRONG));
+    let extension =
+        ("line 2: extensions.\"demo.LateFlights\".config is refused: ", extension_section(INVALID_CONFIG));
+    let binding = (
+        "line 3: bindings[0].filters.\"demo.LateFlights\".config is refused: ",
+        binding_section(INVALID_CONFIG),
+    );
     let listing = (
         "line 2: listing.class cannot be used, and no topic could be listed: ",
         format!("[listing]\nclass = \"{CLASS}\"\n"),
     );
     for registered in [false, true] {
-        for (place, text_of_file) in [&extension, &binding, &listing] {
+        for (location, file_text) in [&extension, &binding, &listing] {
             let mut home = Home::new();
-            home.drop_file("late.wasm", &late);
+            home.install_plugin("late.wasm", &late);
             if registered {
                 (home, _) = home.start().stop();
             }
-            let refused = home.config(text_of_file).try_start().err().expect("startup should fail");
-            assert_eq!(refused.status.code(), Some(1), "{}", refused.log);
-            assert!(refused.log.contains(place), "{place:?} is not in {}", refused.log);
-            let why = if *place == listing.0 { "lister" } else { "at /minutes: " };
-            assert!(refused.log.contains(why), "{}", refused.log);
+            let failure = home.config(file_text).try_start().err().expect("startup should fail");
+            assert_eq!(failure.status.code(), Some(1), "{}", failure.log);
+            assert!(failure.log.contains(location), "{location:?} is not in {}", failure.log);
+            let reason = if *location == listing.0 { "lister" } else { "at /minutes: " };
+            assert!(failure.log.contains(reason), "{}", failure.log);
 
-            let checked = check(&other, &refused.home, text_of_file, &[]);
+            let checked = check(&other, &failure.home, file_text, &[]);
             assert_eq!(
                 (checked.status.code(), text(&checked.stdout)),
                 (Some(1), String::new()),
                 "{checked:?}"
             );
-            let said = text(&checked.stderr);
-            assert!(said.contains(place) && said.contains(why), "{place:?} is not in {said}");
+            let report = text(&checked.stderr);
+            assert!(report.contains(location) && report.contains(reason), "{location:?} is not in {report}");
         }
     }
     // Extension errors are reported together with errors in the file itself.
     let home = Home::new();
-    home.drop_file("late.wasm", &late);
-    let all = format!("[limits]\nconnections = 0\n{}{}", of_extension("{ minutes = 5 }"), of_binding(WRONG));
-    let said = text(&check(&other, &home, &all, &[]).stderr);
-    assert!(said.contains("limits.connections is 0") && said.contains("bindings[0].filters"), "{said}");
-    let (home, _) = home.config(&of_binding("{ minutes = 5 }")).start().stop();
-    assert_eq!(check(&other, &home, &of_binding("{ minutes = 5 }"), &[]).status.code(), Some(0));
+    home.install_plugin("late.wasm", &late);
+    let all = format!(
+        "[limits]\nconnections = 0\n{}{}",
+        extension_section("{ minutes = 5 }"),
+        binding_section(INVALID_CONFIG)
+    );
+    let report = text(&check(&other, &home, &all, &[]).stderr);
+    assert!(report.contains("limits.connections is 0") && report.contains("bindings[0].filters"), "{report}");
+    let (home, _) = home.config(&binding_section("{ minutes = 5 }")).start().stop();
+    assert_eq!(check(&other, &home, &binding_section("{ minutes = 5 }"), &[]).status.code(), Some(0));
 }
 
 #[test]
 fn damaged_artifact_does_not_fail_startup() {
     let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
-    let weir = Home::new().config(&of_binding("{ minutes = 5 }")).start();
+    let weir = Home::new().config(&binding_section("{ minutes = 5 }")).start();
     assert_eq!(weir.register(CLASS, &late).status, 201);
     let (home, _) = weir.stop();
     let artifacts = home.data().join("extensions/artifacts");
@@ -108,9 +116,9 @@ fn extension_show_lists_grants() {
 }
 
 /// Reads every file under a directory, keyed by path.
-fn contents(folder: &Path) -> BTreeMap<String, Vec<u8>> {
+fn contents(directory: &Path) -> BTreeMap<String, Vec<u8>> {
     let mut found = BTreeMap::new();
-    for entry in fs::read_dir(folder).unwrap() {
+    for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             found.extend(contents(&path));
@@ -127,21 +135,21 @@ fn config_check_reports_its_sources_and_changes_nothing() {
     let weir = Home::new().start();
     assert_eq!(weir.register(CLASS, &late).status, 201);
     let home = weir.home();
-    home.drop_file("page.wasm", b"<html>");
+    home.install_plugin("page.wasm", b"<html>");
     // The compile cache is excluded because it changes in the background.
-    let kept = || {
+    let snapshot = || {
         let of = |name: &str| contents(&home.data().join("extensions").join(name));
         [of("registrations"), of("artifacts"), contents(&home.plugins())]
     };
-    let before = kept();
-    let right = format!(
+    let before = snapshot();
+    let valid = format!(
         "{}[[bindings]]\ntopic = \"flights\"\nsubscription = \"s\"\nfilters = [\"demo.None\"]\n",
-        of_binding("{ minutes = 5 }")
+        binding_section("{ minutes = 5 }")
     );
     // Check against the directories of a running weir.
-    let output = check(&weir, home, &right, &[]);
+    let output = check(&weir, home, &valid, &[]);
     assert_eq!(output.status.code(), Some(0), "{output:?}");
-    let said = text(&output.stdout);
+    let report = text(&output.stdout);
     for line in [
         "checked.toml is right",
         "checked against: what is registered in ",
@@ -150,28 +158,28 @@ fn config_check_reports_its_sources_and_changes_nothing() {
         "page.wasm: not an extension: it is an HTML page",
         "not checked: demo.None is not registered, and no file of the plug-in folder brings it",
     ] {
-        assert!(said.contains(line), "{line:?} is not in {said}");
+        assert!(report.contains(line), "{line:?} is not in {report}");
     }
-    let said: Value = serde_json::from_slice(&check(&weir, home, &right, &["-o", "json"]).stdout).unwrap();
-    assert_eq!((&said["right"], &said["extensions"]["classes"]), (&json!(true), &json!(4)), "{said}");
-    assert_eq!(said["extensions"]["not-checked"].as_array().map(Vec::len), Some(1), "{said}");
+    let report: Value = serde_json::from_slice(&check(&weir, home, &valid, &["-o", "json"]).stdout).unwrap();
+    assert_eq!((&report["right"], &report["extensions"]["classes"]), (&json!(true), &json!(4)), "{report}");
+    assert_eq!(report["extensions"]["not-checked"].as_array().map(Vec::len), Some(1), "{report}");
 
     let unknown = "[listing]\nclass = \"demo.None\"\n";
-    let said = text(&check(&weir, home, unknown, &[]).stderr);
-    assert!(said.contains("line 2: listing.class cannot be used"), "{said}");
+    let report = text(&check(&weir, home, unknown, &[]).stderr);
+    assert!(report.contains("line 2: listing.class cannot be used"), "{report}");
     let alone = check(&weir, home, unknown, &["--file-only"]);
     assert_eq!(alone.status.code(), Some(0), "{alone:?}");
     assert!(text(&alone.stdout).contains("not checked: classes"), "{alone:?}");
 
-    let after = kept();
+    let after = snapshot();
     let names = |found: &[BTreeMap<String, Vec<u8>>]| {
         found.iter().flat_map(BTreeMap::keys).cloned().collect::<Vec<_>>()
     };
     assert!(before == after, "files changed from {:?} to {:?}", names(&before), names(&after));
 
-    let said = check(&weir, &Home::new(), &right, &[]);
-    assert_eq!(said.status.code(), Some(0), "before the first start: {said:?}");
-    assert!(text(&said.stdout).contains("it is not there yet, nothing is registered"), "{said:?}");
+    let report = check(&weir, &Home::new(), &valid, &[]);
+    assert_eq!(report.status.code(), Some(0), "before the first start: {report:?}");
+    assert!(text(&report.stdout).contains("it is not there yet, nothing is registered"), "{report:?}");
 }
 
 #[test]
@@ -179,9 +187,9 @@ fn config_check_lists_each_error_in_json() {
     let weir = Home::new().start();
     let output = check(&weir, weir.home(), "[limits]\nconnections = 0\nkeepalive = 5\n", &["-o", "json"]);
     assert_eq!((output.status.code(), text(&output.stdout)), (Some(1), String::new()), "{output:?}");
-    let said: Value =
+    let report: Value =
         serde_json::from_slice(&output.stderr).unwrap_or_else(|error| panic!("{error}: {output:?}"));
-    let wrong = said["wrong"].as_array().unwrap();
+    let wrong = report["wrong"].as_array().unwrap();
     let of = |i: usize| (wrong[i]["line"].clone(), wrong[i]["key"].clone());
     assert_eq!(
         (of(0), of(1)),
@@ -192,15 +200,15 @@ fn config_check_lists_each_error_in_json() {
 #[test]
 fn misspelled_environment_variable_gets_a_suggestion() {
     let weir = Home::new().start();
-    let refused = weir.command_in(&[("WEIR_LISTN_PULSAR", "127.0.0.1:0")], &["serve"]);
-    assert_eq!(refused.status.code(), Some(1), "{refused:?}");
-    assert!(text(&refused.stderr).contains("did you mean WEIR_LISTEN_PULSAR?"), "{refused:?}");
-    let refused =
-        weir.command_in(&[("WEIR_ULR", "http://127.0.0.1:1")], &["topic", "list", "public/default"]);
-    assert_eq!((refused.status.code(), text(&refused.stdout)), (Some(1), String::new()), "{refused:?}");
-    assert!(text(&refused.stderr).contains("WEIR_ULR is no variable of weir's; did you mean WEIR_URL?"));
+    let failure = weir.command_with_env(&[("WEIR_LISTN_PULSAR", "127.0.0.1:0")], &["serve"]);
+    assert_eq!(failure.status.code(), Some(1), "{failure:?}");
+    assert!(text(&failure.stderr).contains("did you mean WEIR_LISTEN_PULSAR?"), "{failure:?}");
+    let failure =
+        weir.command_with_env(&[("WEIR_ULR", "http://127.0.0.1:1")], &["topic", "list", "public/default"]);
+    assert_eq!((failure.status.code(), text(&failure.stdout)), (Some(1), String::new()), "{failure:?}");
+    assert!(text(&failure.stderr).contains("WEIR_ULR is no variable of weir's; did you mean WEIR_URL?"));
     // Kubernetes sets this variable for a service named weir.
-    let fine = weir.command_in(&[("WEIR_SERVICE_PORT", "6650")], &["topic", "list", "public/default"]);
+    let fine = weir.command_with_env(&[("WEIR_SERVICE_PORT", "6650")], &["topic", "list", "public/default"]);
     assert_eq!(fine.status.code(), Some(0), "{fine:?}");
 }
 
@@ -221,13 +229,13 @@ fn forcing_version_that_rejects_binding_config_logs_warning() {
     let weir = Home::new().start();
     let _ = weir.register(CLASS, &artifacts::accepting(CLASS)).ok();
     weir.bind("persistent://public/default/t", "s", CLASS, &json!({ "hours": 1 }), "withhold");
-    let choosy = artifacts::in_need_of_minutes(CLASS);
-    assert_eq!(weir.register(CLASS, &choosy).status, 422);
-    let _ = weir.call("PUT", &format!("/weir/v1/extensions/{CLASS}?force=true"), &choosy).ok();
+    let strict = artifacts::requiring_minutes(CLASS);
+    assert_eq!(weir.register(CLASS, &strict).status, 422);
+    let _ = weir.call("PUT", &format!("/weir/v1/extensions/{CLASS}?force=true"), &strict).ok();
     weir_tests::wait::until("the warning", || {
-        let is_it = |line: &String| {
+        let is_warning = |line: &String| {
             ["WARN", "configuration of a binding", "minutes"].iter().all(|it| line.contains(it))
         };
-        weir.log().into_iter().find(is_it).ok_or("no warning was logged")
+        weir.log().into_iter().find(is_warning).ok_or("no warning was logged")
     });
 }

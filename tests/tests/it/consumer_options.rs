@@ -4,50 +4,50 @@
 use serde_json::{Value, json};
 use weir_tests::pulsar::{Connection, Fields, entry_of, kind};
 use weir_tests::stock::{Client, Session};
-use weir_tests::wait::{self, PATIENCE};
+use weir_tests::wait::{self, TEST_TIMEOUT};
 use weir_tests::weir::{Home, Weir};
 
 #[track_caller]
-fn ask(client: &mut Session, lines: &[&str]) {
+fn run_commands(client: &mut Session, lines: &[&str]) {
     for line in lines {
-        assert!(client.ask(line).unwrap().is_some(), "{line}");
+        assert!(client.request(line).unwrap().is_some(), "{line}");
     }
 }
 
 #[track_caller]
 fn receive(client: &mut Session, count: usize) -> Vec<String> {
-    let line = format!("receive\tas=c\twithin={}", PATIENCE.as_millis());
-    (0..count).map(|_| client.ask(&line).unwrap().expect("a message")["payload"].clone()).collect()
+    let line = format!("receive\tas=c\twithin={}", TEST_TIMEOUT.as_millis());
+    (0..count).map(|_| client.request(&line).unwrap().expect("a message")["payload"].clone()).collect()
 }
 
 fn bind_sql(weir: &Weir, topic: &str, expression: &str) {
     weir.bind(topic, "s", "weir.Sql92", &json!({ "expression": expression }), "withhold");
 }
 
-fn a_cursor_is_reset_to_a_message_of_a_batch(weir: &Weir, client: &mut Session) {
+fn check_reset_within_batch(weir: &Weir, client: &mut Session) {
     const PATH: &str = "/admin/v2/persistent/public/default/reset";
-    ask(client, &["produce\tas=p\ttopic=reset\tbatch=9"]);
-    (0..4).for_each(|n| ask(client, &[&format!("send\tas=p\tpayload=m{n}")]));
-    ask(client, &["flush\tas=p"]);
+    run_commands(client, &["produce\tas=p\ttopic=reset\tbatch=9"]);
+    (0..4).for_each(|n| run_commands(client, &[&format!("send\tas=p\tpayload=m{n}")]));
+    run_commands(client, &["flush\tas=p"]);
     let last = weir.get(&format!("{PATH}/lastMessageId"));
     assert_eq!(last["batchIndex"], 3);
     let id = |index: u32, excluded: bool| json!({ "ledgerId": last["ledgerId"], "entryId": last["entryId"], "batchIndex": index, "excluded": excluded });
-    let refused = weir.put(&format!("{PATH}/subscription/s"), &json!({ "ledgerId": "first" }));
-    assert_eq!(refused.status, 400);
+    let rejected = weir.put(&format!("{PATH}/subscription/s"), &json!({ "ledgerId": "first" }));
+    assert_eq!(rejected.status, 400);
     let _ = weir.put(&format!("{PATH}/subscription/s"), &id(3, false)).ok();
     assert_eq!(weir.backlog("public/default/reset", "s"), 1);
     for (index, excluded, expected) in [(1, false, &["m1", "m2", "m3"][..]), (1, true, &["m2", "m3"])] {
         let body = id(index, excluded).to_string();
         let _ = weir.call("POST", &format!("{PATH}/subscription/s/resetcursor"), body.as_bytes()).ok();
-        ask(client, &["consume\tas=c\ttopic=reset\tsubscription=s"]);
+        run_commands(client, &["consume\tas=c\ttopic=reset\tsubscription=s"]);
         assert_eq!(receive(client, expected.len()), expected);
-        ask(client, &["close\tas=c"]);
+        run_commands(client, &["close\tas=c"]);
     }
 }
 
-fn the_clear_text_properties_of_an_encrypted_message_are_filtered(weir: &Weir, client: &mut Session) {
+fn check_encrypted_message_properties(weir: &Weir, client: &mut Session) {
     bind_sql(weir, "cards", "region = 'eu'");
-    ask(
+    run_commands(
         client,
         &[
             "produce\tas=p\ttopic=cards\tencrypted=yes",
@@ -58,11 +58,11 @@ fn the_clear_text_properties_of_an_encrypted_message_are_filtered(weir: &Weir, c
         ],
     );
     assert_eq!(receive(client, 1), ["two"]);
-    ask(client, &["acknowledge\tas=c\tpayload=two", "close\tas=c"]);
+    run_commands(client, &["acknowledge\tas=c\tpayload=two", "close\tas=c"]);
     weir.wait_for_backlog("public/default/cards", "s", 0);
 }
 
-fn a_binary_property_is_stored_filtered_and_delivered(weir: &Weir, client: &mut Session) {
+fn check_binary_property(weir: &Weir, client: &mut Session) {
     bind_sql(weir, "traced", "trace STARTSWITH 'a'");
     let mut producer = Connection::open(weir.pulsar);
     producer.producer("traced", 1, 1);
@@ -75,14 +75,14 @@ fn a_binary_property_is_stored_filtered_and_delivered(weir: &Weir, client: &mut 
             kind::SEND_RECEIPT
         );
     }
-    ask(client, &["consume\tas=c\ttopic=traced\tsubscription=s"]);
+    run_commands(client, &["consume\tas=c\ttopic=traced\tsubscription=s"]);
     assert_eq!(receive(client, 1), ["wanted"]);
-    ask(client, &["close\tas=c"]);
+    run_commands(client, &["close\tas=c"]);
     let _ = weir.call("GET", "/admin/v2/persistent/public/default/traced/examinemessage", b"").ok();
 }
 
-fn statistics_name_clients_times_and_delays(weir: &Weir, client: &mut Session) {
-    ask(
+fn check_statistics(weir: &Weir, client: &mut Session) {
+    run_commands(
         client,
         &[
             "consume\tas=c\ttopic=meters\tsubscription=s\ttype=shared",
@@ -118,8 +118,8 @@ fn statistics_name_clients_times_and_delays(weir: &Weir, client: &mut Session) {
 fn subscriptions_behave_as_the_java_client_expects() {
     let weir = Home::new().start();
     let Some(mut client) = Client::Java("4.2.4").start(&weir.service_url()) else { return };
-    a_cursor_is_reset_to_a_message_of_a_batch(&weir, &mut client);
-    the_clear_text_properties_of_an_encrypted_message_are_filtered(&weir, &mut client);
-    a_binary_property_is_stored_filtered_and_delivered(&weir, &mut client);
-    statistics_name_clients_times_and_delays(&weir, &mut client);
+    check_reset_within_batch(&weir, &mut client);
+    check_encrypted_message_properties(&weir, &mut client);
+    check_binary_property(&weir, &mut client);
+    check_statistics(&weir, &mut client);
 }

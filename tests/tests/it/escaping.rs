@@ -14,7 +14,7 @@ const ESCAPED: &str = r#"DOMAIN\s"} 0\nforged 1\r\u{1b}[2J\u{9b}2J\u{2028}\u{206
 
 fn produce(weir: &Weir) {
     let mut producer = weir.start_command(&["produce", TOPIC, "-p", "a=2"]);
-    producer.type_line("one");
+    producer.write_line("one");
     assert!(producer.end().status.success());
 }
 
@@ -31,15 +31,15 @@ fn subscribe(weir: &Weir) -> Option<Script> {
 }
 
 #[track_caller]
-fn check_inert(text: &str) {
-    let is_active = |c: char| (c.is_control() && c != '\n') || "\u{202e}\u{2028}\u{2066}".contains(c);
-    assert!(!text.contains(is_active) && !text.contains("\nforged"), "{text:?}");
+fn assert_escaped(text: &str) {
+    let is_unsafe = |c: char| (c.is_control() && c != '\n') || "\u{202e}\u{2028}\u{2066}".contains(c);
+    assert!(!text.contains(is_unsafe) && !text.contains("\nforged"), "{text:?}");
 }
 
 #[test]
 fn metrics_pass_promtool_and_preserve_names() {
     let promtool = weir_tests::target().join("tools/bin/promtool");
-    if !weir_tests::is_there(&promtool, "promtool") {
+    if !weir_tests::is_available(&promtool, "promtool") {
         return;
     }
     let weir = Home::new().start();
@@ -89,7 +89,7 @@ fn commands_and_logs_escape_names() {
         ] {
             let done = weir.command(&[arguments, &["-o", output]].concat());
             let text = String::from_utf8([done.stdout, done.stderr].concat()).unwrap();
-            check_inert(&text);
+            assert_escaped(&text);
             assert!(format == "json" || text.contains(shown), "{arguments:?}: {text}");
         }
         let listed = weir.command(&["filter", "list", "-o", "json"]).stdout;
@@ -102,7 +102,7 @@ fn commands_and_logs_escape_names() {
                 .filter(|log| log.iter().any(|line| line.contains("forged")))
                 .ok_or("not logged yet")
         });
-        check_inert(&log.join("\n"));
+        assert_escaped(&log.join("\n"));
         assert!(format == "text" || log.iter().all(|line| serde_json::from_str::<Value>(line).is_ok()));
     }
 }

@@ -99,9 +99,9 @@ fn invalid_expression_is_rejected_and_binding_is_unchanged() {
         (json!("weir.Sql92"), "\"expression\" is a required property"),
     ] {
         let binding = json!({ "topic": TOPIC, "subscription": "s", "filters": [filter] });
-        let answer = weir.put("/weir/v1/bindings", &binding);
-        assert_eq!(answer.status, 422, "{answer}");
-        assert!(answer.to_string().contains(&reason.replace('"', "\\\"")), "{reason}: {answer}");
+        let response = weir.put("/weir/v1/bindings", &binding);
+        assert_eq!(response.status, 422, "{response}");
+        assert!(response.to_string().contains(&reason.replace('"', "\\\"")), "{reason}: {response}");
         let bindings = weir.get("/weir/v1/bindings");
         assert_eq!(bindings[0]["filters"], json!([sql92("amount > 3")]), "{bindings}");
     }

@@ -3,18 +3,18 @@
 
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
-use weir_tests::pulsar::{Connection, Fields, entry, frame_with, kind, sealed_entry};
+use weir_tests::pulsar::{Connection, Fields, encrypted_entry, entry, frame_with, kind};
 use weir_tests::stock;
 use weir_tests::wait;
 use weir_tests::weir::{Home, Weir};
 
 const CLASS: &str = "demo.Misbehaving";
 const TOPIC: &str = "persistent://public/default/failing";
-const SHORT: &str = "public/default/failing";
+const SHORT_TOPIC: &str = "public/default/failing";
 const MESSAGES: usize = 24;
 
 /// Message numbers and the failure that each triggers. All other messages are accepted.
-const OFFENDERS: [(usize, &str); 7] = [
+const FAILING_MESSAGES: [(usize, &str); 7] = [
     (3, "error"),
     (6, "sleep"),
     (9, "panic"),
@@ -31,10 +31,10 @@ struct Client {
 
 impl Client {
     fn new(weir: &Weir) -> Self {
-        Self::of(weir, TOPIC, "s")
+        Self::subscribed_to(weir, TOPIC, "s")
     }
 
-    fn of(weir: &Weir, topic: &str, subscription: &str) -> Self {
+    fn subscribed_to(weir: &Weir, topic: &str, subscription: &str) -> Self {
         let mut connection = Connection::open(weir.pulsar);
         assert_eq!(connection.producer(topic, 1, 1).kind, kind::PRODUCER_SUCCESS);
         assert_eq!(connection.subscribe(topic, subscription, 2, 2).kind, kind::SUCCESS);
@@ -42,8 +42,8 @@ impl Client {
         Self { connection, sent: 0 }
     }
 
-    fn publish(&mut self, what: &str) {
-        let sent = entry("p", self.sent, &[("do", what)], format!("#{}", self.sent).as_bytes());
+    fn publish(&mut self, action: &str) {
+        let sent = entry("p", self.sent, &[("do", action)], format!("#{}", self.sent).as_bytes());
         self.connection.write(&frame_with(kind::SEND, Fields::new().int(1, 1).int(2, self.sent), &sent));
         self.sent += 1;
     }
@@ -73,24 +73,30 @@ fn start() -> Option<Weir> {
 
 /// Publishes a mix of failing and normal messages, then checks the deliveries, the backlog, the counter and
 /// the log.
-fn check_policy(policy: &str, offenders_arrive: bool, left: u64, counter: &str) -> Option<()> {
+fn check_policy(policy: &str, offenders_arrive: bool, backlog: u64, counter: &str) -> Option<()> {
     let weir = start()?;
     weir.bind(TOPIC, "s", CLASS, &json!({}), policy);
     let mut client = Client::new(&weir);
     for number in 0..MESSAGES {
-        let what =
-            OFFENDERS.iter().find(|(offender, _)| *offender == number).map_or("accept", |(_, what)| what);
-        client.publish(what);
+        let action = FAILING_MESSAGES
+            .iter()
+            .find(|(offender, _)| *offender == number)
+            .map_or("accept", |(_, action)| action);
+        client.publish(action);
     }
-    let is_offender = |number: &usize| OFFENDERS.iter().any(|(offender, _)| offender == number);
+    let is_offender = |number: &usize| FAILING_MESSAGES.iter().any(|(offender, _)| offender == number);
     let expected: Vec<usize> =
         (0..MESSAGES).filter(|number| offenders_arrive || !is_offender(number)).collect();
     assert_eq!(client.receive(expected.len()), expected, "{policy}: messages should arrive in order");
-    weir.wait_for_backlog(SHORT, "s", left);
-    let stats = weir.stats(SHORT);
+    weir.wait_for_backlog(SHORT_TOPIC, "s", backlog);
+    let stats = weir.stats(SHORT_TOPIC);
     let subscription = &stats["subscriptions"]["s"];
-    assert_eq!(subscription[counter].as_u64(), Some(OFFENDERS.len() as u64), "{policy}: {subscription}");
-    for (number, _) in OFFENDERS {
+    assert_eq!(
+        subscription[counter].as_u64(),
+        Some(FAILING_MESSAGES.len() as u64),
+        "{policy}: {subscription}"
+    );
+    for (number, _) in FAILING_MESSAGES {
         let named = [TOPIC, &format!(" entry={number} index=0 "), policy, CLASS];
         let names = |line: &&String| {
             line.contains("a message broke a filter") && named.iter().all(|part| line.contains(part))
@@ -114,7 +120,8 @@ fn deliver_policy_delivers_failed_messages() {
 
 #[test]
 fn withhold_policy_retains_failed_messages() {
-    let _skipped = check_policy("withhold", false, OFFENDERS.len() as u64, "filterBrokeWithheldMsgCount");
+    let _skipped =
+        check_policy("withhold", false, FAILING_MESSAGES.len() as u64, "filterBrokeWithheldMsgCount");
 }
 
 #[test]
@@ -130,16 +137,16 @@ fn withheld_message_counts_once_and_reports_reason() {
     client.publish("error");
     client.publish("accept");
     assert_eq!(client.receive(1), [1]);
-    let tried_again = wait::until("the message to be retried", || {
-        let stats = weir.stats(SHORT)["subscriptions"]["s"].clone();
+    let retried = wait::until("the message to be retried", || {
+        let stats = weir.stats(SHORT_TOPIC)["subscriptions"]["s"].clone();
         if stats["filterWithheldAttemptCount"].as_u64() >= Some(2) { Ok(stats) } else { Err(stats) }
     });
-    assert_eq!(tried_again["filterBrokeWithheldMsgCount"], 1, "{tried_again}");
-    assert_eq!(tried_again["withheldMsgNow"], 1, "{tried_again}");
-    let why = tried_again["filterLastFailure"].as_str().unwrap();
+    assert_eq!(retried["filterBrokeWithheldMsgCount"], 1, "{retried}");
+    assert_eq!(retried["withheldMsgNow"], 1, "{retried}");
+    let reason = retried["filterLastFailure"].as_str().unwrap();
     assert!(
-        why.contains(CLASS) && why.contains("told to"),
-        "the reason should quote the filter's error: {why}"
+        reason.contains(CLASS) && reason.contains("told to"),
+        "the reason should quote the filter's error: {reason}"
     );
     let table = weir.command(&["topic", "stats", TOPIC]);
     let table = String::from_utf8_lossy(&table.stdout).into_owned();
@@ -155,7 +162,7 @@ fn failure_policies_are_isolated_per_subscription() {
     weir.bind(TOPIC, "all", CLASS, &json!({}), "deliver");
     weir.bind(OTHER, "s", CLASS, &json!({}), "withhold");
     let mut clients =
-        [(TOPIC, "s"), (TOPIC, "all"), (OTHER, "s")].map(|(topic, s)| Client::of(&weir, topic, s));
+        [(TOPIC, "s"), (TOPIC, "all"), (OTHER, "s")].map(|(topic, s)| Client::subscribed_to(&weir, topic, s));
     let is_bad = |number: &usize| [10, 500, 999].contains(number);
     for number in 0..1000 {
         clients[0].publish(if is_bad(&number) { "error" } else { "accept" });
@@ -166,11 +173,11 @@ fn failure_policies_are_isolated_per_subscription() {
     let [withheld, delivered, other] = &mut clients;
     assert_eq!(withheld.receive(997), good);
     assert_eq!((delivered.receive(1000), other.receive(1000)), (all.clone(), all));
-    weir.wait_for_backlog(SHORT, "s", 3);
-    let stats = &weir.stats(SHORT)["subscriptions"];
-    let broke = ["filterBrokeWithheldMsgCount", "filterBrokeDeliveredMsgCount"];
-    assert_eq!(broke.map(|name| stats["s"][name].as_u64().unwrap()), [3, 0], "{stats}");
-    assert_eq!(broke.map(|name| stats["all"][name].as_u64().unwrap()), [0, 3], "{stats}");
+    weir.wait_for_backlog(SHORT_TOPIC, "s", 3);
+    let stats = &weir.stats(SHORT_TOPIC)["subscriptions"];
+    let failure_counters = ["filterBrokeWithheldMsgCount", "filterBrokeDeliveredMsgCount"];
+    assert_eq!(failure_counters.map(|name| stats["s"][name].as_u64().unwrap()), [3, 0], "{stats}");
+    assert_eq!(failure_counters.map(|name| stats["all"][name].as_u64().unwrap()), [0, 3], "{stats}");
 }
 
 /// Each loop occupies one of the two filter workers until its deadline.
@@ -183,7 +190,7 @@ fn concurrent_endless_loops_are_interrupted_while_others_continue() {
     let mut offenders: Vec<Client> = (0..20)
         .map(|n| {
             weir.bind(&topic(n), "s", CLASS, &json!({}), "discard");
-            Client::of(&weir, &topic(n), "s")
+            Client::subscribed_to(&weir, &topic(n), "s")
         })
         .collect();
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
@@ -209,7 +216,7 @@ fn withheld_message_is_retried_when_filter_changes() {
     let _ = weir.register(CLASS, &filter).ok();
     let withheld = |topic: &str| {
         weir.bind(topic, "s", CLASS, &json!({}), "withhold");
-        let mut client = Client::of(&weir, topic, "s");
+        let mut client = Client::subscribed_to(&weir, topic, "s");
         client.publish("error");
         client.publish("accept");
         assert_eq!(client.receive(1), [1]);
@@ -230,15 +237,15 @@ fn encrypted_messages_are_not_discarded() {
     let mut client = Client::new(&weir);
     client.publish("accept");
     for number in 1..=3 {
-        let sealed = sealed_entry("p", number, format!("#{number}").as_bytes());
+        let encrypted = encrypted_entry("p", number, format!("#{number}").as_bytes());
         let send = Fields::new().int(1, 1).int(2, number);
-        client.connection.write(&frame_with(kind::SEND, send, &sealed));
+        client.connection.write(&frame_with(kind::SEND, send, &encrypted));
         client.sent += 1;
     }
     client.publish("accept");
     assert_eq!(client.receive(2), [0, 4], "the unencrypted messages should arrive");
     let stats = wait::until("the encrypted messages to be withheld", || {
-        let stats = weir.stats(SHORT)["subscriptions"]["s"].clone();
+        let stats = weir.stats(SHORT_TOPIC)["subscriptions"]["s"].clone();
         if stats["withheldMsgNow"] == 3 { Ok(stats) } else { Err(stats) }
     });
     assert_eq!(stats["filterBrokeDiscardedMsgCount"], 0, "{stats}");
@@ -252,24 +259,24 @@ fn encrypted_messages_are_not_discarded() {
 fn messages_encrypted_by_stock_client_follow_failure_policy() {
     let Some(weir) = start() else { return };
     let Some(mut client) = stock::Client::Java("4.2.4").start(&weir.service_url()) else { return };
-    let mut ask = |line: &str| client.ask(line).unwrap().unwrap();
+    let mut request = |line: &str| client.request(line).unwrap().unwrap();
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
-    ask(&format!("consume\tas=consumer\ttopic={TOPIC}\tsubscription=s\tencrypted=yes"));
-    ask(&format!("produce\tas=producer\ttopic={TOPIC}\tbatch=3\tcompression=lz4\tencrypted=yes"));
+    request(&format!("consume\tas=consumer\ttopic={TOPIC}\tsubscription=s\tencrypted=yes"));
+    request(&format!("produce\tas=producer\ttopic={TOPIC}\tbatch=3\tcompression=lz4\tencrypted=yes"));
     for payload in ["a", "b", "c"] {
-        ask(&format!("send\tas=producer\tpayload={payload}\t.do=reject"));
+        request(&format!("send\tas=producer\tpayload={payload}\t.do=reject"));
     }
-    ask("flush\tas=producer");
+    request("flush\tas=producer");
     wait::until("the messages to be withheld", || {
-        let stats = weir.stats(SHORT)["subscriptions"]["s"].clone();
+        let stats = weir.stats(SHORT_TOPIC)["subscriptions"]["s"].clone();
         if stats["withheldMsgNow"] == 3 { Ok(()) } else { Err(stats) }
     });
     weir.bind(TOPIC, "s", CLASS, &json!({}), "deliver");
     for payload in ["a", "b", "c"] {
-        assert_eq!(ask("receive\tas=consumer\twithin=60000")["payload"], payload);
-        ask(&format!("acknowledge\tas=consumer\tpayload={payload}"));
+        assert_eq!(request("receive\tas=consumer\twithin=60000")["payload"], payload);
+        request(&format!("acknowledge\tas=consumer\tpayload={payload}"));
     }
-    weir.wait_for_backlog(SHORT, "s", 0);
+    weir.wait_for_backlog(SHORT_TOPIC, "s", 0);
 }
 
 #[test]
@@ -285,11 +292,11 @@ fn missing_filter_pauses_subscription_without_loss() {
         client.publish("accept");
     }
     // The pause is reported before any message is stored.
-    let paused = weir.stats(SHORT)["subscriptions"]["s"]["paused"].clone();
-    let stored = || weir.stats(SHORT)["msgInCounter"].as_u64().unwrap();
+    let paused = weir.stats(SHORT_TOPIC)["subscriptions"]["s"]["paused"].clone();
+    let stored = || weir.stats(SHORT_TOPIC)["msgInCounter"].as_u64().unwrap();
     wait::until("all messages to be stored", || if stored() == 5 { Ok(()) } else { Err(stored()) });
     assert!(paused.to_string().contains(CLASS), "the reason should name the class: {paused}");
-    assert_eq!(weir.backlog(SHORT, "s"), 5, "nothing should be acknowledged during the pause");
+    assert_eq!(weir.backlog(SHORT_TOPIC, "s"), 5, "nothing should be acknowledged during the pause");
     let _ = weir.register(CLASS, &filter).ok();
     assert_eq!(client.receive(5), [0, 1, 2, 3, 4]);
 }
@@ -303,15 +310,15 @@ fn pause_is_reported_and_cleared_without_consumer() {
     weir.bind(TOPIC, "s", "demo.Swap", &Value::Null, "withhold");
     let mut connection = Connection::open(weir.pulsar);
     assert_eq!(connection.subscribe(TOPIC, "s", 2, 1).kind, kind::SUCCESS);
-    connection.shut();
+    connection.shutdown_write();
     wait::until("the consumer to disconnect", || match weir.metric("weir_consumers") {
         0 => Ok(()),
         other => Err(other),
     });
     let check = |paused: bool| {
-        let reason = weir.stats(SHORT)["subscriptions"]["s"]["paused"]["reason"].clone();
-        let said = if paused { json!("demo.Swap is not registered") } else { Value::Null };
-        assert_eq!((weir.metric("weir_subscriptions_paused"), reason), (u64::from(paused), said));
+        let reason = weir.stats(SHORT_TOPIC)["subscriptions"]["s"]["paused"]["reason"].clone();
+        let expected = if paused { json!("demo.Swap is not registered") } else { Value::Null };
+        assert_eq!((weir.metric("weir_subscriptions_paused"), reason), (u64::from(paused), expected));
     };
     check(false);
     let removed = weir.command(&["extension", "remove", "demo.Swap", "--force"]);

@@ -13,21 +13,21 @@ use weir_tests::artifacts::{self, Form};
 use weir_tests::cluster::Cluster;
 use weir_tests::java::{NameServer, bodies, check_bodies, consume, lines, produce, receive, receive_all};
 use weir_tests::python::Script;
-use weir_tests::rocketmq::{Remoting, sending};
+use weir_tests::rocketmq::{Remoting, send_header};
 use weir_tests::wait::until;
 use weir_tests::weir::{Home, Weir};
 
 /// Writes the class source that a client uploads to a file, and returns the driver argument for it.
-fn source(folder: &Path, name: &str, text: &str) -> String {
-    let path = folder.join(name);
+fn source(directory: &Path, name: &str, text: &str) -> String {
+    let path = directory.join(name);
     std::fs::write(&path, text).unwrap();
     format!("source={}", path.display())
 }
 
 /// Like `source`, for a base64-encoded component.
-fn component(folder: &Path, name: &str) -> Option<String> {
+fn component(directory: &Path, name: &str) -> Option<String> {
     let component = artifacts::read(name, Form::Component)?;
-    Some(source(folder, name, &base64::prelude::BASE64_STANDARD.encode(component)))
+    Some(source(directory, name, &base64::prelude::BASE64_STANDARD.encode(component)))
 }
 
 fn gateway_to(cluster: &Cluster) -> Home {
@@ -41,7 +41,7 @@ fn gateway_to(cluster: &Cluster) -> Home {
 
 /// Starts weir as a filter server that shares its registrations with other instances. Clients keep using
 /// their own name server.
-fn beside(cluster: &Cluster, shared: &Path) -> Weir {
+fn start_filter_server(cluster: &Cluster, shared: &Path) -> Weir {
     gateway_to(cluster)
         .set("listen.rocketmq-name-server=")
         .set("broker.quarantine-after=2")
@@ -51,12 +51,12 @@ fn beside(cluster: &Cluster, shared: &Path) -> Weir {
 
 /// Starts a consumer of topic `T` with a class filter.
 #[track_caller]
-fn consumer(at: &impl NameServer, version: &str, group: &str, source: &str) -> Script {
-    consume(at, version, &["T", group, "CLASS", "demo.Swap", source, "quick"]).unwrap()
+fn consumer(server: &impl NameServer, version: &str, group: &str, source: &str) -> Script {
+    consume(server, version, &["T", group, "CLASS", "demo.Swap", source, "quick"]).unwrap()
 }
 
 #[track_caller]
-fn registered_at(weir: &Weir, brokers: u64) {
+fn wait_for_broker_registrations(weir: &Weir, brokers: u64) {
     until("weir to register as filter server with the expected number of brokers", || {
         match weir.metric("weir_rocketmq_registrations") {
             found if found == brokers => Ok(()),
@@ -67,10 +67,11 @@ fn registered_at(weir: &Weir, brokers: u64) {
 
 /// Waits until exactly these groups have registered a filter.
 #[track_caller]
-fn registered_by(weir: &Weir, groups: &[&str]) {
+fn wait_for_group_filters(weir: &Weir, groups: &[&str]) {
     until("the groups to register", || {
         let all = weir.get("/weir/v1/extensions");
-        let found: Vec<_> = all.as_array().unwrap().iter().filter_map(|of| of["scope"].as_str()).collect();
+        let found: Vec<_> =
+            all.as_array().unwrap().iter().filter_map(|extension| extension["scope"].as_str()).collect();
         if found == groups { Ok(()) } else { Err(format!("registered: {found:?}")) }
     });
 }
@@ -78,47 +79,49 @@ fn registered_by(weir: &Weir, groups: &[&str]) {
 /// Returns the number of messages written to the first queue of a topic.
 fn messages(cluster: &Cluster, topic: &str) -> i64 {
     let queue = json!({ "topic": topic, "queueId": "0" });
-    Remoting::connect(cluster.broker).ask(30, &queue, b"").number("offset")
+    Remoting::connect(cluster.broker).request(30, &queue, b"").number("offset")
 }
 
 #[test]
 fn weir_serves_as_filter_server_for_real_broker() {
     let Some(mut cluster) = Cluster::start("4.2.0") else { return };
     let shared = tempfile::tempdir().unwrap();
-    let weir = beside(&cluster, shared.path());
-    let folder = weir.home().folder().to_owned();
-    let (Some(odd), Some(even)) = (component(&folder, "odd"), component(&folder, "even")) else { return };
+    let weir = start_filter_server(&cluster, shared.path());
+    let directory = weir.home().directory().to_owned();
+    let (Some(odd), Some(even)) = (component(&directory, "odd"), component(&directory, "even")) else {
+        return;
+    };
     if produce(&cluster, "4.2.0", "T", "one", &lines(0..20)).is_none() {
         return;
     }
-    registered_at(&weir, 1);
+    wait_for_broker_registrations(&weir, 1);
     // A group's first heartbeat makes the broker report weir to the name server.
     let mut first = consumer(&cluster, "4.2.0", "first", &odd);
     let second = consumer(&cluster, "5.1.0", "second", &even);
     check_bodies(&receive_all(&first, 10), (0..20).filter(|n| n % 2 == 1));
     check_bodies(&receive_all(&second, 10), (0..20).filter(|n| n % 2 == 0));
 
-    a_filter_is_changed_while_messages_flow(&cluster, &weir, &mut first, &even);
-    what_a_filter_does_not_decide_on_waits_at_the_broker(&cluster, &folder);
+    check_filter_swap_under_traffic(&cluster, &weir, &mut first, &even);
+    check_failed_and_rescheduled_messages(&cluster, &directory);
 
     // A second instance shares the registrations of the first, and consumers pull from either.
-    let other = beside(&cluster, shared.path());
-    registered_by(&other, &["L@later", "T@first", "T@second"]);
+    let other = start_filter_server(&cluster, shared.path());
+    wait_for_group_filters(&other, &["L@later", "T@first", "T@second"]);
     let removed = other.call("DELETE", "/weir/v1/extensions/demo.Misbehaving?scope=L@later", b"");
     let _ = removed.ok();
-    registered_by(&weir, &["T@first", "T@second"]);
+    wait_for_group_filters(&weir, &["T@first", "T@second"]);
 
     // The broker is killed and restarts at another address.
     cluster.kill_broker();
     for instance in [&weir, &other] {
-        registered_at(instance, 0);
+        wait_for_broker_registrations(instance, 0);
     }
     cluster.move_broker();
     cluster.start_broker();
     for instance in [&weir, &other] {
-        registered_at(instance, 1);
+        wait_for_broker_registrations(instance, 1);
     }
-    cluster.tell();
+    cluster.force_registration();
     send(&cluster, 500..510);
     check_new(&first, (500..510).filter(|n| n % 2 == 0));
     check_new(&second, (500..510).filter(|n| n % 2 == 0));
@@ -134,7 +137,7 @@ fn send(cluster: &Cluster, numbers: Range<u32>) {
 fn send_to(broker: SocketAddr, numbers: Range<u32>) {
     let mut connection = Remoting::connect(broker);
     for (n, body) in numbers.clone().zip(bodies(numbers)) {
-        let sent = connection.ask(310, &sending("T", "TagA", &n.to_string()), body.as_bytes());
+        let sent = connection.request(310, &send_header("T", "TagA", &n.to_string()), body.as_bytes());
         assert_eq!(sent.code, 0, "{sent:?}");
     }
 }
@@ -153,12 +156,7 @@ fn check_new(consumer: &Script, expected: impl Iterator<Item = u32>) {
 
 /// In each queue, the old version evaluates all messages up to some point, and the new version all later
 /// ones.
-fn a_filter_is_changed_while_messages_flow(
-    cluster: &Cluster,
-    weir: &Weir,
-    consumer: &mut Script,
-    even: &str,
-) {
+fn check_filter_swap_under_traffic(cluster: &Cluster, weir: &Weir, consumer: &mut Script, even: &str) {
     let new = artifacts::crc32(&artifacts::read("even", Form::Component).unwrap());
     let mut sent = thread::scope(|scope| {
         let sending = scope.spawn(|| produce(cluster, "4.2.0", "T", "one", &lines(100..400)).unwrap());
@@ -183,8 +181,8 @@ fn a_filter_is_changed_while_messages_flow(
         queues.iter().all(|(queue, messages)| {
             let new_at_least = messages.iter().position(|(_, n)| *n >= 400).unwrap_or(messages.len());
             (0..=new_at_least).any(|swap| {
-                messages.iter().enumerate().all(|(place, (offset, n))| {
-                    let is_wanted = if place < swap { n % 2 == 1 } else { n % 2 == 0 };
+                messages.iter().enumerate().all(|(index, (offset, n))| {
+                    let is_wanted = if index < swap { n % 2 == 1 } else { n % 2 == 0 };
                     received.contains(&(*queue, *offset)) == is_wanted
                 })
             })
@@ -198,11 +196,11 @@ fn a_filter_is_changed_while_messages_flow(
 
 /// Failed and rescheduled messages wait at the broker while the queue continues. A message that keeps failing
 /// is dead-lettered, and a rescheduled one waits until its verdict changes.
-fn what_a_filter_does_not_decide_on_waits_at_the_broker(cluster: &Cluster, folder: &Path) {
-    let Some(told) = component(folder, "misbehaving") else { return };
-    let lines = ["error", "accept", "reschedule"].map(|what| format!("TagA\t{what}\tdo={what}\tms=10"));
+fn check_failed_and_rescheduled_messages(cluster: &Cluster, directory: &Path) {
+    let Some(misbehaving) = component(directory, "misbehaving") else { return };
+    let lines = ["error", "accept", "reschedule"].map(|action| format!("TagA\t{action}\tdo={action}\tms=10"));
     produce(cluster, "4.2.0", "L", "batch", &lines).unwrap();
-    let arguments = ["L", "later", "CLASS", "demo.Misbehaving", &told, "quick"];
+    let arguments = ["L", "later", "CLASS", "demo.Misbehaving", &misbehaving, "quick"];
     let mut consumer = consume(cluster, "4.2.0", &arguments).unwrap();
     assert_eq!(receive(&consumer).body, "accept");
     until("the dead letter", || match messages(cluster, "%DLQ%later") {
@@ -210,7 +208,7 @@ fn what_a_filter_does_not_decide_on_waits_at_the_broker(cluster: &Cluster, folde
         found => Err(found),
     });
     assert_eq!(messages(cluster, "%RETRY%later"), 0, "messages without a verdict should not be delivered");
-    consumer.send(&source(folder, "accepts", &artifacts::text_of("demo.Misbehaving", 0)));
+    consumer.send(&source(directory, "accepts", &artifacts::constant_filter_wat("demo.Misbehaving", 0)));
     assert_eq!(receive(&consumer).body, "reschedule");
 }
 
@@ -221,14 +219,18 @@ fn weir_filters_for_two_brokers() {
         let Some(mut cluster) = Cluster::start(version) else { return };
         let second = cluster.start_second_broker();
         let shared = tempfile::tempdir().unwrap();
-        let is_beside = version == "4.2.0";
-        let weir = if is_beside { beside(&cluster, shared.path()) } else { gateway_to(&cluster).start() };
-        let Some(odd) = component(weir.home().folder(), "odd") else { return };
+        let is_filter_server = version == "4.2.0";
+        let weir = if is_filter_server {
+            start_filter_server(&cluster, shared.path())
+        } else {
+            gateway_to(&cluster).start()
+        };
+        let Some(odd) = component(weir.home().directory(), "odd") else { return };
         send(&cluster, 0..10);
         send_to(second, 10..20);
-        let consumer = match is_beside {
+        let consumer = match is_filter_server {
             true => {
-                registered_at(&weir, 2);
+                wait_for_broker_registrations(&weir, 2);
                 consumer(&cluster, version, "both", &odd)
             }
             // Newer clients do not upload a class.
@@ -246,8 +248,10 @@ fn weir_filters_for_two_brokers() {
 fn weir_proxies_newest_broker() {
     let Some(mut cluster) = Cluster::start("5.4.0") else { return };
     let weir = gateway_to(&cluster).start();
-    let folder = weir.home().folder().to_owned();
-    let (Some(odd), Some(even)) = (component(&folder, "odd"), component(&folder, "even")) else { return };
+    let directory = weir.home().directory().to_owned();
+    let (Some(odd), Some(even)) = (component(&directory, "odd"), component(&directory, "even")) else {
+        return;
+    };
     if produce(&weir, "5.4.0", "T", "one", &lines(0..10)).is_none() {
         return;
     }

@@ -13,7 +13,7 @@ const CLASS: &str = "demo.Misbehaving";
 const LISTER: &str = "demo.AnyLister";
 
 /// One hour in milliseconds, longer than any test.
-const FOR_EVER: &str = "3600000";
+const ONE_HOUR_MS: &str = "3600000";
 
 fn name(topic: &str) -> String {
     format!("persistent://public/default/{topic}")
@@ -35,8 +35,8 @@ impl Client {
         Self { producer, consumer, sent: 0 }
     }
 
-    fn publish(&mut self, what: &str) {
-        self.publish_with(&[("do", what), ("ms", FOR_EVER)]);
+    fn publish(&mut self, action: &str) {
+        self.publish_with(&[("do", action), ("ms", ONE_HOUR_MS)]);
     }
 
     fn publish_with(&mut self, properties: &[(&str, &str)]) {
@@ -60,8 +60,8 @@ impl Client {
 fn with_library() -> Option<Weir> {
     let library = artifacts::read("misbehaving", Form::Native)?;
     let weir = Home::new().set("plugins.poll=100ms").start();
-    weir.home().drop_file("misbehaving.so", &library);
-    weir.wait_in_force(CLASS, &library);
+    weir.home().install_plugin("misbehaving.so", &library);
+    weir.wait_until_active(CLASS, &library);
     Some(weir)
 }
 
@@ -77,11 +77,11 @@ fn hung_library_is_reported_and_replacement_resumes_delivery() {
     let Some(weir) = with_library() else { return };
     weir.bind(&name("held"), "s", CLASS, &Value::Null, "withhold");
     weir.bind(&name("other"), "s", CLASS, &Value::Null, "withhold");
-    let (mut held, mut other) = (Client::new(&weir, "held"), Client::new(&weir, "other"));
-    held.publish("accept");
-    assert_eq!(held.receive(), 0);
-    for what in ["accept", "sleep", "accept"] {
-        held.publish(what);
+    let (mut blocked, mut other) = (Client::new(&weir, "held"), Client::new(&weir, "other"));
+    blocked.publish("accept");
+    assert_eq!(blocked.receive(), 0);
+    for action in ["accept", "sleep", "accept"] {
+        blocked.publish(action);
     }
     let paused = wait::until("the subscription to report a pause", || {
         let paused = weir.stats("public/default/held")["subscriptions"]["s"]["paused"].clone();
@@ -106,7 +106,7 @@ fn hung_library_is_reported_and_replacement_resumes_delivery() {
 
     let successor = artifacts::accepting(CLASS);
     assert_eq!(weir.register(CLASS, &successor).status, 200);
-    let rest: Vec<u64> = (0..3).map(|_| held.receive()).collect();
+    let rest: Vec<u64> = (0..3).map(|_| blocked.receive()).collect();
     assert_eq!(rest, [1, 2, 3], "no message should be lost or duplicated");
     weir.wait_for_backlog("public/default/held", "s", 0);
     assert_eq!((weir.metric("weir_judging_threads_held"), weir.metric("weir_subscriptions_paused")), (1, 0));
@@ -119,8 +119,8 @@ fn hung_library_is_reported_and_replacement_resumes_delivery() {
 fn config_change_during_slow_call_applies_to_next_call() {
     let Some(weir) = with_library() else { return };
     let configure = |wanted: &str| {
-        let answer = weir.put(&format!("/weir/v1/extensions/{CLASS}/config"), &json!({ "wanted": wanted }));
-        assert_eq!(answer.status, 204, "{answer}");
+        let response = weir.put(&format!("/weir/v1/extensions/{CLASS}/config"), &json!({ "wanted": wanted }));
+        assert_eq!(response.status, 204, "{response}");
     };
     configure("round 0");
     weir.bind(&name("slow"), "s", CLASS, &Value::Null, "withhold");
@@ -159,13 +159,13 @@ fn version_change_during_slow_call_applies_to_next_call() {
 #[test]
 fn library_panics_are_contained() {
     let Some(weir) = with_library() else { return };
-    let refused = weir.put(&format!("/weir/v1/extensions/{CLASS}/config"), &json!({ "new": "panic" }));
-    assert_eq!(refused.status, 422, "{refused}");
-    assert!(refused.reason().contains("told to panic in new"), "{refused}");
+    let rejected = weir.put(&format!("/weir/v1/extensions/{CLASS}/config"), &json!({ "new": "panic" }));
+    assert_eq!(rejected.status, 422, "{rejected}");
+    assert!(rejected.reason().contains("told to panic in new"), "{rejected}");
     weir.bind(&name("panics"), "s", CLASS, &json!({ "panic_in_drop": true }), "discard");
     let mut client = Client::new(&weir, "panics");
-    for what in ["accept", "panic", "panic-elsewhere", "accept"] {
-        client.publish(what);
+    for action in ["accept", "panic", "panic-elsewhere", "accept"] {
+        client.publish(action);
     }
     assert_eq!([client.receive(), client.receive(), client.receive()], [0, 2, 3]);
     let stats = weir.stats("public/default/panics")["subscriptions"]["s"].clone();
@@ -192,28 +192,28 @@ fn library_with_panicking_constructor_is_rejected() {
     let Some(library) = artifacts::read("misbehaving", Form::Native) else { return };
     let config = format!("[extensions.\"{CLASS}\"]\nconfig = {{ new = \"panic\" }}");
     let weir = Home::new().set("plugins.poll=100ms").config(&config).start();
-    weir.home().drop_file("misbehaving.so", &library);
+    weir.home().install_plugin("misbehaving.so", &library);
     wait::until("the file to be rejected", || match weir.get("/weir/v1/refused").to_string() {
-        refused if refused.contains("told to panic in new") => Ok(()),
+        rejected if rejected.contains("told to panic in new") => Ok(()),
         other => Err(other),
     });
-    assert_eq!(weir.in_force(CLASS), None);
+    assert_eq!(weir.active_checksum(CLASS), None);
 }
 
 /// Inspects the compiler process in `/proc` while it runs.
 #[test]
 fn compiler_has_one_thread_and_resource_limits() {
     let weir = Home::new().set("plugins.poll=100ms").start();
-    weir.home().drop_file("hard.wasm", &artifacts::hard_to_compile("demo.Hard"));
+    weir.home().install_plugin("hard.wasm", &artifacts::hard_to_compile("demo.Hard"));
     let (limits, status) = wait::until("a compiler process to accumulate CPU time", || {
         let threads = fs::read_dir(format!("/proc/{}/task", weir.pid())).unwrap().flatten();
         let children = threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
-        let of_one_at_work = |child: &str| {
-            let said = |file| fs::read_to_string(format!("/proc/{child}/{file}")).ok();
-            let nanoseconds: u64 = said("schedstat")?.split(' ').next()?.parse().ok()?;
-            said("limits").zip(said("status")).filter(|_| nanoseconds > 300_000_000)
+        let inspect_if_busy = |child: &str| {
+            let read_proc = |file| fs::read_to_string(format!("/proc/{child}/{file}")).ok();
+            let nanoseconds: u64 = read_proc("schedstat")?.split(' ').next()?.parse().ok()?;
+            read_proc("limits").zip(read_proc("status")).filter(|_| nanoseconds > 300_000_000)
         };
-        children.collect::<String>().split_whitespace().find_map(of_one_at_work).ok_or("no such process yet")
+        children.collect::<String>().split_whitespace().find_map(inspect_if_busy).ok_or("no such process yet")
     });
     let limit = |name| limits.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next());
     assert_eq!([limit("Max cpu time"), limit("Max address space")], [Some("60"), Some("1073741824")]);
@@ -250,8 +250,8 @@ fn looping_components_do_not_starve_other_subscriptions() {
     for topic in &topics {
         weir.wait_for_backlog(&format!("public/default/{topic}"), "s", 1);
     }
-    let broken = weir.extension(CLASS).unwrap()["counts"]["broken-calls"].clone();
-    assert!(broken["deadline"].as_u64() >= Some(OFFENDERS as u64), "{broken}");
+    let failed_calls = weir.extension(CLASS).unwrap()["counts"]["broken-calls"].clone();
+    assert!(failed_calls["deadline"].as_u64() >= Some(OFFENDERS as u64), "{failed_calls}");
 }
 
 /// The client gets an error before its own timeout, and the next listing succeeds.
@@ -259,26 +259,30 @@ fn looping_components_do_not_starve_other_subscriptions() {
 fn looping_or_hoarding_lister_is_interrupted() {
     let Some(lister) = artifacts::read("any-lister", Form::Component) else { return };
     let home = Home::new().set(&format!("listing.class={LISTER}"));
-    home.drop_file("lister.wasm", &lister);
+    home.install_plugin("lister.wasm", &lister);
     let weir = home.start();
     let mut connection = Connection::open(weir.pulsar);
     assert_eq!(connection.producer(&name("t"), 1, 1).kind, kind::PRODUCER_SUCCESS);
-    let ask = |connection: &mut Connection, request: u64, what: &str| {
-        let property = Fields::new().bytes(1, "do").bytes(2, what).done();
+    let list_topics = |connection: &mut Connection, request: u64, action: &str| {
+        let property = Fields::new().bytes(1, "do").bytes(2, action).done();
         let body = Fields::new().int(1, request).bytes(2, "public/default").int(3, 2).bytes(6, property);
         connection.send(kind::GET_TOPICS_OF_NAMESPACE, body);
         connection.read()
     };
-    for (request, what) in [(10, "loop"), (11, "hoard"), (12, "hoard-names")] {
-        let answer = ask(&mut connection, request, what);
-        assert_eq!((answer.kind, answer.body.int(1)), (kind::ERROR, Some(request)), "{what}: {answer:?}");
-        assert_eq!(answer.body.int(2), Some(error::METADATA), "{what}: {answer:?}");
+    for (request, action) in [(10, "loop"), (11, "hoard"), (12, "hoard-names")] {
+        let response = list_topics(&mut connection, request, action);
+        assert_eq!(
+            (response.kind, response.body.int(1)),
+            (kind::ERROR, Some(request)),
+            "{action}: {response:?}"
+        );
+        assert_eq!(response.body.int(2), Some(error::METADATA), "{action}: {response:?}");
         let rest =
-            weir.call("GET", &format!("/admin/v2/persistent/public/default?properties=do%3D{what}"), b"");
-        assert_eq!(rest.status, 500, "{what}: {rest}");
-        let answer = ask(&mut connection, 20, "all");
-        assert_eq!(answer.kind, kind::GET_TOPICS_OF_NAMESPACE_RESPONSE, "after {what}: {answer:?}");
-        assert_eq!(answer.body.texts(2), [name("t")]);
+            weir.call("GET", &format!("/admin/v2/persistent/public/default?properties=do%3D{action}"), b"");
+        assert_eq!(rest.status, 500, "{action}: {rest}");
+        let response = list_topics(&mut connection, 20, "all");
+        assert_eq!(response.kind, kind::GET_TOPICS_OF_NAMESPACE_RESPONSE, "after {action}: {response:?}");
+        assert_eq!(response.body.texts(2), [name("t")]);
     }
 }
 
@@ -291,9 +295,9 @@ fn hung_native_lister_blocks_listings_until_replaced() {
         .set("plugins.poll=100ms")
         .set("listing.call-timeout=1s")
         .set(&format!("listing.class={LISTER}"));
-    home.drop_file("lister.so", &library);
+    home.install_plugin("lister.so", &library);
     let weir = home.start();
-    let path = |what: &str| format!("/admin/v2/persistent/public/default?properties=do%3D{what}");
+    let path = |action: &str| format!("/admin/v2/persistent/public/default?properties=do%3D{action}");
     let mut connections: Vec<Connection> = (0..4).map(|_| Connection::open(weir.pulsar)).collect();
     // Distinct queries ensure that each one calls the lister.
     for (n, connection) in connections.iter_mut().enumerate() {
@@ -305,26 +309,26 @@ fn hung_native_lister_blocks_listings_until_replaced() {
         connection.send(kind::GET_TOPICS_OF_NAMESPACE, body);
     }
     for connection in &mut connections {
-        let answer = connection.read();
-        assert_eq!((answer.kind, answer.body.int(1)), (kind::ERROR, Some(10)), "{answer:?}");
-        assert!(answer.body.text(3).contains("listing.call-timeout"), "{answer:?}");
+        let response = connection.read();
+        assert_eq!((response.kind, response.body.int(1)), (kind::ERROR, Some(10)), "{response:?}");
+        assert!(response.body.text(3).contains("listing.call-timeout"), "{response:?}");
         // Unrelated commands still work on the same connection.
         assert_eq!(connection.subscribe(&name("t"), "s", 2, 2).kind, kind::SUCCESS);
         connection.send(kind::CLOSE_CONSUMER, Fields::new().int(1, 2).int(2, 3));
         assert_eq!(connection.read().kind, kind::SUCCESS);
     }
     assert_eq!(weir.extension(LISTER).unwrap()["counts"]["calls-away"], 4);
-    let refused = weir.call("GET", &path("all"), b"");
-    assert!(refused.status == 500 && refused.reason().contains("another version"), "{refused}");
+    let rejected = weir.call("GET", &path("all"), b"");
+    assert!(rejected.status == 500 && rejected.reason().contains("another version"), "{rejected}");
     assert_eq!(weir.call("GET", "/weir/v1/ready", b"").status, 503);
 
     // The same code with a different checksum.
     library.push(0);
-    weir.home().drop_file("lister.so", &library);
-    weir.wait_in_force(LISTER, &library);
+    weir.home().install_plugin("lister.so", &library);
+    weir.wait_until_active(LISTER, &library);
     wait::until("listings to succeed", || {
-        let answer = weir.call("GET", &path("all"), b"");
-        if answer.status == 200 { Ok(()) } else { Err(answer) }
+        let response = weir.call("GET", &path("all"), b"");
+        if response.status == 200 { Ok(()) } else { Err(response) }
     });
     let (_, status) = weir.stop();
     assert!(status.success(), "the blocked threads should not prevent shutdown: {status}");
@@ -336,9 +340,9 @@ fn components_cannot_exceed_memory_limit() {
     const LIMIT: u64 = 32 << 20;
     let weir =
         Home::new().set("plugins.trial-messages=0").set("extensions.\"demo.Greedy\".memory=32MiB").start();
-    let refused = weir.register("demo.Greedy", &artifacts::starting_with_4_gib("demo.Greedy"));
-    assert_eq!(refused.status, 422, "{refused}");
-    assert!(refused.reason().contains("it starts with a memory of 4294967296 bytes"), "{refused}");
+    let rejected = weir.register("demo.Greedy", &artifacts::starting_with_4_gib("demo.Greedy"));
+    assert_eq!(rejected.status, 422, "{rejected}");
+    assert!(rejected.reason().contains("it starts with a memory of 4294967296 bytes"), "{rejected}");
     let _ = weir.register("demo.Greedy", &artifacts::accepting("demo.Greedy")).ok();
     weir.bind(&name("greedy"), "s", "demo.Greedy", &Value::Null, "deliver");
     let mut client = Client::new(&weir, "greedy");
@@ -348,14 +352,14 @@ fn components_cannot_exceed_memory_limit() {
     for (greedy, kind) in [
         (artifacts::growing("demo.Greedy"), "memory"),
         (artifacts::growing_a_table("demo.Greedy"), "memory"),
-        (artifacts::answering("demo.Greedy", 1 << 30), "trap"),
-        (artifacts::answering("demo.Greedy", 3 << 20), "bad-answer"),
+        (artifacts::returning_bytes("demo.Greedy", 1 << 30), "trap"),
+        (artifacts::returning_bytes("demo.Greedy", 3 << 20), "bad-answer"),
     ] {
         assert_eq!(weir.register("demo.Greedy", &greedy).status, 200);
         client.publish("accept");
         assert_eq!(client.receive() + 1, client.sent, "the failure policy should deliver the message");
-        let broken = weir.extension("demo.Greedy").unwrap()["counts"]["broken-calls"].clone();
-        assert!(broken[kind].as_u64() > Some(0), "{kind}: {broken}");
+        let failed_calls = weir.extension("demo.Greedy").unwrap()["counts"]["broken-calls"].clone();
+        assert!(failed_calls[kind].as_u64() > Some(0), "{kind}: {failed_calls}");
     }
     let _ = weir.register("demo.Greedy", &artifacts::accepting("demo.Greedy")).ok();
     client.publish("accept");

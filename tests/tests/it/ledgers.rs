@@ -71,8 +71,8 @@ fn ledger_stats_are_accurate_and_consumed_ledgers_are_deleted() {
     let id = Fields::new().int(1, ledger).int(2, number);
     client.send(kind::ACK, Fields::new().int(1, 2).int(2, 1).bytes(3, id.done()));
     wait::until("the first ledger to be deleted", || match ledgers(&internal_stats(&weir)) {
-        left if left == [(3, 3 * size), (1, size)] => Ok(()),
-        left => Err(format!("{left:?}")),
+        remaining if remaining == [(3, 3 * size), (1, size)] => Ok(()),
+        remaining => Err(format!("{remaining:?}")),
     });
     drop(client);
 
@@ -90,9 +90,9 @@ fn partitioned_topic_has_no_ledgers() {
     let weir = Home::new().start();
     let base = "/admin/v2/persistent/public/default/parts";
     assert_eq!(weir.call("PUT", &format!("{base}/partitions"), b"2").status, 204);
-    let answer = weir.call("GET", &format!("{base}/internalStats"), b"");
-    assert_eq!(answer.status, 404, "{answer}");
-    assert!(answer.reason().contains("partitioned topic"), "{answer}");
+    let response = weir.call("GET", &format!("{base}/internalStats"), b"");
+    assert_eq!(response.status, 404, "{response}");
+    assert!(response.reason().contains("partitioned topic"), "{response}");
     let partition = weir.get(&format!("{base}-partition-1/internalStats"));
     assert_eq!((&partition["ledgers"], &partition["totalSize"]), (&json!([]), &json!(0)));
 }

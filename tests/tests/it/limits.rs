@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
-use weir_tests::rocketmq::{Remoting, bodies, record, sending};
+use weir_tests::rocketmq::{Remoting, bodies, record, send_header};
 use weir_tests::wait;
 use weir_tests::weir::{Home, Weir};
 
@@ -33,7 +33,7 @@ fn check_command_line_reads_everything(weir: &Weir) {
 
 fn upload_class(connection: &mut Remoting, group: &str, class: &str, body: &[u8]) -> (i64, String) {
     let fields = json!({ "consumerGroup": group, "topic": "T", "className": class, "classCRC": "1" });
-    let response = connection.ask(302, &fields, body);
+    let response = connection.request(302, &fields, body);
     (response.code, response.remark)
 }
 
@@ -59,7 +59,7 @@ fn nested_config_is_rejected_or_survives_restart() {
         let bind = |class| {
             weir.put(BINDINGS, &json!({ "topic": class, "filters": [{ "class": class, "config": config }] }))
         };
-        for answer in [
+        for response in [
             weir.put(&format!("{EXTENSION}/config"), &config),
             upload("", 1),
             upload("", 2),
@@ -67,8 +67,8 @@ fn nested_config_is_rejected_or_survives_restart() {
             bind(CLASS),
             bind("demo.Missing"),
         ] {
-            assert_eq!(answer.status < 300, is_accepted, "{answer}");
-            assert!(is_accepted || answer.reason().contains("deeper than 120 levels"), "{answer}");
+            assert_eq!(response.status < 300, is_accepted, "{response}");
+            assert!(is_accepted || response.reason().contains("deeper than 120 levels"), "{response}");
         }
         let (code, remark) =
             upload_class(&mut member, "G", "p.F", format!("weir:class={CLASS} {text}").as_bytes());
@@ -102,8 +102,8 @@ fn nested_config_is_rejected_or_survives_restart() {
 fn config_file_with_excessive_nesting_is_rejected() {
     let key = |depth| vec!["a"; depth].join(".");
     let toml = format!("[extensions.\"{CLASS}\".config.{}]\n{} = 1\n", key(60), key(61));
-    let refused = Home::new().config(&toml).try_start().err().expect("weir should fail to start");
-    assert!(refused.log.contains("deeper than 120 levels"), "{}", refused.log);
+    let failure = Home::new().config(&toml).try_start().err().expect("weir should fail to start");
+    assert!(failure.log.contains("deeper than 120 levels"), "{}", failure.log);
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn unsupported_request_is_rejected_without_changes() {
         scope["filters"] = json!([CLASS]);
         scope.to_string()
     };
-    let of_class = |rest: &str| format!("{EXTENSION}{rest}");
+    let class_path = |rest: &str| format!("{EXTENSION}{rest}");
     let entry_filters = "/admin/v2/persistent/public/default/t/entryFilters";
     let (bindings, none) = (BINDINGS.to_owned(), String::new());
     for (method, path, body, cause) in [
@@ -145,24 +145,24 @@ fn unsupported_request_is_rejected_without_changes() {
             "a class name has 1 to 255",
         ),
         ("DELETE", format!("{BINDINGS}?topic=t"), r#"{"subscription": "s"}"#.to_owned(), "body"),
-        ("PUT", of_class("?shadow=true&force=true"), none.clone(), "force"),
-        ("DELETE", of_class("?shadow=true&scope=T@G"), none.clone(), "shadow"),
-        ("DELETE", of_class("?force=true"), r#"{"shadow": true}"#.to_owned(), "body"),
+        ("PUT", class_path("?shadow=true&force=true"), none.clone(), "force"),
+        ("DELETE", class_path("?shadow=true&scope=T@G"), none.clone(), "shadow"),
+        ("DELETE", class_path("?force=true"), r#"{"shadow": true}"#.to_owned(), "body"),
         ("PUT", format!("{BINDINGS}?subscription=s"), binding(json!({ "topic": "u" })), "subscription"),
         ("GET", format!("{BINDINGS}?topic=u"), none.clone(), "topic"),
         ("GET", "/weir/v1/extensions?scope=T@G".to_owned(), none.clone(), "scope"),
-        ("GET", of_class("/config?shadow=true"), none.clone(), "shadow"),
-        ("PUT", of_class("/config?shadow=true"), "{}".to_owned(), "shadow"),
-        ("DELETE", of_class("/config?scope=T@G"), none.clone(), "scope"),
-        ("GET", of_class("/diff?topic=t"), none.clone(), "topic"),
+        ("GET", class_path("/config?shadow=true"), none.clone(), "shadow"),
+        ("PUT", class_path("/config?shadow=true"), "{}".to_owned(), "shadow"),
+        ("DELETE", class_path("/config?scope=T@G"), none.clone(), "scope"),
+        ("GET", class_path("/diff?topic=t"), none.clone(), "topic"),
         (
             "POST",
             format!("{entry_filters}?subscription=s"),
             json!({ "entryFilterNames": CLASS }).to_string(),
             "subscription",
         ),
-        ("POST", of_class("/rollback"), r#"{"version": "1"}"#.to_owned(), "body"),
-        ("POST", of_class("/promote"), r#"{"force": true}"#.to_owned(), "body"),
+        ("POST", class_path("/rollback"), r#"{"version": "1"}"#.to_owned(), "body"),
+        ("POST", class_path("/promote"), r#"{"force": true}"#.to_owned(), "body"),
         (
             "POST",
             entry_filters.to_owned(),
@@ -171,11 +171,11 @@ fn unsupported_request_is_rejected_without_changes() {
         ),
         ("DELETE", format!("{entry_filters}?subscription=s"), none, "subscription"),
     ] {
-        let answer = weir.call(method, &path, body.as_bytes());
-        assert!(answer.status == 400 && answer.reason().contains(cause), "{method} {path}: {answer}");
+        let response = weir.call(method, &path, body.as_bytes());
+        assert!(response.status == 400 && response.reason().contains(cause), "{method} {path}: {response}");
     }
     let replay =
-        weir.try_call("POST", &of_class("/replay?topic=t"), &[("X-Weir-Config", "{}")], b"").unwrap();
+        weir.try_call("POST", &class_path("/replay?topic=t"), &[("X-Weir-Config", "{}")], b"").unwrap();
     assert!(replay.status == 400 && replay.reason().contains("X-Weir-Config"), "{replay}");
     assert_eq!(state(), before);
 }
@@ -184,8 +184,8 @@ fn unsupported_request_is_rejected_without_changes() {
 fn group_uploads_share_one_metric_series() {
     let weir = Home::new().start();
     let mut member = Remoting::connect(weir.rocketmq.unwrap());
-    assert_eq!(member.ask(310, &sending("T", "a", "0"), b"0").code, 0);
-    let installed = wat::parse_str(artifacts::text_of("demo.Installed", 0)).unwrap();
+    assert_eq!(member.request(310, &send_header("T", "a", "0"), b"0").code, 0);
+    let installed = wat::parse_str(artifacts::constant_filter_wat("demo.Installed", 0)).unwrap();
     let _ = weir.register("demo.Installed", &installed).ok();
     for (group, class, verdict) in [
         ("a", "demo.A", 0),
@@ -195,10 +195,16 @@ fn group_uploads_share_one_metric_series() {
         ("e", "demo.Installed", 0),
     ] {
         assert_eq!(
-            upload_class(&mut member, group, class, artifacts::text_of(class, verdict).as_bytes()).0,
+            upload_class(
+                &mut member,
+                group,
+                class,
+                artifacts::constant_filter_wat(class, verdict).as_bytes()
+            )
+            .0,
             0
         );
-        assert_eq!(member.ask(11, &pull(group), b"").number("nextBeginOffset"), 1);
+        assert_eq!(member.request(11, &pull(group), b"").number("nextBeginOffset"), 1);
     }
     let metrics = String::from_utf8(weir.call("GET", "/metrics", b"").body).unwrap();
     let mut counted: Vec<&str> =
@@ -226,9 +232,9 @@ fn suspended_time_does_not_count_against_component() {
     let actions = ["log"].into_iter().chain(["accept"; 30]).chain(["loop"]);
     let batch: Vec<u8> =
         actions.flat_map(|action| record(action.as_bytes(), &format!("do\u{1}{action}\u{2}"))).collect();
-    let mut fields = sending("T", "a", "0");
+    let mut fields = send_header("T", "a", "0");
     fields["m"] = json!("true");
-    assert_eq!(member.ask(320, &fields, &batch).code, 0);
+    assert_eq!(member.request(320, &fields, &batch).code, 0);
 
     let pulled = member.send(11, &pull("G"), b"");
     let has_logged = |text: &str| weir.log().iter().any(|line| line.contains(text));
@@ -238,7 +244,7 @@ fn suspended_time_does_not_count_against_component() {
     let _ = member.is_silent(pulled, Duration::from_millis(10_500));
     kill_process(pid, Signal::CONT).unwrap();
 
-    assert_eq!(bodies(&member.answer(pulled)).len(), 31);
+    assert_eq!(bodies(&member.wait_for_response(pulled)).len(), 31);
     let counts = weir.extension("demo.Misbehaving").unwrap()["counts"].clone();
     assert_eq!(
         counts["broken-calls"],
@@ -251,7 +257,8 @@ fn suspended_time_does_not_count_against_component() {
 #[test]
 fn crashing_library_is_not_loaded_again() {
     let home = Home::new().set("plugins.poll=100ms");
-    let (runs, source, library) = ["runs", "crash.c", "crash.so"].map(|name| home.folder().join(name)).into();
+    let (runs, source, library) =
+        ["runs", "crash.c", "crash.so"].map(|name| home.directory().join(name)).into();
     let text = format!(
         r#"#include <stdio.h>
            #include <stdlib.h>
@@ -266,14 +273,14 @@ fn crashing_library_is_not_loaded_again() {
     let library = fs::read(library).unwrap();
     let changed = [&library[..], b"\0"].concat();
     let weir = home.start();
-    let refusals = || weir.log().iter().filter(|line| line.contains("it crashed as it was opened")).count();
+    let rejections = || weir.log().iter().filter(|line| line.contains("it crashed as it was opened")).count();
     for (name, bytes, expected) in
         [("a.so", &library, "x"), ("a.so", &library, "x"), ("b.so", &library, "x"), ("a.so", &changed, "xx")]
     {
-        let before = refusals();
-        weir.home().drop_file(name, bytes);
+        let before = rejections();
+        weir.home().install_plugin(name, bytes);
         wait::until("the file to be rejected", || {
-            (refusals() > before).then_some(()).ok_or("not rejected yet")
+            (rejections() > before).then_some(()).ok_or("not rejected yet")
         });
         assert_eq!(fs::read_to_string(&runs).unwrap(), expected, "{name}");
     }

@@ -30,11 +30,16 @@ fn create_all(weir: &Weir) {
 }
 
 /// Sends GET_TOPICS_OF_NAMESPACE on a new connection.
-fn ask(weir: &Weir, pattern: Option<&str>, hash: Option<&str>, properties: &[(&str, &str)]) -> Received {
-    ask_by(&mut Connection::open(weir.pulsar), pattern, hash, properties)
+fn list_topics(
+    weir: &Weir,
+    pattern: Option<&str>,
+    hash: Option<&str>,
+    properties: &[(&str, &str)],
+) -> Received {
+    list_topics_on(&mut Connection::open(weir.pulsar), pattern, hash, properties)
 }
 
-fn ask_by(
+fn list_topics_on(
     connection: &mut Connection,
     pattern: Option<&str>,
     hash: Option<&str>,
@@ -58,9 +63,9 @@ fn ask_by(
 fn check(weir: &Weir, properties: &[(&str, &str)], expected: &[&str]) {
     let mut expected: Vec<String> = expected.iter().map(|topic| name(topic)).collect();
     expected.sort();
-    let answer = ask(weir, None, None, properties);
-    assert_eq!(answer.kind, kind::GET_TOPICS_OF_NAMESPACE_RESPONSE, "{answer:?}");
-    let mut listed = answer.body.texts(2);
+    let response = list_topics(weir, None, None, properties);
+    assert_eq!(response.kind, kind::GET_TOPICS_OF_NAMESPACE_RESPONSE, "{response:?}");
+    let mut listed = response.body.texts(2);
     listed.sort();
     assert_eq!(listed, expected, "binary protocol, {properties:?}");
     let query: Vec<String> = properties.iter().map(|(key, value)| format!("{key}={value}")).collect();
@@ -87,11 +92,12 @@ fn properties_restrict_listing() {
 fn pattern_is_applied_after_lister() {
     let weir = Home::new().start();
     create_all(&weir);
-    let answer = ask(&weir, Some("persistent://public/default/orders-.*"), None, &[("region", "us")]);
-    let mut listed = answer.body.texts(2);
+    let response =
+        list_topics(&weir, Some("persistent://public/default/orders-.*"), None, &[("region", "us")]);
+    let mut listed = response.body.texts(2);
     listed.sort();
     assert_eq!(listed, [name("orders-test"), name("orders-us")]);
-    assert_eq!(answer.body.int(3), Some(1), "the response should be marked as filtered");
+    assert_eq!(response.body.int(3), Some(1), "the response should be marked as filtered");
 }
 
 #[test]
@@ -99,14 +105,14 @@ fn unchanged_listing_is_detected_by_hash() {
     let weir = Home::new().start();
     create_all(&weir);
     let properties = [("env", "prod")];
-    let first = ask(&weir, None, None, &properties);
+    let first = list_topics(&weir, None, None, &properties);
     let hash = first.body.text(4);
     assert_eq!(hash.len(), 8, "{first:?}");
-    let again = ask(&weir, None, Some(&hash), &properties);
+    let again = list_topics(&weir, None, Some(&hash), &properties);
     assert_eq!((again.body.texts(2), again.body.int(5)), (Vec::new(), Some(0)), "{again:?}");
     let path = "/admin/v2/persistent/public/default/orders-new";
     let _ = weir.put(path, &json!({ "env": "prod" })).ok();
-    let changed = ask(&weir, None, Some(&hash), &properties);
+    let changed = list_topics(&weir, None, Some(&hash), &properties);
     assert!(changed.body.texts(2).contains(&name("orders-new")), "{changed:?}");
     assert_ne!(changed.body.text(4), hash);
 }
@@ -136,19 +142,19 @@ fn cli_listing_applies_properties() {
 
 #[test]
 fn missing_lister_fails_startup_and_is_named() {
-    let refused =
+    let failure =
         Home::new().set("listing.class=demo.NoSuchLister").try_start().err().expect("startup should fail");
-    assert!(!refused.status.success());
-    assert!(refused.log.contains("demo.NoSuchLister"), "{}", refused.log);
+    assert!(!failure.status.success());
+    assert!(failure.log.contains("demo.NoSuchLister"), "{}", failure.log);
 }
 
 /// Checks that REST and the binary protocol agree when an extension replaces the built-in lister.
-fn check_lister_of_ones_own(form: Form) {
+fn check_custom_lister(form: Form) {
     let Some(lister) = artifacts::read("tenant-lister", form) else { return };
     let home = Home::new().config(
         "[listing]\nclass = \"demo.TenantLister\"\nconfig = { rules = [{ property = \"team\", topic_property = \"region\" }] }\n",
     );
-    home.drop_file(&format!("tenant-lister.{}", form.ending()), &lister);
+    home.install_plugin(&format!("tenant-lister.{}", form.file_extension()), &lister);
     let weir = home.start();
     create_all(&weir);
     check(&weir, &[("team", "us")], &["orders-us", "orders-test", "payments"]);
@@ -165,20 +171,20 @@ fn check_lister_of_ones_own(form: Form) {
 
 #[test]
 fn component_can_be_lister() {
-    check_lister_of_ones_own(Form::Component);
+    check_custom_lister(Form::Component);
 }
 
 #[test]
 fn library_can_be_lister() {
-    check_lister_of_ones_own(Form::Native);
+    check_custom_lister(Form::Native);
 }
 
 #[test]
 fn lister_results_are_validated_and_failures_reported() {
     const LISTER: &str = "demo.AnyLister";
     let Some(lister) = artifacts::read("any-lister", Form::Component) else { return };
-    let home = Home::new().set(&format!("listing.class={LISTER}")).patient_with(LISTER);
-    home.drop_file("any-lister.wasm", &lister);
+    let home = Home::new().set(&format!("listing.class={LISTER}")).with_long_deadline(LISTER);
+    home.install_plugin("any-lister.wasm", &lister);
     let weir = home.start();
     create_all(&weir);
     let names = [
@@ -197,17 +203,17 @@ fn lister_results_are_validated_and_failures_reported() {
     let properties =
         [("do", "named-or-matching"), ("names", &names.join(" ")), ("pattern", "public/default/orders-eu")];
     let mut connection = Connection::open(weir.pulsar);
-    let answer = ask_by(&mut connection, pattern, None, &properties);
-    assert_eq!(answer.body.texts(2), [name("orders-eu"), name("orders-of-its-own")]);
-    assert_eq!(answer.body.int(3), Some(1));
+    let response = list_topics_on(&mut connection, pattern, None, &properties);
+    assert_eq!(response.body.texts(2), [name("orders-eu"), name("orders-of-its-own")]);
+    assert_eq!(response.body.int(3), Some(1));
     // A lister failure returns an error for that request, not an empty list.
-    for what in ["error", "panic"] {
-        let refused = ask_by(&mut connection, pattern, None, &[("do", what)]);
-        assert_eq!((refused.kind, refused.body.int(1)), (kind::ERROR, Some(7)), "{refused:?}");
+    for action in ["error", "panic"] {
+        let failure = list_topics_on(&mut connection, pattern, None, &[("do", action)]);
+        assert_eq!((failure.kind, failure.body.int(1)), (kind::ERROR, Some(7)), "{failure:?}");
     }
-    let none = ask_by(&mut connection, pattern, None, &[("do", "none")]);
+    let none = list_topics_on(&mut connection, pattern, None, &[("do", "none")]);
     assert_eq!((none.kind, none.body.texts(2)), (kind::GET_TOPICS_OF_NAMESPACE_RESPONSE, Vec::new()));
-    let all = ask_by(&mut connection, pattern, None, &[("do", "all")]);
+    let all = list_topics_on(&mut connection, pattern, None, &[("do", "all")]);
     assert_eq!(all.body.texts(2).len(), 3);
 }
 

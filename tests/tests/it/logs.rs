@@ -14,8 +14,8 @@ const CLASS: &str = "demo.Misbehaving";
 const TOPIC: &str = "persistent://public/default/said";
 
 /// Terminal escape sequences and a forged weir log line.
-const NASTY: &str = "\u{1b}[31mred\u{9b}2J\n2026-11-30T00:00:00Z ERROR forged";
-const NASTY_LOGGED: &str = "\\u{1b}[31mred\\u{9b}2J\\n2026-11-30T00:00:00Z ERROR forged";
+const UNSAFE_TEXT: &str = "\u{1b}[31mred\u{9b}2J\n2026-11-30T00:00:00Z ERROR forged";
+const ESCAPED_TEXT: &str = "\\u{1b}[31mred\\u{9b}2J\\n2026-11-30T00:00:00Z ERROR forged";
 
 /// weir's limit on concurrent log followers.
 const MAX_FOLLOWERS: usize = 16;
@@ -51,12 +51,12 @@ impl Follower {
 
 fn start(form: Form) -> Option<Weir> {
     let artifact = artifacts::read("misbehaving", form)?;
-    let weir = Home::new().set("plugins.poll=100ms").patient_with(CLASS).start();
+    let weir = Home::new().set("plugins.poll=100ms").with_long_deadline(CLASS).start();
     match form {
         Form::Component => drop(weir.register(CLASS, &artifact).ok()),
         Form::Native => {
-            weir.home().drop_file("misbehaving.so", &artifact);
-            weir.wait_in_force(CLASS, &artifact);
+            weir.home().install_plugin("misbehaving.so", &artifact);
+            weir.wait_until_active(CLASS, &artifact);
         }
     }
     weir.bind(TOPIC, "s", CLASS, &json!({}), "deliver");
@@ -79,10 +79,10 @@ impl Publisher {
 
     /// Makes the filter log `n` lines.
     fn log(&mut self, n: u64, text: &str) {
-        self.tell(n, &[("do", "log"), ("text", text)]);
+        self.publish(n, &[("do", "log"), ("text", text)]);
     }
 
-    fn tell(&mut self, n: u64, properties: &[(&str, &str)]) {
+    fn publish(&mut self, n: u64, properties: &[(&str, &str)]) {
         for i in self.sent..self.sent + n {
             let sent = entry("p", i, properties, b"x");
             self.connection.write(&frame_with(kind::SEND, Fields::new().int(1, 1).int(2, i), &sent));
@@ -100,32 +100,32 @@ fn check(form: Form) -> Option<()> {
     let weir = start(form)?;
     let mut follower = Follower::new(&weir, "follow=true&lines=0");
     let mut publisher = Publisher::new(&weir);
-    publisher.log(1, NASTY);
-    let said = follower.next()?;
-    assert_eq!(said["text"], NASTY_LOGGED, "{said}");
-    assert_eq!((said["class"].as_str(), said["level"].as_str()), (Some(CLASS), Some("info")), "{said}");
-    assert_eq!(said["version"], weir.extension(CLASS)?["version"], "{said}");
+    publisher.log(1, UNSAFE_TEXT);
+    let record = follower.next()?;
+    assert_eq!(record["text"], ESCAPED_TEXT, "{record}");
+    assert_eq!((record["class"].as_str(), record["level"].as_str()), (Some(CLASS), Some("info")), "{record}");
+    assert_eq!(record["version"], weir.extension(CLASS)?["version"], "{record}");
     let shown = weir.command(&["extension", "logs", CLASS, "-n", "1"]);
     let shown = String::from_utf8(shown.stdout).unwrap();
-    assert!(shown.contains("INFO") && shown.trim_end().ends_with(NASTY_LOGGED), "{shown:?}");
+    assert!(shown.contains("INFO") && shown.trim_end().ends_with(ESCAPED_TEXT), "{shown:?}");
     assert_eq!(
         shown.chars().filter(|c| c.is_control()).count(),
         1,
         "the only control character should be the line feed: {shown:?}"
     );
     let logged = wait::until("the line to appear in weir's log", || {
-        weir.log().into_iter().find(|line| line.contains(NASTY_LOGGED)).ok_or("not logged yet")
+        weir.log().into_iter().find(|line| line.contains(ESCAPED_TEXT)).ok_or("not logged yet")
     });
     assert!(logged.contains(CLASS) && logged.contains("version"), "{logged}");
-    let about = format!("{TOPIC}, subscription s");
-    assert_eq!(said["about"], about, "the line should name the subscription");
-    assert!(logged.contains(&about) && shown.contains(&format!("[{about}]")), "{logged}\n{shown}");
+    let context = format!("{TOPIC}, subscription s");
+    assert_eq!(record["about"], context, "the line should name the subscription");
+    assert!(logged.contains(&context) && shown.contains(&format!("[{context}]")), "{logged}\n{shown}");
 
     // Exceed the per-second limit, then stop logging. The number of dropped lines must still be reported.
     publisher.log(3000, "once more");
     let note = loop {
-        let said = follower.next().expect("the stream stays open");
-        match said["text"].as_str().unwrap() {
+        let record = follower.next().expect("the stream stays open");
+        match record["text"].as_str().unwrap() {
             "once more" => {}
             other => break other.to_owned(),
         }
@@ -175,15 +175,15 @@ fn followers_are_limited_and_do_not_block_shutdown() {
 
     // One follower disconnects, and the CLI takes its slot.
     drop(followers.pop());
-    let following = |n: u64| {
+    let wait_for_followers = |n: u64| {
         wait::until("the expected number of followers", || match weir.metric("weir_log_followers") {
             now if now == n => Ok(()),
             now => Err(now),
         });
     };
-    following(15);
+    wait_for_followers(15);
     let command = weir.start_command(&["extension", "logs", CLASS, "-f", "-n", "0"]);
-    following(16);
+    wait_for_followers(16);
     // Keep the connection open, since messages are evaluated only for a connected consumer.
     let mut publisher = Publisher::new(&weir);
     publisher.log(1, "farewell");
@@ -194,10 +194,10 @@ fn followers_are_limited_and_do_not_block_shutdown() {
     let (_home, status) = weir.stop();
     assert!(status.success(), "{status}");
     let output = command.end();
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success() && said.contains("farewell"), "{output:?}");
+    let record = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success() && record.contains("farewell"), "{output:?}");
     for mut follower in followers {
-        assert_eq!(follower.next().map(|said| said["text"].clone()), Some(json!("farewell")));
+        assert_eq!(follower.next().map(|record| record["text"].clone()), Some(json!("farewell")));
         assert_eq!(follower.next(), None, "the stream should end cleanly");
     }
 }
@@ -209,15 +209,15 @@ fn component_stdout_is_logged_and_rate_limited() {
     let _ = weir.register(CLASS, &artifact).ok();
     weir.bind(TOPIC, "s", CLASS, &json!({}), "deliver");
     let (mut follower, mut publisher) = (Follower::new(&weir, "follow=true&lines=0"), Publisher::new(&weir));
-    publisher.tell(1, &[("do", "print")]);
-    let said = follower.next().unwrap();
+    publisher.publish(1, &[("do", "print")]);
+    let record = follower.next().unwrap();
     assert_eq!(
-        (said["text"].as_str(), said["class"].as_str()),
+        (record["text"].as_str(), record["class"].as_str()),
         (Some("told to print"), Some(CLASS)),
-        "{said}"
+        "{record}"
     );
-    assert_eq!(said["version"], weir.extension(CLASS).unwrap()["version"], "{said}");
-    publisher.tell(1, &[("do", "print-for-ever")]);
+    assert_eq!(record["version"], weir.extension(CLASS).unwrap()["version"], "{record}");
+    publisher.publish(1, &[("do", "print-for-ever")]);
     for _ in 0..2 {
         let _ = publisher.connection.read_kind(kind::MESSAGE);
     }
@@ -225,6 +225,6 @@ fn component_stdout_is_logged_and_rate_limited() {
         let (logged, dropped) = (lines(&weir, "logged"), lines(&weir, "dropped"));
         if dropped > logged && logged > 1 { Ok(()) } else { Err(format!("{dropped} and {logged}")) }
     });
-    let cut = format!("class=\"{CLASS}\",version={},outcome=\"deadline\"", said["version"]);
-    assert!(weir.metric(&format!("weir_extension_calls_total{{{cut}}}")) > 0);
+    let deadline_labels = format!("class=\"{CLASS}\",version={},outcome=\"deadline\"", record["version"]);
+    assert!(weir.metric(&format!("weir_extension_calls_total{{{deadline_labels}}}")) > 0);
 }

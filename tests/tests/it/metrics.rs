@@ -34,15 +34,15 @@ fn check_conventions(scraped: &[Value]) {
     const LABELS: [&str; 5] = ["class", "version", "form", "outcome", "le"];
     /// Prefix of the Pulsar-compatible filter metrics, which are exported for a bounded number of
     /// subscriptions.
-    const PULSARS: &str = "pulsar_subscription_filter_";
+    const PULSAR_PREFIX: &str = "pulsar_subscription_filter_";
     let mut names = BTreeSet::new();
     for family in scraped.iter().filter(|line| line["name"].is_string()) {
         let (name, unit) = (family["name"].as_str().unwrap(), family["unit"].as_str().unwrap_or_default());
-        assert!(name.starts_with("weir_") || name.starts_with(PULSARS), "{family}");
+        assert!(name.starts_with("weir_") || name.starts_with(PULSAR_PREFIX), "{family}");
         assert!(names.insert(name.to_owned()), "duplicate metric family: {family}");
         assert!(!family["help"].as_str().unwrap().is_empty(), "{family}");
         assert_ne!(family["type"], "unknown", "{family}");
-        if name.starts_with(PULSARS) {
+        if name.starts_with(PULSAR_PREFIX) {
             continue;
         }
         for wrong in ["microseconds", "milliseconds", "_ms", "kib", "_total"] {
@@ -54,8 +54,9 @@ fn check_conventions(scraped: &[Value]) {
         assert!(unit.is_empty() || name.ends_with(&format!("_{unit}")), "{family}");
     }
     assert!(names.len() > 25, "{names:?}");
-    let is_ours = |line: &&Value| line["sample"].as_str().is_some_and(|name| !name.starts_with(PULSARS));
-    for sample in scraped.iter().filter(is_ours) {
+    let is_weir_metric =
+        |line: &&Value| line["sample"].as_str().is_some_and(|name| !name.starts_with(PULSAR_PREFIX));
+    for sample in scraped.iter().filter(is_weir_metric) {
         for label in sample["labels"].as_object().unwrap().keys() {
             assert!(LABELS.contains(&label.as_str()), "label with unbounded cardinality: {sample}");
         }
@@ -121,7 +122,7 @@ fn metrics_parse_with_prometheus_and_are_correct() {
     assert_eq!(value(&scraped, "weir_build_info", &[("version", env!("CARGO_PKG_VERSION"))]), 1.0);
 
     let _ = weir.register(CLASS, &odd).ok();
-    weir.home().drop_file("urgent-west.so", &native);
+    weir.home().install_plugin("urgent-west.so", &native);
     wait::until("the library to become active", || match weir.get("/weir/v1/extensions") {
         Value::Array(all) if all.iter().any(|one| one["form"] == "native") => Ok(()),
         other => Err(other),
@@ -175,10 +176,10 @@ fn metrics_parse_with_prometheus_and_are_correct() {
     // Winch has compiled the component; the background Cranelift compilation may not have finished.
     let compilations = value(&scraped, "weir_extension_compilations_total", &[]);
     assert!((1.0..=2.0).contains(&compilations), "{compilations}");
-    let of =
+    let messages =
         |outcome| value(&scraped, "weir_extension_messages_total", &[("class", CLASS), ("outcome", outcome)]);
-    assert_eq!((of("accepted"), of("rejected"), of("rescheduled")), (3.0, 2.0, 0.0));
-    assert!(of("broke") >= 1.0, "failures should be counted separately from filtered-out messages");
+    assert_eq!((messages("accepted"), messages("rejected"), messages("rescheduled")), (3.0, 2.0, 0.0));
+    assert!(messages("broke") >= 1.0, "failures should be counted separately from filtered-out messages");
     assert!(
         value(&scraped, "weir_extension_calls_total", &[("class", CLASS), ("outcome", "answered")]) >= 2.0
     );
@@ -198,6 +199,6 @@ fn metrics_parse_with_prometheus_and_are_correct() {
     let shown = weir.command(&["extension", "show", CLASS]);
     let shown = String::from_utf8_lossy(&shown.stdout).into_owned();
     assert!(shown.contains("counts p99 micros") && shown.contains("counts instances"), "{shown}");
-    let in_force = [("class", CLASS), ("version", &version), ("form", "component")];
-    assert_eq!(value(&scraped, "weir_extension_in_force", &in_force), 1.0);
+    let active_labels = [("class", CLASS), ("version", &version), ("form", "component")];
+    assert_eq!(value(&scraped, "weir_extension_in_force", &active_labels), 1.0);
 }

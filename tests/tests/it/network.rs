@@ -7,7 +7,7 @@ use serde_json::json;
 use weir_tests::artifacts::{self, Form};
 use weir_tests::http;
 use weir_tests::pulsar::{Connection, Fields, entry, frame_with, kind};
-use weir_tests::wait::{self, PATIENCE};
+use weir_tests::wait::{self, TEST_TIMEOUT};
 use weir_tests::weir::Home;
 
 const CLASS: &str = "demo.Swap";
@@ -35,9 +35,9 @@ fn changes_on_public_address_require_token() {
     let json_type = ("Content-Type", "application/json");
     for (method, path, body) in changes {
         for headers in [&[json_type][..], &[json_type, ("Authorization", &wrong)]] {
-            let answer = weir.try_call(method, path, headers, body).unwrap();
-            assert_eq!(answer.status, 401, "{method} {path} with {headers:?}: {answer}");
-            assert!(answer.reason().contains("token"), "{answer}");
+            let response = weir.try_call(method, path, headers, body).unwrap();
+            assert_eq!(response.status, 401, "{method} {path} with {headers:?}: {response}");
+            assert!(response.reason().contains("token"), "{response}");
         }
     }
     assert_eq!(
@@ -45,11 +45,11 @@ fn changes_on_public_address_require_token() {
         json!([]),
         "reads should need no token, and nothing should have changed"
     );
-    assert_eq!(weir.in_force(CLASS), None);
+    assert_eq!(weir.active_checksum(CLASS), None);
 
-    let right = format!("Bearer {token}");
-    let answer = weir.try_call("PUT", &class, &[("Authorization", &right)], &component).unwrap();
-    assert_eq!(answer.status, 201, "{answer}");
+    let authorization = format!("Bearer {token}");
+    let response = weir.try_call("PUT", &class, &[("Authorization", &authorization)], &component).unwrap();
+    assert_eq!(response.status, 201, "{response}");
     let bind = ["filter", "bind", "--topic", TOPIC, "--subscription", "s", CLASS];
     let refused = weir.command(&bind);
     assert_eq!(refused.status.code(), Some(1));
@@ -60,8 +60,8 @@ fn changes_on_public_address_require_token() {
 
     // The token survives a restart.
     let weir = weir.kill().start();
-    let answer = weir.try_call("PUT", &class, &[("Authorization", &right)], &component).unwrap();
-    assert_eq!((answer.status, answer.json()["unchanged"].as_bool()), (200, Some(true)), "{answer}");
+    let response = weir.try_call("PUT", &class, &[("Authorization", &authorization)], &component).unwrap();
+    assert_eq!((response.status, response.json()["unchanged"].as_bool()), (200, Some(true)), "{response}");
 }
 
 #[test]
@@ -79,19 +79,19 @@ fn idle_admin_connections_are_closed_for_new_clients() {
     let weir = Home::new().set("limits.admin-connections=3").set("limits.admin-idle=1s").start();
     let open = || {
         let stream = TcpStream::connect(weir.admin).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         stream
     };
     // Fill the connection limit: one peer sends nothing, one stalls in the request head, and one in the body.
     let (silent, mut head) = (open(), open());
     head.write_all(b"GET /weir/v1/re").unwrap();
     let body = http::send_head(weir.admin, "PUT", "/weir/v1/bindings", &[("Content-Length", "100")]).unwrap();
-    let answer = weir.try_call("GET", "/weir/v1/ready", &[], b"").unwrap();
-    assert_eq!(answer.status, 200, "{answer}");
+    let response = weir.try_call("GET", "/weir/v1/ready", &[], b"").unwrap();
+    assert_eq!(response.status, 200, "{response}");
     for mut stream in [silent, head, body] {
-        let mut said = Vec::new();
-        let ended = stream.read_to_end(&mut said);
-        assert!(!said.starts_with(b"HTTP/1.1 2"), "{ended:?} {}", String::from_utf8_lossy(&said));
+        let mut received = Vec::new();
+        let ended = stream.read_to_end(&mut received);
+        assert!(!received.starts_with(b"HTTP/1.1 2"), "{ended:?} {}", String::from_utf8_lossy(&received));
     }
 }
 
@@ -104,17 +104,17 @@ fn stalled_consumer_does_not_block_shutdown() {
     for i in 0..40 {
         assert_eq!(connection.publish(1, i, &entry("p", i, &[], &payload)).kind, kind::SEND_RECEIPT);
     }
-    let mut deaf = Connection::open(weir.pulsar);
-    assert_eq!(deaf.subscribe(TOPIC, "deaf", 2, 2).kind, kind::SUCCESS);
-    deaf.send(kind::FLOW, Fields::new().int(1, 2).int(2, 1000));
+    let mut stalled = Connection::open(weir.pulsar);
+    assert_eq!(stalled.subscribe(TOPIC, "deaf", 2, 2).kind, kind::SUCCESS);
+    stalled.send(kind::FLOW, Fields::new().int(1, 2).int(2, 1000));
     // The consumer acknowledges the first message and then stops reading.
-    let first = deaf.read_kind(kind::MESSAGE);
+    let first = stalled.read_kind(kind::MESSAGE);
     let id = first.body.message(2).unwrap();
     let id = Fields::new().int(1, id.int(1).unwrap()).int(2, id.int(2).unwrap()).done();
-    deaf.write(&frame_with(kind::ACK, Fields::new().int(1, 2).int(2, 0).bytes(3, id), &[]));
+    stalled.write(&frame_with(kind::ACK, Fields::new().int(1, 2).int(2, 0).bytes(3, id), &[]));
     // ACK has no response, so wait until it is processed. A shutdown would not have to persist an unread one.
     weir.wait_for_backlog("public/default/network", "deaf", 39);
-    let log = weir.log_so_far();
+    let log = weir.log_handle();
     let (home, status) = weir.stop();
     assert!(status.success(), "{status}");
     // The shutdown must complete cleanly rather than time out.

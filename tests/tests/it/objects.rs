@@ -14,13 +14,13 @@ fn inspect(arguments: &[&str]) -> Output {
 fn inspect_describes_object() {
     let golden = workspace().join("host/store/src/object/golden.ledger");
     let golden = golden.to_str().unwrap();
-    let told = inspect(&[golden, "-o", "json"]);
-    assert!(told.status.success(), "{told:?}");
-    let said: Value = serde_json::from_slice(&told.stdout).unwrap();
-    let some =
-        ["topic", "ledgerId", "entries", "messages", "size", "verified"].map(|name| said[name].clone());
+    let output = inspect(&[golden, "-o", "json"]);
+    assert!(output.status.success(), "{output:?}");
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let fields =
+        ["topic", "ledgerId", "entries", "messages", "size", "verified"].map(|name| report[name].clone());
     assert_eq!(
-        some,
+        fields,
         [json!("persistent://public/default/t"), json!(42), json!(3), json!(12), json!(17), json!(true)]
     );
     let table = inspect(&[golden]);
@@ -31,19 +31,19 @@ fn inspect_describes_object() {
 #[test]
 fn inspect_reports_damage_with_its_offset() {
     let golden = std::fs::read(workspace().join("host/store/src/object/golden.ledger")).unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("bad.ledger");
-    let refused = |bytes: &[u8]| {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("bad.ledger");
+    let inspect_error = |bytes: &[u8]| {
         std::fs::write(&path, bytes).unwrap();
-        let told = inspect(&[path.to_str().unwrap()]);
-        assert_eq!((told.status.code(), told.stdout.len()), (Some(1), 0), "{told:?}");
-        String::from_utf8(told.stderr).unwrap()
+        let output = inspect(&[path.to_str().unwrap()]);
+        assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
     };
     let mut changed = golden.clone();
     changed[60] ^= 1;
-    let error = refused(&changed);
+    let error = inspect_error(&changed);
     assert!(error.contains("bad.ledger: object is damaged at byte 16: the checksum of a block"), "{error}");
-    let error = refused(&golden[..golden.len() - 1]);
+    let error = inspect_error(&golden[..golden.len() - 1]);
     assert!(error.contains("does not end with WEIREND1"), "{error}");
     let missing = inspect(&["/nonexistent/x.ledger"]);
     let error = String::from_utf8(missing.stderr).unwrap();

@@ -4,14 +4,14 @@ mod admin;
 mod azure;
 mod crash;
 mod faults;
+mod orphan_gc;
 mod policies;
 mod s3;
-mod sweep;
 
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
-use weir_tests::http::Answer;
+use weir_tests::http::HttpResponse;
 use weir_tests::pulsar::{Connection, Fields, entry, kind};
 use weir_tests::python;
 use weir_tests::s3::files;
@@ -24,10 +24,10 @@ const TOPIC: &str = "persistent://public/default/old";
 pub(crate) fn home() -> Home {
     let home = Home::new();
     let to = format!("offload.to={}", archive(&home).display());
-    keeps_everything(home).set(&to)
+    with_unlimited_retention(home).set(&to)
 }
 
-fn keeps_everything(home: Home) -> Home {
+fn with_unlimited_retention(home: Home) -> Home {
     home.set("storage.max-entries-per-ledger=10")
         .set("storage.min-ledger-age=0s")
         .set("storage.retention-size=unlimited")
@@ -36,15 +36,15 @@ fn keeps_everything(home: Home) -> Home {
 }
 
 fn archive(home: &Home) -> PathBuf {
-    home.folder().join("archive")
+    home.directory().join("archive")
 }
 
-fn address(topic: &str) -> String {
+fn topic_path(topic: &str) -> String {
     format!("/admin/v2/{}", topic.replacen("://", "/", 1))
 }
 
-fn path(topic: &str, under: &str) -> String {
-    format!("{}/{under}", address(topic))
+fn path(topic: &str, suffix: &str) -> String {
+    format!("{}/{suffix}", topic_path(topic))
 }
 
 /// Publishes each number of the range as one entry.
@@ -98,7 +98,7 @@ fn status(weir: &Weir, topic: &str) -> Value {
 }
 
 /// Triggers offloading of all ledgers before `ledger`.
-fn trigger(weir: &Weir, topic: &str, ledger: u64) -> Answer {
+fn trigger(weir: &Weir, topic: &str, ledger: u64) -> HttpResponse {
     weir.put(&path(topic, "offload"), &json!({ "ledgerId": ledger, "entryId": 0, "partitionIndex": -1 }))
 }
 
@@ -107,7 +107,7 @@ fn last_ledger(weir: &Weir, topic: &str) -> u64 {
     stats["ledgers"].as_array().unwrap().last().unwrap()["ledgerId"].as_u64().unwrap()
 }
 
-fn until_ended(weir: &Weir, topic: &str) -> Value {
+fn until_finished(weir: &Weir, topic: &str) -> Value {
     wait::until("the offload to finish", || match status(weir, topic) {
         status if status["status"] == "RUNNING" => Err(status.to_string()),
         status => Ok(status),
@@ -122,7 +122,7 @@ fn until_logged(weir: &Weir, text: &str) {
 }
 
 /// Runs a CLI command and returns whether it succeeded, along with its stdout and stderr.
-fn said(weir: &Weir, arguments: &[&str]) -> (bool, String) {
+fn run_cli(weir: &Weir, arguments: &[&str]) -> (bool, String) {
     let output = weir.command(arguments);
     let text = [output.stdout, output.stderr].concat();
     (output.status.success(), String::from_utf8(text).unwrap())
@@ -135,12 +135,12 @@ const NOT_RUN: &str = "Offload has not been run for persistent://public/default/
 #[test]
 fn nothing_to_offload_is_reported_without_moving_data() {
     let weir = home().start();
-    let by_size = |size: &str| said(&weir, &["topic", "offload", "old", "-s", size]);
-    assert_eq!(weir.call("PUT", &address(TOPIC), b"{}").status, 204);
+    let by_size = |size: &str| run_cli(&weir, &["topic", "offload", "old", "-s", size]);
+    assert_eq!(weir.call("PUT", &topic_path(TOPIC), b"{}").status, 204);
     assert_eq!(by_size("0"), (false, "weir: Topic doesn't have any data\n".to_owned()));
     publish(&weir, TOPIC, 0..5);
     assert_eq!(by_size("1M"), (true, "Nothing to offload\n".to_owned()));
-    assert_eq!(said(&weir, &["topic", "offload-status", "old", "-w"]), (true, NOT_RUN.to_owned()));
+    assert_eq!(run_cli(&weir, &["topic", "offload-status", "old", "-w"]), (true, NOT_RUN.to_owned()));
 
     for (body, reason) in [
         ("", "messageId is null"),
@@ -150,9 +150,9 @@ fn nothing_to_offload_is_reported_without_moving_data() {
         ("{\"ledgerId\": \"x\", \"entryId\": 0}", "the body is not a message id"),
         ("{\"ledgerId\":", "the body is not a message id"),
     ] {
-        let answer = weir.call("PUT", &path(TOPIC, "offload"), body.as_bytes());
-        assert_eq!(answer.status, 400, "{body}: {answer}");
-        assert!(answer.reason().starts_with(reason), "{body}: {answer}");
+        let response = weir.call("PUT", &path(TOPIC, "offload"), body.as_bytes());
+        assert_eq!(response.status, 400, "{body}: {response}");
+        assert!(response.reason().starts_with(reason), "{body}: {response}");
     }
     assert_eq!(status(&weir, TOPIC)["status"], "NOT_RUN");
 
@@ -162,14 +162,14 @@ fn nothing_to_offload_is_reported_without_moving_data() {
         "Offload triggered for {TOPIC} for messages before {open}:0:-1\nOffload was a success\n\
          No ledger was moved: they are offloaded already, or still written to\n"
     );
-    assert_eq!(said(&weir, &["topic", "offload", "old", "-s", "0", "-w"]), (true, expected));
+    assert_eq!(run_cli(&weir, &["topic", "offload", "old", "-s", "0", "-w"]), (true, expected));
     let first = json!({ "ledgerId": open, "entryId": 0, "partitionIndex": -1 });
     assert_eq!(status(&weir, TOPIC)["firstUnoffloadedMessage"], first);
     assert_eq!((offloaded(&weir, TOPIC), read(&weir, TOPIC, 5)), (vec![false], (0..5).collect()));
     assert_eq!(files(&archive(weir.home())), Vec::<PathBuf>::new());
 
     assert_eq!(trigger(&weir, TOPIC, 999).status, 204, "as in Pulsar, the error should appear in the status");
-    let ended = until_ended(&weir, TOPIC);
+    let ended = until_finished(&weir, TOPIC);
     assert_eq!(
         (&ended["status"], &ended["lastError"]),
         (&json!("ERROR"), &json!("Invalid position for offload: 999:0"))
@@ -198,7 +198,7 @@ fn size_is_parsed_like_pulsar_admin() {
     }
     assert_eq!(status(&weir, TOPIC)["status"], "NOT_RUN");
     assert_eq!(
-        said(&weir, &["topic", "offload", "old", "-s", "10g"]),
+        run_cli(&weir, &["topic", "offload", "old", "-s", "10g"]),
         (true, "Nothing to offload\n".to_owned())
     );
 }
@@ -216,15 +216,15 @@ fn stock_consumer_reads_across_object_store_and_disk() {
         "Offload triggered for {TOPIC} for messages before {}:0:-1\nOffload was a success\n",
         last_ledger(&weir, TOPIC)
     );
-    assert_eq!(said(&weir, &["topic", "offload", "old", "-s", "0", "-w"]), (true, expected));
+    assert_eq!(run_cli(&weir, &["topic", "offload", "old", "-s", "0", "-w"]), (true, expected));
     let flags = [vec![true; 9], vec![false]].concat();
     assert_eq!(offloaded(&weir, TOPIC), flags);
-    until_only_objects_are_left(&weir, 9);
+    until_local_copies_deleted(&weir, 9);
     let consume = |weir: &Weir, subscription: &str| {
         let consumer =
             python::start("consume.py", &[&weir.service_url(), TOPIC, subscription, "--count", "950"]);
-        let said = consumer.unwrap().rest();
-        let payloads = said[1..].iter().map(|message| message["payload"].as_str().unwrap().parse().unwrap());
+        let lines = consumer.unwrap().rest();
+        let payloads = lines[1..].iter().map(|message| message["payload"].as_str().unwrap().parse().unwrap());
         payloads.collect::<Vec<u64>>()
     };
     assert_eq!(consume(&weir, "s"), (0..950).collect::<Vec<_>>());
@@ -237,7 +237,7 @@ fn stock_consumer_reads_across_object_store_and_disk() {
 
     // Deleting a topic deletes its objects.
     assert_eq!(files(&archive(weir.home())).len(), 9);
-    assert!(said(&weir, &["topic", "delete", "old"]).0);
+    assert!(run_cli(&weir, &["topic", "delete", "old"]).0);
     wait::until("the topic's objects to be deleted", || match files(&archive(weir.home())) {
         none if none.is_empty() => Ok(()),
         some => Err(format!("{some:?}")),
@@ -254,19 +254,19 @@ fn filter_evaluates_across_object_store_and_disk() {
     }
     assert_eq!(producer.rest().len(), 250);
     until_offloaded(&weir, TOPIC, &[true, true, false]);
-    until_only_objects_are_left(&weir, 2);
+    until_local_copies_deleted(&weir, 2);
     // Messages from 200 on are on local disk. Both locations have batches that pass fully, partly and not at
     // all.
     let wanted = json!({ "expression": "n BETWEEN 185 AND 214 OR n < 5 OR n > 248" });
     weir.bind(TOPIC, "s", "weir.Sql92", &wanted, "withhold");
-    let said = python::start("consume.py", &[&url, TOPIC, "s", "--count", "36"]).unwrap().rest();
-    let payloads = said[1..].iter().map(|message| message["payload"].as_str().unwrap().parse().unwrap());
+    let lines = python::start("consume.py", &[&url, TOPIC, "s", "--count", "36"]).unwrap().rest();
+    let payloads = lines[1..].iter().map(|message| message["payload"].as_str().unwrap().parse().unwrap());
     assert_eq!(payloads.collect::<Vec<u64>>(), (0..5).chain(185..215).chain([249]).collect::<Vec<u64>>());
     weir.wait_for_backlog("public/default/old", "s", 0);
 }
 
 /// Waits until the local copies of this many ledgers have been deleted.
-fn until_only_objects_are_left(weir: &Weir, ledgers: usize) {
+fn until_local_copies_deleted(weir: &Weir, ledgers: usize) {
     wait::until("the local copies to be deleted", || {
         let log = weir.log();
         match log.iter().filter(|line| line.contains("only the object of a ledger is left")).count() {
@@ -280,13 +280,13 @@ fn until_only_objects_are_left(weir: &Weir, ledgers: usize) {
 fn partitioned_topic_is_offloaded_per_partition() {
     let weir = home().start();
     let base = "persistent://public/default/parts";
-    assert!(said(&weir, &["topic", "create", "parts", "--partitions", "2"]).0);
-    let refused = trigger(&weir, base, 0);
-    assert_eq!(refused.status, 404, "{refused}");
-    assert!(refused.reason().contains("offload its partitions one by one"), "{refused}");
+    assert!(run_cli(&weir, &["topic", "create", "parts", "--partitions", "2"]).0);
+    let rejected = trigger(&weir, base, 0);
+    assert_eq!(rejected.status, 404, "{rejected}");
+    assert!(rejected.reason().contains("offload its partitions one by one"), "{rejected}");
     let parts = [0, 1].map(|n| format!("{base}-partition-{n}"));
     publish(&weir, &parts[1], 0..25);
-    let (ended, told) = said(&weir, &["topic", "offload", "parts", "-s", "0", "-w"]);
+    let (ended, output) = run_cli(&weir, &["topic", "offload", "parts", "-s", "0", "-w"]);
     let expected = format!(
         "Topic doesn't have any data\nOffload triggered for {1} for messages before {2}:0:-1\n\
          {0}: Offload has not been run for {0} since broker startup\n{1}: Offload was a success\n",
@@ -294,20 +294,20 @@ fn partitioned_topic_is_offloaded_per_partition() {
         parts[1],
         last_ledger(&weir, &parts[1])
     );
-    assert_eq!((ended, told), (true, expected));
+    assert_eq!((ended, output), (true, expected));
     assert_eq!(offloaded(&weir, &parts[1]), [true, true, false]);
 }
 
 #[test]
 fn missing_object_store_is_reported_in_status() {
-    let weir = keeps_everything(Home::new()).start();
+    let weir = with_unlimited_retention(Home::new()).start();
     publish(&weir, TOPIC, 0..25);
-    let (ended, told) = said(&weir, &["topic", "offload", "old", "-s", "0", "-w"]);
+    let (ended, output) = run_cli(&weir, &["topic", "offload", "old", "-s", "0", "-w"]);
     let reason = "Error in offload\nweir: Error offloading: no object store is configured";
-    assert!(!ended && told.contains(reason), "{told}");
+    assert!(!ended && output.contains(reason), "{output}");
     publish(&weir, "persistent://public/default/new", 0..1);
-    let (ended, told) = said(&weir, &["topic", "offload", "new", "-s", "0", "-w"]);
-    assert!(!ended && told.contains(reason), "expected an error even with nothing to offload: {told}");
-    let refused = Home::new().set("offload.to=/dev/null/x").try_start().err().expect("startup should fail");
-    assert!(refused.log.contains("offload.to: \"/dev/null/x\" cannot be used"), "{}", refused.log);
+    let (ended, output) = run_cli(&weir, &["topic", "offload", "new", "-s", "0", "-w"]);
+    assert!(!ended && output.contains(reason), "expected an error even with nothing to offload: {output}");
+    let rejected = Home::new().set("offload.to=/dev/null/x").try_start().err().expect("startup should fail");
+    assert!(rejected.log.contains("offload.to: \"/dev/null/x\" cannot be used"), "{}", rejected.log);
 }

@@ -8,10 +8,10 @@ use weir_tests::weir::Home;
 #[test]
 fn documented_operations_are_served() {
     let weir = Home::new().start();
-    let page = weir.get("/openapi.json");
-    assert_eq!(page["openapi"], "3.1.0");
+    let document = weir.get("/openapi.json");
+    assert_eq!(document["openapi"], "3.1.0");
     let mut calls = 0;
-    for (path, methods) in page["paths"].as_object().unwrap() {
+    for (path, methods) in document["paths"].as_object().unwrap() {
         let path: String = path
             .split('/')
             .map(|part| if part.starts_with('{') { "7" } else { part })
@@ -22,13 +22,16 @@ fn documented_operations_are_served() {
             // no body is sent.
             let stream =
                 http::send_head(weir.admin, &method.to_uppercase(), &path, &[("Content-Length", "0")]);
-            let mut answer = BufReader::new(stream.unwrap()).lines().map(Result::unwrap);
-            let head: Vec<String> = answer.by_ref().take_while(|line| !line.is_empty()).collect();
+            let mut response = BufReader::new(stream.unwrap()).lines().map(Result::unwrap);
+            let head: Vec<String> = response.by_ref().take_while(|line| !line.is_empty()).collect();
             let status = head[0].split(' ').nth(1).unwrap().to_owned();
             if status == "404" || status == "405" {
-                let body = answer.next().unwrap_or_default();
-                let is_unserved = ["there is nothing at", "does not serve", "has no policy"];
-                assert!(!is_unserved.iter().any(|said| body.contains(said)), "{method} {path}: {body}");
+                let body = response.next().unwrap_or_default();
+                let unsupported_messages = ["there is nothing at", "does not serve", "has no policy"];
+                assert!(
+                    !unsupported_messages.iter().any(|message| body.contains(message)),
+                    "{method} {path}: {body}"
+                );
             }
             calls += 1;
         }

@@ -1,7 +1,7 @@
 //! Producer features that stock clients rely on: exclusive access, deduplication and message TTL.
 
 use serde_json::json;
-use weir_tests::stock::{Client, Fields, Refused, Session};
+use weir_tests::stock::{Client, DriverError, Fields, Session};
 use weir_tests::wait;
 use weir_tests::weir::{Home, Weir};
 
@@ -9,13 +9,13 @@ const TOPIC: &str = "persistent://public/default/t";
 const JAVA: Client = Client::Java("4.2.4");
 
 #[track_caller]
-fn ask(client: &mut Session, line: &str) -> Option<Fields> {
-    client.ask(line).unwrap_or_else(|refused| panic!("{line:?}: {refused:?}"))
+fn request(client: &mut Session, line: &str) -> Option<Fields> {
+    client.request(line).unwrap_or_else(|error| panic!("{line:?}: {error:?}"))
 }
 
-fn send(client: &mut Session, name: &str, payload: &str) -> Result<Option<Fields>, Refused> {
-    client.ask(&format!("send\tas={name}\tpayload={payload}"))?;
-    client.ask(&format!("flush\tas={name}"))
+fn send(client: &mut Session, name: &str, payload: &str) -> Result<Option<Fields>, DriverError> {
+    client.request(&format!("send\tas={name}\tpayload={payload}"))?;
+    client.request(&format!("flush\tas={name}"))
 }
 
 #[test]
@@ -23,85 +23,86 @@ fn waiting_producer_gets_exclusive_access_and_is_fenced() {
     let weir = Home::new().start();
     let Some(mut client) = JAVA.start(&weir.service_url()) else { return };
     let produce = |name: &str, access: &str| format!("produce\tas={name}\ttopic={TOPIC}\taccess={access}");
-    ask(&mut client, &produce("first", "Exclusive"));
-    ask(&mut client, &produce("second", "WaitForExclusive"));
+    request(&mut client, &produce("first", "Exclusive"));
+    request(&mut client, &produce("second", "WaitForExclusive"));
     wait::until("the second producer to wait", || match weir.stats("public/default/t")["waitingPublishers"]
         .clone()
     {
         waiting if waiting == 1 => Ok(()),
         waiting => Err(waiting),
     });
-    assert_eq!(ask(&mut client, "turn\tas=second\twithin=0"), None);
-    ask(&mut client, "close\tas=first");
-    assert!(ask(&mut client, "turn\tas=second\twithin=150000").is_some());
+    assert_eq!(request(&mut client, "turn\tas=second\twithin=0"), None);
+    request(&mut client, "close\tas=first");
+    assert!(request(&mut client, "turn\tas=second\twithin=150000").is_some());
     send(&mut client, "second", "a").unwrap();
 
     let mut other = JAVA.start(&weir.service_url()).expect("the client started before");
-    ask(&mut other, &produce("third", "ExclusiveWithFencing"));
+    request(&mut other, &produce("third", "ExclusiveWithFencing"));
     send(&mut other, "third", "b").unwrap();
-    let refused = send(&mut client, "second", "c").unwrap_err();
+    let error = send(&mut client, "second", "c").unwrap_err();
     // The error comes from the broker, or from the client itself if it has already tried to reconnect.
-    let is_told =
-        |said: &str| ["Topic epoch has already moved", "fenced"].iter().any(|why| said.contains(why));
-    assert!(matches!(&refused, Refused::Error(said) if is_told(said)), "{refused:?}");
+    let is_fencing_error =
+        |message: &str| ["Topic epoch has already moved", "fenced"].iter().any(|text| message.contains(text));
+    assert!(matches!(&error, DriverError::Error(message) if is_fencing_error(message)), "{error:?}");
     assert_eq!(weir.stats("public/default/t")["msgInCounter"], json!(2));
 }
 
 /// Sends these sequence numbers with a fixed producer name. Some may have been sent before.
-fn send_numbers(weir: &Weir, how: &str, numbers: std::ops::Range<u64>) {
+fn send_numbers(weir: &Weir, options: &str, numbers: std::ops::Range<u64>) {
     let mut client = JAVA.start(&weir.service_url()).expect("the client started before");
-    ask(&mut client, &format!("produce\tas=p\ttopic={TOPIC}\tname=one{how}"));
+    request(&mut client, &format!("produce\tas=p\ttopic={TOPIC}\tname=one{options}"));
     for n in numbers {
-        let payload = format!("{n}-").repeat(if how.contains("chunked") { 40_000 } else { 1 });
-        ask(&mut client, &format!("send\tas=p\tpayload={payload}\tsequence={n}"));
+        let payload = format!("{n}-").repeat(if options.contains("chunked") { 40_000 } else { 1 });
+        request(&mut client, &format!("send\tas=p\tpayload={payload}\tsequence={n}"));
     }
-    ask(&mut client, "flush\tas=p");
+    request(&mut client, "flush\tas=p");
 }
 
 #[track_caller]
-fn check_once(how: &str) {
+fn check_deduplication(options: &str) {
     let weir = Home::new().set("broker.deduplication=true").set("limits.max-message-size=64KiB").start();
     let Some(_) = JAVA.start(&weir.service_url()) else { return };
-    send_numbers(&weir, how, 0..5);
+    send_numbers(&weir, options, 0..5);
     let weir = weir.kill().start();
-    send_numbers(&weir, how, 2..8);
+    send_numbers(&weir, options, 2..8);
     let mut client = JAVA.start(&weir.service_url()).expect("the client started before");
-    ask(&mut client, &format!("consume\tas=c\ttopic={TOPIC}\tsubscription=s"));
+    request(&mut client, &format!("consume\tas=c\ttopic={TOPIC}\tsubscription=s"));
     for n in 0..8 {
-        let message = ask(&mut client, "receive\tas=c\twithin=150000").expect("a message arrives");
+        let message = request(&mut client, "receive\tas=c\twithin=150000").expect("a message arrives");
         assert_eq!(message["payload"].split('-').next(), Some(n.to_string().as_str()));
     }
 }
 
 #[test]
 fn resent_messages_are_deduplicated_after_kill() {
-    check_once("");
+    check_deduplication("");
 }
 
 #[test]
 fn resent_chunked_messages_are_deduplicated() {
-    check_once("\tchunked=yes");
+    check_deduplication("\tchunked=yes");
 }
 
 #[test]
 fn unconsumed_messages_expire() {
     let weir = Home::new().set("storage.retention-check=100ms").start();
     let Some(mut client) = JAVA.start(&weir.service_url()) else { return };
-    ask(&mut client, &format!("consume\tas=c\ttopic={TOPIC}\tsubscription=s"));
-    ask(&mut client, "close\tas=c");
-    ask(&mut client, &format!("produce\tas=p\ttopic={TOPIC}"));
+    request(&mut client, &format!("consume\tas=c\ttopic={TOPIC}\tsubscription=s"));
+    request(&mut client, "close\tas=c");
+    request(&mut client, &format!("produce\tas=p\ttopic={TOPIC}"));
     send(&mut client, "p", "a").unwrap();
     assert_eq!(weir.backlog("public/default/t", "s"), 1);
     let mut admin =
         weir_tests::stock::admin(&format!("http://{}", weir.admin)).expect("the admin client is installed");
-    ask(&mut admin, "namespaces.setNamespaceMessageTTL\tpublic/default\t1");
+    request(&mut admin, "namespaces.setNamespaceMessageTTL\tpublic/default\t1");
     weir.wait_for_backlog("public/default/t", "s", 0);
-    let ttl = ask(&mut admin, "namespaces.getNamespaceMessageTTL\tpublic/default").expect("a result");
+    let ttl = request(&mut admin, "namespaces.getNamespaceMessageTTL\tpublic/default").expect("a result");
     assert_eq!(ttl["result"], "1");
-    ask(&mut admin, &format!("topicPolicies.setMessageTTL\t{TOPIC}\t0"));
+    request(&mut admin, &format!("topicPolicies.setMessageTTL\t{TOPIC}\t0"));
     send(&mut client, "p", "b").unwrap();
-    let applied = ask(&mut admin, &format!("topicPolicies.getMessageTTL\t{TOPIC}\ttrue")).expect("a result");
+    let applied =
+        request(&mut admin, &format!("topicPolicies.getMessageTTL\t{TOPIC}\ttrue")).expect("a result");
     assert_eq!(applied["result"], "0");
-    ask(&mut admin, &format!("topicPolicies.removeMessageTTL\t{TOPIC}"));
-    ask(&mut admin, "namespaces.removeNamespaceMessageTTL\tpublic/default");
+    request(&mut admin, &format!("topicPolicies.removeMessageTTL\t{TOPIC}"));
+    request(&mut admin, "namespaces.removeNamespaceMessageTTL\tpublic/default");
 }

@@ -9,12 +9,12 @@ use weir_tests::weir::{Home, Weir};
 const TOPIC: &str = "persistent://public/default/beside";
 
 /// A well-behaved connection that publishes and receives alongside the test.
-struct Beside {
+struct HealthyClient {
     connection: Connection,
     sent: u64,
 }
 
-impl Beside {
+impl HealthyClient {
     fn new(weir: &Weir) -> Self {
         let mut connection = Connection::open(weir.pulsar);
         assert_eq!(connection.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
@@ -46,19 +46,19 @@ impl Beside {
 
 /// Sends bytes on a new connection and asserts that it is closed, while the healthy client is unaffected.
 #[track_caller]
-fn check_closed(weir: &Weir, beside: &mut Beside, greeted: bool, bytes: &[u8]) {
-    let mut bad = if greeted { Connection::open(weir.pulsar) } else { Connection::raw(weir.pulsar) };
+fn check_closed(weir: &Weir, healthy: &mut HealthyClient, after_handshake: bool, bytes: &[u8]) {
+    let mut bad = if after_handshake { Connection::open(weir.pulsar) } else { Connection::raw(weir.pulsar) };
     bad.write(bytes);
     for received in bad.until_closed() {
         assert_eq!(received.kind, kind::ERROR, "unexpected response to {bytes:02x?}: {received:?}");
     }
-    beside.check();
+    healthy.check();
 }
 
 #[test]
 fn invalid_frames_close_only_their_connection() {
     let weir = Home::new().start();
-    let mut beside = Beside::new(&weir);
+    let mut healthy = HealthyClient::new(&weir);
     let random: Vec<u8> = (0..64_u32).map(|i| i.wrapping_mul(2_654_435_761).to_be_bytes()[0]).collect();
     let mut right_length = vec![0, 0, 0, 64];
     right_length.extend_from_slice(&random);
@@ -74,15 +74,15 @@ fn invalid_frames_close_only_their_connection() {
         &[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3, 0x55, 0x55, 0x55, 0x55, 0x55],
     ];
     for bytes in cases {
-        check_closed(&weir, &mut beside, false, bytes);
-        check_closed(&weir, &mut beside, true, bytes);
+        check_closed(&weir, &mut healthy, false, bytes);
+        check_closed(&weir, &mut healthy, true, bytes);
     }
 }
 
 #[test]
 fn announced_frame_size_is_not_preallocated() {
     let weir = Home::new().start();
-    let mut beside = Beside::new(&weir);
+    let mut healthy = HealthyClient::new(&weir);
     let before = weir.resident();
     let mut open = Vec::new();
     for _ in 0..200 {
@@ -91,17 +91,17 @@ fn announced_frame_size_is_not_preallocated() {
         connection.write(&[0, 0x50, 0, 0, 0, 0, 0, 10]);
         open.push(connection);
     }
-    beside.check();
+    healthy.check();
     let grown = weir.resident().saturating_sub(before);
     assert!(grown < 100 << 20, "200 announced frames of 5 MiB used {} MiB", grown >> 20);
     drop(open);
-    beside.check();
+    healthy.check();
 }
 
 #[test]
 fn handshake_timeout_closes_connection() {
     let weir = Home::new().set("limits.handshake-timeout=5s").start();
-    let mut beside = Beside::new(&weir);
+    let mut healthy = HealthyClient::new(&weir);
     let started = Instant::now();
     let mut silent = Connection::raw(weir.pulsar);
     let mut slow = Connection::raw(weir.pulsar);
@@ -109,7 +109,7 @@ fn handshake_timeout_closes_connection() {
     assert_eq!(silent.until_closed(), []);
     assert_eq!(slow.until_closed(), []);
     assert!(started.elapsed() < Duration::from_secs(20), "closed after {:?}", started.elapsed());
-    beside.check();
+    healthy.check();
 }
 
 #[test]
@@ -118,23 +118,23 @@ fn connection_over_limit_is_rejected() {
     let (_one, _two) = (Connection::open(weir.pulsar), Connection::open(weir.pulsar));
     let mut three = Connection::raw(weir.pulsar);
     three.write(&connect());
-    let said = three.until_closed();
-    assert!(said.iter().all(|received| received.kind == kind::ERROR), "{said:?}");
+    let received_commands = three.until_closed();
+    assert!(received_commands.iter().all(|received| received.kind == kind::ERROR), "{received_commands:?}");
 }
 
 #[test]
 fn command_before_handshake_closes_connection() {
     let weir = Home::new().start();
-    let mut beside = Beside::new(&weir);
+    let mut healthy = HealthyClient::new(&weir);
     let lookup = frame(kind::LOOKUP, Fields::new().bytes(1, TOPIC).int(2, 1));
-    check_closed(&weir, &mut beside, false, &lookup);
-    check_closed(&weir, &mut beside, true, &connect());
+    check_closed(&weir, &mut healthy, false, &lookup);
+    check_closed(&weir, &mut healthy, true, &connect());
 }
 
 #[test]
 fn missing_required_field_closes_connection() {
     let weir = Home::new().start();
-    let mut beside = Beside::new(&weir);
+    let mut healthy = HealthyClient::new(&weir);
     for (kind, body) in [
         (kind::PRODUCER, Fields::new().int(2, 1).int(3, 1)),
         (kind::SUBSCRIBE, Fields::new().bytes(1, TOPIC).int(4, 1).int(5, 1)),
@@ -142,14 +142,14 @@ fn missing_required_field_closes_connection() {
         (kind::GET_TOPICS_OF_NAMESPACE, Fields::new().int(1, 1)),
         (kind::FLOW, Fields::new().int(1, 1)),
     ] {
-        check_closed(&weir, &mut beside, true, &frame(kind, body));
+        check_closed(&weir, &mut healthy, true, &frame(kind, body));
     }
 }
 
 #[test]
 fn unknown_command_affects_only_its_connection() {
     let weir = Home::new().start();
-    let mut beside = Beside::new(&weir);
+    let mut healthy = HealthyClient::new(&weir);
     for kind in [49, 69, 999] {
         let mut connection = Connection::open(weir.pulsar);
         connection.send(kind, Fields::new().int(1, 1));
@@ -158,48 +158,52 @@ fn unknown_command_affects_only_its_connection() {
             None => {}
             Some(received) => assert!([kind::PONG, kind::ERROR].contains(&received.kind), "{received:?}"),
         }
-        beside.check();
+        healthy.check();
     }
 }
 
 #[test]
 fn malformed_names_get_errors_and_connection_stays_open() {
     let weir = Home::new().start();
-    let mut beside = Beside::new(&weir);
+    let mut healthy = HealthyClient::new(&weir);
     let long = "x".repeat(100_000);
     let bad =
         ["persistent://", "persistent://a/b", "://public/default/t", "bogus://public/default/t", "", &long];
-    let connection = &mut beside.connection;
+    let connection = &mut healthy.connection;
     for (i, name) in bad.into_iter().enumerate() {
         let request = 100 + i as u64;
         let shown = &name[..name.len().min(40)];
-        let answer = connection.producer(name, 50, request);
+        let response = connection.producer(name, 50, request);
         assert_eq!(
-            (answer.kind, answer.body.int(1), answer.body.int(2)),
+            (response.kind, response.body.int(1), response.body.int(2)),
             (kind::ERROR, Some(request), Some(error::INVALID_TOPIC_NAME)),
-            "producer on {shown:?}: {answer:?}"
+            "producer on {shown:?}: {response:?}"
         );
-        assert!(!answer.body.text(3).is_empty(), "the error for {shown:?} should have a message");
-        let answer = connection.subscribe(name, "s", 51, request);
+        assert!(!response.body.text(3).is_empty(), "the error for {shown:?} should have a message");
+        let response = connection.subscribe(name, "s", 51, request);
         assert_eq!(
-            (answer.kind, answer.body.int(1), answer.body.int(2)),
+            (response.kind, response.body.int(1), response.body.int(2)),
             (kind::ERROR, Some(request), Some(error::INVALID_TOPIC_NAME)),
-            "subscribe to {shown:?}: {answer:?}"
+            "subscribe to {shown:?}: {response:?}"
         );
         connection.send(kind::LOOKUP, Fields::new().bytes(1, name).int(2, request));
-        let answer = connection.read();
+        let response = connection.read();
         assert_eq!(
-            (answer.kind, answer.body.int(4), answer.body.int(3), answer.body.int(6)),
+            (response.kind, response.body.int(4), response.body.int(3), response.body.int(6)),
             (kind::LOOKUP_RESPONSE, Some(request), Some(2), Some(error::INVALID_TOPIC_NAME)),
-            "lookup of {shown:?}: {answer:?}"
+            "lookup of {shown:?}: {response:?}"
         );
     }
     for namespace in ["", "public", "a/b/c/d", "public/default/", "pub lic/default\u{0}"] {
         connection.send(kind::GET_TOPICS_OF_NAMESPACE, Fields::new().int(1, 7).bytes(2, namespace));
-        let answer = connection.read();
-        assert_eq!((answer.kind, answer.body.int(1)), (kind::ERROR, Some(7)), "{namespace:?}: {answer:?}");
+        let response = connection.read();
+        assert_eq!(
+            (response.kind, response.body.int(1)),
+            (kind::ERROR, Some(7)),
+            "{namespace:?}: {response:?}"
+        );
     }
-    beside.check();
+    healthy.check();
 }
 
 #[test]
@@ -211,8 +215,12 @@ fn corrupt_entry_is_rejected_and_not_stored() {
     let mut damaged = good.clone();
     let last = damaged.len() - 1;
     damaged[last] ^= 1;
-    let answer = connection.publish(1, 0, &damaged);
-    assert_eq!((answer.kind, answer.body.int(3)), (kind::SEND_ERROR, Some(error::CHECKSUM)), "{answer:?}");
+    let response = connection.publish(1, 0, &damaged);
+    assert_eq!(
+        (response.kind, response.body.int(3)),
+        (kind::SEND_ERROR, Some(error::CHECKSUM)),
+        "{response:?}"
+    );
     assert_eq!(connection.publish(1, 0, &good).kind, kind::SEND_RECEIPT);
     assert_eq!(connection.subscribe(TOPIC, "s", 2, 2).kind, kind::SUCCESS);
     connection.send(kind::FLOW, Fields::new().int(1, 2).int(2, 10));
@@ -228,15 +236,15 @@ fn pipelined_requests_get_ordered_responses() {
     segment.extend(frame(kind::PING, Fields::new()));
     let mut connection = Connection::raw(weir.pulsar);
     connection.write(&segment);
-    let mut answers: Vec<_> = (0..4).map(|_| connection.read()).collect();
-    assert_eq!(answers[0].kind, kind::CONNECTED, "CONNECTED should come first: {answers:?}");
+    let mut responses: Vec<_> = (0..4).map(|_| connection.read()).collect();
+    assert_eq!(responses[0].kind, kind::CONNECTED, "CONNECTED should come first: {responses:?}");
     // PONG is sent immediately, so it may overtake other responses.
-    answers.retain(|answer| answer.kind != kind::PONG);
-    let kinds: Vec<u64> = answers.iter().map(|answer| answer.kind).collect();
+    responses.retain(|response| response.kind != kind::PONG);
+    let kinds: Vec<u64> = responses.iter().map(|response| response.kind).collect();
     assert_eq!(kinds, [kind::CONNECTED, kind::PARTITIONED_METADATA_RESPONSE, kind::LOOKUP_RESPONSE]);
-    assert_eq!(answers[1].body.int(2), Some(11));
-    assert_eq!(answers[2].body.int(4), Some(12));
-    assert_eq!(answers[2].body.text(1), weir.service_url());
+    assert_eq!(responses[1].body.int(2), Some(11));
+    assert_eq!(responses[2].body.int(4), Some(12));
+    assert_eq!(responses[2].body.text(1), weir.service_url());
 }
 
 #[test]
@@ -259,17 +267,17 @@ fn transaction_requests_get_errors_in_matching_responses() {
     // The partition count of this topic is the number of transaction coordinators, which is zero.
     let coordinators = "persistent://pulsar/system/transaction_coordinator_assign";
     connection.send(kind::PARTITIONED_METADATA, Fields::new().bytes(1, coordinators).int(2, 1));
-    let answer = connection.read_kind(kind::PARTITIONED_METADATA_RESPONSE).body;
-    assert_eq!((answer.int(1), answer.int(3), answer.int(4)), (Some(0), Some(0), None));
+    let response = connection.read_kind(kind::PARTITIONED_METADATA_RESPONSE).body;
+    assert_eq!((response.int(1), response.int(3), response.int(4)), (Some(0), Some(0), None));
 
-    for (request, answer) in TRANSACTIONS {
+    for (request, response) in TRANSACTIONS {
         // The fields are the IDs of a transaction or of its coordinator.
         connection.send(request, Fields::new().int(1, request).int(2, 7).int(3, 8));
-        let refused = connection.read();
-        assert_eq!((refused.kind, refused.body.int(1)), (answer, Some(request)));
-        let (code, text) = if answer == 63 { (2, 3) } else { (4, 5) };
-        assert_eq!(refused.body.int(code), Some(error::NOT_ALLOWED), "{refused:?}");
-        assert_eq!(refused.body.text(text), "transactions are not served");
+        let rejected = connection.read();
+        assert_eq!((rejected.kind, rejected.body.int(1)), (response, Some(request)));
+        let (code, text) = if response == 63 { (2, 3) } else { (4, 5) };
+        assert_eq!(rejected.body.int(code), Some(error::NOT_ALLOWED), "{rejected:?}");
+        assert_eq!(rejected.body.text(text), "transactions are not served");
     }
     // Transactional producers and sends are rejected; ordinary ones still work.
     let producer = Fields::new().bytes(1, TOPIC).int(2, 1).int(3, 1).int(12, 1);
@@ -292,12 +300,12 @@ fn replicated_subscription_is_rejected_and_connection_stays_open() {
         connection.send(kind::SUBSCRIBE, body.int(5, request).int(14, replicated));
         connection.read()
     };
-    let refused = subscribe(7, 1);
+    let rejected = subscribe(7, 1);
     assert_eq!(
-        (refused.kind, refused.body.int(1), refused.body.int(2)),
+        (rejected.kind, rejected.body.int(1), rejected.body.int(2)),
         (kind::ERROR, Some(7), Some(error::NOT_ALLOWED))
     );
-    assert!(refused.body.text(3).starts_with("geo-replication is not served"), "{refused:?}");
+    assert!(rejected.body.text(3).starts_with("geo-replication is not served"), "{rejected:?}");
     let stats = weir.call("GET", "/admin/v2/persistent/public/default/beside/stats", b"");
     assert_eq!(stats.status, 404, "the topic should not be auto-created: {stats}");
     // Several stock clients always send the field, as false.
@@ -317,8 +325,8 @@ fn messages_carry_consumer_epoch() {
     client.read_kind(kind::SUCCESS);
     client.send(kind::FLOW, Fields::new().int(1, 2).int(2, 10));
     assert_eq!(client.read_kind(kind::MESSAGE).body.int(5), Some(7));
-    for (said, expected) in [(8, 8), (3, 8), (u64::MAX, 8)] {
-        client.send(kind::REDELIVER, Fields::new().int(1, 2).int(3, said));
+    for (epoch, expected) in [(8, 8), (3, 8), (u64::MAX, 8)] {
+        client.send(kind::REDELIVER, Fields::new().int(1, 2).int(3, epoch));
         assert_eq!(client.read_kind(kind::MESSAGE).body.int(5), Some(expected));
     }
 }

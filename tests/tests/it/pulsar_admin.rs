@@ -2,7 +2,7 @@
 
 use weir_tests::artifacts::{self, Form};
 use weir_tests::pulsar::{Connection, entry, kind};
-use weir_tests::stock::{self, Refused, Session};
+use weir_tests::stock::{self, DriverError, Session};
 
 use crate::offload;
 
@@ -11,9 +11,9 @@ const CLASS: &str = "demo.LateFlights";
 
 fn check(tool: &mut Session, line: &str) {
     let (command, expected) = line.split_once(" =").unwrap_or((line, "> "));
-    let (outcome, printed) = match tool.ask(command.trim_end()) {
-        Ok(Some(answer)) => ("> ", answer["printed"].clone()),
-        Err(Refused::Error(printed)) => ("! ", printed),
+    let (outcome, printed) = match tool.request(command.trim_end()) {
+        Ok(Some(reply)) => ("> ", reply["printed"].clone()),
+        Err(DriverError::Error(printed)) => ("! ", printed),
         other => panic!("{line}: {other:?}"),
     };
     let part = expected.strip_prefix(outcome);
@@ -22,7 +22,7 @@ fn check(tool: &mut Session, line: &str) {
 
 fn run_all(version: &str) {
     let Some(filter) = artifacts::read("late-flights", Form::Component) else { return };
-    let weir = offload::home().patient_with(CLASS).start();
+    let weir = offload::home().with_long_deadline(CLASS).start();
     let Some(mut tool) = stock::pulsar_admin(version, &format!("http://{}", weir.admin)) else { return };
     let _ = weir.register(CLASS, &filter).ok();
     let mut client = Connection::open(weir.pulsar);

@@ -13,7 +13,7 @@ use weir_tests::weir::{Home, Weir};
 
 const CLASS: &str = "demo.Misbehaving";
 const TOPIC: &str = "persistent://public/default/poison";
-const SHORT: &str = "public/default/poison";
+const SHORT_TOPIC: &str = "public/default/poison";
 
 fn home() -> Home {
     Home::new()
@@ -47,39 +47,39 @@ fn json_of(weir: &Weir, arguments: &[&str]) -> Value {
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
-fn subscribe(weir: &Weir, topic: &str, subscription: &str, more: &[&str]) -> Script {
+fn subscribe(weir: &Weir, topic: &str, subscription: &str, options: &[&str]) -> Script {
     let url = weir.service_url();
-    let consumer = python::start("consume.py", &[&[url.as_str(), topic, subscription], more].concat());
+    let consumer = python::start("consume.py", &[&[url.as_str(), topic, subscription], options].concat());
     let consumer = consumer.expect("the interpreter was checked at startup");
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
     consumer
 }
 
 /// Publishes, in batches, messages that instruct the filter. Returns their IDs in the CLI's format.
-fn publish(weir: &Weir, topic: &str, batch: usize, acts: &[&str]) -> Vec<String> {
+fn publish(weir: &Weir, topic: &str, batch: usize, actions: &[&str]) -> Vec<String> {
     let url = weir.service_url();
     let mut producer = python::start("produce.py", &[&url, topic, "--batch", &batch.to_string()]).unwrap();
-    for (n, act) in acts.iter().enumerate() {
-        let properties = json!({ "do": act, "n": n.to_string() });
+    for (n, action) in actions.iter().enumerate() {
+        let properties = json!({ "do": action, "n": n.to_string() });
         producer.send(&json!({ "payload": format!("m{n}"), "properties": properties }).to_string());
     }
-    let mut said: Vec<(u64, String)> = producer
+    let mut receipts: Vec<(u64, String)> = producer
         .rest()
         .iter()
-        .map(|said| {
-            let part = |i: usize| said["id"][i].as_i64().unwrap();
+        .map(|receipts| {
+            let part = |i: usize| receipts["id"][i].as_i64().unwrap();
             let index = if batch > 1 { format!(":{}", part(2)) } else { String::new() };
-            (said["acknowledged"].as_u64().unwrap(), format!("{}:{}:-1{index}", part(0), part(1)))
+            (receipts["acknowledged"].as_u64().unwrap(), format!("{}:{}:-1{index}", part(0), part(1)))
         })
         .collect();
-    said.sort_unstable();
-    said.into_iter().map(|(_, id)| id).collect()
+    receipts.sort_unstable();
+    receipts.into_iter().map(|(_, id)| id).collect()
 }
 
 #[track_caller]
-fn until_set_aside(weir: &Weir, subscription: &str, n: u64) -> Value {
+fn until_quarantined(weir: &Weir, subscription: &str, n: u64) -> Value {
     wait::until("messages to be quarantined", || {
-        let stats = weir.stats(SHORT)["subscriptions"][subscription].clone();
+        let stats = weir.stats(SHORT_TOPIC)["subscriptions"][subscription].clone();
         if stats["quarantinedMsgNow"] == n && stats["msgBacklog"] == 0 { Ok(stats) } else { Err(stats) }
     })
 }
@@ -99,13 +99,14 @@ fn poison_messages_are_quarantined_shown_released_and_dropped() {
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let consumer = subscribe(&weir, TOPIC, "s", &["--batch-index-ack"]);
     let other = subscribe(&weir, TOPIC, "other", &["--count", "1000"]);
-    let acts: Vec<&str> = (0..1000).map(|n| if POISON.contains(&n) { "error" } else { "accept" }).collect();
-    let sent = publish(&weir, TOPIC, 50, &acts);
+    let actions: Vec<&str> =
+        (0..1000).map(|n| if POISON.contains(&n) { "error" } else { "accept" }).collect();
+    let sent = publish(&weir, TOPIC, 50, &actions);
     let numbers = |wanted: &dyn Fn(&usize) -> bool| -> Vec<String> {
         (0..1000).filter(|n| wanted(n)).map(|n| format!("m{n}")).collect()
     };
     assert_eq!(payloads(&other.rest()), numbers(&|_| true), "the other subscription should be unaffected");
-    let stats = until_set_aside(&weir, "s", 3);
+    let stats = until_quarantined(&weir, "s", 3);
     assert_eq!(stats["filterBrokeWithheldMsgCount"], 3, "{stats}");
     assert!(stats["filterWithheldAttemptCount"].as_u64() >= Some(12), "expected four attempts each: {stats}");
     assert_eq!(
@@ -115,10 +116,11 @@ fn poison_messages_are_quarantined_shown_released_and_dropped() {
     );
     assert_eq!(weir.metric("weir_quarantined_messages"), 3);
     let log = weir.log().join("\n");
-    let named = log.lines().filter(|line| line.contains("a message is set aside in quarantine")).count();
-    assert_eq!(named, 3, "{log}");
-    let broke = log.lines().filter(|line| line.contains("a message broke a filter")).count();
-    assert_eq!(broke, 3, "each failure should be logged once, regardless of retries: {log}");
+    let quarantines_logged =
+        log.lines().filter(|line| line.contains("a message is set aside in quarantine")).count();
+    assert_eq!(quarantines_logged, 3, "{log}");
+    let failures_logged = log.lines().filter(|line| line.contains("a message broke a filter")).count();
+    assert_eq!(failures_logged, 3, "each failure should be logged once, regardless of retries: {log}");
     assert!(log.contains("kind=\"error\"") && log.contains("told to return an error"), "{log}");
 
     // The quarantine survives a kill.
@@ -152,18 +154,18 @@ fn poison_messages_are_quarantined_shown_released_and_dropped() {
 
     // A released message is evaluated with the current binding, so fix the filter or its policy first.
     weir.bind(TOPIC, "s", CLASS, &json!({}), "deliver");
-    let said = run(&weir, &["quarantine", "release", "poison", &sent[500], "-s", "s"], 0);
-    assert_eq!(said, "1 message of subscription s released\n");
-    assert_eq!(weir.backlog(SHORT, "s"), 1);
+    let output = run(&weir, &["quarantine", "release", "poison", &sent[500], "-s", "s"], 0);
+    assert_eq!(output, "1 message of subscription s released\n");
+    assert_eq!(weir.backlog(SHORT_TOPIC, "s"), 1);
     let weir = weir.kill().start();
     let consumer = subscribe(&weir, TOPIC, "s", &[]);
-    until_set_aside(&weir, "s", 2);
+    until_quarantined(&weir, "s", 2);
     assert_eq!(payloads(&consumer.rest()), ["m500"]);
     let dropped = json_of(&weir, &["quarantine", "drop", "poison", "-s", "s", "--all"]);
     assert_eq!(dropped, json!({ "messages": 2 }));
     let weir = weir.kill().start();
     assert_eq!(json_of(&weir, &["quarantine", "list", TOPIC]), json!([]));
-    assert_eq!(weir.backlog(SHORT, "s"), 0, "dropped messages should stay acknowledged");
+    assert_eq!(weir.backlog(SHORT_TOPIC, "s"), 0, "dropped messages should stay acknowledged");
 }
 
 #[test]
@@ -172,9 +174,9 @@ fn invalid_requests_are_rejected_without_changes() {
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let consumer = subscribe(&weir, TOPIC, "s", &[]);
     let sent = publish(&weir, TOPIC, 3, &["error", "panic", "accept"]);
-    until_set_aside(&weir, "s", 2);
+    until_quarantined(&weir, "s", 2);
     let entry = sent[0].rsplit_once(':').unwrap().0;
-    for (arguments, said) in [
+    for (arguments, expected) in [
         (&["quarantine", "list", "nowhere"][..], "does not exist"),
         (&["quarantine", "list", "poison", "-s", "nobody"], "subscription nobody does not exist"),
         (
@@ -195,7 +197,7 @@ fn invalid_requests_are_rejected_without_changes() {
         (&["quarantine", "drop", "poison", &sent[0], "1:2:-1", "-s", "s"], "1 message dropped, then: "),
     ] {
         let text = run(&weir, arguments, 1);
-        assert!(text.starts_with("weir: ") && text.contains(said), "{arguments:?}: {text}");
+        assert!(text.starts_with("weir: ") && text.contains(expected), "{arguments:?}: {text}");
     }
     for wrong in [
         &["quarantine", "release", "poison", "-s", "s"][..],
@@ -207,15 +209,15 @@ fn invalid_requests_are_rejected_without_changes() {
     ] {
         run(&weir, wrong, 2);
     }
-    for (query, said) in [
+    for (query, expected) in [
         ("", "neither message nor all=true is given"),
         ("&message=1:2&all=true", "one has to go"),
         ("&all=true&unknown=1", "no call has a parameter \"unknown\""),
         ("&message=nonsense", "is not a message id; expected ledger:entry"),
     ] {
         let path = format!("/weir/v1/quarantine/release?topic=poison&subscription=s{query}");
-        let answer = weir.call("POST", &path, b"");
-        assert!(answer.status == 400 && answer.reason().contains(said), "{query}: {answer}");
+        let response = weir.call("POST", &path, b"");
+        assert!(response.status == 400 && response.reason().contains(expected), "{query}: {response}");
     }
     assert_eq!(ids(&json_of(&weir, &["quarantine", "list", "poison"])), [sent[1].clone()]);
     // An ID without a batch index refers to all quarantined messages of that entry.
@@ -230,8 +232,8 @@ fn partitioned_topic_quarantine_is_listed_in_pages() {
     run(&weir, &["topic", "create", "poison", "--partitions", "3"], 0);
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let consumer = subscribe(&weir, TOPIC, "s", &[]);
-    let acts: Vec<&str> = (0..32).map(|n| if n % 4 == 0 { "accept" } else { "error" }).collect();
-    publish(&weir, TOPIC, 1, &acts);
+    let actions: Vec<&str> = (0..32).map(|n| if n % 4 == 0 { "accept" } else { "error" }).collect();
+    publish(&weir, TOPIC, 1, &actions);
     let all = wait::until("all failing messages to be quarantined", || {
         let listed = json_of(&weir, &["quarantine", "list", "poison", "-s", "s"]);
         if listed.as_array().unwrap().len() == 24 { Ok(listed) } else { Err(listed) }
@@ -257,50 +259,52 @@ fn partitioned_topic_quarantine_is_listed_in_pages() {
     assert_eq!(shown["topic"], format!("{TOPIC}-partition-0"));
     run(&weir, &["quarantine", "drop", "poison-partition-0", &paged[0], "-s", "s"], 0);
     let unnamed = paged[1].rsplit_once(':').unwrap().0;
-    let said = run(&weir, &["quarantine", "drop", "poison", unnamed, "-s", "s"], 1);
-    assert!(said.contains("has 3 partitions, and message"), "{said}");
-    let said = run(&weir, &["quarantine", "drop", "poison", "-s", "s", "--all"], 0);
-    assert_eq!(said, "23 messages of subscription s dropped\n");
+    let output = run(&weir, &["quarantine", "drop", "poison", unnamed, "-s", "s"], 1);
+    assert!(output.contains("has 3 partitions, and message"), "{output}");
+    let output = run(&weir, &["quarantine", "drop", "poison", "-s", "s", "--all"], 0);
+    assert_eq!(output, "23 messages of subscription s dropped\n");
     assert_eq!(payloads(&consumer.rest()).len(), 8);
 }
 
 #[test]
 fn kill_at_any_time_neither_loses_nor_duplicates() {
     /// Number of quarantined messages to wait for before the kill in each round.
-    const SET_ASIDE: [u64; 6] = [0, 1, 3, 5, 2, 6];
-    const EACH: usize = 12;
+    const QUARANTINED_BEFORE_KILL: [u64; 6] = [0, 1, 3, 5, 2, 6];
+    const MESSAGES_PER_ROUND: usize = 12;
     let Some(mut weir) = start(home()) else { return };
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let mut acknowledged: Vec<String> = Vec::new();
     let mut poison = BTreeSet::new();
     let mut released = 0;
-    for (round, enough) in SET_ASIDE.into_iter().enumerate() {
-        let acts: Vec<&str> = (0..EACH).map(|n| if n % 2 == 0 { "error" } else { "accept" }).collect();
+    for (round, threshold) in QUARANTINED_BEFORE_KILL.into_iter().enumerate() {
+        let actions: Vec<&str> =
+            (0..MESSAGES_PER_ROUND).map(|n| if n % 2 == 0 { "error" } else { "accept" }).collect();
         let consumer = subscribe(&weir, TOPIC, "s", &["--batch-index-ack"]);
         let batch = if round % 2 == 0 { 1 } else { 4 };
-        let sent = publish(&weir, TOPIC, batch, &acts);
+        let sent = publish(&weir, TOPIC, batch, &actions);
         poison.extend(sent.into_iter().step_by(2));
         // Kill at varying stages: with none, some or all of the messages quarantined, or during their
         // release.
         wait::until("enough messages to be quarantined", || {
-            let stats = weir.stats(SHORT)["subscriptions"]["s"].clone();
-            if stats["filterQuarantinedMsgCount"].as_u64() >= Some(enough) { Ok(()) } else { Err(stats) }
+            let stats = weir.stats(SHORT_TOPIC)["subscriptions"]["s"].clone();
+            if stats["filterQuarantinedMsgCount"].as_u64() >= Some(threshold) { Ok(()) } else { Err(stats) }
         });
         if round % 3 == 2 {
             // Kill weir during a release request, which may or may not take effect.
-            let asked = weir.start_command(&["quarantine", "release", "poison", "-s", "s", "--all"]);
+            let release_command =
+                weir.start_command(&["quarantine", "release", "poison", "-s", "s", "--all"]);
             released += 1;
             let home = weir.kill();
-            drop(asked.end());
+            drop(release_command.end());
             weir = home.start();
         } else {
             weir = weir.kill().start();
         }
-        acknowledged.extend(payloads(&consumer.so_far()));
+        acknowledged.extend(payloads(&consumer.drain()));
     }
     assert!(released > 0);
     let consumer = subscribe(&weir, TOPIC, "s", &["--batch-index-ack"]);
-    until_set_aside(&weir, "s", poison.len() as u64);
+    until_quarantined(&weir, "s", poison.len() as u64);
     let listed = ids(&json_of(&weir, &["quarantine", "list", "poison", "-s", "s"]));
     assert_eq!(
         listed.iter().cloned().collect::<BTreeSet<_>>(),
@@ -310,20 +314,21 @@ fn kill_at_any_time_neither_loses_nor_duplicates() {
     assert_eq!(listed.len(), poison.len(), "no message should be listed twice");
     acknowledged.extend(payloads(&consumer.rest()));
     let good: BTreeSet<String> = acknowledged.into_iter().collect();
-    let expected: BTreeSet<String> = (0..EACH).filter(|n| n % 2 == 1).map(|n| format!("m{n}")).collect();
+    let expected: BTreeSet<String> =
+        (0..MESSAGES_PER_ROUND).filter(|n| n % 2 == 1).map(|n| format!("m{n}")).collect();
     assert_eq!(good, expected);
 
     // Release them all, and kill weir as soon as it confirms.
     weir.bind(TOPIC, "s", CLASS, &json!({}), "deliver");
-    let said = json_of(&weir, &["quarantine", "release", "poison", "-s", "s", "--all"]);
-    assert_eq!(said["messages"], poison.len());
+    let output = json_of(&weir, &["quarantine", "release", "poison", "-s", "s", "--all"]);
+    assert_eq!(output["messages"], poison.len());
     let weir = weir.kill().start();
     let consumer = subscribe(&weir, TOPIC, "s", &["--count", &poison.len().to_string()]);
-    let came: Vec<Value> = consumer.rest();
-    assert!(came.iter().all(|message| message["properties"]["do"] == "error"), "{came:?}");
-    let places: BTreeSet<String> = came.iter().map(|message| message["id"].to_string()).collect();
-    assert_eq!(places.len(), poison.len(), "each message should arrive once: {came:?}");
-    until_set_aside(&weir, "s", 0);
+    let delivered: Vec<Value> = consumer.rest();
+    assert!(delivered.iter().all(|message| message["properties"]["do"] == "error"), "{delivered:?}");
+    let positions: BTreeSet<String> = delivered.iter().map(|message| message["id"].to_string()).collect();
+    assert_eq!(positions.len(), poison.len(), "each message should arrive once: {delivered:?}");
+    until_quarantined(&weir, "s", 0);
 }
 
 #[test]
@@ -333,26 +338,26 @@ fn full_disk_changes_and_loses_nothing() {
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let consumer = subscribe(&weir, TOPIC, "s", &[]);
     let mut sent = publish(&weir, TOPIC, 1, &["error", "accept"]);
-    until_set_aside(&weir, "s", 1);
+    until_quarantined(&weir, "s", 1);
     sent.extend(publish(&weir, TOPIC, 1, &["accept", "panic"]));
     weir.fill_disk();
     let stats = wait::until("the second message to be quarantined", || {
-        let stats = weir.stats(SHORT)["subscriptions"]["s"].clone();
+        let stats = weir.stats(SHORT_TOPIC)["subscriptions"]["s"].clone();
         if stats["quarantinedMsgNow"] == 2 { Ok(stats) } else { Err(stats) }
     });
     assert_eq!(stats["withheldMsgNow"], 0, "{stats}");
-    let answer = wait::until("weir to report that storage is paused", || {
+    let response = wait::until("weir to report that storage is paused", || {
         // Trigger a write so that weir notices the full disk.
-        let _refused = weir.call("PUT", "/admin/v2/persistent/public/default/made", b"{}");
+        let _rejected = weir.call("PUT", "/admin/v2/persistent/public/default/made", b"{}");
         match weir.call("GET", "/weir/v1/ready", b"") {
-            answer if answer.status == 503 => Ok(answer),
-            answer => Err(answer),
+            response if response.status == 503 => Ok(response),
+            response => Err(response),
         }
     });
-    assert!(answer.reason().starts_with("storage is paused"), "{answer}");
-    for what in ["release", "drop"] {
-        let said = run(&weir, &["quarantine", what, "poison", "-s", "s", "--all"], 1);
-        assert!(said.contains("storage is paused"), "{said}");
+    assert!(response.reason().starts_with("storage is paused"), "{response}");
+    for command in ["release", "drop"] {
+        let output = run(&weir, &["quarantine", command, "poison", "-s", "s", "--all"], 1);
+        assert!(output.contains("storage is paused"), "{output}");
     }
     let poison = [sent[0].clone(), sent[3].clone()];
     assert_eq!(
@@ -365,7 +370,7 @@ fn full_disk_changes_and_loses_nothing() {
     // The second message's quarantine was not persisted, so it is retried and quarantined again.
     let weir = weir.kill().start();
     let consumer = subscribe(&weir, TOPIC, "s", &[]);
-    until_set_aside(&weir, "s", 2);
+    until_quarantined(&weir, "s", 2);
     let weir = weir.stop().0.start();
     assert_eq!(ids(&json_of(&weir, &["quarantine", "list", "poison"])), poison);
     drop(consumer);
@@ -378,19 +383,19 @@ fn full_quarantine_pauses_delivery_until_space_is_freed() {
     let consumer = subscribe(&weir, TOPIC, "s", &[]);
     publish(&weir, TOPIC, 1, &["error", "panic", "grow", "accept"]);
     wait::until("the quarantine to fill up", || {
-        let stats = weir.stats(SHORT)["subscriptions"]["s"].clone();
+        let stats = weir.stats(SHORT_TOPIC)["subscriptions"]["s"].clone();
         if stats["quarantinedMsgNow"] == 2 && stats["withheldMsgNow"] == 1 { Ok(()) } else { Err(stats) }
     });
     let paused = wait::until("delivery to pause", || {
         publish(&weir, TOPIC, 1, &["accept"]);
-        let stats = weir.stats(SHORT)["subscriptions"]["s"].clone();
+        let stats = weir.stats(SHORT_TOPIC)["subscriptions"]["s"].clone();
         if stats["paused"].is_object() { Ok(stats) } else { Err(stats) }
     });
     let reason = paused["paused"]["reason"].as_str().unwrap();
     assert!(reason.contains("the quarantine is full with 2 messages (broker.max-quarantined)"), "{reason}");
     assert_eq!(weir.metric("weir_subscriptions_paused"), 1);
     run(&weir, &["quarantine", "drop", "poison", "-s", "s", "--all"], 0);
-    until_set_aside(&weir, "s", 1);
+    until_quarantined(&weir, "s", 1);
     assert_eq!(weir.metric("weir_subscriptions_paused"), 0);
     assert!(payloads(&consumer.rest()).len() >= 2);
 }

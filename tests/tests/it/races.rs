@@ -55,12 +55,12 @@ fn concurrent_changes_to_one_class_leave_one_winner() {
             // removed in between.
             let headers = [("X-Weir-Config", "{}")];
             let headers = if round % 2 == 0 { &headers[..] } else { &[] };
-            let answer = weir.try_call(method, &path, headers, body).expect("the server responds");
-            match (method, answer.status) {
+            let response = weir.try_call(method, &path, headers, body).expect("the server responds");
+            match (method, response.status) {
                 ("PUT", 200 | 201) | ("DELETE", 204 | 404) => {}
-                _ => panic!("{method}: {answer}"),
+                _ => panic!("{method}: {response}"),
             }
-            statuses.insert((method, answer.status));
+            statuses.insert((method, response.status));
         }
         statuses
     };
@@ -75,13 +75,13 @@ fn concurrent_changes_to_one_class_leave_one_winner() {
 
     // Whichever request came last, the class is listed at most once, the listed version is the one that runs,
     // and it survives a restart.
-    let winner = weir.in_force(CLASS);
+    let winner = weir.active_checksum(CLASS);
     let all = weir.get("/weir/v1/extensions");
-    let ours = all.as_array().unwrap().iter().filter(|one| one["class"] == CLASS).count();
-    assert_eq!(ours, usize::from(winner.is_some()), "{all}");
+    let listed = all.as_array().unwrap().iter().filter(|one| one["class"] == CLASS).count();
+    assert_eq!(listed, usize::from(winner.is_some()), "{all}");
     let (home, _) = weir.stop();
     let weir = home.start();
-    assert_eq!(weir.in_force(CLASS), winner, "the active version should survive the restart");
+    assert_eq!(weir.active_checksum(CLASS), winner, "the active version should survive the restart");
     let winner = winner.unwrap_or_else(|| {
         let _ = weir.register(CLASS, &odd).ok();
         artifacts::crc32(&odd)
@@ -96,7 +96,7 @@ fn concurrent_changes_to_one_class_leave_one_winner() {
     // The other version can be activated immediately.
     let other = if expected == "0" { &odd } else { &even };
     let _ = weir.register(CLASS, other).ok();
-    assert_eq!(weir.in_force(CLASS), Some(artifacts::crc32(other)));
+    assert_eq!(weir.active_checksum(CLASS), Some(artifacts::crc32(other)));
     assert_ne!(which_passes(&weir, "after"), expected);
 }
 
@@ -122,37 +122,37 @@ fn shared_artifact_is_compiled_once_and_instantiated_per_thread() {
     }
     let metrics = String::from_utf8(weir.call("GET", "/metrics", b"").ok().body).unwrap();
     let version = weir.extension(CLASS).unwrap()["version"].as_str().unwrap().to_owned();
-    let alive = format!("weir_extension_instances{{class=\"{CLASS}\",version=\"{version}\"}}");
-    assert!((1..=THREADS).contains(&weir.metric(&alive)), "{metrics}");
+    let instances_metric = format!("weir_extension_instances{{class=\"{CLASS}\",version=\"{version}\"}}");
+    assert!((1..=THREADS).contains(&weir.metric(&instances_metric)), "{metrics}");
     // One compilation by Winch, and one by Cranelift in the background.
     assert!((1..=2).contains(&weir.metric("weir_extension_compilations_total")), "{metrics}");
     let counts = weir.extension(CLASS).unwrap()["counts"].clone();
     assert_eq!(counts["accepted"], TOPICS, "{counts}");
-    assert_eq!(weir.in_force(CLASS).as_deref(), registered["crc32"].as_str());
+    assert_eq!(weir.active_checksum(CLASS).as_deref(), registered["crc32"].as_str());
 }
 
 /// Publishes at most 5,000 numbered messages per second until `stop` is set. Returns how many were sent.
-fn publish_numbers(producer: &mut Connection, enough: &AtomicBool) -> u64 {
-    const AT_ONCE: u64 = 50;
-    const PAUSE: Duration = Duration::from_millis(10);
+fn publish_numbers(producer: &mut Connection, stop: &AtomicBool) -> u64 {
+    const BURST_SIZE: u64 = 50;
+    const BURST_INTERVAL: Duration = Duration::from_millis(10);
     let mut next = 0;
-    while !enough.load(Ordering::Relaxed) {
-        for n in next..next + AT_ONCE {
+    while !stop.load(Ordering::Relaxed) {
+        for n in next..next + BURST_SIZE {
             let number = n.to_string();
             let sent = entry("p", n, &[("n", &number)], format!("#{number}").as_bytes());
             producer.write(&frame_with(kind::SEND, Fields::new().int(1, 1).int(2, n), &sent));
         }
-        for _ in 0..AT_ONCE {
+        for _ in 0..BURST_SIZE {
             let _ = producer.read_kind(kind::SEND_RECEIPT);
         }
-        next += AT_ONCE;
-        thread::park_timeout(PAUSE);
+        next += BURST_SIZE;
+        thread::park_timeout(BURST_INTERVAL);
     }
     next
 }
 
 /// Receives and acknowledges messages until the connection is shut down, and returns their numbers.
-fn take_numbers(consumer: &mut Connection) -> Vec<u64> {
+fn receive_numbers(consumer: &mut Connection) -> Vec<u64> {
     let mut numbers = Vec::new();
     while let Some(received) = consumer.receive().expect("the connection works until it is shut down") {
         if received.kind != kind::MESSAGE {
@@ -179,33 +179,33 @@ fn each_message_is_evaluated_once_during_swaps() {
         return;
     };
     let weir = Home::new().set("plugins.poll=100ms").start();
-    weir.home().drop_file("swap.wasm", &even);
-    weir.wait_in_force(CLASS, &even);
+    weir.home().install_plugin("swap.wasm", &even);
+    weir.wait_until_active(CLASS, &even);
     weir.bind(TOPIC, "s", CLASS, &Value::Null, "withhold");
     let [mut producer, mut consumer] = [(); 2].map(|()| Connection::open(weir.pulsar));
     assert_eq!(producer.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
     assert_eq!(consumer.subscribe(TOPIC, "s", 2, 1).kind, kind::SUCCESS);
     consumer.send(kind::FLOW, Fields::new().int(1, 2).int(2, 1_000_000));
 
-    let enough = AtomicBool::new(false);
-    let hang_up = consumer.hang_up();
+    let stop = AtomicBool::new(false);
+    let shutdown = consumer.shutdown_handle();
     let (published, numbers) = thread::scope(|scope| {
-        let publishing = scope.spawn(|| publish_numbers(&mut producer, &enough));
-        let taking = scope.spawn(|| take_numbers(&mut consumer));
+        let publishing = scope.spawn(|| publish_numbers(&mut producer, &stop));
+        let receiving = scope.spawn(|| receive_numbers(&mut consumer));
         for artifact in [&odd, &even].into_iter().cycle().take(SWAPS) {
-            weir.home().drop_file("swap.wasm", artifact);
-            weir.wait_in_force(CLASS, artifact);
+            weir.home().install_plugin("swap.wasm", artifact);
+            weir.wait_until_active(CLASS, artifact);
         }
         for artifact in [&odd, &even].into_iter().cycle().take(SWAPS) {
             let _ = weir.register(CLASS, artifact).ok();
             // Give each version some traffic.
             thread::park_timeout(Duration::from_millis(50));
         }
-        enough.store(true, Ordering::Relaxed);
+        stop.store(true, Ordering::Relaxed);
         let published = publishing.join().unwrap();
         weir.wait_for_backlog("public/default/turns", "s", 0);
-        hang_up();
-        (published, taking.join().unwrap())
+        shutdown();
+        (published, receiving.join().unwrap())
     });
     assert!(numbers.is_sorted() && numbers.iter().collect::<BTreeSet<_>>().len() == numbers.len());
     let kinds = [0, 1].map(|rest| numbers.iter().filter(|number| *number % 2 == rest).count());

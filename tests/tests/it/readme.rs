@@ -57,16 +57,16 @@ fn readme_tutorial_works_as_written() {
 
     let weir = Home::new().start();
     // Map the README's paths into the checkout to the test's directories.
-    let elsewhere = |text: &str| {
+    let relocate = |text: &str| {
         text.replace("../weir/plugins/", &format!("{}/", weir.home().plugins().display()))
             .replace("../weir/", &format!("{}/", workspace().display()))
     };
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for block in &blocks {
         let Some(title) = block.title else { continue };
-        let file = folder.path().join(title);
+        let file = directory.path().join(title);
         fs::create_dir_all(file.parent().unwrap()).unwrap();
-        fs::write(file, elsewhere(&block.text)).unwrap();
+        fs::write(file, relocate(&block.text)).unwrap();
     }
     let (script, expected) = script(&blocks);
     assert!(
@@ -75,17 +75,17 @@ fn readme_tutorial_works_as_written() {
     );
 
     let path = [target().join("debug").as_path(), python.parent().unwrap(), Path::new("")]
-        .map(|folder| folder.display().to_string())
+        .map(|directory| directory.display().to_string())
         .join(":");
     let output = Command::new("bash")
-        .args(["-c", &elsewhere(&script)])
-        .current_dir(folder.path())
+        .args(["-c", &relocate(&script)])
+        .current_dir(directory.path())
         .env("PATH", path + &std::env::var("PATH").unwrap())
         .env("WEIR_URL", format!("http://{}", weir.admin))
         .env("WEIR_SERVICE_URL", weir.service_url())
         // Use only dependencies that this workspace has already fetched.
         .env("CARGO_NET_OFFLINE", "true")
-        .env("CARGO_TARGET_DIR", folder.path().join("urgent/target"))
+        .env("CARGO_TARGET_DIR", directory.path().join("urgent/target"))
         .output()
         .unwrap();
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));

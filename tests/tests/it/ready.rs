@@ -12,51 +12,51 @@ use weir_tests::weir::{Home, Weir};
 
 const LISTER: &str = "demo.AnyLister";
 
-fn unready(weir: &Weir) -> Option<String> {
-    let answer = weir.call("GET", "/weir/v1/ready", b"");
-    match answer.status {
+fn unready_reason(weir: &Weir) -> Option<String> {
+    let response = weir.call("GET", "/weir/v1/ready", b"");
+    match response.status {
         200 => None,
-        503 => Some(answer.reason()),
-        _ => panic!("{answer}"),
+        503 => Some(response.reason()),
+        _ => panic!("{response}"),
     }
 }
 
 /// Replaces a file that startup reads with a FIFO, so that startup blocks until the test writes to it.
-fn later(home: &Home, file: &str) -> PathBuf {
-    let folder = home.data().join("extensions");
-    fs::create_dir_all(&folder).unwrap();
-    let path = folder.join(file);
-    let made = Command::new("mkfifo").arg(&path).status().unwrap();
-    assert!(made.success(), "{made}");
+fn blocking_file(home: &Home, file: &str) -> PathBuf {
+    let directory = home.data().join("extensions");
+    fs::create_dir_all(&directory).unwrap();
+    let path = directory.join(file);
+    let created = Command::new("mkfifo").arg(&path).status().unwrap();
+    assert!(created.success(), "{created}");
     path
 }
 
 #[test]
 fn slow_startup_reports_its_phase_and_holds_requests() {
     let home = Home::new();
-    let files = later(&home, "files.json");
-    let starting = home.begin();
+    let files = blocking_file(&home, "files.json");
+    let starting = home.spawn();
     let admin = starting.admin();
     let call = |path: &str| http::call(admin, "GET", path, &[], b"").unwrap();
     let reason = "weir is starting: extensions that were registered are opened";
     wait::until("the startup phase to be reported", || match call("/weir/v1/ready") {
-        answer if answer.status == 503 && answer.reason() == reason => Ok(()),
-        answer => Err(answer),
+        response if response.status == 503 && response.reason() == reason => Ok(()),
+        response => Err(response),
     });
     assert_eq!(call("/weir/v1/extensions").status, 503, "a held request should eventually get 503");
     std::thread::scope(|scope| {
-        let waits = scope.spawn(|| {
+        let waiting = scope.spawn(|| {
             wait::until("a successful response", || match call("/weir/v1/extensions") {
-                answer if answer.status == 200 => Ok(()),
-                answer => Err(answer),
+                response if response.status == 200 => Ok(()),
+                response => Err(response),
             });
         });
         fs::write(files, r#"{ "format": 1, "files": {} }"#).unwrap();
-        waits.join().unwrap();
+        waiting.join().unwrap();
     });
     wait::until("weir to be ready", || match call("/weir/v1/ready") {
-        answer if answer.status == 200 => Ok(()),
-        answer => Err(answer),
+        response if response.status == 200 => Ok(()),
+        response => Err(response),
     });
     let (_home, status) = starting.stop();
     assert!(status.success(), "{status}");
@@ -65,8 +65,8 @@ fn slow_startup_reports_its_phase_and_holds_requests() {
 #[test]
 fn hung_startup_can_be_stopped() {
     let home = Home::new();
-    let files = later(&home, "files.json");
-    let starting = home.begin();
+    let files = blocking_file(&home, "files.json");
+    let starting = home.spawn();
     let _ = starting.admin();
     let (home, status) = starting.stop();
     assert!(status.success(), "{status}");
@@ -78,10 +78,11 @@ fn hung_startup_can_be_stopped() {
 fn not_ready_while_lister_is_inactive() {
     let Some(lister) = artifacts::read("any-lister", Form::Component) else { return };
     let home = Home::new().set(&format!("listing.class={LISTER}"));
-    home.drop_file("lister.wasm", &lister);
+    home.install_plugin("lister.wasm", &lister);
     let weir = home.start();
     fs::remove_file(weir.home().plugins().join("lister.wasm")).unwrap();
-    let reason = wait::until("weir to report the missing lister", || unready(&weir).ok_or("still ready"));
+    let reason =
+        wait::until("weir to report the missing lister", || unready_reason(&weir).ok_or("still ready"));
     assert_eq!(reason, format!("no topic can be listed (listing.class): {LISTER} is not registered"));
     weir.bind("public/default/t", "s", "demo.Swap", &Value::Null, "withhold");
     let listed = weir.command(&["extension", "list"]);
@@ -92,8 +93,8 @@ fn not_ready_while_lister_is_inactive() {
     ] {
         assert!(listed.contains(missing), "{missing:?} is not in {listed}");
     }
-    weir.home().drop_file("lister.wasm", &lister);
-    wait::until("weir to be ready again", || unready(&weir).map_or(Ok(()), Err));
+    weir.home().install_plugin("lister.wasm", &lister);
+    wait::until("weir to be ready again", || unready_reason(&weir).map_or(Ok(()), Err));
     let missing = weir.get("/weir/v1/missing");
     assert_eq!(missing.as_array().map(Vec::len), Some(1), "{missing}");
 }
@@ -102,13 +103,13 @@ fn not_ready_while_lister_is_inactive() {
 fn class_kind_is_known_before_plugin_directory_scan() {
     let Some(filter) = artifacts::read("odd", Form::Component) else { return };
     let home = Home::new().set("listing.class=demo.Swap");
-    home.drop_file("swap.wasm", &filter);
-    let refused = home.try_start().err().expect("startup should fail without a lister");
-    let sentence = "demo.Swap is in use as a lister, the artifact is a filter";
-    assert!(refused.log.contains(sentence), "{}", refused.log);
+    home.install_plugin("swap.wasm", &filter);
+    let failure = home.try_start().err().expect("startup should fail without a lister");
+    let message = "demo.Swap is in use as a lister, the artifact is a filter";
+    assert!(failure.log.contains(message), "{}", failure.log);
     // The artifact was not activated.
-    assert!(!refused.log.contains("extension in force"), "{}", refused.log);
-    let weir = refused.home.without_settings().start();
-    weir.wait_in_force("demo.Swap", &filter);
+    assert!(!failure.log.contains("extension in force"), "{}", failure.log);
+    let weir = failure.home.without_settings().start();
+    weir.wait_until_active("demo.Swap", &filter);
     assert_eq!(weir.get("/weir/v1/refused"), json!([]));
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use base64::Engine as _;
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
-use weir_tests::rocketmq::{Remoting, Response, bodies, sending};
+use weir_tests::rocketmq::{Remoting, Response, bodies, send_header};
 use weir_tests::weir::{Home, Weir};
 
 const REGISTER: i64 = 302;
@@ -16,7 +16,7 @@ const PULL: i64 = 11;
 /// Returns the addresses of the broker and its filter server from the name server's route.
 fn route(weir: &Weir) -> [SocketAddr; 2] {
     let mut connection = Remoting::connect(weir.rocketmq.unwrap());
-    let route = connection.ask(105, &json!({ "topic": "T" }), b"").json();
+    let route = connection.request(105, &json!({ "topic": "T" }), b"").json();
     let broker = route["brokerDatas"][0]["brokerAddrs"]["0"].as_str().unwrap();
     let filter_server = route["filterServerTable"][broker][0].as_str().unwrap();
     [broker, filter_server].map(|address| address.parse().unwrap())
@@ -36,7 +36,7 @@ fn with_messages(home: Home, n: u32) -> Weir {
 fn send(weir: &Weir, numbers: std::ops::Range<u32>) {
     let mut connection = Remoting::connect(weir.rocketmq.unwrap());
     for n in numbers {
-        let sent = connection.ask(310, &sending("T", "a", &n.to_string()), n.to_string().as_bytes());
+        let sent = connection.request(310, &send_header("T", "a", &n.to_string()), n.to_string().as_bytes());
         assert_eq!(sent.code, 0, "{sent:?}");
     }
 }
@@ -48,7 +48,7 @@ fn registration(group: &str, class: &str, crc: &str) -> Value {
 fn register(connection: &mut Remoting, group: &str, class: &str, body: &[u8]) -> Response {
     let crc = artifacts::crc32(body);
     let crc = u32::from_str_radix(&crc, 16).unwrap() & 0x7fff_ffff;
-    connection.ask(REGISTER, &registration(group, class, &crc.to_string()), body)
+    connection.request(REGISTER, &registration(group, class, &crc.to_string()), body)
 }
 
 #[track_caller]
@@ -66,11 +66,11 @@ fn pull(group: &str, offset: i64, suspend: u32) -> Value {
 
 /// Returns the bodies that a group receives from `offset`, pulling until there is a match or the queue ends.
 #[track_caller]
-fn gets(connection: &mut Remoting, group: &str, offset: i64) -> String {
-    let response = connection.ask(PULL, &pull(group, offset, 0), b"");
+fn pull_bodies(connection: &mut Remoting, group: &str, offset: i64) -> String {
+    let response = connection.request(PULL, &pull(group, offset, 0), b"");
     assert!([0, 20].contains(&response.code), "{response:?}");
     match response.number("nextBeginOffset") {
-        next if response.code == 20 && next > offset => gets(connection, group, next),
+        next if response.code == 20 && next > offset => pull_bodies(connection, group, next),
         _ => bodies(&response).join(" "),
     }
 }
@@ -87,13 +87,13 @@ fn each_upload_form_applies_only_to_its_group() {
         return;
     };
     let Some(native) = read("odd", Form::Native) else { return };
-    home.drop_file("odd.so", &native);
+    home.install_plugin("odd.so", &native);
     let weir = with_messages(home, 10);
     let [broker, filter_server] = route(&weir);
     assert_ne!(broker, filter_server);
     // Both addresses accept registrations.
     let (mut one, mut other) = (Remoting::connect(broker), Remoting::connect(filter_server));
-    let text = artifacts::text_of("demo.All", 0);
+    let text = artifacts::constant_filter_wat("demo.All", 0);
     check_registered(&mut one, "base64", "demo.Swap", &base64(&even));
     check_registered(&mut other, "text", "demo.All", text.as_bytes());
     check_registered(&mut other, "reference", "p.Mine", b"weir:class=demo.Swap");
@@ -115,20 +115,20 @@ fn each_upload_form_applies_only_to_its_group() {
             ("sql92", "3 4 5"),
             ("raw", "1 3 5 7 9"),
         ] {
-            assert_eq!(gets(&mut connection, group, 0), expected, "{group}");
+            assert_eq!(pull_bodies(&mut connection, group, 0), expected, "{group}");
         }
     };
     check(&weir);
     // Changing or removing one group's filter does not affect the others.
     check_registered(&mut one, "raw", "demo.Swap", &base64(&even));
-    assert_eq!(gets(&mut other, "raw", 0), "0 2 4 6 8");
+    assert_eq!(pull_bodies(&mut other, "raw", 0), "0 2 4 6 8");
     check_registered(&mut one, "raw", "demo.Swap", &base64(&odd));
     let shown = weir.command(&["extension", "show", "demo.Swap", "--scope", "T@base64"]);
     let crc32 = artifacts::crc32(&even);
     assert!(shown.status.success() && String::from_utf8(shown.stdout).unwrap().contains(&crc32));
     let removed = weir.call("DELETE", "/weir/v1/extensions/demo.Swap?scope=T@base64", b"");
     assert_eq!(removed.status, 204, "{removed}");
-    assert_eq!(gets(&mut other, "reference", 0), "1 3 5 7 9");
+    assert_eq!(pull_bodies(&mut other, "reference", 0), "1 3 5 7 9");
     check_registered(&mut one, "base64", "demo.Swap", &base64(&even));
     check(&weir);
     check(&weir.kill().start());
@@ -159,23 +159,23 @@ fn rejected_upload_is_explained_and_pulls_wait() {
         assert!(response.remark.contains(reason), "{response:?}");
     }
     // A pull that may be suspended waits. One that may not gets an error with the reason.
-    let begun = Instant::now();
-    let waited = connection.ask(PULL, &pull("G", 1, 300), b"");
+    let start = Instant::now();
+    let waited = connection.request(PULL, &pull("G", 1, 300), b"");
     assert_eq!((waited.code, waited.number("nextBeginOffset")), (19, 1), "{waited:?}");
-    assert!(begun.elapsed() >= Duration::from_millis(300));
+    assert!(start.elapsed() >= Duration::from_millis(300));
     let mut cannot_wait = pull("G", 1, 0);
     cannot_wait["sysFlag"] = json!("8");
-    let refused = connection.ask(PULL, &cannot_wait, b"");
-    assert_eq!(refused.code, 1);
-    assert!(refused.remark.contains("no filter judges for T@G"), "{refused:?}");
+    let rejected = connection.request(PULL, &cannot_wait, b"");
+    assert_eq!(rejected.code, 1);
+    assert!(rejected.remark.contains("no filter judges for T@G"), "{rejected:?}");
     // A pull that was sent earlier on the same connection completes as soon as a filter is registered.
     let waiting = connection.send(PULL, &pull("G", 0, 60_000), b"");
     assert!(connection.is_silent(waiting, Duration::from_millis(100)));
     check_registered(&mut connection, "G", "demo.Swap", &base64(&odd));
-    assert_eq!(bodies(&connection.answer(waiting)).join(" "), "1 3");
+    assert_eq!(bodies(&connection.wait_for_response(waiting)).join(" "), "1 3");
     // An invalid upload leaves the valid filter active.
     assert_eq!(register(&mut connection, "G", "demo.Swap", java).code, 1);
-    assert_eq!(gets(&mut connection, "G", 0), "1 3");
+    assert_eq!(pull_bodies(&mut connection, "G", 0), "1 3");
 }
 
 #[test]
@@ -190,15 +190,15 @@ fn group_without_upload_uses_its_binding() {
     let filter = json!({ "class": "weir.Sql92", "config": { "expression": "n < 2" } });
     let bound = weir.put("/weir/v1/bindings", &json!({ "group": "T@G", "filters": [filter] }));
     assert_eq!(bound.status, 204, "{bound}");
-    assert_eq!(gets(&mut connect(&weir), "G", 0), "0 1");
+    assert_eq!(pull_bodies(&mut connect(&weir), "G", 0), "0 1");
     let weir = weir.kill().start();
-    assert_eq!(gets(&mut connect(&weir), "G", 0), "0 1");
+    assert_eq!(pull_bodies(&mut connect(&weir), "G", 0), "0 1");
     let removed = weir.call("DELETE", "/weir/v1/bindings?group=T@G", b"");
     assert_eq!(removed.status, 204, "{removed}");
-    assert_eq!(connect(&weir).ask(PULL, &pull("G", 0, 0), b"").code, 19);
-    let refused = weir.put("/weir/v1/bindings", &json!({ "group": "T", "filters": ["weir.Tag"] }));
-    assert_eq!(refused.status, 400, "{refused}");
-    assert!(refused.to_string().contains("expected TOPIC@GROUP"), "{refused}");
+    assert_eq!(connect(&weir).request(PULL, &pull("G", 0, 0), b"").code, 19);
+    let rejected = weir.put("/weir/v1/bindings", &json!({ "group": "T", "filters": ["weir.Tag"] }));
+    assert_eq!(rejected.status, 400, "{rejected}");
+    assert!(rejected.to_string().contains("expected TOPIC@GROUP"), "{rejected}");
 }
 
 #[test]
@@ -218,9 +218,10 @@ fn incorrect_checksums_are_tolerated() {
         // 0 never replaces a registration.
         ("0", &odd, "0 2"),
     ] {
-        let registered = connection.ask(REGISTER, &registration("G", "demo.Swap", crc), &base64(component));
+        let registered =
+            connection.request(REGISTER, &registration("G", "demo.Swap", crc), &base64(component));
         assert_eq!(registered.code, 0, "{registered:?}");
-        assert_eq!(gets(&mut connection, "G", 0), expected, "{crc}");
+        assert_eq!(pull_bodies(&mut connection, "G", 0), expected, "{crc}");
     }
 }
 
@@ -236,17 +237,17 @@ fn superseded_version_is_ignored_while_successor_is_uploaded() {
     check_registered(&mut old, "G", "demo.Swap", &base64(&odd));
     check_registered(&mut new, "G", "demo.Swap", &base64(&even));
     for _ in 0..3 {
-        let kept = register(&mut old, "G", "demo.Swap", &base64(&odd));
-        assert_eq!(kept.code, 0);
-        assert!(kept.remark.contains("its successor"), "{kept:?}");
+        let ignored = register(&mut old, "G", "demo.Swap", &base64(&odd));
+        assert_eq!(ignored.code, 0);
+        assert!(ignored.remark.contains("its successor"), "{ignored:?}");
         check_registered(&mut new, "G", "demo.Swap", &base64(&even));
-        assert_eq!(gets(&mut old, "G", 0), "0 2");
+        assert_eq!(pull_bodies(&mut old, "G", 0), "0 2");
     }
     // Simulate a rollback of the deployment.
     drop(new);
     weir_tests::wait::until("the older version to become active again", || {
         register(&mut old, "G", "demo.Swap", &base64(&odd));
-        match gets(&mut old, "G", 0).as_str() {
+        match pull_bodies(&mut old, "G", 0).as_str() {
             "1 3" => Ok(()),
             other => Err(other.to_owned()),
         }
@@ -257,15 +258,15 @@ fn superseded_version_is_ignored_while_successor_is_uploaded() {
 fn disabled_uploads_allow_only_installed_classes() {
     let home = Home::new().set("rocketmq.upload=false");
     let Some(odd) = artifacts::read("odd", Form::Component) else { return };
-    home.drop_file("odd.wasm", &odd);
+    home.install_plugin("odd.wasm", &odd);
     let weir = with_messages(home, 4);
     let mut connection = connect(&weir);
     check_registered(&mut connection, "G", "demo.Swap", b"package demo; public class Swap { }");
-    assert_eq!(gets(&mut connection, "G", 0), "1 3");
-    let refused = register(&mut connection, "G", "demo.Other", &base64(&odd));
-    assert_eq!(refused.code, 1);
-    assert!(refused.remark.contains("demo.Other is not registered"), "{refused:?}");
-    assert_eq!(gets(&mut connection, "G", 0), "1 3");
+    assert_eq!(pull_bodies(&mut connection, "G", 0), "1 3");
+    let rejected = register(&mut connection, "G", "demo.Other", &base64(&odd));
+    assert_eq!(rejected.code, 1);
+    assert!(rejected.remark.contains("demo.Other is not registered"), "{rejected:?}");
+    assert_eq!(pull_bodies(&mut connection, "G", 0), "1 3");
 }
 
 #[test]
@@ -279,14 +280,14 @@ fn repeated_uploads_are_not_recompiled_or_duplicated() {
     let before = since(&weir);
     for _ in 0..60 {
         check_registered(&mut connection, "G", "demo.Swap", &body);
-        assert_eq!(gets(&mut connection, "G", 0), "1 3");
+        assert_eq!(pull_bodies(&mut connection, "G", 0), "1 3");
     }
     assert_eq!(since(&weir), before);
     // One artifact for a thousand topics.
     for n in 0..1000 {
         let mut fields = registration("G", "demo.Swap", "0");
         fields["topic"] = json!(format!("T{n}"));
-        assert_eq!(connection.ask(REGISTER, &fields, &body).code, 0);
+        assert_eq!(connection.request(REGISTER, &fields, &body).code, 0);
     }
     let compiled = weir.metric("weir_extension_compilations_total");
     assert!(compiled <= 2, "expected at most one compilation per compiler: {compiled}");
@@ -311,9 +312,9 @@ fn misbehaving_filter_does_not_block_other_groups() {
         }
     }
     for _ in 0..20 {
-        let begun = Instant::now();
-        assert_eq!(gets(&mut good, "good", 0), "57");
+        let start = Instant::now();
+        assert_eq!(pull_bodies(&mut good, "good", 0), "57");
         // RocketMQ's own filter server stops delivering to all groups after the first endless loop.
-        assert!(begun.elapsed() < Duration::from_secs(20), "{:?}", begun.elapsed());
+        assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
     }
 }

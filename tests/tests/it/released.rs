@@ -19,14 +19,14 @@ fn released(name: &str) -> PathBuf {
 fn released_home() -> Home {
     let home = Home::new();
     let mut tar = Command::new("tar");
-    tar.args(["--no-same-owner", "-xf"]).arg(released("data.tar.xz")).arg("-C").arg(home.folder());
+    tar.args(["--no-same-owner", "-xf"]).arg(released("data.tar.xz")).arg("-C").arg(home.directory());
     assert!(tar.status().unwrap().success(), "failed to unpack the data directory with tar and xz");
-    let objects = format!("offload.to={}", home.folder().join("objects").display());
+    let objects = format!("offload.to={}", home.directory().join("objects").display());
     home.set(&objects)
         .set("storage.retention-size=unlimited")
         .set("storage.retention-time=unlimited")
         .set("rocketmq.retention-time=unlimited")
-        .patient_with("demo.AcceptsEverything")
+        .with_long_deadline("demo.AcceptsEverything")
 }
 
 /// Parses the six-digit number at the start of a payload.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use weir_tests::rocketmq::{Remoting, Response, bodies, frame, record, sending};
+use weir_tests::rocketmq::{Remoting, Response, bodies, frame, record, send_header};
 use weir_tests::wait::until;
 use weir_tests::weir::{Home, Weir};
 
@@ -20,8 +20,8 @@ fn connect(weir: &Weir) -> Remoting {
 }
 
 fn send(connection: &mut Remoting, topic: &str, tag: &str, body: &str) -> Response {
-    let fields = sending(topic, tag, body);
-    let sent = connection.ask(SEND, &fields, body.as_bytes());
+    let fields = send_header(topic, tag, body);
+    let sent = connection.request(SEND, &fields, body.as_bytes());
     assert_eq!(sent.code, 0, "{sent:?}");
     sent
 }
@@ -37,8 +37,8 @@ fn pull(offset: i64, suspend: u64, kind: &str, expression: &str) -> Value {
 #[test]
 fn invalid_frame_closes_only_its_connection() {
     let weir = Home::new().start();
-    let mut beside = connect(&weir);
-    let cut = frame(b"{\"code\":105,\"opa", b"");
+    let mut healthy = connect(&weir);
+    let truncated = frame(b"{\"code\":105,\"opa", b"");
     let bad: [&[u8]; 9] = [
         &[0, 0, 0, 0],
         &[0, 0, 0, 3, 1, 2, 3],
@@ -46,7 +46,7 @@ fn invalid_frame_closes_only_its_connection() {
         &[0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 9],
         &[0, 0, 0, 9, 0, 0, 1, 0, 1, 2, 3],
         &[0, 0, 0, 5, 9, 0, 0, 1, 0],
-        &cut,
+        &truncated,
         b"GET / HTTP/1.1\r\nHost: weir\r\n\r\n",
         &[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3],
     ];
@@ -54,7 +54,7 @@ fn invalid_frame_closes_only_its_connection() {
         let mut connection = connect(&weir);
         connection.write(bytes);
         assert!(connection.is_closed(), "{bytes:02x?}");
-        send(&mut beside, "T", "a", "1");
+        send(&mut healthy, "T", "a", "1");
     }
     assert_eq!(weir.metric("weir_rocketmq_protocol_errors_total"), 9);
 }
@@ -68,20 +68,20 @@ fn stalled_connections_do_not_affect_healthy_ones() {
     for connection in &mut stalled {
         connection.write(&[0, 0x40, 0, 0, 0, 0, 0, 9, b'{']);
     }
-    let begun = Instant::now();
+    let start = Instant::now();
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            let mut beside = connect(&weir);
+            let mut healthy = connect(&weir);
             while !ended.load(Ordering::Relaxed) {
-                send(&mut beside, "T", "a", "1");
+                send(&mut healthy, "T", "a", "1");
             }
         });
         let closed = stalled.iter_mut().all(Remoting::is_closed);
         ended.store(true, Ordering::Relaxed);
         assert!(closed, "the idle limit should close all stalled connections");
     });
-    assert!(begun.elapsed() < Duration::from_secs(20), "{:?}", begun.elapsed());
-    assert_eq!(connect(&weir).ask(206, &json!({}), b"").json(), json!({ "topicList": ["T"] }));
+    assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
+    assert_eq!(connect(&weir).request(206, &json!({}), b"").json(), json!({ "topicList": ["T"] }));
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn invalid_requests_get_errors_and_connection_stays_open() {
         ),
         (310, json!({ "a": "p" }), b"x", 1, "the header lacks topic"),
     ] {
-        let response = connection.ask(code, &fields, body);
+        let response = connection.request(code, &fields, body);
         assert_eq!(response.code, expected, "{code} {fields}: {response:?}");
         assert!(response.remark.contains(remark), "{code} {fields}: {response:?}");
     }
@@ -135,29 +135,29 @@ fn queue_offsets_are_reported_correctly() {
     let weir = Home::new().start();
     let mut connection = connect(&weir);
     let queue = json!({ "topic": "T", "queueId": "0" });
-    assert_eq!(connection.ask(30, &queue, b"").number("offset"), 0, "offset of a missing topic");
+    assert_eq!(connection.request(30, &queue, b"").number("offset"), 0, "offset of a missing topic");
     for n in 0..5 {
         let sent = send(&mut connection, "T", "a", &n.to_string());
         assert_eq!(sent.number("queueOffset"), n);
         assert_eq!(sent.fields["msgId"].len(), 32);
     }
-    assert_eq!(connection.ask(30, &queue, b"").number("offset"), 5);
-    assert_eq!(connection.ask(31, &queue, b"").number("offset"), 0);
-    assert!(connection.ask(32, &queue, b"").number("timestamp") > 1_700_000_000_000);
+    assert_eq!(connection.request(30, &queue, b"").number("offset"), 5);
+    assert_eq!(connection.request(31, &queue, b"").number("offset"), 0);
+    assert!(connection.request(32, &queue, b"").number("timestamp") > 1_700_000_000_000);
     let at = |timestamp: &str| json!({ "topic": "T", "queueId": "0", "timestamp": timestamp });
-    assert_eq!(connection.ask(29, &at("0"), b"").number("offset"), 0);
-    assert_eq!(connection.ask(29, &at("99999999999999"), b"").number("offset"), 5);
+    assert_eq!(connection.request(29, &at("0"), b"").number("offset"), 0);
+    assert_eq!(connection.request(29, &at("99999999999999"), b"").number("offset"), 5);
     let group = json!({ "consumerGroup": "G", "topic": "T", "queueId": "0", "commitOffset": "3" });
-    assert_eq!(connection.ask(14, &group, b"").number("offset"), 0, "offset of a new group");
-    assert_eq!(connection.ask(15, &group, b"").code, 0);
-    assert_eq!(connection.ask(14, &group, b"").number("offset"), 3);
+    assert_eq!(connection.request(14, &group, b"").number("offset"), 0, "offset of a new group");
+    assert_eq!(connection.request(15, &group, b"").code, 0);
+    assert_eq!(connection.request(14, &group, b"").number("offset"), 3);
     for (offset, code, next) in [(5, 19, 5), (6, 21, 0), (-1, 21, 0), (2, 0, 5)] {
-        let pulled = connection.ask(PULL, &pull(offset, 0, "TAG", "*"), b"");
+        let pulled = connection.request(PULL, &pull(offset, 0, "TAG", "*"), b"");
         assert_eq!((pulled.code, pulled.number("nextBeginOffset")), (code, next), "{offset}: {pulled:?}");
         assert_eq!((pulled.number("minOffset"), pulled.number("maxOffset")), (0, 5));
     }
     // The queue offset and the physical offset are filled in when the message is read.
-    let pulled = connection.ask(PULL, &pull(4, 0, "TAG", "*"), b"");
+    let pulled = connection.request(PULL, &pull(4, 0, "TAG", "*"), b"");
     assert_eq!(i64::from_be_bytes(*pulled.body[20..].first_chunk().unwrap()), 4);
     assert_ne!(i64::from_be_bytes(*pulled.body[28..].first_chunk().unwrap()), 0);
 }
@@ -173,7 +173,7 @@ fn tags_with_colliding_hashes_are_distinguished() {
     let mut at = 0;
     let mut received = Vec::new();
     while at < 1001 {
-        let pulled = connection.ask(PULL, &pull(at, 5_000, "TAG", "Aa"), b"");
+        let pulled = connection.request(PULL, &pull(at, 5_000, "TAG", "Aa"), b"");
         assert!([0, 20].contains(&pulled.code), "{pulled:?}");
         assert!(pulled.number("nextBeginOffset") > at, "the pull should advance: {pulled:?}");
         at = pulled.number("nextBeginOffset");
@@ -184,7 +184,7 @@ fn tags_with_colliding_hashes_are_distinguished() {
 
 /// Waits until one pull is suspended. A pull that finds messages on its first scan returns immediately, even
 /// if none matches.
-fn until_one_waits(weir: &Weir) {
+fn until_one_pull_is_suspended(weir: &Weir) {
     until("a pull to be suspended", || match weir.metric("weir_rocketmq_waiting_pulls") {
         1 => Ok(()),
         n => Err(format!("{n} are suspended")),
@@ -197,23 +197,23 @@ fn suspended_pull_wakes_on_match_without_blocking_connection() {
     let mut connection = connect(&weir);
     send(&mut connection, "T", "a", "0");
     let waiting = connection.send(PULL, &pull(1, 30_000, "SQL92", "n > 99"), b"");
-    until_one_waits(&weir);
+    until_one_pull_is_suspended(&weir);
     // Send 60 non-matching messages on the same connection.
     let others: Vec<u8> = (1..=60).flat_map(|n| record(b"0", &format!("n\u{1}{n}\u{2}"))).collect();
-    let mut fields = sending("T", "a", "0");
+    let mut fields = send_header("T", "a", "0");
     fields["m"] = json!("true");
-    assert_eq!(connection.ask(SEND_BATCH, &fields, &others).code, 0);
+    assert_eq!(connection.request(SEND_BATCH, &fields, &others).code, 0);
     assert!(
         connection.is_silent(waiting, Duration::from_millis(300)),
         "non-matching messages should not wake the pull"
     );
-    let begun = Instant::now();
+    let start = Instant::now();
     send(&mut connection, "T", "a", "100");
-    let mut woken = connection.answer(waiting);
-    assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
+    let mut woken = connection.wait_for_response(waiting);
+    assert!(start.elapsed() < Duration::from_secs(3), "{:?}", start.elapsed());
     if woken.code == 20 {
         // On a slow machine, the pull may first return to report the messages that it skipped.
-        woken = connection.ask(PULL, &pull(61, 30_000, "SQL92", "n > 99"), b"");
+        woken = connection.request(PULL, &pull(61, 30_000, "SQL92", "n > 99"), b"");
     }
     assert_eq!(
         (woken.code, woken.number("nextBeginOffset"), bodies(&woken)),
@@ -222,13 +222,13 @@ fn suspended_pull_wakes_on_match_without_blocking_connection() {
     // A pull reports its scan progress long before its timeout, so that the client can commit it.
     let waiting = connection.send(PULL, &pull(62, 60_000, "SQL92", "n > 999"), b"");
     send(&mut connection, "T", "a", "5");
-    let ended = connection.answer(waiting);
+    let ended = connection.wait_for_response(waiting);
     assert_eq!((ended.code, ended.number("nextBeginOffset")), (20, 63));
-    assert!(begun.elapsed() < Duration::from_secs(40), "{:?}", begun.elapsed());
-    let begun = Instant::now();
-    let ended = connection.ask(PULL, &pull(63, 300, "TAG", "*"), b"");
+    assert!(start.elapsed() < Duration::from_secs(40), "{:?}", start.elapsed());
+    let start = Instant::now();
+    let ended = connection.request(PULL, &pull(63, 300, "TAG", "*"), b"");
     assert_eq!((ended.code, ended.number("nextBeginOffset")), (19, 63));
-    assert!(begun.elapsed() >= Duration::from_millis(300));
+    assert!(start.elapsed() >= Duration::from_millis(300));
 }
 
 fn heartbeat(kind: &str, expression: &str, version: i64) -> Vec<u8> {
@@ -259,12 +259,12 @@ fn invalid_expression_is_rejected_and_keeps_previous_one() {
     let mut connection = connect(&weir);
     (0..5).for_each(|n| drop(send(&mut connection, "T", "a", &n.to_string())));
     assert_eq!(
-        connection.ask(PULL, &pull_of_group(0), b"").code,
+        connection.request(PULL, &pull_of_group(0), b"").code,
         24,
         "no subscription has been registered yet"
     );
-    assert_eq!(connection.ask(HEARTBEAT, &json!({}), &heartbeat("SQL92", "n >= 3", 10)).code, 0);
-    assert_eq!(bodies(&connection.ask(PULL, &pull_of_group(10), b"")), ["3", "4"]);
+    assert_eq!(connection.request(HEARTBEAT, &json!({}), &heartbeat("SQL92", "n >= 3", 10)).code, 0);
+    assert_eq!(bodies(&connection.request(PULL, &pull_of_group(10), b"")), ["3", "4"]);
     let bad = [
         "n/m = 1",
         "n BETWEEN 1",
@@ -275,62 +275,65 @@ fn invalid_expression_is_rejected_and_keeps_previous_one() {
         &"(".repeat(10_000),
     ];
     for (i, expression) in bad.into_iter().enumerate() {
-        let begun = Instant::now();
+        let start = Instant::now();
         let version = 20 + i as i64;
         let checked = json!({
             "clientId": "client", "group": "G",
             "subscriptionData": { "topic": "T", "subString": expression, "expressionType": "SQL92" },
         });
-        let response = connection.ask(46, &json!({}), checked.to_string().as_bytes());
+        let response = connection.request(46, &json!({}), checked.to_string().as_bytes());
         assert_eq!(response.code, 23, "{response:?}");
         assert!(!response.remark.is_empty());
         // The longest expression does not fit in a header.
         if expression.len() < 100_000 {
-            let along = connection.ask(PULL, &pull(0, 0, "SQL92", expression), b"");
+            let inline = connection.request(PULL, &pull(0, 0, "SQL92", expression), b"");
             assert_eq!(
-                along.code, 23,
-                "an invalid expression must never return unfiltered messages: {along:?}"
+                inline.code, 23,
+                "an invalid expression must never return unfiltered messages: {inline:?}"
             );
         }
-        assert_eq!(connection.ask(HEARTBEAT, &json!({}), &heartbeat("SQL92", expression, version)).code, 0);
-        let refused = connection.ask(PULL, &pull_of_group(version), b"");
-        assert_eq!(refused.code, 27, "{refused:?}");
-        assert!(refused.remark.contains(&response.remark), "the reason should be the same: {refused:?}");
         assert_eq!(
-            bodies(&connection.ask(PULL, &pull_of_group(10), b"")),
+            connection.request(HEARTBEAT, &json!({}), &heartbeat("SQL92", expression, version)).code,
+            0
+        );
+        let rejected = connection.request(PULL, &pull_of_group(version), b"");
+        assert_eq!(rejected.code, 27, "{rejected:?}");
+        assert!(rejected.remark.contains(&response.remark), "the reason should be the same: {rejected:?}");
+        assert_eq!(
+            bodies(&connection.request(PULL, &pull_of_group(10), b"")),
             ["3", "4"],
             "the valid expression should still apply"
         );
-        assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
+        assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
     }
-    assert_eq!(connection.ask(HEARTBEAT, &json!({}), &heartbeat("SQL92", "n = 1", 90)).code, 0);
-    assert_eq!(bodies(&connection.ask(PULL, &pull_of_group(90), b"")), ["1"]);
+    assert_eq!(connection.request(HEARTBEAT, &json!({}), &heartbeat("SQL92", "n = 1", 90)).code, 0);
+    assert_eq!(bodies(&connection.request(PULL, &pull_of_group(90), b"")), ["1"]);
     assert_eq!(
-        connection.ask(PULL, &pull_of_group(91), b"").code,
+        connection.request(PULL, &pull_of_group(91), b"").code,
         25,
         "this subscription version is not known yet"
     );
     // A group that never had a valid expression also gets the reason.
     let fresh = String::from_utf8(heartbeat("SQL92", "n >", 1)).unwrap().replace("\"G\"", "\"H\"");
-    assert_eq!(connection.ask(HEARTBEAT, &json!({}), fresh.as_bytes()).code, 0);
+    assert_eq!(connection.request(HEARTBEAT, &json!({}), fresh.as_bytes()).code, 0);
     let mut pull = pull_of_group(1);
     pull["consumerGroup"] = json!("H");
-    let refused = connection.ask(PULL, &pull, b"");
-    assert_eq!(refused.code, 27, "{refused:?}");
-    assert!(refused.remark.contains("at character 4"), "{refused:?}");
+    let rejected = connection.request(PULL, &pull, b"");
+    assert_eq!(rejected.code, 27, "{rejected:?}");
+    assert!(rejected.remark.contains("at character 4"), "{rejected:?}");
 }
 
 #[test]
 fn group_members_are_notified_of_changes() {
     let weir = Home::new().start();
     let mut first = connect(&weir);
-    assert_eq!(first.ask(HEARTBEAT, &json!({}), &heartbeat("TAG", "*", 1)).code, 0);
+    assert_eq!(first.request(HEARTBEAT, &json!({}), &heartbeat("TAG", "*", 1)).code, 0);
     let other = String::from_utf8(heartbeat("TAG", "*", 1)).unwrap().replace("\"client\"", "\"other\"");
     let mut second = connect(&weir);
-    assert_eq!(second.ask(HEARTBEAT, &json!({}), other.as_bytes()).code, 0);
+    assert_eq!(second.request(HEARTBEAT, &json!({}), other.as_bytes()).code, 0);
     let group = json!({ "consumerGroup": "G" });
     let members =
-        |connection: &mut Remoting| connection.ask(38, &group, b"").json()["consumerIdList"].clone();
+        |connection: &mut Remoting| connection.request(38, &group, b"").json()["consumerIdList"].clone();
     assert_eq!(members(&mut first), json!(["client", "other"]));
     drop(second);
     until("the member to leave", || match members(&mut first) {
@@ -339,10 +342,15 @@ fn group_members_are_notified_of_changes() {
     });
     // Expect three notifications: this member joined, the other joined, and the other left.
     until("all three notifications", || {
-        first.ask(38, &group, b"");
-        if first.told.len() >= 3 { Ok(()) } else { Err(first.told.len()) }
+        first.request(38, &group, b"");
+        if first.server_requests.len() >= 3 { Ok(()) } else { Err(first.server_requests.len()) }
     });
-    assert!(first.told.iter().all(|told| told.code == 40 && told.fields["consumerGroup"] == "G"));
-    assert_eq!(first.ask(35, &json!({ "clientID": "client", "consumerGroup": "G" }), b"").code, 0);
-    assert_eq!(first.ask(38, &group, b"").code, 1);
+    assert!(
+        first
+            .server_requests
+            .iter()
+            .all(|notification| notification.code == 40 && notification.fields["consumerGroup"] == "G")
+    );
+    assert_eq!(first.request(35, &json!({ "clientID": "client", "consumerGroup": "G" }), b"").code, 0);
+    assert_eq!(first.request(38, &group, b"").code, 1);
 }

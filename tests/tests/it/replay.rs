@@ -17,7 +17,7 @@ const TOPIC: &str = "persistent://public/default/stored";
 const MESSAGES: usize = 500;
 
 /// Returns the action that message `n` requests from the misbehaving filter.
-fn act(n: usize) -> &'static str {
+fn action(n: usize) -> &'static str {
     match n % 7 {
         2 => "reject",
         4 => "reschedule",
@@ -28,8 +28,8 @@ fn act(n: usize) -> &'static str {
 }
 
 /// Returns the verdict that the misbehaving filter gives message `n`.
-fn says(n: usize) -> &'static str {
-    match act(n) {
+fn expected_verdict(n: usize) -> &'static str {
+    match action(n) {
         "reject" => "reject",
         "reschedule" => "reschedule in 7 ms",
         "error" | "panic" => "broke",
@@ -39,7 +39,7 @@ fn says(n: usize) -> &'static str {
 
 /// Starts weir with a stored topic that one subscription has partly consumed, and returns the message IDs.
 /// The active version accepts everything.
-fn stored(home: Home) -> Option<(Weir, Vec<String>)> {
+fn start_with_messages(home: Home) -> Option<(Weir, Vec<String>)> {
     python::interpreter()?;
     let weir = home.start();
     let _ = weir.register(CLASS, &artifacts::accepting(CLASS)).ok();
@@ -48,12 +48,12 @@ fn stored(home: Home) -> Option<(Weir, Vec<String>)> {
     let arguments = [&url, TOPIC, "--batch", "25", "--compression", "zlib"];
     let mut producer = python::start("produce.py", &arguments)?;
     for n in 0..MESSAGES {
-        let line = json!({ "payload": n.to_string(), "properties": { "do": act(n), "ms": "7" } });
+        let line = json!({ "payload": n.to_string(), "properties": { "do": action(n), "ms": "7" } });
         producer.send(&line.to_string());
     }
-    let said = producer.rest();
+    let output = producer.rest();
     let mut ids = vec![String::new(); MESSAGES];
-    for one in &said {
+    for one in &output {
         ids[usize::try_from(one["acknowledged"].as_u64().unwrap()).unwrap()] = id(&one["id"]);
     }
     let read = python::start("consume.py", &[&url, TOPIC, "s", "--count", "300"])?.rest();
@@ -68,7 +68,7 @@ fn replay(weir: &Weir, arguments: &[&str]) -> (Vec<(String, String, String)>, Va
     let lines = command(weir, &arguments, 0);
     let mut lines: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let end = lines.pop().expect("the output ends with a summary");
-    let text = |of: &Value| of.as_str().unwrap().to_owned();
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
     let differences = lines.iter().map(|line| &line["difference"]);
     let differences =
         differences.map(|one| (text(&one["id"]), text(&one["in-force"]), text(&one["candidate"])));
@@ -76,12 +76,12 @@ fn replay(weir: &Weir, arguments: &[&str]) -> (Vec<(String, String, String)>, Va
 }
 
 fn expected(ids: &[String], numbers: std::ops::Range<usize>) -> Vec<(String, String, String)> {
-    let differ = numbers.filter(|n| says(*n) != "accept");
-    differ.map(|n| (ids[n].clone(), "accept".to_owned(), says(n).to_owned())).collect()
+    let differ = numbers.filter(|n| expected_verdict(*n) != "accept");
+    differ.map(|n| (ids[n].clone(), "accept".to_owned(), expected_verdict(n).to_owned())).collect()
 }
 
 /// Captures all state that a replay could have changed.
-fn traces(weir: &Weir) -> (Value, Value, u64) {
+fn observable_state(weir: &Weir) -> (Value, Value, u64) {
     let extension = weir.extension(CLASS).unwrap();
     let mut stats = weir.stats("public/default/stored");
     // Rates vary over time.
@@ -95,11 +95,11 @@ fn traces(weir: &Weir) -> (Value, Value, u64) {
 fn replay_matches_reference_and_has_no_side_effects() {
     let Some(misbehaving) = artifacts::read("misbehaving", Form::Component) else { return };
     let home = Home::new().set("plugins.replay-share=100%");
-    let Some((weir, ids)) = stored(home) else { return };
+    let Some((weir, ids)) = start_with_messages(home) else { return };
     let path = artifacts::path("misbehaving", Form::Component);
     let file = ["--file", path.to_str().unwrap()];
     let before = wait::until("the statistics to settle", || {
-        let (one, other) = (traces(&weir), traces(&weir));
+        let (one, other) = (observable_state(&weir), observable_state(&weir));
         if one == other { Ok(one) } else { Err("still changing") }
     });
 
@@ -127,7 +127,7 @@ fn replay_matches_reference_and_has_no_side_effects() {
     let (differences, _) = replay(&weir, &["--from", "2001-01-01 00:00:00", "--count", "1000000"]);
     assert_eq!(differences, expected(&ids, 0..MESSAGES));
 
-    assert_eq!(traces(&weir), before, "nothing should be delivered, acknowledged or counted");
+    assert_eq!(observable_state(&weir), before, "nothing should be delivered, acknowledged or counted");
     assert_eq!(weir.get(&format!("/weir/v1/extensions/{CLASS}/diff"))["messages"], json!(0));
 
     let arguments = ["extension", "replay", CLASS, "--topic", TOPIC, "--count", "20"];
@@ -141,29 +141,37 @@ fn replay_matches_reference_and_has_no_side_effects() {
 
 #[test]
 fn invalid_replay_requests_are_explained() {
-    let Some((weir, _)) = stored(Home::new()) else { return };
+    let Some((weir, _)) = start_with_messages(Home::new()) else { return };
     let native = artifacts::path("misbehaving", Form::Native);
     let path = artifacts::path("misbehaving", Form::Component);
     let component = ["--file", path.to_str().unwrap()];
-    let says = |topic: &str, arguments: &[&str], sentence: &str| {
+    let expect_error = |topic: &str, arguments: &[&str], message: &str| {
         let arguments = [&["extension", "replay", CLASS, "--topic", topic], arguments].concat();
-        let said = command(&weir, &arguments, 1);
-        assert!(said.contains(sentence), "{arguments:?}: {said}");
+        let output = command(&weir, &arguments, 1);
+        assert!(output.contains(message), "{arguments:?}: {output}");
     };
-    says(TOPIC, &[], "demo.Misbehaving has no candidate, and no component was sent");
-    says(TOPIC, &["--file", native.to_str().unwrap()], "is a native library");
-    says("nowhere", &component, "nowhere");
-    says(TOPIC, &[&component[..], &["--from", "yesterday"]].concat(), "expected earliest, a message id");
-    says(TOPIC, &[&component[..], &["-s", "other"]].concat(), "no binding has demo.Misbehaving between");
-    says(TOPIC, &[&component[..], &["--config", "{\"new\": \"sideways\"}"]].concat(), "at /new");
+    expect_error(TOPIC, &[], "demo.Misbehaving has no candidate, and no component was sent");
+    expect_error(TOPIC, &["--file", native.to_str().unwrap()], "is a native library");
+    expect_error("nowhere", &component, "nowhere");
+    expect_error(
+        TOPIC,
+        &[&component[..], &["--from", "yesterday"]].concat(),
+        "expected earliest, a message id",
+    );
+    expect_error(
+        TOPIC,
+        &[&component[..], &["-s", "other"]].concat(),
+        "no binding has demo.Misbehaving between",
+    );
+    expect_error(TOPIC, &[&component[..], &["--config", "{\"new\": \"sideways\"}"]].concat(), "at /new");
 }
 
 #[test]
 fn replay_stops_on_disconnect_and_on_failing_candidate() {
     let slow = Home::new().set("plugins.replay-share=0.001%");
-    let Some((weir, _)) = stored(slow) else { return };
+    let Some((weir, _)) = start_with_messages(slow) else { return };
     let trapping = artifacts::trapping(CLASS);
-    let file = weir.home().folder().join("trapping.wasm");
+    let file = weir.home().directory().join("trapping.wasm");
     std::fs::write(&file, &trapping).unwrap();
     let component = artifacts::read("misbehaving", Form::Component).unwrap();
     let path = |count: u32| format!("/weir/v1/extensions/{CLASS}/replay?topic=stored&count={count}");
@@ -172,20 +180,20 @@ fn replay_stops_on_disconnect_and_on_failing_candidate() {
         let head = [("Content-Length", length.as_str())];
         let mut stream = http::send_head(weir.admin, "POST", &path(MESSAGES as u32), &head).unwrap();
         stream.write_all(&component).unwrap();
-        let mut answer = BufReader::new(stream);
+        let mut response = BufReader::new(stream);
         let mut line = String::new();
-        answer.read_line(&mut line).unwrap();
+        response.read_line(&mut line).unwrap();
         assert!(line.starts_with("HTTP/1.1 200"), "{line}");
-        answer
+        response
     };
     let clients = [client(), client()];
     let another = || weir.try_call("POST", &path(0), &[], &component).unwrap();
-    let refused = another();
-    assert_eq!(refused.status, 503, "{refused}");
-    assert!(refused.reason().contains("2 replays are under way, no more may be"), "{refused}");
+    let rejected = another();
+    assert_eq!(rejected.status, 503, "{rejected}");
+    assert!(rejected.reason().contains("2 replays are under way, no more may be"), "{rejected}");
     drop(clients);
     wait::until("a replay slot to become free", || match another() {
-        answer if answer.status == 200 => Ok(()),
+        response if response.status == 200 => Ok(()),
         other => Err(other),
     });
 
@@ -197,7 +205,7 @@ fn replay_stops_on_disconnect_and_on_failing_candidate() {
     assert!(
         differences
             .iter()
-            .all(|(_, in_force, candidate)| (in_force.as_str(), candidate.as_str()) == ("accept", "broke"))
+            .all(|(_, active, candidate)| (active.as_str(), candidate.as_str()) == ("accept", "broke"))
     );
     assert!((100..=MESSAGES).contains(&differences.len()), "{}", differences.len());
     assert_eq!(weir.extension(CLASS).unwrap()["counts"]["calls"], json!(0));

@@ -46,8 +46,8 @@ fn acknowledged_send_survives_kill() {
             found.push(payload(&message.entry));
         }
         assert!(found.is_sorted(), "messages should arrive in publish order");
-        let once: BTreeSet<_> = found.iter().collect();
-        assert_eq!(once.len(), found.len(), "each message should arrive once");
+        let unique: BTreeSet<_> = found.iter().collect();
+        assert_eq!(unique.len(), found.len(), "each message should arrive once");
         assert!(found.len() >= acknowledged);
         home = weir.kill();
     }
@@ -98,7 +98,7 @@ fn sigterm_drains_and_exits_cleanly() {
 }
 
 /// Opens a consumer that has permits but never reads, so shutdown waits for it until the drain timeout.
-fn deaf(weir: &Weir) -> Connection {
+fn stalled_consumer(weir: &Weir) -> Connection {
     let mut connection = Connection::open(weir.pulsar);
     assert_eq!(connection.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
     let payload = vec![7; 1 << 20];
@@ -117,15 +117,15 @@ fn deaf(weir: &Weir) -> Connection {
 #[test]
 fn two_simultaneous_signals_count_as_one() {
     let weir = Home::new().set("limits.drain-timeout=12s").start();
-    let _deaf = deaf(&weir);
-    let log = weir.log_so_far();
-    weir.ask_to_stop();
+    let _stalled = stalled_consumer(&weir);
+    let log = weir.log_handle();
+    weir.request_stop();
     let (_home, status) = weir.stop();
     assert!(status.success(), "{status}");
     wait::until("the shutdown to be logged", || {
         let log = log.lock();
-        let in_order = log.iter().any(|line| line.contains("INFO stopped"));
-        if in_order { Ok(()) } else { Err(log.join("\n")) }
+        let stopped_cleanly = log.iter().any(|line| line.contains("INFO stopped"));
+        if stopped_cleanly { Ok(()) } else { Err(log.join("\n")) }
     });
     assert!(!log.lock().iter().any(|line| line.contains("second signal")));
 }
@@ -133,10 +133,10 @@ fn two_simultaneous_signals_count_as_one() {
 #[test]
 fn second_signal_stops_immediately() {
     let weir = Home::new().set("limits.drain-timeout=10m").start();
-    let _deaf = deaf(&weir);
-    let log = weir.log_so_far();
+    let _stalled = stalled_consumer(&weir);
+    let log = weir.log_handle();
     wait::until("a second signal to be recognized", || {
-        weir.ask_to_stop();
+        weir.request_stop();
         let log = log.lock();
         if log.iter().any(|line| line.contains("second signal")) { Ok(()) } else { Err(log.join("\n")) }
     });
@@ -146,9 +146,9 @@ fn second_signal_stops_immediately() {
 fn data_directory_in_use_fails_startup() {
     let weir = Home::new().start();
     let data = format!("storage.data={}", weir.home().data().display());
-    let refused = Home::new().set(&data).try_start().err().expect("startup should fail");
-    assert!(!refused.status.success());
-    assert!(refused.log.contains("in use by another process"), "{}", refused.log);
+    let failure = Home::new().set(&data).try_start().err().expect("startup should fail");
+    assert!(!failure.status.success());
+    assert!(failure.log.contains("in use by another process"), "{}", failure.log);
 }
 
 #[test]
@@ -156,28 +156,28 @@ fn unknown_data_format_fails_startup() {
     let home = Home::new().start().kill();
     let format = home.data().join("store/format");
     std::fs::write(&format, "weir store format 99\n").unwrap();
-    let refused = home.try_start().err().expect("startup should fail");
-    assert!(refused.log.contains("holds data of format 99"), "{}", refused.log);
+    let failure = home.try_start().err().expect("startup should fail");
+    assert!(failure.log.contains("holds data of format 99"), "{}", failure.log);
 }
 
 /// Even a late startup failure occurs before the new directories are used, so they can be removed.
 #[test]
 fn failed_startup_leaves_no_files() {
-    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = format!("listen.admin={}", taken.local_addr().unwrap());
-    for (setting, said) in
+    let occupied = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = format!("listen.admin={}", occupied.local_addr().unwrap());
+    for (setting, message) in
         [(port.as_str(), "cannot be listened on"), ("listing.class=demo.None", "no topic could be listed")]
     {
         let home = Home::new().set(setting);
         std::fs::remove_dir(home.plugins()).unwrap();
-        let refused = home.try_start().err().expect("startup should fail");
-        assert!(refused.log.contains(said), "{}", refused.log);
-        let left: Vec<_> = std::fs::read_dir(refused.home.folder()).unwrap().collect();
-        assert!(left.is_empty(), "after {setting}: {left:?}");
+        let failure = home.try_start().err().expect("startup should fail");
+        assert!(failure.log.contains(message), "{}", failure.log);
+        let leftovers: Vec<_> = std::fs::read_dir(failure.home.directory()).unwrap().collect();
+        assert!(leftovers.is_empty(), "after {setting}: {leftovers:?}");
     }
     let home = Home::new().start().kill().set("listing.class=demo.None");
-    let refused = home.try_start().err().expect("startup should fail");
-    assert!(refused.home.data().join("store/format").exists(), "existing data should be preserved");
+    let failure = home.try_start().err().expect("startup should fail");
+    assert!(failure.home.data().join("store/format").exists(), "existing data should be preserved");
 }
 
 #[test]

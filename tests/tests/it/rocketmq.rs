@@ -6,18 +6,18 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use weir_tests::java::{
-    GO, admin_tool, bodies, check_bodies, consume, lines, produce, receive, receive_all, until_passed,
+    GO, admin_tool, bodies, check_bodies, consume, lines, produce, receive, receive_all, wait_until_committed,
 };
-use weir_tests::rocketmq::{Remoting, batch, sending};
+use weir_tests::rocketmq::{Remoting, batch, send_header};
 use weir_tests::wait;
 use weir_tests::weir::Home;
 
 #[track_caller]
 fn check_version(version: &str) {
     let weir = Home::new().start();
-    let Some(said) = produce(&weir, version, "T", "one", &lines(0..40)) else { return };
-    assert_eq!(said.len(), 40);
-    assert!(said.iter().all(|line| line.starts_with("sent SEND_OK ")), "{said:?}");
+    let Some(output) = produce(&weir, version, "T", "one", &lines(0..40)) else { return };
+    assert_eq!(output.len(), 40);
+    assert!(output.iter().all(|line| line.starts_with("sent SEND_OK ")), "{output:?}");
     let batch = produce(&weir, version, "T", "batch", &lines(40..50)).unwrap();
     assert_eq!(batch.len(), 1, "{batch:?}");
     assert!(batch[0].starts_with("sent SEND_OK "), "{batch:?}");
@@ -59,19 +59,19 @@ fn admin_tool_shows_and_resets_group_progress() {
     check_bodies(&receive_all(&consumer, 6), 0..6);
     let Some(connected) = admin_tool(&weir, &["consumerConnection", "-g", "G"]) else { return };
     assert!(connected.contains("V5_4_0") && connected.contains("CLUSTERING"), "{connected}");
-    until_passed(&weir, "G", "T");
+    wait_until_committed(&weir, "G", "T");
     let broker = admin_tool(&weir, &["clusterList"]).unwrap();
     assert!(broker.contains("weir") && !broker.contains("Exception"), "{broker}");
     consumer.end_input();
     assert_eq!(consumer.line(), None);
     produce(&weir, GO, "T", "one", &lines(6..9)).unwrap();
-    let behind = |n: u32| {
-        let told = admin_tool(&weir, &["consumerProgress", "-g", "G"]).unwrap();
-        assert!(told.contains(&format!("Consume Diff Total: {n}\n")), "{told}");
+    let assert_lag = |n: u32| {
+        let output = admin_tool(&weir, &["consumerProgress", "-g", "G"]).unwrap();
+        assert!(output.contains(&format!("Consume Diff Total: {n}\n")), "{output}");
     };
-    behind(3);
+    assert_lag(3);
     admin_tool(&weir, &["resetOffsetByTime", "-g", "G", "-t", "T", "-s", "0", "-f", "true"]).unwrap();
-    behind(9);
+    assert_lag(9);
     let again = consume(&weir, "5.4.0", &["T", "G", "TAG", "*"]).unwrap();
     check_bodies(&receive_all(&again, 9), 0..9);
 }
@@ -84,8 +84,8 @@ fn unsupported_topic_settings_are_rejected() {
         let arguments = ["updateTopic", "-c", "standalone", "-t", "T", "-r", "3", "-w", "3", "-p", perm];
         admin_tool(&weir, &arguments)
     };
-    let Some(made) = update("6") else { return };
-    assert!(made.contains("success"), "{made}");
+    let Some(created) = update("6") else { return };
+    assert!(created.contains("success"), "{created}");
     let read_only = update("4").unwrap();
     assert!(read_only.contains("perm is 4, expected 6") && !read_only.contains("success"), "{read_only}");
 }
@@ -122,8 +122,8 @@ fn admin_tool_finds_broadcasting_group() {
 fn admin_tool_finds_message_and_its_consumers() {
     let weir = Home::new().start();
     let send = |body: &str, key: &str| {
-        let said = admin_tool(&weir, &["sendMessage", "-t", "T", "-p", body, "-k", key])?;
-        Some(said.split_whitespace().last().expect("an id").to_owned())
+        let output = admin_tool(&weir, &["sendMessage", "-t", "T", "-p", body, "-k", key])?;
+        Some(output.split_whitespace().last().expect("an id").to_owned())
     };
     let Some(first) = send("one", "order-7 paid") else { return };
     let second = send("two", "order-70").unwrap();
@@ -137,11 +137,12 @@ fn admin_tool_finds_message_and_its_consumers() {
     let mut received = [receive(&consumer).body, receive(&consumer).body];
     received.sort();
     assert_eq!(received, ["one", "two"]);
-    until_passed(&weir, "G", "T");
-    let told = admin_tool(&weir, &["queryMsgById", "-t", "T", "-i", &second]).unwrap();
+    wait_until_committed(&weir, "G", "T");
+    let output = admin_tool(&weir, &["queryMsgById", "-t", "T", "-i", &second]).unwrap();
     assert!(
-        told.contains("KEYS=order-70") && told.contains("MessageTrack [consumerGroup=G, trackType=CONSUMED"),
-        "{told}"
+        output.contains("KEYS=order-70")
+            && output.contains("MessageTrack [consumerGroup=G, trackType=CONSUMED"),
+        "{output}"
     );
 }
 
@@ -163,8 +164,8 @@ fn client_5_sends_and_receives_with_filters() {
 #[test]
 fn go_client_sends_and_receives_with_filters() {
     let weir = Home::new().start();
-    let Some(said) = produce(&weir, GO, "T", "one", &lines(0..40)) else { return };
-    assert_eq!(said, vec!["sent"; 40]);
+    let Some(output) = produce(&weir, GO, "T", "one", &lines(0..40)) else { return };
+    assert_eq!(output, vec!["sent"; 40]);
     let tag = consume(&weir, GO, &["T", "tagged", "TAG", "TagB || TagC"]).unwrap();
     check_bodies(&receive_all(&tag, 20), (0..40).filter(|n| n % 2 == 1));
     let sql = "n BETWEEN 10 AND 29 AND TAGS = 'TagA'";
@@ -185,7 +186,7 @@ fn group_resumes_at_its_offset_after_restart() {
     check_bodies(&receive_all(&consumer, 20), 0..20);
     // On exit, the client commits what its listener has acknowledged, which happens after the last line is
     // printed.
-    until_passed(&weir, "G", "T");
+    wait_until_committed(&weir, "G", "T");
     consumer.end_input();
     assert_eq!(consumer.line(), None);
     let weir = weir.stop().0.start();
@@ -204,7 +205,7 @@ fn group_members_share_queues_and_take_over() {
     let first = consume(&weir, version, &["T", "G", "TAG", "*"]).unwrap();
     assert_eq!(receive(&first).body, "message 000");
     let second = consume(&weir, version, &["T", "G", "TAG", "*"]).unwrap();
-    let everywhere = consume(&weir, version, &["T", "B", "TAG", "*", "broadcast"]).unwrap();
+    let broadcasting = consume(&weir, version, &["T", "B", "TAG", "*", "broadcast"]).unwrap();
     // The rebalance is complete once both members receive messages.
     let mut sent = 1;
     wait::until("both members to get messages", || {
@@ -212,9 +213,9 @@ fn group_members_share_queues_and_take_over() {
         sent += 8;
         let mut shares = Vec::new();
         for member in [&first, &second] {
-            let begun = Instant::now();
+            let start = Instant::now();
             let mut share = 0;
-            while begun.elapsed() < Duration::from_secs(1) {
+            while start.elapsed() < Duration::from_secs(1) {
                 share += u32::from(member.line_within(Duration::from_millis(200)).is_some());
             }
             shares.push(share);
@@ -224,13 +225,13 @@ fn group_members_share_queues_and_take_over() {
     drop(first);
     let from = sent;
     produce(&weir, version, "T", "one", &lines(from..from + 8)).unwrap();
-    let mut left = 8;
-    while left > 0 {
+    let mut remaining = 8;
+    while remaining > 0 {
         let body = receive(&second).body;
-        left -= u32::from(bodies(from..from + 8).contains(&body));
+        remaining -= u32::from(bodies(from..from + 8).contains(&body));
     }
     // The broadcasting consumer receives every message.
-    check_bodies(&receive_all(&everywhere, sent as usize + 8), 0..sent + 8);
+    check_bodies(&receive_all(&broadcasting, sent as usize + 8), 0..sent + 8);
 }
 
 #[test]
@@ -255,21 +256,21 @@ fn topic_listing_shows_queues_and_group_lag() {
     let weir = Home::new().start();
     let mut connection = Remoting::connect(weir.rocketmq.unwrap());
     for n in 0..5 {
-        let mut fields = sending("T", "A", &n.to_string());
+        let mut fields = send_header("T", "A", &n.to_string());
         fields["d"] = json!("2");
-        assert_eq!(connection.ask(310, &fields, b"x").code, 0);
+        assert_eq!(connection.request(310, &fields, b"x").code, 0);
     }
     let committed = json!({ "consumerGroup": "G", "topic": "T", "queueId": "0", "commitOffset": "2" });
-    assert_eq!(connection.ask(15, &committed, b"").code, 0);
+    assert_eq!(connection.request(15, &committed, b"").code, 0);
     let all = weir.get("/weir/v1/rocketmq/topics");
     let topic = all.as_array().unwrap().iter().find(|topic| topic["topic"] == "T").unwrap();
     assert_eq!(topic["queues"], json!([{ "begin": 0, "end": 5 }, { "begin": 0, "end": 0 }]));
     assert_eq!(topic["groups"], json!([{ "group": "G", "behind": 3 }]));
     let named = weir.get("/weir/v1/rocketmq/topics?topic=T");
     assert_eq!(named[0]["groups"], json!([{ "group": "G", "behind": 3, "offsets": { "0": 2 } }]));
-    let said = weir.command(&["rocketmq", "topics", "T"]);
-    let said = String::from_utf8(said.stdout).unwrap();
-    assert!(said.ends_with("T           2         5  G           3\n"), "{said:?}");
+    let output = weir.command(&["rocketmq", "topics", "T"]);
+    let output = String::from_utf8(output.stdout).unwrap();
+    assert!(output.ends_with("T           2         5  G           3\n"), "{output:?}");
     let missing = weir.command(&["rocketmq", "topics", "none"]);
     assert!(
         String::from_utf8(missing.stderr).unwrap().contains("there is no topic none of RocketMQ clients")
@@ -281,13 +282,13 @@ fn colliding_tags_are_distinguished_and_skipped_once() {
     let version = "4.9.8";
     let weir = Home::new().start();
     let tagged = |tag: &str, n: usize| vec![format!("{tag}\t{tag}"); n];
-    for (tag, twin) in [("Aa", "BB"), ("中文", "丮敨"), ("polygenelubricants", "none")] {
+    for (tag, colliding_tag) in [("Aa", "BB"), ("中文", "丮敨"), ("polygenelubricants", "none")] {
         let topic = format!("T{}", tag.len());
-        if produce(&weir, version, &topic, "batch", &tagged(twin, 1000)).is_none() {
+        if produce(&weir, version, &topic, "batch", &tagged(colliding_tag, 1000)).is_none() {
             return;
         }
         let consumer = consume(&weir, version, &[&topic, "G", "TAG", tag]).unwrap();
-        until_passed(&weir, "G", &topic);
+        wait_until_committed(&weir, "G", &topic);
         let sent = weir.metric("weir_delivered_messages_total");
         produce(&weir, version, &topic, "one", &tagged(tag, 1)).unwrap();
         assert_eq!(receive(&consumer).body, tag);
@@ -330,45 +331,48 @@ fn rebalance_without_heartbeat_does_not_stop_pulls() {
 fn unconfirmed_subscription_version_is_rejected() {
     let weir = Home::new().start();
     let mut connection = Remoting::connect(weir.rocketmq.unwrap());
-    assert_eq!(connection.ask(310, &sending("T", "other", "0"), b"x").code, 0);
+    assert_eq!(connection.request(310, &send_header("T", "other", "0"), b"x").code, 0);
     let heartbeat = json!({ "clientID": "c", "consumerDataSet": [{
         "groupName": "G", "subscriptionDataSet": [{ "topic": "T", "subString": "*", "subVersion": 1 }],
     }] });
-    assert_eq!(connection.ask(34, &json!({}), heartbeat.to_string().as_bytes()).code, 0);
+    assert_eq!(connection.request(34, &json!({}), heartbeat.to_string().as_bytes()).code, 0);
     let pull = |version: &str| {
         json!({
             "consumerGroup": "G", "topic": "T", "queueId": "0", "queueOffset": "0", "maxMsgNums": "1", "sysFlag": "0",
             "commitOffset": "0", "suspendTimeoutMillis": "0", "subVersion": version,
         })
     };
-    assert_eq!(connection.ask(11, &pull("1"), &[]).code, 0);
-    let refused = connection.ask(11, &pull("2"), &[]);
-    assert_eq!((refused.code, refused.remark.as_str()), (25, "the consumer's subscription not latest"));
-    let asked =
-        connection.told.iter().find(|request| request.code == 307).expect("the broker queried the client");
-    assert_eq!((asked.fields["consumerGroup"].as_str(), asked.fields["clientId"].as_str()), ("G", "c"));
+    assert_eq!(connection.request(11, &pull("1"), &[]).code, 0);
+    let rejected = connection.request(11, &pull("2"), &[]);
+    assert_eq!((rejected.code, rejected.remark.as_str()), (25, "the consumer's subscription not latest"));
+    let query = connection
+        .server_requests
+        .iter()
+        .find(|request| request.code == 307)
+        .expect("the broker queried the client");
+    assert_eq!((query.fields["consumerGroup"].as_str(), query.fields["clientId"].as_str()), ("G", "c"));
 }
 
 #[test]
 fn rare_match_is_delivered_immediately() {
-    const BETWEEN: usize = 20_000;
+    const NON_MATCHING_PER_ROUND: usize = 20_000;
     let weir = Home::new().start();
     let mut connection = Remoting::connect(weir.rocketmq.unwrap());
-    let mut fields = sending("T", "other", "0");
+    let mut fields = send_header("T", "other", "0");
     fields["m"] = json!("true");
     let others = batch(&vec!["other"; 1000]);
-    assert_eq!(connection.ask(320, &fields, &others).code, 0);
+    assert_eq!(connection.request(320, &fields, &others).code, 0);
     let Some(consumer) = consume(&weir, "5.4.0", &["T", "G", "SQL92", "TAGS = 'rare'"]) else { return };
     for round in 0..4 {
-        for _ in 0..BETWEEN / 1000 {
-            assert_eq!(connection.ask(320, &fields, &others).code, 0);
+        for _ in 0..NON_MATCHING_PER_ROUND / 1000 {
+            assert_eq!(connection.request(320, &fields, &others).code, 0);
         }
-        let begun = Instant::now();
-        assert_eq!(connection.ask(320, &fields, &batch(&["rare"])).code, 0);
+        let start = Instant::now();
+        assert_eq!(connection.request(320, &fields, &batch(&["rare"])).code, 0);
         assert_eq!(receive(&consumer).tag, "rare");
         // A pull that only returned on its timeout would take 15 seconds. The first round is exempt because
         // it includes client startup.
-        assert!(round == 0 || begun.elapsed() < Duration::from_secs(10), "{round}: {:?}", begun.elapsed());
+        assert!(round == 0 || start.elapsed() < Duration::from_secs(10), "{round}: {:?}", start.elapsed());
     }
 }
 

@@ -3,9 +3,9 @@
 use serde_json::json;
 use weir_tests::java::{
     GO, PYTHON, admin_tool, check_bodies, consume, lines, produce, receive, receive_all, start, start_java,
-    until_passed,
+    wait_until_committed,
 };
-use weir_tests::rocketmq::{Remoting, broker_of, pulling, sending};
+use weir_tests::rocketmq::{Remoting, broker_of, pull_header, send_header};
 use weir_tests::wait::until;
 use weir_tests::weir::Home;
 
@@ -21,7 +21,7 @@ fn python_client_sends_and_receives() {
 
     // This client expects the offsets of a reset in its own format.
     let reset = json!({ "topic": "T", "group": "tagged", "timestamp": 0, "isForce": true });
-    assert_eq!(Remoting::connect(weir.rocketmq.unwrap()).ask(222, &reset, b"").code, 0);
+    assert_eq!(Remoting::connect(weir.rocketmq.unwrap()).request(222, &reset, b"").code, 0);
     assert_eq!(receive(&tagged).tag, "TagB");
 }
 
@@ -31,7 +31,7 @@ fn consumers_continue_after_restart_without_heartbeat() {
     let send = |weir: &weir_tests::weir::Weir, bodies: [&str; 2]| {
         let mut connection = Remoting::connect(weir.rocketmq.unwrap());
         for (tag, body) in ["other", "wanted"].into_iter().zip(bodies) {
-            assert_eq!(connection.ask(310, &sending("T", tag, body), body.as_bytes()).code, 0);
+            assert_eq!(connection.request(310, &send_header("T", tag, body), body.as_bytes()).code, 0);
         }
     };
     send(&weir, ["1", "2"]);
@@ -55,13 +55,14 @@ fn java_consumer_publishes_message_traces() {
     let weir = Home::new().start();
     let mut connection = Remoting::connect(weir.rocketmq.unwrap());
     let topic = json!({ "topic": TRACES, "readQueueNums": 1, "writeQueueNums": 1, "perm": 6 });
-    assert_eq!(connection.ask(17, &topic, b"").code, 0);
-    assert_eq!(connection.ask(310, &sending("T", "a", "1"), b"1").code, 0);
+    assert_eq!(connection.request(17, &topic, b"").code, 0);
+    assert_eq!(connection.request(310, &send_header("T", "a", "1"), b"1").code, 0);
     let source = weir_tests::workspace().join("tests/java/Traced.java");
     let arguments = [&weir.rocketmq.unwrap().to_string(), "T", "G"];
     let Some(_consumer) = start_java("5.4.0", source.to_str().unwrap(), &arguments) else { return };
     until("the trace", || {
-        let traces = String::from_utf8_lossy(&connection.ask(11, &pulling(TRACES, 0), b"").body).into_owned();
+        let traces =
+            String::from_utf8_lossy(&connection.request(11, &pull_header(TRACES, 0), b"").body).into_owned();
         if traces.contains("SubBefore") && traces.contains("DefaultRegion") { Ok(()) } else { Err(traces) }
     });
 }
@@ -76,32 +77,32 @@ fn admin_tool_lists_and_deletes_groups() {
     let Some(_) = produce(&weir, "5.4.0", "T", "batch", &batch) else { return };
     let mut consumer = consume(&weir, "5.4.0", &["T", "G", "TAG", "first"]).unwrap();
     assert_eq!(receive(&consumer).tag, "first");
-    until_passed(&weir, "G", "T");
+    wait_until_committed(&weir, "G", "T");
     let mut producer = start("5.4.0", &["produce", &name_server, "T", "one"]).unwrap();
     producer.send("other\tx");
     assert!(producer.line().unwrap().starts_with("sent SEND_OK"));
     let mut connection = Remoting::connect(weir.rocketmq.unwrap());
     until("the producer's heartbeat", || {
-        match connection.ask(204, &json!({ "producerGroup": "producers" }), b"") {
+        match connection.request(204, &json!({ "producerGroup": "producers" }), b"") {
             response if response.code == 0 => Ok(()),
             response => Err(response.remark),
         }
     });
 
     let broker = broker_of(weir.rocketmq.unwrap(), "T").to_string();
-    let folder = weir.home().folder().to_str().unwrap();
+    let directory = weir.home().directory().to_str().unwrap();
     for (arguments, expected) in [
         (&["producerConnection", "-g", "producers", "-t", "T"][..], &["JAVA", "V5_4_0"][..]),
         (&["producer", "-b", &broker], &["producer group (producers)"]),
         (&["statsAll", "-t", "T"], &[" G ", " 10001 "]),
         (&["getConsumerConfig", "-g", "G"], &["retryMaxTimes", "16"]),
-        (&["exportMetadata", "-c", "standalone", "-f", folder], &["success"]),
+        (&["exportMetadata", "-c", "standalone", "-f", directory], &["success"]),
     ] {
         let Some(output) = admin_tool(&weir, arguments) else { return };
-        let is_right = expected.iter().all(|text| output.contains(text)) && !output.contains("Exception");
-        assert!(is_right, "{arguments:?}: {output}");
+        let is_expected = expected.iter().all(|text| output.contains(text)) && !output.contains("Exception");
+        assert!(is_expected, "{arguments:?}: {output}");
     }
-    let exported = std::fs::read(weir.home().folder().join("metadata.json")).unwrap();
+    let exported = std::fs::read(weir.home().directory().join("metadata.json")).unwrap();
     let exported: serde_json::Value = serde_json::from_slice(&exported).unwrap();
     assert_eq!(exported["topicConfigTable"]["T"]["readQueueNums"], 4, "{exported}");
     assert_eq!(exported["subscriptionGroupTable"]["G"]["groupName"], "G", "{exported}");

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 use weir_tests::rocketmq::{
-    Remoting, Response, ZSTD, batch, bodies, frame, pulling, record, sending, with, zstd_zeros,
+    Remoting, Response, ZSTD, batch, bodies, frame, pull_header, record, send_header, with, zstd_zeros,
 };
 use weir_tests::wait::until;
 use weir_tests::weir::{Home, Weir};
@@ -17,7 +17,7 @@ fn connect(weir: &Weir) -> Remoting {
 
 #[track_caller]
 fn ok(connection: &mut Remoting, code: i64, fields: &Value, body: &[u8]) -> Response {
-    let response = connection.ask(code, fields, body);
+    let response = connection.request(code, fields, body);
     assert_eq!(response.code, 0, "{code} {fields}: {}", response.remark);
     response
 }
@@ -26,7 +26,7 @@ fn ok(connection: &mut Remoting, code: i64, fields: &Value, body: &[u8]) -> Resp
 fn fill(connection: &mut Remoting, topic: &str, n: usize) {
     let records: Vec<u8> =
         (0..n).flat_map(|n| record(n.to_string().as_bytes(), &format!("n\u{1}{n}\u{2}"))).collect();
-    ok(connection, 320, &with(sending(topic, "a", "0"), &json!({ "m": true })), &records);
+    ok(connection, 320, &with(send_header(topic, "a", "0"), &json!({ "m": true })), &records);
 }
 
 fn heartbeat(client: &str, groups: &[&str], expression: &str, version: i64) -> Vec<u8> {
@@ -41,7 +41,7 @@ fn heartbeat(client: &str, groups: &[&str], expression: &str, version: i64) -> V
 
 fn offset(connection: &mut Remoting, group: &str, topic: &str) -> Option<i64> {
     let fields = json!({ "consumerGroup": group, "topic": topic, "queueId": 0, "setZeroIfNotFound": false });
-    let response = connection.ask(14, &fields, b"");
+    let response = connection.request(14, &fields, b"");
     assert!([0, 22].contains(&response.code), "{response:?}");
     (response.code == 0).then(|| response.number("offset"))
 }
@@ -54,15 +54,20 @@ fn commit(group: &str, topic: &str, offset: i64) -> Value {
 fn unsupported_field_values_are_rejected() {
     let weir = Home::new().start();
     let mut connection = connect(&weir);
-    let topic =
-        |more| with(json!({ "topic": "T", "readQueueNums": 2, "writeQueueNums": 2, "perm": 6 }), &more);
-    ok(&mut connection, 17, &topic(json!({ "attributes": "+message.type=NORMAL", "order": false })), b"");
-    let send = |more| with(sending("T", "a", "1"), &more);
-    ok(&mut connection, SEND, &send(json!({ "i": "DELAY\u{1}18\u{2}" })), b"x");
-    let query = |more| {
-        with(json!({ "topic": "T", "key": "k", "maxNum": 1, "beginTimestamp": 0, "endTimestamp": 9 }), &more)
+    let topic = |overrides| {
+        with(json!({ "topic": "T", "readQueueNums": 2, "writeQueueNums": 2, "perm": 6 }), &overrides)
     };
-    let reset = |more| with(json!({ "topic": "T", "group": "G", "timestamp": 0, "isForce": false }), &more);
+    ok(&mut connection, 17, &topic(json!({ "attributes": "+message.type=NORMAL", "order": false })), b"");
+    let send = |overrides| with(send_header("T", "a", "1"), &overrides);
+    ok(&mut connection, SEND, &send(json!({ "i": "DELAY\u{1}18\u{2}" })), b"x");
+    let query = |overrides| {
+        with(
+            json!({ "topic": "T", "key": "k", "maxNum": 1, "beginTimestamp": 0, "endTimestamp": 9 }),
+            &overrides,
+        )
+    };
+    let reset =
+        |overrides| with(json!({ "topic": "T", "group": "G", "timestamp": 0, "isForce": false }), &overrides);
     let lock = json!({ "consumerGroup": "G", "clientId": "c".repeat(2000) }).to_string().into_bytes();
     let (one, zstd) = (batch(&["a"]), zstd_zeros(1));
     let cases: Vec<(i64, Value, &[u8], &str)> = vec![
@@ -85,11 +90,11 @@ fn unsupported_field_values_are_rejected() {
         (320, send(json!({ "m": true, "i": "TIMER_DELAY_SEC\u{1}9\u{2}" })), &one, "cannot be delayed"),
         (
             PULL,
-            with(pulling("T", 0), &json!({ "sysFlag": 5, "commitOffset": -2 })),
+            with(pull_header("T", 0), &json!({ "sysFlag": 5, "commitOffset": -2 })),
             b"",
             "commitOffset is -2",
         ),
-        (PULL, with(pulling("T", 0), &json!({ "consumerGroup": "a@b" })), b"", "a group's name"),
+        (PULL, with(pull_header("T", 0), &json!({ "consumerGroup": "a@b" })), b"", "a group's name"),
         (15, commit("SCHEDULE", "SCHEDULE_TOPIC_XXXX", 9), b"", "delayed messages"),
         (
             29,
@@ -107,13 +112,13 @@ fn unsupported_field_values_are_rejected() {
         (41, json!({}), &lock, "clientId may have 1024 bytes"),
     ];
     for (code, fields, body, remark) in cases {
-        let response = connection.ask(code, &fields, body);
+        let response = connection.request(code, &fields, body);
         assert!(response.code != 0 && response.remark.contains(remark), "{code} {fields}: {response:?}");
     }
     assert_eq!(ok(&mut connection, 30, &json!({ "topic": "T", "queueId": 0 }), b"").number("offset"), 0);
 
-    let refused = connection.ask(34, &json!({}), &heartbeat("c", &[&"g".repeat(121), "G"], "n = 1", 1));
-    assert!(refused.remark.contains("the limit is 120"), "{refused:?}");
+    let rejected = connection.request(34, &json!({}), &heartbeat("c", &[&"g".repeat(121), "G"], "n = 1", 1));
+    assert!(rejected.remark.contains("the limit is 120"), "{rejected:?}");
     ok(&mut connection, 38, &json!({ "consumerGroup": "G" }), b"");
 }
 
@@ -124,7 +129,7 @@ fn optional_fields_take_effect() {
     for topic in ["T", "U", "V"] {
         fill(&mut connection, topic, 5);
     }
-    let limited = ok(&mut connection, PULL, &with(pulling("T", 0), &json!({ "maxMsgBytes": 300 })), b"");
+    let limited = ok(&mut connection, PULL, &with(pull_header("T", 0), &json!({ "maxMsgBytes": 300 })), b"");
     assert_eq!((bodies(&limited), limited.number("nextBeginOffset")), (vec!["0".into(), "1".into()], 2));
 
     let queue = json!({ "topic": "T", "queueId": 0 });
@@ -145,16 +150,18 @@ fn optional_fields_take_effect() {
     assert_eq!(["T", "U", "V"].map(|topic| stats.contains(&format!("\"{topic}\""))), [true, false, true]);
 
     let keyed = json!({ "i": "KEYS\u{1}key\u{2}UNIQ_KEY\u{1}id\u{2}TAGS\u{1}tag\u{2}" });
-    (0..2).for_each(|_| drop(ok(&mut connection, SEND, &with(sending("K", "a", "0"), &keyed), b"x")));
-    for (more, found) in [
+    (0..2).for_each(|_| drop(ok(&mut connection, SEND, &with(send_header("K", "a", "0"), &keyed), b"x")));
+    for (overrides, found) in [
         (json!({ "key": "key", "indexType": "K" }), 1),
         (json!({ "key": "key", "indexType": "U" }), 0),
         (json!({ "key": "tag", "indexType": "T" }), 1),
         (json!({ "key": "id", "_UNIQUE_KEY_QUERY": true }), 2),
     ] {
-        let query =
-            with(json!({ "topic": "K", "maxNum": 1, "beginTimestamp": 0, "endTimestamp": i64::MAX }), &more);
-        assert_eq!(bodies(&connection.ask(12, &query, b"")).len(), found, "{more}");
+        let query = with(
+            json!({ "topic": "K", "maxNum": 1, "beginTimestamp": 0, "endTimestamp": i64::MAX }),
+            &overrides,
+        );
+        assert_eq!(bodies(&connection.request(12, &query, b"")).len(), found, "{overrides}");
     }
 
     let mut member = connect(&weir);
@@ -162,11 +169,11 @@ fn optional_fields_take_effect() {
     let group = json!({ "consumerGroup": "G" });
     assert_eq!(ok(&mut connection, 203, &group, b"").json()["consumeType"], "CONSUME_ACTIVELY");
     connection.send(307, &with(group.clone(), &json!({ "clientId": "c", "jstackEnable": true })), b"");
-    let asked = until("the member to receive the query", || {
-        member.ask(38, &group, b"");
-        member.told.iter().find(|request| request.code == 307).cloned().ok_or("no query yet")
+    let request_to_member = until("the member to receive the query", || {
+        member.request(38, &group, b"");
+        member.server_requests.iter().find(|request| request.code == 307).cloned().ok_or("no query yet")
     });
-    assert_eq!(asked.fields["jstackEnable"], "true");
+    assert_eq!(request_to_member.fields["jstackEnable"], "true");
 }
 
 #[test]
@@ -174,51 +181,52 @@ fn accepted_messages_are_delivered() {
     let weir = Home::new().set("rocketmq.delay-levels=10ms 1h").start();
     let mut connection = connect(&weir);
     let waiting = json!({ "sysFlag": 6, "suspendTimeoutMillis": 60_000 });
-    let retry = |times: i32, most: Value| json!({ "j": times, "l": most, "i": "DELAY\u{1}2\u{2}" });
+    let retry = |times: i32, max_times: Value| json!({ "j": times, "l": max_times, "i": "DELAY\u{1}2\u{2}" });
     let marked = "DELAY\u{1}1\u{2}WEIR_JUDGED_IN\u{1}T\u{2}WEIR_DUE\u{1}9999999999999\u{2}";
-    for (sent_to, more, arrives_in) in [
+    for (sent_to, overrides, arrives_in) in [
         ("%RETRY%a", retry(3, json!(2)), "%DLQ%a"),
         ("%RETRY%b", retry(16, Value::Null), "%DLQ%b"),
         ("marked", json!({ "i": marked }), "marked"),
         ("none", json!({ "i": "DELAY\u{1}-1\u{2}" }), "none"),
     ] {
-        ok(&mut connection, SEND, &with(sending(sent_to, "a", "x"), &more), b"x");
-        let pulled = ok(&mut connection, PULL, &with(pulling(arrives_in, 0), &waiting), b"");
+        ok(&mut connection, SEND, &with(send_header(sent_to, "a", "x"), &overrides), b"x");
+        let pulled = ok(&mut connection, PULL, &with(pull_header(arrives_in, 0), &waiting), b"");
         let text = String::from_utf8_lossy(&pulled.body);
         assert!(text.ends_with("MSG_REGION\u{1}DefaultRegion\u{2}TRACE_ON\u{1}true\u{2}"), "{text:?}");
     }
 
     // A property that is not UTF-8, as the C++ client sends it.
-    let header = json!({ "code": SEND, "opaque": 900, "extFields": sending("binary", "a", "?") }).to_string();
+    let header =
+        json!({ "code": SEND, "opaque": 900, "extFields": send_header("binary", "a", "?") }).to_string();
     let header: Vec<u8> = header.bytes().map(|byte| if byte == b'?' { 0xff } else { byte }).collect();
     connection.write(&frame(&header, b"x"));
-    assert_eq!(connection.answer(900).code, 0);
-    assert_eq!(bodies(&ok(&mut connection, PULL, &pulling("binary", 0), b"")), ["x"]);
+    assert_eq!(connection.wait_for_response(900).code, 0);
+    assert_eq!(bodies(&ok(&mut connection, PULL, &pull_header("binary", 0), b"")), ["x"]);
 
     // This client knows only zlib, and the second body is too large to convert.
     for mebibytes in [5, 41, 1] {
         ok(
             &mut connection,
             SEND,
-            &with(sending("Z", "a", "x"), &json!({ "f": ZSTD })),
+            &with(send_header("Z", "a", "x"), &json!({ "f": ZSTD })),
             &zstd_zeros(mebibytes),
         );
     }
     let flags = |response: &Response| i32::from_be_bytes(*response.body[36..].first_chunk().unwrap());
-    let first = ok(&mut connection, PULL, &pulling("Z", 0), b"");
+    let first = ok(&mut connection, PULL, &pull_header("Z", 0), b"");
     assert_eq!((flags(&first), first.number("nextBeginOffset")), (1, 2));
-    assert_eq!(bodies(&ok(&mut connection, PULL, &pulling("Z", 2), b""))[0].len(), 1 << 20);
+    assert_eq!(bodies(&ok(&mut connection, PULL, &pull_header("Z", 2), b""))[0].len(), 1 << 20);
     connection.version = 479;
-    let dead = ok(&mut connection, PULL, &pulling("%DLQ%G", 0), b"");
+    let dead = ok(&mut connection, PULL, &pull_header("%DLQ%G", 0), b"");
     assert_eq!(flags(&dead), ZSTD);
     assert!(
         String::from_utf8_lossy(&dead.body).contains("WEIR_REASON\u{1}a client before 5.0 cannot read it")
     );
 
-    let large = with(sending("large", "a", "x"), &json!({ "m": true }));
-    let refused = connection.ask(320, &large, &record(b"", "").repeat(120_001));
+    let large = with(send_header("large", "a", "x"), &json!({ "m": true }));
+    let rejected = connection.request(320, &large, &record(b"", "").repeat(120_001));
     assert_eq!(
-        (refused.code, &refused.remark[..]),
+        (rejected.code, &rejected.remark[..]),
         (13, "the batch has 120001 messages; the limit is 120000")
     );
     let sent = ok(&mut connection, 320, &large, &record(b"", "").repeat(120_000));
@@ -228,9 +236,9 @@ fn accepted_messages_are_delivered() {
 #[test]
 fn subscription_survives_disconnect_and_restart() {
     let pulled = |connection: &mut Remoting, version: i64| {
-        let response = connection.ask(
+        let response = connection.request(
             PULL,
-            &with(pulling("T", 0), &json!({ "sysFlag": 0, "subVersion": version })),
+            &with(pull_header("T", 0), &json!({ "sysFlag": 0, "subVersion": version })),
             b"",
         );
         (response.code, bodies(&response).concat())
@@ -239,9 +247,11 @@ fn subscription_survives_disconnect_and_restart() {
     let mut connection = connect(&weir);
     fill(&mut connection, "T", 5);
     ok(&mut connect(&weir), 34, &json!({}), &heartbeat("old", &["G"], "n > 2", 10));
-    until("the member to leave", || match connection.ask(38, &json!({ "consumerGroup": "G" }), b"").code {
-        0 => Err("still connected"),
-        _ => Ok(()),
+    until("the member to leave", || {
+        match connection.request(38, &json!({ "consumerGroup": "G" }), b"").code {
+            0 => Err("still connected"),
+            _ => Ok(()),
+        }
     });
     assert_eq!(pulled(&mut connection, 10), (0, "34".to_owned()));
     let weir = weir.kill().start();
@@ -261,14 +271,14 @@ fn shutdown_rejects_suspended_pulls() {
     let weir = Home::new().start();
     let mut connection = connect(&weir);
     fill(&mut connection, "T", 1);
-    let waiting = with(pulling("T", 1), &json!({ "sysFlag": 6, "suspendTimeoutMillis": 60_000 }));
+    let waiting = with(pull_header("T", 1), &json!({ "sysFlag": 6, "suspendTimeoutMillis": 60_000 }));
     let waiting = connection.send(PULL, &waiting, b"");
     until("the pull to wait", || match weir.metric("weir_rocketmq_waiting_pulls") {
         1 => Ok(()),
         other => Err(other),
     });
-    weir.ask_to_stop();
-    assert_eq!(connection.answer(waiting).code, 14);
+    weir.request_stop();
+    assert_eq!(connection.wait_for_response(waiting).code, 14);
 }
 
 #[test]
@@ -285,8 +295,8 @@ fn group_deletion_removes_classes_and_optionally_offsets() {
             ok(&mut connection, 302, &class, b"sql92:n > 1");
         }
     }
-    for (group, more) in groups {
-        ok(&mut connection, 207, &with(json!({ "groupName": group }), &more), b"");
+    for (group, overrides) in groups {
+        ok(&mut connection, 207, &with(json!({ "groupName": group }), &overrides), b"");
     }
     let weir = weir.stop().0.start();
     let mut connection = connect(&weir);
@@ -309,9 +319,9 @@ fn dashboard_requests_return_real_data() {
     fill(&mut connection, "T", 5);
     ok(&mut connection, 34, &json!({}), &heartbeat("c", &["G"], "n > 2", 1));
     ok(&mut connection, 15, &commit("offline", "T", 1), b"");
-    let pulled = ok(&mut connection, PULL, &pulling("T", 2), b"");
-    let place = i64::from_be_bytes(*pulled.body[28..].first_chunk().unwrap());
-    ok(&mut connection, 36, &json!({ "offset": place, "group": "G", "delayLevel": -1 }), b"");
+    let pulled = ok(&mut connection, PULL, &pull_header("T", 2), b"");
+    let physical_offset = i64::from_be_bytes(*pulled.body[28..].first_chunk().unwrap());
+    ok(&mut connection, 36, &json!({ "offset": physical_offset, "group": "G", "delayLevel": -1 }), b"");
     let stats = |name, key| json!({ "statsName": name, "statsKey": key });
     for (code, fields, pointer, expected) in [
         (21, json!({}), "/topicConfigTable/T/writeQueueNums", json!(1)),
@@ -336,7 +346,7 @@ fn dashboard_requests_return_real_data() {
     }
     ok(&mut connection, 35, &json!({ "clientID": "c", "producerGroup": "P" }), b"");
     assert_eq!(
-        connection.ask(204, &json!({ "producerGroup": "P" }), b"").remark,
+        connection.request(204, &json!({ "producerGroup": "P" }), b"").remark,
         "the producer group[P] not exist"
     );
 }

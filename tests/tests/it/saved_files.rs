@@ -15,7 +15,7 @@ fn variants(text: &str) -> [Vec<u8>; 3] {
 
 /// Runs a command whose last argument is a file with these bytes.
 fn with_file(weir: &Weir, arguments: &[&str], bytes: &[u8]) -> Output {
-    let file = weir.home().folder().join("input");
+    let file = weir.home().directory().join("input");
     std::fs::write(&file, bytes).unwrap();
     weir.command(&[arguments, &[file.to_str().unwrap()]].concat())
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
-use weir_tests::http::Answer;
+use weir_tests::http::HttpResponse;
 use weir_tests::python::{self, Script};
 use weir_tests::wait;
 use weir_tests::weir::{Home, Weir};
@@ -24,7 +24,7 @@ fn start() -> Weir {
     Home::new().set("plugins.shadow-share=100%").start()
 }
 
-pub(crate) fn put_candidate(weir: &Weir, class: &str, artifact: &[u8]) -> Answer {
+pub(crate) fn put_candidate(weir: &Weir, class: &str, artifact: &[u8]) -> HttpResponse {
     let headers = [("Content-Type", "application/wasm")];
     let path = format!("/weir/v1/extensions/{class}?shadow=true");
     weir.try_call("PUT", &path, &headers, artifact).unwrap()
@@ -44,7 +44,7 @@ fn diff(weir: &Weir, class: &str) -> Value {
 
 /// Waits until the candidate has evaluated `messages` messages and returns the comparison.
 #[track_caller]
-fn diff_of(weir: &Weir, class: &str, messages: usize) -> Value {
+fn wait_for_diff(weir: &Weir, class: &str, messages: usize) -> Value {
     wait::until(&format!("{messages} messages to be compared"), || match diff(weir, class) {
         diff if diff["messages"] == json!(messages) => Ok(diff),
         other => Err(other),
@@ -61,8 +61,8 @@ fn differences(diff: &Value) -> BTreeMap<(String, String), u64> {
 }
 
 /// Formats a driver's message ID as weir reports it.
-pub(crate) fn id(place: &Value) -> String {
-    let [ledger, entry, index] = [0, 1, 2].map(|at| place[at].as_i64().unwrap());
+pub(crate) fn id(message_id: &Value) -> String {
+    let [ledger, entry, index] = [0, 1, 2].map(|at| message_id[at].as_i64().unwrap());
     if index < 0 { format!("{ledger}:{entry}:-1") } else { format!("{ledger}:{entry}:-1:{index}") }
 }
 
@@ -94,9 +94,9 @@ impl Traffic {
             self.sent += 1;
         }
         self.producer.send(&json!({ "flush": true }).to_string());
-        let said: Vec<Value> = (first..self.sent).map(|_| self.producer.json()).collect();
-        assert!(said.iter().all(|said| said.get("acknowledged").is_some()), "{said:?}");
-        said.iter().map(|said| id(&said["id"])).collect()
+        let receipts: Vec<Value> = (first..self.sent).map(|_| self.producer.json()).collect();
+        assert!(receipts.iter().all(|receipts| receipts.get("acknowledged").is_some()), "{receipts:?}");
+        receipts.iter().map(|receipts| id(&receipts["id"])).collect()
     }
 
     /// Stops both clients and returns all received numbers.
@@ -112,7 +112,7 @@ fn number(n: usize) -> Value {
 }
 
 /// Returns the subscription's filter counters and backlog.
-fn counted(weir: &Weir, topic: &str) -> Value {
+fn counters(weir: &Weir, topic: &str) -> Value {
     let subscription = &weir.stats(&format!("public/default/{topic}"))["subscriptions"]["s"];
     let of = |name: &str| (name.to_owned(), subscription[name].clone());
     [
@@ -141,20 +141,20 @@ fn candidate_has_no_effect_and_differences_are_reported() {
     let mut expected = Value::Null;
     for topic in ["alone", "beside"] {
         if topic == "beside" {
-            let answer = put_candidate(&weir, SWAP, &even);
-            assert_eq!((answer.status, &answer.json()["candidate"]), (201, &json!(true)));
+            let response = put_candidate(&weir, SWAP, &even);
+            assert_eq!((response.status, &response.json()["candidate"]), (201, &json!(true)));
         }
         let mut traffic = Traffic::start(&weir, topic, SWAP, "10");
         let ids = traffic.send((0..MESSAGES).map(number));
         weir.wait_for_backlog(&format!("public/default/{topic}"), "s", 0);
-        let counted = counted(&weir, topic);
+        let counters = counters(&weir, topic);
         assert_eq!(traffic.arrived(), (0..MESSAGES).filter(|n| n % 2 == 1).collect::<Vec<_>>());
         if topic == "alone" {
-            expected = counted;
+            expected = counters;
             continue;
         }
-        assert_eq!(counted, expected, "the counters should match the baseline");
-        let diff = diff_of(&weir, SWAP, MESSAGES);
+        assert_eq!(counters, expected, "the counters should match the baseline");
+        let diff = wait_for_diff(&weir, SWAP, MESSAGES);
         assert_eq!(
             (&diff["agreements"], &diff["skipped"], &diff["unreached"]),
             (&json!(0), &json!(0), &json!(0))
@@ -164,11 +164,12 @@ fn candidate_has_no_effect_and_differences_are_reported() {
         let both = [(pair("accept", "reject"), half), (pair("reject", "accept"), half)];
         assert_eq!(differences(&diff), BTreeMap::from(both));
         let last = diff["last"].as_array().unwrap();
-        let named: Vec<(&str, &str)> =
+        let reported: Vec<(&str, &str)> =
             last.iter().map(|one| (one["id"].as_str().unwrap(), one["in-force"].as_str().unwrap())).collect();
-        let said = |n: usize| if n % 2 == 1 { "accept" } else { "reject" };
-        let all: Vec<(&str, &str)> = ids.iter().enumerate().map(|(n, id)| (id.as_str(), said(n))).collect();
-        assert_eq!(named, all, "each difference should include its batch index");
+        let verdict = |n: usize| if n % 2 == 1 { "accept" } else { "reject" };
+        let all: Vec<(&str, &str)> =
+            ids.iter().enumerate().map(|(n, id)| (id.as_str(), verdict(n))).collect();
+        assert_eq!(reported, all, "each difference should include its batch index");
         assert_eq!(last[0]["topic"], "persistent://public/default/beside");
         assert_eq!(last[0]["subscription"], "s");
         for of in ["in-force-cost", "candidate-cost"] {
@@ -201,7 +202,7 @@ fn candidate_failures_are_reported_and_harmless() {
     if python::interpreter().is_none() {
         return;
     }
-    let acts = [
+    let actions = [
         ("accept", None),
         ("reject", Some("reject")),
         ("reschedule", Some("reschedule in 7 ms")),
@@ -220,24 +221,24 @@ fn candidate_failures_are_reported_and_harmless() {
     let _ = put_candidate(&weir, MISBEHAVING, &misbehaving).ok();
     let mut traffic = Traffic::start(&weir, "hostile", MISBEHAVING, "1");
     let mut expected = Vec::new();
-    for (n, (act, said)) in acts.iter().enumerate() {
+    for (n, (action, verdict)) in actions.iter().enumerate() {
         // Send one at a time, since a message that shares a batch with failing ones may not be evaluated.
-        let ids = traffic.send([json!({ "do": act, "ms": "7" })]);
-        diff_of(&weir, MISBEHAVING, n + 1);
-        if let Some(said) = said {
-            expected.push((ids[0].clone(), (*said).to_owned()));
+        let ids = traffic.send([json!({ "do": action, "ms": "7" })]);
+        wait_for_diff(&weir, MISBEHAVING, n + 1);
+        if let Some(verdict) = verdict {
+            expected.push((ids[0].clone(), (*verdict).to_owned()));
         }
     }
-    assert_eq!(traffic.arrived(), (0..acts.len()).collect::<Vec<_>>());
+    assert_eq!(traffic.arrived(), (0..actions.len()).collect::<Vec<_>>());
     let diff = diff(&weir, MISBEHAVING);
     assert_eq!((&diff["agreements"], &diff["state"]), (&json!(3), &json!("judging")));
-    let named: Vec<(String, String)> = diff["last"]
+    let reported: Vec<(String, String)> = diff["last"]
         .as_array()
         .unwrap()
         .iter()
         .map(|one| (one["id"].as_str().unwrap().to_owned(), one["candidate"].as_str().unwrap().to_owned()))
         .collect();
-    assert_eq!(named, expected);
+    assert_eq!(reported, expected);
     let kinds: BTreeMap<&str, u64> = diff["failures"]
         .as_array()
         .unwrap()
@@ -249,7 +250,7 @@ fn candidate_failures_are_reported_and_harmless() {
     assert!(kinds.contains_key("deadline") && kinds.contains_key("trap"), "{diff}");
     let counts = &weir.extension(MISBEHAVING).unwrap()["counts"];
     assert_eq!((&counts["broke"], &counts["broken-calls"]), (&json!(0), &json!({})), "{counts}");
-    assert_eq!(counted(&weir, "hostile")["filterAcceptedMsgCount"], json!(acts.len()));
+    assert_eq!(counters(&weir, "hostile")["filterAcceptedMsgCount"], json!(actions.len()));
 }
 
 #[test]
@@ -285,9 +286,9 @@ fn always_failing_candidate_is_stopped() {
     let sent = traffic.sent;
     weir.wait_for_backlog("public/default/stops", "s", 0);
     assert_eq!(traffic.arrived(), (0..sent).filter(|n| n % 2 == 1).collect::<Vec<_>>());
-    let counted = counted(&weir, "stops");
+    let counters = counters(&weir, "stops");
     assert_eq!(
-        (&counted["filterProcessedMsgCount"], &counted["filterBrokeWithheldMsgCount"]),
+        (&counters["filterProcessedMsgCount"], &counters["filterBrokeWithheldMsgCount"]),
         (&json!(sent), &json!(0))
     );
     let extension = weir.extension(SWAP).unwrap();
@@ -301,21 +302,24 @@ fn candidate_stays_candidate_after_restart() {
     let weir = start();
     let _ = weir.register(SWAP, &odd).ok();
     let path = artifacts::path("even", Form::Component);
-    let said =
+    let output =
         command(&weir, &["extension", "register", path.to_str().unwrap(), "--class", SWAP, "--shadow"], 0);
-    assert!(said.contains("the candidate of demo.Swap judges beside the version in force"), "{said}");
+    assert!(output.contains("the candidate of demo.Swap judges beside the version in force"), "{output}");
     let weir = weir.kill().start();
-    assert_eq!(weir.in_force(SWAP), Some(artifacts::crc32(&odd)));
+    assert_eq!(weir.active_checksum(SWAP), Some(artifacts::crc32(&odd)));
     let mut traffic = Traffic::start(&weir, "restarted", SWAP, "1");
     traffic.send((0..10).map(number));
-    diff_of(&weir, SWAP, 10);
+    wait_for_diff(&weir, SWAP, 10);
     assert_eq!(traffic.arrived(), [1, 3, 5, 7, 9]);
 
     command(&weir, &["extension", "remove", SWAP, "--shadow"], 0);
     assert!(command(&weir, &["extension", "diff", SWAP], 1).contains("demo.Swap has no candidate"));
     let weir = weir.kill().start();
     let extension = weir.extension(SWAP).unwrap();
-    assert_eq!((&extension["candidate"], weir.in_force(SWAP)), (&Value::Null, Some(artifacts::crc32(&odd))));
+    assert_eq!(
+        (&extension["candidate"], weir.active_checksum(SWAP)),
+        (&Value::Null, Some(artifacts::crc32(&odd)))
+    );
     assert_eq!(
         put_candidate(&weir, SWAP, &odd).status,
         409,
@@ -332,7 +336,7 @@ fn promotion_under_traffic_evaluates_each_message_once() {
     let _ = put_candidate(&weir, SWAP, &even).ok();
     let mut traffic = Traffic::start(&weir, "promoted", SWAP, "1");
     traffic.send((0..50).map(number));
-    let said = std::thread::scope(|scope| {
+    let output = std::thread::scope(|scope| {
         let promote = scope.spawn(|| command(&weir, &["extension", "promote", SWAP], 0));
         while !promote.is_finished() {
             let first = traffic.sent;
@@ -340,19 +344,20 @@ fn promotion_under_traffic_evaluates_each_message_once() {
         }
         promote.join().unwrap()
     });
-    assert!(said.contains("the candidate's version of demo.Swap is in force"), "{said}");
+    assert!(output.contains("the candidate's version of demo.Swap is in force"), "{output}");
     let first = traffic.sent;
     traffic.send((first..first + 50).map(number));
     let sent = traffic.sent;
     weir.wait_for_backlog("public/default/promoted", "s", 0);
-    let counted = counted(&weir, "promoted");
-    assert_eq!(counted["filterProcessedMsgCount"], json!(sent), "each message should be evaluated once");
+    let counters = counters(&weir, "promoted");
+    assert_eq!(counters["filterProcessedMsgCount"], json!(sent), "each message should be evaluated once");
     let arrived = traffic.arrived();
     // The deliveries do not identify the exact swap point, because the next message may have been filtered
     // out by either version.
-    let by_both = |swap| (0..sent).filter(|n| n % 2 == usize::from(*n < swap)).collect::<Vec<_>>();
+    let expected_with_swap_at =
+        |swap| (0..sent).filter(|n| n % 2 == usize::from(*n < swap)).collect::<Vec<_>>();
     assert!(
-        (1..sent).any(|swap| by_both(swap) == arrived),
+        (1..sent).any(|swap| expected_with_swap_at(swap) == arrived),
         "expected one version up to some message and the other after it: {arrived:?}"
     );
     let extension = weir.extension(SWAP).unwrap();
@@ -360,9 +365,9 @@ fn promotion_under_traffic_evaluates_each_message_once() {
     assert_eq!((&extension["candidate"], &extension["versions-kept"]), (&Value::Null, &json!(1)));
     assert!(command(&weir, &["extension", "promote", SWAP], 1).contains("demo.Swap has no candidate"));
     let weir = weir.kill().start();
-    assert_eq!(weir.in_force(SWAP), Some(artifacts::crc32(&even)));
-    let said = command(&weir, &["extension", "rollback", SWAP], 0);
-    assert!(said.contains("demo.Swap is back to version"), "{said}");
+    assert_eq!(weir.active_checksum(SWAP), Some(artifacts::crc32(&even)));
+    let output = command(&weir, &["extension", "rollback", SWAP], 0);
+    assert!(output.contains("demo.Swap is back to version"), "{output}");
 }
 
 #[test]
@@ -370,9 +375,12 @@ fn invalid_candidates_are_rejected() {
     let Some((odd, even)) = versions() else { return };
     let Some(native) = artifacts::read("even", Form::Native) else { return };
     let weir = start();
-    let nothing = put_candidate(&weir, SWAP, &even);
-    assert_eq!(nothing.status, 409);
-    assert!(nothing.reason().contains("a candidate judges beside the version in force"), "{nothing}");
+    let without_active = put_candidate(&weir, SWAP, &even);
+    assert_eq!(without_active.status, 409);
+    assert!(
+        without_active.reason().contains("a candidate judges beside the version in force"),
+        "{without_active}"
+    );
     let _ = weir.register(SWAP, &odd).ok();
     let native = put_candidate(&weir, SWAP, &native);
     assert_eq!(native.status, 415, "{native}");
@@ -380,11 +388,11 @@ fn invalid_candidates_are_rejected() {
     let lister = artifacts::read("any-lister", Form::Component).unwrap();
     assert_eq!(put_candidate(&weir, SWAP, &lister).status, 409);
     for (method, path) in [("GET", "diff"), ("POST", "promote"), ("POST", "replay?topic=t")] {
-        let answer = weir.call(method, &format!("/weir/v1/extensions/{SWAP}/{path}"), b"");
-        assert_eq!(answer.status, 404, "{method} {path}: {answer}");
-        assert!(answer.reason().contains("demo.Swap has no candidate"), "{answer}");
+        let response = weir.call(method, &format!("/weir/v1/extensions/{SWAP}/{path}"), b"");
+        assert_eq!(response.status, 404, "{method} {path}: {response}");
+        assert!(response.reason().contains("demo.Swap has no candidate"), "{response}");
     }
     let gone = weir.call("DELETE", &format!("/weir/v1/extensions/{SWAP}?shadow=true"), b"");
     assert_eq!(gone.status, 404);
-    assert_eq!(weir.in_force(SWAP), Some(artifacts::crc32(&odd)));
+    assert_eq!(weir.active_checksum(SWAP), Some(artifacts::crc32(&odd)));
 }

@@ -50,7 +50,7 @@ fn failover_consumer_takes_over_unacked_messages() {
     for n in 0..20 {
         assert_eq!(number(&first.json()), n);
     }
-    assert!(second.so_far().is_empty(), "only the active consumer should receive messages");
+    assert!(second.drain().is_empty(), "only the active consumer should receive messages");
     drop(first);
     let got: Vec<u64> = second.rest().iter().map(number).collect();
     assert_eq!(got, (0..20).collect::<Vec<_>>());
@@ -103,22 +103,22 @@ fn check_keys(arguments: &[&str]) {
             consumer.rest()
         })
         .collect();
-    let mut of_key: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+    let mut by_key: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     let mut owners: BTreeMap<(bool, u64), BTreeSet<usize>> = BTreeMap::new();
     for (consumer, messages) in got.iter().enumerate() {
         for message in messages {
             let n = number(message);
             assert_eq!(message["key"], (n % 10).to_string());
-            of_key.entry(n % 10).or_default().push(n);
+            by_key.entry(n % 10).or_default().push(n);
             owners.entry((n < 500, n % 10)).or_default().insert(consumer);
         }
     }
     assert_eq!(
-        of_key.keys().copied().collect::<Vec<_>>(),
+        by_key.keys().copied().collect::<Vec<_>>(),
         [1, 3, 5, 7, 9],
         "only the keys of late messages should arrive"
     );
-    for (key, mut numbers) in of_key {
+    for (key, mut numbers) in by_key {
         // If a key moved to the third consumer, its first half went to another one.
         numbers.sort_by_key(|n| *n >= 500);
         assert_eq!(numbers, (0..1000).filter(|n| n % 10 == key).collect::<Vec<_>>(), "key {key}");
@@ -135,31 +135,31 @@ fn chunked_message_is_filtered_and_delivered_as_one() {
     let Some(component) = artifacts::read("late-flights", Form::Component) else { return };
     let weir = Home::new().set("limits.max-message-size=64KiB").start();
     let Some(mut client) = Client::Java("4.2.4").start(&weir.service_url()) else { return };
-    let mut ask = |line: &str| client.ask(line).unwrap();
+    let mut request = |line: &str| client.request(line).unwrap();
     let _ = weir.register("demo.LateFlights", &component).ok();
     weir.bind(TOPIC, "s", "demo.LateFlights", &json!({ "minutes": 60 }), "withhold");
     for producer in ["p", "q"] {
-        ask(&format!("produce\tas={producer}\ttopic={TOPIC}\tchunked=yes"));
+        request(&format!("produce\tas={producer}\ttopic={TOPIC}\tchunked=yes"));
     }
     let consumers = ["a", "b"];
     for consumer in consumers {
-        ask(&format!("consume\tas={consumer}\ttopic={TOPIC}\tsubscription=s\ttype=shared"));
+        request(&format!("consume\tas={consumer}\ttopic={TOPIC}\tsubscription=s\ttype=shared"));
     }
     for n in 0..MESSAGES {
         let (producer, delay) = (if n % 2 == 0 { "p" } else { "q" }, if n % 4 < 2 { 100 } else { 0 });
         let payload = format!("{n:02}-").repeat(80_000);
-        ask(&format!("send\tas={producer}\tpayload={payload}\t.delay={delay}"));
+        request(&format!("send\tas={producer}\tpayload={payload}\t.delay={delay}"));
     }
-    ask("flush\tas=p");
-    ask("flush\tas=q");
+    request("flush\tas=p");
+    request("flush\tas=q");
     let mut got: [Vec<usize>; 2] = [Vec::new(), Vec::new()];
     wait::until("all late messages", || {
         for (consumer, got) in consumers.iter().zip(&mut got) {
-            while let Some(message) = ask(&format!("receive\tas={consumer}\twithin=100")) {
+            while let Some(message) = request(&format!("receive\tas={consumer}\twithin=100")) {
                 let payload = &message["payload"];
                 let n: usize = payload[..2].parse().unwrap();
                 assert_eq!(*payload, format!("{n:02}-").repeat(80_000));
-                ask(&format!("acknowledge\tas={consumer}\tpayload={payload}"));
+                request(&format!("acknowledge\tas={consumer}\tpayload={payload}"));
                 got.push(n);
             }
         }

@@ -4,32 +4,44 @@ use serde_json::{Value, json};
 use weir_tests::pulsar::{Connection, Fields, entry_of, error, kind};
 use weir_tests::python;
 use weir_tests::stock::Client;
-use weir_tests::wait::PATIENCE;
+use weir_tests::wait::TEST_TIMEOUT;
 use weir_tests::weir::Home;
 
 /// The default size limit that weir announces to clients.
-const MAX: i64 = 5 << 20;
+const MAX_MESSAGE_SIZE: i64 = 5 << 20;
 
 #[test]
 fn every_size_the_stock_client_allows_is_accepted() {
     let weir = Home::new().start();
     // The client counts the payload and metadata but not the checksum or frame. An entry just below its limit
     // therefore exceeds the limit on the wire, as does every full chunk.
-    let sizes = [MAX - 100, MAX - 40, MAX - 36, MAX - 33, MAX - 30, MAX - 25, MAX + 1];
+    let sizes = [
+        MAX_MESSAGE_SIZE - 100,
+        MAX_MESSAGE_SIZE - 40,
+        MAX_MESSAGE_SIZE - 36,
+        MAX_MESSAGE_SIZE - 33,
+        MAX_MESSAGE_SIZE - 30,
+        MAX_MESSAGE_SIZE - 25,
+        MAX_MESSAGE_SIZE + 1,
+    ];
     let sizes = sizes.map(|size| size.to_string());
     let mut arguments = vec![weir.service_url(), "persistent://public/default/large".to_owned()];
     arguments.extend(["--chunked".to_owned(), (12 << 20).to_string(), "--sizes".to_owned()]);
     arguments.extend(sizes);
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let Some(script) = python::start("sizes.py", &arguments) else { return };
-    let said = script.rest();
-    let of = |what: &str| -> Vec<i64> { said.iter().filter_map(|line| line[what].as_i64()).collect() };
-    let (sent, received) = (of("sent"), of("received"));
-    assert!(sent.len() >= 4 && sent.contains(&(12 << 20)), "{said:?}");
-    assert_eq!(sent, received, "{said:?}");
-    assert!(said.iter().filter(|line| line["received"].is_i64()).all(|line| line["same"] == json!(true)));
-    assert!(of("refused").contains(&(MAX + 1)), "the client should enforce the limit: {said:?}");
-    assert_eq!(said.iter().filter(|line| line["failed"] != Value::Null).count(), 0);
+    let report = script.rest();
+    let sizes_of =
+        |field: &str| -> Vec<i64> { report.iter().filter_map(|line| line[field].as_i64()).collect() };
+    let (sent, received) = (sizes_of("sent"), sizes_of("received"));
+    assert!(sent.len() >= 4 && sent.contains(&(12 << 20)), "{report:?}");
+    assert_eq!(sent, received, "{report:?}");
+    assert!(report.iter().filter(|line| line["received"].is_i64()).all(|line| line["same"] == json!(true)));
+    assert!(
+        sizes_of("refused").contains(&(MAX_MESSAGE_SIZE + 1)),
+        "the client should enforce the limit: {report:?}"
+    );
+    assert_eq!(report.iter().filter(|line| line["failed"] != Value::Null).count(), 0);
 }
 
 #[test]
@@ -56,13 +68,14 @@ fn largest_stored_entry_reaches_stock_consumer() {
         (padded(metadata().int(11, 6400), LARGEST - 1099), false),
         (padded(metadata().int(11, 6400), LARGEST - 1100), true),
     ] {
-        let answer = connection.publish(1, 0, &entry);
+        let response = connection.publish(1, 0, &entry);
         let expected = if is_stored { kind::SEND_RECEIPT } else { kind::SEND_ERROR };
-        assert_eq!(answer.kind, expected, "{} bytes: {answer:?}", entry.len());
-        assert!(is_stored || answer.body.int(3) == Some(error::NOT_ALLOWED), "{answer:?}");
+        assert_eq!(response.kind, expected, "{} bytes: {response:?}", entry.len());
+        assert!(is_stored || response.body.int(3) == Some(error::NOT_ALLOWED), "{response:?}");
     }
     let Some(mut java) = Client::Java("4.2.4").start(&weir.service_url()) else { return };
-    java.ask(&format!("consume\tas=c\ttopic={TOPIC}\tsubscription=s")).unwrap();
-    let received = java.ask(&format!("receive\tas=c\twithin={}", (PATIENCE / 2).as_millis())).unwrap();
+    java.request(&format!("consume\tas=c\ttopic={TOPIC}\tsubscription=s")).unwrap();
+    let received =
+        java.request(&format!("receive\tas=c\twithin={}", (TEST_TIMEOUT / 2).as_millis())).unwrap();
     assert_eq!(received.unwrap()["payload"].len(), LIMIT);
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
-use weir_tests::stock::{self, Client, Refused, Session};
+use weir_tests::stock::{self, Client, DriverError, Session};
 use weir_tests::wait;
 use weir_tests::weir::Home;
 
@@ -17,14 +17,14 @@ fn name(topic: &str) -> String {
 
 /// Calls a `topics` method whose first argument is a topic, and returns the result.
 #[track_caller]
-fn on(admin: &mut Session, call: &str, topic: &str, more: &str) -> Value {
+fn topic_call(admin: &mut Session, call: &str, topic: &str, more: &str) -> Value {
     result(admin, &format!("topics.{call}\t{}{more}", name(topic)))
 }
 
 #[track_caller]
 fn result(admin: &mut Session, line: &str) -> Value {
-    let answer = admin.ask(line).unwrap_or_else(|refused| panic!("{line}: {refused:?}"));
-    serde_json::from_str(&answer.expect("a call has a result")["result"]).expect("the result is JSON")
+    let reply = admin.request(line).unwrap_or_else(|rejected| panic!("{line}: {rejected:?}"));
+    serde_json::from_str(&reply.expect("a call has a result")["result"]).expect("the result is JSON")
 }
 
 /// Returns the topics that the admin client lists for these properties.
@@ -49,16 +49,16 @@ fn properties_select_listed_and_subscribed_topics() {
     let properties = json!({ "env": "prod", "region": "us-west" });
 
     for topic in ["test-topic", "test-topic2", "test-topic4"] {
-        on(&mut admin, "createPartitionedTopic", topic, "\t3");
+        topic_call(&mut admin, "createPartitionedTopic", topic, "\t3");
     }
     let topic3 = name("test-topic3-non-partitioned");
     client
-        .ask(&format!("produce\tas=producer\ttopic={topic3}"))
+        .request(&format!("produce\tas=producer\ttopic={topic3}"))
         .expect("the producer auto-creates its topic");
     for topic in ["test-topic", "test-topic2", "test-topic3-non-partitioned"] {
-        on(&mut admin, "updateProperties", topic, &format!("\t{properties}"));
+        topic_call(&mut admin, "updateProperties", topic, &format!("\t{properties}"));
     }
-    on(&mut admin, "updateProperties", "test-topic4", "\t{\"env\":\"test\"}");
+    topic_call(&mut admin, "updateProperties", "test-topic4", "\t{\"env\":\"test\"}");
 
     let partitions =
         |topic: &str| (0..3).map(|n| name(&format!("{topic}-partition-{n}"))).collect::<Vec<_>>();
@@ -72,20 +72,20 @@ fn properties_select_listed_and_subscribed_topics() {
 
     let pattern = name(".*");
     let line = format!("consume\tas=c\tpattern={pattern}\tsubscription=s\t.env=prod\t.region=us-west");
-    client.ask(&line).expect("a pattern consumer");
+    client.request(&line).expect("a pattern consumer");
     assert_eq!(subscribed(&mut admin, &all), selected);
 
     // A property change is listed immediately, and consumed after the client's next discovery.
-    on(&mut admin, "updateProperties", "test-topic4", &format!("\t{properties}"));
+    topic_call(&mut admin, "updateProperties", "test-topic4", &format!("\t{properties}"));
     assert_eq!(listed(&mut admin, &properties), all);
     wait::until("all topics to be subscribed to", || match subscribed(&mut admin, &all) {
         found if found == all => Ok(()),
         found => Err(format!("{found:?}")),
     });
-    let colour = result(&mut admin, &format!("topics.getProperties\t{}", name("test-topic4")));
-    assert_eq!(colour, properties);
-    let missing = admin.ask(&format!("topics.getProperties\t{}", name("missing")));
-    assert_eq!(missing, Err(Refused::Error(format!("404 Topic {} not found", name("missing")))));
+    let stored_properties = result(&mut admin, &format!("topics.getProperties\t{}", name("test-topic4")));
+    assert_eq!(stored_properties, properties);
+    let missing = admin.request(&format!("topics.getProperties\t{}", name("missing")));
+    assert_eq!(missing, Err(DriverError::Error(format!("404 Topic {} not found", name("missing")))));
 }
 
 /// Pulsar's entry filter API and statistics names, used through its admin client.
@@ -113,13 +113,13 @@ fn admin_client_sets_counts_and_analyzes_entry_filters() {
     let both = format!("weir.Tag,{CLASS}");
     let set = |names: &str| format!("topicPolicies.setEntryFiltersPerTopic\t{t}\t{}", named(names));
     // Unknown and empty names are rejected, as is a built-in filter that needs a configuration.
-    for (names, said) in [
+    for (names, text) in [
         ("no.Such", "400 Entry filter 'no.Such' not found"),
         ("", "400 entryFilterNames can't be empty. To remove entry filters use the remove method."),
     ] {
-        assert_eq!(admin.ask(&set(names)), Err(Refused::Error(said.to_owned())));
+        assert_eq!(admin.request(&set(names)), Err(DriverError::Error(text.to_owned())));
     }
-    assert!(matches!(admin.ask(&set(&both)), Err(Refused::Error(said)) if said.contains("weir.Tag")));
+    assert!(matches!(admin.request(&set(&both)), Err(DriverError::Error(text)) if text.contains("weir.Tag")));
     result(&mut admin, &set(CLASS));
     result(&mut admin, "namespaces.removeNamespaceEntryFilters\tpublic/default");
     assert_eq!(result(&mut admin, get), Value::Null);
@@ -128,13 +128,13 @@ fn admin_client_sets_counts_and_analyzes_entry_filters() {
     // Both topics get the same messages, but only one is filtered.
     let mut client = Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
     for topic in [&t, &u] {
-        client.ask(&format!("produce\tas=p-{topic}\ttopic={topic}\tbatch=1")).expect("a producer");
-        for act in ["accept", "reject", "reject", "reschedule"] {
+        client.request(&format!("produce\tas=p-{topic}\ttopic={topic}\tbatch=1")).expect("a producer");
+        for action in ["accept", "reject", "reject", "reschedule"] {
             client
-                .ask(&format!("send\tas=p-{topic}\tpayload={act}\t.do={act}\t.ms=3600000"))
+                .request(&format!("send\tas=p-{topic}\tpayload={action}\t.do={action}\t.ms=3600000"))
                 .expect("the send succeeds");
         }
-        client.ask(&format!("flush\tas=p-{topic}")).expect("the flush succeeds");
+        client.request(&format!("flush\tas=p-{topic}")).expect("the flush succeeds");
     }
     let mut analysis = |topic: &str| {
         let found = result(&mut admin, &format!("topics.analyzeSubscriptionBacklog\t{topic}\ts\tnull"));
@@ -150,9 +150,9 @@ fn admin_client_sets_counts_and_analyzes_entry_filters() {
         "the analysis should not deliver or acknowledge anything"
     );
 
-    client.ask(&format!("consume\tas=c\ttopic={t}\tsubscription=s")).expect("a consumer");
+    client.request(&format!("consume\tas=c\ttopic={t}\tsubscription=s")).expect("a consumer");
     let received =
-        client.ask("receive\tas=c\twithin=60000").expect("the receive succeeds").expect("a message");
+        client.request("receive\tas=c\twithin=60000").expect("the receive succeeds").expect("a message");
     assert_eq!(received["payload"], "accept");
     let counts = wait::until("all messages to be evaluated", || {
         let stats = result(&mut admin, &format!("topics.getStats\t{t}"));
@@ -184,10 +184,10 @@ fn admin_client_inspects_messages_and_moves_cursors() {
     let t = name("t");
     result(&mut admin, &format!("topics.createNonPartitionedTopic\t{t}"));
     result(&mut admin, &format!("topics.createSubscription\t{t}\ts\tearliest"));
-    client.ask(&format!("produce\tas=p\ttopic={t}\tbatch=1\tcompression=zstd")).expect("a producer");
+    client.request(&format!("produce\tas=p\ttopic={t}\tbatch=1\tcompression=zstd")).expect("a producer");
     for payload in ["one", "two", "three"] {
-        client.ask(&format!("send\tas=p\tpayload={payload}\t.n={payload}")).expect("the send succeeds");
-        client.ask("flush\tas=p").expect("the flush succeeds");
+        client.request(&format!("send\tas=p\tpayload={payload}\t.n={payload}")).expect("the send succeeds");
+        client.request("flush\tas=p").expect("the flush succeeds");
     }
     let payloads = |found: &Value| -> Vec<String> {
         let found = found.as_array().expect("messages").iter();
@@ -201,8 +201,8 @@ fn admin_client_inspects_messages_and_moves_cursors() {
     assert!(id(&peeked[2]["id"]).starts_with(&id(&last)), "{last}, {peeked}");
     let examined = result(&mut admin, &format!("topics.examineMessage\t{t}\tlatest\t2"));
     assert_eq!(examined["payload"], "two", "{examined}");
-    let missing = admin.ask(&format!("topics.examineMessage\t{t}\tearliest\t9"));
-    assert!(matches!(&missing, Err(Refused::Error(said)) if said.starts_with("404")), "{missing:?}");
+    let missing = admin.request(&format!("topics.examineMessage\t{t}\tearliest\t9"));
+    assert!(matches!(&missing, Err(DriverError::Error(text)) if text.starts_with("404")), "{missing:?}");
 
     // A subscription created at a message ID starts with that message.
     let second = id(&peeked[1]["id"]);
@@ -242,20 +242,20 @@ fn admin_client_inspects_messages_and_moves_cursors() {
     assert_eq!(result(&mut admin, &properties), expected);
 
     // Clients reconnect after an unload, and no data is lost.
-    client.ask(&format!("consume\tas=c\ttopic={t}\tsubscription=west")).expect("a consumer");
+    client.request(&format!("consume\tas=c\ttopic={t}\tsubscription=west")).expect("a consumer");
     for unload in [format!("topics.unload\t{t}"), "namespaces.unload\tpublic/default".to_owned()] {
         result(&mut admin, &unload);
-        client.ask("send\tas=p\tpayload=after").expect("the send succeeds");
-        client.ask("flush\tas=p").expect("the flush succeeds");
+        client.request("send\tas=p\tpayload=after").expect("the send succeeds");
+        client.request("flush\tas=p").expect("the flush succeeds");
     }
     let mut received = Vec::new();
     while received.iter().filter(|payload| *payload == "after").count() < 2 {
         let message = client
-            .ask("receive\tas=c\twithin=60000")
+            .request("receive\tas=c\twithin=60000")
             .expect("the receive succeeds")
             .expect("a message arrives in time");
         client
-            .ask(&format!("acknowledge\tas=c\tpayload={}", message["payload"]))
+            .request(&format!("acknowledge\tas=c\tpayload={}", message["payload"]))
             .expect("the acknowledgement succeeds");
         received.push(message["payload"].clone());
     }
@@ -266,9 +266,9 @@ fn admin_client_inspects_messages_and_moves_cursors() {
     assert_eq!(result(&mut admin, "brokers.getLeaderBroker")["serviceUrl"], format!("http://{address}"));
     // Unsupported features get responses that the client understands.
     assert_eq!(result(&mut admin, "namespaces.getPublishRate\tpublic/default"), Value::Null);
-    let terminated = admin.ask(&format!("topics.terminateTopic\t{t}"));
+    let terminated = admin.request(&format!("topics.terminateTopic\t{t}"));
     assert!(
-        matches!(&terminated, Err(Refused::Error(said)) if said.starts_with("405 weir does not serve")),
+        matches!(&terminated, Err(DriverError::Error(text)) if text.starts_with("405 weir does not serve")),
         "{terminated:?}"
     );
 }
@@ -285,20 +285,20 @@ fn retention_policies_trim_and_truncate_work() {
     let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
     let mut client = Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
     let t = name("t");
-    let kept = |minutes: i32, megabytes: i64| json!({ "retentionTimeInMinutes": minutes, "retentionSizeInMB": megabytes });
+    let retention = |minutes: i32, megabytes: i64| json!({ "retentionTimeInMinutes": minutes, "retentionSizeInMB": megabytes });
     let (get, remove) =
         ("namespaces.getRetention\tpublic/default", "namespaces.removeRetention\tpublic/default");
     assert_eq!(result(&mut admin, get), Value::Null);
-    result(&mut admin, &format!("namespaces.setRetention\tpublic/default\t{}", kept(60, -1)));
-    assert_eq!(result(&mut admin, get), kept(60, -1));
+    result(&mut admin, &format!("namespaces.setRetention\tpublic/default\t{}", retention(60, -1)));
+    assert_eq!(result(&mut admin, get), retention(60, -1));
 
     let entries =
         || weir.get("/admin/v2/persistent/public/default/t/internalStats")["numberOfEntries"].clone();
-    client.ask(&format!("produce\tas=p\ttopic={t}\tbatch=1")).expect("a producer");
+    client.request(&format!("produce\tas=p\ttopic={t}\tbatch=1")).expect("a producer");
     let mut send = |n: usize| {
         for _ in 0..n {
-            client.ask("send\tas=p\tpayload=x").expect("the send succeeds");
-            client.ask("flush\tas=p").expect("the flush succeeds");
+            client.request("send\tas=p\tpayload=x").expect("the send succeeds");
+            client.request("flush\tas=p").expect("the flush succeeds");
         }
     };
     send(3);
@@ -306,14 +306,14 @@ fn retention_policies_trim_and_truncate_work() {
     result(&mut admin, &format!("topics.trimTopic\t{t}"));
     assert_eq!(entries(), 3, "the namespace policy should retain them");
     let applied = format!("topicPolicies.getRetention\t{t}\ttrue");
-    assert_eq!(result(&mut admin, &applied), kept(60, -1));
+    assert_eq!(result(&mut admin, &applied), retention(60, -1));
 
     // The topic policy retains no acknowledged messages. The backlog is always kept.
-    result(&mut admin, &format!("topicPolicies.setRetention\t{t}\t{}", kept(0, 0)));
-    assert_eq!(result(&mut admin, &applied), kept(0, 0));
+    result(&mut admin, &format!("topicPolicies.setRetention\t{t}\t{}", retention(0, 0)));
+    assert_eq!(result(&mut admin, &applied), retention(0, 0));
     wait::until("the acknowledged messages to be deleted", || match entries() {
-        left if left.as_u64() < Some(2) => Ok(()),
-        left => Err(left),
+        remaining if remaining.as_u64() < Some(2) => Ok(()),
+        remaining => Err(remaining),
     });
     result(&mut admin, &format!("topicPolicies.removeRetention\t{t}"));
     send(3);
@@ -330,7 +330,7 @@ fn retention_policies_trim_and_truncate_work() {
         weir.call("PUT", &format!("/admin/v2/namespaces/public/{name}"), policies.to_string().as_bytes())
     };
     let policies = json!({
-        "retention_policies": kept(1, 2), "message_ttl_in_seconds": 3, "deduplicationEnabled": true,
+        "retention_policies": retention(1, 2), "message_ttl_in_seconds": 3, "deduplicationEnabled": true,
         "schema_compatibility_strategy": "FULL", "encryption_required": false,
         "offload_policies": { "managedLedgerOffloadThresholdInBytes": 4 }, "offload_threshold": -1,
         "offload_threshold_in_seconds": 5, "replication_clusters": [], "bundles": { "numBundles": 4 },
@@ -338,7 +338,7 @@ fn retention_policies_trim_and_truncate_work() {
         "is_allow_auto_update_schema": true, "schema_auto_update_compatibility_strategy": "Full",
     });
     assert_eq!(new("told", &policies).status, 204);
-    let told = weir.get("/admin/v2/namespaces/public/told");
+    let stored = weir.get("/admin/v2/namespaces/public/told");
     for name in [
         "retention_policies",
         "message_ttl_in_seconds",
@@ -346,9 +346,9 @@ fn retention_policies_trim_and_truncate_work() {
         "schema_compatibility_strategy",
         "offload_threshold_in_seconds",
     ] {
-        assert_eq!(told[name], policies[name], "{name}");
+        assert_eq!(stored[name], policies[name], "{name}");
     }
-    assert_eq!(told["offload_threshold"], 4);
+    assert_eq!(stored["offload_threshold"], 4);
     for (name, value) in [
         ("encryption_required", json!(true)),
         ("max_producers_per_topic", json!(3)),
@@ -356,8 +356,8 @@ fn retention_policies_trim_and_truncate_work() {
         ("autoTopicCreationOverride", json!({ "allowAutoTopicCreation": false, "topicType": null })),
         ("is_allow_auto_update_schema", json!(false)),
     ] {
-        let refused = new("sealed", &json!({ name: value }));
-        assert_eq!((refused.status, refused.reason().contains(name)), (405, true), "{refused}");
+        let rejected = new("sealed", &json!({ name: value }));
+        assert_eq!((rejected.status, rejected.reason().contains(name)), (405, true), "{rejected}");
     }
     assert_eq!(
         weir.call("GET", "/admin/v2/namespaces/public/sealed", b"").status,
@@ -366,10 +366,10 @@ fn retention_policies_trim_and_truncate_work() {
     );
 
     // A policy with only one limit set to 0 is invalid, since it would retain nothing.
-    let refused = admin.ask(&format!("namespaces.setRetention\tpublic/default\t{}", kept(0, 5)));
+    let rejected = admin.request(&format!("namespaces.setRetention\tpublic/default\t{}", retention(0, 5)));
     assert!(
-        matches!(&refused, Err(Refused::Error(said)) if said.starts_with("400 Invalid retention policy")),
-        "{refused:?}"
+        matches!(&rejected, Err(DriverError::Error(text)) if text.starts_with("400 Invalid retention policy")),
+        "{rejected:?}"
     );
     let rates = wait::until("the message rate to be computed", || {
         send(1);

@@ -11,10 +11,10 @@ const TOPIC: &str = "persistent://public/default/full";
 
 /// Returns the status and reason from the readiness endpoint.
 fn ready(weir: &Weir) -> (u16, String) {
-    let answer = weir.call("GET", "/weir/v1/ready", b"");
-    let said = answer.json();
-    assert_eq!(said["ready"], json!(answer.status == 200), "{answer}");
-    (answer.status, said["reason"].as_str().unwrap_or_default().to_owned())
+    let response = weir.call("GET", "/weir/v1/ready", b"");
+    let fields = response.json();
+    assert_eq!(fields["ready"], json!(response.status == 200), "{response}");
+    (response.status, fields["reason"].as_str().unwrap_or_default().to_owned())
 }
 
 #[track_caller]
@@ -37,63 +37,75 @@ fn check_paused(text: &str) {
 #[test]
 fn full_disk_is_reported_and_recovered_from() {
     let weir = Home::new().start();
-    let mut before = Connection::open(weir.pulsar);
-    assert_eq!(before.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
-    let kept = entry("p", 0, &[], b"kept");
-    assert_eq!(before.publish(1, 0, &kept).kind, kind::SEND_RECEIPT);
+    let mut connection = Connection::open(weir.pulsar);
+    assert_eq!(connection.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
+    let stored = entry("p", 0, &[], b"kept");
+    assert_eq!(connection.publish(1, 0, &stored).kind, kind::SEND_RECEIPT);
 
     weir.fill_disk();
-    let answer = before.publish(1, 1, &entry("p", 1, &[], b"first"));
-    assert_eq!((answer.kind, answer.body.int(3)), (kind::SEND_ERROR, Some(error::PERSISTENCE)), "{answer:?}");
-    assert_eq!(answer.body.text(4), "storage failed: File too large (os error 27)");
+    let response = connection.publish(1, 1, &entry("p", 1, &[], b"first"));
+    assert_eq!(
+        (response.kind, response.body.int(3)),
+        (kind::SEND_ERROR, Some(error::PERSISTENCE)),
+        "{response:?}"
+    );
+    assert_eq!(response.body.text(4), "storage failed: File too large (os error 27)");
     for n in 2..5 {
-        let answer = before.publish(1, n, &entry("p", n, &[], b"next"));
+        let response = connection.publish(1, n, &entry("p", n, &[], b"next"));
         assert_eq!(
-            (answer.kind, answer.body.int(3)),
+            (response.kind, response.body.int(3)),
             (kind::SEND_ERROR, Some(error::PERSISTENCE)),
-            "{answer:?}"
+            "{response:?}"
         );
-        check_paused(&answer.body.text(4));
+        check_paused(&response.body.text(4));
     }
     let (status, reason) = ready(&weir);
     assert_eq!(status, 503, "{reason}");
     check_paused(&reason);
     // New producers get a retriable error, on both existing and new topics.
     for (topic, request) in [(TOPIC, 2), ("persistent://public/default/new", 3)] {
-        let answer = before.producer(topic, 9, request);
-        let said = (answer.kind, answer.body.int(1), answer.body.int(2));
-        assert_eq!(said, (kind::ERROR, Some(request), Some(error::SERVICE_NOT_READY)), "{answer:?}");
-        check_paused(&answer.body.text(3));
+        let response = connection.producer(topic, 9, request);
+        let fields = (response.kind, response.body.int(1), response.body.int(2));
+        assert_eq!(fields, (kind::ERROR, Some(request), Some(error::SERVICE_NOT_READY)), "{response:?}");
+        check_paused(&response.body.text(3));
     }
-    let answer = weir.call("PUT", "/admin/v2/persistent/public/default/made", b"{}");
-    assert_eq!(answer.status, 503, "{answer}");
-    check_paused(&answer.reason());
+    let response = weir.call("PUT", "/admin/v2/persistent/public/default/made", b"{}");
+    assert_eq!(response.status, 503, "{response}");
+    check_paused(&response.reason());
     // Stored messages can still be read.
-    assert_eq!(before.subscribe(TOPIC, "new", 2, 4).kind, kind::ERROR, "a new cursor cannot be persisted");
+    assert_eq!(
+        connection.subscribe(TOPIC, "new", 2, 4).kind,
+        kind::ERROR,
+        "a new cursor cannot be persisted"
+    );
     let body = Fields::new().bytes(1, TOPIC).bytes(2, "r").int(3, 0).int(4, 3);
-    before.send(kind::SUBSCRIBE, body.int(5, 5).int(8, 0).int(13, 1));
-    assert_eq!(before.read().kind, kind::SUCCESS);
-    before.send(kind::FLOW, Fields::new().int(1, 3).int(2, 10));
-    assert_eq!(before.read_kind(kind::MESSAGE).entry, kept);
+    connection.send(kind::SUBSCRIBE, body.int(5, 5).int(8, 0).int(13, 1));
+    assert_eq!(connection.read().kind, kind::SUCCESS);
+    connection.send(kind::FLOW, Fields::new().int(1, 3).int(2, 10));
+    assert_eq!(connection.read_kind(kind::MESSAGE).entry, stored);
 
-    weir.empty_disk();
+    weir.free_disk();
     // Recovery does not depend on a client write.
     until_ready(&weir);
     // After a failed send, the producer must reconnect before later messages are stored, which preserves
     // their order.
-    let answer = before.publish(1, 5, &entry("p", 5, &[], b"too early"));
-    assert_eq!((answer.kind, answer.body.int(3)), (kind::SEND_ERROR, Some(error::PERSISTENCE)), "{answer:?}");
-    assert!(answer.body.text(4).contains("the producer has to come again"), "{answer:?}");
-    assert_eq!(before.producer(TOPIC, 1, 6).kind, kind::PRODUCER_SUCCESS);
+    let response = connection.publish(1, 5, &entry("p", 5, &[], b"too early"));
+    assert_eq!(
+        (response.kind, response.body.int(3)),
+        (kind::SEND_ERROR, Some(error::PERSISTENCE)),
+        "{response:?}"
+    );
+    assert!(response.body.text(4).contains("the producer has to come again"), "{response:?}");
+    assert_eq!(connection.producer(TOPIC, 1, 6).kind, kind::PRODUCER_SUCCESS);
     let after = entry("p", 5, &[], b"after");
-    before.write(&frame_with(kind::SEND, Fields::new().int(1, 1).int(2, 5), &after));
+    connection.write(&frame_with(kind::SEND, Fields::new().int(1, 1).int(2, 5), &after));
     // The message may be delivered to the reader before the receipt arrives.
-    let _ = before.read_kind(kind::SEND_RECEIPT);
+    let _ = connection.read_kind(kind::SEND_RECEIPT);
     let weir = weir.kill().start();
     let mut reader = Connection::open(weir.pulsar);
     assert_eq!(reader.subscribe(TOPIC, "s", 2, 2).kind, kind::SUCCESS);
     reader.send(kind::FLOW, Fields::new().int(1, 2).int(2, 10));
-    assert_eq!(reader.read_kind(kind::MESSAGE).entry, kept);
+    assert_eq!(reader.read_kind(kind::MESSAGE).entry, stored);
     loop {
         // The failed message may have been written anyway.
         let found = reader.read_kind(kind::MESSAGE).entry;
@@ -111,20 +123,24 @@ fn missing_data_directory_is_reported_and_sends_fail() {
     let mut peer = Connection::open(weir.pulsar);
     assert_eq!(peer.producer(TOPIC, 1, 1).kind, kind::PRODUCER_SUCCESS);
     assert_eq!(peer.publish(1, 0, &entry("p", 0, &[], b"kept")).kind, kind::SEND_RECEIPT);
-    let (data, away) = (weir.home().data(), weir.home().folder().join("away"));
-    std::fs::rename(&data, &away).unwrap();
+    let (data, moved) = (weir.home().data(), weir.home().directory().join("away"));
+    std::fs::rename(&data, &moved).unwrap();
     // Detection does not depend on a client write.
     let (status, reason) = ready(&weir);
     assert_eq!(status, 503, "{reason}");
     let gone = format!("{} is gone, or something else is in its place", data.join("store").display());
     assert!(reason.contains(&gone), "{reason}");
-    let answer = peer.publish(1, 1, &entry("p", 1, &[], b"lost"));
-    assert_eq!((answer.kind, answer.body.int(3)), (kind::SEND_ERROR, Some(error::PERSISTENCE)), "{answer:?}");
+    let response = peer.publish(1, 1, &entry("p", 1, &[], b"lost"));
+    assert_eq!(
+        (response.kind, response.body.int(3)),
+        (kind::SEND_ERROR, Some(error::PERSISTENCE)),
+        "{response:?}"
+    );
     // A different directory at the same path is not accepted.
     std::fs::create_dir_all(data.join("store")).unwrap();
     assert_eq!(ready(&weir).0, 503);
     std::fs::remove_dir_all(&data).unwrap();
-    std::fs::rename(&away, &data).unwrap();
+    std::fs::rename(&moved, &data).unwrap();
     until_ready(&weir);
     assert_eq!(peer.producer(TOPIC, 1, 2).kind, kind::PRODUCER_SUCCESS);
     assert_eq!(peer.publish(1, 1, &entry("p", 1, &[], b"after")).kind, kind::SEND_RECEIPT);
@@ -162,13 +178,13 @@ fn failed_deletion_deletes_nothing() {
     weir.fill_disk();
     // The first request fails on the write; the second is rejected without attempting one.
     for _ in 0..2 {
-        let refused = weir.call("DELETE", PATH, b"");
-        assert!(refused.status >= 500 && refused.reason().contains("File too large"), "{refused}");
-        assert!(refused.reason().contains("persistent://public/default/full is not deleted"), "{refused}");
+        let failed = weir.call("DELETE", PATH, b"");
+        assert!(failed.status >= 500 && failed.reason().contains("File too large"), "{failed}");
+        assert!(failed.reason().contains("persistent://public/default/full is not deleted"), "{failed}");
     }
     // Connected consumers are closed, and find everything unchanged when they reconnect.
     consumer.read_kind(kind::CLOSE_CONSUMER);
-    weir.empty_disk();
+    weir.free_disk();
     until_ready(&weir);
     let mut consumer = subscribe(&weir);
     for sent in &sent[1..] {
@@ -196,9 +212,9 @@ fn failed_seek_does_not_move_cursor() {
     let latest = Fields::new().int(1, i64::MAX as u64).int(2, i64::MAX as u64);
     consumer.send(kind::SEEK, Fields::new().int(1, 2).int(2, 2).bytes(3, latest.done()));
     // No CLOSE_CONSUMER precedes the error.
-    let answer = consumer.read();
-    assert_eq!((answer.kind, answer.body.int(1)), (kind::ERROR, Some(2)), "{answer:?}");
-    weir.empty_disk();
+    let response = consumer.read();
+    assert_eq!((response.kind, response.body.int(1)), (kind::ERROR, Some(2)), "{response:?}");
+    weir.free_disk();
     until_ready(&weir);
     assert_eq!(peer.publish(1, 1, &second).kind, kind::SEND_RECEIPT);
     let received = consumer.read();
@@ -242,10 +258,10 @@ fn stock_client_waits_for_disk_space_without_loss() {
         }
         (status, _) => Err(status),
     });
-    weir.empty_disk();
+    weir.free_disk();
     until_ready(&weir);
     let rest: Vec<Value> = producer.rest();
-    let acknowledged: Vec<u64> = rest.iter().filter_map(|said| said["acknowledged"].as_u64()).collect();
+    let acknowledged: Vec<u64> = rest.iter().filter_map(|fields| fields["acknowledged"].as_u64()).collect();
     assert_eq!(acknowledged, (10..200).collect::<Vec<u64>>(), "{rest:?}");
     let received: Vec<u64> =
         consumer.rest().iter().map(|message| message["payload"].as_str().unwrap().parse().unwrap()).collect();
@@ -261,6 +277,6 @@ fn stock_client_waits_for_disk_space_without_loss() {
     }
     assert_eq!(furthest, Some(199), "{received:?}");
     let log = weir.log();
-    let tries = log.iter().filter(|line| line.contains("the store does not work yet")).count();
-    assert!(tries < 30, "{tries} retries during a pause of a few seconds");
+    let retries = log.iter().filter(|line| line.contains("the store does not work yet")).count();
+    assert!(retries < 30, "{retries} retries during a pause of a few seconds");
 }

@@ -7,28 +7,29 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use weir_filter::TopicName;
 
-use super::{Broker, Inner, idle};
+use super::{Broker, BrokerInner, unloaded_maintenance};
 
 impl Broker {
     /// Holds the metadata change lock until `until` receives or is closed. Signals `started` once it has the
     /// lock.
-    pub(crate) async fn keep_changing(&self, begins: oneshot::Sender<()>, until: mpsc::Receiver<()>) {
-        let lasts = move |_: &Inner| {
-            begins.send(()).expect("the test waits for the signal");
+    pub(crate) async fn hold_change_lock(&self, started: oneshot::Sender<()>, until: mpsc::Receiver<()>) {
+        let block = move |_: &BrokerInner| {
+            started.send(()).expect("the test waits for the signal");
             let _ended = until.recv();
             Ok(())
         };
-        self.change(lasts).await.unwrap();
+        self.change(block).await.unwrap();
     }
 
     /// Runs the inactive topic check that normally runs once a minute.
-    pub(crate) fn forget_unused(&self, before: &mut BTreeSet<TopicName>) {
-        self.inner.forget_unused(before);
+    pub(crate) fn delete_inactive_topics(&self, before: &mut BTreeSet<TopicName>) {
+        self.inner.delete_inactive_topics(before);
     }
 
     /// Runs one maintenance pass over the unloaded topics.
-    pub(crate) async fn look_after_idle(&self) {
-        let round = idle::round(&Arc::downgrade(&self.inner), &CancellationToken::new()).await;
-        round.expect("the broker is alive").expect("the store is readable");
+    pub(crate) async fn maintain_unloaded_topics(&self) {
+        let pass =
+            unloaded_maintenance::run_pass(&Arc::downgrade(&self.inner), &CancellationToken::new()).await;
+        pass.expect("the broker is alive").expect("the store is readable");
     }
 }

@@ -1,9 +1,9 @@
 //! Topic unloading. Connected clients are told to reconnect, and find the topic in its persisted state.
 
 use weir_filter::{NamespaceName, TopicName};
-use weir_store::Roll;
+use weir_store::RolloverCondition;
 
-use super::{Broker, Inner};
+use super::{Broker, BrokerInner};
 use crate::error::BrokerError;
 
 impl Broker {
@@ -14,7 +14,7 @@ impl Broker {
     /// Fails if the topic does not exist or the store cannot be written.
     pub async fn unload_topic(&self, name: &TopicName) -> Result<(), BrokerError> {
         let name = name.clone();
-        let unload = move |inner: &Inner| {
+        let unload = move |inner: &BrokerInner| {
             if inner.catalogue.id(&name).is_some() {
                 return inner.unload(&name);
             }
@@ -44,17 +44,17 @@ impl Broker {
     }
 }
 
-impl Inner {
+impl BrokerInner {
     /// Unloads a topic and waits until its state is persisted. The caller must hold the change lock, so that
     /// the topic cannot be reloaded earlier.
     pub(super) fn unload(&self, name: &TopicName) -> Result<(), BrokerError> {
         let Some(topic) = self.loaded.write().remove(name) else { return Ok(()) };
-        topic.leave_offloading();
-        topic.unload().iter().for_each(|subscription| subscription.wait_until_written());
+        topic.detach_offload_state();
+        topic.unload().iter().for_each(|subscription| subscription.wait_for_final_write());
         if topic.is_persistent() {
             // The roll queues behind the producers' in-flight appends, which the next load of the topic must
             // see.
-            self.engine.log.roll(topic.core().id, Roll::IfDue)?;
+            self.context.log.roll(topic.core().id, RolloverCondition::IfDue)?;
         }
         Ok(())
     }

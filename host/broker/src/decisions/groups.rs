@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use weir_filter::{FilterVersion, Outcome, TopicName, Worker};
-use weir_store::{MessagePlace, Position};
+use weir_store::{MessagePosition, Position};
 
-use super::{Book, Decision, OutcomeKind, Page};
+use super::{BatchRecord, Decision, DecisionLog, OutcomeKind};
 use crate::error::BrokerError;
 use crate::subscription::Indexes;
-use crate::topic::Engine;
+use crate::topic::BrokerContext;
 
 /// Maximum number of (group, topic) pairs with a log.
 const MAX_LOGS: usize = 10_000;
@@ -24,50 +24,60 @@ const MAX_FOUND: usize = 32;
 /// The decisions about one batch of messages.
 pub struct GroupBatch {
     filters: Arc<[FilterVersion]>,
-    evaluated: Page,
+    evaluated: BatchRecord,
     /// One record per message that could not be evaluated.
-    unreadable: Vec<Page>,
+    unreadable: Vec<BatchRecord>,
 }
 
 impl GroupBatch {
     /// Creates an empty batch for a filter chain.
     pub fn new(filters: &Arc<[FilterVersion]>) -> Self {
-        Self { filters: Arc::clone(filters), evaluated: Page::new(filters), unreadable: Vec::new() }
+        Self { filters: Arc::clone(filters), evaluated: BatchRecord::new(filters), unreadable: Vec::new() }
     }
 
     /// Adds a message with its outcome and the index of the filter that decided it.
-    pub fn push(&mut self, physical_offset: i64, outcome: &Outcome, by: u8) {
-        self.evaluated.entry(place(physical_offset).position, &Indexes::All, 1);
-        self.evaluated.outcome(outcome, by);
+    pub fn push(&mut self, physical_offset: i64, outcome: &Outcome, decided_by: u8) {
+        self.evaluated.push_entry(location(physical_offset).position, &Indexes::All, 1);
+        self.evaluated.outcome(outcome, decided_by);
     }
 
     /// Adds a message that no filter could evaluate.
     pub fn push_unreadable(&mut self, physical_offset: i64, outcome: OutcomeKind, reason: Arc<str>) {
-        let position = place(physical_offset).position;
-        self.unreadable.push(Page::unreadable(&self.filters, position, &Indexes::All, 1, outcome, reason));
+        let position = location(physical_offset).position;
+        self.unreadable.push(BatchRecord::unreadable(
+            &self.filters,
+            position,
+            &Indexes::All,
+            1,
+            outcome,
+            reason,
+        ));
     }
 
     /// Returns the decision about a message of this batch.
     pub fn find(&self, physical_offset: i64) -> Option<Decision> {
-        self.unreadable.iter().chain([&self.evaluated]).find_map(|page| page.find(place(physical_offset)))
+        self.unreadable
+            .iter()
+            .chain([&self.evaluated])
+            .find_map(|record| record.find(location(physical_offset)))
     }
 }
 
 /// The recent decisions of all groups.
 pub struct GroupDecisions {
-    engine: Arc<Engine>,
+    context: Arc<BrokerContext>,
     /// Keyed by group and topic.
-    logs: Mutex<HashMap<(String, String), Arc<Book>>>,
+    logs: Mutex<HashMap<(String, String), Arc<DecisionLog>>>,
 }
 
 impl GroupDecisions {
-    pub(crate) fn new(engine: Arc<Engine>) -> Self {
-        Self { engine, logs: Mutex::default() }
+    pub(crate) fn new(context: Arc<BrokerContext>) -> Self {
+        Self { context, logs: Mutex::default() }
     }
 
     /// Returns whether any trace is open.
     pub fn is_traced(&self) -> bool {
-        self.engine.decisions.traces.is_followed()
+        self.context.decisions.traces.is_active()
     }
 
     /// Sends decisions to the open traces. `id` gives the message id for a physical offset.
@@ -77,35 +87,35 @@ impl GroupDecisions {
         }
         // Every name that a RocketMQ broker accepts is also a valid local name.
         let Ok(topic) = TopicName::new(topic) else { return };
-        let id = |place: MessagePlace| Some(id(place.position.entry.cast_signed()));
-        for pages in [std::slice::from_ref(&batch.evaluated), &batch.unreadable] {
-            self.engine.decisions.traces.tell_with_ids(&topic, group, pages, &id);
+        let id = |location: MessagePosition| Some(id(location.position.entry.cast_signed()));
+        for records in [std::slice::from_ref(&batch.evaluated), &batch.unreadable] {
+            self.context.decisions.traces.publish_with_ids(&topic, group, records, &id);
         }
     }
 
     /// Adds decisions to the log of a group on a topic.
-    pub fn keep(&self, topic: &str, group: &str, batch: GroupBatch) {
-        let decisions = &self.engine.decisions;
+    pub fn append(&self, topic: &str, group: &str, batch: GroupBatch) {
+        let decisions = &self.context.decisions;
         let key = (group.to_owned(), topic.to_owned());
         let mut logs = self.logs.lock();
         if logs.len() >= MAX_LOGS && !logs.contains_key(&key) {
             // Groups that are still active start new logs.
             logs.clear();
         }
-        let log = Arc::clone(logs.entry(key).or_insert_with(|| decisions.book()));
+        let log = Arc::clone(logs.entry(key).or_insert_with(|| decisions.log()));
         drop(logs);
-        let pages = batch.unreadable.into_iter().chain([batch.evaluated]);
-        decisions.keep(&log, pages.filter(|page| !page.is_empty()));
+        let records = batch.unreadable.into_iter().chain([batch.evaluated]);
+        decisions.append(&log, records.filter(|record| !record.is_empty()));
     }
 
     /// Returns the decisions about a message, newest first, and the time of the oldest decision in the log.
     pub fn find(&self, topic: &str, group: &str, physical_offset: i64) -> (Vec<Decision>, Option<u64>) {
         let log = self.logs.lock().get(&(group.to_owned(), topic.to_owned())).cloned();
-        log.map(|log| (log.find(place(physical_offset), MAX_FOUND), log.since())).unwrap_or_default()
+        log.map(|log| (log.find(location(physical_offset), MAX_FOUND), log.oldest_time())).unwrap_or_default()
     }
 
     /// Drops the logs of a group.
-    pub fn forget(&self, group: &str) {
+    pub fn remove_group(&self, group: &str) {
         self.logs.lock().retain(|(name, _), _| name != group);
     }
 
@@ -117,10 +127,10 @@ impl GroupDecisions {
         &self,
         work: impl FnOnce(&mut Worker) -> T + Send + 'static,
     ) -> Result<T, BrokerError> {
-        self.engine.inspections.run(|worker| Ok(work(worker))).await
+        self.context.dry_runs.run(|worker| Ok(work(worker))).await
     }
 }
 
-fn place(physical_offset: i64) -> MessagePlace {
-    MessagePlace { position: Position { ledger: 0, entry: physical_offset.cast_unsigned() }, index: 0 }
+fn location(physical_offset: i64) -> MessagePosition {
+    MessagePosition { position: Position { ledger: 0, entry: physical_offset.cast_unsigned() }, index: 0 }
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use weir_filter::TopicName;
-use weir_store::{ReadFirst, Records};
-use weir_threshold::Automatic;
+use weir_store::{ReadPriority, Records};
+use weir_threshold::OffloadThresholds;
 
 use crate::error::BrokerError;
-use crate::policies::{PolicyOf, Table};
+use crate::policies::{PolicyScope, PolicyTable};
 
 const POLICIES: &str = "offload-policies";
 
@@ -25,7 +25,7 @@ pub struct OffloadPolicy {
     /// Delete the local copy this many milliseconds after the ledger was offloaded.
     pub deletion_lag_millis: Option<i64>,
     /// Which copy to read while both exist.
-    pub read_first: Option<ReadFirst>,
+    pub read_first: Option<ReadPriority>,
 }
 
 impl OffloadPolicy {
@@ -39,32 +39,33 @@ impl OffloadPolicy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffloadRule {
     /// Thresholds for automatic offloading. Default: disabled.
-    pub automatic: Automatic,
+    pub automatic: OffloadThresholds,
     /// Delay between offloading a ledger and deleting its local copy. `None` retains the copy. Default: 4
     /// hours. Pulsar: `managedLedgerOffloadDeletionLagMs`.
     pub deletion_lag: Option<Duration>,
     /// Which copy to read while both exist.
-    pub read_first: ReadFirst,
+    pub read_first: ReadPriority,
 }
 
 impl Default for OffloadRule {
     fn default() -> Self {
         Self {
-            automatic: Automatic::default(),
+            automatic: OffloadThresholds::default(),
             deletion_lag: Some(Duration::from_secs(4 * 3600)),
-            read_first: ReadFirst::default(),
+            read_first: ReadPriority::default(),
         }
     }
 }
 
 impl OffloadRule {
     /// Applies the overrides of a more specific policy.
-    fn but(self, policy: &OffloadPolicy) -> Self {
-        let number =
-            |said: Option<i64>, above: Option<u64>| said.map_or(above, |said| u64::try_from(said).ok());
+    fn with_overrides(self, policy: &OffloadPolicy) -> Self {
+        let number = |value: Option<i64>, inherited: Option<u64>| {
+            value.map_or(inherited, |value| u64::try_from(value).ok())
+        };
         let lag = |millis: i64| u64::try_from(millis).ok().map(Duration::from_millis);
         Self {
-            automatic: Automatic {
+            automatic: OffloadThresholds {
                 bytes: number(policy.threshold_bytes, self.automatic.bytes),
                 seconds: number(policy.threshold_seconds, self.automatic.seconds),
             },
@@ -75,28 +76,30 @@ impl OffloadRule {
 }
 
 /// The offload policies of all levels.
-pub(crate) struct Policies {
-    table: Table<OffloadPolicy>,
+pub(crate) struct OffloadPolicies {
+    table: PolicyTable<OffloadPolicy>,
     broker: OffloadRule,
 }
 
-impl Policies {
+impl OffloadPolicies {
     pub(crate) fn open(
         records: Records,
         broker: OffloadRule,
         exists: impl Fn(&str) -> bool,
     ) -> Result<Self, BrokerError> {
-        Ok(Self { table: Table::open(records, POLICIES, exists)?, broker })
+        Ok(Self { table: PolicyTable::open(records, POLICIES, exists)?, broker })
     }
 
-    pub(crate) fn table(&self) -> &Table<OffloadPolicy> {
+    pub(crate) fn table(&self) -> &PolicyTable<OffloadPolicy> {
         &self.table
     }
 
     /// Returns the effective settings of a topic or partition.
     pub(crate) fn rule(&self, topic: &TopicName) -> OffloadRule {
-        let namespace = self.table.get(&PolicyOf::Namespace(topic.namespace()));
-        self.broker.but(&namespace).but(&self.table.get(&PolicyOf::Topic(topic.clone())))
+        let namespace = self.table.get(&PolicyScope::Namespace(topic.namespace()));
+        self.broker
+            .with_overrides(&namespace)
+            .with_overrides(&self.table.get(&PolicyScope::Topic(topic.clone())))
     }
 }
 
@@ -108,41 +111,43 @@ mod tests {
 
     #[test]
     fn topic_policy_overrides_namespace_and_broker() {
-        let folder = tempfile::tempdir().unwrap();
-        let (store, _) = Store::open(folder.path(), Options::default()).unwrap();
-        let broker =
-            OffloadRule { automatic: Automatic { bytes: Some(7), seconds: None }, ..Default::default() };
-        let open = || Policies::open(store.records(), broker, |key| !key.ends_with("gone")).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let (store, _) = Store::open(dir.path(), Options::default()).unwrap();
+        let broker = OffloadRule {
+            automatic: OffloadThresholds { bytes: Some(7), seconds: None },
+            ..Default::default()
+        };
+        let open = || OffloadPolicies::open(store.records(), broker, |key| !key.ends_with("gone")).unwrap();
         let policies = open();
         let [topic, other] =
             ["public/default/t", "public/default/other"].map(|name| TopicName::new(name).unwrap());
-        let namespace = PolicyOf::Namespace(topic.namespace());
+        let namespace = PolicyScope::Namespace(topic.namespace());
         assert_eq!(policies.rule(&topic), broker);
-        let of_namespace =
+        let namespace_policy =
             OffloadPolicy { threshold_bytes: Some(-1), deletion_lag_millis: Some(-1), ..Default::default() };
-        let put = |policies: &Policies, of: &PolicyOf, to| {
-            policies.table.change(of, || Ok(()), |policy| *policy = to).unwrap();
+        let put = |policies: &OffloadPolicies, scope: &PolicyScope, to| {
+            policies.table.change(scope, || Ok(()), |policy| *policy = to).unwrap();
         };
-        put(&policies, &namespace, of_namespace);
-        let of_topic = OffloadPolicy {
+        put(&policies, &namespace, namespace_policy);
+        let topic_policy = OffloadPolicy {
             threshold_bytes: Some(0),
             threshold_seconds: Some(60),
-            read_first: Some(ReadFirst::Objects),
+            read_first: Some(ReadPriority::Objects),
             ..Default::default()
         };
-        put(&policies, &PolicyOf::Topic(topic.with_partition(3)), of_topic);
-        put(&policies, &PolicyOf::Topic(TopicName::new("public/default/gone").unwrap()), of_topic);
+        put(&policies, &PolicyScope::Topic(topic.with_partition(3)), topic_policy);
+        put(&policies, &PolicyScope::Topic(TopicName::new("public/default/gone").unwrap()), topic_policy);
         for policies in [policies, open()] {
-            let automatic = Automatic { bytes: Some(0), seconds: Some(60) };
-            let expected = OffloadRule { automatic, deletion_lag: None, read_first: ReadFirst::Objects };
+            let automatic = OffloadThresholds { bytes: Some(0), seconds: Some(60) };
+            let expected = OffloadRule { automatic, deletion_lag: None, read_first: ReadPriority::Objects };
             assert_eq!(policies.rule(&topic), expected);
             assert_eq!(policies.rule(&topic.with_partition(0)), expected);
-            let off = OffloadRule { automatic: Automatic::default(), deletion_lag: None, ..broker };
+            let off = OffloadRule { automatic: OffloadThresholds::default(), deletion_lag: None, ..broker };
             assert_eq!(policies.rule(&other), off);
         }
         assert_eq!(store.records().scan::<OffloadPolicy>(POLICIES, "").unwrap().len(), 2);
         let policies = open();
-        policies.table.forget(&namespace).unwrap();
+        policies.table.delete(&namespace).unwrap();
         assert_eq!(policies.rule(&other), broker);
     }
 }

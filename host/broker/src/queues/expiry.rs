@@ -5,21 +5,21 @@ use std::sync::{Arc, Weak};
 use tokio_util::sync::CancellationToken;
 
 use super::Queues;
-use crate::catalogue::{Doomed, forget_doomed};
+use crate::catalogue::{PendingDeletion, complete_deletion};
 use crate::error::BrokerError;
 use crate::retention::Retention;
 
 /// Applies retention to all queues periodically, until `stop` is cancelled.
-pub(super) async fn look_after(queues: Weak<Queues>, stop: CancellationToken) {
+pub(super) async fn run_maintenance(queues: Weak<Queues>, stop: CancellationToken) {
     loop {
-        let Some(check) = queues.upgrade().map(|queues| queues.options.retention.check) else { return };
+        let Some(interval) = queues.upgrade().map(|queues| queues.options.retention.check) else { return };
         tokio::select! {
             () = stop.cancelled() => return,
-            () = tokio::time::sleep(check) => {}
+            () = tokio::time::sleep(interval) => {}
         }
         let Some(queues) = queues.upgrade() else { return };
         let stop = stop.clone();
-        let work = move || queues.look_after_all(&|| !stop.is_cancelled());
+        let work = move || queues.maintain_all(&|| !stop.is_cancelled());
         if tokio::task::spawn_blocking(work).await.is_err() {
             tracing::error!("queue maintenance panicked; will retry");
         }
@@ -27,18 +27,19 @@ pub(super) async fn look_after(queues: Weak<Queues>, stop: CancellationToken) {
 }
 
 impl Queues {
-    fn look_after_all(&self, go_on: &dyn Fn() -> bool) {
+    fn maintain_all(&self, should_continue: &dyn Fn() -> bool) {
         for name in self.names() {
             let Some(topic) = self.topic(&name) else { continue };
-            let needed_by = self.needed_by.lock().get(&name).cloned();
+            let retained_for = self.retained_for.lock().get(&name).cloned();
             for queue in &topic.queues {
-                if !go_on() {
+                if !should_continue() {
                     return;
                 }
-                let keep = needed_by.as_ref().map(|group| self.offset(group, queue).unwrap_or(0));
+                let retain_from = retained_for.as_ref().map(|group| self.offset(group, queue).unwrap_or(0));
                 // Messages that this group has consumed are no longer needed.
-                let retention = if keep.is_some() { Retention::default() } else { self.options.retention };
-                if let Err(error) = queue.look_after(retention, keep, go_on) {
+                let retention =
+                    if retain_from.is_some() { Retention::default() } else { self.options.retention };
+                if let Err(error) = queue.run_maintenance(retention, retain_from, should_continue) {
                     tracing::warn!(topic = name, %error, "queue maintenance failed; will retry");
                     // A store failure would affect the remaining queues too.
                     return;
@@ -49,15 +50,15 @@ impl Queues {
 }
 
 /// Reclaims the disk space of a deleted topic. If weir stops first, the next start removes the rest.
-pub(super) async fn remove(queues: Arc<Queues>, doomed: Doomed) {
+pub(super) async fn remove(queues: Arc<Queues>, deletion: PendingDeletion) {
     let work = move || -> Result<(), BrokerError> {
-        for id in &doomed.ids {
-            queues.log.forget(*id)?;
+        for id in &deletion.ids {
+            queues.log.mark_deleted(*id)?;
             if !queues.log.remove(*id, &|| !queues.stop.is_cancelled())? {
                 return Ok(());
             }
         }
-        forget_doomed(&queues.records, &doomed)
+        complete_deletion(&queues.records, &deletion)
     };
     match tokio::task::spawn_blocking(work).await {
         Ok(Ok(())) => {}

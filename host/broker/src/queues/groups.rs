@@ -37,7 +37,7 @@ impl Queues {
 
     /// Returns the queues whose offsets the broker uses internally. See [`retain_for`](Self::retain_for).
     fn internal_queues(&self) -> Vec<TopicId> {
-        let names: Vec<String> = self.needed_by.lock().keys().cloned().collect();
+        let names: Vec<String> = self.retained_for.lock().keys().cloned().collect();
         let topics: Vec<_> = names.iter().filter_map(|name| self.topic(name)).collect();
         topics.iter().flat_map(|topic| &topic.queues).map(|queue| queue.id()).collect()
     }

@@ -12,16 +12,16 @@ use weir_store::{CursorState, Position, Records, TopicId};
 use crate::error::BrokerError;
 
 /// Delay between a change and its write. Further changes in that time share the write.
-const WRITE_PAUSE: Duration = Duration::from_millis(100);
+const WRITE_DELAY: Duration = Duration::from_millis(100);
 
 /// Maximum number of offsets. Each costs a few hundred bytes.
 const MAX_OFFSETS: usize = 1_000_000;
 
-pub(super) struct Offsets {
+pub(super) struct GroupOffsets {
     records: Records,
-    state: Mutex<State>,
+    state: Mutex<OffsetState>,
     /// Held across disk I/O and taken before `state`, so that a write cannot restore a deleted offset.
-    writing: Mutex<()>,
+    write_lock: Mutex<()>,
     changed: Notify,
     stop: CancellationToken,
     /// Resolves when the writer task has ended.
@@ -29,24 +29,27 @@ pub(super) struct Offsets {
 }
 
 #[derive(Default)]
-struct State {
+struct OffsetState {
     /// The next offset to consume, by queue and group.
     offsets: HashMap<TopicId, HashMap<Arc<str>, u64>>,
     count: usize,
     dirty: BTreeSet<(TopicId, Arc<str>)>,
 }
 
-impl Offsets {
+impl GroupOffsets {
     /// Loads the offsets of the given queues, each paired with its end offset. Blocks on disk I/O and
     /// requires a tokio runtime.
     pub(super) fn open(
         records: Records,
         queues: impl Iterator<Item = (TopicId, u64)>,
     ) -> Result<Arc<Self>, BrokerError> {
-        let mut state = State::default();
+        let mut state = OffsetState::default();
         for (id, end) in queues {
-            let mut groups: HashMap<Arc<str>, u64> =
-                records.cursors(id)?.into_iter().map(|(group, cursor)| (group.into(), of(&cursor))).collect();
+            let mut groups: HashMap<Arc<str>, u64> = records
+                .cursors(id)?
+                .into_iter()
+                .map(|(group, cursor)| (group.into(), offset_of(&cursor)))
+                .collect();
             // If appends are not synced, a crash can lose messages that a group has consumed. New messages
             // reuse their offsets.
             for (group, offset) in groups.iter_mut().filter(|(_, offset)| **offset > end) {
@@ -60,12 +63,12 @@ impl Offsets {
         let offsets = Arc::new(Self {
             records,
             state: Mutex::new(state),
-            writing: Mutex::new(()),
+            write_lock: Mutex::new(()),
             changed: Notify::new(),
             stop: CancellationToken::new(),
             ended: Mutex::new(Some(ended)),
         });
-        tokio::spawn(keep_written(Arc::clone(&offsets), end));
+        tokio::spawn(run_writer(Arc::clone(&offsets), end));
         Ok(offsets)
     }
 
@@ -74,7 +77,7 @@ impl Offsets {
     }
 
     /// Returns the groups with an offset in a queue, and their offsets.
-    pub(super) fn of_queue(&self, queue: TopicId) -> Vec<(Arc<str>, u64)> {
+    pub(super) fn for_queue(&self, queue: TopicId) -> Vec<(Arc<str>, u64)> {
         let state = self.state.lock();
         let groups = state.offsets.get(&queue).into_iter().flatten();
         groups.map(|(group, offset)| (Arc::clone(group), *offset)).collect()
@@ -85,7 +88,7 @@ impl Offsets {
         let state = &mut *state;
         let groups = state.offsets.entry(queue).or_default();
         let group = match groups.get_key_value(group) {
-            Some((_, known)) if *known == offset => return Ok(()),
+            Some((_, current)) if *current == offset => return Ok(()),
             Some((group, _)) => Arc::clone(group),
             None if state.count >= MAX_OFFSETS => {
                 return Err(BrokerError::TooMany(format!(
@@ -120,7 +123,7 @@ impl Offsets {
 
     /// Durably deletes an offset. Blocks on disk I/O.
     pub(super) fn delete(&self, group: &str, queue: TopicId) -> Result<(), BrokerError> {
-        let _writing = self.writing.lock();
+        let _writing = self.write_lock.lock();
         self.records.delete_cursor(queue, group)?;
         let mut state = self.state.lock();
         if state.offsets.get_mut(&queue).and_then(|groups| groups.remove(group)).is_some() {
@@ -130,7 +133,7 @@ impl Offsets {
     }
 
     /// Removes all offsets of a deleted queue from memory.
-    pub(super) fn forget(&self, queue: TopicId) {
+    pub(super) fn remove_queue(&self, queue: TopicId) {
         let mut state = self.state.lock();
         let groups = state.offsets.remove(&queue).map_or(0, |groups| groups.len());
         state.count -= groups;
@@ -141,7 +144,7 @@ impl Offsets {
     fn write(&self) {
         let dirty = std::mem::take(&mut self.state.lock().dirty);
         for (queue, group) in dirty {
-            let _writing = self.writing.lock();
+            let _writing = self.write_lock.lock();
             let Some(offset) = self.get(&group, queue) else { continue };
             if let Err(error) = self.records.put_cursor(queue, &group, &cursor(offset)) {
                 tracing::warn!(%group, %error, "failed to persist offset; will retry");
@@ -160,7 +163,7 @@ impl Offsets {
     }
 }
 
-async fn keep_written(offsets: Arc<Offsets>, end: oneshot::Sender<()>) {
+async fn run_writer(offsets: Arc<GroupOffsets>, end: oneshot::Sender<()>) {
     let mut stopping = false;
     while !stopping {
         tokio::select! {
@@ -168,7 +171,7 @@ async fn keep_written(offsets: Arc<Offsets>, end: oneshot::Sender<()>) {
             () = offsets.stop.cancelled() => stopping = true,
         }
         tokio::select! {
-            () = tokio::time::sleep(WRITE_PAUSE) => {}
+            () = tokio::time::sleep(WRITE_DELAY) => {}
             () = offsets.stop.cancelled() => stopping = true,
         }
         let writing = Arc::clone(&offsets);
@@ -189,6 +192,6 @@ fn cursor(offset: u64) -> CursorState {
     CursorState { mark_delete, ..CursorState::default() }
 }
 
-fn of(cursor: &CursorState) -> u64 {
+fn offset_of(cursor: &CursorState) -> u64 {
     cursor.mark_delete.map_or(0, |position| position.entry + 1)
 }

@@ -7,9 +7,12 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
-use weir_store::{EntryLog, Found, Position, Roll, Search, Series, StoreError, Taken, TopicId};
+use weir_store::{
+    AppendSequence, EntryLog, Position, RolloverCondition, Search, SearchResult, StoreError, TopicId,
+    WritePermit,
+};
 
-use super::ledgers::Ledgers;
+use super::ledgers::OffsetIndex;
 use crate::error::BrokerError;
 use crate::retention::{self, Retention};
 
@@ -29,13 +32,13 @@ pub struct QueueEntry {
 pub struct Queue {
     id: TopicId,
     log: Arc<dyn EntryLog>,
-    ledgers: Ledgers,
+    ledgers: OffsetIndex,
     /// The offset after the last durable entry.
     end: watch::Sender<u64>,
     /// Whether the topic has been deleted.
-    gone: AtomicBool,
+    deleted: AtomicBool,
     /// Held while a batch is queued, so that its entries are contiguous.
-    appending: Mutex<()>,
+    append_lock: Mutex<()>,
     /// Runs disk reads on behalf of store callbacks, which must not block.
     runtime: Handle,
 }
@@ -44,18 +47,18 @@ impl Queue {
     /// Loads a queue whose first entry has, or had, the offset `first`. Blocks on disk I/O and requires a
     /// tokio runtime.
     pub(super) fn load(id: TopicId, first: u64, log: Arc<dyn EntryLog>) -> Result<Self, BrokerError> {
-        let ledgers = Ledgers::from(first);
-        ledgers.catch_up(&*log, id)?;
+        let ledgers = OffsetIndex::new(first);
+        ledgers.reload(&*log, id)?;
         let last = log.bounds(id)?.and_then(|(_, last)| ledgers.offset(last));
         // Offsets continue even if all entries have been deleted.
-        let end = watch::Sender::new(last.map_or(ledgers.last_begin(), |last| last + 1));
+        let end = watch::Sender::new(last.map_or(ledgers.last_ledger_begin(), |last| last + 1));
         Ok(Self {
             id,
             log,
             ledgers,
             end,
-            gone: AtomicBool::new(false),
-            appending: Mutex::new(()),
+            deleted: AtomicBool::new(false),
+            append_lock: Mutex::new(()),
             runtime: Handle::current(),
         })
     }
@@ -70,7 +73,7 @@ impl Queue {
     }
 
     /// Returns whether no entry has been deleted.
-    pub fn is_whole(&self) -> bool {
+    pub fn is_untrimmed(&self) -> bool {
         self.begin() == self.ledgers.first()
     }
 
@@ -86,13 +89,13 @@ impl Queue {
 
     /// Marks the queue as deleted and wakes the watchers of its end offset.
     pub(super) fn close(&self) {
-        self.gone.store(true, Ordering::Release);
+        self.deleted.store(true, Ordering::Release);
         self.end.send_modify(|_end| {});
     }
 
     /// Returns whether the topic has been deleted.
-    pub fn is_gone(&self) -> bool {
-        self.gone.load(Ordering::Acquire)
+    pub fn is_deleted(&self) -> bool {
+        self.deleted.load(Ordering::Acquire)
     }
 
     /// Returns a receiver that is notified when the end offset advances or the topic is deleted.
@@ -107,7 +110,7 @@ impl Queue {
     }
 
     /// Decodes a [`locator`](Self::locator) into the queue's store id and the offset.
-    pub(super) fn located(locator: i64) -> (TopicId, u64) {
+    pub(super) fn decode_locator(locator: i64) -> (TopicId, u64) {
         let locator = locator.cast_unsigned();
         (TopicId(locator >> OFFSET_BITS), locator & ((1 << OFFSET_BITS) - 1))
     }
@@ -115,20 +118,20 @@ impl Queue {
     /// Rolls the open ledger if it is due, and deletes the ledgers that are outside `retention`. Entries from
     /// `retain_from` onwards are always retained. Blocks on disk I/O, and stops between steps if
     /// `should_continue` returns false.
-    pub(super) fn look_after(
+    pub(super) fn run_maintenance(
         &self,
         retention: Retention,
-        keep: Option<u64>,
-        go_on: &dyn Fn() -> bool,
+        retain_from: Option<u64>,
+        should_continue: &dyn Fn() -> bool,
     ) -> Result<(), BrokerError> {
-        self.log.roll(self.id, Roll::IfDue)?;
+        self.log.roll(self.id, RolloverCondition::IfDue)?;
         let ledgers = self.log.ledgers(self.id)?;
         let done = |offset: u64| self.ledgers.position(offset.checked_sub(1)?);
-        let marks: Vec<Option<Position>> = keep.map(done).into_iter().collect();
-        let first_kept = retention.first_kept(&ledgers, &marks, retention::now());
-        if ledgers.first().is_some_and(|first| first.ledger < first_kept) {
-            self.log.trim(self.id, first_kept, go_on)?;
-            self.ledgers.catch_up(&*self.log, self.id)?;
+        let mark_deletes: Vec<Option<Position>> = retain_from.map(done).into_iter().collect();
+        let first_retained = retention.first_retained(&ledgers, &mark_deletes, retention::now());
+        if ledgers.first().is_some_and(|first| first.ledger < first_retained) {
+            self.log.trim(self.id, first_retained, should_continue)?;
+            self.ledgers.reload(&*self.log, self.id)?;
         }
         Ok(())
     }
@@ -142,7 +145,7 @@ impl Queue {
         self: &Arc<Self>,
         entries: Vec<Bytes>,
     ) -> impl Future<Output = Result<u64, BrokerError>> + Send + use<> {
-        self.append_in(None, entries)
+        self.append_reserved(None, entries)
     }
 
     /// Like [`append`](Self::append), with capacity reserved from
@@ -150,79 +153,79 @@ impl Queue {
     ///
     /// # Errors
     /// See [`append`](Self::append).
-    pub fn append_in(
+    pub fn append_reserved(
         self: &Arc<Self>,
-        room: Option<Taken>,
+        reservation: Option<WritePermit>,
         entries: Vec<Bytes>,
     ) -> impl Future<Output = Result<u64, BrokerError>> + Send + use<> {
-        let room = Arc::new(room);
+        let reservation = Arc::new(reservation);
         let (mut first, mut last) = (None, None);
         // After one entry fails, the store rejects the rest of the series.
-        let series = Series::default();
-        let one_behind_the_other = self.appending.lock();
+        let series = AppendSequence::default();
+        let guard = self.append_lock.lock();
         for entry in entries {
-            let (tell, told) = oneshot::channel();
-            let (queue, room) = (Arc::clone(self), Arc::clone(&room));
+            let (sender, receiver) = oneshot::channel();
+            let (queue, reservation) = (Arc::clone(self), Arc::clone(&reservation));
             let done = Box::new(move |result| {
-                drop(room);
-                queue.stored(result, tell);
+                drop(reservation);
+                queue.on_appended(result, sender);
             });
             self.log.append_in(&series, self.id, entry, 1, done);
             if first.is_none() {
-                first = Some(told);
+                first = Some(receiver);
             } else {
-                last = Some(told);
+                last = Some(receiver);
             }
         }
-        drop(one_behind_the_other);
+        drop(guard);
         async move {
-            let lost = |_| BrokerError::lost("an append");
+            let aborted = |_| BrokerError::aborted("an append");
             let Some(first) = first else {
                 return Err(BrokerError::Invalid("there are no entries to append".to_owned()));
             };
-            let offset = first.await.map_err(lost)??;
+            let offset = first.await.map_err(aborted)??;
             // The store replies in order, so the last entry's result covers all earlier ones.
             if let Some(last) = last {
-                last.await.map_err(lost)??;
+                last.await.map_err(aborted)??;
             }
             Ok(offset)
         }
     }
 
     /// Handles the result of an append. Runs on the store's writer thread.
-    fn stored(
+    fn on_appended(
         self: &Arc<Self>,
         result: Result<Position, StoreError>,
-        tell: oneshot::Sender<Result<u64, BrokerError>>,
+        sender: oneshot::Sender<Result<u64, BrokerError>>,
     ) {
         let position = match result {
             Ok(position) => position,
-            Err(error) => return drop(tell.send(Err(error.into()))),
+            Err(error) => return drop(sender.send(Err(error.into()))),
         };
         if let Some(offset) = self.ledgers.offset(position) {
             self.advance(offset + 1);
-            return drop(tell.send(Ok(offset)));
+            return drop(sender.send(Ok(offset)));
         }
         let queue = Arc::clone(self);
         self.runtime.spawn_blocking(move || {
-            let found = queue.ledgers.catch_up(&*queue.log, queue.id);
+            let found = queue.ledgers.reload(&*queue.log, queue.id);
             let found = found.map_err(BrokerError::from).and_then(|()| {
-                let unknown = || BrokerError::lost("looking up the offset of a stored entry");
+                let unknown = || BrokerError::aborted("looking up the offset of a stored entry");
                 queue.ledgers.offset(position).ok_or_else(unknown)
             });
             if let Ok(offset) = found {
                 queue.advance(offset + 1);
             }
             // The caller may have stopped waiting.
-            drop(tell.send(found));
+            drop(sender.send(found));
         });
     }
 
     fn advance(&self, to: u64) {
         self.end.send_if_modified(|end| {
-            let further = to > *end;
+            let advanced = to > *end;
             *end = to.max(*end);
-            further
+            advanced
         });
     }
 
@@ -245,9 +248,9 @@ impl Queue {
         let Some(position) = self.ledgers.position(from).filter(|_| from < self.end()) else {
             return Ok((Vec::new(), from));
         };
-        let Found { entries: stored, last } = self.log.search(self.id, position, search)?;
+        let SearchResult { entries: stored, last } = self.log.search(self.id, position, search)?;
         if last.is_some_and(|last| self.ledgers.offset(last).is_none()) {
-            self.ledgers.catch_up(&*self.log, self.id)?;
+            self.ledgers.reload(&*self.log, self.id)?;
         }
         let entry = |stored: weir_store::StoredEntry| {
             let offset = self.ledgers.offset(stored.position)?;

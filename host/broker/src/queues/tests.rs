@@ -6,9 +6,9 @@ use weir_store::{Options, Search, StoreError};
 
 use super::*;
 
-async fn open(folder: &Path) -> Arc<Queues> {
+async fn open(dir: &Path) -> Arc<Queues> {
     let store = loop {
-        match Store::open(folder, Options { max_entries_per_ledger: 7, ..Options::default() }) {
+        match Store::open(dir, Options { max_entries_per_ledger: 7, ..Options::default() }) {
             Ok((store, _)) => break store,
             // The previous store finishes closing on another thread.
             Err(StoreError::InUse { .. }) => tokio::task::yield_now().await,
@@ -36,9 +36,9 @@ fn read(queue: &Arc<Queue>, from: u64, max: usize) -> Vec<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn offsets_are_stable_across_ledgers_and_restarts() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for start in 0..4 {
-        let queues = open(folder.path()).await;
+        let queues = open(dir.path()).await;
         let topic = queues.create("T", 2).await.unwrap();
         let queue = topic.queue(1).unwrap();
         let from = start * 20;
@@ -68,19 +68,19 @@ async fn offsets_are_stable_across_ledgers_and_restarts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn search_returns_the_next_offset_to_scan() {
-    let folder = tempfile::tempdir().unwrap();
-    let queues = open(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let queues = open(dir.path()).await;
     let topic = queues.create("T", 1).await.unwrap();
     let queue = topic.queue(0).unwrap();
     queue.append(entries(0..100)).await.unwrap();
     let fives = |bytes: &[u8]| bytes.ends_with(b"5");
-    let search = |from, max_entries, max_bytes, max_looked| {
-        let search = Search { max_entries, max_bytes, max_looked, wanted: &fives, ..Search::default() };
+    let search = |from, max_entries, max_bytes, max_scanned| {
+        let search = Search { max_entries, max_bytes, max_scanned, predicate: &fives, ..Search::default() };
         let offsets = |(found, next): (Vec<QueueEntry>, u64)| {
             (found.iter().map(|entry| entry.offset).collect::<Vec<_>>(), next)
         };
         let found = offsets(queue.search(from, search).unwrap());
-        assert_eq!(offsets(queue.search(from, Search { required: b"5", ..search }).unwrap()), found);
+        assert_eq!(offsets(queue.search(from, Search { required_bytes: b"5", ..search }).unwrap()), found);
         found
     };
     let all = usize::MAX;
@@ -95,21 +95,21 @@ async fn search_returns_the_next_offset_to_scan() {
 /// Consumers of the deleted topic retain their offsets, and must not miss messages of the new one.
 #[tokio::test(flavor = "multi_thread")]
 async fn recreated_topic_continues_after_the_old_offsets() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut reached = 0;
     // The second topic starts with fewer queues and gains the others later.
     for queues_at_first in [2, 1, 2] {
-        let queues = open(folder.path()).await;
+        let queues = open(dir.path()).await;
         queues.create("T", queues_at_first).await.unwrap();
         let topic = queues.create("T", 2).await.unwrap();
         let queue = topic.queue(1).unwrap();
         let begin = queue.begin();
-        assert!(begin >= reached && queue.is_whole(), "{begin}, {reached}");
+        assert!(begin >= reached && queue.is_untrimmed(), "{begin}, {reached}");
         assert_eq!(queue.append(entries(0..10)).await.unwrap(), begin);
         queues.drain().await;
         drop((topic, queues));
 
-        let queues = open(folder.path()).await;
+        let queues = open(dir.path()).await;
         let topic = queues.topic("T").unwrap();
         let queue = Arc::clone(topic.queue(1).unwrap());
         let offsets = queue.read(0, 100, usize::MAX).unwrap().into_iter().map(|entry| entry.offset);
@@ -117,7 +117,7 @@ async fn recreated_topic_continues_after_the_old_offsets() {
         let mut end = queue.watch_end();
         queues.delete("T").await.unwrap();
         end.changed().await.unwrap();
-        assert!(queue.is_gone());
+        assert!(queue.is_deleted());
         // A producer that looked the queue up before the deletion may still append.
         queue.append(entries(0..10)).await.ok();
         reached = begin + 20;
@@ -127,8 +127,8 @@ async fn recreated_topic_continues_after_the_old_offsets() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_batches_are_not_interleaved() {
-    let folder = tempfile::tempdir().unwrap();
-    let queues = open(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let queues = open(dir.path()).await;
     let topic = queues.create("T", 1).await.unwrap();
     let queue = topic.queue(0).unwrap();
     let mut appends = tokio::task::JoinSet::new();
@@ -156,9 +156,9 @@ async fn concurrent_batches_are_not_interleaved() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn group_offset_survives_restart() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for start in 0..3_u64 {
-        let queues = open(folder.path()).await;
+        let queues = open(dir.path()).await;
         let topic = queues.create("T", 1).await.unwrap();
         let queue = topic.queue(0).unwrap();
         let expected = (start > 0).then(|| 10 * (start - 1));
@@ -177,8 +177,8 @@ async fn group_offset_survives_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watcher_is_notified_of_appends() {
-    let folder = tempfile::tempdir().unwrap();
-    let queues = open(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let queues = open(dir.path()).await;
     let topic = queues.create("T", 1).await.unwrap();
     let queue = topic.queue(0).unwrap();
     let mut end = queue.watch_end();
@@ -189,8 +189,8 @@ async fn watcher_is_notified_of_appends() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn create_adds_queues_and_validates_arguments() {
-    let folder = tempfile::tempdir().unwrap();
-    let queues = open(folder.path()).await;
+    let dir = tempfile::tempdir().unwrap();
+    let queues = open(dir.path()).await;
     assert_eq!(queues.create("%RETRY%G", 1).await.unwrap().len(), 1);
     let two = queues.create("T", 2).await.unwrap();
     two.queue(1).unwrap().append(entries(0..1)).await.unwrap();

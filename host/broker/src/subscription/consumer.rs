@@ -7,13 +7,13 @@ use bytes::Bytes;
 use tokio::sync::{Notify, watch};
 use weir_store::Position;
 
-use super::parcel::PartialBatches;
+use super::dispatch_state::Indexes;
+use super::outbound_entry::PartialBatches;
 use super::part::Part;
-use super::window::Indexes;
-use super::{Ends, SeekTo, Subscription, cursor, window};
-use crate::budget::Held;
+use super::{SeekTo, Subscription, TopicBounds, cursor, dispatch_state};
+use crate::delivery_budget::Reservation;
 use crate::error::BrokerError;
-use crate::topic::{End, Topic};
+use crate::topic::{Topic, TopicLifecycle};
 
 /// An entry to be sent to a consumer.
 #[derive(Debug)]
@@ -33,13 +33,13 @@ pub struct Delivery {
     /// The number of messages that the client passes to the application.
     pub messages: u32,
     /// The batch indexes of those messages, if `entry` also contains others.
-    pub left: Option<Arc<[u32]>>,
+    pub ack_set: Option<Arc<[u32]>>,
     pub(super) part: Part,
     /// The stored messages to which the client's batch indexes refer.
-    pub(super) counted: Indexes,
+    pub(super) numbering: Indexes,
     pub(super) permits: u32,
     /// The entry's share of the connection budget. Drop it once the bytes are written.
-    pub held: Held,
+    pub reservation: Reservation,
 }
 
 /// The acknowledgement type.
@@ -96,9 +96,9 @@ impl Deliveries {
     /// the client. Cancel-safe.
     pub async fn next(&mut self) -> Option<Delivery> {
         loop {
-            let taken = self.subscription.window.lock().take(self.id);
+            let taken = self.subscription.state.lock().next_delivery(self.id);
             match taken {
-                Err(window::Closed) => return None,
+                Err(dispatch_state::ConsumerClosed) => return None,
                 Ok(Some(delivery)) => {
                     // The queue has space again.
                     self.subscription.wake.notify_one();
@@ -112,10 +112,10 @@ impl Deliveries {
     /// Returns whether the stream ended because the topic was deleted. Waits for a deletion in progress to
     /// finish.
     pub async fn is_topic_deleted(&self) -> bool {
-        let mut end = self.subscription.topic.end.subscribe();
-        let ended = end.wait_for(|end| *end != End::Deleting).await;
+        let mut end = self.subscription.topic.lifecycle.subscribe();
+        let ended = end.wait_for(|end| *end != TopicLifecycle::Deleting).await;
         // The topic owns the sender and outlives the subscription.
-        ended.is_ok_and(|end| *end == End::Deleted)
+        ended.is_ok_and(|end| *end == TopicLifecycle::Deleted)
     }
 }
 
@@ -137,7 +137,7 @@ impl Consumer {
 
     /// Grants the broker permits to send more messages.
     pub fn flow(&self, permits: u32) {
-        self.subscription.window.lock().flow(self.id, permits);
+        self.subscription.state.lock().flow(self.id, permits);
         self.subscription.wake.notify_one();
     }
 
@@ -156,33 +156,37 @@ impl Consumer {
         let subscription = Arc::clone(&self.subscription);
         async move {
             let version = acknowledged?;
-            if subscription.durable { cursor::written(subscription, version).await } else { Ok(()) }
+            if subscription.durable {
+                cursor::wait_until_persisted(subscription, version).await
+            } else {
+                Ok(())
+            }
         }
     }
 
     /// Requests redelivery of the given entries, or of all unacknowledged ones. An Exclusive or Failover
     /// subscription always redelivers all, to preserve their order.
     pub fn redeliver(&self, positions: Option<&[Position]>) {
-        self.subscription.window.lock().redeliver(self.id, positions);
+        self.subscription.state.lock().redeliver(self.id, positions);
         self.subscription.wake.notify_one();
     }
 
     /// Requests redelivery of all unacknowledged entries under a new [epoch](Delivery::consumer_epoch).
     pub fn begin_epoch(&self, epoch: u64) {
-        self.subscription.window.lock().begin_epoch(self.id, epoch);
+        self.subscription.state.lock().begin_epoch(self.id, epoch);
         self.subscription.wake.notify_one();
     }
 
     /// Records that the client closed the consumer deliberately, rather than losing its connection. The next
     /// consumer with this name is treated as a different one.
-    pub fn end(&self) {
-        self.subscription.window.lock().forget_recipient(self.id, &self.name);
+    pub fn mark_closed_by_client(&self) {
+        self.subscription.state.lock().remove_recipient(self.id, &self.name);
         self.subscription.dirty.notify_one();
     }
 
     /// Returns whether the broker has closed the consumer. See [`Deliveries::next`].
     pub fn is_closed(&self) -> bool {
-        !self.subscription.window.lock().seats.contains_key(&self.id)
+        !self.subscription.state.lock().consumers.contains_key(&self.id)
     }
 
     /// Moves the cursor durably and closes all consumers of the subscription, whose clients then reconnect.
@@ -194,7 +198,7 @@ impl Consumer {
         let to = match to {
             // The client skips to the index itself, counting in the rewritten batch, so the broker must not
             // skip messages too.
-            SeekTo::Message(place) if is_rewritten => SeekTo::Position(place.position),
+            SeekTo::Message(location) if is_rewritten => SeekTo::Position(location.position),
             other => other,
         };
         self.subscription.seek(to).await
@@ -206,14 +210,16 @@ impl Consumer {
     ///
     /// # Errors
     /// Fails if the store cannot be read.
-    pub fn ends(&self) -> impl Future<Output = Result<Option<Ends>, BrokerError>> + Send + use<> {
-        Arc::clone(&self.subscription).ends(self.batches)
+    pub fn topic_bounds(
+        &self,
+    ) -> impl Future<Output = Result<Option<TopicBounds>, BrokerError>> + Send + use<> {
+        Arc::clone(&self.subscription).topic_bounds(self.batches)
     }
 
     /// Returns the position up to which every message is acknowledged or filtered out, or `None` before the
     /// first entry.
     pub fn mark_delete(&self) -> Option<Position> {
-        self.subscription.window.lock().mark_delete()
+        self.subscription.state.lock().mark_delete()
     }
 
     /// Deletes the subscription and closes this consumer. With `force`, also closes the other consumers.
@@ -227,11 +233,11 @@ impl Consumer {
 
 impl Drop for Consumer {
     fn drop(&mut self) {
-        self.subscription.window.lock().stand_up(self.id);
+        self.subscription.state.lock().remove_consumer(self.id);
         self.subscription.wake.notify_one();
         let last = self.subscription.handles.fetch_sub(1, Ordering::AcqRel) == 1;
         if last && !self.subscription.durable {
-            self.topic.forget_if_unused(&self.subscription);
+            self.topic.remove_if_unused(&self.subscription);
         }
     }
 }

@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use weir_store::{CursorState, Filtered, MessagePlace, Position, RowChanges};
+use weir_store::{CursorFilterState, CursorState, MessagePosition, Position, QuarantineChanges};
 
-use super::steps::Step;
-use super::{Subscription, naming};
+use super::fault_points::FaultPoint;
+use super::{Subscription, failure_log};
 use crate::error::BrokerError;
-use crate::trouble::Troubled;
+use crate::failure_log::FailureSource;
 
 /// Minimum time between cursor writes. Acknowledgements that arrive in between share one write; the first one
 /// after an idle period is written immediately.
-const WRITE_PAUSE: Duration = Duration::from_millis(10);
+const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Delay before a failed write is retried.
-const FAILURE_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Returns the position at which to continue reading after an entry. The store skips to the next existing
 /// entry.
@@ -38,67 +38,68 @@ pub(crate) fn before(position: Position) -> Option<Position> {
 
 /// The cursor state after a seek.
 #[derive(Clone, Debug)]
-pub(crate) struct Target {
+pub(crate) struct SeekTarget {
     pub mark_delete: Option<Position>,
     /// If the seek targets a message within a batch, that entry and its indexes from the target onwards.
-    pub within: Option<(Position, Vec<u32>)>,
+    pub partial_batch: Option<(Position, Vec<u32>)>,
 }
 
-impl Target {
+impl SeekTarget {
     /// Returns whether a message precedes the target.
-    pub(crate) fn skips(&self, place: MessagePlace) -> bool {
-        let is_skipped_within = |(position, rest): &(Position, Vec<u32>)| {
-            *position == place.position && !rest.contains(&place.index)
+    pub(crate) fn skips(&self, location: MessagePosition) -> bool {
+        let is_skipped_within = |(position, remaining): &(Position, Vec<u32>)| {
+            *position == location.position && !remaining.contains(&location.index)
         };
-        Some(place.position) <= self.mark_delete || self.within.as_ref().is_some_and(is_skipped_within)
+        Some(location.position) <= self.mark_delete
+            || self.partial_batch.as_ref().is_some_and(is_skipped_within)
     }
 }
 
 /// The progress of the cursor writer.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Written {
+pub(crate) struct WriteProgress {
     version: u64,
     failed: Option<(u64, BrokerError)>,
     ended: bool,
 }
 
 /// Persists the cursor whenever it changes, and once more when the subscription stops.
-pub(crate) async fn keep_written(subscription: Arc<Subscription>) {
-    let mut written = 0;
-    let mut trouble = Troubled::new(&subscription.topic.engine.unwritten_cursors);
+pub(crate) async fn run_writer(subscription: Arc<Subscription>) {
+    let mut persisted = 0;
+    let mut failure_tracker = FailureSource::new(&subscription.topic.context.cursor_failures);
     loop {
         let stopping = tokio::select! {
             () = subscription.dirty.notified() => false,
             () = subscription.stop.cancelled() => true,
         };
-        if subscription.topic.engine.abandoned.load(Ordering::Acquire) {
+        if subscription.topic.context.abandoned.load(Ordering::Acquire) {
             subscription.written.send_modify(|state| state.ended = true);
             return;
         }
         if stopping {
-            subscription.window.lock().note_rest();
+            subscription.state.lock().record_idle_checkpoint();
         }
-        if subscription.window.lock().version() > written {
+        if subscription.state.lock().version() > persisted {
             match write(&subscription).await {
                 (version, Ok(())) => {
-                    if let Some(stood) = trouble.worked() {
-                        tracing::info!(failures = stood.failures, "cursor writes have recovered");
+                    if let Some(summary) = failure_tracker.record_success() {
+                        tracing::info!(failures = summary.failures, "cursor writes have recovered");
                     }
-                    written = version;
+                    persisted = version;
                     subscription.written.send_modify(|state| state.version = version);
                 }
                 (version, Err(error)) => {
-                    if let Some(stands) = trouble.failed(Instant::now()) {
+                    if let Some(summary) = failure_tracker.record_failure(Instant::now()) {
                         tracing::warn!(
                             topic = %subscription.topic.name, subscription = subscription.name, %error,
-                            cursors = stands.troubled, failures = stands.failures,
+                            cursors = summary.failing_sources, failures = summary.failures,
                             "failed to persist cursor; retrying (logged once a minute while any \
                                  cursor fails)"
                         );
                     }
                     subscription.written.send_modify(|state| state.failed = Some((version, error)));
                     subscription.dirty.notify_one();
-                    pause(&subscription, FAILURE_PAUSE, stopping).await;
+                    pause(&subscription, RETRY_DELAY, stopping).await;
                 }
             }
         }
@@ -106,44 +107,44 @@ pub(crate) async fn keep_written(subscription: Arc<Subscription>) {
             subscription.written.send_modify(|state| state.ended = true);
             return;
         }
-        pause(&subscription, WRITE_PAUSE, stopping).await;
+        pause(&subscription, WRITE_INTERVAL, stopping).await;
     }
 }
 
-async fn pause(subscription: &Subscription, how_long: Duration, stopping: bool) {
+async fn pause(subscription: &Subscription, duration: Duration, stopping: bool) {
     if stopping {
         return;
     }
     tokio::select! {
-        () = tokio::time::sleep(how_long) => {}
+        () = tokio::time::sleep(duration) => {}
         () = subscription.stop.cancelled() => {}
     }
 }
 
 /// Persists the current cursor and returns its version.
 async fn write(subscription: &Arc<Subscription>) -> (u64, Result<(), BrokerError>) {
-    let writing = Arc::clone(subscription);
+    let this = Arc::clone(subscription);
     let write = move || {
-        let deleted = writing.deleted.lock();
+        let deleted = this.deleted.lock();
         // Take the snapshot only under `deleted`, or it could overwrite a concurrent seek with older state.
-        let (version, needed, cursor, rows) = {
-            let window = writing.window.lock();
-            (window.version(), window.needed(), window.cursor(), window.unwritten_rows())
+        let (version, required_version, cursor, rows) = {
+            let state = this.state.lock();
+            (state.version(), state.required_version(), state.cursor(), state.unwritten_rows())
         };
-        let mut done = if *deleted { Ok(()) } else { writing.put(&cursor, &rows) };
-        if done.is_ok() && needed > writing.written.borrow().version {
+        let mut done = if *deleted { Ok(()) } else { this.put(&cursor, &rows) };
+        if done.is_ok() && required_version > this.written.borrow().version {
             // Sync this version: a lost acknowledgement only causes a duplicate, but losing the state that
             // gives acknowledgements their meaning could lose a message.
-            done = writing.topic.engine.records.sync().map_err(BrokerError::from);
+            done = this.topic.context.records.sync().map_err(BrokerError::from);
         }
         if done.is_ok() {
-            writing.window.lock().written(version);
+            this.state.lock().mark_persisted(version);
         }
         (version, done)
     };
     let done = tokio::task::spawn_blocking(write).await;
     done.unwrap_or_else(|_panicked| {
-        (subscription.window.lock().version(), Err(BrokerError::lost("writing a cursor")))
+        (subscription.state.lock().version(), Err(BrokerError::aborted("writing a cursor")))
     })
 }
 
@@ -151,41 +152,42 @@ async fn write(subscription: &Arc<Subscription>) -> (u64, Result<(), BrokerError
 ///
 /// # Errors
 /// Fails if the cursor cannot be written or the subscription is closed.
-pub(crate) async fn move_to(subscription: Arc<Subscription>, target: Target) -> Result<(), BrokerError> {
+pub(crate) async fn move_to(subscription: Arc<Subscription>, target: SeekTarget) -> Result<(), BrokerError> {
     let work = move || {
         let deleted = subscription.deleted.lock();
         if *deleted || subscription.stop.is_cancelled() {
-            return Err(subscription.ended());
+            return Err(subscription.closed());
         }
-        let mut on_disk = subscription.row_places()?;
+        let mut on_disk = subscription.quarantine_locations()?;
         let (version, mut rows, mut cursor) = {
-            let window = subscription.window.lock();
-            (window.version(), window.unwritten_rows(), window.cursor_at(target.mark_delete))
+            let state = subscription.state.lock();
+            (state.version(), state.unwritten_rows(), state.cursor_at(target.mark_delete))
         };
         // Messages that the seek reopens leave quarantine. Their persisted rows are deleted afterwards; until
         // then, the cursor takes precedence over them.
-        rows.retain(|place, row| row.is_none() || target.skips(*place));
-        cursor.filtered = cursor.filtered.map(|filtered| Filtered { deferred_up_to: None, ..filtered });
-        cursor.partly.extend(target.within.clone());
+        rows.retain(|location, row| row.is_none() || target.skips(*location));
+        cursor.filtered =
+            cursor.filtered.map(|filtered| CursorFilterState { deferred_up_to: None, ..filtered });
+        cursor.partly_acked.extend(target.partial_batch.clone());
         let done = subscription.put(&cursor, &rows);
         if done.is_ok() {
-            subscription.topic.engine.steps.at(Step::SeekWritten);
+            subscription.topic.context.fault_hook.trigger(FaultPoint::AfterSeekWrite);
         }
         {
-            let mut window = subscription.window.lock();
+            let mut state = subscription.state.lock();
             match done {
                 Ok(()) => {
-                    window.written(version);
-                    for (place, row) in rows {
+                    state.mark_persisted(version);
+                    for (location, row) in rows {
                         match row {
-                            Some(_) => on_disk.insert(place),
-                            None => on_disk.remove(&place),
+                            Some(_) => on_disk.insert(location),
+                            None => on_disk.remove(&location),
                         };
                     }
-                    window.seek(&target, on_disk);
+                    state.seek(&target, on_disk);
                 }
                 // A failed write may still have reached the disk.
-                Err(_) => window.rewrite(),
+                Err(_) => state.force_rewrite(),
             }
         }
         subscription.wake.notify_one();
@@ -193,66 +195,69 @@ pub(crate) async fn move_to(subscription: Arc<Subscription>, target: Target) -> 
         done
     };
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|_panicked| BrokerError::lost("a seek"))?
+    done.map_err(|_panicked| BrokerError::aborted("a seek"))?
 }
 
 impl Subscription {
     /// Writes the cursor and its row changes. The caller must hold `deleted`. Blocks on disk I/O.
-    fn put(&self, cursor: &CursorState, rows: &RowChanges) -> Result<(), BrokerError> {
-        let (engine, topic) = (&self.topic.engine, &self.topic);
+    fn put(&self, cursor: &CursorState, rows: &QuarantineChanges) -> Result<(), BrokerError> {
+        let (context, topic) = (&self.topic.context, &self.topic);
         if !rows.is_empty() {
-            engine.steps.at(Step::RowsUnwritten);
+            context.fault_hook.trigger(FaultPoint::BeforeRowsWrite);
         }
-        engine.records.put_cursor_and_rows(topic.id, &self.name, cursor, rows)?;
+        context.records.put_cursor_and_rows(topic.id, &self.name, cursor, rows)?;
         if !rows.is_empty() {
-            engine.steps.at(Step::RowsWritten);
+            context.fault_hook.trigger(FaultPoint::AfterRowsWrite);
         }
-        let set_aside = rows.iter().filter_map(|(place, row)| Some((*place, row.as_ref()?)));
-        naming::set_aside(&topic.name, &self.name, set_aside);
+        let quarantined = rows.iter().filter_map(|(location, row)| Some((*location, row.as_ref()?)));
+        failure_log::log_quarantined(&topic.name, &self.name, quarantined);
         Ok(())
     }
 
     /// Returns the positions of the messages that have persisted quarantine rows. Blocks on disk I/O.
-    fn row_places(&self) -> Result<BTreeSet<MessagePlace>, BrokerError> {
-        let places = self.topic.engine.records.row_places(self.topic.id, &self.name)?;
-        Ok(places.into_iter().collect())
+    fn quarantine_locations(&self) -> Result<BTreeSet<MessagePosition>, BrokerError> {
+        let locations = self.topic.context.records.quarantined_positions(self.topic.id, &self.name)?;
+        Ok(locations.into_iter().collect())
     }
 
-    pub(super) fn ended(&self) -> BrokerError {
+    pub(super) fn closed(&self) -> BrokerError {
         BrokerError::Closing(format!("subscription {} is closed", self.name))
     }
 }
 
 /// Resolves once the cursor state that must be durable before further deliveries has been persisted. It
 /// nearly always resolves immediately.
-pub(crate) async fn before_sending(subscription: &Arc<Subscription>) -> Result<(), BrokerError> {
-    let version = subscription.window.lock().note_sending();
+pub(crate) async fn persist_before_sending(subscription: &Arc<Subscription>) -> Result<(), BrokerError> {
+    let version = subscription.state.lock().record_sending();
     if !subscription.durable || subscription.written.borrow().version >= version {
         return Ok(());
     }
     subscription.dirty.notify_one();
-    written(Arc::clone(subscription), version).await
+    wait_until_persisted(Arc::clone(subscription), version).await
 }
 
 /// Resolves when the cursor writer task has ended.
-pub(crate) async fn ended(subscription: &Subscription) {
+pub(crate) async fn closed(subscription: &Subscription) {
     // The subscription owns the sender, so the channel cannot close.
     let mut states = subscription.written.subscribe();
     let _never_closed = states.wait_for(|state| state.ended).await;
 }
 
 /// Resolves when the cursor has been persisted at `version` or later.
-pub(crate) async fn written(subscription: Arc<Subscription>, version: u64) -> Result<(), BrokerError> {
+pub(crate) async fn wait_until_persisted(
+    subscription: Arc<Subscription>,
+    version: u64,
+) -> Result<(), BrokerError> {
     let mut states = subscription.written.subscribe();
-    let reached = |state: &Written| {
+    let reached = |state: &WriteProgress| {
         state.ended || state.version >= version || state.failed.as_ref().is_some_and(|(at, _)| *at >= version)
     };
     let state = states.wait_for(reached).await;
-    let state = state.map_err(|_closed| BrokerError::lost("writing a cursor"))?;
+    let state = state.map_err(|_closed| BrokerError::aborted("writing a cursor"))?;
     match &state.failed {
         _ if state.version >= version => Ok(()),
         Some((at, error)) if *at >= version => Err(error.clone()),
         // The writer has ended: the subscription was deleted or drained before this acknowledgement.
-        _ => Err(subscription.ended()),
+        _ => Err(subscription.closed()),
     }
 }

@@ -12,19 +12,19 @@ use tokio::time::Instant;
 use weir_filter::{Chain, Field, FilterVersion, Panicked, PauseReason, Paused, Pinned, Worker};
 use weir_store::{Position, StoreError, StoredEntry, detach};
 
-use super::ahead::{Ahead, Found, cost_of};
-use super::holding::Abandoned;
-use super::judging::{Batch, For};
+use super::consumer_state::millis;
+use super::dispatch_state::{EntryTask, KeyHash, KeyRanges, NextAction, TaskAction, TaskResult, WaitReason};
+use super::evaluate::{BatchResult, EvaluationPurpose};
+use super::hung_filter::AbandonedJob;
 use super::part::Part;
-use super::seat::millis;
-use super::window::{Judged, KeyHash, KeyRanges, Task, Wait, Want, Work};
-use super::{Rest, Rests, Subscription, SubscriptionType, cursor, holding, judging};
-use crate::budget::{Held, Turns};
-use crate::decoder::{EntryDecoder, Head, OpenedEntry, Piece};
+use super::read_ahead::{PrefetchedEntries, ReadAhead, cost_of};
+use super::{ChunkLookup, FollowingChunks, Subscription, SubscriptionType, cursor, evaluate, hung_filter};
+use crate::decoded_cache::{CacheUsers, EntryHandle};
+use crate::decoder::{Chunk, DecodedMessages, DeliveryMetadata, EntryDecoder};
+use crate::delivery_budget::{BudgetTickets, Reservation};
 use crate::error::BrokerError;
-use crate::opened::{Opened, Sharers};
-use crate::passing::Inbox;
-use crate::scans::Scan;
+use crate::filter_scheduler::SubscriptionSchedule;
+use crate::non_persistent::Inbox;
 
 /// Maximum entries per read. The read size grows beyond this if filters reject nearly everything.
 pub(crate) const MAX_READ_ENTRIES: usize = 256;
@@ -34,7 +34,7 @@ pub(crate) const MAX_READ_BYTES: usize = 1024 * 1024;
 
 /// Maximum bytes per read for a filter that may be failing or hung. Such a batch may be held for a long time,
 /// while other consumers on the connection wait for the memory budget.
-const MAX_DOUBTFUL_BYTES: usize = 64 * 1024;
+const MAX_SUSPECT_READ_BYTES: usize = 64 * 1024;
 
 /// Maximum messages per read, except that the first entry is always returned. The bookkeeping for a small
 /// message is larger than the message.
@@ -42,36 +42,36 @@ const MAX_READ_MESSAGES: u64 = 64 * 1024;
 
 /// Interval at which bindings and extensions are checked while delivery is paused or messages are
 /// rescheduled, so that a change takes effect promptly.
-pub(super) const PAUSE_POLL: Duration = Duration::from_millis(250);
+pub(super) const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Delay before a retry after a failed read or a filter worker panic.
-const FAILURE_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Time without consumers after which the cursor records how far entries were sent. The next consumer must
 /// then wait for a cursor write.
-const REST_AFTER: Duration = Duration::from_secs(1);
+const IDLE_CHECKPOINT_DELAY: Duration = Duration::from_secs(1);
 
 /// The dispatcher's state between rounds.
 #[derive(Default)]
-pub(super) struct UnderWay {
-    pub(super) abandoned: Abandoned,
-    ahead: Option<Ahead>,
-    scan: Scan,
+pub(super) struct DispatcherState {
+    pub(super) abandoned: AbandonedJob,
+    read_ahead: Option<ReadAhead>,
+    schedule: SubscriptionSchedule,
     /// Entries read ahead for the next round. Empty if that round does its own read.
     entries: Vec<StoredEntry>,
     /// The read-ahead entries that have already been decoded.
-    opened: Vec<(Position, Box<dyn OpenedEntry>)>,
+    decoded: Vec<(Position, Box<dyn DecodedMessages>)>,
     /// The filter versions used in the last round, or `None` if it was unfiltered.
-    judged_by: Option<Arc<[FilterVersion]>>,
+    last_versions: Option<Arc<[FilterVersion]>>,
     /// Registers the subscription as a user of the topic's decoded-entry cache.
-    sharers: Option<Sharers>,
+    cache_user: Option<CacheUsers>,
 }
 
-impl UnderWay {
+impl DispatcherState {
     /// Releases the read-ahead and the time slice, which other subscriptions may be waiting for.
-    pub(super) fn rest(&mut self) {
-        self.ahead = None;
-        self.scan.rest();
+    pub(super) fn suspend(&mut self) {
+        self.read_ahead = None;
+        self.schedule.suspend();
     }
 }
 
@@ -79,101 +79,110 @@ impl UnderWay {
 pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
     let mut last = subscription.topic.last.subscribe();
     let mut filters = None;
-    let mut turns = Turns::default();
-    let mut under_way = UnderWay::default();
+    let mut tickets = BudgetTickets::default();
+    let mut dispatcher = DispatcherState::default();
     while !subscription.stop.is_cancelled() {
         let stored = *last.borrow_and_update();
         let newest = subscription.inbox().map_or(stored, Inbox::last);
-        let generation = Some(subscription.topic.engine.bindings.generations());
+        let generation = Some(subscription.topic.context.bindings.generations());
         let filters_changed = std::mem::replace(&mut filters, generation) != generation;
-        let is_judged_otherwise =
-            filters_changed && is_judged_otherwise(&subscription, under_way.judged_by.as_ref()).await;
-        let (work, epoch, looks_out, shares, done) = {
-            let mut window = subscription.window.lock();
+        let has_chain_changed =
+            filters_changed && has_chain_changed(&subscription, dispatcher.last_versions.as_ref()).await;
+        let (work, epoch, needs_poll, budgets, done) = {
+            let mut state = subscription.state.lock();
             if filters_changed {
-                window.unpause();
+                state.unpause();
             }
-            if is_judged_otherwise {
-                window.look_again(Instant::now());
+            if has_chain_changed {
+                state.retry_waiting_now(Instant::now());
             }
-            let has_put_off = under_way.judged_by.is_some() && window.has_put_off();
-            let work = window.next_work(Instant::now(), newest);
-            let shares = match work {
-                Work::Read { .. } | Work::Replay { .. } => window.takers_shares(),
-                Work::Idle { .. } | Work::NoTaker => Vec::new(),
+            let has_waiting = dispatcher.last_versions.is_some() && state.has_waiting_messages();
+            let work = state.next_action(Instant::now(), newest);
+            let budgets = match work {
+                NextAction::Read { .. } | NextAction::Replay { .. } => state.available_budgets(),
+                NextAction::Idle { .. } | NextAction::NoConsumer => Vec::new(),
             };
-            (work, window.epoch(), window.is_paused() || has_put_off, shares, window.mark_delete())
+            (work, state.epoch(), state.is_paused() || has_waiting, budgets, state.mark_delete())
         };
         if let Some(inbox) = subscription.inbox() {
-            inbox.forget_up_to(done);
+            inbox.remove_up_to(done);
         }
-        subscription.judged.notify_waiters();
+        subscription.progress.notify_waiters();
         match work {
-            Work::NoTaker => {
-                under_way.rest();
-                turns.leave();
-                under_way.sharers.take_if(|_| subscription.window.lock().seats.is_empty());
-                let rests_at = subscription.window.lock().may_rest().then(|| Instant::now() + REST_AFTER);
-                let comes = match subscription.inbox() {
+            NextAction::NoConsumer => {
+                dispatcher.suspend();
+                tickets.leave_queues();
+                dispatcher.cache_user.take_if(|_| subscription.state.lock().consumers.is_empty());
+                let checkpoint_at = subscription
+                    .state
+                    .lock()
+                    .needs_idle_checkpoint()
+                    .then(|| Instant::now() + IDLE_CHECKPOINT_DELAY);
+                let appends = match subscription.inbox() {
                     None => None,
                     Some(inbox) => {
-                        pass_by(&subscription, inbox, newest);
+                        drop_undeliverable(&subscription, inbox, newest);
                         Some(&mut last)
                     }
                 };
-                wait(&subscription, comes, rests_at).await;
-                if rests_at.is_some_and(|at| at <= Instant::now())
+                wait(&subscription, appends, checkpoint_at).await;
+                if checkpoint_at.is_some_and(|at| at <= Instant::now())
                     && subscription.topic.log.paused().is_none()
                 {
-                    subscription.window.lock().note_rest();
+                    subscription.state.lock().record_idle_checkpoint();
                     subscription.dirty.notify_one();
                 }
             }
-            Work::Idle { until } => {
-                under_way.ahead = None;
-                under_way.scan.idle();
-                turns.leave();
-                let poll = looks_out.then(|| Instant::now() + PAUSE_POLL);
+            NextAction::Idle { until } => {
+                dispatcher.read_ahead = None;
+                dispatcher.schedule.idle();
+                tickets.leave_queues();
+                let poll = needs_poll.then(|| Instant::now() + PAUSE_POLL_INTERVAL);
                 let until = until.into_iter().chain(poll).min();
                 wait(&subscription, Some(&mut last), until).await;
             }
-            Work::Read { .. } | Work::Replay { .. } => {
-                if turns.is_in_line() && under_way.scan.steps_aside() {
-                    turns.leave();
+            NextAction::Read { .. } | NextAction::Replay { .. } => {
+                if tickets.is_queued() && dispatcher.schedule.should_leave_budget_queue() {
+                    tickets.leave_queues();
                 }
-                if !turns.is_in_line() {
-                    let turn = under_way.scan.before_read(subscription.topic.scanned());
-                    subscription.stop.run_until_cancelled(turn).await;
+                if !tickets.is_queued() {
+                    let acquire = dispatcher.schedule.before_read(subscription.topic.scheduling_context());
+                    subscription.stop.run_until_cancelled(acquire).await;
                 }
-                let ahead = match under_way.ahead.take().filter(|ahead| ahead.suits(&work, &shares)) {
-                    Some(ahead) => under_way.scan.read(ahead.end()).await,
+                let read_ahead = match dispatcher
+                    .read_ahead
+                    .take()
+                    .filter(|read_ahead| read_ahead.matches(&work, &budgets))
+                {
+                    Some(read_ahead) => dispatcher.schedule.read(read_ahead.finish()).await,
                     None => None,
                 };
-                let held = match ahead {
-                    Some(Found { held, entries, opened }) => {
-                        turns.leave();
-                        (under_way.entries, under_way.opened) = (entries, opened);
+                let reservation = match read_ahead {
+                    Some(PrefetchedEntries { reservation: held, entries, decoded: opened }) => {
+                        tickets.leave_queues();
+                        (dispatcher.entries, dispatcher.decoded) = (entries, opened);
                         Some(held)
                     }
-                    None => turns.read(&shares, &subscription.wake),
+                    None => tickets.reserve_read(&budgets, &subscription.wake),
                 };
-                let Some(held) = held else {
+                let Some(reservation) = reservation else {
                     // A queued reader must not hold resources that others wait for.
-                    under_way.rest();
-                    subscription.window.lock().put_down();
+                    dispatcher.suspend();
+                    subscription.state.lock().drop_prepared();
                     wait(&subscription, None, None).await;
                     continue;
                 };
                 let chain = subscription.chain();
-                let done = round(&subscription, work, epoch, chain, held, &mut under_way).await;
-                under_way.scan.end_turn();
+                let done =
+                    dispatch_batch(&subscription, work, epoch, chain, reservation, &mut dispatcher).await;
+                dispatcher.schedule.end_time_slice();
                 match done {
                     Ok(()) => {}
                     Err(BrokerError::Storage(StoreError::ObjectsBusy)) => {
-                        subscription.window.lock().put_down();
+                        subscription.state.lock().drop_prepared();
                         tokio::select! {
-                            () = subscription.topic.engine.offloads.store.until_free() => {}
-                            () = tokio::time::sleep(FAILURE_PAUSE) => {}
+                            () = subscription.topic.context.offloads.store.until_free() => {}
+                            () = tokio::time::sleep(RETRY_DELAY) => {}
                             () = subscription.stop.cancelled() => {}
                         }
                     }
@@ -182,8 +191,8 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                             topic = %subscription.topic.name, subscription = subscription.name, %error,
                             "dispatch failed; will retry"
                         );
-                        let until = Instant::now() + FAILURE_PAUSE;
-                        subscription.window.lock().fail(error.to_string(), until);
+                        let until = Instant::now() + RETRY_DELAY;
+                        subscription.state.lock().pause_after_error(error.to_string(), until);
                     }
                 }
             }
@@ -193,22 +202,24 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
 
 /// Returns whether there are withheld or rescheduled messages, and the chain has changed or been removed
 /// since it had the versions `before`.
-async fn is_judged_otherwise(subscription: &Subscription, before: Option<&Arc<[FilterVersion]>>) -> bool {
-    let Some(before) = before.filter(|_| subscription.window.lock().has_put_off()) else { return false };
+async fn has_chain_changed(subscription: &Subscription, before: Option<&Arc<[FilterVersion]>>) -> bool {
+    let Some(before) = before.filter(|_| subscription.state.lock().has_waiting_messages()) else {
+        return false;
+    };
     let Some(chain) = subscription.chain() else { return true };
     // Pinning configures a new version, which can be slow.
-    let now = tokio::task::spawn_blocking(move || Arc::clone(chain.pin().versions())).await;
-    now.is_ok_and(|now| now != *before)
+    let current = tokio::task::spawn_blocking(move || Arc::clone(chain.pin().versions())).await;
+    current.is_ok_and(|current| current != *before)
 }
 
 /// Drops the pending entries of a non-persistent topic, unless a consumer has permits and is merely slow.
-fn pass_by(subscription: &Subscription, inbox: &Inbox, newest: Option<Position>) {
-    let mut window = subscription.window.lock();
-    if !window.is_wanted() {
-        let (messages, read_to) = window.pass_by(newest);
-        drop(window);
-        inbox.lose(messages);
-        inbox.pass_by(read_to, newest);
+fn drop_undeliverable(subscription: &Subscription, inbox: &Inbox, newest: Option<Position>) {
+    let mut state = subscription.state.lock();
+    if !state.has_demand() {
+        let (messages, read_to) = state.drop_undelivered(newest);
+        drop(state);
+        inbox.count_dropped(messages);
+        inbox.count_unread_as_dropped(read_to, newest);
     }
 }
 
@@ -240,102 +251,108 @@ async fn wait(
 
 /// The metadata read from a batch's entries, for shared or filtered subscriptions.
 #[derive(Default)]
-struct Heads {
+struct BatchMetadata {
     /// Key hashes, for Key_Shared subscriptions and for readers with key hash ranges.
     keys: BTreeMap<Position, KeyHash>,
     /// The remaining delay of each delayed entry.
-    early: BTreeMap<Position, Duration>,
+    delays: BTreeMap<Position, Duration>,
     /// The entries that are chunks.
-    pieces: BTreeMap<Position, Piece>,
+    chunks: BTreeMap<Position, Chunk>,
     /// The following chunks of each first chunk, if a filter reads payloads.
-    rests: Rests,
+    following_chunks: ChunkLookup,
 }
 
-impl Heads {
+impl BatchMetadata {
     fn of(
         entries: &[StoredEntry],
         (kind, needs_keys): (Option<SubscriptionType>, bool),
-        is_judged: bool,
+        is_filtered: bool,
         decoder: &dyn EntryDecoder,
     ) -> Self {
-        let mut heads = Self::default();
+        let mut metadata = Self::default();
         let is_shared = kind.is_some_and(SubscriptionType::is_shared);
-        if !is_shared && !is_judged && !needs_keys {
-            return heads;
+        if !is_shared && !is_filtered && !needs_keys {
+            return metadata;
         }
         let now = millis(SystemTime::now());
         for StoredEntry { position, bytes, .. } in entries {
-            let Head { deliver_at, piece } = decoder.head(bytes);
+            let DeliveryMetadata { deliver_at, chunk: piece } = decoder.delivery_metadata(bytes);
             let delay = deliver_at.filter(|_| is_shared).and_then(|at| at.checked_sub(now));
-            if let Some(delay) = delay.filter(|left| *left > 0) {
-                heads.early.insert(*position, Duration::from_millis(delay));
+            if let Some(delay) = delay.filter(|remaining| *remaining > 0) {
+                metadata.delays.insert(*position, Duration::from_millis(delay));
             }
-            heads.pieces.extend(piece.map(|piece| (*position, piece)));
+            metadata.chunks.extend(piece.map(|chunk| (*position, chunk)));
             if needs_keys {
-                heads.keys.insert(*position, decoder.key(bytes));
+                metadata.keys.insert(*position, decoder.key(bytes));
             }
         }
-        heads
+        metadata
     }
 }
 
 /// The result of a read.
-enum Read {
+enum ReadResult {
     /// The first message is missing chunks. Retry after this delay.
-    Unfinished(Duration),
-    Entries(Vec<StoredEntry>, Option<Pinned>, Heads),
+    IncompleteChunks(Duration),
+    Entries(Vec<StoredEntry>, Option<Pinned>, BatchMetadata),
     Paused(Paused),
 }
 
 /// Reads and evaluates one batch, and applies the results.
-async fn round(
+async fn dispatch_batch(
     subscription: &Arc<Subscription>,
-    work: Work,
+    work: NextAction,
     epoch: u64,
     chain: Option<Arc<Chain>>,
-    mut held: Held,
-    under_way: &mut UnderWay,
+    mut reservation: Reservation,
+    dispatcher: &mut DispatcherState,
 ) -> Result<(), BrokerError> {
-    let known = std::mem::take(&mut under_way.entries);
-    let opened = std::mem::take(&mut under_way.opened);
+    let precomputed = std::mem::take(&mut dispatcher.entries);
+    let decoded = std::mem::take(&mut dispatcher.decoded);
     let (from, max_entries, replay) = match work {
-        Work::Replay { from, max_entries } => (from, max_entries, true),
-        Work::Read { from, max_entries } => (from, max_entries, false),
-        Work::Idle { .. } | Work::NoTaker => return Ok(()),
+        NextAction::Replay { from, max_entries } => (from, max_entries, true),
+        NextAction::Read { from, max_entries } => (from, max_entries, false),
+        NextAction::Idle { .. } | NextAction::NoConsumer => return Ok(()),
     };
     match chain {
-        Some(_) => subscription.window.lock().note_filters(),
-        None => subscription.window.lock().note_no_filters(),
+        Some(_) => subscription.state.lock().record_filtered(),
+        None => subscription.state.lock().record_unfiltered(),
     }
-    under_way.scan.read(cursor::before_sending(subscription)).await?;
+    dispatcher.schedule.read(cursor::persist_before_sending(subscription)).await?;
     let (sharing, only_keys) = {
-        let window = subscription.window.lock();
-        let only_keys = window.only_keys();
-        ((window.kind, window.shares_by_key() || only_keys.is_some()), only_keys)
+        let state = subscription.state.lock();
+        let only_keys = state.reader_key_ranges();
+        ((state.kind, state.is_key_shared() || only_keys.is_some()), only_keys)
     };
     let newest = *subscription.topic.last.borrow();
-    let (mut entries, chain, Heads { keys, early, pieces, rests }) =
-        match under_way.scan.read(read(subscription, (from, max_entries), known, chain, sharing)).await? {
-            Read::Entries(entries, chain, heads) => {
-                (entries, chain.map(|chain| chain.without(under_way.abandoned.filter())), heads)
+    let (mut entries, chain, BatchMetadata { keys, delays: early, chunks: pieces, following_chunks: rests }) =
+        match dispatcher
+            .schedule
+            .read(read(subscription, (from, max_entries), precomputed, chain, sharing))
+            .await?
+        {
+            ReadResult::Entries(entries, chain, metadata) => {
+                (entries, chain.map(|chain| chain.without(dispatcher.abandoned.filter())), metadata)
             }
-            Read::Paused(paused) => {
+            ReadResult::Paused(paused) => {
                 pause(subscription, &paused);
                 return Ok(());
             }
-            Read::Unfinished(pause) => {
+            ReadResult::IncompleteChunks(pause) => {
                 let reason = "waiting for the remaining chunks of a message".to_owned();
-                subscription.window.lock().pause(reason, Instant::now() + pause);
+                subscription.state.lock().pause(reason, Instant::now() + pause);
                 return Ok(());
             }
         };
-    held.fit(cost_of(&entries, &opened));
+    reservation.resize(cost_of(&entries, &decoded));
     let read_to = entries.last().map(|entry| entry.position).filter(|_| !replay);
-    let reads = |such: fn(&Field) -> bool| chain.as_ref().is_some_and(|chain| chain.reads().iter().any(such));
-    let each_time = reads(Field::is_of_offer);
-    let (mut tasks, parts, known) = {
-        let mut window = subscription.window.lock();
-        if window.epoch() != epoch {
+    let reads = |predicate: fn(&Field) -> bool| {
+        chain.as_ref().is_some_and(|chain| chain.reads().iter().any(predicate))
+    };
+    let reevaluates = reads(Field::is_per_attempt);
+    let (mut tasks, parts, precomputed) = {
+        let mut state = subscription.state.lock();
+        if state.epoch() != epoch {
             return Ok(());
         }
         let is_unwanted = |entry: &StoredEntry| {
@@ -344,193 +361,207 @@ async fn round(
         };
         // Like acknowledged entries, these produce no task.
         entries.retain(|entry| replay || !is_unwanted(entry));
-        window.note_keys(keys);
-        window.note_pieces(pieces);
+        state.record_keys(keys);
+        state.record_chunks(pieces);
         let now = Instant::now();
         let mut tasks = match replay {
-            true => window.plan_replay(&entries, from, now, (chain.is_some(), each_time)),
-            false => window.plan_new(entries, chain.is_some()),
+            true => state.plan_replay(&entries, from, now, (chain.is_some(), reevaluates)),
+            false => state.plan_new(entries, chain.is_some()),
         };
         let parts: Vec<Part> = tasks.iter().map(|task| task.part).collect();
-        let mut known = if chain.is_some() {
-            window.follow(&mut tasks, now, reads(|field| *field == Field::Payload))
+        let mut precomputed = if chain.is_some() {
+            state.apply_chunk_verdicts(&mut tasks, now, reads(|field| *field == Field::Payload))
         } else {
             Vec::new()
         };
-        if reads(Field::is_of_consumer) {
-            known.extend(window.offer(&mut tasks, held.share()));
+        if reads(Field::is_consumer_field) {
+            precomputed.extend(state.assign_consumers(&mut tasks, reservation.connection()));
         }
-        (tasks, parts, known)
+        (tasks, parts, precomputed)
     };
-    under_way.judged_by = chain.as_ref().map(|chain| Arc::clone(chain.versions()));
-    under_way.sharers = chain.is_some().then(|| subscription.topic.sharers.clone());
-    let topic = subscription.topic.scanned();
+    dispatcher.last_versions = chain.as_ref().map(|chain| Arc::clone(chain.versions()));
+    dispatcher.cache_user = chain.is_some().then(|| subscription.topic.cache_users.clone());
+    let topic = subscription.topic.scheduling_context();
     match &chain {
-        None => under_way.scan.unfiltered(topic),
+        None => dispatcher.schedule.record_unfiltered(topic),
         // Filters that may be failing or hung run on separate threads.
-        Some(chain) if chain.is_in_doubt() => under_way.scan = Scan::default(),
+        Some(chain) if chain.is_suspect() => dispatcher.schedule = SubscriptionSchedule::default(),
         Some(_) => {
             if !replay {
-                under_way.scan.note_read(topic, read_to.is_some() && read_to < newest);
+                dispatcher.schedule.record_read(topic, read_to.is_some() && read_to < newest);
             }
-            subscription.stop.run_until_cancelled(under_way.scan.before_judging(topic)).await;
+            subscription.stop.run_until_cancelled(dispatcher.schedule.before_evaluation(topic)).await;
         }
     }
-    let is_to_judge = |task: &Task| matches!(task.want, Want::Judge(_));
-    let is_early = |task: &mut Task| early.contains_key(&task.entry.position) && is_to_judge(task);
-    let Rests { of: mut rests, pause: until_rest } = rests;
-    let is_coming =
-        |task: &mut Task| matches!(rests.get(&task.entry.position), Some(Rest::Coming)) && is_to_judge(task);
-    let wait = Wait::Unasked(until_rest);
-    let mut unfinished: Vec<Judged> =
-        tasks.extract_if(.., is_coming).map(|task| judging::wait(task, &wait)).collect();
-    let is_superseded = |task: &mut Task| {
-        matches!(rests.get(&task.entry.position), Some(Rest::Superseded)) && is_to_judge(task)
+    let needs_evaluation = |task: &EntryTask| matches!(task.action, TaskAction::Evaluate(_));
+    let is_delayed =
+        |task: &mut EntryTask| early.contains_key(&task.entry.position) && needs_evaluation(task);
+    let ChunkLookup { by_position: mut following_chunks, retry_delay: chunk_retry_delay } = rests;
+    let is_incomplete = |task: &mut EntryTask| {
+        matches!(following_chunks.get(&task.entry.position), Some(FollowingChunks::Incomplete))
+            && needs_evaluation(task)
     };
-    unfinished.extend(tasks.extract_if(.., is_superseded).map(judging::reject));
-    let mut opened = opened.into_iter().peekable();
+    let wait = WaitReason::NotEvaluated(chunk_retry_delay);
+    let mut unfinished: Vec<TaskResult> =
+        tasks.extract_if(.., is_incomplete).map(|task| evaluate::wait(task, &wait)).collect();
+    let is_superseded = |task: &mut EntryTask| {
+        matches!(following_chunks.get(&task.entry.position), Some(FollowingChunks::Superseded))
+            && needs_evaluation(task)
+    };
+    unfinished.extend(tasks.extract_if(.., is_superseded).map(evaluate::reject));
+    let mut decoded = decoded.into_iter().peekable();
     for task in &mut tasks {
         let position = task.entry.position;
-        task.rest = rests.remove(&position).unwrap_or_default();
-        while opened.next_if(|(other, _)| *other < position).is_some() {}
-        task.opened = opened.next_if(|(other, _)| *other == position).map(|(_, it)| Opened::Own(it));
+        task.chunks = following_chunks.remove(&position).unwrap_or_default();
+        while decoded.next_if(|(other, _)| *other < position).is_some() {}
+        task.decoded = decoded.next_if(|(other, _)| *other == position).map(|(_, it)| EntryHandle::Owned(it));
     }
-    let put_off: Vec<Judged> = tasks
-        .extract_if(.., is_early)
+    let delayed: Vec<TaskResult> = tasks
+        .extract_if(.., is_delayed)
         .map(|task| {
             let delay = early[&task.entry.position];
-            judging::put_off(task, delay)
+            evaluate::postpone(task, delay)
         })
         .collect();
 
-    let nothing_to_open = chain.is_none() && tasks.iter().all(judging::is_whole);
-    let mut batch = if tasks.is_empty() || nothing_to_open {
-        Batch::of(judging::pass(tasks))
+    let nothing_to_decode = chain.is_none() && tasks.iter().all(evaluate::is_sendable_as_stored);
+    let mut batch = if tasks.is_empty() || nothing_to_decode {
+        BatchResult::of(evaluate::accept_all(tasks))
     } else {
-        let whom = if tasks.iter().all(|task| task.was_judged) { For::DeliveryAgain } else { For::Delivery };
-        let ahead_of = read_to.filter(|_| under_way.scan.has_room(&subscription.topic.engine.scans));
+        let purpose = if tasks.iter().all(|task| task.was_evaluated) {
+            EvaluationPurpose::Retry
+        } else {
+            EvaluationPurpose::Delivery
+        };
+        let read_ahead_after =
+            read_to.filter(|_| dispatcher.schedule.may_read_ahead(&subscription.topic.context.scheduler));
         let fields = chain.as_ref().map(|chain| Arc::clone(chain.reads()));
-        under_way.ahead = ahead_of
-            .zip(fields)
-            .and_then(|(last, fields)| Ahead::begin(subscription, last, max_entries, fields, held.share()));
-        match judge(subscription, whom, epoch, chain, tasks, under_way).await {
+        dispatcher.read_ahead = read_ahead_after.zip(fields).and_then(|(last, fields)| {
+            ReadAhead::begin(subscription, last, max_entries, fields, reservation.connection())
+        });
+        match evaluate_batch(subscription, purpose, epoch, chain, tasks, dispatcher).await {
             Some(Ok(batch)) => batch,
             None => {
-                let mut window = subscription.window.lock();
-                window.give_back(parts);
-                window.unpause();
+                let mut state = subscription.state.lock();
+                state.return_unevaluated(parts);
+                state.unpause();
                 return Ok(());
             }
             Some(Err(panicked)) => {
-                subscription.window.lock().give_back(parts);
+                subscription.state.lock().return_unevaluated(parts);
                 return Err(BrokerError::Closing(panicked.to_string()));
             }
         }
     };
-    under_way.scan.judged(batch.judged.len(), batch.took);
-    batch.judged.extend(put_off.into_iter().chain(unfinished).chain(known));
-    let offers = std::mem::take(&mut batch.offers);
+    dispatcher.schedule.record_evaluation(batch.evaluated.len(), batch.elapsed);
+    batch.evaluated.extend(delayed.into_iter().chain(unfinished).chain(precomputed));
+    let shadow_batches = std::mem::take(&mut batch.shadow_batches);
     // Record decisions before delivery, so that a consumer which sees a gap can already diagnose it.
-    subscription.decided(std::mem::take(&mut batch.pages));
-    take_up(subscription, epoch, batch, &parts, read_to, &mut held);
-    offers.into_iter().for_each(|offer| offer.make(subscription.whose()));
-    under_way.scan.end_turn();
+    subscription.record_decisions(std::mem::take(&mut batch.records));
+    apply_batch(subscription, epoch, batch, &parts, read_to, &mut reservation);
+    shadow_batches.into_iter().for_each(|shadow_batch| shadow_batch.submit(subscription.filter_context()));
+    dispatcher.schedule.end_time_slice();
     // A batch may have been split, or rewritten for the first time.
-    cursor::before_sending(subscription).await.inspect_err(|_| subscription.window.lock().put_down())
+    cursor::persist_before_sending(subscription)
+        .await
+        .inspect_err(|_| subscription.state.lock().drop_prepared())
 }
 
 /// Evaluates a batch in one worker job, plus further jobs as long as a job ends in the middle of an entry.
 /// Returns `None` if the batch has been abandoned.
-async fn judge(
+async fn evaluate_batch(
     subscription: &Arc<Subscription>,
-    whom: For,
+    purpose: EvaluationPurpose,
     epoch: u64,
     chain: Option<Pinned>,
-    tasks: Vec<Task>,
-    under_way: &mut UnderWay,
-) -> Option<Result<Batch, Panicked>> {
-    let whose = subscription.whose();
+    tasks: Vec<EntryTask>,
+    dispatcher: &mut DispatcherState,
+) -> Option<Result<BatchResult, Panicked>> {
+    let context = subscription.filter_context();
     let Some(chain) = chain else {
-        let cut = move |worker: &mut Worker| judging::judge(worker, whom, None, &whose, tasks);
-        return Some(subscription.topic.engine.workers.run(cut).await);
+        let reduce = move |worker: &mut Worker| evaluate(worker, purpose, None, &context, tasks);
+        return Some(subscription.topic.context.workers.run(reduce).await);
     };
     let pinned = chain.clone();
-    let known = whose.clone();
-    let witness = witness(subscription).await;
+    let job_context = context.clone();
+    let probe = read_probe_entry(subscription).await;
     let begin = move |worker: &mut Worker| {
-        if let Some((entry, first)) = witness.as_ref().zip(tasks.first()) {
-            judging::hear_witness(worker, &pinned, &known, entry, &first.offered);
+        if let Some((entry, first)) = probe.as_ref().zip(tasks.first()) {
+            evaluate::evaluate_probe(worker, &pinned, &job_context, entry, &first.target);
         }
-        Batch::timed(|| judging::judge(worker, whom, Some(&pinned), &known, tasks))
+        BatchResult::timed(|| evaluate(worker, purpose, Some(&pinned), &job_context, tasks))
     };
-    let mut judged = hop(subscription, &chain, begin, under_way).await;
-    while let Some(Ok(batch)) = judged {
-        let is_wanted = !subscription.stop.is_cancelled() && subscription.window.lock().epoch() == epoch;
-        if !batch.is_begun() || !is_wanted {
+    let mut evaluated = run_job(subscription, &chain, begin, dispatcher).await;
+    while let Some(Ok(batch)) = evaluated {
+        let is_wanted = !subscription.stop.is_cancelled() && subscription.state.lock().epoch() == epoch;
+        if !batch.has_partial_entry() || !is_wanted {
             return Some(Ok(batch));
         }
-        let (pinned, whose) = (chain.clone(), whose.clone());
-        let go_on = move |worker: &mut Worker| Batch::timed(|| batch.go_on(worker, whom, &pinned, &whose));
-        judged = hop(subscription, &chain, go_on, under_way).await;
+        let (pinned, context) = (chain.clone(), context.clone());
+        let resume = move |worker: &mut Worker| {
+            BatchResult::timed(|| batch.resume(worker, purpose, &pinned, &context))
+        };
+        evaluated = run_job(subscription, &chain, resume, dispatcher).await;
     }
-    judged
+    evaluated
 }
 
 /// Runs one job on a filter worker and waits for its result.
-async fn hop(
+async fn run_job(
     subscription: &Arc<Subscription>,
     chain: &Pinned,
-    work: impl FnOnce(&mut Worker) -> Batch + Send + 'static,
-    under_way: &mut UnderWay,
-) -> Option<Result<Batch, Panicked>> {
-    let workers = &subscription.topic.engine.workers;
-    let judging = match under_way.scan.is_at_work() {
+    work: impl FnOnce(&mut Worker) -> BatchResult + Send + 'static,
+    dispatcher: &mut DispatcherState,
+) -> Option<Result<BatchResult, Panicked>> {
+    let workers = &subscription.topic.context.workers;
+    let job = match dispatcher.schedule.is_busy() {
         true => workers.scan(chain, work).await,
-        false => workers.judge(chain, work).await,
+        false => workers.evaluate(chain, work).await,
     };
-    holding::end(subscription, chain, judging, under_way).await
+    hung_filter::outcome(subscription, chain, job, dispatcher).await
 }
 
 /// Returns the topic's newest entry as a probe, if a filter has failed on all messages at the cursor.
-async fn witness(subscription: &Arc<Subscription>) -> Option<StoredEntry> {
-    if !subscription.window.lock().tries_new_first() {
+async fn read_probe_entry(subscription: &Arc<Subscription>) -> Option<StoredEntry> {
+    if !subscription.state.lock().prefers_new_entries() {
         return None;
     }
-    let (last, reading) = ((*subscription.topic.last.borrow())?, Arc::clone(subscription));
+    let (last, reader) = ((*subscription.topic.last.borrow())?, Arc::clone(subscription));
     // If the read fails, this attempt proceeds without a probe.
-    tokio::task::spawn_blocking(move || reading.read(last, 1, 0)).await.ok()?.ok()?.pop()
+    tokio::task::spawn_blocking(move || reader.read(last, 1, 0)).await.ok()?.ok()?.pop()
 }
 
-fn take_up(
+fn apply_batch(
     subscription: &Subscription,
     epoch: u64,
-    batch: Batch,
+    batch: BatchResult,
     parts: &[Part],
     read_to: Option<Position>,
-    held: &mut Held,
+    reservation: &mut Reservation,
 ) {
-    let Batch { mut judged, tally, paused, .. } = batch;
+    let BatchResult { evaluated: mut judged, stats: tally, paused, .. } = batch;
     let read_to = read_to.filter(|_| paused.is_none() && judged.len() == parts.len());
-    judged.sort_unstable_by_key(|judged| judged.part);
-    let mut window = subscription.window.lock();
+    judged.sort_unstable_by_key(|evaluated| evaluated.part);
+    let mut state = subscription.state.lock();
     // New entries after one that was not evaluated are read again, so that there are no gaps before the
     // frontier.
     if judged.len() < parts.len() {
-        let is_judged = |part: &Part| judged.binary_search_by_key(part, |judged| judged.part).is_ok();
-        if let Some(missing) = parts.iter().find(|part| !is_judged(part)) {
-            judged.retain(|judged| judged.part < *missing || window.is_open(judged.part));
+        let is_evaluated =
+            |part: &Part| judged.binary_search_by_key(part, |evaluated| evaluated.part).is_ok();
+        if let Some(missing) = parts.iter().find(|part| !is_evaluated(part)) {
+            judged.retain(|evaluated| evaluated.part < *missing || state.is_open(evaluated.part));
         }
     }
-    let version = window.version();
-    window.apply(epoch, judged, read_to, &tally, held, Instant::now());
-    window.give_back(parts.iter().copied());
+    let version = state.version();
+    state.apply(epoch, judged, read_to, &tally, reservation, Instant::now());
+    state.return_unevaluated(parts.iter().copied());
     if paused.is_none() {
-        window.unpause();
+        state.unpause();
     }
-    if window.version() != version {
+    if state.version() != version {
         subscription.dirty.notify_one();
     }
-    drop(window);
+    drop(state);
     if let Some(paused) = paused {
         pause(subscription, &paused);
     }
@@ -540,10 +571,10 @@ fn pause(subscription: &Subscription, paused: &Paused) {
     let until = Instant::now() + paused.retry_after;
     let reason = paused.reason.to_string();
     tracing::debug!(topic = %subscription.topic.name, subscription = subscription.name, reason, "delivery paused");
-    let mut window = subscription.window.lock();
-    window.pause(reason, until);
-    if matches!(paused.reason, PauseReason::BreaksOnEverything { .. }) {
-        window.try_new_first();
+    let mut state = subscription.state.lock();
+    state.pause(reason, until);
+    if matches!(paused.reason, PauseReason::CircuitOpen { .. }) {
+        state.prefer_new_entries();
     }
 }
 
@@ -551,21 +582,21 @@ fn pause(subscription: &Subscription, paused: &Paused) {
 async fn read(
     subscription: &Arc<Subscription>,
     (from, max_entries): (Position, usize),
-    known: Vec<StoredEntry>,
+    prefetched: Vec<StoredEntry>,
     chain: Option<Arc<Chain>>,
     sharing @ (kind, _): (Option<SubscriptionType>, bool),
-) -> Result<Read, BrokerError> {
+) -> Result<ReadResult, BrokerError> {
     let subscription = Arc::clone(subscription);
     let read = move || {
         let chain = chain.as_ref().map(Chain::pin);
         if let Some(paused) = chain.as_ref().and_then(Pinned::paused) {
-            return Ok(Read::Paused(paused.clone()));
+            return Ok(ReadResult::Paused(paused.clone()));
         }
-        let in_doubt = chain.as_ref().is_some_and(Pinned::is_in_doubt);
-        let max_bytes = if in_doubt { MAX_DOUBTFUL_BYTES } else { MAX_READ_BYTES };
-        let mut entries = match known.is_empty() {
+        let is_suspect = chain.as_ref().is_some_and(Pinned::is_suspect);
+        let max_bytes = if is_suspect { MAX_SUSPECT_READ_BYTES } else { MAX_READ_BYTES };
+        let mut entries = match prefetched.is_empty() {
             true => subscription.read(from, max_entries, max_bytes)?,
-            false => known,
+            false => prefetched,
         };
         if chain.is_none() && subscription.inbox().is_none() {
             // The bytes are borrowed from the store, and all of these entries will wait for a consumer.
@@ -579,24 +610,25 @@ async fn read(
         let fit = fit.count().max(1).min(entries.len());
         entries.truncate(fit);
         let is_shared = kind.is_some_and(SubscriptionType::is_shared);
-        let rests = match &chain {
+        let following_chunks = match &chain {
             Some(chain) if chain.reads().contains(&Field::Payload) => {
-                subscription.rests_of(&mut entries, is_shared)?
+                subscription.collect_chunks(&mut entries, is_shared)?
             }
-            _ => Rests::default(),
+            _ => ChunkLookup::default(),
         };
         if fit > 0 && entries.is_empty() {
-            return Ok(Read::Unfinished(rests.pause));
+            return Ok(ReadResult::IncompleteChunks(following_chunks.retry_delay));
         }
-        let mut heads = Heads::of(&entries, sharing, chain.is_some(), &*subscription.topic.engine.decoder);
-        heads.rests = rests;
+        let mut metadata =
+            BatchMetadata::of(&entries, sharing, chain.is_some(), &*subscription.topic.context.decoder);
+        metadata.following_chunks = following_chunks;
         if subscription.inbox().is_some() {
             // Non-persistent topics do not support delayed delivery.
-            heads.early.clear();
+            metadata.delays.clear();
         }
-        Ok(Read::Entries(entries, chain, heads))
+        Ok(ReadResult::Entries(entries, chain, metadata))
     };
-    tokio::task::spawn_blocking(read).await.map_err(|_panicked| BrokerError::lost("reading"))?
+    tokio::task::spawn_blocking(read).await.map_err(|_panicked| BrokerError::aborted("reading"))?
 }
 
 /// Returns whether a key hash is in one of the ranges.

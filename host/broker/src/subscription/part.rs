@@ -34,7 +34,7 @@ impl Part {
     }
 
     /// Returns an upper bound for all parts of an entry.
-    pub(crate) const fn last_of(position: Position) -> Self {
+    pub(crate) const fn upper_bound(position: Position) -> Self {
         Self { position, first: u32::MAX, alias: Some(NonZeroU64::MAX) }
     }
 

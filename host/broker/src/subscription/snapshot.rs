@@ -4,32 +4,33 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use weir_store::{AliasedPart, CursorState, MessagePlace, Position};
+use weir_store::{AliasedPart, CursorState, MessagePosition, Position};
 
 use super::cursor::{before, next};
+use super::dispatch_state::Indexes;
 use super::part::Part;
-use super::window::Indexes;
 
 /// The acknowledged ranges, partly acknowledged batches and aliased parts of a loaded cursor.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Snapshot {
+pub(crate) struct CursorSnapshot {
     done: Vec<(Position, Position)>,
     /// The unacknowledged messages under the producer's id. Empty if an entry has only aliased ones.
-    partly: BTreeMap<Position, Arc<[u32]>>,
+    partial: BTreeMap<Position, Arc<[u32]>>,
     /// Keyed by entry and alias. Each of these entries is also in `partial`.
     aliased: BTreeMap<(Position, u64), AliasedPart>,
 }
 
-impl Snapshot {
+impl CursorSnapshot {
     pub(crate) fn of(cursor: CursorState) -> Self {
-        let partly = cursor.partly.into_iter().map(|(position, rest)| (position, rest.into())).collect();
-        let mut snapshot = Self { done: cursor.done, partly, aliased: BTreeMap::new() };
+        let partial =
+            cursor.partly_acked.into_iter().map(|(position, unacked)| (position, unacked.into())).collect();
+        let mut snapshot = Self { done: cursor.acked_ranges, partial, aliased: BTreeMap::new() };
         cursor.aliased.into_iter().for_each(|part| snapshot.add_aliased(part));
         snapshot
     }
 
     fn add_aliased(&mut self, part: AliasedPart) {
-        self.partly.entry(part.position).or_default();
+        self.partial.entry(part.position).or_default();
         self.aliased.insert((part.position, part.alias), part);
     }
 
@@ -39,33 +40,33 @@ impl Snapshot {
 
     /// Returns an entry's unacknowledged messages that have the producer's id, or `None` if there are none.
     pub(crate) fn unaliased(&self, position: Position) -> Option<Indexes> {
-        match self.partly.get(&position) {
-            Some(rest) => (!rest.is_empty()).then(|| Indexes::These(Arc::clone(rest))),
-            None => (!self.is_in_run(position)).then_some(Indexes::All),
+        match self.partial.get(&position) {
+            Some(unacked) => (!unacked.is_empty()).then(|| Indexes::Only(Arc::clone(unacked))),
+            None => (!self.is_in_acked_range(position)).then_some(Indexes::All),
         }
     }
 
     /// Returns all unacknowledged messages of an entry, or `None` if there are none.
     pub(crate) fn unacknowledged(&self, position: Position) -> Option<Indexes> {
-        let Some(rest) = self.partly.get(&position) else { return self.unaliased(position) };
+        let Some(unacked) = self.partial.get(&position) else { return self.unaliased(position) };
         let aliased = self.aliased_of(position).flat_map(|part| &part.indexes);
-        let mut all: Vec<u32> = rest.iter().chain(aliased).copied().collect();
+        let mut all: Vec<u32> = unacked.iter().chain(aliased).copied().collect();
         all.sort_unstable();
-        (!all.is_empty()).then(|| Indexes::These(all.into()))
+        (!all.is_empty()).then(|| Indexes::Only(all.into()))
     }
 
-    fn is_in_run(&self, position: Position) -> bool {
+    fn is_in_acked_range(&self, position: Position) -> bool {
         let runs = self.done.partition_point(|(_, up_to)| *up_to < position);
         self.done.get(runs).is_some_and(|(after, _)| *after < position)
     }
 
-    pub(crate) fn is_message_done(&self, place: MessagePlace) -> bool {
-        !self.unaliased(place.position).is_some_and(|rest| rest.contains(place.index))
-            && !self.is_aliased(place)
+    pub(crate) fn is_message_done(&self, location: MessagePosition) -> bool {
+        !self.unaliased(location.position).is_some_and(|unacked| unacked.contains(location.index))
+            && !self.is_aliased(location)
     }
 
-    pub(crate) fn is_aliased(&self, place: MessagePlace) -> bool {
-        self.aliased_of(place.position).any(|part| part.indexes.contains(&place.index))
+    pub(crate) fn is_aliased(&self, location: MessagePosition) -> bool {
+        self.aliased_of(location.position).any(|part| part.indexes.contains(&location.index))
     }
 
     /// Reopens completed parts. They are given in ascending order, each with its entry's message count and
@@ -98,7 +99,7 @@ impl Snapshot {
     }
 
     /// Completes the part with this alias, and returns whether it existed.
-    pub(crate) fn forget_aliased(&mut self, id: Position) -> bool {
+    pub(crate) fn complete_aliased(&mut self, id: Position) -> bool {
         let [first, last] = [0, u64::MAX].map(|entry| (Position { entry, ..id }, entry));
         let key = self.aliased.range(first..=last).map(|(key, _)| *key).find(|(_, alias)| *alias == id.entry);
         key.and_then(|key| self.aliased.remove(&key)).is_some()
@@ -115,17 +116,18 @@ impl Snapshot {
     }
 
     /// Returns the partly acknowledged batches, each with its number of unacknowledged messages.
-    pub(crate) fn partly(&self) -> Vec<(Position, u64)> {
-        let left = |position| self.unacknowledged(position).map_or(0, |rest| u64::from(rest.count(0)));
-        self.partly.keys().map(|position| (*position, left(*position))).collect()
+    pub(crate) fn partial(&self) -> Vec<(Position, u64)> {
+        let unacked_count =
+            |position| self.unacknowledged(position).map_or(0, |unacked| u64::from(unacked.count(0)));
+        self.partial.keys().map(|position| (*position, unacked_count(*position))).collect()
     }
 
     /// Drops the state of entries that have been read, which the dispatch state now tracks.
-    pub(crate) fn forget_up_to(&mut self, frontier: Position) {
+    pub(crate) fn discard_up_to(&mut self, frontier: Position) {
         let runs = self.done.partition_point(|(_, up_to)| *up_to <= frontier);
         self.done.drain(..runs);
-        if self.partly.first_key_value().is_some_and(|(first, _)| *first <= frontier) {
-            self.partly = self.partly.split_off(&next(frontier));
+        if self.partial.first_key_value().is_some_and(|(first, _)| *first <= frontier) {
+            self.partial = self.partial.split_off(&next(frontier));
             self.take_aliased_up_to(frontier);
         }
     }
@@ -134,11 +136,11 @@ impl Snapshot {
     pub(crate) fn append_to(&self, cursor: &mut CursorState, frontier: Option<Position>) {
         for (after, up_to) in &self.done {
             if Some(*up_to) > frontier {
-                cursor.done.push((frontier.map_or(*after, |frontier| frontier.max(*after)), *up_to));
+                cursor.acked_ranges.push((frontier.map_or(*after, |frontier| frontier.max(*after)), *up_to));
             }
         }
-        let partly = self.partly.iter().filter(|(position, _)| Some(**position) > frontier);
-        cursor.partly.extend(partly.map(|(position, rest)| (*position, rest.to_vec())));
+        let partial = self.partial.iter().filter(|(position, _)| Some(**position) > frontier);
+        cursor.partly_acked.extend(partial.map(|(position, unacked)| (*position, unacked.to_vec())));
         cursor.aliased.extend(self.aliased.values().filter(|part| Some(part.position) > frontier).cloned());
     }
 }
@@ -164,14 +166,16 @@ mod tests {
     fn cursor(done: &BTreeMap<(u64, u32), bool>) -> CursorState {
         let mut cursor = CursorState::default();
         for entry in 0..ENTRIES {
-            let rest: Vec<u32> = (0..messages(entry)).filter(|index| !done[&(entry, *index)]).collect();
-            match (rest.len(), cursor.done.last_mut()) {
+            let unacked: Vec<u32> = (0..messages(entry)).filter(|index| !done[&(entry, *index)]).collect();
+            match (unacked.len(), cursor.acked_ranges.last_mut()) {
                 (0, Some((_, up_to))) if Some(*up_to) == before(at(entry)) => *up_to = at(entry),
                 (0, _) => {
                     let after = before(at(entry)).unwrap_or(at(0));
-                    cursor.done.push((after, at(entry)));
+                    cursor.acked_ranges.push((after, at(entry)));
                 }
-                (left, _) if left < messages(entry) as usize => cursor.partly.push((at(entry), rest)),
+                (unacked_count, _) if unacked_count < messages(entry) as usize => {
+                    cursor.partly_acked.push((at(entry), unacked))
+                }
                 _ => {}
             }
         }
@@ -186,7 +190,7 @@ mod tests {
         ) {
             let all = (0..ENTRIES).flat_map(|entry| (0..messages(entry)).map(move |index| (entry, index)));
             let mut done: BTreeMap<(u64, u32), bool> = all.zip(done).collect();
-            let mut snapshot = Snapshot::of(cursor(&done));
+            let mut snapshot = CursorSnapshot::of(cursor(&done));
             let reopened: Vec<_> = reopened.into_iter().filter(|one| done.get(one) == Some(&true)).collect();
             let part = |&(entry, index): &(u64, u32)| match messages(entry) {
                 1 => (Part::of(at(entry)), 1, vec![0]),
@@ -196,10 +200,10 @@ mod tests {
             done.extend(reopened.into_iter().map(|one| (one, false)));
             let mut stored = CursorState::default();
             snapshot.append_to(&mut stored, None);
-            let snapshot = Snapshot::of(stored);
+            let snapshot = CursorSnapshot::of(stored);
             for ((entry, index), done) in done {
-                let place = MessagePlace { position: at(entry), index };
-                prop_assert_eq!(snapshot.is_message_done(place), done, "{:?} of {:?}", place, snapshot);
+                let location = MessagePosition { position: at(entry), index };
+                prop_assert_eq!(snapshot.is_message_done(location), done, "{:?} of {:?}", location, snapshot);
             }
             prop_assert!(snapshot.done.is_sorted() && snapshot.done.iter().all(|(after, up_to)| after < up_to));
         }

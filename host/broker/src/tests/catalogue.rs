@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use weir_filter::OnFailure;
 
-use super::rig::*;
+use super::harness::*;
 use crate::*;
 
 fn name(text: &str) -> TopicName {
@@ -19,16 +19,16 @@ fn properties(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
-fn listed(rig: &Rig) -> Vec<String> {
-    let mut names: Vec<String> = rig.index.topics().map(|name| name.local().to_owned()).collect();
+fn listed_topics(harness: &Harness) -> Vec<String> {
+    let mut names: Vec<String> = harness.index.topics().map(|name| name.local().to_owned()).collect();
     names.sort();
     names
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn created_topics_are_listed_immediately_and_after_restart() {
-    let rig = Rig::new().await;
-    let broker = &rig.broker;
+    let harness = Harness::new().await;
+    let broker = &harness.broker;
     broker.create_tenant("acme").await.unwrap();
     let namespace = NamespaceName::new("acme/eu").unwrap();
     broker.create_namespace(&namespace).await.unwrap();
@@ -37,54 +37,54 @@ async fn created_topics_are_listed_immediately_and_after_restart() {
     broker.update_properties(&name("plain"), properties(&[("b", "2")])).await.unwrap();
     broker.remove_property(&name("plain"), "a").await.unwrap();
     broker.update_partitions(&name("acme/eu/parts"), 4).await.unwrap();
-    assert_eq!(listed(&rig), ["parts", "plain"]);
+    assert_eq!(listed_topics(&harness), ["parts", "plain"]);
 
-    let rig = rig.restart().await;
-    assert_eq!(listed(&rig), ["parts", "plain"]);
-    assert_eq!(rig.broker.tenants(), ["acme", "public"]);
-    assert_eq!(rig.broker.info(&name("plain")).unwrap().properties, properties(&[("b", "2")]));
-    assert_eq!(rig.broker.partitions(&name("acme/eu/parts"), false).unwrap(), Some(4));
-    assert_eq!(rig.broker.partitions(&name("acme/eu/parts-partition-3"), false).unwrap(), None);
-    let refused = rig.broker.topic(&name("acme/eu/parts-partition-4"), true).await.err().unwrap();
-    assert!(matches!(refused, BrokerError::TopicNotFound(_)));
-    let refused = rig.broker.topic(&name("acme/eu/parts"), true).await.err().unwrap();
-    assert!(matches!(refused, BrokerError::NotAllowed(_)));
+    let harness = harness.restart().await;
+    assert_eq!(listed_topics(&harness), ["parts", "plain"]);
+    assert_eq!(harness.broker.tenants(), ["acme", "public"]);
+    assert_eq!(harness.broker.info(&name("plain")).unwrap().properties, properties(&[("b", "2")]));
+    assert_eq!(harness.broker.partitions(&name("acme/eu/parts"), false).unwrap(), Some(4));
+    assert_eq!(harness.broker.partitions(&name("acme/eu/parts-partition-3"), false).unwrap(), None);
+    let error = harness.broker.topic(&name("acme/eu/parts-partition-4"), true).await.err().unwrap();
+    assert!(matches!(error, BrokerError::TopicNotFound(_)));
+    let error = harness.broker.topic(&name("acme/eu/parts"), true).await.err().unwrap();
+    assert!(matches!(error, BrokerError::NotAllowed(_)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_auto_creations_are_batched() {
     /// Exceeds the size of the blocking thread pool.
-    const MANY: usize = 600;
+    const TOPIC_COUNT: usize = 600;
 
-    let rig = Rig::new().await;
+    let harness = Harness::new().await;
     let (end, until) = std::sync::mpsc::channel();
-    let broker = Arc::clone(&rig.broker);
-    let (begins, begun) = tokio::sync::oneshot::channel();
-    let changing = tokio::spawn(async move { broker.keep_changing(begins, until).await });
-    begun.await.unwrap();
-    let waiting = (0..MANY).map(|n| {
-        let broker = Arc::clone(&rig.broker);
+    let broker = Arc::clone(&harness.broker);
+    let (started_tx, started_rx) = tokio::sync::oneshot::channel();
+    let changing = tokio::spawn(async move { broker.hold_change_lock(started_tx, until).await });
+    started_rx.await.unwrap();
+    let waiting = (0..TOPIC_COUNT).map(|n| {
+        let broker = Arc::clone(&harness.broker);
         async move {
             broker.topic(&name(&format!("t-{n}")), true).await.unwrap();
             broker.list(&NamespaceName::new("public/default").unwrap()).unwrap().len()
         }
     });
     let mut waiting: JoinSet<usize> = waiting.collect();
-    let gone = tokio::spawn({
-        let broker = Arc::clone(&rig.broker);
+    let cancelled = tokio::spawn({
+        let broker = Arc::clone(&harness.broker);
         async move { broker.topic(&name("gone"), true).await.map(drop) }
     });
-    while rig.broker.wanted() <= MANY {
+    while harness.broker.pending_creations() <= TOPIC_COUNT {
         tokio::task::yield_now().await;
     }
-    gone.abort();
-    assert!(gone.await.unwrap_err().is_cancelled());
+    cancelled.abort();
+    assert!(cancelled.await.unwrap_err().is_cancelled());
     // The waiting requests do not exhaust the blocking thread pool.
-    timeout(PATIENCE, tokio::task::spawn_blocking(|| ())).await.unwrap().unwrap();
+    timeout(TEST_TIMEOUT, tokio::task::spawn_blocking(|| ())).await.unwrap().unwrap();
     end.send(()).unwrap();
     assert_eq!(
         waiting.join_next().await.unwrap().unwrap(),
-        MANY,
+        TOPIC_COUNT,
         "the first request to complete must see all topics"
     );
     waiting.join_all().await;
@@ -93,8 +93,8 @@ async fn concurrent_auto_creations_are_batched() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_requests_return_specific_errors() {
-    let rig = Rig::new().await;
-    let broker = &rig.broker;
+    let harness = Harness::new().await;
+    let broker = &harness.broker;
     broker.create_topic(&name("t"), None, BTreeMap::new()).await.unwrap();
     let create = async |text: &str, partitions| {
         broker.create_topic(&name(text), partitions, BTreeMap::new()).await.unwrap_err()
@@ -116,18 +116,18 @@ async fn invalid_requests_return_specific_errors() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deleting_a_topic_removes_its_entries_and_cursors() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     publish(&topic, [single("old")]).await;
     let producer = topic.add_producer(Some("p".to_owned()), BTreeMap::new()).unwrap();
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 0).await;
-    assert!(matches!(rig.broker.delete_topic(&name("t"), false).await, Err(BrokerError::InUse(_))));
-    rig.broker.delete_topic(&name("t"), true).await.unwrap();
+    assert!(matches!(harness.broker.delete_topic(&name("t"), false).await, Err(BrokerError::InUse(_))));
+    harness.broker.delete_topic(&name("t"), true).await.unwrap();
     producer.closed().await;
     assert!(client.deliveries.next().await.is_none());
-    assert!(listed(&rig).is_empty());
+    assert!(listed_topics(&harness).is_empty());
 
-    let topic = rig.topic("t").await;
+    let topic = harness.topic("t").await;
     assert!(topic.subscriptions().is_empty());
     publish(&topic, [single("new")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 10).await;
@@ -136,15 +136,15 @@ async fn deleting_a_topic_removes_its_entries_and_cursors() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn producer_names_are_unique_per_topic() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let producer = topic.add_producer(Some("p".to_owned()), BTreeMap::new()).unwrap();
     let busy = topic.add_producer(Some("p".to_owned()), BTreeMap::new());
     assert!(matches!(busy, Err(BrokerError::ProducerBusy(_))));
     drop(producer);
     let again = topic.add_producer(Some("p".to_owned()), BTreeMap::new()).unwrap();
-    let made = topic.add_producer(None, BTreeMap::new()).unwrap();
-    assert!(made.name().starts_with("weir-1-"));
+    let unnamed = topic.add_producer(None, BTreeMap::new()).unwrap();
+    assert!(unnamed.name().starts_with("weir-1-"));
     let too_large = again.publish(vec![0; 1024 * 1024 + 1].into(), 1).await;
     assert!(matches!(too_large, Err(BrokerError::TooLarge { max: 1_048_576, .. })));
     assert!(matches!(again.publish(single("a"), 0).await, Err(BrokerError::Invalid(_))));
@@ -156,30 +156,30 @@ async fn producer_names_are_unique_per_topic() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unsubscribe_deletes_the_cursor() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     publish(&topic, [single("a")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 10).await;
     client.read(1).await;
     client.consumer.unsubscribe(false).await.unwrap();
     assert!(client.deliveries.next().await.is_none());
     let not_made = ConsumerOptions { create: false, ..options(SubscriptionType::Exclusive) };
-    let refused = topic.subscribe(not_made).await.err().unwrap();
-    assert!(matches!(refused, BrokerError::SubscriptionNotFound(_)));
+    let error = topic.subscribe(not_made).await.err().unwrap();
+    assert!(matches!(error, BrokerError::SubscriptionNotFound(_)));
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 10).await;
     assert_eq!(client.read(1).await, ["a"], "a new subscription must start from the beginning");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bindings_survive_a_restart() {
-    let rig = Rig::new().await;
-    rig.bind("t", OnFailure::Discard).await;
-    rig.bind("u", OnFailure::Discard).await;
+    let harness = Harness::new().await;
+    harness.bind("t", OnFailure::Discard).await;
+    harness.bind("u", OnFailure::Discard).await;
     let u = Target::Topic(name("u"));
-    assert!(rig.broker.remove_binding(&u, Some("s")).await.unwrap());
-    assert!(!rig.broker.remove_binding(&u, Some("s")).await.unwrap());
-    let before = rig.bindings.list();
-    let rig = rig.restart().await;
-    assert_eq!(rig.bindings.list(), before);
+    assert!(harness.broker.remove_binding(&u, Some("s")).await.unwrap());
+    assert!(!harness.broker.remove_binding(&u, Some("s")).await.unwrap());
+    let before = harness.bindings.list();
+    let harness = harness.restart().await;
+    assert_eq!(harness.bindings.list(), before);
     assert_eq!(before.len(), 1);
 }

@@ -10,76 +10,76 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use weir_filter::OnFailure;
 
-use super::rig::*;
-use crate::subscription::{Step, Steps};
+use super::harness::*;
+use crate::subscription::{FaultHook, FaultPoint};
 use crate::*;
 
 /// Environment variable that passes the case number and the data directory to the child process.
-const CHILD: &str = "WEIR_BROKER_CRASH";
-const NAME: &str = "tests::crash::crash_never_loses_or_duplicates_quarantined_messages";
-const TRIES: u32 = 2;
+const CHILD_ENV: &str = "WEIR_BROKER_CRASH";
+const TEST_NAME: &str = "tests::crash::crash_never_loses_or_duplicates_quarantined_messages";
+const MAX_ATTEMPTS: u32 = 2;
 
 /// The operation in progress when the process aborts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Doing {
-    SettingAside,
+enum Operation {
+    Quarantining,
     Releasing,
     Dropping,
     Seeking,
 }
-use Doing::{Dropping, Releasing, Seeking, SettingAside};
+use Operation::{Dropping, Quarantining, Releasing, Seeking};
 
 /// Operation, fault point, and the expected quarantine and backlog sizes after the crash. Two messages make
 /// the filter fail.
-const CASES: [(Doing, Step, u64, u64); 8] = [
-    (SettingAside, Step::RowsUnwritten, 0, 2),
-    (SettingAside, Step::RowsWritten, 2, 0),
-    (Releasing, Step::RowsUnwritten, 2, 0),
-    (Releasing, Step::RowsWritten, 0, 2),
-    (Dropping, Step::RowsUnwritten, 2, 0),
-    (Dropping, Step::RowsWritten, 0, 0),
+const CASES: [(Operation, FaultPoint, u64, u64); 8] = [
+    (Quarantining, FaultPoint::BeforeRowsWrite, 0, 2),
+    (Quarantining, FaultPoint::AfterRowsWrite, 2, 0),
+    (Releasing, FaultPoint::BeforeRowsWrite, 2, 0),
+    (Releasing, FaultPoint::AfterRowsWrite, 0, 2),
+    (Dropping, FaultPoint::BeforeRowsWrite, 2, 0),
+    (Dropping, FaultPoint::AfterRowsWrite, 0, 0),
     // The seek goes to the first entry, so the backlog includes the acknowledged message.
-    (Seeking, Step::SeekWritten, 0, 3),
-    (Seeking, Step::RowsUnwritten, 0, 3),
+    (Seeking, FaultPoint::AfterSeekWrite, 0, 3),
+    (Seeking, FaultPoint::BeforeRowsWrite, 0, 3),
 ];
 
 #[test]
 fn crash_never_loses_or_duplicates_quarantined_messages() {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_time().build().unwrap();
-    if let Ok(told) = std::env::var(CHILD) {
-        let (case, folder) = told.split_once(' ').unwrap();
-        runtime.block_on(child(CASES[case.parse::<usize>().unwrap()], folder));
+    if let Ok(child_args) = std::env::var(CHILD_ENV) {
+        let (case, dir) = child_args.split_once(' ').unwrap();
+        runtime.block_on(child(CASES[case.parse::<usize>().unwrap()], dir));
         panic!("the child did not reach its fault point");
     }
     for (n, case) in CASES.into_iter().enumerate() {
-        let folder = Folder::new();
-        let told = format!("{n} {}", folder.path.display());
+        let dir = TestDir::new();
+        let child_args = format!("{n} {}", dir.path.display());
         let child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", NAME, "--nocapture"])
-            .env(CHILD, told)
+            .args(["--exact", TEST_NAME, "--nocapture"])
+            .env(CHILD_ENV, child_args)
             .output()
             .unwrap();
         assert_eq!(child.status.code(), None, "{case:?}: the child exited instead of aborting: {child:?}");
-        runtime.block_on(check(case, folder));
+        runtime.block_on(check(case, dir));
     }
 }
 
 /// Runs the operation in the child process, which aborts at the fault point.
-async fn child((doing, at, _, _): (Doing, Step, u64, u64), folder: &str) {
-    let armed = Arc::new(AtomicBool::new(doing == SettingAside));
+async fn child((operation, at, _, _): (Operation, FaultPoint, u64, u64), dir: &str) {
+    let armed = Arc::new(AtomicBool::new(operation == Quarantining));
     let steps = {
         let armed = Arc::clone(&armed);
-        Steps::new(move |step| {
+        FaultHook::new(move |step| {
             if step == at && armed.load(Ordering::SeqCst) {
                 // No write, notification or cleanup happens after this.
                 std::process::abort();
             }
         })
     };
-    let folder = Folder { path: folder.into(), _owner: None };
-    let rig = Rig::open(folder, TRIES, 100, steps).await;
-    rig.bind("t", OnFailure::Withhold).await;
-    let topic = rig.topic("t").await;
+    let dir = TestDir { path: dir.into(), _owner: None };
+    let harness = Harness::open(dir, MAX_ATTEMPTS, 100, steps).await;
+    harness.bind("t", OnFailure::Withhold).await;
+    let topic = harness.topic("t").await;
     publish(&topic, [single("a")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     assert_eq!(client.read(1).await, ["a"]);
@@ -89,35 +89,35 @@ async fn child((doing, at, _, _): (Doing, Step, u64, u64), folder: &str) {
     until_rows_are_written(&topic).await;
     assert_eq!(topic.quarantined("s", None, usize::MAX).await.unwrap().len(), 2);
     armed.store(true, Ordering::SeqCst);
-    match doing {
-        SettingAside => {}
-        Releasing => drop(topic.release("s", WhichQuarantined::All).await),
-        Dropping => drop(topic.drop_quarantined("s", WhichQuarantined::All).await),
+    match operation {
+        Quarantining => {}
+        Releasing => drop(topic.release("s", QuarantineSelection::All).await),
+        Dropping => drop(topic.drop_quarantined("s", QuarantineSelection::All).await),
         Seeking => drop(client.consumer.seek(SeekTo::Earliest).await),
     }
-    drop(tokio::time::timeout(PATIENCE, std::future::pending::<()>()).await);
+    drop(tokio::time::timeout(TEST_TIMEOUT, std::future::pending::<()>()).await);
 }
 
-async fn check(case: (Doing, Step, u64, u64), folder: Folder) {
-    let (doing, _, aside, open) = case;
-    let rig = Rig::open(folder, TRIES, 100, Steps::none()).await;
-    let topic = rig.topic("t").await;
+async fn check(case: (Operation, FaultPoint, u64, u64), dir: TestDir) {
+    let (operation, _, quarantined, backlog) = case;
+    let harness = Harness::open(dir, MAX_ATTEMPTS, 100, FaultHook::none()).await;
+    let topic = harness.topic("t").await;
     let stats = until(&topic, |_| true).await;
-    assert_eq!((stats.filter.quarantined_now, stats.msg_backlog), (aside, open), "{case:?}");
+    assert_eq!((stats.filter.quarantined_now, stats.msg_backlog), (quarantined, backlog), "{case:?}");
     // Recovery continues from this state, and each message is delivered exactly once.
-    rig.bind("t", OnFailure::Deliver).await;
+    harness.bind("t", OnFailure::Deliver).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
-    let deliveries = match (doing, open) {
+    let deliveries = match (operation, backlog) {
         (_, 0) => 0,
         (Seeking, _) => 2,
         _ => 1,
     };
     let read = client.read(deliveries).await;
-    assert_eq!(read.len() as u64, open, "{case:?}: {read:?}");
+    assert_eq!(read.len() as u64, backlog, "{case:?}: {read:?}");
     let rows = topic.quarantined("s", None, usize::MAX).await.unwrap();
-    assert_eq!(rows.len() as u64, aside, "{case:?}: {rows:?}");
-    assert_eq!(topic.release("s", WhichQuarantined::All).await.unwrap(), aside, "{case:?}");
-    if aside > 0 {
+    assert_eq!(rows.len() as u64, quarantined, "{case:?}: {rows:?}");
+    assert_eq!(topic.release("s", QuarantineSelection::All).await.unwrap(), quarantined, "{case:?}");
+    if quarantined > 0 {
         assert_eq!(client.read(1).await, ["bad0", "bad1"], "{case:?}");
     }
     publish(&topic, [single("end")]).await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::rig::*;
+use super::harness::*;
 use crate::*;
 
 fn numbered(range: std::ops::Range<usize>) -> Vec<String> {
@@ -15,8 +15,8 @@ fn singles(texts: &[String]) -> Vec<bytes::Bytes> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_are_delivered_in_order_and_unchanged_across_restart() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let sent = numbered(0..600);
     publish(&topic, singles(&sent)).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 1000).await;
@@ -26,8 +26,8 @@ async fn entries_are_delivered_in_order_and_unchanged_across_restart() {
     assert_eq!(client.read(299).await, sent[1..300]);
     drop((client, topic));
 
-    let rig = rig.restart().await;
-    let topic = rig.topic("t").await;
+    let harness = harness.restart().await;
+    let topic = harness.topic("t").await;
     publish(&topic, singles(&numbered(600..700))).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 1000).await;
     assert_eq!(client.read(400).await, numbered(300..700));
@@ -36,8 +36,8 @@ async fn entries_are_delivered_in_order_and_unchanged_across_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn acks_beyond_a_hole_survive_restart() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let positions = publish(&topic, singles(&numbered(0..10))).await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 1000).await;
     for _ in 0..10 {
@@ -50,8 +50,8 @@ async fn acks_beyond_a_hole_survive_restart() {
     assert_eq!(stats.non_contiguous_deleted_messages_ranges, 3);
     drop((client, topic));
 
-    let rig = rig.restart().await;
-    let topic = rig.topic("t").await;
+    let harness = harness.restart().await;
+    let topic = harness.topic("t").await;
     until(&topic, |stats| stats.msg_backlog == 6).await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 1000).await;
     assert_eq!(client.read(6).await, ["m0", "m3", "m4", "m6", "m7", "m8"]);
@@ -60,10 +60,10 @@ async fn acks_beyond_a_hole_survive_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn latest_starts_after_existing_entries() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     publish(&topic, singles(&numbered(0..5))).await;
-    let latest = ConsumerOptions { start: Start::Latest, ..options(SubscriptionType::Exclusive) };
+    let latest = ConsumerOptions { start: SubscriptionStart::Latest, ..options(SubscriptionType::Exclusive) };
     let mut client = Client::with(&topic, latest, 10).await;
     publish(&topic, singles(&numbered(5..7))).await;
     assert_eq!(client.read(2).await, ["m5", "m6"]);
@@ -71,11 +71,11 @@ async fn latest_starts_after_existing_entries() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reader_starts_at_its_position_and_leaves_no_cursor() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let positions = publish(&topic, singles(&numbered(0..5))).await;
     let reader = ConsumerOptions {
-        start: Start::At(positions[3]),
+        start: SubscriptionStart::At(positions[3]),
         durable: false,
         ..options(SubscriptionType::Exclusive)
     };
@@ -87,11 +87,11 @@ async fn reader_starts_at_its_position_and_leaves_no_cursor() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reader_closed_by_seek_resumes_at_the_seek_position() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let entries = (0..5).map(|i| encode(b'S', 100 + i, &[format!("m{i}")]));
     let positions = publish(&topic, entries).await;
-    let reader = |kind| ConsumerOptions { start: Start::Latest, durable: false, ..options(kind) };
+    let reader = |kind| ConsumerOptions { start: SubscriptionStart::Latest, durable: false, ..options(kind) };
     for (to, first) in
         [(SeekTo::Position(positions[2]), "m2"), (SeekTo::PublishTime(103), "m3"), (SeekTo::Earliest, "m0")]
     {
@@ -107,8 +107,8 @@ async fn reader_closed_by_seek_resumes_at_the_seek_position() {
         drop(client);
         assert_eq!(texts(&again.next().await.entry), [first], "{to:?}");
         // A durable consumer is rejected: the subscription would end as soon as the reader left.
-        let refused = topic.subscribe(options(SubscriptionType::Shared)).await;
-        assert!(matches!(refused, Err(BrokerError::NotAllowed(_))));
+        let result = topic.subscribe(options(SubscriptionType::Shared)).await;
+        assert!(matches!(result, Err(BrokerError::NotAllowed(_))));
         drop(again);
         assert!(topic.subscriptions().is_empty());
     }
@@ -119,19 +119,20 @@ fn cancelled_reader_subscribe_leaves_no_subscription() {
     // With one blocking thread, blocking tasks complete in the order in which they were spawned.
     let runtime = tokio::runtime::Builder::new_multi_thread().max_blocking_threads(1).enable_time().build();
     runtime.unwrap().block_on(async {
-        let rig = Rig::new().await;
-        let topic = rig.topic("t").await;
+        let harness = Harness::new().await;
+        let topic = harness.topic("t").await;
         let reader = ConsumerOptions { durable: false, ..options(SubscriptionType::Exclusive) };
         // Occupy the blocking thread so that the subscribe cannot complete on its first poll.
-        let (go_on, held_up) = std::sync::mpsc::channel::<()>();
-        let holding = tokio::task::spawn_blocking(move || held_up.recv());
+        let (resume_tx, resume_rx) = std::sync::mpsc::channel::<()>();
+        let blocker = tokio::task::spawn_blocking(move || resume_rx.recv());
         let mut subscribing = Box::pin(topic.subscribe(reader));
-        let began = std::future::poll_fn(|cx| std::task::Poll::Ready(subscribing.as_mut().poll(cx))).await;
-        assert!(began.is_pending());
+        let first_poll =
+            std::future::poll_fn(|cx| std::task::Poll::Ready(subscribing.as_mut().poll(cx))).await;
+        assert!(first_poll.is_pending());
         drop(subscribing);
-        go_on.send(()).unwrap();
-        holding.await.unwrap().unwrap();
-        topic.create_subscription("after", Start::Earliest).await.unwrap();
+        resume_tx.send(()).unwrap();
+        blocker.await.unwrap().unwrap();
+        topic.create_subscription("after", SubscriptionStart::Earliest).await.unwrap();
         assert_eq!(topic.subscriptions(), ["after"]);
     });
 }
@@ -140,15 +141,15 @@ fn cancelled_reader_subscribe_leaves_no_subscription() {
 async fn reader_starts_at_a_publish_time() {
     let numbered =
         |range: std::ops::Range<u64>| range.map(|i| encode(b'S', 100 + 10 * i, &[format!("m{i}")]));
-    let rig = Rig::new().await;
-    publish(&rig.topic("t").await, numbered(0..5)).await;
+    let harness = Harness::new().await;
+    publish(&harness.topic("t").await, numbered(0..5)).await;
     // A restart opens a new ledger.
-    let rig = rig.restart().await;
-    let topic = rig.topic("t").await;
+    let harness = harness.restart().await;
+    let topic = harness.topic("t").await;
     publish(&topic, numbered(5..12)).await;
     for time in 95..=215_u64 {
         let reader = ConsumerOptions {
-            start: Start::Since(time),
+            start: SubscriptionStart::Since(time),
             durable: false,
             ..options(SubscriptionType::Exclusive)
         };
@@ -165,8 +166,8 @@ async fn reader_starts_at_a_publish_time() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn topic_out_counters_outlive_their_subscriptions() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     publish(&topic, singles(&numbered(0..3))).await;
     let reader = ConsumerOptions {
         durable: false,
@@ -191,14 +192,14 @@ async fn topic_out_counters_outlive_their_subscriptions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn position_beyond_the_last_entry_starts_at_the_end() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let last = publish(&topic, singles(&numbered(0..3))).await[2];
     let far = Position { entry: last.entry + 100, ..last };
     let farther = Position { ledger: last.ledger + 100, entry: 0 };
     for (n, beyond) in [far, farther].into_iter().enumerate() {
         let text = format!("next {n}");
-        let (start, subscription) = (Start::At(beyond), n.to_string());
+        let (start, subscription) = (SubscriptionStart::At(beyond), n.to_string());
         let options = ConsumerOptions { start, subscription, ..options(SubscriptionType::Exclusive) };
         let mut clients = vec![Client::with(&topic, options, 10).await];
         let client = Client::new(&topic, SubscriptionType::Exclusive, 10).await;
@@ -214,25 +215,25 @@ async fn position_beyond_the_last_entry_starts_at_the_end() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exclusive_allows_one_consumer_and_types_cannot_mix() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let client = Client::new(&topic, SubscriptionType::Exclusive, 0).await;
     for kind in [SubscriptionType::Exclusive, SubscriptionType::Shared] {
-        let refused = topic.subscribe(options(kind)).await;
-        assert!(matches!(refused, Err(BrokerError::ConsumerBusy(_))));
+        let result = topic.subscribe(options(kind)).await;
+        assert!(matches!(result, Err(BrokerError::ConsumerBusy(_))));
     }
     drop(client);
     let shared = Client::new(&topic, SubscriptionType::Shared, 0).await;
     let _second = Client::new(&topic, SubscriptionType::Shared, 0).await;
-    let refused = topic.subscribe(options(SubscriptionType::Exclusive)).await;
-    assert!(matches!(refused, Err(BrokerError::ConsumerBusy(_))));
+    let result = topic.subscribe(options(SubscriptionType::Exclusive)).await;
+    assert!(matches!(result, Err(BrokerError::ConsumerBusy(_))));
     assert!(matches!(shared.consumer.unsubscribe(false).await, Err(BrokerError::InUse(_))));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn permits_count_messages_and_batches_are_not_split() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     publish(&topic, (0..5).map(|_| batch(&["a", "b", "c", "d"]))).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 5).await;
     assert_eq!(client.read(2).await.len(), 8);
@@ -248,8 +249,8 @@ async fn permits_count_messages_and_batches_are_not_split() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn shared_consumers_are_served_round_robin() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let mut one = Client::new(&topic, SubscriptionType::Shared, 100).await;
     let mut other = Client::new(&topic, SubscriptionType::Shared, 100).await;
     publish(&topic, singles(&numbered(0..20))).await;
@@ -261,8 +262,8 @@ async fn shared_consumers_are_served_round_robin() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unacked_messages_of_a_closed_consumer_go_to_the_next() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     publish(&topic, singles(&numbered(0..4))).await;
     let mut one = Client::new(&topic, SubscriptionType::Shared, 4).await;
     let first = one.next().await;
@@ -276,8 +277,8 @@ async fn unacked_messages_of_a_closed_consumer_go_to_the_next() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exclusive_redelivery_is_counted_and_ordered() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     publish(&topic, singles(&numbered(0..300))).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 1000).await;
     for _ in 0..100 {
@@ -292,8 +293,8 @@ async fn exclusive_redelivery_is_counted_and_ordered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn shared_redelivery_resends_only_the_requested_entries() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let positions = publish(&topic, singles(&numbered(0..5))).await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
     for _ in 0..5 {
@@ -307,8 +308,8 @@ async fn shared_redelivery_resends_only_the_requested_entries() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cumulative_ack_covers_earlier_entries() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let positions = publish(&topic, singles(&numbered(0..5))).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     for _ in 0..5 {
@@ -323,8 +324,8 @@ async fn cumulative_ack_covers_earlier_entries() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn partly_acked_batch_is_redelivered_without_acked_messages() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let positions = publish(&topic, [batch(&["a", "b", "c", "d"])]).await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
     client.next().await;
@@ -334,19 +335,19 @@ async fn partly_acked_batch_is_redelivered_without_acked_messages() {
     // The messages keep their batch indexes, so the client can match them to copies it may already have.
     let rest = (vec!["b".to_owned(), "d".to_owned()], vec![1, 3]);
     let again = client.next().await;
-    assert_eq!((shown(&again), again.messages), (rest.clone(), 2));
+    assert_eq!((visible(&again), again.messages), (rest.clone(), 2));
     drop(client);
     let other = ConsumerOptions { consumer_name: "other".to_owned(), ..options(SubscriptionType::Shared) };
     let mut other = Client::with(&topic, other, 100).await;
     let again = other.next().await;
-    assert_eq!((shown(&again), again.entry), (rest.clone(), batch(&["a", "b", "c", "d"])));
+    assert_eq!((visible(&again), again.entry), (rest.clone(), batch(&["a", "b", "c", "d"])));
     drop((other, topic));
 
     // The same holds after a restart.
-    let rig = rig.restart().await;
-    let topic = rig.topic("t").await;
+    let harness = harness.restart().await;
+    let topic = harness.topic("t").await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
-    assert_eq!(shown(&client.next().await), rest);
+    assert_eq!(visible(&client.next().await), rest);
     client.ack(positions[0], Some(vec![1])).await;
     client.consumer.redeliver(None);
     assert_eq!(client.read(1).await, ["b"]);
@@ -355,8 +356,8 @@ async fn partly_acked_batch_is_redelivered_without_acked_messages() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn queued_redelivery_omits_messages_acked_meanwhile() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let positions = publish(&topic, [batch(&["a", "b"])]).await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
     client.next().await;
@@ -365,15 +366,15 @@ async fn queued_redelivery_omits_messages_acked_meanwhile() {
     until(&topic, |stats| stats.unacked_messages == 2).await;
     client.ack(positions[0], Some(vec![1])).await;
     let again = client.next().await;
-    assert_eq!((shown(&again), again.redelivery_count), ((vec!["b".to_owned()], vec![1]), 1));
+    assert_eq!((visible(&again), again.redelivery_count), ((vec!["b".to_owned()], vec![1]), 1));
     let stats = until(&topic, |stats| stats.msg_backlog == 1).await;
     assert_eq!((stats.unacked_messages, stats.consumers[0].available_permits), (1, 97));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ack_for_a_delivery_before_restart_is_accepted() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let positions = publish(&topic, singles(&numbered(0..3))).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     for _ in 0..3 {
@@ -381,8 +382,8 @@ async fn ack_for_a_delivery_before_restart_is_accepted() {
     }
     drop((client, topic));
 
-    let rig = rig.restart().await;
-    let topic = rig.topic("t").await;
+    let harness = harness.restart().await;
+    let topic = harness.topic("t").await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 0).await;
     client.ack(positions[1], None).await;
     client.consumer.flow(100);
@@ -392,8 +393,8 @@ async fn ack_for_a_delivery_before_restart_is_accepted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn seek_closes_consumers_and_moves_the_cursor() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let entries = (0..5).map(|i| encode(b'S', 100 + i, &[format!("m{i}")]));
     let positions = publish(&topic, entries).await;
     for (to, first) in [
@@ -404,14 +405,14 @@ async fn seek_closes_consumers_and_moves_the_cursor() {
     ] {
         let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
         client.consumer.seek(to).await.unwrap();
-        assert!(tokio::time::timeout(PATIENCE, client.deliveries.next()).await.unwrap().is_none());
+        assert!(tokio::time::timeout(TEST_TIMEOUT, client.deliveries.next()).await.unwrap().is_none());
         drop(client);
         let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
         match first {
             Some(first) => assert_eq!(texts(&client.next().await.entry), [first]),
             None => drop(until(&topic, |stats| stats.msg_backlog == 0).await),
         }
-        let ends = client.consumer.ends().await.unwrap().unwrap();
+        let ends = client.consumer.topic_bounds().await.unwrap().unwrap();
         let last = ends.last.unwrap();
         assert_eq!((ends.first, last.position, last.messages), (positions[0], positions[4], 1));
         assert_eq!(texts(&last.entry), ["m4"]);
@@ -420,8 +421,8 @@ async fn seek_closes_consumers_and_moves_the_cursor() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stale_ack_after_a_seek_is_rejected() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     publish(&topic, [single("a"), single("b")]).await;
     let mut before = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     let (a, b) = (before.next().await.position, before.next().await.position);
@@ -430,8 +431,8 @@ async fn stale_ack_after_a_seek_is_rejected() {
     // for.
     let ack = |position| [Ack { position, unacked: None, batch_size: None }];
     for (kind, ack) in [(AckKind::Individual, ack(a)), (AckKind::Cumulative, ack(b))] {
-        let refused = before.consumer.acknowledge(kind, &ack).await;
-        assert!(matches!(refused, Err(BrokerError::Closing(_))), "{refused:?}");
+        let result = before.consumer.acknowledge(kind, &ack).await;
+        assert!(matches!(result, Err(BrokerError::Closing(_))), "{result:?}");
     }
     let mut after = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     assert_eq!(after.read(2).await, ["a", "b"]);
@@ -439,8 +440,8 @@ async fn stale_ack_after_a_seek_is_rejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stats_report_delivery_redelivery_and_ack_rates() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
     publish(&topic, [single("a"), batch(&["b", "c"])]).await;
     let (_, pair) = (client.next().await, client.next().await.position);
@@ -448,7 +449,7 @@ async fn stats_report_delivery_redelivery_and_ack_rates() {
     assert_eq!(client.next().await.position, pair);
     let ack = [Ack { position: pair, unacked: None, batch_size: None }];
     client.consumer.acknowledge(AckKind::Individual, &ack).await.unwrap();
-    topic.look_at_pace(Duration::from_secs(2));
+    topic.sample_rates(Duration::from_secs(2));
     let stats = topic.stats().await.unwrap();
     let subscription = stats.subscriptions.values().next().unwrap();
     let consumer = &subscription.consumers[0];
@@ -462,13 +463,13 @@ async fn stats_report_delivery_redelivery_and_ack_rates() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drain_rejects_publishes_and_closes_all_clients() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let producer = topic.add_producer(None, Default::default()).unwrap();
-    let under_way = producer.publish(single("a"), 1);
+    let in_flight = producer.publish(single("a"), 1);
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 0).await;
-    rig.broker.drain().await;
-    under_way.await.unwrap();
+    harness.broker.drain().await;
+    in_flight.await.unwrap();
     producer.closed().await;
     assert!(matches!(producer.publish(single("b"), 1).await, Err(BrokerError::Closing(_))));
     assert!(client.deliveries.next().await.is_none());
@@ -478,13 +479,13 @@ async fn drain_rejects_publishes_and_closes_all_clients() {
 /// make its acknowledgement ambiguous.
 #[tokio::test(flavor = "multi_thread")]
 async fn next_consumer_receives_no_duplicates_of_a_partial_batch() {
-    let (_rig, topic) = filtered(weir_filter::OnFailure::Withhold).await;
+    let (_harness, topic) = filtered(weir_filter::OnFailure::Withhold).await;
     for (kind, later) in [(SubscriptionType::Exclusive, "sick1"), (SubscriptionType::Shared, "sick2")] {
         let named = |name: &str| ConsumerOptions { consumer_name: name.to_owned(), ..options(kind) };
-        let mut gone = Client::with(&topic, named("gone"), 10).await;
+        let mut previous = Client::with(&topic, named("gone"), 10).await;
         publish(&topic, [batch(&["yes", later, "no"])]).await;
-        assert_eq!(texts(&gone.next().await.entry), ["yes"]);
-        drop(gone);
+        assert_eq!(texts(&previous.next().await.entry), ["yes"]);
+        drop(previous);
         let mut next = Client::with(&topic, named("next"), 10).await;
         assert_eq!(next.read(2).await, ["yes", later], "{kind:?}");
         let stats = until(&topic, |stats| stats.msg_backlog == 0).await;
@@ -494,8 +495,8 @@ async fn next_consumer_receives_no_duplicates_of_a_partial_batch() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cumulative_ack_at_the_maximum_ledger_id_skips_no_later_entries() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 10).await;
     let ack = Ack { position: Position { ledger: u64::MAX, entry: 0 }, unacked: None, batch_size: None };
     client.consumer.acknowledge(AckKind::Cumulative, &[ack]).await.unwrap();
@@ -505,18 +506,18 @@ async fn cumulative_ack_at_the_maximum_ledger_id_skips_no_later_entries() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn durable_and_non_durable_subscriptions_cannot_share_a_name() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
-    topic.create_subscription("s", Start::Earliest).await.unwrap();
-    let of = |name: &str, durable| ConsumerOptions {
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
+    topic.create_subscription("s", SubscriptionStart::Earliest).await.unwrap();
+    let options_for = |name: &str, durable| ConsumerOptions {
         subscription: name.to_owned(),
         durable,
         ..options(SubscriptionType::Shared)
     };
-    let _reader = Client::with(&topic, of("r", false), 0).await;
+    let _reader = Client::with(&topic, options_for("r", false), 0).await;
     for (options, reason) in [
-        (of("s", false), "a durable subscription named s"),
-        (of("r", true), "a non-durable subscription named r"),
+        (options_for("s", false), "a durable subscription named s"),
+        (options_for("r", true), "a non-durable subscription named r"),
     ] {
         let error = topic.subscribe(options).await.err().unwrap();
         assert!(matches!(&error, BrokerError::NotAllowed(text) if text.starts_with(reason)), "{error}");

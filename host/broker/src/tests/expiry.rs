@@ -3,49 +3,56 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_store::Roll;
+use weir_store::RolloverCondition;
 
-use super::rig::*;
+use super::harness::*;
 use crate::retention::now;
 use crate::*;
 
-fn at(time: u64, text: &str) -> bytes::Bytes {
+fn entry_at(time: u64, text: &str) -> bytes::Bytes {
     encode(b'S', time, &[text])
 }
 
-async fn look_after(topic: &Arc<Topic>, now: u64) {
+async fn run_maintenance(topic: &Arc<Topic>, now: u64) {
     let topic = Arc::clone(topic);
     // No ledger is closed, so nothing is deleted.
-    let look = move || topic.look_after(Retention::default(), now, &|| true);
-    tokio::task::spawn_blocking(look).await.unwrap().unwrap();
+    let maintain = move || topic.run_maintenance(Retention::default(), now, &|| true);
+    tokio::task::spawn_blocking(maintain).await.unwrap().unwrap();
 }
 
-async fn say(rig: &Rig, of: PolicyOf, seconds: Option<u32>) {
-    rig.broker.change_topic_policy(of, move |policy| policy.message_ttl_seconds = seconds).await.unwrap();
+async fn set_ttl(harness: &Harness, scope: PolicyScope, seconds: Option<u32>) {
+    harness
+        .broker
+        .change_topic_policy(scope, move |policy| policy.message_ttl_seconds = seconds)
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn expired_messages_are_acked_whether_delivered_or_not() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     // Publish times are minutes apart, because nothing expires until its ledger is old enough too.
     let start = now();
-    topic.create_subscription("idle", Start::Earliest).await.unwrap();
+    topic.create_subscription("idle", SubscriptionStart::Earliest).await.unwrap();
     let mut client = Client::new(&topic, SubscriptionType::Shared, 2).await;
-    publish(&topic, ["a", "b", "c", "d"].iter().zip(0..).map(|(text, n)| at(start + n * 600_000, text)))
-        .await;
+    publish(
+        &topic,
+        ["a", "b", "c", "d"].iter().zip(0..).map(|(text, n)| entry_at(start + n * 600_000, text)),
+    )
+    .await;
     // Two messages are delivered and two are unread.
     for text in ["a", "b"] {
         assert_eq!(texts(&client.next().await.entry), [text]);
     }
 
-    let of = PolicyOf::Topic(topic.name().clone());
-    look_after(&topic, start + 10_000_000).await;
+    let scope = PolicyScope::Topic(topic.name().clone());
+    run_maintenance(&topic, start + 10_000_000).await;
     assert_eq!(backlogs(&topic).await, [4, 4], "nothing may expire without a TTL");
-    say(&rig, of.clone(), Some(60)).await;
-    look_after(&topic, start + 960_000).await;
+    set_ttl(&harness, scope.clone(), Some(60)).await;
+    run_maintenance(&topic, start + 960_000).await;
     assert_eq!(backlogs(&topic).await, [2, 2]);
-    look_after(&topic, start + 1_560_000).await;
+    run_maintenance(&topic, start + 1_560_000).await;
     assert_eq!(backlogs(&topic).await, [1, 1]);
     // The message that has not expired is still delivered.
     client.consumer.flow(10);
@@ -54,49 +61,49 @@ async fn expired_messages_are_acked_whether_delivered_or_not() {
     assert_eq!(stats.subscriptions["s"].total_msg_expired, 3);
     drop((client, topic));
 
-    let rig = rig.restart().await;
-    let topic = rig.topic("t").await;
-    assert_eq!(rig.broker.topic_rule(topic.name()).message_ttl, Some(Duration::from_secs(60)));
-    say(&rig, of, Some(0)).await;
-    assert_eq!(rig.broker.topic_rule(topic.name()).message_ttl, None);
+    let harness = harness.restart().await;
+    let topic = harness.topic("t").await;
+    assert_eq!(harness.broker.topic_rule(topic.name()).message_ttl, Some(Duration::from_secs(60)));
+    set_ttl(&harness, scope, Some(0)).await;
+    assert_eq!(harness.broker.topic_rule(topic.name()).message_ttl, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn expiry_does_not_read_from_the_object_store() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     for name in ["idle", "s"] {
-        topic.create_subscription(name, Start::Earliest).await.unwrap();
+        topic.create_subscription(name, SubscriptionStart::Earliest).await.unwrap();
     }
     // The producer's clock is ahead.
-    let positions = publish(&topic, ["a", "b", "c"].map(|text| at(now() + 50_000_000, text))).await;
-    let (core, offload) = (Arc::clone(topic.core()), &topic.core().engine.offloads.store);
-    assert!(core.log.roll(core.id, Roll::Now).unwrap());
-    publish(&topic, [at(now() + 50_000_000, "d")]).await;
+    let positions = publish(&topic, ["a", "b", "c"].map(|text| entry_at(now() + 50_000_000, text))).await;
+    let (core, offload) = (Arc::clone(topic.core()), &topic.core().context.offloads.store);
+    assert!(core.log.roll(core.id, RolloverCondition::Now).unwrap());
+    publish(&topic, [entry_at(now() + 50_000_000, "d")]).await;
     // This subscription has read part of the ledger that will exist only in the object store.
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 1).await;
     assert_eq!(client.read(1).await, ["a"]);
     let ledger = positions[0].ledger;
     offload.offload(core.id, ledger, "t", &|_| true).unwrap();
     assert!(offload.drop_local(core.id, ledger, &|| true).unwrap());
-    std::fs::rename(rig.folder.path.join(OBJECTS), rig.folder.path.join("elsewhere")).unwrap();
+    std::fs::rename(harness.dir.path.join(OFFLOAD_DIR), harness.dir.path.join("elsewhere")).unwrap();
 
-    say(&rig, PolicyOf::Topic(topic.name().clone()), Some(60)).await;
+    set_ttl(&harness, PolicyScope::Topic(topic.name().clone()), Some(60)).await;
     assert_eq!(backlogs(&topic).await, [4, 3]);
-    look_after(&topic, now() + 10_000_000).await;
+    run_maintenance(&topic, now() + 10_000_000).await;
     assert_eq!(backlogs(&topic).await, [1, 1], "the open ledger's message is too recent by its publish time");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_can_be_skipped_and_expired_on_request() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
-    topic.create_subscription("idle", Start::Earliest).await.unwrap();
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
+    topic.create_subscription("idle", SubscriptionStart::Earliest).await.unwrap();
     let mut client = Client::new(&topic, SubscriptionType::Shared, 3).await;
     // All but the last message are an hour old.
     let hour = 3_600_000;
     let times = [now() - hour, now() - hour, now() - hour, now() + hour];
-    publish(&topic, ["a", "b", "c", "d"].iter().zip(times).map(|(text, time)| at(time, text))).await;
+    publish(&topic, ["a", "b", "c", "d"].iter().zip(times).map(|(text, time)| entry_at(time, text))).await;
     let mut read = Vec::new();
     for _ in 0..3 {
         read.push(client.next().await);

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use weir_filter::OnFailure;
-use weir_store::{Local, Roll};
+use weir_store::{LocalCopy, RolloverCondition};
 
-use super::rig::*;
-use crate::internal::spell;
+use super::harness::*;
+use crate::internal_stats::format_position;
 use crate::retention::Retention;
 use crate::*;
 
@@ -20,7 +20,7 @@ async fn three_ledgers(topic: &std::sync::Arc<Topic>) -> Vec<Position> {
         let texts = [format!("m{}", 2 * n), format!("m{}", 2 * n + 1)];
         positions.extend(publish(topic, texts.iter().map(|text| single(text))).await);
         if n < 2 {
-            assert!(topic.core().engine.log.roll(topic.core().id, Roll::Now).unwrap());
+            assert!(topic.core().context.log.roll(topic.core().id, RolloverCondition::Now).unwrap());
         }
     }
     positions
@@ -29,37 +29,37 @@ async fn three_ledgers(topic: &std::sync::Arc<Topic>) -> Vec<Position> {
 /// A quarantined message retains its ledger until the message is dropped.
 #[tokio::test(flavor = "multi_thread")]
 async fn quarantined_message_retains_its_ledger() {
-    let rig = Rig::with(1, 100).await;
-    rig.bind("t", OnFailure::Withhold).await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::with(1, 100).await;
+    harness.bind("t", OnFailure::Withhold).await;
+    let topic = harness.topic("t").await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     let mut positions = Vec::new();
     for texts in [["a", "b"], ["bad0", "c"], ["d", "e"], ["f", "g"]] {
         positions.extend(publish(&topic, texts.map(single)).await);
-        topic.core().engine.log.roll(topic.core().id, Roll::Now).unwrap();
+        topic.core().context.log.roll(topic.core().id, RolloverCondition::Now).unwrap();
     }
     assert_eq!(client.read(7).await, ["a", "b", "c", "d", "e", "f", "g"]);
     until(&topic, |stats| stats.filter.quarantined_now == 1 && stats.msg_backlog == 0).await;
     until_rows_are_written(&topic).await;
-    let first = || topic.core().engine.log.ledgers(topic.core().id).unwrap()[0].ledger;
-    look_after(&topic, KEEP_NOTHING);
+    let first = || topic.core().context.log.ledgers(topic.core().id).unwrap()[0].ledger;
+    run_maintenance(&topic, KEEP_NOTHING);
     assert_eq!(first(), positions[2].ledger);
-    let (_, entry) = topic.quarantined_of("s", positions[2], None).await.unwrap();
+    let (_, entry) = topic.quarantined_in_entry("s", positions[2], None).await.unwrap();
     assert_eq!(entry, Some(single("bad0")));
-    assert_eq!(topic.drop_quarantined("s", WhichQuarantined::All).await.unwrap(), 1);
-    look_after(&topic, KEEP_NOTHING);
+    assert_eq!(topic.drop_quarantined("s", QuarantineSelection::All).await.unwrap(), 1);
+    run_maintenance(&topic, KEEP_NOTHING);
     assert!(first() >= positions[6].ledger);
 }
 
-fn look_after(topic: &Topic, retention: Retention) -> usize {
-    topic.look_after(retention, retention::now(), &|| true).unwrap();
-    topic.core().engine.log.ledgers(topic.core().id).unwrap().len()
+fn run_maintenance(topic: &Topic, retention: Retention) -> usize {
+    topic.run_maintenance(retention, retention::now(), &|| true).unwrap();
+    topic.core().context.log.ledgers(topic.core().id).unwrap().len()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn internal_stats_match_the_ledgers_and_cursor() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let empty = topic.internal_stats().await.unwrap();
     assert_eq!((empty.state, empty.ledgers.len(), empty.number_of_entries), ("None", 0, 0));
     assert_eq!(empty.last_confirmed_entry, "-1:-1");
@@ -76,12 +76,12 @@ async fn internal_stats_match_the_ledgers_and_cursor() {
     let numbers = [positions[0].ledger, positions[2].ledger, positions[4].ledger];
     let closed = |ledger| (ledger, 2, 2 * bytes);
     assert_eq!(ledgers, [closed(numbers[0]), closed(numbers[1]), (numbers[2], 0, 0)]);
-    assert_eq!(stats.last_confirmed_entry, spell(positions.last().copied()));
+    assert_eq!(stats.last_confirmed_entry, format_position(positions.last().copied()));
     assert!(stats.last_ledger_created_timestamp.unwrap().ends_with('Z'));
     let cursor = &stats.cursors["s"];
-    assert_eq!(cursor.mark_delete_position, spell(Some(positions[2])));
+    assert_eq!(cursor.mark_delete_position, format_position(Some(positions[2])));
     let last = positions.last().map(|last| Position { entry: last.entry + 1, ..*last });
-    assert_eq!(cursor.read_position, spell(last));
+    assert_eq!(cursor.read_position, format_position(last));
     assert_eq!(cursor.number_of_entries_since_first_not_acked_message, 3);
     assert_eq!(cursor.messages_consumed_counter, 3);
     assert!(cursor.active);
@@ -89,19 +89,19 @@ async fn internal_stats_match_the_ledgers_and_cursor() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ledgers_are_deleted_when_consumed_and_past_retention() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 10).await;
-    topic.create_subscription("slow", Start::Earliest).await.unwrap();
+    topic.create_subscription("slow", SubscriptionStart::Earliest).await.unwrap();
     let positions = three_ledgers(&topic).await;
-    assert_eq!(look_after(&topic, KEEP_NOTHING), 3);
+    assert_eq!(run_maintenance(&topic, KEEP_NOTHING), 3);
     assert_eq!(client.read(5).await, ["m0", "m1", "m2", "m3", "m4"]);
     until(&topic, |stats| stats.msg_backlog == 1).await;
-    assert_eq!(look_after(&topic, KEEP_NOTHING), 3, "the slow subscription must retain all ledgers");
+    assert_eq!(run_maintenance(&topic, KEEP_NOTHING), 3, "the slow subscription must retain all ledgers");
     topic.delete_subscription("slow", false).await.unwrap();
     let keep = Retention { size: None, time: None, ..KEEP_NOTHING };
-    assert_eq!(look_after(&topic, keep), 3);
-    assert_eq!(look_after(&topic, KEEP_NOTHING), 1);
+    assert_eq!(run_maintenance(&topic, keep), 3);
+    assert_eq!(run_maintenance(&topic, KEEP_NOTHING), 1);
     let stats = topic.stats().await.unwrap();
     assert_eq!(stats.storage_size, 2 * single("m0").len() as u64);
     assert_eq!(client.read(1).await, ["m5"]);
@@ -109,8 +109,8 @@ async fn ledgers_are_deleted_when_consumed_and_past_retention() {
     drop((client, topic));
 
     // A subscription that is created later receives the remaining entries.
-    let rig = rig.restart().await;
-    let topic = rig.topic("t").await;
+    let harness = harness.restart().await;
+    let topic = harness.topic("t").await;
     let mut late = options(SubscriptionType::Exclusive);
     late.subscription = "late".to_owned();
     let mut late = Client::with(&topic, late, 10).await;
@@ -123,8 +123,8 @@ async fn ledgers_are_deleted_when_consumed_and_past_retention() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unacked_message_retains_its_ledger() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let positions = three_ledgers(&topic).await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 10).await;
     for _ in 0..6 {
@@ -134,92 +134,104 @@ async fn unacked_message_retains_its_ledger() {
         client.ack(*position, None).await;
     }
     until(&topic, |stats| stats.msg_backlog == 1).await;
-    assert_eq!(look_after(&topic, KEEP_NOTHING), 3, "one unacknowledged message must retain all ledgers");
+    assert_eq!(
+        run_maintenance(&topic, KEEP_NOTHING),
+        3,
+        "one unacknowledged message must retain all ledgers"
+    );
     client.ack(positions[0], None).await;
     until(&topic, |stats| stats.msg_backlog == 0).await;
-    assert_eq!(look_after(&topic, KEEP_NOTHING), 1);
+    assert_eq!(run_maintenance(&topic, KEEP_NOTHING), 1);
 }
 
 /// No client has used the topic since the broker started.
 #[tokio::test(flavor = "multi_thread")]
 async fn maintenance_runs_on_unloaded_topics() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let (name, id) = (topic.name().clone(), topic.core().id);
     three_ledgers(&topic).await;
-    topic.create_subscription("s", Start::Earliest).await.unwrap();
+    topic.create_subscription("s", SubscriptionStart::Earliest).await.unwrap();
     drop(topic);
-    let rig = rig.restart().await;
-    let ledgers = || rig.broker.engine().log.ledgers(id).unwrap();
+    let harness = harness.restart().await;
+    let ledgers = || harness.broker.context().log.ledgers(id).unwrap();
     let local = || ledgers().iter().map(|one| one.offloaded.map(|one| one.local)).collect::<Vec<_>>();
 
-    let of = PolicyOf::Topic(name.clone());
-    let at_once = |policy: &mut OffloadPolicy| {
+    let scope = PolicyScope::Topic(name.clone());
+    let immediately = |policy: &mut OffloadPolicy| {
         *policy = OffloadPolicy {
             threshold_bytes: Some(0),
             deletion_lag_millis: Some(0),
             ..OffloadPolicy::default()
         }
     };
-    rig.broker.change_offload_policy(of, at_once).await.unwrap();
+    harness.broker.change_offload_policy(scope, immediately).await.unwrap();
     assert_eq!(local(), [None; 3]);
-    rig.broker.look_after_idle().await;
-    assert_eq!(local(), [Some(Local::Gone), Some(Local::Gone), None]);
-    assert!(rig.broker.loaded().is_empty(), "the topic must be unloaded again");
+    harness.broker.maintain_unloaded_topics().await;
+    assert_eq!(local(), [Some(LocalCopy::Deleted), Some(LocalCopy::Deleted), None]);
+    assert!(harness.broker.loaded().is_empty(), "the topic must be unloaded again");
 
     // Consumed ledgers are deleted.
-    let mut client = Client::new(&rig.topic("t").await, SubscriptionType::Exclusive, 10).await;
+    let mut client = Client::new(&harness.topic("t").await, SubscriptionType::Exclusive, 10).await;
     assert_eq!(client.read(6).await.len(), 6);
-    until(&*rig.topic("t").await, |stats| stats.msg_backlog == 0).await;
+    until(&*harness.topic("t").await, |stats| stats.msg_backlog == 0).await;
     drop(client);
-    rig.broker.look_after_idle().await;
+    harness.broker.maintain_unloaded_topics().await;
     assert_eq!(
-        (rig.broker.loaded().len(), ledgers().len()),
+        (harness.broker.loaded().len(), ledgers().len()),
         (1, 3),
         "a loaded topic must be left to its own maintenance"
     );
-    let rig = rig.restart().await;
-    rig.broker.look_after_idle().await;
-    assert_eq!(rig.broker.engine().log.ledgers(id).unwrap().len(), 1);
-    assert!(rig.broker.loaded().is_empty());
+    let harness = harness.restart().await;
+    harness.broker.maintain_unloaded_topics().await;
+    assert_eq!(harness.broker.context().log.ledgers(id).unwrap().len(), 1);
+    assert!(harness.broker.loaded().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn corrupt_object_is_uploaded_again_before_the_local_copy_is_deleted() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let positions = three_ledgers(&topic).await;
     let core = topic.core();
     for ledger in [positions[0].ledger, positions[2].ledger] {
-        core.engine.offloads.store.offload(core.id, ledger, "t", &|_| true).unwrap();
+        core.context.offloads.store.offload(core.id, ledger, "t", &|_| true).unwrap();
     }
-    let mut folders = std::fs::read_dir(rig.folder.path.join(OBJECTS)).unwrap();
-    let objects = std::fs::read_dir(folders.next().unwrap().unwrap().path()).unwrap();
-    let of_first = format!("{}-{}-", core.id.0, positions[0].ledger);
+    let mut dirs = std::fs::read_dir(harness.dir.path.join(OFFLOAD_DIR)).unwrap();
+    let objects = std::fs::read_dir(dirs.next().unwrap().unwrap().path()).unwrap();
+    let first_prefix = format!("{}-{}-", core.id.0, positions[0].ledger);
     let mut objects = objects.map(|object| object.unwrap().path());
-    let first = objects.find(|path| path.file_name().unwrap().to_str().unwrap().starts_with(&of_first));
+    let first = objects.find(|path| path.file_name().unwrap().to_str().unwrap().starts_with(&first_prefix));
     std::fs::write(first.unwrap(), "something else").unwrap();
 
-    let at_once = |policy: &mut OffloadPolicy| policy.deletion_lag_millis = Some(0);
-    rig.broker.change_offload_policy(PolicyOf::Topic(topic.name().clone()), at_once).await.unwrap();
+    let immediately = |policy: &mut OffloadPolicy| policy.deletion_lag_millis = Some(0);
+    harness
+        .broker
+        .change_offload_policy(PolicyScope::Topic(topic.name().clone()), immediately)
+        .await
+        .unwrap();
     let before = core.log.read(core.id, positions[0], 100, usize::MAX).unwrap();
     // One pass uploads the object again and one deletes the local copy. The policy change has already started
     // a pass.
     for _ in 0..2 {
-        topic.offload_by_itself().await.unwrap();
+        topic.auto_offload().await.unwrap();
         assert_eq!(core.log.read(core.id, positions[0], 100, usize::MAX).unwrap(), before);
     }
     let ledgers = core.log.ledgers(core.id).unwrap();
     let local: Vec<_> = ledgers.iter().map(|one| one.offloaded.map(|one| one.local)).collect();
-    assert_eq!(local, [Some(Local::Gone), Some(Local::Gone), None]);
+    assert_eq!(local, [Some(LocalCopy::Deleted), Some(LocalCopy::Deleted), None]);
 }
 
 /// Sets the topic's offload policy and runs the work that is due. Returns the state of each offloaded
 /// ledger's local copy.
-async fn offload_by(rig: &Rig, topic: &std::sync::Arc<Topic>, to: OffloadPolicy) -> Vec<Option<Local>> {
-    let of = PolicyOf::Topic(topic.name().clone());
-    rig.broker.change_offload_policy(of, move |policy| *policy = to).await.unwrap();
-    topic.offload_by_itself().await.unwrap();
+async fn offload_with_policy(
+    harness: &Harness,
+    topic: &std::sync::Arc<Topic>,
+    new_policy: OffloadPolicy,
+) -> Vec<Option<LocalCopy>> {
+    let scope = PolicyScope::Topic(topic.name().clone());
+    harness.broker.change_offload_policy(scope, move |policy| *policy = new_policy).await.unwrap();
+    topic.auto_offload().await.unwrap();
     let ledgers = topic.core().log.ledgers(topic.core().id).unwrap();
     ledgers.iter().map(|one| one.offloaded.map(|one| one.local)).collect()
 }
@@ -227,21 +239,21 @@ async fn offload_by(rig: &Rig, topic: &std::sync::Arc<Topic>, to: OffloadPolicy)
 /// The end-to-end tests in `offload/policies.rs` check that both happen once their time has elapsed.
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_offloaded_or_deleted_early() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
-    topic.create_subscription("s", Start::Earliest).await.unwrap();
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
+    topic.create_subscription("s", SubscriptionStart::Earliest).await.unwrap();
     three_ledgers(&topic).await;
     for (seconds, lag, closed) in [
         (3600, 3_600_000, None),
-        (0, 3_600_000, Some(Local::Kept)),
-        (0, -1, Some(Local::Kept)),
-        (0, 0, Some(Local::Gone)),
+        (0, 3_600_000, Some(LocalCopy::Present)),
+        (0, -1, Some(LocalCopy::Present)),
+        (0, 0, Some(LocalCopy::Deleted)),
     ] {
         let policy = OffloadPolicy {
             threshold_seconds: Some(seconds),
             deletion_lag_millis: Some(lag),
             ..OffloadPolicy::default()
         };
-        assert_eq!(offload_by(&rig, &topic, policy).await, [closed, closed, None], "{policy:?}");
+        assert_eq!(offload_with_policy(&harness, &topic, policy).await, [closed, closed, None], "{policy:?}");
     }
 }

@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use weir_filter::OnFailure;
 
-use super::rig::*;
+use super::harness::*;
 use crate::*;
 
 /// Message prefixes. `test.Words` chooses its verdict by the prefix; `test.Regions` reads it as the target
@@ -21,7 +21,7 @@ const WORDS: &[&str] = &["yes", "yes", "yes", "later", "later", "no", "no", "sic
 
 /// How a client acknowledges batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Habit {
+enum AckStyle {
     /// Acknowledges whole entries only.
     Default,
     /// Acknowledges by batch index without having declared support for it.
@@ -56,7 +56,7 @@ enum Step {
     },
     Redeliver(usize),
     /// A consumer closes and a new one replaces it.
-    Replace(usize, Habit),
+    Replace(usize, AckStyle),
     /// A consumer loses its connection and reconnects.
     Reconnect(usize),
     Bind(Option<&'static str>),
@@ -65,8 +65,8 @@ enum Step {
     Restart,
 }
 
-fn habits() -> impl Strategy<Value = Habit> {
-    prop::sample::select(&[Habit::Default, Habit::ByIndex, Habit::Declared, Habit::Modern][..])
+fn ack_styles() -> impl Strategy<Value = AckStyle> {
+    prop::sample::select(&[AckStyle::Default, AckStyle::ByIndex, AckStyle::Declared, AckStyle::Modern][..])
 }
 
 fn classes() -> impl Strategy<Value = Option<&'static str>> {
@@ -82,7 +82,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         3 => any::<(usize, usize, usize, bool)>()
             .prop_map(|(by, delivery, message, is_lost)| Step::AcknowledgeUpTo { by, delivery, message, is_lost }),
         1 => any::<usize>().prop_map(Step::Redeliver),
-        2 => (any::<usize>(), habits()).prop_map(|(which, habit)| Step::Replace(which, habit)),
+        2 => (any::<usize>(), ack_styles()).prop_map(|(which, ack_style)| Step::Replace(which, ack_style)),
         1 => any::<usize>().prop_map(Step::Reconnect),
         2 => classes().prop_map(Step::Bind),
         1 => Just(Step::Release),
@@ -106,14 +106,14 @@ struct Handle {
 /// An application's consumer, which outlives its connections.
 struct App {
     name: String,
-    habit: Habit,
+    ack_style: AckStyle,
     client: Option<Client>,
     /// The last cumulative acknowledgement, in the form in which clients compare ids.
     acknowledged: Option<(u64, i64)>,
 }
 
 struct World {
-    rig: Rig,
+    harness: Harness,
     topic: Arc<Topic>,
     kind: SubscriptionType,
     apps: Vec<App>,
@@ -124,7 +124,7 @@ struct World {
     /// The messages most recently delivered under each id.
     parts: BTreeMap<Position, BTreeSet<String>>,
     /// Messages that an acknowledgement was allowed to complete.
-    meant: BTreeSet<String>,
+    intended: BTreeSet<String>,
     /// Messages that must not be redelivered.
     completed: BTreeSet<String>,
 }
@@ -134,11 +134,11 @@ fn signed(id: Position) -> (u64, i64) {
 }
 
 impl World {
-    async fn new(kind: SubscriptionType, class: Option<&str>, habit: Habit) -> Self {
-        let rig = Rig::with(2, 1000).await;
-        let topic = rig.topic("t").await;
+    async fn new(kind: SubscriptionType, class: Option<&str>, ack_style: AckStyle) -> Self {
+        let harness = Harness::with(2, 1000).await;
+        let topic = harness.topic("t").await;
         let mut world = Self {
-            rig,
+            harness,
             topic,
             kind,
             apps: Vec::new(),
@@ -146,21 +146,21 @@ impl World {
             published: BTreeMap::new(),
             handles: Vec::new(),
             parts: BTreeMap::new(),
-            meant: BTreeSet::new(),
+            intended: BTreeSet::new(),
             completed: BTreeSet::new(),
         };
         world.bind(class).await;
         for which in 0..if kind.is_shared() { 2 } else { 1 } {
-            let app = world.new_app(habit);
+            let app = world.new_app(ack_style);
             world.apps.push(app);
             world.connect(which).await;
         }
         world
     }
 
-    fn new_app(&mut self, habit: Habit) -> App {
+    fn new_app(&mut self, ack_style: AckStyle) -> App {
         self.n_apps += 1;
-        App { name: format!("app {}", self.n_apps), habit, client: None, acknowledged: None }
+        App { name: format!("app {}", self.n_apps), ack_style, client: None, acknowledged: None }
     }
 
     async fn connect(&mut self, which: usize) {
@@ -169,18 +169,18 @@ impl World {
         let options = ConsumerOptions {
             consumer_name: app.name.clone(),
             metadata: [("region".to_owned(), ["yes", "later"][which].to_owned())].into(),
-            partial_batches: match app.habit {
-                Habit::Default | Habit::ByIndex => PartialBatches::Rewritten,
-                Habit::Declared | Habit::Modern => MASKED,
+            partial_batches: match app.ack_style {
+                AckStyle::Default | AckStyle::ByIndex => PartialBatches::Rewritten,
+                AckStyle::Declared | AckStyle::Modern => MASKED,
             },
             ..options(self.kind)
         };
         app.client = Some(Client::with(&self.topic, options, 0).await);
     }
 
-    async fn replace(&mut self, which: usize, habit: Habit) {
-        self.consumer(which).end();
-        self.apps[which] = self.new_app(habit);
+    async fn replace(&mut self, which: usize, ack_style: AckStyle) {
+        self.consumer(which).mark_closed_by_client();
+        self.apps[which] = self.new_app(ack_style);
         self.connect(which).await;
     }
 
@@ -189,7 +189,7 @@ impl World {
     }
 
     async fn bind(&self, class: Option<&str>) {
-        let broker = &self.rig.broker;
+        let broker = &self.harness.broker;
         match class {
             Some(class) => broker.put_binding(binding("t", class, OnFailure::Withhold)).await.unwrap(),
             // Ignore the result: there may be no binding.
@@ -224,7 +224,7 @@ impl World {
 
     fn received(&mut self, which: usize, delivery: &Delivery) {
         let (app, id) = (&self.apps[which], delivery.position);
-        let (texts, indexes) = shown(delivery);
+        let (texts, indexes) = visible(delivery);
         let shown: BTreeMap<u32, String> = indexes.into_iter().zip(texts).collect();
         for (index, text) in &shown {
             assert!(!self.completed.contains(text), "{text} was delivered after its acknowledgement");
@@ -233,7 +233,7 @@ impl World {
                 id == position || is_alias(id),
                 "{text} was published as {position:?} but delivered as {id:?}"
             );
-            if matches!(app.habit, Habit::Declared | Habit::Modern) {
+            if matches!(app.ack_style, AckStyle::Declared | AckStyle::Modern) {
                 assert_eq!(
                     *index, published_index,
                     "{text} was delivered with a different index than it was published with"
@@ -251,15 +251,15 @@ impl World {
         if Some(signed(id)) <= app.acknowledged {
             return;
         }
-        let tracker = match app.habit {
-            Habit::Modern => shown.keys().copied().collect(),
+        let tracker = match app.ack_style {
+            AckStyle::Modern => shown.keys().copied().collect(),
             _ => (0..).take(texts_in(delivery)).collect(),
         };
         self.handles.push(Handle {
             id,
             shown,
             tracker,
-            by_index: app.habit != Habit::Default,
+            by_index: app.ack_style != AckStyle::Default,
             is_current: true,
         });
     }
@@ -268,14 +268,15 @@ impl World {
         let handle = &mut self.handles[which];
         for (index, text) in handle.shown.iter().filter(|(index, _)| bits >> (*index % 8) & 1 == 1) {
             handle.tracker.remove(index);
-            self.meant.insert(text.clone());
+            self.intended.insert(text.clone());
         }
         let Some(ack) = handle.ack() else { return };
         // A message that a filter has since moved to an alias or to the quarantine is delivered once more.
         let last_sent = &self.parts[&handle.id];
-        let is_out = |text: &&String| handle.is_current && ack.unacked.is_none() && last_sent.contains(*text);
+        let is_outstanding =
+            |text: &&String| handle.is_current && ack.unacked.is_none() && last_sent.contains(*text);
         let is_stable = |text: &&String| text.starts_with("yes") && !self.kind.is_shared();
-        self.completed.extend(handle.shown.values().filter(is_out).filter(is_stable).cloned());
+        self.completed.extend(handle.shown.values().filter(is_outstanding).filter(is_stable).cloned());
         self.consumer(by).acknowledge(AckKind::Individual, &[ack]).await.unwrap();
     }
 
@@ -287,7 +288,7 @@ impl World {
         let (&index, text) = handle.shown.iter().nth(message % handle.shown.len()).unwrap();
         handle.tracker.retain(|other| *other > index);
         let (id, named) = (handle.id, self.published[text]);
-        self.meant.extend(handle.shown.range(..=index).map(|(_, text)| text.clone()));
+        self.intended.extend(handle.shown.range(..=index).map(|(_, text)| text.clone()));
         let before = Ack {
             position: Position { entry: id.entry.wrapping_sub(1), ..id },
             unacked: None,
@@ -297,7 +298,7 @@ impl World {
         for other in self.handles.iter().filter(|other| other.id != id) {
             let is_earlier =
                 |text: &&String| self.published[*text].0 < named.0 || (is_alias(id) && other.id == named.0);
-            self.meant.extend(other.shown.values().filter(is_earlier).cloned());
+            self.intended.extend(other.shown.values().filter(is_earlier).cloned());
         }
         let which = by % self.apps.len();
         let up_to =
@@ -321,16 +322,16 @@ impl World {
                 self.acknowledge_up_to(by, delivery % n_handles, message, is_lost).await;
             }
             Step::Redeliver(which) => self.consumer(which).redeliver(None),
-            Step::Replace(which, habit) => self.replace(which % n_apps, habit).await,
+            Step::Replace(which, ack_style) => self.replace(which % n_apps, ack_style).await,
             Step::Reconnect(which) => self.connect(which % n_apps).await,
             Step::Bind(class) => self.bind(class).await,
-            Step::Release => _ = self.topic.release("s", WhichQuarantined::All).await.unwrap(),
+            Step::Release => _ = self.topic.release("s", QuarantineSelection::All).await.unwrap(),
             Step::Restart => {
                 self.apps.iter_mut().for_each(|app| app.client = None);
                 self.handles.iter_mut().for_each(|handle| handle.is_current = false);
                 drop(self.topic);
-                self.rig = self.rig.restart().await;
-                self.topic = self.rig.topic("t").await;
+                self.harness = self.harness.restart().await;
+                self.topic = self.harness.topic("t").await;
                 for which in 0..n_apps {
                     self.connect(which).await;
                 }
@@ -344,12 +345,12 @@ impl World {
     async fn finish(mut self) {
         self.bind(None).await;
         for which in 0..self.apps.len() {
-            self.replace(which, Habit::Modern).await;
+            self.replace(which, AckStyle::Modern).await;
         }
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
         self.handles.clear();
         loop {
-            self.topic.release("s", WhichQuarantined::All).await.unwrap();
+            self.topic.release("s", QuarantineSelection::All).await.unwrap();
             self.read().await;
             for which in 0..self.handles.len() {
                 self.acknowledge(0, which, u8::MAX).await;
@@ -361,7 +362,7 @@ impl World {
             }
             assert!(tokio::time::Instant::now() < deadline, "the backlog did not drain: {stats:#?}");
         }
-        let is_lost = |text: &&String| !self.meant.contains(*text) && !text.starts_with("no");
+        let is_lost = |text: &&String| !self.intended.contains(*text) && !text.starts_with("no");
         assert_eq!(self.published.keys().filter(is_lost).collect::<Vec<_>>(), Vec::<&String>::new(), "lost");
     }
 }
@@ -378,8 +379,8 @@ impl Handle {
     }
 }
 
-async fn play(kind: SubscriptionType, class: Option<&str>, habit: Habit, steps: Vec<Step>) {
-    let mut world = World::new(kind, class, habit).await;
+async fn run_model(kind: SubscriptionType, class: Option<&str>, ack_style: AckStyle, steps: Vec<Step>) {
+    let mut world = World::new(kind, class, ack_style).await;
     for step in steps {
         world = world.step(step).await;
     }
@@ -392,10 +393,10 @@ proptest! {
     #[test]
     fn ack_completes_only_the_intended_messages(
         kind in prop::sample::select(ALL_KINDS),
-        (class, habit) in (classes(), habits()),
+        (class, ack_style) in (classes(), ack_styles()),
         steps in steps(),
     ) {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_time().build().unwrap();
-        runtime.block_on(play(kind, class, habit, steps));
+        runtime.block_on(run_model(kind, class, ack_style, steps));
     }
 }

@@ -2,7 +2,7 @@
 
 use weir_filter::OnFailure;
 
-use super::rig::*;
+use super::harness::*;
 use crate::*;
 
 fn masked(kind: SubscriptionType) -> ConsumerOptions {
@@ -11,7 +11,7 @@ fn masked(kind: SubscriptionType) -> ConsumerOptions {
 
 /// Returns the slots of a delivery and the indexes that the client passes to the application.
 fn slots(delivery: &Delivery) -> (Vec<String>, Option<Vec<u32>>) {
-    (texts(&delivery.entry), delivery.left.as_deref().map(<[u32]>::to_vec))
+    (texts(&delivery.entry), delivery.ack_set.as_deref().map(<[u32]>::to_vec))
 }
 
 fn expected(texts: &[&str], shown: Option<&[u32]>) -> (Vec<String>, Option<Vec<u32>>) {
@@ -20,7 +20,7 @@ fn expected(texts: &[&str], shown: Option<&[u32]>) -> (Vec<String>, Option<Vec<u
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_consumer_receives_the_batch_format_it_supports() {
-    let (_rig, topic) = filtered(OnFailure::Withhold).await;
+    let (_harness, topic) = filtered(OnFailure::Withhold).await;
     let mut modern = Client::with(&topic, masked(SubscriptionType::Shared), 1).await;
     let mut old = Client::new(&topic, SubscriptionType::Shared, 1).await;
     publish(&topic, [batch(&["no", "a", "no", "b"]), batch(&["no", "a", "no", "b"])]).await;
@@ -33,7 +33,7 @@ async fn each_consumer_receives_the_batch_format_it_supports() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rescheduled_messages_get_an_alias_that_survives_restart() {
-    let (rig, topic) = filtered(OnFailure::Withhold).await;
+    let (harness, topic) = filtered(OnFailure::Withhold).await;
     let position = publish(&topic, [batch(&["a", "later", "b"])]).await[0];
     let mut client = Client::with(&topic, masked(SubscriptionType::Shared), 100).await;
     let (first, second) = (client.next().await, client.next().await);
@@ -41,14 +41,17 @@ async fn rescheduled_messages_get_an_alias_that_survives_restart() {
     assert_eq!(slots(&second), expected(&["", "later", ""], Some(&[1])));
     assert!(is_alias(second.position) && second.position.ledger == position.ledger);
     for id in [(position, Some(1)), (second.position, Some(1))] {
-        let why = topic.why("s", id.0, id.1).await.unwrap();
-        assert_eq!((why.place, why.state.as_str()), (MessagePlace { position, index: 1 }, "out"));
+        let diagnosis = topic.diagnose("s", id.0, id.1).await.unwrap();
+        assert_eq!(
+            (diagnosis.location, diagnosis.state.as_str()),
+            (MessagePosition { position, index: 1 }, "out")
+        );
     }
     client.ack(position, None).await;
     drop((client, topic));
 
-    let rig = rig.restart().await;
-    let topic = rig.topic("t").await;
+    let harness = harness.restart().await;
+    let topic = harness.topic("t").await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 0).await;
     client.ack(position, None).await;
     let stats = until(&topic, |_| true).await;
@@ -58,21 +61,21 @@ async fn rescheduled_messages_get_an_alias_that_survives_restart() {
     assert_eq!((again.position, slots(&again)), (second.position, expected(&["later"], None)));
     client.ack(again.position, None).await;
     assert_eq!(client.consumer.mark_delete(), Some(position));
-    let error = topic.why("s", again.position, None).await.unwrap_err();
+    let error = topic.diagnose("s", again.position, None).await.unwrap_err();
     assert!(error.to_string().contains("is a temporary id"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_unambiguous_indexes_of_a_rewritten_batch_are_acked_after_unbinding() {
-    let (rig, topic) = filtered(OnFailure::Withhold).await;
+    let (harness, topic) = filtered(OnFailure::Withhold).await;
     let position = publish(&topic, [batch(&["no", "a", "b", "c"])]).await[0];
     let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
     client.next().await;
-    rig.broker.remove_binding(&Target::Topic(topic.name().clone()), Some("s")).await.unwrap();
+    harness.broker.remove_binding(&Target::Topic(topic.name().clone()), Some("s")).await.unwrap();
     drop((client, topic));
 
-    let rig = rig.restart().await;
-    let topic = rig.topic("t").await;
+    let harness = harness.restart().await;
+    let topic = harness.topic("t").await;
     let mut client = Client::with(&topic, masked(SubscriptionType::Shared), 100).await;
     assert_eq!(slots(&client.next().await), expected(&["", "a", "b", "c", ""], Some(&[1, 2, 3])));
     // In the rewritten batch [a, b, c], this acknowledges a. Read as the producer's indexes, it would
@@ -87,7 +90,7 @@ async fn only_unambiguous_indexes_of_a_rewritten_batch_are_acked_after_unbinding
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cumulative_ack_of_an_alias_covers_what_was_published_and_sent_earlier() {
-    let (_rig, topic) = filtered(OnFailure::Withhold).await;
+    let (_harness, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [single("bad"), batch(&["a", "later"]), single("b")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     let sent = [client.next().await, client.next().await, client.next().await];
@@ -102,45 +105,45 @@ async fn cumulative_ack_of_an_alias_covers_what_was_published_and_sent_earlier()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn seek_targets_a_message_within_a_batch() {
-    let (rig, topic) = filtered(OnFailure::Withhold).await;
+    let (harness, topic) = filtered(OnFailure::Withhold).await;
     let position = publish(&topic, [batch(&["a", "no", "b", "c"]), single("d")]).await[0];
-    topic.create_subscription("s", Start::Earliest).await.unwrap();
-    let to = |index| SeekTo::Message(MessagePlace { position, index });
+    topic.create_subscription("s", SubscriptionStart::Earliest).await.unwrap();
+    let to = |index| SeekTo::Message(MessagePosition { position, index });
     for (index, first) in [(0, &["a", "b", "c"][..]), (1, &["b", "c"]), (3, &["c"]), (4, &["d"]), (9, &["d"])]
     {
         topic.seek("s", to(index)).await.unwrap();
         let mut client = Client::with(&topic, masked(SubscriptionType::Exclusive), 100).await;
-        assert_eq!(shown(&client.next().await).0, first, "from {index}");
+        assert_eq!(visible(&client.next().await).0, first, "from {index}");
     }
     // A client that receives rewritten batches skips messages itself, so it receives the entire batch.
     Client::new(&topic, SubscriptionType::Exclusive, 0).await.consumer.seek(to(3)).await.unwrap();
     assert_eq!(Client::new(&topic, SubscriptionType::Exclusive, 100).await.read(1).await, ["a", "b", "c"]);
     topic.seek("s", to(2)).await.unwrap();
     drop(topic);
-    let rig = rig.restart().await;
-    let topic = rig.topic("t").await;
+    let harness = harness.restart().await;
+    let topic = harness.topic("t").await;
     assert_eq!(Client::new(&topic, SubscriptionType::Exclusive, 100).await.read(1).await, ["b", "c"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn last_message_id_uses_the_consumers_batch_index() {
-    let (_rig, topic) = filtered(OnFailure::Withhold).await;
+    let (_harness, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [batch(&["no", "a", "no", "b", "no"])]).await;
     for (options, end) in [(masked(SubscriptionType::Shared), 4), (options(SubscriptionType::Shared), 2)] {
         let client = Client::with(&topic, options, 100).await;
-        assert_eq!(client.consumer.ends().await.unwrap().unwrap().last.unwrap().messages, end);
+        assert_eq!(client.consumer.topic_bounds().await.unwrap().unwrap().last.unwrap().messages, end);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unfinished_masked_batches_of_a_reader_are_bounded() {
-    let (_rig, topic) = filtered(OnFailure::Withhold).await;
+    let (_harness, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, (0..1500).map(|_| batch(&["no", "a"]))).await;
     let reader =
-        ConsumerOptions { durable: false, leaves_batches_open: true, ..masked(SubscriptionType::Exclusive) };
+        ConsumerOptions { durable: false, never_acks_masked: true, ..masked(SubscriptionType::Exclusive) };
     let mut client = Client::with(&topic, reader, 1_000_000).await;
     for _ in 0..1500 {
-        assert_eq!(shown(&client.next().await).0, ["a"]);
+        assert_eq!(visible(&client.next().await).0, ["a"]);
     }
     let backlog = until(&topic, |_| true).await.msg_backlog;
     assert!((1..=1000).contains(&backlog), "{backlog}");
@@ -148,7 +151,7 @@ async fn unfinished_masked_batches_of_a_reader_are_bounded() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cumulative_ack_of_a_redelivered_alias_covers_nothing_else() {
-    let (_rig, topic) = filtered(OnFailure::Withhold).await;
+    let (_harness, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [batch(&["a", "later"]), single("b"), single("c")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     client.read(1).await;
@@ -162,14 +165,14 @@ async fn cumulative_ack_of_a_redelivered_alias_covers_nothing_else() {
 /// The client acknowledged "a" while the broker was down, and therefore drops "tomorrow".
 #[tokio::test(flavor = "multi_thread")]
 async fn late_message_stays_unacked_because_a_cumulative_ack_may_have_been_lost() {
-    let (rig, topic) = filtered(OnFailure::Withhold).await;
+    let (harness, topic) = filtered(OnFailure::Withhold).await;
     let positions = publish(&topic, ["tomorrow", "a"].map(single)).await;
     let mut client = Client::new(&topic, SubscriptionType::Failover, 100).await;
     assert_eq!(client.next().await.position, positions[1]);
     drop((client, topic));
-    let rig = rig.restart().await;
-    let topic = rig.topic("t").await;
-    rig.broker.remove_binding(&Target::Topic(topic.name().clone()), Some("s")).await.unwrap();
+    let harness = harness.restart().await;
+    let topic = harness.topic("t").await;
+    harness.broker.remove_binding(&Target::Topic(topic.name().clone()), Some("s")).await.unwrap();
     let mut client = Client::new(&topic, SubscriptionType::Failover, 100).await;
     assert_eq!([client.next().await.position, client.next().await.position], positions[..]);
     client.ack_up_to(positions[1]).await;
@@ -178,14 +181,14 @@ async fn late_message_stays_unacked_because_a_cumulative_ack_may_have_been_lost(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn partial_cumulative_ack_of_the_first_entry_stays_partial() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
-    topic.create_subscription("s", Start::Earliest).await.unwrap();
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
+    topic.create_subscription("s", SubscriptionStart::Earliest).await.unwrap();
     let position = publish(&topic, [batch(&["a", "b"])]).await[0];
     assert_eq!(position, Position { ledger: 0, entry: 0 });
     drop(topic);
-    let rig = rig.restart().await;
-    let topic = rig.topic("t").await;
+    let harness = harness.restart().await;
+    let topic = harness.topic("t").await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 0).await;
     let ack = [Ack { position, unacked: Some(vec![1]), batch_size: None }];
     client.consumer.acknowledge(AckKind::Cumulative, &ack).await.unwrap();
@@ -195,17 +198,17 @@ async fn partial_cumulative_ack_of_the_first_entry_stays_partial() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_published_after_unbinding_are_never_rewritten() {
-    let (rig, topic) = filtered(OnFailure::Withhold).await;
+    let (harness, topic) = filtered(OnFailure::Withhold).await;
     publish(&topic, [batch(&["no", "a"])]).await;
     let mut client = Client::new(&topic, SubscriptionType::Shared, 100).await;
     client.read(1).await;
-    rig.broker.remove_binding(&Target::Topic(topic.name().clone()), Some("s")).await.unwrap();
+    harness.broker.remove_binding(&Target::Topic(topic.name().clone()), Some("s")).await.unwrap();
     let position = publish(&topic, [batch(&["b", "c"])]).await[0];
     client.next().await;
     client.ack(position, Some(vec![1])).await;
     drop((client, topic));
-    let rig = rig.restart().await;
-    let topic = rig.topic("t").await;
+    let harness = harness.restart().await;
+    let topic = harness.topic("t").await;
     let again = Client::new(&topic, SubscriptionType::Shared, 100).await.next().await;
     assert_eq!(slots(&again), expected(&["b", "c"], Some(&[1])));
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::rig::*;
+use super::harness::*;
 use crate::*;
 
 fn named(name: &str, kind: SubscriptionType) -> ConsumerOptions {
@@ -24,8 +24,8 @@ fn texts_of(deliveries: &[Delivery]) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_delivers_to_the_active_consumer_until_it_leaves() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let failover = |name| named(name, SubscriptionType::Failover);
     let mut first = Client::with(&topic, failover("b"), 100).await;
     let mut second = Client::with(&topic, failover("a"), 100).await;
@@ -44,11 +44,11 @@ async fn failover_delivers_to_the_active_consumer_until_it_leaves() {
     // A higher-priority consumer takes over while the previous one stays connected. The previous one can no
     // longer acknowledge its entries.
     publish(&topic, numbered(5..7)).await;
-    let taken = second.next().await;
-    let mut better = Client::with(&topic, ConsumerOptions { priority: -1, ..failover("c") }, 100).await;
-    assert_eq!([active(&second), active(&better)], [Some(false), Some(true)]);
+    let outstanding = second.next().await;
+    let mut preferred = Client::with(&topic, ConsumerOptions { priority: -1, ..failover("c") }, 100).await;
+    assert_eq!([active(&second), active(&preferred)], [Some(false), Some(true)]);
     assert_eq!(
-        (texts(&taken.entry), better.read(2).await),
+        (texts(&outstanding.entry), preferred.read(2).await),
         (vec!["5".to_owned()], vec!["5".into(), "6".into()])
     );
     until(&topic, |stats| stats.msg_backlog == 0 && stats.kind == "Failover").await;
@@ -56,10 +56,10 @@ async fn failover_delivers_to_the_active_consumer_until_it_leaves() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_spreads_partitions_over_consumers() {
-    let rig = Rig::new().await;
-    rig.broker.create_topic(&TopicName::new("t").unwrap(), Some(4), BTreeMap::new()).await.unwrap();
+    let harness = Harness::new().await;
+    harness.broker.create_topic(&TopicName::new("t").unwrap(), Some(4), BTreeMap::new()).await.unwrap();
     for (partition, expected) in [(0, "a"), (1, "b"), (2, "c"), (3, "a")] {
-        let topic = rig.topic(&format!("t-partition-{partition}")).await;
+        let topic = harness.topic(&format!("t-partition-{partition}")).await;
         let mut clients = Vec::new();
         for name in ["b", "c", "a"] {
             clients.push(Client::with(&topic, named(name, SubscriptionType::Failover), 1).await);
@@ -71,14 +71,14 @@ async fn failover_spreads_partitions_over_consumers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn consumers_receive_the_key_ranges_they_declare() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let digits =
         |digits: std::ops::RangeInclusive<char>| *digits.start() as KeyHash..=*digits.end() as KeyHash;
-    let of =
+    let options_for =
         |name, ranges| ConsumerOptions { key_ranges: ranges, ..named(name, SubscriptionType::KeyShared) };
-    let mut low = Client::with(&topic, of("low", Some(vec![digits('0'..='4')])), 100).await;
-    for (ranges, because) in [
+    let mut low = Client::with(&topic, options_for("low", Some(vec![digits('0'..='4')])), 100).await;
+    for (ranges, expected_reason) in [
         (Some(vec![digits('3'..='9')]), "Range conflict with consumer low: it has keys of 51-57"),
         (
             Some(vec![digits('5'..='9'), digits('7'..='7')]),
@@ -87,21 +87,24 @@ async fn consumers_receive_the_key_ranges_they_declare() {
         (Some(Vec::new()), "Ranges for KeyShared policy must not be empty."),
         (None, "some consumers name the ranges of their keys, and others do not"),
     ] {
-        let refused = topic.subscribe(of("other", ranges)).await.err().unwrap();
-        assert!(matches!(&refused, BrokerError::ConsumerAssign(reason) if reason == because), "{refused}");
+        let error = topic.subscribe(options_for("other", ranges)).await.err().unwrap();
+        assert!(
+            matches!(&error, BrokerError::ConsumerAssign(reason) if reason == expected_reason),
+            "{error}"
+        );
     }
     publish(&topic, numbered(0..20)).await;
     assert_eq!(low.read(10).await, ["0", "1", "2", "3", "4", "10", "11", "12", "13", "14"]);
     // Keys that no consumer has declared wait.
-    let mut high = Client::with(&topic, of("high", Some(vec![digits('5'..='9')])), 100).await;
+    let mut high = Client::with(&topic, options_for("high", Some(vec![digits('5'..='9')])), 100).await;
     assert_eq!(high.read(10).await, ["5", "6", "7", "8", "9", "15", "16", "17", "18", "19"]);
     until(&topic, |stats| stats.msg_backlog == 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn delayed_delivery_applies_only_to_shared_subscriptions() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     for (kind, expected) in [
         (SubscriptionType::Shared, ["now", "then"]),
         (SubscriptionType::KeyShared, ["now", "then"]),
@@ -119,9 +122,9 @@ async fn delayed_delivery_applies_only_to_shared_subscriptions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn filter_that_fails_on_all_delayed_entries_pauses_delivery() {
-    let rig = Rig::with(1, 1000).await;
-    rig.bind("t", weir_filter::OnFailure::Withhold).await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::with(1, 1000).await;
+    harness.bind("t", weir_filter::OnFailure::Withhold).await;
+    let topic = harness.topic("t").await;
     let _client = Client::new(&topic, SubscriptionType::Shared, 1000).await;
     let then = std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64 + 2_000;
     publish(&topic, (0..100).map(|n| encode(b'D', then, &[format!("bad{n}")]))).await;
@@ -131,22 +134,22 @@ async fn filter_that_fails_on_all_delayed_entries_pauses_delivery() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn released_message_goes_to_the_consumer_of_its_key() {
-    let rig = Rig::with(1, 100).await;
-    rig.bind("t", weir_filter::OnFailure::Withhold).await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::with(1, 100).await;
+    harness.bind("t", weir_filter::OnFailure::Withhold).await;
+    let topic = harness.topic("t").await;
     let mut client = Client::new(&topic, SubscriptionType::KeyShared, 10).await;
     publish(&topic, [single("bad1"), single("yes1")]).await;
     assert_eq!(client.read(1).await, ["yes1"]);
     until(&topic, |stats| stats.filter.quarantined_now == 1).await;
-    rig.bind("t", weir_filter::OnFailure::Deliver).await;
-    topic.release("s", WhichQuarantined::All).await.unwrap();
+    harness.bind("t", weir_filter::OnFailure::Deliver).await;
+    topic.release("s", QuarantineSelection::All).await.unwrap();
     assert_eq!(client.read(1).await, ["bad1"]);
     until(&topic, |stats| stats.msg_backlog == 0).await;
 }
 
 /// Reads and acknowledges until the consumer is closed. Records each delivery in `seen`, which all consumers
 /// share.
-async fn work(mut client: Client, id: usize, seen: Arc<Mutex<Vec<(usize, usize)>>>) {
+async fn consume(mut client: Client, id: usize, seen: Arc<Mutex<Vec<(usize, usize)>>>) {
     while let Some(delivery) = client.deliveries.next().await {
         let number = texts(&delivery.entry)[0].parse().unwrap();
         seen.lock().push((number, id));
@@ -160,41 +163,44 @@ async fn work(mut client: Client, id: usize, seen: Arc<Mutex<Vec<(usize, usize)>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_stay_in_order_while_consumers_join_and_leave() {
-    const ALL: usize = 3000;
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    const MESSAGES: usize = 3000;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let seen: Arc<Mutex<Vec<(usize, usize)>>> = Arc::default();
-    let mut working = Vec::new();
+    let mut tasks = Vec::new();
     for id in 0..4 {
         // Some consumers have few permits. The first one leaves when it receives a number above 800.
         let client = Client::with(&topic, options(SubscriptionType::KeyShared), [300, 1, 7, 1000][id]).await;
-        working.push(tokio::spawn(work(client, id, Arc::clone(&seen))));
-        publish(&topic, numbered(id * ALL / 4..(id + 1) * ALL / 4)).await;
+        tasks.push(tokio::spawn(consume(client, id, Arc::clone(&seen))));
+        publish(&topic, numbered(id * MESSAGES / 4..(id + 1) * MESSAGES / 4)).await;
     }
     until(&topic, |stats| stats.msg_backlog == 0).await;
     let seen = seen.lock().clone();
-    let mut of_key: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-    seen.iter().for_each(|(number, _)| of_key.entry(number % 10).or_default().push(*number));
-    for (key, numbers) in of_key {
+    let mut by_key: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    seen.iter().for_each(|(number, _)| by_key.entry(number % 10).or_default().push(*number));
+    for (key, numbers) in by_key {
         let mut once = numbers.clone();
         once.dedup();
-        let expected: Vec<usize> = (0..ALL).filter(|number| number % 10 == key).collect();
+        let expected: Vec<usize> = (0..MESSAGES).filter(|number| number % 10 == key).collect();
         assert_eq!(once, expected, "key {key}");
     }
-    assert!(seen.len() <= ALL + 300, "only the first consumer's unacknowledged entries may be duplicated");
-    working.iter().for_each(tokio::task::JoinHandle::abort);
+    assert!(
+        seen.len() <= MESSAGES + 300,
+        "only the first consumer's unacknowledged entries may be duplicated"
+    );
+    tasks.iter().for_each(tokio::task::JoinHandle::abort);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_consumer_blocks_only_its_own_keys() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
-    let of = |keys: [char; 2]| {
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
+    let options_for = |keys: [char; 2]| {
         let ranges = vec![keys[0] as KeyHash..=keys[1] as KeyHash];
         ConsumerOptions { key_ranges: Some(ranges), ..options(SubscriptionType::KeyShared) }
     };
-    let mut slow = Client::with(&topic, of(['0', '0']), 1).await;
-    let mut quick = Client::with(&topic, of(['1', '9']), 10_000).await;
+    let mut slow = Client::with(&topic, options_for(['0', '0']), 1).await;
+    let mut quick = Client::with(&topic, options_for(['1', '9']), 10_000).await;
     publish(&topic, numbered(0..2000)).await;
     let got = quick.read(1800).await;
     assert_eq!((got[0].as_str(), got[1799].as_str()), ("1", "1999"));
@@ -206,8 +212,8 @@ async fn slow_consumer_blocks_only_its_own_keys() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn key_order_holds_after_switching_from_shared_to_key_shared() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     publish(&topic, numbered(0..30)).await;
     let mut shared = Client::new(&topic, SubscriptionType::Shared, 30).await;
     let mut deliveries = Vec::new();
@@ -228,11 +234,12 @@ async fn key_order_holds_after_switching_from_shared_to_key_shared() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lower_priority_receives_only_when_higher_has_no_permits() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
-    let of = |priority| ConsumerOptions { priority, ..options(SubscriptionType::Shared) };
-    let mut spare = Client::with(&topic, of(1), 100).await;
-    let mut main = [Client::with(&topic, of(0), 2).await, Client::with(&topic, of(0), 2).await];
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
+    let options_for = |priority| ConsumerOptions { priority, ..options(SubscriptionType::Shared) };
+    let mut spare = Client::with(&topic, options_for(1), 100).await;
+    let mut main =
+        [Client::with(&topic, options_for(0), 2).await, Client::with(&topic, options_for(0), 2).await];
     publish(&topic, ["a", "b", "c", "d", "e"].map(single)).await;
     assert_eq!([main[0].read(2).await, main[1].read(2).await], [["a", "c"], ["b", "d"]]);
     assert_eq!(spare.read(1).await, ["e"]);
@@ -241,15 +248,15 @@ async fn lower_priority_receives_only_when_higher_has_no_permits() {
 /// A key is the last byte of the text.
 #[tokio::test(flavor = "multi_thread")]
 async fn reader_receives_only_the_keys_in_its_ranges() {
-    let rig = Rig::new().await;
-    let topic = rig.topic("t").await;
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
     let positions = publish(&topic, ["0a", "1b", "2c", "3a", "4b"].map(single)).await;
     let key_ranges = Some([b'a', b'c'].map(|key| KeyHash::from(key)..=KeyHash::from(key)).to_vec());
     let durable = ConsumerOptions { key_ranges, ..options(SubscriptionType::Exclusive) };
     let reader = ConsumerOptions { subscription: "r".to_owned(), durable: false, ..durable.clone() };
     assert!(matches!(topic.subscribe(durable).await, Err(BrokerError::NotAllowed(_))));
     let mut reader = Client::with(&topic, reader, 100).await;
-    assert_eq!(reader.consumer.ends().await.unwrap().unwrap().last.unwrap().position, positions[3]);
+    assert_eq!(reader.consumer.topic_bounds().await.unwrap().unwrap().last.unwrap().position, positions[3]);
     assert_eq!(reader.read(3).await, ["0a", "2c", "3a"]);
     assert_eq!(reader.consumer.mark_delete(), Some(positions[4]));
 }

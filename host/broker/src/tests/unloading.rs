@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::rig::*;
+use super::harness::*;
 use crate::*;
 
 /// Publishes all texts, creating a new producer whenever one is closed.
 async fn publish_all(broker: &Broker, name: &TopicName, texts: Vec<String>) {
-    let mut left = texts.as_slice();
-    while let Some((next, rest)) = left.split_first() {
+    let mut remaining = texts.as_slice();
+    while let Some((next, rest)) = remaining.split_first() {
         let topic = broker.topic(name, true).await.unwrap();
         let Ok(producer) = topic.add_producer(None, std::collections::BTreeMap::new()) else { continue };
         if producer.publish(single(next), 1).await.is_ok() {
-            left = rest;
+            remaining = rest;
         }
     }
 }
@@ -21,10 +21,10 @@ async fn publish_all(broker: &Broker, name: &TopicName, texts: Vec<String>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_reconnect_after_unload_and_miss_nothing() {
     const MESSAGES: usize = 200;
-    let rig = Rig::new().await;
+    let harness = Harness::new().await;
     let name = TopicName::new("t").unwrap();
-    drop(rig.topic("t").await);
-    let (broker, is_read) = (Arc::clone(&rig.broker), Arc::new(AtomicBool::new(false)));
+    drop(harness.topic("t").await);
+    let (broker, is_read) = (Arc::clone(&harness.broker), Arc::new(AtomicBool::new(false)));
     let unloading = tokio::spawn({
         let (broker, name, is_read) = (Arc::clone(&broker), name.clone(), Arc::clone(&is_read));
         async move {
@@ -33,17 +33,17 @@ async fn clients_reconnect_after_unload_and_miss_nothing() {
                 // Create and delete a subscription concurrently with the unload. The reloaded topic must
                 // agree with the result of the deletion.
                 let topic = broker.topic(&name, true).await.unwrap();
-                let made = topic.create_subscription("other", Start::Earliest).await;
+                let created = topic.create_subscription("other", SubscriptionStart::Earliest).await;
                 let (same, unload) = (Arc::clone(&broker), name.clone());
                 let unloaded = tokio::spawn(async move { same.unload_topic(&unload).await });
                 let deleted = topic.delete_subscription("other", true).await;
                 unloaded.await.unwrap().unwrap();
-                let is_there =
+                let exists =
                     broker.topic(&name, true).await.unwrap().subscriptions().contains(&"other".to_owned());
-                if made.is_ok() {
-                    assert_eq!(is_there, deleted.is_err(), "{deleted:?}");
+                if created.is_ok() {
+                    assert_eq!(exists, deleted.is_err(), "{deleted:?}");
                 }
-                if is_there {
+                if exists {
                     let topic = broker.topic(&name, true).await.unwrap();
                     topic.delete_subscription("other", true).await.unwrap();
                 }
@@ -63,7 +63,7 @@ async fn clients_reconnect_after_unload_and_miss_nothing() {
         };
         consumer.flow(1000);
         while seen.len() < MESSAGES
-            && let Ok(Some(delivery)) = tokio::time::timeout(PATIENCE, deliveries.next()).await
+            && let Ok(Some(delivery)) = tokio::time::timeout(TEST_TIMEOUT, deliveries.next()).await
         {
             let acks = [Ack { position: delivery.position, unacked: None, batch_size: None }];
             if consumer.acknowledge(AckKind::Individual, &acks).await.is_ok() {
@@ -74,7 +74,7 @@ async fn clients_reconnect_after_unload_and_miss_nothing() {
     is_read.store(true, Ordering::Relaxed);
     publishing.await.unwrap();
     unloading.await.unwrap();
-    let topic = rig.topic("t").await;
+    let topic = harness.topic("t").await;
     until(&topic, |stats| stats.msg_backlog == 0).await;
     assert_eq!(seen.len(), MESSAGES);
 }

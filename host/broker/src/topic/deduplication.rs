@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use weir_store::{Position, Records, TopicId};
 
-use super::Core;
+use super::TopicCore;
 use crate::decoder::Sequence;
 use crate::error::BrokerError;
 use crate::subscription::next;
@@ -29,11 +29,11 @@ const SEQUENCES: &str = "sequence-ids";
 
 /// A snapshot is written after this many entries, or after four times the number of producers if that is
 /// larger. Pulsar: `brokerDeduplicationEntriesInterval`.
-const BETWEEN_WRITES: usize = 1_000;
+const SNAPSHOT_INTERVAL_ENTRIES: usize = 1_000;
 
 /// Maximum number of producers tracked per topic. The least recently active are evicted. Pulsar:
 /// `brokerDeduplicationMaxNumberOfProducers`.
-const MAX_REMEMBERED: usize = 10_000;
+const MAX_TRACKED_PRODUCERS: usize = 10_000;
 
 /// Limits for each read of the replay when a topic is loaded.
 const READ_ENTRIES: usize = 256;
@@ -41,25 +41,25 @@ const READ_BYTES: usize = 4 << 20;
 
 /// The deduplication state of a topic.
 #[derive(Default)]
-pub(crate) struct Sequences {
+pub(crate) struct Deduplicator {
     /// Checked for every entry. The other fields are used only if it is set.
-    is_on: AtomicBool,
+    is_enabled: AtomicBool,
     /// Serializes enabling, disabling and snapshot writes. Held across disk I/O, on blocking threads. While
     /// deduplication is enabled, it holds the guard that stops the writer task.
     ///
     /// Lock order: `change_lock`, then `state`.
-    changing: Mutex<Option<DropGuard>>,
+    change_lock: Mutex<Option<DropGuard>>,
     /// Held briefly.
-    known: Mutex<Known>,
+    state: Mutex<DeduplicationState>,
     /// `snapshot_due` wakes the writer task. `settled` is notified when a producer has no appends in flight,
     /// or deduplication is disabled.
-    unwritten: Notify,
+    snapshot_due: Notify,
     settled: Notify,
 }
 
 #[derive(Default)]
-struct Known {
-    producers: BTreeMap<String, Sent>,
+struct DeduplicationState {
+    producers: BTreeMap<String, ProducerSequence>,
     /// The last entry that this state covers.
     up_to: Option<Position>,
     /// The last entry that the persisted snapshot covers.
@@ -67,57 +67,63 @@ struct Known {
     /// Entries since the last snapshot.
     unwritten: usize,
     /// A logical clock that advances with each entry.
-    now: u64,
+    clock: u64,
 }
 
 #[derive(Default)]
-struct Sent {
+struct ProducerSequence {
     /// The highest stored sequence id.
     last: Option<u64>,
-    under_way: usize,
+    in_flight: usize,
     /// The logical time of the producer's last entry.
-    at: u64,
+    last_active: u64,
 }
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-struct Row {
+struct DeduplicationSnapshot {
     up_to: Option<Position>,
     last: BTreeMap<String, u64>,
 }
 
-impl Known {
+impl DeduplicationState {
     fn store(&mut self, producer: String, last: u64) {
-        self.now += 1;
-        let sent = self.producers.entry(producer).or_default();
-        sent.last = sent.last.max(Some(last));
-        sent.at = self.now;
-        if self.producers.len() > MAX_REMEMBERED + MAX_REMEMBERED / 10 {
-            self.forget_oldest();
+        self.clock += 1;
+        let producer_sequence = self.producers.entry(producer).or_default();
+        producer_sequence.last = producer_sequence.last.max(Some(last));
+        producer_sequence.last_active = self.clock;
+        if self.producers.len() > MAX_TRACKED_PRODUCERS + MAX_TRACKED_PRODUCERS / 10 {
+            self.evict_oldest();
         }
     }
 
-    fn forget_oldest(&mut self) {
-        let mut times: Vec<u64> = self.producers.values().map(|sent| sent.at).collect();
+    fn evict_oldest(&mut self) {
+        let mut times: Vec<u64> =
+            self.producers.values().map(|producer_sequence| producer_sequence.last_active).collect();
         times.sort_unstable();
-        let first_kept = times[times.len() - MAX_REMEMBERED];
-        self.producers.retain(|_, sent| sent.at >= first_kept || sent.under_way > 0);
+        let cutoff = times[times.len() - MAX_TRACKED_PRODUCERS];
+        self.producers.retain(|_, producer_sequence| {
+            producer_sequence.last_active >= cutoff || producer_sequence.in_flight > 0
+        });
     }
 
     /// Replaces `state` with `self`, preserving the in-flight counts, because those appends will still
     /// complete and are waited for.
-    fn replace(mut self, known: &mut Self) {
-        for (name, sent) in std::mem::take(&mut known.producers) {
-            if sent.under_way > 0 {
-                self.producers.entry(name).or_default().under_way = sent.under_way;
+    fn replace(mut self, state: &mut Self) {
+        for (name, producer_sequence) in std::mem::take(&mut state.producers) {
+            if producer_sequence.in_flight > 0 {
+                self.producers.entry(name).or_default().in_flight = producer_sequence.in_flight;
             }
         }
-        *known = self;
+        *state = self;
     }
 
-    fn row(&self) -> Row {
-        let last = self.producers.iter().filter_map(|(name, sent)| Some((name.clone(), sent.last?)));
-        Row { up_to: self.up_to, last: last.collect() }
+    fn snapshot(&self) -> DeduplicationSnapshot {
+        let last = self
+            .producers
+            .iter()
+            .filter_map(|(name, producer_sequence)| Some((name.clone(), producer_sequence.last?)));
+        DeduplicationSnapshot { up_to: self.up_to, last: last.collect() }
     }
 }
 
@@ -126,58 +132,63 @@ fn key(topic: TopicId) -> String {
 }
 
 /// Deletes a topic's deduplication snapshot.
-pub(super) fn forget(records: &Records, topic: TopicId) -> Result<(), BrokerError> {
+pub(super) fn delete_snapshot(records: &Records, topic: TopicId) -> Result<(), BrokerError> {
     Ok(records.delete_all(SEQUENCES, &key(topic))?)
 }
 
-impl Sequences {
-    pub(crate) fn is_on(&self) -> bool {
-        self.is_on.load(Ordering::Acquire)
+impl Deduplicator {
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_enabled.load(Ordering::Acquire)
     }
 
     /// Records that an entry of this producer is about to be queued.
-    pub(crate) fn queue(&self, producer: &str) {
-        let mut known = self.known.lock();
-        match known.producers.get_mut(producer) {
-            Some(sent) => sent.under_way += 1,
+    pub(crate) fn begin_append(&self, producer: &str) {
+        let mut state = self.state.lock();
+        match state.producers.get_mut(producer) {
+            Some(producer_sequence) => producer_sequence.in_flight += 1,
             None => {
-                let sent = Sent { under_way: 1, ..Sent::default() };
-                known.producers.insert(producer.to_owned(), sent);
+                let producer_sequence = ProducerSequence { in_flight: 1, ..ProducerSequence::default() };
+                state.producers.insert(producer.to_owned(), producer_sequence);
             }
         }
     }
 
     /// Records the result of an append. Must be called for all entries, in storage order.
-    pub(crate) fn queued(&self, producer: &str, sequence: Option<Sequence>, position: Option<Position>) {
-        let mut known = self.known.lock();
+    pub(crate) fn finish_append(
+        &self,
+        producer: &str,
+        sequence: Option<Sequence>,
+        position: Option<Position>,
+    ) {
+        let mut state = self.state.lock();
         if let Some(position) = position {
-            known.up_to = known.up_to.max(Some(position));
-            known.unwritten += 1;
-            if let Some(sequence) = sequence.filter(|sequence| sequence.is_whole) {
-                known.store(producer.to_owned(), sequence.last);
+            state.up_to = state.up_to.max(Some(position));
+            state.unwritten += 1;
+            if let Some(sequence) = sequence.filter(|sequence| sequence.is_complete) {
+                state.store(producer.to_owned(), sequence.last);
             }
-            if known.unwritten >= BETWEEN_WRITES.max(4 * known.producers.len()) {
-                self.unwritten.notify_one();
+            if state.unwritten >= SNAPSHOT_INTERVAL_ENTRIES.max(4 * state.producers.len()) {
+                self.snapshot_due.notify_one();
             }
         }
-        if let Some(sent) = known.producers.get_mut(producer) {
-            sent.under_way = sent.under_way.saturating_sub(1);
-            if sent.under_way == 0 {
+        if let Some(producer_sequence) = state.producers.get_mut(producer) {
+            producer_sequence.in_flight = producer_sequence.in_flight.saturating_sub(1);
+            if producer_sequence.in_flight == 0 {
                 self.settled.notify_waiters();
             }
         }
     }
 
     /// Returns a producer's highest stored sequence id, after its in-flight appends have finished.
-    pub(crate) async fn last_of(&self, producer: &str) -> Option<u64> {
+    pub(crate) async fn last_sequence_id(&self, producer: &str) -> Option<u64> {
         loop {
             let settled = self.settled.notified();
-            if !self.is_on() {
+            if !self.is_enabled() {
                 return None;
             }
-            match self.known.lock().producers.get(producer) {
+            match self.state.lock().producers.get(producer) {
                 None => return None,
-                Some(Sent { under_way: 0, last, .. }) => return *last,
+                Some(ProducerSequence { in_flight: 0, last, .. }) => return *last,
                 Some(_) => {}
             }
             settled.await;
@@ -185,65 +196,67 @@ impl Sequences {
     }
 }
 
-impl Core {
+impl TopicCore {
     /// Enables or disables deduplication according to the current policy. Blocks on disk I/O.
-    pub(crate) fn deduplicate(self: &Arc<Self>) -> Result<(), BrokerError> {
-        let sequences = &self.sequences;
-        let mut writing = sequences.changing.lock();
+    pub(crate) fn apply_deduplication_policy(self: &Arc<Self>) -> Result<(), BrokerError> {
+        let deduplicator = &self.deduplicator;
+        let mut writer_guard = deduplicator.change_lock.lock();
         // Read the policy under the lock, so that the later of two concurrent changes wins.
-        let on = self.engine.policies.rule(&self.name).deduplication;
-        if self.passing.is_some() || on == sequences.is_on() {
+        let enabled = self.context.policies.rule(&self.name).deduplication;
+        if self.non_persistent.is_some() || enabled == deduplicator.is_enabled() {
             return Ok(());
         }
-        let (records, key) = (&self.engine.records, key(self.id));
-        if !on {
+        let (records, key) = (&self.context.records, key(self.id));
+        if !enabled {
             // Delete first: if that fails, deduplication stays enabled and a later call disables it.
             records.delete_all(SEQUENCES, &key)?;
-            sequences.is_on.store(false, Ordering::Release);
-            Known::default().replace(&mut sequences.known.lock());
-            *writing = None;
-            sequences.settled.notify_waiters();
+            deduplicator.is_enabled.store(false, Ordering::Release);
+            DeduplicationState::default().replace(&mut deduplicator.state.lock());
+            *writer_guard = None;
+            deduplicator.settled.notify_waiters();
             return Ok(());
         }
-        let mut known = Known::default();
-        match records.get::<Row>(SEQUENCES, &key)? {
+        let mut state = DeduplicationState::default();
+        match records.get::<DeduplicationSnapshot>(SEQUENCES, &key)? {
             // Without a snapshot, tracking starts with the next entry.
             None => {
-                known.up_to = *self.last.borrow();
-                records.put(SEQUENCES, &key, &known.row())?;
+                state.up_to = *self.last.borrow();
+                records.put(SEQUENCES, &key, &state.snapshot())?;
             }
-            Some(row) => {
-                known.up_to = row.up_to;
-                known.producers = row
+            Some(snapshot) => {
+                state.up_to = snapshot.up_to;
+                state.producers = snapshot
                     .last
                     .into_iter()
-                    .map(|(name, last)| (name, Sent { last: Some(last), ..Sent::default() }))
+                    .map(|(name, last)| {
+                        (name, ProducerSequence { last: Some(last), ..ProducerSequence::default() })
+                    })
                     .collect();
-                self.read_again(&mut known)?;
+                self.replay_after_snapshot(&mut state)?;
             }
         }
-        known.written = known.up_to;
-        known.replace(&mut sequences.known.lock());
-        sequences.is_on.store(true, Ordering::Release);
-        let stop = self.engine.stop.child_token();
-        self.engine.tasks.spawn(keep_written(Arc::clone(self), stop.clone()));
-        *writing = Some(stop.drop_guard());
+        state.written = state.up_to;
+        state.replace(&mut deduplicator.state.lock());
+        deduplicator.is_enabled.store(true, Ordering::Release);
+        let stop = self.context.stop.child_token();
+        self.context.tasks.spawn(run_writer(Arc::clone(self), stop.clone()));
+        *writer_guard = Some(stop.drop_guard());
         Ok(())
     }
 
     /// Replays the entries stored after the last snapshot.
-    fn read_again(&self, known: &mut Known) -> Result<(), BrokerError> {
+    fn replay_after_snapshot(&self, state: &mut DeduplicationState) -> Result<(), BrokerError> {
         loop {
-            let from = known.up_to.map_or(Position { ledger: 0, entry: 0 }, next);
-            let entries = self.log.lend(self.id, from, READ_ENTRIES, READ_BYTES)?;
+            let from = state.up_to.map_or(Position { ledger: 0, entry: 0 }, next);
+            let entries = self.log.read_shared(self.id, from, READ_ENTRIES, READ_BYTES)?;
             let Some(last) = entries.last() else { return Ok(()) };
-            known.up_to = Some(last.position);
-            known.unwritten += entries.len();
+            state.up_to = Some(last.position);
+            state.unwritten += entries.len();
             for entry in entries {
-                if let Some((producer, sequence)) = self.engine.decoder.sequence(&entry.bytes)
-                    && sequence.is_whole
+                if let Some((producer, sequence)) = self.context.decoder.sequence(&entry.bytes)
+                    && sequence.is_complete
                 {
-                    known.store(producer, sequence.last);
+                    state.store(producer, sequence.last);
                 }
             }
         }
@@ -251,36 +264,36 @@ impl Core {
 
     /// Writes a snapshot, and returns the position up to which deduplication no longer needs the entries.
     /// Returns `None` if deduplication is disabled. Blocks on disk I/O.
-    pub(crate) fn write_sequences(&self) -> Result<Option<Option<Position>>, BrokerError> {
-        let _one_at_a_time = self.sequences.changing.lock();
-        if !self.sequences.is_on() {
+    pub(crate) fn write_deduplication_snapshot(&self) -> Result<Option<Option<Position>>, BrokerError> {
+        let _guard = self.deduplicator.change_lock.lock();
+        if !self.deduplicator.is_enabled() {
             return Ok(None);
         }
-        let (row, unwritten) = {
-            let known = self.sequences.known.lock();
-            if known.unwritten == 0 {
-                return Ok(Some(known.written));
+        let (snapshot, unwritten) = {
+            let state = self.deduplicator.state.lock();
+            if state.unwritten == 0 {
+                return Ok(Some(state.written));
             }
-            (known.row(), known.unwritten)
+            (state.snapshot(), state.unwritten)
         };
-        self.engine.records.put(SEQUENCES, &key(self.id), &row)?;
-        let mut known = self.sequences.known.lock();
-        known.unwritten = known.unwritten.saturating_sub(unwritten);
-        known.written = known.written.max(row.up_to);
-        Ok(Some(known.written))
+        self.context.records.put(SEQUENCES, &key(self.id), &snapshot)?;
+        let mut state = self.deduplicator.state.lock();
+        state.unwritten = state.unwritten.saturating_sub(unwritten);
+        state.written = state.written.max(snapshot.up_to);
+        Ok(Some(state.written))
     }
 }
 
 /// Writes a snapshot whenever one is due, until the topic closes or `stop` is cancelled.
-async fn keep_written(core: Arc<Core>, stop: CancellationToken) {
-    let mut end = core.end.subscribe();
+async fn run_writer(core: Arc<TopicCore>, stop: CancellationToken) {
+    let mut end = core.lifecycle.subscribe();
     loop {
         tokio::select! {
-            () = core.sequences.unwritten.notified() => {}
+            () = core.deduplicator.snapshot_due.notified() => {}
             () = stop.cancelled() => return,
-            _ = end.wait_for(|end| *end != super::End::Open) => return,
+            _ = end.wait_for(|end| *end != super::TopicLifecycle::Open) => return,
         }
-        match core.blocking("writing sequence ids", |core| core.write_sequences()).await {
+        match core.blocking("writing sequence ids", |core| core.write_deduplication_snapshot()).await {
             Ok(None) => return,
             Ok(Some(_)) => {}
             // The next entries trigger another attempt.
@@ -297,16 +310,16 @@ mod tests {
 
     #[test]
     fn evicts_the_least_recently_active_producers() {
-        let mut known = Known::default();
-        let busy = Sent { under_way: 1, ..Sent::default() };
-        known.producers.insert("busy".to_owned(), busy);
-        for n in 0..3 * MAX_REMEMBERED as u64 {
-            known.store(format!("p{n}"), n);
-            known.store("often".to_owned(), n);
+        let mut state = DeduplicationState::default();
+        let busy = ProducerSequence { in_flight: 1, ..ProducerSequence::default() };
+        state.producers.insert("busy".to_owned(), busy);
+        for n in 0..3 * MAX_TRACKED_PRODUCERS as u64 {
+            state.store(format!("p{n}"), n);
+            state.store("often".to_owned(), n);
         }
-        assert!(known.producers.len() <= MAX_REMEMBERED + MAX_REMEMBERED / 10);
-        let last = format!("p{}", 3 * MAX_REMEMBERED - 1);
-        assert!(["busy", "often", last.as_str()].iter().all(|name| known.producers.contains_key(*name)));
-        assert!(!known.producers.contains_key("p0"));
+        assert!(state.producers.len() <= MAX_TRACKED_PRODUCERS + MAX_TRACKED_PRODUCERS / 10);
+        let last = format!("p{}", 3 * MAX_TRACKED_PRODUCERS - 1);
+        assert!(["busy", "often", last.as_str()].iter().all(|name| state.producers.contains_key(*name)));
+        assert!(!state.producers.contains_key("p0"));
     }
 }

@@ -47,25 +47,26 @@ impl Topic {
     /// Source: Pulsar `PersistentMessageExpiryMonitor`.
     pub(super) fn expire(&self, subscriptions: &[Arc<Subscription>], before: u64) -> Result<(), BrokerError> {
         let Some(last) = *self.core.last.borrow() else { return Ok(()) };
-        let waits = |one: &&Arc<Subscription>| one.window.lock().mark_delete() < Some(last);
-        let waiting: Vec<_> = subscriptions.iter().filter(waits).collect();
-        if waiting.is_empty() {
+        let has_backlog = |item: &&Arc<Subscription>| item.state.lock().mark_delete() < Some(last);
+        let with_backlog: Vec<_> = subscriptions.iter().filter(has_backlog).collect();
+        if with_backlog.is_empty() {
             return Ok(());
         }
         let ledgers = self.core.log.ledgers(self.core.id)?;
-        let is_over = |ledger: &LedgerInfo| ledger.closed_at.is_some_and(|at| at < before);
-        let over = ledgers.iter().take_while(|ledger| is_over(ledger)).count();
+        let is_expired = |ledger: &LedgerInfo| ledger.closed_at.is_some_and(|at| at < before);
+        let expired = ledgers.iter().take_while(|ledger| is_expired(ledger)).count();
         let mut up_to = None;
-        if let Some(partly) = ledgers.get(over)
-            && partly.created_at < before
-            && partly.offloaded.is_none()
+        if let Some(boundary) = ledgers.get(expired)
+            && boundary.created_at < before
+            && boundary.offloaded.is_none()
         {
-            let position = |entry| Position { ledger: partly.ledger, entry };
-            up_to = self.core.before_time_in(position(0)..position(partly.holds.entries), before)?;
+            let position = |entry| Position { ledger: boundary.ledger, entry };
+            up_to = self.core.before_time_in(position(0)..position(boundary.contents.entries), before)?;
         }
-        let last_over = ledgers[..over].iter().rfind(|ledger| ledger.holds.entries > 0);
-        let last_over = last_over.map(|one| Position { ledger: one.ledger, entry: one.holds.entries - 1 });
-        let Some(up_to) = up_to.max(last_over) else { return Ok(()) };
-        waiting.into_iter().try_for_each(|subscription| subscription.expire(up_to))
+        let last_expired = ledgers[..expired].iter().rfind(|ledger| ledger.contents.entries > 0);
+        let last_expired =
+            last_expired.map(|item| Position { ledger: item.ledger, entry: item.contents.entries - 1 });
+        let Some(up_to) = up_to.max(last_expired) else { return Ok(()) };
+        with_backlog.into_iter().try_for_each(|subscription| subscription.expire(up_to))
     }
 }

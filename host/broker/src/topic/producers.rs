@@ -18,7 +18,7 @@ use weir_store::{Records, TopicId};
 use super::deduplication;
 use super::{MAX_PRODUCERS, Topic, check_client};
 use crate::error::BrokerError;
-use crate::producer::{Badge, Producer};
+use crate::producer::{Producer, ProducerInfo};
 use crate::stats::ClientOrigin;
 
 const EPOCHS: &str = "topic-epochs";
@@ -66,36 +66,36 @@ pub struct ProducerOptions {
 
 /// The connected producers, and those waiting for exclusive access.
 #[derive(Default)]
-pub(super) struct Producers {
-    pub(super) there: BTreeMap<String, Arc<Badge>>,
+pub(super) struct TopicProducers {
+    pub(super) connected: BTreeMap<String, Arc<ProducerInfo>>,
     /// Id of the exclusive producer.
-    alone: Option<u64>,
-    waiting: VecDeque<Waiting>,
+    exclusive: Option<u64>,
+    waiting: VecDeque<WaitingProducer>,
     epoch: Option<u64>,
 }
 
-struct Waiting {
-    badge: Arc<Badge>,
+struct WaitingProducer {
+    info: Arc<ProducerInfo>,
     /// The epoch that the producer presented.
     epoch: Option<u64>,
-    turn: oneshot::Sender<Result<u64, BrokerError>>,
+    grant: oneshot::Sender<Result<u64, BrokerError>>,
 }
 
 /// The result of admitting a producer.
-pub enum Admitted {
+pub enum Admission {
     /// The producer is connected.
-    Now(Producer),
+    Connected(Producer),
     /// The producer is waiting for exclusive access.
-    Later(Queued),
+    Queued(QueuedProducer),
 }
 
 /// A producer that is waiting for exclusive access. Dropping it leaves the queue.
-pub struct Queued {
+pub struct QueuedProducer {
     producer: Producer,
-    turn: oneshot::Receiver<Result<u64, BrokerError>>,
+    grant: oneshot::Receiver<Result<u64, BrokerError>>,
 }
 
-impl Queued {
+impl QueuedProducer {
     /// Returns the producer name, as given by the client or generated.
     pub fn name(&self) -> &str {
         self.producer.name()
@@ -107,7 +107,7 @@ impl Queued {
     /// Returns [`BrokerError::ProducerFenced`] if another producer fences the waiting ones. Also fails if the
     /// topic is closed or the epoch cannot be written.
     pub async fn ready(self) -> Result<Producer, BrokerError> {
-        let Self { mut producer, turn } = self;
+        let Self { mut producer, grant: turn } = self;
         let epoch = turn.await.map_err(|_closed| {
             BrokerError::Closing(format!(
                 "the topic was closed while producer {} was waiting for exclusive access",
@@ -115,19 +115,19 @@ impl Queued {
             ))
         })??;
         producer.begin_epoch(epoch).await?;
-        producer.resume().await;
+        producer.load_last_sequence_id().await;
         Ok(producer)
     }
 }
 
-impl Producers {
+impl TopicProducers {
     /// Loads the topic epoch from the store.
     pub(super) fn load(records: &Records, topic: TopicId) -> Result<Self, BrokerError> {
         Ok(Self { epoch: records.get(EPOCHS, &key(topic))?, ..Self::default() })
     }
 
     fn is_free(&self) -> bool {
-        self.there.is_empty() && self.waiting.is_empty()
+        self.connected.is_empty() && self.waiting.is_empty()
     }
 
     /// Returns the number of waiting producers.
@@ -142,74 +142,74 @@ impl Producers {
     /// Fails if another producer has had exclusive access since `epoch`.
     fn check_epoch(&self, epoch: Option<u64>) -> Result<(), BrokerError> {
         match (epoch, self.epoch) {
-            (Some(old), Some(now)) if old < now => Err(BrokerError::ProducerFenced(format!(
-                "Topic epoch has already moved. Current epoch: {now}, Producer epoch: {old}"
+            (Some(old), Some(current)) if old < current => Err(BrokerError::ProducerFenced(format!(
+                "Topic epoch has already moved. Current epoch: {current}, Producer epoch: {old}"
             ))),
             _ => Ok(()),
         }
     }
 
-    fn name_of_alone(&self) -> &str {
-        self.there.values().find(|badge| Some(badge.id) == self.alone).map_or("", |badge| &badge.name)
+    fn exclusive_name(&self) -> &str {
+        self.connected.values().find(|info| Some(info.id) == self.exclusive).map_or("", |info| &info.name)
     }
 
     /// Grants exclusive access to a producer, and returns its epoch.
-    fn take(&mut self, badge: Arc<Badge>, epoch: Option<u64>) -> u64 {
+    fn grant_exclusive(&mut self, info: Arc<ProducerInfo>, epoch: Option<u64>) -> u64 {
         let epoch = epoch.unwrap_or_else(|| self.epoch.map_or(0, |epoch| epoch.saturating_add(1)));
         self.epoch = Some(epoch);
-        self.alone = Some(badge.id);
-        self.there.insert(badge.name.clone(), badge);
+        self.exclusive = Some(info.id);
+        self.connected.insert(info.name.clone(), info);
         epoch
     }
 
     /// Closes all connected producers and rejects all waiting ones.
-    fn throw_out(&mut self) {
+    fn fence_all(&mut self) {
         for waiting in self.waiting.drain(..) {
             // The waiting producer may have disconnected.
-            let _gone = waiting.turn.send(Err(BrokerError::ProducerFenced("Fenced out".to_owned())));
+            let _gone = waiting.grant.send(Err(BrokerError::ProducerFenced("Fenced out".to_owned())));
         }
-        for badge in std::mem::take(&mut self.there).into_values() {
-            badge.close();
+        for info in std::mem::take(&mut self.connected).into_values() {
+            info.close();
         }
-        self.alone = None;
+        self.exclusive = None;
     }
 
     /// Closes all producers because the topic is closing.
     pub(super) fn close(&mut self) {
         self.waiting.clear();
-        for badge in std::mem::take(&mut self.there).into_values() {
-            badge.close();
+        for info in std::mem::take(&mut self.connected).into_values() {
+            info.close();
         }
     }
 
-    fn remove(&mut self, badge: &Badge) {
-        self.waiting.retain(|waiting| waiting.badge.id != badge.id);
+    fn remove(&mut self, info: &ProducerInfo) {
+        self.waiting.retain(|waiting| waiting.info.id != info.id);
         // Another producer may have taken the name in the meantime.
-        if self.there.get(&badge.name).is_some_and(|known| known.id == badge.id) {
-            self.there.remove(&badge.name);
+        if self.connected.get(&info.name).is_some_and(|connected| connected.id == info.id) {
+            self.connected.remove(&info.name);
         }
-        self.alone = self.alone.filter(|id| *id != badge.id);
-        while self.there.is_empty()
-            && let Some(Waiting { badge, epoch, turn }) = self.waiting.pop_front()
+        self.exclusive = self.exclusive.filter(|id| *id != info.id);
+        while self.connected.is_empty()
+            && let Some(WaitingProducer { info: badge, epoch, grant: turn }) = self.waiting.pop_front()
         {
             if let Err(error) = self.check_epoch(epoch) {
                 let _gone = turn.send(Err(error));
                 continue;
             }
-            let epoch = self.take(Arc::clone(&badge), epoch);
+            let epoch = self.grant_exclusive(Arc::clone(&badge), epoch);
             if turn.send(Ok(epoch)).is_err() {
                 // The producer is being dropped, and its own removal will do nothing.
-                self.there.remove(&badge.name);
-                self.alone = None;
+                self.connected.remove(&badge.name);
+                self.exclusive = None;
             }
         }
     }
 }
 
 /// Deletes the stored epoch and deduplication snapshot of a deleted topic.
-pub(crate) fn forget(records: &Records, topic: TopicId) -> Result<(), BrokerError> {
+pub(crate) fn delete_producer_state(records: &Records, topic: TopicId) -> Result<(), BrokerError> {
     records.delete_all(EPOCHS, &key(topic))?;
-    deduplication::forget(records, topic)
+    deduplication::delete_snapshot(records, topic)
 }
 
 fn key(topic: TopicId) -> String {
@@ -226,9 +226,9 @@ impl Topic {
         name: Option<String>,
         metadata: BTreeMap<String, String>,
     ) -> Result<Producer, BrokerError> {
-        match self.let_in(ProducerOptions { name, metadata, ..ProducerOptions::default() })? {
-            (Admitted::Now(producer), _) => Ok(producer),
-            (Admitted::Later(_), _) => unreachable!("a shared producer is never queued"),
+        match self.register_producer(ProducerOptions { name, metadata, ..ProducerOptions::default() })? {
+            (Admission::Connected(producer), _) => Ok(producer),
+            (Admission::Queued(_), _) => unreachable!("a shared producer is never queued"),
         }
     }
 
@@ -243,69 +243,80 @@ impl Topic {
     ///
     /// Also fails if the producer limit is reached, the topic is being deleted, or the epoch cannot be
     /// written.
-    pub async fn admit(self: &Arc<Self>, options: ProducerOptions) -> Result<Admitted, BrokerError> {
-        match self.let_in(options)? {
-            (Admitted::Now(mut producer), begun) => {
-                if let Some(epoch) = begun {
+    pub async fn admit(self: &Arc<Self>, options: ProducerOptions) -> Result<Admission, BrokerError> {
+        match self.register_producer(options)? {
+            (Admission::Connected(mut producer), new_epoch) => {
+                if let Some(epoch) = new_epoch {
                     producer.begin_epoch(epoch).await?;
                 }
-                producer.resume().await;
-                Ok(Admitted::Now(producer))
+                producer.load_last_sequence_id().await;
+                Ok(Admission::Connected(producer))
             }
-            (later, _) => Ok(later),
+            (queued, _) => Ok(queued),
         }
     }
 
     /// Registers a producer. Also returns the new epoch, if any, which the caller must persist.
-    fn let_in(self: &Arc<Self>, options: ProducerOptions) -> Result<(Admitted, Option<u64>), BrokerError> {
+    fn register_producer(
+        self: &Arc<Self>,
+        options: ProducerOptions,
+    ) -> Result<(Admission, Option<u64>), BrokerError> {
         let ProducerOptions { name, metadata, origin, access, epoch } = options;
         check_client("producer", name.as_deref().unwrap_or_default(), &metadata)?;
-        let engine = &self.core.engine;
-        let id = engine.next_producer.fetch_add(1, Ordering::Relaxed);
-        let name = name.unwrap_or_else(|| format!("{}-{}-{id}", engine.options.cluster, engine.opened));
-        let badge = Arc::new(Badge::new(id, name, metadata, origin, access));
+        let context = &self.core.context;
+        let id = context.next_producer.fetch_add(1, Ordering::Relaxed);
+        let name =
+            name.unwrap_or_else(|| format!("{}-{}-{id}", context.options.cluster, context.incarnation));
+        let info = Arc::new(ProducerInfo::new(id, name, metadata, origin, access));
         let mut state = self.state.lock();
         state.check_open(self.name())?;
         let producers = &mut state.producers;
-        if producers.there.len() + producers.waiting.len() >= MAX_PRODUCERS {
+        if producers.connected.len() + producers.waiting.len() >= MAX_PRODUCERS {
             let reason = format!("topic {} has reached the limit of {MAX_PRODUCERS} producers", self.name());
             return Err(BrokerError::TooMany(reason));
         }
-        let begun = match access {
+        let new_epoch = match access {
             AccessMode::Shared => {
-                producers.check_shared(&badge, self.name())?;
-                producers.there.insert(badge.name.clone(), Arc::clone(&badge));
+                producers.check_shared(&info, self.name())?;
+                producers.connected.insert(info.name.clone(), Arc::clone(&info));
                 None
             }
             _ => {
                 producers.check_epoch(epoch)?;
-                let comes_back = epoch.is_some()
+                let is_reconnect = epoch.is_some()
                     && epoch == producers.epoch
-                    && producers.there.get(&badge.name).is_some_and(|old| Some(old.id) == producers.alone);
+                    && producers
+                        .connected
+                        .get(&info.name)
+                        .is_some_and(|old| Some(old.id) == producers.exclusive);
                 match access {
                     _ if producers.is_free() => {}
-                    _ if comes_back => {
-                        producers.there.remove(&badge.name).inspect(|old| old.close());
+                    _ if is_reconnect => {
+                        producers.connected.remove(&info.name).inspect(|old| old.close());
                     }
-                    AccessMode::ExclusiveWithFencing => producers.throw_out(),
+                    AccessMode::ExclusiveWithFencing => producers.fence_all(),
                     AccessMode::WaitForExclusive => {
-                        let (tell, turn) = oneshot::channel();
-                        producers.waiting.push_back(Waiting { badge: Arc::clone(&badge), epoch, turn: tell });
+                        let (sender, grant) = oneshot::channel();
+                        producers.waiting.push_back(WaitingProducer {
+                            info: Arc::clone(&info),
+                            epoch,
+                            grant: sender,
+                        });
                         drop(state);
-                        let producer = Producer::new(Arc::clone(self), badge);
-                        return Ok((Admitted::Later(Queued { producer, turn }), None));
+                        let producer = Producer::new(Arc::clone(self), info);
+                        return Ok((Admission::Queued(QueuedProducer { producer, grant }), None));
                     }
-                    _ => return Err(producers.refuse_alone()),
+                    _ => return Err(producers.exclusive_access_error()),
                 }
-                Some(producers.take(Arc::clone(&badge), epoch))
+                Some(producers.grant_exclusive(Arc::clone(&info), epoch))
             }
         };
         drop(state);
-        Ok((Admitted::Now(Producer::new(Arc::clone(self), badge)), begun))
+        Ok((Admission::Connected(Producer::new(Arc::clone(self), info)), new_epoch))
     }
 
-    pub(crate) fn remove_producer(&self, badge: &Badge) {
-        self.state.lock().producers.remove(badge);
+    pub(crate) fn remove_producer(&self, info: &ProducerInfo) {
+        self.state.lock().producers.remove(info);
     }
 
     /// Persists the epoch of a new exclusive producer.
@@ -313,29 +324,30 @@ impl Topic {
         if !self.is_persistent() {
             return Ok(());
         }
-        let write =
-            move |core: &Arc<super::Core>| Ok(core.engine.records.put(EPOCHS, &key(core.id), &epoch)?);
+        let write = move |core: &Arc<super::TopicCore>| {
+            Ok(core.context.records.put(EPOCHS, &key(core.id), &epoch)?)
+        };
         self.core.blocking("writing an epoch", write).await
     }
 }
 
-impl Producers {
-    fn check_shared(&self, badge: &Badge, topic: &TopicName) -> Result<(), BrokerError> {
-        if self.alone.is_some() || !self.waiting.is_empty() {
-            let reason = format!("Topic has an existing exclusive producer: {}", self.name_of_alone());
+impl TopicProducers {
+    fn check_shared(&self, info: &ProducerInfo, topic: &TopicName) -> Result<(), BrokerError> {
+        if self.exclusive.is_some() || !self.waiting.is_empty() {
+            let reason = format!("Topic has an existing exclusive producer: {}", self.exclusive_name());
             return Err(BrokerError::ProducerBusy(reason));
         }
-        if self.there.contains_key(&badge.name) {
+        if self.connected.contains_key(&info.name) {
             let reason =
-                format!("Producer with name '{}' is already connected to topic '{topic}'", badge.name);
+                format!("Producer with name '{}' is already connected to topic '{topic}'", info.name);
             return Err(BrokerError::ProducerBusy(reason));
         }
         Ok(())
     }
 
-    fn refuse_alone(&self) -> BrokerError {
-        BrokerError::ProducerFenced(match self.alone.is_some() || !self.waiting.is_empty() {
-            true => format!("Topic has an existing exclusive producer: {}", self.name_of_alone()),
+    fn exclusive_access_error(&self) -> BrokerError {
+        BrokerError::ProducerFenced(match self.exclusive.is_some() || !self.waiting.is_empty() {
+            true => format!("Topic has an existing exclusive producer: {}", self.exclusive_name()),
             false => "Topic has existing shared producers".to_owned(),
         })
     }

@@ -3,41 +3,41 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use weir_store::Filtered;
+use weir_store::CursorFilterState;
 
-use super::{Core, End, State, Topic, check_client};
+use super::{Topic, TopicCore, TopicLifecycle, TopicState, check_client};
 use crate::catalogue::check_properties_of;
 use crate::error::BrokerError;
 use crate::subscription::{
-    Consumer, ConsumerOptions, Deliveries, MAX_SUBSCRIPTION_NAME_BYTES, Properties, Start, Subscription,
-    write_properties,
+    Consumer, ConsumerOptions, Deliveries, MAX_SUBSCRIPTION_NAME_BYTES, Properties, Subscription,
+    SubscriptionStart, write_properties,
 };
 
 /// Guard for a newly created subscription. Dropping it removes a non-durable subscription that has no
 /// consumer, because the client may have disconnected during the creation.
-struct Made {
+struct NewSubscriptionGuard {
     topic: Arc<Topic>,
     subscription: Arc<Subscription>,
 }
 
-impl Drop for Made {
+impl Drop for NewSubscriptionGuard {
     fn drop(&mut self) {
         if !self.subscription.durable {
-            self.topic.forget_if_unused(&self.subscription);
+            self.topic.remove_if_unused(&self.subscription);
         }
     }
 }
 
-impl Core {
+impl TopicCore {
     /// Stops, removes and returns a subscription. Its dispatch counters are added to the topic's.
-    fn take_out(&self, state: &mut State, name: &str) -> Option<Arc<Subscription>> {
+    fn remove_subscription(&self, state: &mut TopicState, name: &str) -> Option<Arc<Subscription>> {
         let subscription = state.subscriptions.remove(name)?;
         subscription.stop();
         let (messages, bytes) = subscription.sent();
-        self.messages_out_before.fetch_add(messages, Ordering::Relaxed);
-        self.bytes_out_before.fetch_add(bytes, Ordering::Relaxed);
-        if let (Some(passing), Some(inbox)) = (&self.passing, subscription.inbox()) {
-            passing.remember(inbox);
+        self.messages_out_by_removed.fetch_add(messages, Ordering::Relaxed);
+        self.bytes_out_by_removed.fetch_add(bytes, Ordering::Relaxed);
+        if let (Some(log), Some(inbox)) = (&self.non_persistent, subscription.inbox()) {
+            log.retain_drop_count(inbox);
         }
         Some(subscription)
     }
@@ -59,17 +59,17 @@ impl Topic {
         check_subscription_name(&options.subscription)?;
         check_client("consumer", &options.consumer_name, &options.metadata)?;
         check_properties_of("subscription", &options.subscription_properties)?;
-        let known = self.state.lock().subscriptions.contains_key(&options.subscription);
+        let exists = self.state.lock().subscriptions.contains_key(&options.subscription);
         // Declared first, so that it is dropped after the topic's lock has been released.
-        let _made = match known {
+        let _guard = match exists {
             true => None,
             false if !options.create => {
                 return Err(BrokerError::SubscriptionNotFound(options.subscription));
             }
             false => {
-                let (name, said) = (&options.subscription, options.subscription_properties.clone());
-                match self.make_subscription(name, options.durable, options.start, said).await {
-                    Ok(made) => Some(made),
+                let (name, properties) = (&options.subscription, options.subscription_properties.clone());
+                match self.insert_subscription(name, options.durable, options.start, properties).await {
+                    Ok(guard) => Some(guard),
                     // A concurrent call has created the subscription, so use that one.
                     Err(BrokerError::AlreadyExists(_)) => None,
                     Err(other) => return Err(other),
@@ -89,7 +89,11 @@ impl Topic {
     ///
     /// # Errors
     /// Fails if the subscription exists or the topic is non-persistent.
-    pub async fn create_subscription(self: &Arc<Self>, name: &str, start: Start) -> Result<(), BrokerError> {
+    pub async fn create_subscription(
+        self: &Arc<Self>,
+        name: &str,
+        start: SubscriptionStart,
+    ) -> Result<(), BrokerError> {
         self.create_subscription_with(name, start, Properties::default()).await
     }
 
@@ -100,7 +104,7 @@ impl Topic {
     pub async fn create_subscription_with(
         self: &Arc<Self>,
         name: &str,
-        start: Start,
+        start: SubscriptionStart,
         properties: Properties,
     ) -> Result<(), BrokerError> {
         check_subscription_name(name)?;
@@ -113,28 +117,29 @@ impl Topic {
             );
             return Err(BrokerError::NotAllowed(reason));
         }
-        self.make_subscription(name, true, start, properties).await.map(drop)
+        self.insert_subscription(name, true, start, properties).await.map(drop)
     }
 
-    async fn make_subscription(
+    async fn insert_subscription(
         self: &Arc<Self>,
         name: &str,
         durable: bool,
-        start: Start,
+        start: SubscriptionStart,
         properties: Properties,
-    ) -> Result<Made, BrokerError> {
+    ) -> Result<NewSubscriptionGuard, BrokerError> {
         let topic = Arc::clone(self);
         let name = name.to_owned();
-        let make = move |core: &Arc<Core>| {
-            let _one_at_a_time = topic.changing.lock();
-            let mut cursor = core.start_at(start)?;
+        let create = move |core: &Arc<TopicCore>| {
+            let _guard = topic.change_lock.lock();
+            let mut cursor = core.initial_cursor(start)?;
             // Setting this now saves a cursor write before the first evaluation.
-            cursor.filtered = core.engine.bindings.chain(&core.name, &name).map(|_| Filtered::default());
+            cursor.filtered =
+                core.context.bindings.chain(&core.name, &name).map(|_| CursorFilterState::default());
             topic.state.lock().check_new(&name, topic.name())?;
             if durable {
-                let records = &core.engine.records;
+                let records = &core.context.records;
                 // A failed deletion may have left quarantine rows behind.
-                if !records.row_places(core.id, &name)?.is_empty() {
+                if !records.quarantined_positions(core.id, &name)?.is_empty() {
                     records.delete_cursor(core.id, &name)?;
                 }
                 // Write the properties first, so that the cursor never exists without them.
@@ -146,9 +151,9 @@ impl Topic {
             let subscription = Subscription::begin(core, &name, durable, cursor, properties);
             state.subscriptions.insert(name, Arc::clone(&subscription));
             drop(state);
-            Ok(Made { topic: Arc::clone(&topic), subscription })
+            Ok(NewSubscriptionGuard { topic: Arc::clone(&topic), subscription })
         };
-        self.core.blocking("creating a subscription", make).await
+        self.core.blocking("creating a subscription", create).await
     }
 
     /// Deletes a subscription and its cursor. With `force`, closes its consumers first.
@@ -164,23 +169,23 @@ impl Topic {
     pub(crate) async fn drop_subscription(
         self: &Arc<Self>,
         name: &str,
-        asking: Option<u64>,
+        requester: Option<u64>,
         force: bool,
     ) -> Result<(), BrokerError> {
         let topic = Arc::clone(self);
         let name = name.to_owned();
-        let delete = move |_: &Arc<Core>| {
-            let _one_at_a_time = topic.changing.lock();
+        let delete = move |_: &Arc<TopicCore>| {
+            let _guard = topic.change_lock.lock();
             let subscription = {
                 let mut state = topic.state.lock();
                 let Some(subscription) = state.subscriptions.get(&name) else {
-                    if *topic.core.end.borrow() == End::Unloaded {
+                    if *topic.core.lifecycle.borrow() == TopicLifecycle::Unloaded {
                         // The subscription may still exist once the topic is reloaded.
                         state.check_open(topic.name())?;
                     }
                     return Err(BrokerError::SubscriptionNotFound(name));
                 };
-                let others = subscription.consumers_beside(asking);
+                let others = subscription.consumer_count_except(requester);
                 if others > 0 && !force {
                     let reason = format!(
                         "subscription {name} is in use by other consumers (connected consumers: \
@@ -188,7 +193,7 @@ impl Topic {
                     );
                     return Err(BrokerError::InUse(reason));
                 }
-                topic.core.take_out(&mut state, &name).expect("the subscription was just found")
+                topic.core.remove_subscription(&mut state, &name).expect("the subscription was just found")
             };
             subscription.delete_cursor()
         };
@@ -216,8 +221,8 @@ impl Topic {
     ) -> Result<(), BrokerError> {
         check_properties_of("subscription", &properties)?;
         let (topic, name) = (Arc::clone(self), subscription.to_owned());
-        let set = move |_: &Arc<Core>| {
-            let _one_at_a_time = topic.changing.lock();
+        let set = move |_: &Arc<TopicCore>| {
+            let _guard = topic.change_lock.lock();
             topic.state.lock().check_open(topic.name())?;
             topic.subscription(&name)?.set_properties(properties)
         };
@@ -225,12 +230,12 @@ impl Topic {
     }
 
     /// Removes a non-durable subscription if its last [`Consumer`] handle has been dropped.
-    pub(crate) fn forget_if_unused(&self, subscription: &Arc<Subscription>) {
+    pub(crate) fn remove_if_unused(&self, subscription: &Arc<Subscription>) {
         let mut state = self.state.lock();
-        let known = state.subscriptions.get(&subscription.name);
-        let same = known.is_some_and(|known| Arc::ptr_eq(known, subscription));
+        let existing = state.subscriptions.get(&subscription.name);
+        let same = existing.is_some_and(|existing| Arc::ptr_eq(existing, subscription));
         if same && !subscription.has_handles() {
-            let _gone = self.core.take_out(&mut state, &subscription.name);
+            let _removed = self.core.remove_subscription(&mut state, &subscription.name);
         }
     }
 }

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use reqwest::Method;
 use serde_json::Value;
 
-use super::lines::Lines;
+use super::json_lines::Lines;
 use super::model::{Diff, Registered, Replayed};
-use super::weir::{EXTENSIONS, artifact, extension, forced};
+use super::weir::{EXTENSIONS, artifact, extension, force_query};
 use super::{Admin, AdminError, REGISTER_TIMEOUT};
 
 /// The messages that a replay evaluates.
@@ -37,7 +37,7 @@ impl Admin {
         config: Option<&Value>,
     ) -> Result<Registered, AdminError> {
         let call = self.call(Method::PUT, &extension(class), &[("shadow", "true")]);
-        self.answer(artifact(call, bytes, config)).await
+        self.fetch_json(artifact(call, bytes, config)).await
     }
 
     /// Removes the candidate of a class.
@@ -45,7 +45,7 @@ impl Admin {
     /// # Errors
     /// 404 if the class has no candidate. See [`AdminError`].
     pub async fn remove_candidate(&self, class: &str) -> Result<(), AdminError> {
-        self.done(self.call(Method::DELETE, &extension(class), &[("shadow", "true")])).await
+        self.execute(self.call(Method::DELETE, &extension(class), &[("shadow", "true")])).await
     }
 
     /// Activates the candidate of a class, as if it were registered with [`register`](Self::register).
@@ -55,9 +55,9 @@ impl Admin {
     /// unchanged. See [`AdminError`].
     pub async fn promote_candidate(&self, class: &str, force: bool) -> Result<Registered, AdminError> {
         let [a, b, c] = EXTENSIONS;
-        let mut call = self.call(Method::POST, &[a, b, c, class, "promote"], forced(force));
+        let mut call = self.call(Method::POST, &[a, b, c, class, "promote"], force_query(force));
         call.timeout = REGISTER_TIMEOUT;
-        self.answer(call).await
+        self.fetch_json(call).await
     }
 
     /// Returns the comparison of a class's candidate with its active version.
@@ -66,7 +66,7 @@ impl Admin {
     /// 404 if the class has no candidate. See [`AdminError`].
     pub async fn candidate_diff(&self, class: &str) -> Result<Diff, AdminError> {
         let [a, b, c] = EXTENSIONS;
-        self.answer(self.call(Method::GET, &[a, b, c, class, "diff"], &[])).await
+        self.fetch_json(self.call(Method::GET, &[a, b, c, class, "diff"], &[])).await
     }
 
     /// Evaluates stored messages with both the active version and the candidate of a class. If `component` is
@@ -91,6 +91,6 @@ impl Admin {
         if let Some((bytes, config)) = component {
             call = artifact(call, bytes, config);
         }
-        self.lines_after(call, REGISTER_TIMEOUT).await
+        self.lines_with_timeout(call, REGISTER_TIMEOUT).await
     }
 }

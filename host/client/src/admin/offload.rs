@@ -47,7 +47,7 @@ impl Admin {
         };
         let id =
             json!({ "ledgerId": before.ledger, "entryId": before.entry, "partitionIndex": before.partition });
-        self.done(self.topic_call(Method::PUT, &name, Some("offload"), &[])?.json(&id)).await
+        self.execute(self.topic_call(Method::PUT, &name, Some("offload"), &[])?.json(&id)).await
     }
 
     /// Starts offloading a topic's oldest ledgers so that at most `threshold` bytes remain, to the extent
@@ -62,10 +62,10 @@ impl Admin {
         topic: &str,
         threshold: u64,
     ) -> Result<Vec<Planned>, AdminError> {
-        let (mut planned, mut refused) = (Vec::new(), None);
-        for topic in self.with_ledgers(topic).await? {
+        let (mut planned, mut first_error) = (Vec::new(), None);
+        for topic in self.partition_names(topic).await? {
             let stats: InternalStats =
-                self.answer(self.topic_call(Method::GET, &topic, Some("internalStats"), &[])?).await?;
+                self.fetch_json(self.topic_call(Method::GET, &topic, Some("internalStats"), &[])?).await?;
             let ledgers =
                 stats.ledgers.iter().map(|one| LedgerSize { ledger: one.ledger_id, bytes: one.size });
             let plan = ledgers::plan(ledgers.collect(), stats.current_ledger_size, threshold);
@@ -74,13 +74,13 @@ impl Admin {
                 let entry = weir_threshold::Before::ENTRY;
                 let before = MessageId { ledger: before.ledger, entry, partition, batch_index };
                 if let Err(error) = self.trigger_offload(&topic, before).await {
-                    refused.get_or_insert(error);
+                    first_error.get_or_insert(error);
                     continue;
                 }
             }
             planned.push(Planned { topic, plan });
         }
-        refused.map_or(Ok(planned), Err)
+        first_error.map_or(Ok(planned), Err)
     }
 
     /// Returns the status of the most recently requested offload of a topic, or of each of its partitions.
@@ -89,7 +89,7 @@ impl Admin {
     /// 404 if the topic does not exist. See [`AdminError`].
     pub async fn offload_status(&self, topic: &str) -> Result<Vec<Progress>, AdminError> {
         let mut all = Vec::new();
-        for topic in self.with_ledgers(topic).await? {
+        for topic in self.partition_names(topic).await? {
             let call = self.topic_call(Method::GET, &topic, Some("offload"), &[])?;
             let OffloadProgress {
                 status,
@@ -97,7 +97,7 @@ impl Admin {
                 first_unoffloaded_message,
                 offloaded_bytes,
                 total_bytes,
-            } = self.answer(call).await?;
+            } = self.fetch_json(call).await?;
             let status = match status.as_str() {
                 "RUNNING" => Status::Running,
                 "SUCCESS" => {
@@ -112,7 +112,7 @@ impl Admin {
     }
 
     /// Returns the topic's partitions, or the topic itself if it is not partitioned.
-    async fn with_ledgers(&self, topic: &str) -> Result<Vec<String>, AdminError> {
+    async fn partition_names(&self, topic: &str) -> Result<Vec<String>, AdminError> {
         Ok(match self.partitions(topic).await?.partitions {
             0 => vec![topic.to_owned()],
             n => (0..n).map(|partition| format!("{topic}-partition-{partition}")).collect(),

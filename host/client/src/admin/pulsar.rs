@@ -13,21 +13,21 @@ struct Topic<'a>([&'a str; 4]);
 
 /// Parses `persistent://tenant/namespace/name`. The domain defaults to `persistent`.
 fn topic(name: &str) -> Result<Topic<'_>, AdminError> {
-    let refuse = || AdminError::Name {
+    let invalid = || AdminError::Name {
         name: name.to_owned(),
         expected: "topic; expected persistent://tenant/namespace/name",
     };
     let (domain, rest) = name.split_once("://").unwrap_or(("persistent", name));
     let mut parts = rest.splitn(3, '/');
     let (Some(tenant), Some(namespace), Some(local)) = (parts.next(), parts.next(), parts.next()) else {
-        return Err(refuse());
+        return Err(invalid());
     };
     if !matches!(domain, "persistent" | "non-persistent")
         || tenant.is_empty()
         || namespace.is_empty()
         || local.is_empty()
     {
-        return Err(refuse());
+        return Err(invalid());
     }
     Ok(Topic([domain, tenant, namespace, local]))
 }
@@ -48,7 +48,7 @@ impl Admin {
     /// # Errors
     /// See [`AdminError`].
     pub async fn clusters(&self) -> Result<Vec<String>, AdminError> {
-        self.answer(self.call(Method::GET, &["admin", "v2", "clusters"], &[])).await
+        self.fetch_json(self.call(Method::GET, &["admin", "v2", "clusters"], &[])).await
     }
 
     /// Lists the tenants.
@@ -56,7 +56,7 @@ impl Admin {
     /// # Errors
     /// See [`AdminError`].
     pub async fn tenants(&self) -> Result<Vec<String>, AdminError> {
-        self.answer(self.call(Method::GET, &["admin", "v2", "tenants"], &[])).await
+        self.fetch_json(self.call(Method::GET, &["admin", "v2", "tenants"], &[])).await
     }
 
     /// Creates a tenant that may use all clusters.
@@ -65,7 +65,7 @@ impl Admin {
     /// 409 if the tenant already exists. See [`AdminError`].
     pub async fn create_tenant(&self, tenant: &str) -> Result<(), AdminError> {
         let info = TenantInfo { admin_roles: Vec::new(), allowed_clusters: self.clusters().await? };
-        self.done(self.call(Method::PUT, &["admin", "v2", "tenants", tenant], &[]).json(&info)).await
+        self.execute(self.call(Method::PUT, &["admin", "v2", "tenants", tenant], &[]).json(&info)).await
     }
 
     /// Lists the namespaces of a tenant, as `tenant/namespace`.
@@ -73,7 +73,7 @@ impl Admin {
     /// # Errors
     /// 404 if the tenant does not exist. See [`AdminError`].
     pub async fn namespaces(&self, tenant: &str) -> Result<Vec<String>, AdminError> {
-        self.answer(self.call(Method::GET, &["admin", "v2", "namespaces", tenant], &[])).await
+        self.fetch_json(self.call(Method::GET, &["admin", "v2", "namespaces", tenant], &[])).await
     }
 
     /// Creates the namespace `tenant/namespace`.
@@ -83,7 +83,7 @@ impl Admin {
     pub async fn create_namespace(&self, name: &str) -> Result<(), AdminError> {
         let (tenant, local) = namespace(name)?;
         let call = self.call(Method::PUT, &["admin", "v2", "namespaces", tenant, local], &[]);
-        self.done(call.json(&serde_json::json!({}))).await
+        self.execute(call.json(&serde_json::json!({}))).await
     }
 
     /// Lists the persistent topics of a namespace through the server's lister. Each partition is listed
@@ -100,7 +100,7 @@ impl Admin {
         let joined = join(properties);
         let query: &[(&str, &str)] =
             if properties.is_empty() { &[] } else { &[("properties", joined.as_str())] };
-        self.answer(self.call(Method::GET, &["admin", "v2", "persistent", tenant, local], query)).await
+        self.fetch_json(self.call(Method::GET, &["admin", "v2", "persistent", tenant, local], query)).await
     }
 
     /// Lists the partitioned topics of a namespace by their base names.
@@ -110,7 +110,7 @@ impl Admin {
     pub async fn partitioned_topics(&self, name: &str) -> Result<Vec<String>, AdminError> {
         let (tenant, local) = namespace(name)?;
         let path = ["admin", "v2", "persistent", tenant, local, "partitioned"];
-        self.answer(self.call(Method::GET, &path, &[])).await
+        self.fetch_json(self.call(Method::GET, &path, &[])).await
     }
 
     /// Creates a topic, which is partitioned if `partitions` is given.
@@ -124,16 +124,16 @@ impl Admin {
         properties: &BTreeMap<String, String>,
     ) -> Result<(), AdminError> {
         let Some(partitions) = partitions else {
-            return self.done(self.topic_call(Method::PUT, name, None, &[])?.json(properties)).await;
+            return self.execute(self.topic_call(Method::PUT, name, None, &[])?.json(properties)).await;
         };
         let call = self.topic_call(Method::PUT, name, Some("partitions"), &[])?;
         if properties.is_empty() {
-            return self.done(call.json(&partitions)).await;
+            return self.execute(call.json(&partitions)).await;
         }
         let metadata = PartitionedMetadata { partitions, deleted: false, properties: properties.clone() };
         let mut call = call.json(&metadata);
         call.headers = vec![("Content-Type", "application/vnd.partitioned-topic-metadata+json".to_owned())];
-        self.done(call).await
+        self.execute(call).await
     }
 
     /// Returns a topic's partition count and, if it is partitioned, its properties. The count is 0 for a
@@ -142,7 +142,7 @@ impl Admin {
     /// # Errors
     /// 404 if the topic does not exist. See [`AdminError`].
     pub async fn partitions(&self, name: &str) -> Result<PartitionedMetadata, AdminError> {
-        self.answer(self.topic_call(Method::GET, name, Some("partitions"), &[])?).await
+        self.fetch_json(self.topic_call(Method::GET, name, Some("partitions"), &[])?).await
     }
 
     /// Increases a partitioned topic's partition count to `partitions`.
@@ -151,7 +151,7 @@ impl Admin {
     /// 404 if the topic does not exist. Another 4xx status if it is not partitioned or already has more
     /// partitions. See [`AdminError`].
     pub async fn update_partitions(&self, name: &str, partitions: u32) -> Result<(), AdminError> {
-        self.done(self.topic_call(Method::POST, name, Some("partitions"), &[])?.json(&partitions)).await
+        self.execute(self.topic_call(Method::POST, name, Some("partitions"), &[])?.json(&partitions)).await
     }
 
     /// Deletes a topic and all its partitions. With `force`, disconnects its producers and consumers.
@@ -160,9 +160,9 @@ impl Admin {
     /// 404 if the topic does not exist. 412 if it is in use. See [`AdminError`].
     pub async fn delete_topic(&self, name: &str, force: bool) -> Result<(), AdminError> {
         let partitioned = self.partitions(name).await?.partitions > 0;
-        let under = partitioned.then_some("partitions");
+        let suffix = partitioned.then_some("partitions");
         let force = if force { "true" } else { "false" };
-        self.done(self.topic_call(Method::DELETE, name, under, &[("force", force)])?).await
+        self.execute(self.topic_call(Method::DELETE, name, suffix, &[("force", force)])?).await
     }
 
     /// Returns a topic's stats, aggregated over its partitions if it is partitioned.
@@ -171,8 +171,8 @@ impl Admin {
     /// 404 if the topic does not exist. See [`AdminError`].
     pub async fn stats(&self, name: &str) -> Result<Value, AdminError> {
         let partitioned = self.partitions(name).await?.partitions > 0;
-        let under = if partitioned { "partitioned-stats" } else { "stats" };
-        self.answer(self.topic_call(Method::GET, name, Some(under), &[])?).await
+        let suffix = if partitioned { "partitioned-stats" } else { "stats" };
+        self.fetch_json(self.topic_call(Method::GET, name, Some(suffix), &[])?).await
     }
 
     /// Returns a topic's properties.
@@ -181,7 +181,7 @@ impl Admin {
     /// 404 if the topic does not exist. See [`AdminError`].
     pub async fn properties(&self, name: &str) -> Result<BTreeMap<String, String>, AdminError> {
         let call = self.topic_call(Method::GET, name, Some("properties"), &[])?;
-        let properties: Option<BTreeMap<String, String>> = self.answer(call).await?;
+        let properties: Option<BTreeMap<String, String>> = self.fetch_json(call).await?;
         // The server returns an empty body for a topic without properties.
         Ok(properties.unwrap_or_default())
     }
@@ -195,7 +195,7 @@ impl Admin {
         name: &str,
         properties: &BTreeMap<String, String>,
     ) -> Result<(), AdminError> {
-        self.done(self.topic_call(Method::PUT, name, Some("properties"), &[])?.json(properties)).await
+        self.execute(self.topic_call(Method::PUT, name, Some("properties"), &[])?.json(properties)).await
     }
 
     /// Removes a property from a topic.
@@ -203,18 +203,18 @@ impl Admin {
     /// # Errors
     /// 404 if the topic does not exist. See [`AdminError`].
     pub async fn remove_property(&self, name: &str, key: &str) -> Result<(), AdminError> {
-        self.done(self.topic_call(Method::DELETE, name, Some("properties"), &[("key", key)])?).await
+        self.execute(self.topic_call(Method::DELETE, name, Some("properties"), &[("key", key)])?).await
     }
 
     pub(super) fn topic_call(
         &self,
         method: Method,
         name: &str,
-        under: Option<&str>,
+        suffix: Option<&str>,
         query: &[(&str, &str)],
     ) -> Result<Call, AdminError> {
         let Topic(parts) = topic(name)?;
-        let path: Vec<&str> = ["admin", "v2"].into_iter().chain(parts).chain(under).collect();
+        let path: Vec<&str> = ["admin", "v2"].into_iter().chain(parts).chain(suffix).collect();
         Ok(self.call(method, &path, query))
     }
 }

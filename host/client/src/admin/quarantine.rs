@@ -30,10 +30,10 @@ impl Admin {
         limit: usize,
     ) -> Result<QuarantinePage, AdminError> {
         let limit = limit.to_string();
-        let given = [("subscription", subscription), ("after", next), ("limit", Some(limit.as_str()))];
-        let given = given.into_iter().filter_map(|(name, value)| Some((name, value?)));
-        let query: Vec<(&str, &str)> = [("topic", topic)].into_iter().chain(given).collect();
-        self.answer(self.call(Method::GET, &QUARANTINE, &query)).await
+        let optional = [("subscription", subscription), ("after", next), ("limit", Some(limit.as_str()))];
+        let optional = optional.into_iter().filter_map(|(name, value)| Some((name, value?)));
+        let query: Vec<(&str, &str)> = [("topic", topic)].into_iter().chain(optional).collect();
+        self.fetch_json(self.call(Method::GET, &QUARANTINE, &query)).await
     }
 
     /// Returns one quarantined message with its content.
@@ -48,7 +48,7 @@ impl Admin {
     ) -> Result<QuarantinedMessage, AdminError> {
         let [a, b, c] = QUARANTINE;
         let query = [("topic", topic), ("subscription", subscription), ("message", message)];
-        self.answer(self.call(Method::GET, &[a, b, c, "message"], &query)).await
+        self.fetch_json(self.call(Method::GET, &[a, b, c, "message"], &query)).await
     }
 
     /// Releases quarantined messages, so that the active filters evaluate them again.
@@ -80,7 +80,7 @@ impl Admin {
 
     async fn change_quarantine(
         &self,
-        what: &str,
+        action: &str,
         topic: &str,
         subscription: &str,
         target: QuarantineTarget<'_>,
@@ -91,6 +91,6 @@ impl Admin {
             QuarantineTarget::Message(id) => ("message", id),
         };
         let query = [("topic", topic), ("subscription", subscription), target];
-        self.answer(self.call(Method::POST, &[a, b, c, what], &query)).await
+        self.fetch_json(self.call(Method::POST, &[a, b, c, action], &query)).await
     }
 }

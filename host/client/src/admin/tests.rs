@@ -4,14 +4,14 @@ use tokio::net::TcpListener;
 
 use super::model::{Binding, Filter};
 use super::*;
-use crate::testing::soon;
+use crate::testing::with_timeout;
 
 /// A mock server that accepts one request and sends a canned response.
-struct Once {
+struct MockServer {
     listener: TcpListener,
 }
 
-impl Once {
+impl MockServer {
     async fn start() -> (Self, Admin) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -19,11 +19,11 @@ impl Once {
     }
 
     /// Serves one request and returns its request line, its headers in lower case, and its body.
-    async fn answer(self, status: &str, body: &str) -> (String, String, String) {
-        let (mut stream, _) = soon(self.listener.accept()).await.unwrap();
+    async fn response(self, status: &str, body: &str) -> (String, String, String) {
+        let (mut stream, _) = with_timeout(self.listener.accept()).await.unwrap();
         let mut request = Vec::new();
         let (head, length) = loop {
-            assert!(soon(stream.read_buf(&mut request)).await.unwrap() > 0);
+            assert!(with_timeout(stream.read_buf(&mut request)).await.unwrap() > 0);
             let text = String::from_utf8_lossy(&request).to_string();
             let Some((head, _)) = text.split_once("\r\n\r\n") else { continue };
             let head = head.to_owned();
@@ -35,10 +35,10 @@ impl Once {
             break (head, length);
         };
         while request.len() < head.len() + 4 + length {
-            assert!(soon(stream.read_buf(&mut request)).await.unwrap() > 0);
+            assert!(with_timeout(stream.read_buf(&mut request)).await.unwrap() > 0);
         }
-        let answer = format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-        stream.write_all(answer.as_bytes()).await.unwrap();
+        let response = format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        stream.write_all(response.as_bytes()).await.unwrap();
         let sent = String::from_utf8_lossy(&request[head.len() + 4..]).to_string();
         let (line, headers) = head.split_once("\r\n").unwrap();
         (line.to_owned(), headers.to_lowercase(), sent)
@@ -47,12 +47,12 @@ impl Once {
 
 #[tokio::test]
 async fn register_sends_the_component_and_the_token() {
-    let (server, admin) = Once::start().await;
-    let answer =
+    let (server, admin) = MockServer::start().await;
+    let response =
         r#"{"class":"demo.Late","crc32":"00000007","sha256":"ab","unchanged":false,"replaced":true}"#;
     let (registered, (line, headers, body)) = join!(
         admin.register("demo.Late", Bytes::from_static(b"wasm"), None, false),
-        server.answer("200 OK", answer)
+        server.response("200 OK", response)
     );
     let registered = registered.unwrap();
     assert_eq!((registered.crc32.as_str(), registered.replaced), ("00000007", true));
@@ -63,11 +63,11 @@ async fn register_sends_the_component_and_the_token() {
 
 #[tokio::test]
 async fn short_configuration_is_sent_in_a_header() {
-    let (server, admin) = Once::start().await;
+    let (server, admin) = MockServer::start().await;
     let config = serde_json::json!({ "city": "Köln 🚀", "minutes": 5 });
     let (_, (line, headers, body)) = join!(
         admin.register("demo.Late", Bytes::from_static(b"wasm"), Some(&config), true),
-        server.answer("200 OK", "{}")
+        server.response("200 OK", "{}")
     );
     let header = headers
         .lines()
@@ -83,11 +83,11 @@ async fn short_configuration_is_sent_in_a_header() {
 
 #[tokio::test]
 async fn long_configuration_precedes_the_component_in_the_body() {
-    let (server, admin) = Once::start().await;
+    let (server, admin) = MockServer::start().await;
     let config = serde_json::json!({ "cities": vec!["Köln"; 1000] });
     let (_, (_, headers, body)) = join!(
         admin.register("demo.Late", Bytes::from_static(b"wasm"), Some(&config), false),
-        server.answer("200 OK", "{}")
+        server.response("200 OK", "{}")
     );
     assert!(!headers.contains("x-weir-config: "), "{headers}");
     let length = headers.lines().find_map(|line| line.strip_prefix("x-weir-config-bytes: "));
@@ -98,10 +98,10 @@ async fn long_configuration_precedes_the_component_in_the_body() {
 
 #[tokio::test]
 async fn error_response_reports_the_servers_reason() {
-    let (server, admin) = Once::start().await;
-    let answer = r#"{"reason":"class demo.Late is bound"}"#;
+    let (server, admin) = MockServer::start().await;
+    let response = r#"{"reason":"class demo.Late is bound"}"#;
     let (removed, (line, ..)) =
-        join!(admin.remove_extension("demo.Late", true), server.answer("409 Conflict", answer));
+        join!(admin.remove_extension("demo.Late", true), server.response("409 Conflict", response));
     let error = removed.unwrap_err();
     assert_eq!(error.to_string(), "class demo.Late is bound (DELETE /weir/v1/extensions/demo.Late: 409)");
     assert_eq!(error.status(), Some(StatusCode::CONFLICT));
@@ -116,38 +116,38 @@ async fn error_response_without_a_reason_falls_back_to_the_body() {
         (r#"{"x":1}"#, r#"{"x":1}"#),
         ("<html><body>…</body></html>", "404 Not Found, with an HTML page instead of an error message"),
     ] {
-        let (server, admin) = Once::start().await;
-        let (answer, _) = join!(admin.extensions(), server.answer("404 Not Found", body));
-        let error = answer.unwrap_err().to_string();
+        let (server, admin) = MockServer::start().await;
+        let (response, _) = join!(admin.extensions(), server.response("404 Not Found", body));
+        let error = response.unwrap_err().to_string();
         assert_eq!(error, format!("{reason} (GET /weir/v1/extensions: 404)"));
     }
 }
 
 #[tokio::test]
 async fn names_are_encoded_once_and_listing_properties_twice() {
-    let (server, admin) = Once::start().await;
+    let (server, admin) = MockServer::start().await;
     let properties = [("env".to_owned(), "a,b".to_owned())];
     let (topics, (line, ..)) = join!(
         admin.topics("public/default", &properties),
-        server.answer("200 OK", r#"["persistent://public/default/x"]"#)
+        server.response("200 OK", r#"["persistent://public/default/x"]"#)
     );
     assert_eq!(topics.unwrap(), ["persistent://public/default/x"]);
     assert_eq!(line, "GET /admin/v2/persistent/public/default?properties=env%3Da%252Cb HTTP/1.1");
 
-    let (server, admin) = Once::start().await;
+    let (server, admin) = MockServer::start().await;
     let (properties, (line, ..)) =
-        join!(admin.properties("persistent://public/default/a/b c+d"), server.answer("204 No Content", ""));
+        join!(admin.properties("persistent://public/default/a/b c+d"), server.response("204 No Content", ""));
     assert!(properties.unwrap().is_empty());
     assert_eq!(line, "GET /admin/v2/persistent/public/default/a%2Fb%20c%2Bd/properties HTTP/1.1");
 }
 
 #[tokio::test]
 async fn partitioned_topic_with_properties_uses_its_own_content_type() {
-    let (server, admin) = Once::start().await;
+    let (server, admin) = MockServer::start().await;
     let properties = [("env".to_owned(), "prod".to_owned())].into();
-    let (made, (line, headers, body)) =
-        join!(admin.create_topic("t/n/x", Some(3), &properties), server.answer("204 No Content", ""));
-    made.unwrap();
+    let (created, (line, headers, body)) =
+        join!(admin.create_topic("t/n/x", Some(3), &properties), server.response("204 No Content", ""));
+    created.unwrap();
     assert_eq!(line, "PUT /admin/v2/persistent/t/n/x/partitions HTTP/1.1");
     assert!(headers.contains("content-type: application/vnd.partitioned-topic-metadata+json"), "{headers}");
     assert_eq!(body, r#"{"partitions":3,"deleted":false,"properties":{"env":"prod"}}"#);
@@ -155,7 +155,7 @@ async fn partitioned_topic_with_properties_uses_its_own_content_type() {
 
 #[tokio::test]
 async fn bindings_round_trip() {
-    let (server, admin) = Once::start().await;
+    let (server, admin) = MockServer::start().await;
     let binding = Binding {
         topic: Some("persistent://public/default/flights".into()),
         subscription: Some("late".into()),
@@ -166,7 +166,7 @@ async fn bindings_round_trip() {
         on_failure: Some("withhold".into()),
         ..Binding::default()
     };
-    let (put, (line, _, body)) = join!(admin.put_binding(&binding), server.answer("204 No Content", ""));
+    let (put, (line, _, body)) = join!(admin.put_binding(&binding), server.response("204 No Content", ""));
     put.unwrap();
     assert_eq!(line, "PUT /weir/v1/bindings HTTP/1.1");
     assert_eq!(
@@ -175,13 +175,13 @@ async fn bindings_round_trip() {
             + r#""filters":["demo.Late",{"class":"x.Y","config":{"minutes":5}}],"on-failure":"withhold"}"#
     );
 
-    let (server, admin) = Once::start().await;
-    let answer = format!("[{body}]");
-    let (list, _) = join!(admin.bindings(), server.answer("200 OK", &answer));
+    let (server, admin) = MockServer::start().await;
+    let response = format!("[{body}]");
+    let (list, _) = join!(admin.bindings(), server.response("200 OK", &response));
     assert_eq!(list.unwrap(), std::slice::from_ref(&binding));
 
-    let (server, admin) = Once::start().await;
-    let (removed, (line, ..)) = join!(admin.remove_binding(&binding), server.answer("204 No Content", ""));
+    let (server, admin) = MockServer::start().await;
+    let (removed, (line, ..)) = join!(admin.remove_binding(&binding), server.response("204 No Content", ""));
     removed.unwrap();
     assert_eq!(
         line,
@@ -191,16 +191,19 @@ async fn bindings_round_trip() {
 
 #[tokio::test]
 async fn unknown_extension_fields_are_preserved() {
-    let (server, admin) = Once::start().await;
-    let answer = r#"{"class":"demo.Late","kinds":["filter"],"form":"component","counts":{"calls":3}}"#;
-    let (shown, _) = join!(admin.extension("demo.Late"), server.answer("200 OK", answer));
-    let shown = shown.unwrap();
-    assert_eq!((shown.form.as_str(), &shown.other["counts"]["calls"]), ("component", &Value::from(3)));
+    let (server, admin) = MockServer::start().await;
+    let response = r#"{"class":"demo.Late","kinds":["filter"],"form":"component","counts":{"calls":3}}"#;
+    let (extension, _) = join!(admin.extension("demo.Late"), server.response("200 OK", response));
+    let extension = extension.unwrap();
+    assert_eq!(
+        (extension.form.as_str(), &extension.other["counts"]["calls"]),
+        ("component", &Value::from(3))
+    );
 }
 
 #[tokio::test]
 async fn unreachable_server_is_a_transport_error() {
-    let (server, admin) = Once::start().await;
+    let (server, admin) = MockServer::start().await;
     drop(server);
     let error = admin.tenants().await.unwrap_err();
     assert!(matches!(error, AdminError::Transport { .. }), "{error}");
@@ -226,10 +229,10 @@ fn admin_urls_are_validated() {
 
 #[tokio::test]
 async fn stream_skips_blank_lines_and_detects_truncation() {
-    let (server, admin) = Once::start().await;
+    let (server, admin) = MockServer::start().await;
     let body = "{\"number\":1,\"text\":\"a\"}\n    \n{\"number\":2}\n{\"numb";
     let (lines, (line, ..)) =
-        join!(admin.extension_logs("demo.Late", 5, true), server.answer("200 OK", body));
+        join!(admin.extension_logs("demo.Late", 5, true), server.response("200 OK", body));
     assert_eq!(line, "GET /weir/v1/extensions/demo.Late/logs?lines=5&follow=true HTTP/1.1");
     let mut lines = lines.unwrap();
     let first = lines.next().await.unwrap().unwrap();
@@ -238,10 +241,12 @@ async fn stream_skips_blank_lines_and_detects_truncation() {
     let error = lines.next().await.unwrap_err().to_string();
     assert!(error.contains("the stream ended in the middle of a line"), "{error}");
 
-    let (server, admin) = Once::start().await;
-    let refused = r#"{"reason":"16 others follow log lines"}"#;
-    let (lines, _) =
-        join!(admin.extension_logs("demo.Late", 5, true), server.answer("503 Service Unavailable", refused));
+    let (server, admin) = MockServer::start().await;
+    let error_body = r#"{"reason":"16 others follow log lines"}"#;
+    let (lines, _) = join!(
+        admin.extension_logs("demo.Late", 5, true),
+        server.response("503 Service Unavailable", error_body)
+    );
     let error = lines.err().unwrap();
     assert_eq!(error.status().map(|status| status.as_u16()), Some(503));
     assert!(error.to_string().contains("16 others"), "{error}");

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use reqwest::Method;
 use serde_json::Value;
 
-use super::lines::Lines;
+use super::json_lines::Lines;
 use super::model::{
     Binding, Extension, LogLine, MissingClass, RefusedFile, Registered, RocketmqTopic, RolledBack,
 };
@@ -24,7 +24,7 @@ impl Admin {
     /// # Errors
     /// 503 if it is not ready. See [`AdminError`].
     pub async fn ready(&self) -> Result<(), AdminError> {
-        self.done(self.call(Method::GET, &["weir", "v1", "ready"], &[])).await
+        self.execute(self.call(Method::GET, &["weir", "v1", "ready"], &[])).await
     }
 
     /// Lists all extensions.
@@ -32,7 +32,7 @@ impl Admin {
     /// # Errors
     /// See [`AdminError`].
     pub async fn extensions(&self) -> Result<Vec<Extension>, AdminError> {
-        self.answer(self.call(Method::GET, &EXTENSIONS, &[])).await
+        self.fetch_json(self.call(Method::GET, &EXTENSIONS, &[])).await
     }
 
     /// Returns the extension with this class name.
@@ -40,7 +40,7 @@ impl Admin {
     /// # Errors
     /// 404 if the class is not registered. See [`AdminError`].
     pub async fn extension(&self, class: &str) -> Result<Extension, AdminError> {
-        self.answer(self.call(Method::GET, &extension(class), &[])).await
+        self.fetch_json(self.call(Method::GET, &extension(class), &[])).await
     }
 
     /// Returns an extension that a RocketMQ consumer group registered for its own use. `scope` is
@@ -49,7 +49,7 @@ impl Admin {
     /// # Errors
     /// 404 if the group has not registered the class. See [`AdminError`].
     pub async fn extension_of_group(&self, class: &str, scope: &str) -> Result<Extension, AdminError> {
-        self.answer(self.call(Method::GET, &extension(class), &[("scope", scope)])).await
+        self.fetch_json(self.call(Method::GET, &extension(class), &[("scope", scope)])).await
     }
 
     /// Lists all topics of a namespace, including non-persistent ones, bypassing the server's lister. Each
@@ -59,7 +59,7 @@ impl Admin {
     /// 404 if the namespace does not exist or the server is not weir. See [`AdminError`].
     pub async fn all_topics(&self, name: &str) -> Result<Vec<String>, AdminError> {
         let (tenant, local) = namespace(name)?;
-        self.answer(self.call(Method::GET, &["weir", "v1", "topics", tenant, local], &[])).await
+        self.fetch_json(self.call(Method::GET, &["weir", "v1", "topics", tenant, local], &[])).await
     }
 
     /// Returns all RocketMQ topics, or only `topic`, with their queues and consumer groups.
@@ -68,7 +68,7 @@ impl Admin {
     /// 404 if the topic does not exist. See [`AdminError`].
     pub async fn rocketmq_topics(&self, topic: Option<&str>) -> Result<Vec<RocketmqTopic>, AdminError> {
         let query: Vec<_> = topic.map(|topic| ("topic", topic)).into_iter().collect();
-        self.answer(self.call(Method::GET, &["weir", "v1", "rocketmq", "topics"], &query)).await
+        self.fetch_json(self.call(Method::GET, &["weir", "v1", "rocketmq", "topics"], &query)).await
     }
 
     /// Lists the files in the plugin directory that are not active, each with the reason.
@@ -76,7 +76,7 @@ impl Admin {
     /// # Errors
     /// See [`AdminError`].
     pub async fn refused_files(&self) -> Result<Vec<RefusedFile>, AdminError> {
-        self.answer(self.call(Method::GET, &["weir", "v1", "refused"], &[])).await
+        self.fetch_json(self.call(Method::GET, &["weir", "v1", "refused"], &[])).await
     }
 
     /// Lists the classes that the listing configuration or a binding references but that are not registered.
@@ -84,7 +84,7 @@ impl Admin {
     /// # Errors
     /// See [`AdminError`].
     pub async fn missing_classes(&self) -> Result<Vec<MissingClass>, AdminError> {
-        self.answer(self.call(Method::GET, &["weir", "v1", "missing"], &[])).await
+        self.fetch_json(self.call(Method::GET, &["weir", "v1", "missing"], &[])).await
     }
 
     /// Registers a component and, atomically with it, an optional configuration. With `force`, the server
@@ -100,8 +100,8 @@ impl Admin {
         config: Option<&Value>,
         force: bool,
     ) -> Result<Registered, AdminError> {
-        let call = self.call(Method::PUT, &extension(class), forced(force));
-        self.answer(self::artifact(call, artifact, config)).await
+        let call = self.call(Method::PUT, &extension(class), force_query(force));
+        self.fetch_json(self::artifact(call, artifact, config)).await
     }
 
     /// Removes an extension. With `force`, removes it even if bindings use it.
@@ -109,7 +109,7 @@ impl Admin {
     /// # Errors
     /// 404 if the class is not registered. 409 if bindings use it. See [`AdminError`].
     pub async fn remove_extension(&self, class: &str, force: bool) -> Result<(), AdminError> {
-        self.done(self.call(Method::DELETE, &extension(class), forced(force))).await
+        self.execute(self.call(Method::DELETE, &extension(class), force_query(force))).await
     }
 
     /// Removes an extension that a RocketMQ consumer group registered for its own use. `scope` is
@@ -118,7 +118,7 @@ impl Admin {
     /// # Errors
     /// 404 if the group has not registered the class. See [`AdminError`].
     pub async fn remove_from_group(&self, class: &str, scope: &str) -> Result<(), AdminError> {
-        self.done(self.call(Method::DELETE, &extension(class), &[("scope", scope)])).await
+        self.execute(self.call(Method::DELETE, &extension(class), &[("scope", scope)])).await
     }
 
     /// Rolls a class back to its previous version. The version that was rolled back can be registered again
@@ -132,9 +132,9 @@ impl Admin {
     /// version is no longer usable. See [`AdminError`].
     pub async fn roll_back_extension(&self, class: &str, force: bool) -> Result<RolledBack, AdminError> {
         let [a, b, c] = EXTENSIONS;
-        let mut call = self.call(Method::POST, &[a, b, c, class, "rollback"], forced(force));
+        let mut call = self.call(Method::POST, &[a, b, c, class, "rollback"], force_query(force));
         call.timeout = REGISTER_TIMEOUT;
-        self.answer(call).await
+        self.fetch_json(call).await
     }
 
     /// Returns the last `n` lines of a class's log. With `follow`, the stream continues with new lines until
@@ -160,7 +160,7 @@ impl Admin {
     /// # Errors
     /// 404 if the class is not registered. See [`AdminError`].
     pub async fn extension_config(&self, class: &str) -> Result<Value, AdminError> {
-        self.answer(self.call(Method::GET, &config(class), &[])).await
+        self.fetch_json(self.call(Method::GET, &config(class), &[])).await
     }
 
     /// Sets the configuration of a class.
@@ -168,7 +168,7 @@ impl Admin {
     /// # Errors
     /// 409 if the server's configuration file sets it. 422 if the extension rejects it. See [`AdminError`].
     pub async fn set_extension_config(&self, class: &str, value: &Value) -> Result<(), AdminError> {
-        self.done(self.call(Method::PUT, &config(class), &[]).json(value)).await
+        self.execute(self.call(Method::PUT, &config(class), &[]).json(value)).await
     }
 
     /// Removes the configuration of a class.
@@ -176,7 +176,7 @@ impl Admin {
     /// # Errors
     /// 409 if the server's configuration file sets it. See [`AdminError`].
     pub async fn remove_extension_config(&self, class: &str) -> Result<(), AdminError> {
-        self.done(self.call(Method::DELETE, &config(class), &[])).await
+        self.execute(self.call(Method::DELETE, &config(class), &[])).await
     }
 
     /// Lists all bindings.
@@ -184,7 +184,7 @@ impl Admin {
     /// # Errors
     /// See [`AdminError`].
     pub async fn bindings(&self) -> Result<Vec<Binding>, AdminError> {
-        self.answer(self.call(Method::GET, &["weir", "v1", "bindings"], &[])).await
+        self.fetch_json(self.call(Method::GET, &["weir", "v1", "bindings"], &[])).await
     }
 
     /// Creates or replaces the binding for the topic or pattern and the subscription in `binding`.
@@ -193,7 +193,7 @@ impl Admin {
     /// 409 if the server's configuration file defines that binding. 422 if the binding is invalid. See
     /// [`AdminError`].
     pub async fn put_binding(&self, binding: &Binding) -> Result<(), AdminError> {
-        self.done(self.call(Method::PUT, &["weir", "v1", "bindings"], &[]).json(binding)).await
+        self.execute(self.call(Method::PUT, &["weir", "v1", "bindings"], &[]).json(binding)).await
     }
 
     /// Removes the binding that has the same topic, pattern or group and the same subscription as `binding`.
@@ -210,7 +210,7 @@ impl Admin {
         ];
         let query: Vec<(&str, &str)> =
             named.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))).collect();
-        self.done(self.call(Method::DELETE, &["weir", "v1", "bindings"], &query)).await
+        self.execute(self.call(Method::DELETE, &["weir", "v1", "bindings"], &query)).await
     }
 }
 
@@ -219,7 +219,7 @@ impl Admin {
 pub(super) fn artifact(mut call: Call, artifact: Bytes, config: Option<&Value>) -> Call {
     call.timeout = REGISTER_TIMEOUT;
     call.headers.push(("Content-Type", "application/wasm".to_owned()));
-    let in_header = config.map(ascii);
+    let in_header = config.map(ascii_json);
     call.body = Some(match (config, in_header) {
         (Some(config), Some(header)) if header.len() > MAX_CONFIG_HEADER => {
             let config = config.to_string();
@@ -237,7 +237,7 @@ pub(super) fn artifact(mut call: Call, artifact: Bytes, config: Option<&Value>) 
 
 /// Serializes JSON as ASCII for use in a header. Non-ASCII characters occur only in strings, where they can
 /// be escaped.
-fn ascii(json: &Value) -> String {
+fn ascii_json(json: &Value) -> String {
     let mut text = String::new();
     for c in json.to_string().chars() {
         if c.is_ascii() && c != '\x7f' {
@@ -251,7 +251,7 @@ fn ascii(json: &Value) -> String {
     text
 }
 
-pub(super) fn forced(force: bool) -> &'static [(&'static str, &'static str)] {
+pub(super) fn force_query(force: bool) -> &'static [(&'static str, &'static str)] {
     if force { &[("force", "true")] } else { &[] }
 }
 

@@ -28,16 +28,16 @@ async fn listing_request_carries_properties() {
         Some("3b616a66"),
     );
     let (list, ()) = join!(listing, async {
-        let Command::GetTopicsOfNamespace(asked) = peer.command().await else {
+        let Command::GetTopicsOfNamespace(request) = peer.command().await else {
             panic!("expected GET_TOPICS_OF_NAMESPACE")
         };
-        assert_eq!(asked.namespace, "public/default");
-        assert_eq!(asked.mode(), TopicsMode::All);
-        assert_eq!(asked.topics_pattern(), "persistent://public/default/.*");
-        assert_eq!(asked.topics_hash(), "3b616a66");
-        assert_eq!(asked.properties, [KeyValue::new("env", "prod"), KeyValue::new("region", "us-west")]);
+        assert_eq!(request.namespace, "public/default");
+        assert_eq!(request.mode(), TopicsMode::All);
+        assert_eq!(request.topics_pattern(), "persistent://public/default/.*");
+        assert_eq!(request.topics_hash(), "3b616a66");
+        assert_eq!(request.properties, [KeyValue::new("env", "prod"), KeyValue::new("region", "us-west")]);
         peer.send(CommandGetTopicsOfNamespaceResponse {
-            request_id: asked.request_id,
+            request_id: request.request_id,
             topics: vec!["persistent://public/default/orders".into()],
             filtered: Some(true),
             topics_hash: Some("00000000".into()),
@@ -60,11 +60,11 @@ async fn failed_listing_returns_an_error() {
     let (client, mut peer) = connected(&server).await;
     let listing = client.topics_of_namespace("t/n", TopicsMode::Persistent, None, &[], None);
     let (list, ()) = join!(listing, async {
-        let Command::GetTopicsOfNamespace(asked) = peer.command().await else {
+        let Command::GetTopicsOfNamespace(request) = peer.command().await else {
             panic!("expected GET_TOPICS_OF_NAMESPACE")
         };
         peer.send(CommandError {
-            request_id: asked.request_id,
+            request_id: request.request_id,
             error: ServerError::MetadataError.into(),
             message: "lister failed".into(),
         })
@@ -79,13 +79,13 @@ async fn partitions_returns_partition_names() {
     let server = Server::start().await;
     let (client, mut peer) = connected(&server).await;
     let (names, ()) = join!(client.partitions("persistent://t/n/x", false), async {
-        let Some(Frame::Simple(Command::PartitionedTopicMetadata(asked))) = peer.next().await else {
+        let Some(Frame::Simple(Command::PartitionedTopicMetadata(request))) = peer.next().await else {
             panic!("expected PARTITIONED_METADATA")
         };
-        assert!(!asked.metadata_auto_creation_enabled());
+        assert!(!request.metadata_auto_creation_enabled());
         peer.send(CommandPartitionedTopicMetadataResponse {
             partitions: Some(2),
-            request_id: asked.request_id,
+            request_id: request.request_id,
             response: Some(MetadataLookupType::Success.into()),
             ..Default::default()
         })
@@ -99,11 +99,11 @@ async fn missing_response_field_is_a_failure() {
     let server = Server::start().await;
     let (client, mut peer) = connected(&server).await;
     let (names, ()) = join!(client.partitions("x", true), async {
-        let Some(Frame::Simple(Command::PartitionedTopicMetadata(asked))) = peer.next().await else {
+        let Some(Frame::Simple(Command::PartitionedTopicMetadata(request))) = peer.next().await else {
             panic!("expected PARTITIONED_METADATA")
         };
         peer.send(CommandPartitionedTopicMetadataResponse {
-            request_id: asked.request_id,
+            request_id: request.request_id,
             error: Some(ServerError::InvalidTopicName.into()),
             message: Some("bad name".into()),
             ..Default::default()
@@ -118,7 +118,7 @@ async fn missing_response_field_is_a_failure() {
 async fn lookup_follows_redirects() {
     let (first, second) = (Server::start().await, Server::start().await);
     let (client, mut peer) = connected(&first).await;
-    let answer = |request_id, to: &Server, response: LookupType| CommandLookupTopicResponse {
+    let lookup_response = |request_id, to: &Server, response: LookupType| CommandLookupTopicResponse {
         broker_service_url: Some(to.url.clone()),
         response: Some(response.into()),
         request_id,
@@ -126,17 +126,17 @@ async fn lookup_follows_redirects() {
         ..Default::default()
     };
     let (connection, _open) = join!(client.connection_for("x"), async {
-        let Some(Frame::Simple(Command::LookupTopic(asked))) = peer.next().await else {
+        let Some(Frame::Simple(Command::LookupTopic(request))) = peer.next().await else {
             panic!("expected LOOKUP")
         };
-        assert!(!asked.authoritative());
-        peer.send(answer(asked.request_id, &second, LookupType::Redirect)).await;
+        assert!(!request.authoritative());
+        peer.send(lookup_response(request.request_id, &second, LookupType::Redirect)).await;
         let mut other = second.accept().await;
-        let Some(Frame::Simple(Command::LookupTopic(asked))) = other.next().await else {
+        let Some(Frame::Simple(Command::LookupTopic(request))) = other.next().await else {
             panic!("expected LOOKUP")
         };
-        assert!(asked.authoritative());
-        other.send(answer(asked.request_id, &second, LookupType::Connect)).await;
+        assert!(request.authoritative());
+        other.send(lookup_response(request.request_id, &second, LookupType::Connect)).await;
         other
     });
     assert!(!connection.unwrap().is_closed());

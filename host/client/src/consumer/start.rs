@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use weir_wire::pulsar::command::InitialPosition;
 
-use super::task::{Ending, Subject, Task};
+use super::task::{ShutdownSignals, SubscribeSpec, Task};
 use super::{ConsumerOptions, Source};
 use crate::client::Client;
 use crate::error::Error;
@@ -18,44 +18,44 @@ use crate::message::ReceivedMessage;
 
 /// Subscribes to topics on behalf of a consumer.
 #[derive(Clone, Debug)]
-pub(crate) struct Starter {
+pub(crate) struct TopicSubscriber {
     pub(super) client: Client,
     pub(super) subscription: String,
     pub(crate) options: ConsumerOptions,
     /// The next source number.
-    numbers: Arc<AtomicUsize>,
-    room: Arc<Room>,
+    next_number: Arc<AtomicUsize>,
+    budget: Arc<PermitBudget>,
     /// Weak, so that the channel closes when the last topic ends.
     messages: mpsc::WeakSender<Result<ReceivedMessage, Error>>,
 }
 
 /// A subscribed topic that is not yet attached to its consumer. Dropping it closes the topic's consumer.
 #[derive(Debug)]
-pub(crate) struct Started {
+pub(crate) struct SubscribedTopic {
     number: usize,
     source: Source,
     attached: oneshot::Sender<()>,
 }
 
-impl Started {
+impl SubscribedTopic {
     /// Starts delivery, and returns the source with the number that its messages carry.
     pub(super) fn attach(self) -> (usize, Source) {
         // This fails only if the runtime is shutting down.
-        let _gone = self.attached.send(());
+        let _result = self.attached.send(());
         (self.number, self.source)
     }
 }
 
-impl Starter {
+impl TopicSubscriber {
     pub(super) fn new(
         client: Client,
         subscription: String,
         options: ConsumerOptions,
         messages: mpsc::WeakSender<Result<ReceivedMessage, Error>>,
     ) -> Self {
-        let (each, together) = (options.queue.max(1), options.total_queue);
-        let room = Arc::new(Room { each, together, topics: AtomicU32::new(0) });
-        Self { client, subscription, options, numbers: Arc::default(), room, messages }
+        let (per_topic, total) = (options.queue.max(1), options.total_queue);
+        let budget = Arc::new(PermitBudget { per_topic, total, topics: AtomicU32::new(0) });
+        Self { client, subscription, options, next_number: Arc::default(), budget, messages }
     }
 
     /// Calls [`Client::partitions`] and returns the result with the topic's name.
@@ -79,36 +79,36 @@ impl Starter {
         &self,
         topic: &str,
         initial_position: InitialPosition,
-    ) -> impl Future<Output = (String, Result<Started, Error>)> + use<> {
+    ) -> impl Future<Output = (String, Result<SubscribedTopic, Error>)> + use<> {
         let name = topic.to_owned();
-        let number = self.numbers.fetch_add(1, Ordering::Relaxed);
-        let subject = Subject {
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        let spec = SubscribeSpec {
             client: self.client.clone(),
             topic: Arc::from(topic),
             subscription: self.subscription.clone(),
             id: self.client.next_id(),
             source: number,
             options: ConsumerOptions { initial_position, ..self.options.clone() },
-            share: Share::of(&self.room),
+            share: PermitShare::new(&self.budget),
         };
         let messages = self.messages.clone();
         async move {
             let Some(messages) = messages.upgrade() else { return (name, Err(Error::Ended("consumer"))) };
-            (name, subscribe(subject, messages).await)
+            (name, subscribe(spec, messages).await)
         }
     }
 }
 
 async fn subscribe(
-    subject: Subject,
+    spec: SubscribeSpec,
     messages: mpsc::Sender<Result<ReceivedMessage, Error>>,
-) -> Result<Started, Error> {
-    let (topic, id, number) = (Arc::clone(&subject.topic), subject.id, subject.source);
+) -> Result<SubscribedTopic, Error> {
+    let (topic, id, number) = (Arc::clone(&spec.topic), spec.id, spec.source);
     let (subscribed, connection) = watch::channel(None);
-    let (close, ordered) = oneshot::channel();
+    let (close, close_rx) = oneshot::channel();
     let closing = Arc::<AtomicBool>::default();
-    let ending = Ending { ordered, closing: Arc::clone(&closing) };
-    let task = Task::start(subject, messages, subscribed, ending).await?;
+    let shutdown = ShutdownSignals { close_rx, closing: Arc::clone(&closing) };
+    let task = Task::start(spec, messages, subscribed, shutdown).await?;
     let (attached, is_attached) = oneshot::channel();
     tokio::spawn(async move {
         // Deliver no message until the consumer has attached the topic. If the topic is dropped instead, the
@@ -116,54 +116,54 @@ async fn subscribe(
         drop(is_attached.await);
         task.run().await;
     });
-    Ok(Started { number, source: Source { topic, id, connection, close, closing }, attached })
+    Ok(SubscribedTopic { number, source: Source { topic, id, connection, close, closing }, attached })
 }
 
 /// The limits on messages in flight for a consumer's topics.
 #[derive(Debug)]
-struct Room {
+struct PermitBudget {
     /// The limit per topic.
-    each: u32,
+    per_topic: u32,
     /// The limit across all topics.
-    together: u32,
+    total: u32,
     topics: AtomicU32,
 }
 
 /// A topic's share of the permit budget, released on drop.
 #[derive(Debug)]
-pub(super) struct Share(Arc<Room>);
+pub(super) struct PermitShare(Arc<PermitBudget>);
 
-impl Share {
-    fn of(room: &Arc<Room>) -> Self {
-        room.topics.fetch_add(1, Ordering::Relaxed);
-        Self(Arc::clone(room))
+impl PermitShare {
+    fn new(budget: &Arc<PermitBudget>) -> Self {
+        budget.topics.fetch_add(1, Ordering::Relaxed);
+        Self(Arc::clone(budget))
     }
 
     /// Returns the current share in messages, at least 1. It shrinks when topics are added and grows when
     /// they are removed.
     pub(super) fn messages(&self) -> u32 {
         let topics = self.0.topics.load(Ordering::Relaxed).max(1);
-        self.0.each.min(self.0.together / topics).max(1)
+        self.0.per_topic.min(self.0.total / topics).max(1)
     }
 }
 
-impl Drop for Share {
+impl Drop for PermitShare {
     fn drop(&mut self) {
         self.0.topics.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// Maximum number of concurrent requests of one kind, so that the server can still respond to other requests.
-const AT_ONCE: usize = 16;
+const MAX_CONCURRENT_REQUESTS: usize = 16;
 
 /// A queue of futures, of which at most [`MAX_CONCURRENT_REQUESTS`] run concurrently. Dropping it cancels all
 /// of them.
-pub(crate) struct AtOnce<T> {
+pub(crate) struct BoundedJoinSet<T> {
     waiting: VecDeque<Pin<Box<dyn Future<Output = T> + Send>>>,
     running: JoinSet<T>,
 }
 
-impl<T: Send + 'static> AtOnce<T> {
+impl<T: Send + 'static> BoundedJoinSet<T> {
     pub(crate) fn new() -> Self {
         Self { waiting: VecDeque::new(), running: JoinSet::new() }
     }
@@ -176,13 +176,13 @@ impl<T: Send + 'static> AtOnce<T> {
     /// safe.
     pub(crate) async fn next(&mut self) -> Option<T> {
         loop {
-            while self.running.len() < AT_ONCE
+            while self.running.len() < MAX_CONCURRENT_REQUESTS
                 && let Some(future) = self.waiting.pop_front()
             {
                 self.running.spawn(future);
             }
             match self.running.join_next().await? {
-                Ok(given) => return Some(given),
+                Ok(output) => return Some(output),
                 // Propagate a panic. Any other join error means that the runtime is shutting down, which also
                 // ends the caller.
                 Err(error) => drop(error.try_into_panic().map(|panic| resume_unwind(panic))),

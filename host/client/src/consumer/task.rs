@@ -14,16 +14,16 @@ use weir_wire::pulsar::command::{
 };
 use weir_wire::pulsar::entry::{Entry, Message, verify_checksum};
 
-use super::start::Share;
-use super::{Closed, ConsumerOptions};
+use super::start::PermitShare;
+use super::{CloseReply, ConsumerOptions};
 use crate::client::{Client, pairs, partition_of};
-use crate::connection::{Connection, Delivered};
+use crate::connection::{Connection, DeliveredEntry};
 use crate::error::Error;
 use crate::message::{BatchAcks, MessageId, ReceivedMessage};
 
 /// The parameters of one topic's subscription.
 #[derive(Debug)]
-pub(super) struct Subject {
+pub(super) struct SubscribeSpec {
     pub(super) client: Client,
     pub(super) topic: Arc<str>,
     pub(super) subscription: String,
@@ -32,26 +32,26 @@ pub(super) struct Subject {
     pub(super) source: usize,
     pub(super) options: ConsumerOptions,
     /// The topic's share of the permit budget.
-    pub(super) share: Share,
+    pub(super) share: PermitShare,
 }
 
 /// The signals that stop a task.
 #[derive(Debug)]
-pub(super) struct Ending {
+pub(super) struct ShutdownSignals {
     /// The close request, sent before the consumer stops receiving. The sender is dropped with the consumer.
-    pub(super) ordered: oneshot::Receiver<Closed>,
+    pub(super) close_rx: oneshot::Receiver<CloseReply>,
     /// Set while the consumer is closing, so that the task does not subscribe again.
     pub(super) closing: Arc<AtomicBool>,
 }
 
 #[derive(Debug)]
 pub(super) struct Task {
-    subject: Subject,
+    spec: SubscribeSpec,
     messages: mpsc::Sender<Result<ReceivedMessage, Error>>,
     subscribed: watch::Sender<Option<Connection>>,
     connection: Connection,
-    deliveries: mpsc::Receiver<Delivered>,
-    ending: Ending,
+    deliveries: mpsc::Receiver<DeliveredEntry>,
+    shutdown: ShutdownSignals,
     /// Permits that the server still holds. Negative if a batch was larger than the remaining permits.
     permits: i64,
     /// The highest entry id passed to the consumer.
@@ -59,11 +59,11 @@ pub(super) struct Task {
 }
 
 /// The first protocol version in which servers accept [`any_schema`].
-const ANY_SCHEMA: i32 = 21;
+const ANY_SCHEMA_VERSION: i32 = 21;
 
 /// Initial backoff between attempts to subscribe. It doubles up to [`MAX_BACKOFF`].
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LAST_PAUSE: Duration = Duration::from_secs(10);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
 impl Task {
     /// Subscribes and grants the initial permits.
@@ -71,26 +71,35 @@ impl Task {
     /// # Errors
     /// Fails if the server rejects the subscription.
     pub(super) async fn start(
-        subject: Subject,
+        spec: SubscribeSpec,
         messages: mpsc::Sender<Result<ReceivedMessage, Error>>,
         subscribed: watch::Sender<Option<Connection>>,
-        ending: Ending,
+        shutdown: ShutdownSignals,
     ) -> Result<Self, Error> {
-        let Subscribed { connection, deliveries, permits } = subject.subscribe(None).await?;
+        let ActiveSubscription { connection, deliveries, permits } = spec.subscribe(None).await?;
         subscribed.send_replace(Some(connection.clone()));
-        Ok(Self { subject, messages, subscribed, connection, deliveries, ending, permits, last: None })
+        Ok(Self {
+            spec: spec,
+            messages,
+            subscribed,
+            connection,
+            deliveries,
+            shutdown: shutdown,
+            permits,
+            last: None,
+        })
     }
 
     /// Runs until the consumer is dropped or closed, or subscribing again fails permanently.
     pub(super) async fn run(mut self) {
-        let order = loop {
+        let close_reply = loop {
             tokio::select! {
-                order = &mut self.ending.ordered => break order.ok(),
+                close_reply = &mut self.shutdown.close_rx => break close_reply.ok(),
                 delivered = self.deliveries.recv() => match delivered {
-                    Some(delivered) => if let Err(order) = self.take(delivered).await { break order },
+                    Some(delivered) => if let Err(close_reply) = self.forward_entry(delivered).await { break close_reply },
                     // Do not subscribe again; wait for the close request.
-                    None if self.ending.closing.load(Ordering::Relaxed) => {
-                        break (&mut self.ending.ordered).await.ok();
+                    None if self.shutdown.closing.load(Ordering::Relaxed) => {
+                        break (&mut self.shutdown.close_rx).await.ok();
                     }
                     None => {
                         self.subscribed.send_replace(None);
@@ -101,13 +110,13 @@ impl Task {
                 },
             }
         };
-        self.close(order).await;
+        self.close(close_reply).await;
     }
 
     /// Passes an entry's messages to the consumer and returns their permits to the server. Returns `Err` with
     /// the close request if the consumer closes.
-    async fn take(&mut self, delivered: Delivered) -> Result<(), Option<Closed>> {
-        let (received, permits) = match self.subject.messages(&delivered) {
+    async fn forward_entry(&mut self, delivered: DeliveredEntry) -> Result<(), Option<CloseReply>> {
+        let (received, permits) = match self.spec.messages(&delivered) {
             Ok(read) => read,
             Err(error) => (vec![Err(error)], 1),
         };
@@ -115,9 +124,9 @@ impl Task {
             // Handle a close request even while the channel is full.
             tokio::select! {
                 sent = self.messages.send(message) => if sent.is_err() {
-                    return Err((&mut self.ending.ordered).await.ok());
+                    return Err((&mut self.shutdown.close_rx).await.ok());
                 },
-                order = &mut self.ending.ordered => return Err(order.ok()),
+                order = &mut self.shutdown.close_rx => return Err(order.ok()),
             }
         }
         // A message that a filter withheld or rescheduled arrives late, and may have a negative entry id.
@@ -125,10 +134,10 @@ impl Task {
         self.last = self.last.take().into_iter().chain([delivered.message.message_id]).max_by_key(order);
         self.permits -= i64::from(permits);
         // The share may have shrunk below the permits that the server still holds.
-        let share = i64::from(self.subject.share.messages());
+        let share = i64::from(self.spec.share.messages());
         let used = share - self.permits;
         if used > share / 2 {
-            self.connection.send(&flow(self.subject.id, used as u32));
+            self.connection.send(&flow(self.spec.id, used as u32));
             self.permits = share;
         }
         Ok(())
@@ -137,38 +146,38 @@ impl Task {
     /// Retries subscribing until it succeeds. Returns false if the consumer is closed or the error is
     /// permanent.
     async fn subscribe_again(&mut self) -> bool {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = INITIAL_BACKOFF;
         loop {
             if self.messages.is_closed() {
                 return false;
             }
-            match self.subject.subscribe(self.last.as_ref()).await {
-                Ok(Subscribed { connection, deliveries, permits }) => {
+            match self.spec.subscribe(self.last.as_ref()).await {
+                Ok(ActiveSubscription { connection, deliveries, permits }) => {
                     self.subscribed.send_replace(Some(connection.clone()));
                     (self.connection, self.deliveries, self.permits) = (connection, deliveries, permits);
                     return true;
                 }
                 Err(error) if error.is_permanent() => {
-                    warn!(topic = %self.subject.topic, %error, "consumer stopped after a permanent error");
-                    let topic = Arc::clone(&self.subject.topic);
+                    warn!(topic = %self.spec.topic, %error, "consumer stopped after a permanent error");
+                    let topic = Arc::clone(&self.spec.topic);
                     let ended = Error::TopicEnded { topic, source: Arc::new(error) };
                     // The consumer may have been dropped.
                     drop(self.messages.send(Err(ended)).await);
                     return false;
                 }
                 Err(error) => {
-                    info!(topic = %self.subject.topic, %error, ?pause, "cannot reconnect the consumer; will retry");
+                    info!(topic = %self.spec.topic, %error, ?backoff, "cannot reconnect the consumer; will retry");
                     tokio::select! {
-                        () = sleep(pause) => {}
-                        order = &mut self.ending.ordered => {
+                        () = sleep(backoff) => {}
+                        close_reply = &mut self.shutdown.close_rx => {
                             // The consumer is not connected, so there is nothing to close.
-                            if let Ok(closed) = order {
+                            if let Ok(closed) = close_reply {
                                 drop(closed.send(Ok(())));
                             }
                             return false;
                         }
                     }
-                    pause = LAST_PAUSE.min(pause * 2);
+                    backoff = MAX_BACKOFF.min(backoff * 2);
                 }
             }
         }
@@ -176,10 +185,10 @@ impl Task {
 
     /// Closes the consumer on the server. Waits for the response after an explicit close, but not after a
     /// drop.
-    async fn close(self, order: Option<Closed>) {
-        self.connection.remove_consumer(self.subject.id);
-        let close = |request_id| close(self.subject.id, request_id);
-        match order {
+    async fn close(self, close_reply: Option<CloseReply>) {
+        self.connection.remove_consumer(self.spec.id);
+        let close = |request_id| close(self.spec.id, request_id);
+        match close_reply {
             Some(closed) => {
                 let outcome = self.connection.request(close).await;
                 // A closed connection also closes the consumer, so it counts as success.
@@ -187,42 +196,42 @@ impl Task {
                 // The caller may have stopped waiting.
                 drop(closed.send(outcome));
             }
-            None => self.connection.send(&close(UNHEARD).into()),
+            None => self.connection.send(&close(IGNORED_REQUEST_ID).into()),
         }
     }
 }
 
 /// Request id for requests whose response is ignored. Regular request ids count up from 0.
-const UNHEARD: u64 = u64::MAX - 1;
+const IGNORED_REQUEST_ID: u64 = u64::MAX - 1;
 
 /// A topic's subscription on one connection.
-struct Subscribed {
+struct ActiveSubscription {
     connection: Connection,
-    deliveries: mpsc::Receiver<Delivered>,
+    deliveries: mpsc::Receiver<DeliveredEntry>,
     permits: i64,
 }
 
 /// Guard for a pending SUBSCRIBE. If it is dropped before the response, it closes the consumer, which the
 /// server may already have created.
-struct Asked<'s> {
+struct SubscribeGuard<'s> {
     connection: &'s Connection,
     id: u64,
     is_answered: bool,
 }
 
-impl Drop for Asked<'_> {
+impl Drop for SubscribeGuard<'_> {
     fn drop(&mut self) {
         if !self.is_answered {
             self.connection.remove_consumer(self.id);
-            self.connection.send(&close(self.id, UNHEARD).into());
+            self.connection.send(&close(self.id, IGNORED_REQUEST_ID).into());
         }
     }
 }
 
-impl Subject {
+impl SubscribeSpec {
     /// Subscribes and grants the initial permits. A non-durable subscription resumes after `last`, because
     /// the server does not remember its position.
-    async fn subscribe(&self, last: Option<&MessageIdData>) -> Result<Subscribed, Error> {
+    async fn subscribe(&self, last: Option<&MessageIdData>) -> Result<ActiveSubscription, Error> {
         let connection = self.client.connection_for(&self.topic).await?;
         // A server may exceed the permits by one batch, but that is a single entry, so the entries in flight
         // never outnumber the permits.
@@ -232,8 +241,8 @@ impl Subject {
             entry_id: last.entry_id + 1,
             ..Default::default()
         });
-        let mut asked = Asked { connection: &connection, id: self.id, is_answered: false };
-        let answer = connection
+        let mut guard = SubscribeGuard { connection: &connection, id: self.id, is_answered: false };
+        let response = connection
             .request(|request_id| CommandSubscribe {
                 topic: self.topic.to_string(),
                 subscription: self.subscription.clone(),
@@ -246,13 +255,13 @@ impl Subject {
                 start_message_id: next,
                 initial_position: Some(self.options.initial_position.into()),
                 force_topic_creation: Some(self.options.create_topic),
-                schema: (connection.protocol_version >= ANY_SCHEMA).then(any_schema),
+                schema: (connection.protocol_version >= ANY_SCHEMA_VERSION).then(any_schema),
                 ..Default::default()
             })
             .await;
-        asked.is_answered = !matches!(answer, Err(Error::Timeout { .. }));
-        drop(asked);
-        match answer {
+        guard.is_answered = !matches!(response, Err(Error::Timeout { .. }));
+        drop(guard);
+        match response {
             Ok(Command::Success(_)) => {}
             Ok(other) => {
                 connection.remove_consumer(self.id);
@@ -265,11 +274,14 @@ impl Subject {
         }
         let permits = self.share.messages();
         connection.send(&flow(self.id, permits));
-        Ok(Subscribed { connection, deliveries, permits: permits.into() })
+        Ok(ActiveSubscription { connection, deliveries, permits: permits.into() })
     }
 
     /// Returns the unacknowledged messages of an entry and the number of permits that the entry uses.
-    fn messages(&self, delivered: &Delivered) -> Result<(Vec<Result<ReceivedMessage, Error>>, u32), Error> {
+    fn messages(
+        &self,
+        delivered: &DeliveredEntry,
+    ) -> Result<(Vec<Result<ReceivedMessage, Error>>, u32), Error> {
         let id = &delivered.message.message_id;
         let failed = |source| Error::Entry {
             topic: self.topic.clone(),
@@ -287,8 +299,8 @@ impl Subject {
             id.partition.filter(|partition| *partition >= 0).unwrap_or_else(|| partition_of(&self.topic));
         let mut received = Vec::with_capacity(open.len());
         for (index, message) in open.messages().enumerate() {
-            let shown = batch.as_ref().is_none_or(|batch| batch.is_unacked(index as u32));
-            if !shown || message.is_compacted_out() {
+            let is_unacked = batch.as_ref().is_none_or(|batch| batch.is_unacked(index as u32));
+            if !is_unacked || message.is_compacted_out() {
                 continue;
             }
             let index = if batch.is_some() { index as i32 } else { -1 };

@@ -9,7 +9,7 @@ use weir_wire::pulsar::{Command, MessageMetadata, NO_REQUEST, ServerError, Singl
 
 use super::*;
 use crate::client::ClientOptions;
-use crate::testing::{Peer, Server, soon};
+use crate::testing::{Peer, Server, with_timeout};
 
 const TOPIC: &str = "persistent://public/default/flights";
 
@@ -19,19 +19,19 @@ async fn consuming(server: &Server, options: ConsumerOptions) -> (Client, Consum
     let topics = [TOPIC.to_owned()];
     let queue = options.queue;
     let (consumer, ()) = join!(client.subscribe(&topics, "late", options), async {
-        take_subscribe(&mut peer, queue).await;
+        expect_subscribe(&mut peer, queue).await;
     });
     let consumer = consumer.unwrap();
     (client, consumer, peer)
 }
 
 /// Expects SUBSCRIBE, confirms it and expects the initial permits.
-async fn take_subscribe(peer: &mut Peer<TcpStream>, queue: u32) -> CommandSubscribe {
-    let Command::Subscribe(asked) = peer.command().await else { panic!("expected SUBSCRIBE") };
-    assert_eq!((asked.topic.as_str(), asked.subscription.as_str()), (TOPIC, "late"));
-    succeed(peer, asked.request_id).await;
+async fn expect_subscribe(peer: &mut Peer<TcpStream>, queue: u32) -> CommandSubscribe {
+    let Command::Subscribe(request) = peer.command().await else { panic!("expected SUBSCRIBE") };
+    assert_eq!((request.topic.as_str(), request.subscription.as_str()), (TOPIC, "late"));
+    succeed(peer, request.request_id).await;
     assert_eq!(permits(peer).await, queue);
-    asked
+    request
 }
 
 async fn succeed(peer: &mut Peer<TcpStream>, request_id: u64) {
@@ -44,7 +44,7 @@ async fn permits(peer: &mut Peer<TcpStream>) -> u32 {
 }
 
 /// Expects an ACK, confirms it and returns it.
-async fn take_ack(peer: &mut Peer<TcpStream>) -> CommandAck {
+async fn expect_ack(peer: &mut Peer<TcpStream>) -> CommandAck {
     let Command::Ack(ack) = peer.command().await else { panic!("expected ACK") };
     peer.send(CommandAckResponse {
         consumer_id: ack.consumer_id,
@@ -90,7 +90,7 @@ async fn batch_is_split_and_acked_by_index() {
     peer.send_entry(message(3, &[]), &batch(&["a", "b", "c"])).await;
     let mut received = Vec::new();
     for index in 0..3 {
-        let message = soon(consumer.receive()).await.unwrap();
+        let message = with_timeout(consumer.receive()).await.unwrap();
         assert_eq!(message.id.to_string(), format!("5:3:-1:{index}"));
         assert_eq!(message.property("n"), Some(index.to_string().as_str()));
         assert_eq!(
@@ -102,14 +102,14 @@ async fn batch_is_split_and_acked_by_index() {
     }
     assert_eq!(received[1].payload, "b");
 
-    let (done, ack) = join!(consumer.acknowledge(&received[1]), take_ack(&mut peer));
-    done.unwrap();
+    let (result, ack) = join!(consumer.acknowledge(&received[1]), expect_ack(&mut peer));
+    result.unwrap();
     assert_eq!(ack.ack_type(), AckType::Individual);
     assert_eq!((ack.message_id[0].ack_set.as_slice(), ack.message_id[0].batch_size), (&[0b101][..], Some(3)));
 
     let rest = [&received[0], &received[2]];
-    let (done, ack) = join!(consumer.acknowledge_all(rest), take_ack(&mut peer));
-    done.unwrap();
+    let (result, ack) = join!(consumer.acknowledge_all(rest), expect_ack(&mut peer));
+    result.unwrap();
     assert_eq!(ack.message_id.len(), 1, "acks for one entry must be merged");
     assert_eq!((ack.message_id[0].ack_set.as_slice(), ack.message_id[0].batch_size), (&[][..], None));
 }
@@ -119,10 +119,10 @@ async fn previously_acked_batch_messages_are_skipped() {
     let server = Server::start().await;
     let (_client, mut consumer, mut peer) = consuming(&server, ConsumerOptions::default()).await;
     peer.send_entry(message(3, &[0b10]), &batch(&["a", "b"])).await;
-    let message = soon(consumer.receive()).await.unwrap();
+    let message = with_timeout(consumer.receive()).await.unwrap();
     assert_eq!(message.payload, "b");
-    let (done, ack) = join!(consumer.acknowledge_cumulative(&message), take_ack(&mut peer));
-    done.unwrap();
+    let (result, ack) = join!(consumer.acknowledge_cumulative(&message), expect_ack(&mut peer));
+    result.unwrap();
     assert_eq!(ack.ack_type(), AckType::Cumulative);
     assert!(ack.message_id[0].ack_set.is_empty());
 }
@@ -136,7 +136,7 @@ async fn permits_are_returned_after_half_the_queue() {
     peer.send_entry(message(1, &[]), &write(&metadata(), b"c")).await;
     assert_eq!(permits(&mut peer).await, 3);
     for payload in ["a", "b", "c"] {
-        assert_eq!(soon(consumer.receive()).await.unwrap().payload, payload);
+        assert_eq!(with_timeout(consumer.receive()).await.unwrap().payload, payload);
     }
 }
 
@@ -144,14 +144,14 @@ async fn permits_are_returned_after_half_the_queue() {
 async fn corrupt_entry_is_reported_and_delivery_continues() {
     let server = Server::start().await;
     let (_client, mut consumer, mut peer) = consuming(&server, ConsumerOptions::default()).await;
-    let mut broken = write(&metadata(), b"x").to_vec();
-    *broken.last_mut().unwrap() ^= 1;
-    peer.send_entry(message(7, &[]), &broken).await;
+    let mut corrupt = write(&metadata(), b"x").to_vec();
+    *corrupt.last_mut().unwrap() ^= 1;
+    peer.send_entry(message(7, &[]), &corrupt).await;
     peer.send_entry(message(8, &[]), &write(&metadata(), b"y")).await;
-    let error = soon(consumer.receive()).await.unwrap_err();
+    let error = with_timeout(consumer.receive()).await.unwrap_err();
     let text = format!("cannot decode entry 5:7 of {TOPIC}: the entry's crc32c is");
     assert!(error.to_string().starts_with(&text), "{error}");
-    assert_eq!(soon(consumer.receive()).await.unwrap().payload, "y");
+    assert_eq!(with_timeout(consumer.receive()).await.unwrap().payload, "y");
 }
 
 #[tokio::test]
@@ -160,15 +160,15 @@ async fn resubscribes_after_server_close_or_disconnect() {
     let options = ConsumerOptions { create_topic: false, ..ConsumerOptions::default() };
     let (_client, mut consumer, mut peer) = consuming(&server, options).await;
     peer.send(CommandCloseConsumer { request_id: NO_REQUEST, ..Default::default() }).await;
-    let asked = take_subscribe(&mut peer, 1000).await;
-    assert!(!asked.force_topic_creation());
+    let request = expect_subscribe(&mut peer, 1000).await;
+    assert!(!request.force_topic_creation());
     drop(peer);
     let mut peer = server.accept().await;
-    take_subscribe(&mut peer, 1000).await;
+    expect_subscribe(&mut peer, 1000).await;
     peer.send_entry(message(0, &[]), &write(&metadata(), b"x")).await;
-    let received = soon(consumer.receive()).await.unwrap();
-    let (done, ack) = join!(consumer.acknowledge(&received), take_ack(&mut peer));
-    done.unwrap();
+    let received = with_timeout(consumer.receive()).await.unwrap();
+    let (result, ack) = join!(consumer.acknowledge(&received), expect_ack(&mut peer));
+    result.unwrap();
     assert_eq!(ack.message_id[0].entry_id, 0);
 }
 
@@ -177,72 +177,72 @@ async fn deleted_topic_ends_the_consumer() {
     let server = Server::start().await;
     let (_client, mut consumer, mut peer) = consuming(&server, ConsumerOptions::default()).await;
     peer.send(CommandCloseConsumer { request_id: NO_REQUEST, ..Default::default() }).await;
-    let Command::Subscribe(asked) = peer.command().await else { panic!("expected SUBSCRIBE") };
+    let Command::Subscribe(request) = peer.command().await else { panic!("expected SUBSCRIBE") };
     peer.send(CommandError {
-        request_id: asked.request_id,
+        request_id: request.request_id,
         error: ServerError::TopicNotFound.into(),
         message: "gone".into(),
     })
     .await;
-    let error = soon(consumer.receive()).await.unwrap_err();
+    let error = with_timeout(consumer.receive()).await.unwrap_err();
     let expected = format!("the consumer of {TOPIC} has stopped: subscribing failed: gone");
     assert_eq!(error.to_string(), expected);
     assert_eq!(consumer.topics().len(), 0);
-    assert!(matches!(soon(consumer.receive()).await, Err(Error::Ended("consumer"))));
+    assert!(matches!(with_timeout(consumer.receive()).await, Err(Error::Ended("consumer"))));
 }
 
 /// Connects a client that checks for new partitions every 10 ms.
-async fn looking(server: &Server) -> (Client, Peer<TcpStream>) {
+async fn polling_client(server: &Server) -> (Client, Peer<TcpStream>) {
     let options = ClientOptions { partitions_period: Duration::from_millis(10), ..ClientOptions::default() };
     let (client, peer) = join!(Client::connect(&server.url, options), server.accept());
     (client.unwrap(), peer)
 }
 
 /// Expects SUBSCRIBE for any topic, confirms it, and returns it with the initial permits.
-async fn take_any_subscribe(peer: &mut Peer<TcpStream>) -> (CommandSubscribe, u32) {
-    let Command::Subscribe(asked) = peer.command().await else { panic!("expected SUBSCRIBE") };
-    succeed(peer, asked.request_id).await;
-    (asked, permits(peer).await)
+async fn expect_any_subscribe(peer: &mut Peer<TcpStream>) -> (CommandSubscribe, u32) {
+    let Command::Subscribe(request) = peer.command().await else { panic!("expected SUBSCRIBE") };
+    succeed(peer, request.request_id).await;
+    (request, permits(peer).await)
 }
 
 #[tokio::test]
 async fn new_partitions_are_consumed_from_their_first_message() {
     let server = Server::start().await;
-    let (client, mut peer) = looking(&server).await;
+    let (client, mut peer) = polling_client(&server).await;
     peer.partitions = 1;
     let topics = [TOPIC.to_owned()];
     let (consumer, (first, _)) =
-        join!(client.subscribe(&topics, "late", ConsumerOptions::default()), take_any_subscribe(&mut peer));
+        join!(client.subscribe(&topics, "late", ConsumerOptions::default()), expect_any_subscribe(&mut peer));
     let mut consumer = consumer.unwrap();
     assert_eq!(first.topic, format!("{TOPIC}-partition-0"));
     assert_eq!(first.initial_position(), InitialPosition::Latest);
     peer.partitions = 2;
-    let (added, _) = take_any_subscribe(&mut peer).await;
+    let (added, _) = expect_any_subscribe(&mut peer).await;
     assert_eq!(added.topic, format!("{TOPIC}-partition-1"));
     assert_eq!(added.initial_position(), InitialPosition::Earliest);
     let delivered = CommandMessage { consumer_id: added.consumer_id, ..message(0, &[]) };
     peer.send_entry(delivered, &write(&metadata(), b"x")).await;
-    let received = soon(consumer.receive()).await.unwrap();
+    let received = with_timeout(consumer.receive()).await.unwrap();
     assert_eq!((&*received.topic, consumer.topics().len()), (added.topic.as_str(), 2));
-    let (done, ack) = join!(consumer.acknowledge(&received), take_ack(&mut peer));
-    done.unwrap();
+    let (result, ack) = join!(consumer.acknowledge(&received), expect_ack(&mut peer));
+    result.unwrap();
     assert_eq!(ack.consumer_id, added.consumer_id);
 }
 
 #[tokio::test]
 async fn topics_share_the_total_queue() {
     let server = Server::start().await;
-    let (client, mut peer) = looking(&server).await;
+    let (client, mut peer) = polling_client(&server).await;
     let topics = ["a", "b", "c", "d"].map(|local| format!("persistent://public/default/{local}"));
     let options = ConsumerOptions { total_queue: 8, ..ConsumerOptions::default() };
-    let (consumer, asked) = join!(client.subscribe(&topics, "late", options), async {
-        let (mut asked, mut permitted) = (Vec::new(), 0);
+    let (consumer, subscribed) = join!(client.subscribe(&topics, "late", options), async {
+        let (mut subscribed, mut permitted) = (Vec::new(), 0);
         // Requests and permits interleave, because the topics are subscribed concurrently.
-        while asked.len() < 4 || permitted < 4 {
+        while subscribed.len() < 4 || permitted < 4 {
             match peer.command().await {
                 Command::Subscribe(subscribe) => {
                     succeed(&mut peer, subscribe.request_id).await;
-                    asked.push(subscribe);
+                    subscribed.push(subscribe);
                 }
                 Command::Flow(flow) => {
                     assert_eq!(flow.message_permits, 2, "each topic must get a quarter of the total");
@@ -251,23 +251,23 @@ async fn topics_share_the_total_queue() {
                 other => panic!("unexpected {}", other.name()),
             }
         }
-        asked
+        subscribed
     });
     let mut consumer = consumer.unwrap();
     // With two topics fewer, the remaining topics get larger shares.
-    for gone in &topics[2..] {
-        let (done, ()) = join!(consumer.close_topic(gone), async {
+    for topic in &topics[2..] {
+        let (result, ()) = join!(consumer.close_topic(topic), async {
             let Command::CloseConsumer(close) = peer.command().await else {
                 panic!("expected CLOSE_CONSUMER")
             };
             succeed(&mut peer, close.request_id).await;
         });
-        done.unwrap();
+        result.unwrap();
     }
-    let first = asked.iter().find(|asked| asked.topic == topics[0]).unwrap();
+    let first = subscribed.iter().find(|subscribed| subscribed.topic == topics[0]).unwrap();
     let delivered = CommandMessage { consumer_id: first.consumer_id, ..message(0, &[]) };
     peer.send_entry(delivered, &write(&metadata(), b"x")).await;
-    soon(consumer.receive()).await.unwrap();
+    with_timeout(consumer.receive()).await.unwrap();
     assert_eq!(permits(&mut peer).await, 3, "one of two permits is left, and the new share is four");
 }
 
@@ -277,52 +277,52 @@ async fn non_durable_consumer_resumes_after_its_last_entry() {
     let options = ConsumerOptions { durable: false, ..ConsumerOptions::default() };
     let (_client, mut consumer, mut peer) = consuming(&server, options).await;
     peer.send_entry(message(7, &[]), &write(&metadata(), b"x")).await;
-    soon(consumer.receive()).await.unwrap();
+    with_timeout(consumer.receive()).await.unwrap();
     peer.send(CommandCloseConsumer { request_id: NO_REQUEST, ..Default::default() }).await;
-    let asked = take_subscribe(&mut peer, 1000).await;
-    let next = asked.start_message_id.map(|id| (id.ledger_id, id.entry_id));
+    let request = expect_subscribe(&mut peer, 1000).await;
+    let next = request.start_message_id.map(|id| (id.ledger_id, id.entry_id));
     assert_eq!(next, Some((5, 8)));
 }
 
 #[tokio::test]
 async fn cancelled_subscribe_closes_the_consumer() {
     let server = Server::start().await;
-    let (client, mut peer) = looking(&server).await;
+    let (client, mut peer) = polling_client(&server).await;
     let topics = [TOPIC.to_owned()];
-    let asked = tokio::select! {
+    let request = tokio::select! {
         subscribed = client.subscribe(&topics, "late", ConsumerOptions::default()) => panic!("{subscribed:?}"),
         command = peer.command() => command,
     };
-    let Command::Subscribe(asked) = asked else { panic!("expected SUBSCRIBE") };
+    let Command::Subscribe(request) = request else { panic!("expected SUBSCRIBE") };
     let Command::CloseConsumer(close) = peer.command().await else { panic!("expected CLOSE_CONSUMER") };
-    assert_eq!(close.consumer_id, asked.consumer_id);
+    assert_eq!(close.consumer_id, request.consumer_id);
 }
 
 #[tokio::test]
 async fn unsubscribe_and_close_wait_for_responses() {
     let server = Server::start().await;
     let (_client, consumer, mut peer) = consuming(&server, ConsumerOptions::default()).await;
-    let (done, ()) = join!(consumer.unsubscribe(), async {
-        let Command::Unsubscribe(asked) = peer.command().await else { panic!("expected UNSUBSCRIBE") };
-        succeed(&mut peer, asked.request_id).await;
-        let Command::CloseConsumer(asked) = peer.command().await else { panic!("expected CLOSE_CONSUMER") };
-        succeed(&mut peer, asked.request_id).await;
+    let (result, ()) = join!(consumer.unsubscribe(), async {
+        let Command::Unsubscribe(request) = peer.command().await else { panic!("expected UNSUBSCRIBE") };
+        succeed(&mut peer, request.request_id).await;
+        let Command::CloseConsumer(request) = peer.command().await else { panic!("expected CLOSE_CONSUMER") };
+        succeed(&mut peer, request.request_id).await;
     });
-    done.unwrap();
+    result.unwrap();
 }
 
 #[tokio::test]
 async fn deleted_subscription_is_not_recreated() {
     let server = Server::start().await;
     let (_client, consumer, mut peer) = consuming(&server, ConsumerOptions::default()).await;
-    let (done, ()) = join!(consumer.unsubscribe(), async {
-        let Command::Unsubscribe(asked) = peer.command().await else { panic!("expected UNSUBSCRIBE") };
+    let (result, ()) = join!(consumer.unsubscribe(), async {
+        let Command::Unsubscribe(request) = peer.command().await else { panic!("expected UNSUBSCRIBE") };
         peer.send(CommandCloseConsumer { request_id: NO_REQUEST, ..Default::default() }).await;
-        succeed(&mut peer, asked.request_id).await;
-        let Command::CloseConsumer(asked) = peer.command().await else { panic!("expected CLOSE_CONSUMER") };
-        succeed(&mut peer, asked.request_id).await;
+        succeed(&mut peer, request.request_id).await;
+        let Command::CloseConsumer(request) = peer.command().await else { panic!("expected CLOSE_CONSUMER") };
+        succeed(&mut peer, request.request_id).await;
     });
-    done.unwrap();
+    result.unwrap();
 }
 
 #[tokio::test]
@@ -332,11 +332,11 @@ async fn full_queue_does_not_block_close() {
     let (_client, consumer, mut peer) = consuming(&server, options).await;
     // The second message of the batch blocks on the full queue.
     peer.send_entry(message(0, &[]), &batch(&["a", "b"])).await;
-    let (done, ()) = join!(consumer.close(), async {
-        let Command::CloseConsumer(asked) = peer.command().await else { panic!("expected CLOSE_CONSUMER") };
-        succeed(&mut peer, asked.request_id).await;
+    let (result, ()) = join!(consumer.close(), async {
+        let Command::CloseConsumer(request) = peer.command().await else { panic!("expected CLOSE_CONSUMER") };
+        succeed(&mut peer, request.request_id).await;
     });
-    done.unwrap();
+    result.unwrap();
 }
 
 #[tokio::test]

@@ -8,19 +8,19 @@ use weir_wire::pulsar::command::{
 
 use super::*;
 use crate::client::ClientOptions;
-use crate::testing::{Peer, Server, soon};
+use crate::testing::{Peer, Server, with_timeout};
 
 const PATTERN: &str = "persistent://public/default/orders.*";
 
-fn full(locals: &[&str]) -> Vec<String> {
+fn full_names(locals: &[&str]) -> Vec<String> {
     locals.iter().map(|local| format!("persistent://public/default/{local}")).collect()
 }
 
 fn hash(locals: &[&str]) -> String {
-    topic_list_hash(&full(locals).into_iter().collect::<BTreeSet<_>>())
+    topic_list_hash(&full_names(locals).into_iter().collect::<BTreeSet<_>>())
 }
 
-fn watching() -> FeatureFlags {
+fn watcher_flags() -> FeatureFlags {
     FeatureFlags { supports_topic_watchers: Some(true), ..FeatureFlags::default() }
 }
 
@@ -31,37 +31,37 @@ fn options() -> DiscoveryOptions {
 
 /// Expects a listing request and responds like a server that applies patterns.
 async fn answer_list(peer: &mut Peer<TcpStream>, locals: &[&str]) -> CommandGetTopicsOfNamespace {
-    let Command::GetTopicsOfNamespace(asked) = peer.command().await else { panic!("expected a listing") };
-    let changed = asked.topics_hash.as_deref() != Some(&hash(locals));
+    let Command::GetTopicsOfNamespace(request) = peer.command().await else { panic!("expected a listing") };
+    let changed = request.topics_hash.as_deref() != Some(&hash(locals));
     peer.send(CommandGetTopicsOfNamespaceResponse {
-        request_id: asked.request_id,
-        topics: if changed { full(locals) } else { Vec::new() },
+        request_id: request.request_id,
+        topics: if changed { full_names(locals) } else { Vec::new() },
         filtered: Some(true),
         topics_hash: Some(hash(locals)),
         changed: Some(changed),
     })
     .await;
-    asked
+    request
 }
 
 async fn answer_watch(peer: &mut Peer<TcpStream>, locals: &[&str]) -> CommandWatchTopicList {
-    let Command::WatchTopicList(asked) = peer.command().await else { panic!("expected a watch") };
-    let is_known = asked.topics_hash.as_deref() == Some(&hash(locals));
+    let Command::WatchTopicList(request) = peer.command().await else { panic!("expected a watch") };
+    let is_known = request.topics_hash.as_deref() == Some(&hash(locals));
     peer.send(CommandWatchTopicListSuccess {
-        request_id: asked.request_id,
-        watcher_id: asked.watcher_id,
-        topic: if is_known { Vec::new() } else { full(locals) },
+        request_id: request.request_id,
+        watcher_id: request.watcher_id,
+        topic: if is_known { Vec::new() } else { full_names(locals) },
         topics_hash: hash(locals),
     })
     .await;
-    asked
+    request
 }
 
 async fn update(peer: &mut Peer<TcpStream>, watcher_id: u64, new: &[&str], deleted: &[&str], hash: String) {
     let update = CommandWatchTopicUpdate {
         watcher_id,
-        new_topics: full(new),
-        deleted_topics: full(deleted),
+        new_topics: full_names(new),
+        deleted_topics: full_names(deleted),
         topics_hash: hash,
     };
     peer.send(update).await;
@@ -74,47 +74,47 @@ async fn connected(server: &Server, flags: FeatureFlags) -> (Client, Peer<TcpStr
 }
 
 fn change(gained: &[&str], lost: &[&str]) -> TopicChange {
-    TopicChange { gained: full(gained), lost: full(lost) }
+    TopicChange { gained: full_names(gained), lost: full_names(lost) }
 }
 
 #[tokio::test]
 async fn watch_updates_are_applied() {
     let server = Server::start().await;
-    let (client, mut peer) = connected(&server, watching()).await;
+    let (client, mut peer) = connected(&server, watcher_flags()).await;
     let (discovery, id) = join!(client.discover(PATTERN, options()), async {
-        let asked = answer_list(&mut peer, &["orders-a"]).await;
-        assert_eq!((asked.namespace.as_str(), asked.topics_pattern()), ("public/default", PATTERN));
-        assert_eq!(asked.properties, [KeyValue::new("env", "prod")]);
+        let request = answer_list(&mut peer, &["orders-a"]).await;
+        assert_eq!((request.namespace.as_str(), request.topics_pattern()), ("public/default", PATTERN));
+        assert_eq!(request.properties, [KeyValue::new("env", "prod")]);
         // A topic is created between the listing and the watch.
-        let asked = answer_watch(&mut peer, &["orders-a", "orders-b"]).await;
-        assert_eq!(asked.topics_hash(), hash(&["orders-a"]));
-        asked.watcher_id
+        let request = answer_watch(&mut peer, &["orders-a", "orders-b"]).await;
+        assert_eq!(request.topics_hash(), hash(&["orders-a"]));
+        request.watcher_id
     });
     let mut discovery = discovery.unwrap();
     assert!(discovery.is_watched());
-    assert_eq!(discovery.topics().collect::<Vec<_>>(), full(&["orders-a", "orders-b"]));
+    assert_eq!(discovery.topics().collect::<Vec<_>>(), full_names(&["orders-a", "orders-b"]));
     update(&mut peer, id, &["orders-c"], &["orders-a"], hash(&["orders-b", "orders-c"])).await;
-    assert_eq!(soon(discovery.next()).await, change(&["orders-c"], &["orders-a"]));
+    assert_eq!(with_timeout(discovery.next()).await, change(&["orders-c"], &["orders-a"]));
 
     // An update with a mismatching hash triggers a full listing, which reports the missed change.
     update(&mut peer, id, &[], &["orders-b"], hash(&["orders-c", "orders-d"])).await;
-    assert_eq!(soon(discovery.next()).await, change(&[], &["orders-b"]));
-    let (told, ()) = join!(soon(discovery.next()), async {
-        let asked = answer_list(&mut peer, &["orders-c", "orders-d"]).await;
-        assert_eq!(asked.topics_hash(), hash(&["orders-c"]));
+    assert_eq!(with_timeout(discovery.next()).await, change(&[], &["orders-b"]));
+    let (reported, ()) = join!(with_timeout(discovery.next()), async {
+        let request = answer_list(&mut peer, &["orders-c", "orders-d"]).await;
+        assert_eq!(request.topics_hash(), hash(&["orders-c"]));
     });
-    assert_eq!(told, change(&["orders-d"], &[]));
+    assert_eq!(reported, change(&["orders-d"], &[]));
 
     // After a disconnect, the client lists and watches again with the hash of its known topics.
     drop(peer);
-    let (told, (_peer, asked)) = join!(soon(discovery.next()), async {
-        let mut peer = server.accept_with(watching()).await;
+    let (reported, (_peer, request)) = join!(with_timeout(discovery.next()), async {
+        let mut peer = server.accept_with(watcher_flags()).await;
         answer_list(&mut peer, &["orders-c", "orders-d", "orders-e"]).await;
-        let asked = answer_watch(&mut peer, &["orders-c", "orders-d", "orders-e"]).await;
-        (peer, asked)
+        let request = answer_watch(&mut peer, &["orders-c", "orders-d", "orders-e"]).await;
+        (peer, request)
     });
-    assert_eq!(told, change(&["orders-e"], &[]));
-    assert_eq!(asked.topics_hash(), hash(&["orders-c", "orders-d", "orders-e"]));
+    assert_eq!(reported, change(&["orders-e"], &[]));
+    assert_eq!(request.topics_hash(), hash(&["orders-c", "orders-d", "orders-e"]));
 }
 
 #[tokio::test]
@@ -125,30 +125,33 @@ async fn server_without_watches_is_polled() {
     let (discovery, _) = join!(client.discover(PATTERN, options), answer_list(&mut peer, &["orders-a"]));
     let mut discovery = discovery.unwrap();
     assert!(!discovery.is_watched());
-    let (told, ()) = join!(soon(discovery.next()), async {
+    let (reported, ()) = join!(with_timeout(discovery.next()), async {
         // First no change, then a failure that must not remove any topic, then a new topic.
         answer_list(&mut peer, &["orders-a"]).await;
-        let Command::GetTopicsOfNamespace(asked) = peer.command().await else { panic!("expected a listing") };
+        let Command::GetTopicsOfNamespace(request) = peer.command().await else {
+            panic!("expected a listing")
+        };
         let error = ServerError::MetadataError as i32;
-        peer.send(CommandError { request_id: asked.request_id, error, message: "no database".into() }).await;
+        peer.send(CommandError { request_id: request.request_id, error, message: "no database".into() })
+            .await;
         answer_list(&mut peer, &["orders-a", "orders-b"]).await;
     });
-    assert_eq!(told, change(&["orders-b"], &[]));
+    assert_eq!(reported, change(&["orders-b"], &[]));
 }
 
 #[tokio::test]
 async fn other_servers_are_not_watched_with_properties() {
     let server = Server::start().await;
     let connect = Client::connect(&server.url, ClientOptions::default());
-    let (client, mut peer) = join!(connect, server.accept_as("Pulsar Server 4.2.4", watching()));
+    let (client, mut peer) = join!(connect, server.accept_as("Pulsar Server 4.2.4", watcher_flags()));
     let client = client.unwrap();
     let listed = DiscoveryOptions { period: Duration::from_millis(20), ..options() };
     let (discovery, _) = join!(client.discover(PATTERN, listed), answer_list(&mut peer, &["orders-a"]));
     let mut discovery = discovery.unwrap();
     assert!(!discovery.is_watched());
-    let (told, asked) = join!(soon(discovery.next()), answer_list(&mut peer, &["orders-b"]));
-    assert_eq!(told, change(&["orders-b"], &["orders-a"]));
-    assert_eq!(asked.properties, [KeyValue::new("env", "prod")]);
+    let (reported, request) = join!(with_timeout(discovery.next()), answer_list(&mut peer, &["orders-b"]));
+    assert_eq!(reported, change(&["orders-b"], &["orders-a"]));
+    assert_eq!(request.properties, [KeyValue::new("env", "prod")]);
     drop(discovery);
     // Without properties, watching is safe on any server.
     let (discovery, ()) = join!(client.discover(PATTERN, DiscoveryOptions::default()), async {
@@ -161,32 +164,32 @@ async fn other_servers_are_not_watched_with_properties() {
 #[tokio::test]
 async fn rejected_watch_falls_back_to_polling() {
     let server = Server::start().await;
-    let (client, mut peer) = connected(&server, watching()).await;
+    let (client, mut peer) = connected(&server, watcher_flags()).await;
     let options = DiscoveryOptions { period: Duration::from_millis(20), ..options() };
     let (discovery, ()) = join!(client.discover(PATTERN, options), async {
         answer_list(&mut peer, &[]).await;
-        let Command::WatchTopicList(asked) = peer.command().await else { panic!("expected a watch") };
+        let Command::WatchTopicList(request) = peer.command().await else { panic!("expected a watch") };
         let error = ServerError::NotAllowedError as i32;
-        peer.send(CommandError { request_id: asked.request_id, error, message: "not here".into() }).await;
+        peer.send(CommandError { request_id: request.request_id, error, message: "not here".into() }).await;
     });
     let mut discovery = discovery.unwrap();
     assert_eq!((discovery.is_watched(), discovery.topics().len()), (false, 0));
-    let (told, _) = join!(soon(discovery.next()), async {
+    let (reported, _) = join!(with_timeout(discovery.next()), async {
         // The rejected watch is closed.
         assert!(matches!(peer.command().await, Command::WatchTopicListClose(_)));
         answer_list(&mut peer, &["orders-a"]).await
     });
-    assert_eq!(told, change(&["orders-a"], &[]));
+    assert_eq!(reported, change(&["orders-a"], &[]));
 }
 
 #[tokio::test]
 async fn pattern_is_applied_locally_if_the_server_does_not() {
-    let names = full(&["tp-partition-0", "tp-partition-01", "tp2", "xtp"]);
+    let names = full_names(&["tp-partition-0", "tp-partition-01", "tp2", "xtp"]);
     let local =
         |pattern: &str| -> Vec<String> { matching(pattern, names.clone()).unwrap().into_iter().collect() };
-    assert_eq!(local("persistent://public/default/tp"), full(&["tp-partition-0"]));
-    assert_eq!(local("public/default/tp.*"), full(&["tp-partition-0", "tp-partition-01", "tp2"]));
-    assert_eq!(local("public/default/.*tp"), full(&["tp-partition-0", "xtp"]));
+    assert_eq!(local("persistent://public/default/tp"), full_names(&["tp-partition-0"]));
+    assert_eq!(local("public/default/tp.*"), full_names(&["tp-partition-0", "tp-partition-01", "tp2"]));
+    assert_eq!(local("public/default/.*tp"), full_names(&["tp-partition-0", "xtp"]));
     let error = matching("public/default/(?!x).*", names).unwrap_err().to_string();
     assert!(error.contains("the client cannot compile it"), "{error}");
 }
@@ -194,7 +197,7 @@ async fn pattern_is_applied_locally_if_the_server_does_not() {
 #[tokio::test]
 async fn pattern_must_start_with_a_namespace() {
     let server = Server::start().await;
-    let (client, _peer) = connected(&server, watching()).await;
+    let (client, _peer) = connected(&server, watcher_flags()).await;
     for pattern in ["orders.*", "public/orders.*", "persistent:///x/.*"] {
         let error = client.discover(pattern, options()).await.unwrap_err();
         assert!(error.to_string().contains("tenant/namespace/REGEX"), "{error}");

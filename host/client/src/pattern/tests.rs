@@ -9,12 +9,12 @@ use weir_wire::pulsar::command::{
 use super::*;
 use crate::client::ClientOptions;
 use crate::discovery::topic_list_hash;
-use crate::testing::{Peer, Server, soon};
+use crate::testing::{Peer, Server, with_timeout};
 
 /// Two overlapping patterns.
 const PATTERNS: [&str; 2] = ["public/default/orders.*", "public/default/.*"];
 
-fn full(locals: &[&str]) -> Vec<String> {
+fn full_names(locals: &[&str]) -> Vec<String> {
     locals.iter().map(|local| format!("persistent://public/default/{local}")).collect()
 }
 
@@ -27,39 +27,39 @@ async fn connected(server: &Server) -> (Client, Peer<TcpStream>) {
 
 /// Responds to a listing with `topics` and confirms the watch that follows. Returns the watcher id.
 async fn list(peer: &mut Peer<TcpStream>, topics: &[String]) -> u64 {
-    let Command::GetTopicsOfNamespace(asked) = peer.command().await else { panic!("expected a listing") };
+    let Command::GetTopicsOfNamespace(request) = peer.command().await else { panic!("expected a listing") };
     peer.send(CommandGetTopicsOfNamespaceResponse {
-        request_id: asked.request_id,
+        request_id: request.request_id,
         topics: topics.to_vec(),
         filtered: Some(true),
         changed: Some(true),
         ..Default::default()
     })
     .await;
-    let Command::WatchTopicList(asked) = peer.command().await else { panic!("expected a watch") };
+    let Command::WatchTopicList(request) = peer.command().await else { panic!("expected a watch") };
     peer.send(CommandWatchTopicListSuccess {
-        request_id: asked.request_id,
-        watcher_id: asked.watcher_id,
-        topics_hash: asked.topics_hash().to_owned(),
+        request_id: request.request_id,
+        watcher_id: request.watcher_id,
+        topics_hash: request.topics_hash().to_owned(),
         ..Default::default()
     })
     .await;
-    asked.watcher_id
+    request.watcher_id
 }
 
 /// Returns the next SUBSCRIBE without responding to it.
 async fn subscribe(peer: &mut Peer<TcpStream>) -> CommandSubscribe {
     loop {
         match peer.command().await {
-            Command::Subscribe(asked) => return asked,
+            Command::Subscribe(request) => return request,
             Command::Flow(_) => {}
             other => panic!("expected SUBSCRIBE, not {}", other.name()),
         }
     }
 }
 
-async fn succeed(peer: &mut Peer<TcpStream>, asked: &CommandSubscribe) {
-    peer.send(CommandSuccess { request_id: asked.request_id, schema: None }).await;
+async fn succeed(peer: &mut Peer<TcpStream>, request: &CommandSubscribe) {
+    peer.send(CommandSuccess { request_id: request.request_id, schema: None }).await;
 }
 
 #[tokio::test]
@@ -70,18 +70,18 @@ async fn topic_matching_two_patterns_is_subscribed_once() {
     let (consumer, watchers) =
         join!(client.subscribe_patterns(&patterns, "all", PatternOptions::default()), async {
             let watchers = [
-                list(&mut peer, &full(&["orders-a"])).await,
-                list(&mut peer, &full(&["orders-a", "z"])).await,
+                list(&mut peer, &full_names(&["orders-a"])).await,
+                list(&mut peer, &full_names(&["orders-a", "z"])).await,
             ];
             let mut topics = Vec::new();
             for _ in 0..2 {
-                let asked = subscribe(&mut peer).await;
-                assert_eq!(asked.initial_position(), InitialPosition::Latest);
-                succeed(&mut peer, &asked).await;
-                topics.push(asked.topic);
+                let request = subscribe(&mut peer).await;
+                assert_eq!(request.initial_position(), InitialPosition::Latest);
+                succeed(&mut peer, &request).await;
+                topics.push(request.topic);
             }
             topics.sort();
-            assert_eq!(topics, full(&["orders-a", "z"]));
+            assert_eq!(topics, full_names(&["orders-a", "z"]));
             watchers
         });
     let mut consumer = consumer.unwrap();
@@ -93,8 +93,8 @@ async fn topic_matching_two_patterns_is_subscribed_once() {
         (watchers[0], &["orders-a"][..], &["orders-b"][..]),
         (watchers[1], &["orders-a", "z"], &["orders-b", "y"]),
     ] {
-        let topics_hash = topic_list_hash(&full(&[old, new].concat()).into_iter().collect());
-        let new_topics = full(new);
+        let topics_hash = topic_list_hash(&full_names(&[old, new].concat()).into_iter().collect());
+        let new_topics = full_names(new);
         peer.send(CommandWatchTopicUpdate {
             watcher_id,
             new_topics,
@@ -105,20 +105,20 @@ async fn topic_matching_two_patterns_is_subscribed_once() {
     }
     let mut later = Vec::new();
     let receiving = async {
-        let nothing = consumer.receive().await;
-        panic!("no message was sent, but receive returned {nothing:?}")
+        let received = consumer.receive().await;
+        panic!("no message was sent, but receive returned {received:?}")
     };
     let subscribing = async {
         while later.len() < 2 {
             match peer.command().await {
-                Command::Subscribe(asked) => {
+                Command::Subscribe(request) => {
                     assert_eq!(
-                        asked.initial_position(),
+                        request.initial_position(),
                         InitialPosition::Earliest,
                         "a new topic must be consumed from its first message"
                     );
-                    succeed(&mut peer, &asked).await;
-                    later.push(asked.topic);
+                    succeed(&mut peer, &request).await;
+                    later.push(request.topic);
                 }
                 Command::Flow(_) => {}
                 other => panic!("unexpected {}", other.name()),
@@ -127,9 +127,9 @@ async fn topic_matching_two_patterns_is_subscribed_once() {
     };
     tokio::select! {
         () = receiving => {}
-        () = soon(subscribing) => {}
+        () = with_timeout(subscribing) => {}
     }
-    assert_eq!(later, full(&["orders-b", "y"]));
+    assert_eq!(later, full_names(&["orders-b", "y"]));
 }
 
 #[tokio::test]
@@ -145,8 +145,8 @@ async fn topics_are_subscribed_concurrently() {
             for n in 0..topics.len() {
                 unanswered.push(subscribe(&mut peer).await);
                 if unanswered.len() == 16 || n + 1 == topics.len() {
-                    for asked in unanswered.drain(..) {
-                        succeed(&mut peer, &asked).await;
+                    for request in unanswered.drain(..) {
+                        succeed(&mut peer, &request).await;
                     }
                 }
             }

@@ -22,27 +22,27 @@ use crate::message::{MessageId, OutgoingMessage, now};
 /// A request to the task.
 #[derive(Debug)]
 pub(super) enum Work {
-    Send(OutgoingMessage, Answer),
+    Send(OutgoingMessage, ResultSender),
     Close(oneshot::Sender<()>),
 }
 
-type Answer = oneshot::Sender<Result<MessageId, Error>>;
+type ResultSender = oneshot::Sender<Result<MessageId, Error>>;
 
 /// An entry that is waiting for its receipt.
 #[derive(Debug)]
-struct Pending {
+struct PendingEntry {
     send: CommandSend,
     entry: Bytes,
-    answers: Vec<Answer>,
+    waiters: Vec<ResultSender>,
     batched: bool,
 }
 
 /// A batch that is still being filled.
 #[derive(Debug)]
-struct Collecting {
+struct OpenBatch {
     batch: BatchBuilder,
     first: u64,
-    answers: Vec<Answer>,
+    waiters: Vec<ResultSender>,
     due: Instant,
 }
 
@@ -65,14 +65,14 @@ pub(super) struct Task {
     next_sequence: u64,
     link: Link,
     work: mpsc::Receiver<Work>,
-    collecting: Option<Collecting>,
-    pending: VecDeque<Pending>,
+    open_batch: Option<OpenBatch>,
+    pending: VecDeque<PendingEntry>,
     closing: Option<oneshot::Sender<()>>,
 }
 
 /// Initial backoff between attempts to reconnect. It doubles up to [`MAX_BACKOFF`].
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LAST_PAUSE: Duration = Duration::from_secs(10);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
 /// Timeout for closing the producer on the server, which may happen in the background after a drop.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -92,18 +92,18 @@ impl Task {
         work: mpsc::Receiver<Work>,
     ) -> Result<Self, Error> {
         let id = client.next_id();
-        let made = make(&client, &topic, &options, id, options.name.as_deref(), 0).await?;
+        let created = create_producer(&client, &topic, &options, id, options.name.as_deref(), 0).await?;
         Ok(Self {
             client,
             topic,
             options,
             id,
             epoch: 0,
-            name: made.name,
-            next_sequence: made.next_sequence,
-            link: made.link,
+            name: created.name,
+            next_sequence: created.next_sequence,
+            link: created.link,
             work,
-            collecting: None,
+            open_batch: None,
             pending: VecDeque::new(),
             closing: None,
         })
@@ -118,16 +118,16 @@ impl Task {
     pub(super) async fn run(mut self) {
         let mut open = true;
         while open || !self.pending.is_empty() {
-            let due = self.collecting.as_ref().map(|collecting| collecting.due);
-            let room = open && self.waiting() < MAX_PENDING;
+            let due = self.open_batch.as_ref().map(|open_batch| open_batch.due);
+            let has_capacity = open && self.pending_messages() < MAX_PENDING;
             tokio::select! {
                 event = self.link.events.recv() => match event {
                     Some(ProducerEvent::Receipt(receipt)) => self.receipt(&receipt),
-                    Some(ProducerEvent::Error(error)) => self.refused(error),
+                    Some(ProducerEvent::Error(error)) => self.handle_send_error(error),
                     None => if !self.reconnect().await { break },
                 },
-                work = self.work.recv(), if room => match work {
-                    Some(Work::Send(message, answer)) => self.take(&message, answer),
+                work = self.work.recv(), if has_capacity => match work {
+                    Some(Work::Send(message, waiter)) => self.enqueue(&message, waiter),
                     Some(Work::Close(closed)) => {
                         self.closing = Some(closed);
                         open = false;
@@ -145,61 +145,61 @@ impl Task {
     }
 
     /// Returns the number of messages without a receipt.
-    fn waiting(&self) -> usize {
-        let collected = self.collecting.as_ref().map_or(0, |collecting| collecting.answers.len());
-        self.pending.iter().map(|pending| pending.answers.len()).sum::<usize>() + collected
+    fn pending_messages(&self) -> usize {
+        let collected = self.open_batch.as_ref().map_or(0, |open_batch| open_batch.waiters.len());
+        self.pending.iter().map(|pending| pending.waiters.len()).sum::<usize>() + collected
     }
 
-    fn take(&mut self, message: &OutgoingMessage, answer: Answer) {
+    fn enqueue(&mut self, message: &OutgoingMessage, waiter: ResultSender) {
         let sequence_id = self.next_sequence;
         self.next_sequence += 1;
         match self.options.batch {
-            Some(options) => self.collect(&options, message, sequence_id, answer),
+            Some(options) => self.add_to_batch(&options, message, sequence_id, waiter),
             None => {
-                let metadata = message.alone(self.metadata(sequence_id));
+                let metadata = message.unbatched_metadata(self.metadata(sequence_id));
                 let entry = single(metadata, &message.payload, self.options.compression);
                 let send = CommandSend { producer_id: self.id, sequence_id, ..Default::default() };
-                self.send(send, entry, vec![answer], false);
+                self.send(send, entry, vec![waiter], false);
             }
         }
     }
 
-    fn collect(
+    fn add_to_batch(
         &mut self,
         options: &BatchOptions,
         message: &OutgoingMessage,
         sequence_id: u64,
-        answer: Answer,
+        waiter: ResultSender,
     ) {
-        let full = |collecting: &Collecting| {
-            collecting.batch.size() + message.payload.len() > options.max_bytes
-                && !collecting.batch.is_empty()
+        let full = |open_batch: &OpenBatch| {
+            open_batch.batch.size() + message.payload.len() > options.max_bytes
+                && !open_batch.batch.is_empty()
         };
-        if self.collecting.as_ref().is_some_and(full) {
+        if self.open_batch.as_ref().is_some_and(full) {
             self.flush();
         }
-        let collecting = self.collecting.get_or_insert_with(|| Collecting {
+        let open_batch = self.open_batch.get_or_insert_with(|| OpenBatch {
             batch: BatchBuilder::new(),
             first: sequence_id,
-            answers: Vec::new(),
+            waiters: Vec::new(),
             due: Instant::now() + options.max_delay,
         });
-        collecting.batch.push(message.batched(sequence_id), &message.payload);
-        collecting.answers.push(answer);
-        if collecting.batch.len() >= options.max_messages || collecting.batch.size() >= options.max_bytes {
+        open_batch.batch.push(message.batched_metadata(sequence_id), &message.payload);
+        open_batch.waiters.push(waiter);
+        if open_batch.batch.len() >= options.max_messages || open_batch.batch.size() >= options.max_bytes {
             self.flush();
         }
     }
 
     /// Sends the open batch, if there is one.
     fn flush(&mut self) {
-        let Some(Collecting { batch, first, answers, .. }) = self.collecting.take() else { return };
-        let number = batch.len();
+        let Some(OpenBatch { batch, first, waiters: answers, .. }) = self.open_batch.take() else { return };
+        let count = batch.len();
         let send = CommandSend {
             producer_id: self.id,
             sequence_id: first,
-            num_messages: Some(number as i32),
-            highest_sequence_id: Some(first + number as u64 - 1),
+            num_messages: Some(count as i32),
+            highest_sequence_id: Some(first + count as u64 - 1),
             ..Default::default()
         };
         let entry = batch.finish(self.metadata(first), self.options.compression);
@@ -219,17 +219,17 @@ impl Task {
         &mut self,
         send: CommandSend,
         entry: Result<Bytes, weir_wire::pulsar::codec::CodecError>,
-        answers: Vec<Answer>,
+        waiters: Vec<ResultSender>,
         batched: bool,
     ) {
         let limit = self.link.connection.max_message_size;
         let entry = match entry {
             Ok(entry) if entry.len() <= limit => entry,
-            Ok(entry) => return answer_all(answers, &Error::TooLarge { size: entry.len(), limit }),
-            Err(error) => return answer_all(answers, &Error::Pack(error.to_string())),
+            Ok(entry) => return fail_all(waiters, &Error::TooLarge { size: entry.len(), limit }),
+            Err(error) => return fail_all(waiters, &Error::Pack(error.to_string())),
         };
         self.link.connection.send_entry(&send.clone().into(), &entry);
-        self.pending.push_back(Pending { send, entry, answers, batched });
+        self.pending.push_back(PendingEntry { send, entry, waiters, batched });
     }
 
     fn receipt(&mut self, receipt: &CommandSendReceipt) {
@@ -245,49 +245,56 @@ impl Task {
             ..Default::default()
         });
         let partition = partition_of(&self.topic);
-        for (index, answer) in pending.answers.into_iter().enumerate() {
+        for (index, waiter) in pending.waiters.into_iter().enumerate() {
             let index = if pending.batched { index as i32 } else { -1 };
             // The caller may have stopped waiting.
-            drop(answer.send(Ok(MessageId::new(&id, partition, index))));
+            drop(waiter.send(Ok(MessageId::new(&id, partition, index))));
         }
     }
 
-    fn refused(&mut self, error: CommandSendError) {
+    fn handle_send_error(&mut self, error: CommandSendError) {
         let found = self.pending.iter().position(|pending| pending.send.sequence_id == error.sequence_id);
         if let Some(pending) = found.and_then(|at| self.pending.remove(at)) {
             let error = Error::Server { request: "SEND", error: error.error(), message: error.message };
-            answer_all(pending.answers, &error);
+            fail_all(pending.waiters, &error);
         }
     }
 
     /// Recreates the producer and resends the pending entries. Returns false if there is nothing left to send
     /// for a dropped producer, or the error is permanent.
     async fn reconnect(&mut self) -> bool {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = INITIAL_BACKOFF;
         loop {
             // Do not resend entries whose callers have all stopped waiting.
-            self.pending.retain(|pending| pending.answers.iter().any(|answer| !answer.is_closed()));
-            if self.pending.is_empty() && self.collecting.is_none() && self.work.is_closed() {
+            self.pending.retain(|pending| pending.waiters.iter().any(|waiter| !waiter.is_closed()));
+            if self.pending.is_empty() && self.open_batch.is_none() && self.work.is_closed() {
                 return false;
             }
             self.epoch += 1;
-            let made = make(&self.client, &self.topic, &self.options, self.id, Some(&self.name), self.epoch);
-            match made.await {
-                Ok(made) => {
-                    self.link = made.link;
+            let created = create_producer(
+                &self.client,
+                &self.topic,
+                &self.options,
+                self.id,
+                Some(&self.name),
+                self.epoch,
+            );
+            match created.await {
+                Ok(created) => {
+                    self.link = created.link;
                     break;
                 }
                 Err(error) if error.is_permanent() => {
                     warn!(topic = %self.topic, %error, "producer stopped after a permanent error");
                     for pending in self.pending.drain(..) {
-                        answer_all(pending.answers, &error);
+                        fail_all(pending.waiters, &error);
                     }
                     return false;
                 }
                 Err(error) => {
-                    info!(topic = %self.topic, %error, ?pause, "cannot reconnect the producer; will retry");
-                    sleep(pause).await;
-                    pause = LAST_PAUSE.min(pause * 2);
+                    info!(topic = %self.topic, %error, ?backoff, "cannot reconnect the producer; will retry");
+                    sleep(backoff).await;
+                    backoff = MAX_BACKOFF.min(backoff * 2);
                 }
             }
         }
@@ -316,31 +323,31 @@ impl Task {
     }
 }
 
-fn answer_all(answers: Vec<Answer>, error: &Error) {
-    for answer in answers {
+fn fail_all(waiters: Vec<ResultSender>, error: &Error) {
+    for waiter in waiters {
         // The caller may have stopped waiting.
-        drop(answer.send(Err(error.clone())));
+        drop(waiter.send(Err(error.clone())));
     }
 }
 
 /// A producer that the server has created.
-struct Made {
+struct CreatedProducer {
     link: Link,
     name: String,
     next_sequence: u64,
 }
 
-async fn make(
+async fn create_producer(
     client: &Client,
     topic: &str,
     options: &ProducerOptions,
     id: u64,
     name: Option<&str>,
     epoch: u64,
-) -> Result<Made, Error> {
+) -> Result<CreatedProducer, Error> {
     let connection = client.connection_for(topic).await?;
     let events = connection.add_producer(id, MAX_PENDING + 1)?;
-    let made = connection
+    let created = connection
         .request(|request_id| CommandProducer {
             topic: topic.to_owned(),
             producer_id: id,
@@ -352,8 +359,8 @@ async fn make(
             ..Default::default()
         })
         .await;
-    let answer = match made {
-        Ok(Command::ProducerSuccess(answer)) => answer,
+    let response = match created {
+        Ok(Command::ProducerSuccess(response)) => response,
         Ok(other) => {
             connection.remove_producer(id);
             return Err(Error::Answer { request: "PRODUCER", answer: other.name() });
@@ -363,9 +370,9 @@ async fn make(
             return Err(error);
         }
     };
-    let next_sequence = match answer.last_sequence_id() {
+    let next_sequence = match response.last_sequence_id() {
         SEQUENCE_UNKNOWN => 0,
         last => u64::try_from(last).map_or(0, |last| last + 1),
     };
-    Ok(Made { link: Link { connection, events }, name: answer.producer_name, next_sequence })
+    Ok(CreatedProducer { link: Link { connection, events }, name: response.producer_name, next_sequence })
 }

@@ -7,7 +7,7 @@ use weir_wire::pulsar::{Command, Entry, OpenEntry, ServerError};
 
 use super::*;
 use crate::client::ClientOptions;
-use crate::testing::{Peer, Server, soon};
+use crate::testing::{Peer, Server, with_timeout};
 
 const TOPIC: &str = "persistent://public/default/flights";
 
@@ -16,26 +16,26 @@ async fn producing(server: &Server, options: ProducerOptions) -> (Client, Produc
     let (client, mut peer) = join!(Client::connect(&server.url, ClientOptions::default()), server.accept());
     let client = client.unwrap();
     let (producer, ()) = join!(client.producer(TOPIC, options), async {
-        assert_eq!(take_producer(&mut peer).await, (None, 0));
+        assert_eq!(expect_producer(&mut peer).await, (None, 0));
     });
     let producer = producer.unwrap();
     (client, producer, peer)
 }
 
 /// Expects PRODUCER, confirms it, and returns the requested name and epoch.
-async fn take_producer(peer: &mut Peer<TcpStream>) -> (Option<String>, u64) {
-    let Command::Producer(asked) = peer.command().await else { panic!("expected PRODUCER") };
-    assert_eq!(asked.topic, TOPIC);
+async fn expect_producer(peer: &mut Peer<TcpStream>) -> (Option<String>, u64) {
+    let Command::Producer(request) = peer.command().await else { panic!("expected PRODUCER") };
+    assert_eq!(request.topic, TOPIC);
     peer.send(CommandProducerSuccess {
-        request_id: asked.request_id,
+        request_id: request.request_id,
         producer_name: "scripted-0".into(),
         ..Default::default()
     })
     .await;
-    (asked.producer_name.clone(), asked.epoch())
+    (request.producer_name.clone(), request.epoch())
 }
 
-async fn take_send(peer: &mut Peer<TcpStream>) -> (CommandSend, OpenEntry) {
+async fn expect_send(peer: &mut Peer<TcpStream>) -> (CommandSend, OpenEntry) {
     let (Command::Send(send), Some(entry)) = peer.request().await else { panic!("expected SEND") };
     let entry = Entry::parse(&entry).unwrap().open(MAX_UNCOMPRESSED_SIZE).unwrap();
     (send, entry)
@@ -69,7 +69,7 @@ async fn messages_are_batched_and_compressed() {
         let message = OutgoingMessage::new(format!("m{number}")).property("n", number.to_string()).key("k");
         receipts.push(producer.enqueue(message).await.unwrap());
     }
-    let (send, entry) = take_send(&mut peer).await;
+    let (send, entry) = expect_send(&mut peer).await;
     assert_eq!((send.sequence_id, send.num_messages(), send.highest_sequence_id()), (0, 3, 2));
     assert_eq!(entry.entry().metadata().unwrap().producer_name, "scripted-0");
     assert_eq!(entry.entry().metadata().unwrap().compression(), CompressionType::Zstd);
@@ -80,7 +80,7 @@ async fn messages_are_batched_and_compressed() {
     }
     receipt(&mut peer, &send, 3).await;
     for (index, waiting) in receipts.into_iter().enumerate() {
-        let id = soon(waiting.wait()).await.unwrap();
+        let id = with_timeout(waiting.wait()).await.unwrap();
         assert_eq!(id.to_string(), format!("5:3:-1:{index}"));
     }
 }
@@ -92,7 +92,7 @@ async fn without_batching_each_message_is_an_entry() {
     let (_client, producer, mut peer) = producing(&server, options).await;
     for sequence_id in 0..2 {
         let (id, ()) = join!(producer.send(OutgoingMessage::new("x").property("a", "b")), async {
-            let (send, entry) = take_send(&mut peer).await;
+            let (send, entry) = expect_send(&mut peer).await;
             assert_eq!(send.sequence_id, sequence_id);
             assert!(!entry.is_batch());
             assert_eq!(entry.message(0).unwrap().property("a"), Some("b"));
@@ -109,20 +109,20 @@ async fn pending_entries_are_resent_after_a_reconnect() {
     let (_client, producer, mut peer) = producing(&server, options).await;
     let first = producer.enqueue(OutgoingMessage::new("one")).await.unwrap();
     let second = producer.enqueue(OutgoingMessage::new("two")).await.unwrap();
-    let (send, _) = take_send(&mut peer).await;
+    let (send, _) = expect_send(&mut peer).await;
     receipt(&mut peer, &send, 0).await;
-    assert_eq!(soon(first.wait()).await.unwrap().entry, 0);
-    let (lost, entry) = take_send(&mut peer).await;
+    assert_eq!(with_timeout(first.wait()).await.unwrap().entry, 0);
+    let (lost, entry) = expect_send(&mut peer).await;
     drop(peer);
 
     let mut peer = server.accept().await;
-    assert_eq!(take_producer(&mut peer).await, (Some("scripted-0".to_owned()), 1));
-    let (again, same) = take_send(&mut peer).await;
+    assert_eq!(expect_producer(&mut peer).await, (Some("scripted-0".to_owned()), 1));
+    let (again, same) = expect_send(&mut peer).await;
     assert_eq!(again, lost);
     assert_eq!(same.message(0).unwrap().payload(), "two");
     assert_eq!(same.message(0).unwrap().publish_time(), entry.message(0).unwrap().publish_time());
     receipt(&mut peer, &again, 1).await;
-    assert_eq!(soon(second.wait()).await.unwrap().entry, 1);
+    assert_eq!(with_timeout(second.wait()).await.unwrap().entry, 1);
 }
 
 #[tokio::test]
@@ -134,7 +134,7 @@ async fn send_error_fails_every_message_of_the_entry() {
         producer.enqueue(OutgoingMessage::new("a")).await.unwrap(),
         producer.enqueue(OutgoingMessage::new("b")).await.unwrap(),
     ];
-    let (send, _) = take_send(&mut peer).await;
+    let (send, _) = expect_send(&mut peer).await;
     peer.send(CommandSendError {
         producer_id: send.producer_id,
         sequence_id: send.sequence_id,
@@ -143,7 +143,7 @@ async fn send_error_fails_every_message_of_the_entry() {
     })
     .await;
     for receipt in both {
-        let error = soon(receipt.wait()).await.unwrap_err();
+        let error = with_timeout(receipt.wait()).await.unwrap_err();
         assert_eq!(error.to_string(), "sending failed: disk full");
     }
 }
@@ -164,14 +164,14 @@ async fn close_flushes_the_open_batch() {
     let (_client, producer, mut peer) = producing(&server, options).await;
     let waiting = producer.enqueue(OutgoingMessage::new("a")).await.unwrap();
     let (closed, ()) = join!(producer.close(), async {
-        let (send, entry) = take_send(&mut peer).await;
+        let (send, entry) = expect_send(&mut peer).await;
         assert!(entry.is_batch(), "a batch of one message must keep the batch format");
         receipt(&mut peer, &send, 0).await;
         let Command::CloseProducer(close) = peer.command().await else { panic!("expected CLOSE_PRODUCER") };
         peer.send(CommandSuccess { request_id: close.request_id, schema: None }).await;
     });
     closed.unwrap();
-    assert!(soon(waiting.wait()).await.is_ok());
+    assert!(with_timeout(waiting.wait()).await.is_ok());
 }
 
 #[tokio::test]
@@ -184,19 +184,19 @@ async fn new_partitions_receive_messages() {
     let mut topics = Vec::new();
     let options = ProducerOptions { batch: None, ..ProducerOptions::default() };
     let (producer, ()) = join!(client.producer(TOPIC, options), async {
-        topics.push(take_partition_producer(&mut peer).await);
+        topics.push(expect_partition_producer(&mut peer).await);
     });
     let producer = producer.unwrap();
     peer.partitions = 3;
-    topics.push(take_partition_producer(&mut peer).await);
-    topics.push(take_partition_producer(&mut peer).await);
+    topics.push(expect_partition_producer(&mut peer).await);
+    topics.push(expect_partition_producer(&mut peer).await);
     let names = [0, 1, 2].map(|index| format!("{TOPIC}-partition-{index}"));
     assert_eq!(topics.iter().map(|(topic, _)| topic.clone()).collect::<Vec<_>>(), names);
     // The last response may still be in flight, so send round-robin until all partitions are reached.
     let mut reached = std::collections::BTreeSet::new();
     while reached.len() < 3 {
         let (sent, ()) = join!(producer.send(OutgoingMessage::new("x")), async {
-            let (send, _) = take_send(&mut peer).await;
+            let (send, _) = expect_send(&mut peer).await;
             reached.insert(send.producer_id);
             receipt(&mut peer, &send, 0).await;
         });
@@ -206,10 +206,10 @@ async fn new_partitions_receive_messages() {
 }
 
 /// Expects PRODUCER for a partition, confirms it, and returns its topic and producer id.
-async fn take_partition_producer(peer: &mut Peer<TcpStream>) -> (String, u64) {
-    let Command::Producer(asked) = peer.command().await else { panic!("expected PRODUCER") };
-    peer.send(CommandProducerSuccess { request_id: asked.request_id, ..Default::default() }).await;
-    (asked.topic, asked.producer_id)
+async fn expect_partition_producer(peer: &mut Peer<TcpStream>) -> (String, u64) {
+    let Command::Producer(request) = peer.command().await else { panic!("expected PRODUCER") };
+    peer.send(CommandProducerSuccess { request_id: request.request_id, ..Default::default() }).await;
+    (request.topic, request.producer_id)
 }
 
 #[test]

@@ -8,8 +8,8 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 /// Number of rounds, and the intended duration of one alternative in each round.
-const TURNS: usize = 31;
-const TURN: Duration = Duration::from_millis(5);
+const ROUNDS: usize = 31;
+const ROUND_DURATION: Duration = Duration::from_millis(5);
 
 /// Number of test messages. They are few enough to stay in the CPU cache.
 pub(crate) const MESSAGES: usize = 256;
@@ -61,13 +61,13 @@ pub(crate) struct Alternative<'a> {
     pub(crate) name: String,
     pub(crate) batch: usize,
     /// Target: the maximum cost as a multiple of a direct call.
-    pub(crate) bar: Option<f64>,
+    pub(crate) max_ratio: Option<f64>,
     pub(crate) run: Box<dyn FnMut() -> usize + 'a>,
 }
 
 impl<'a> Alternative<'a> {
     pub(crate) fn new(name: &str, batch: usize, run: impl FnMut() -> usize + 'a) -> Self {
-        Self { name: name.into(), batch, bar: None, run: Box::new(run) }
+        Self { name: name.into(), batch, max_ratio: None, run: Box::new(run) }
     }
 }
 
@@ -90,25 +90,25 @@ pub(crate) fn compare(mut alternatives: Vec<Alternative<'_>>) -> bool {
     let times = measure(&mut alternatives);
     println!("{expected} of {MESSAGES} messages accepted; ns per message and ratio to a direct call\n");
     println!("{:<34}{:>6}{:>9}{:>9}{:>8}{:>9}  target", "", "batch", "min", "median", "ratio", "of min");
-    let mut held = true;
+    let mut all_met = true;
     for (alternative, own) in alternatives.iter().zip(&times) {
         let ratio = median(own.iter().zip(&times[0]).map(|(own, direct)| own / direct).collect());
-        let least = least_of(own);
-        let bar = alternative.bar.map(|bar| {
-            held &= ratio <= bar;
-            format!("{bar}x {}", if ratio <= bar { "met" } else { "MISSED" })
+        let least = minimum(own);
+        let max_ratio = alternative.max_ratio.map(|max_ratio| {
+            all_met &= ratio <= max_ratio;
+            format!("{max_ratio}x {}", if ratio <= max_ratio { "met" } else { "MISSED" })
         });
         println!(
             "{:<34}{:>6}{least:>9.1}{:>9.1}{ratio:>7.2}x{:>8.2}x  {}",
             alternative.name,
             alternative.batch,
             median(own.clone()),
-            least / least_of(&times[0]),
-            bar.unwrap_or_default(),
+            least / minimum(&times[0]),
+            max_ratio.unwrap_or_default(),
         );
     }
     println!();
-    held
+    all_met
 }
 
 /// Returns the nanoseconds per message for each round of each alternative.
@@ -116,9 +116,9 @@ fn measure(alternatives: &mut [Alternative<'_>]) -> Vec<Vec<f64>> {
     let repeats: Vec<u32> = alternatives
         .iter_mut()
         .map(|alternative| {
-            let begun = Instant::now();
+            let start = Instant::now();
             let mut runs = 0;
-            while begun.elapsed() < TURN {
+            while start.elapsed() < ROUND_DURATION {
                 black_box((alternative.run)());
                 runs += 1;
             }
@@ -126,13 +126,13 @@ fn measure(alternatives: &mut [Alternative<'_>]) -> Vec<Vec<f64>> {
         })
         .collect();
     let mut times = vec![Vec::new(); alternatives.len()];
-    for _ in 0..TURNS {
+    for _ in 0..ROUNDS {
         for ((alternative, repeats), times) in alternatives.iter_mut().zip(&repeats).zip(&mut times) {
-            let begun = Instant::now();
+            let start = Instant::now();
             for _ in 0..*repeats {
                 black_box((alternative.run)());
             }
-            times.push(begun.elapsed().as_nanos() as f64 / f64::from(*repeats) / MESSAGES as f64);
+            times.push(start.elapsed().as_nanos() as f64 / f64::from(*repeats) / MESSAGES as f64);
         }
     }
     times
@@ -143,6 +143,6 @@ pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
-fn least_of(values: &[f64]) -> f64 {
+fn minimum(values: &[f64]) -> f64 {
     values.iter().copied().fold(f64::INFINITY, f64::min)
 }

@@ -4,21 +4,21 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::artifact::{Description, OpenError};
-use crate::extensions::{ClassName, Kind};
-use crate::filter::{Broke, BrokeKind};
+use crate::filter::{CallFailure, CallFailureKind};
 use crate::message::Field;
+use crate::registry::{ClassName, Kind};
 
 /// Maximum size of a description. A schema with a thousand properties takes a tenth of this.
-const MAX_DESCRIPTION: usize = 1 << 20;
+const MAX_DESCRIPTION_BYTES: usize = 1 << 20;
 
 /// Maximum number of fields that a filter may read. A batch has one column per field.
 const MAX_FIELDS: usize = 256;
 
 /// Major contract version that this host supports, for both artifact forms.
-pub(crate) const CONTRACT: &str = "1";
+pub(crate) const CONTRACT_MAJOR: &str = "1";
 
 #[derive(Deserialize)]
-struct Answer {
+struct RawDescription {
     class: String,
     kinds: Vec<Kind>,
     #[serde(default)]
@@ -29,7 +29,7 @@ struct Answer {
 }
 
 /// Returns the schema that accepts every configuration.
-fn anything() -> Value {
+fn any_schema() -> Value {
     Value::Bool(true)
 }
 
@@ -39,56 +39,59 @@ impl Description {
     /// # Errors
     /// Fails if the JSON does not follow the contract or names an unsupported contract version.
     pub(crate) fn parse(json: &str) -> Result<Self, OpenError> {
-        let refuse = |why: String| Err(OpenError(why));
-        if json.len() > MAX_DESCRIPTION {
-            return refuse(format!(
-                "the artifact's description has {} bytes; the limit is {MAX_DESCRIPTION}",
+        let reject = |reason: String| Err(OpenError(reason));
+        if json.len() > MAX_DESCRIPTION_BYTES {
+            return reject(format!(
+                "the artifact's description has {} bytes; the limit is {MAX_DESCRIPTION_BYTES}",
                 json.len()
             ));
         }
-        let answer: Answer = match serde_json::from_str(json) {
-            Ok(answer) => answer,
+        let raw: RawDescription = match serde_json::from_str(json) {
+            Ok(raw) => raw,
             Err(error) => {
-                return refuse(format!("the artifact's description is invalid ({error}): {}", cut(json)));
+                return reject(format!(
+                    "the artifact's description is invalid ({error}): {}",
+                    truncate(json)
+                ));
             }
         };
-        let class = ClassName::new(&answer.class)
+        let class = ClassName::new(&raw.class)
             .map_err(|error| OpenError(format!("the artifact declares an invalid class: {error}")))?;
-        if answer.contract.split('.').next() != Some(CONTRACT) {
-            return refuse(format!(
-                "{class} was built for contract version {}, but this host supports {CONTRACT}.x",
-                cut(&answer.contract)
+        if raw.contract.split('.').next() != Some(CONTRACT_MAJOR) {
+            return reject(format!(
+                "{class} was built for contract version {}, but this host supports {CONTRACT_MAJOR}.x",
+                truncate(&raw.contract)
             ));
         }
-        let mut kinds = answer.kinds;
+        let mut kinds = raw.kinds;
         kinds.sort_unstable();
         kinds.dedup();
         if kinds.is_empty() {
-            return refuse(format!("{class} declares neither a filter nor a lister"));
+            return reject(format!("{class} declares neither a filter nor a lister"));
         }
         Ok(Self {
             class,
             kinds,
-            version: cut(&answer.version),
-            contract: cut(&answer.contract),
-            schema: answer.schema,
+            version: truncate(&raw.version),
+            contract: truncate(&raw.contract),
+            schema: raw.schema,
         })
     }
 }
 
 #[derive(Deserialize)]
 #[serde(untagged)]
-enum FieldAnswer {
+enum RawField {
     Property {
         property: String,
         #[serde(default, rename = "as")]
         read_as: Option<String>,
     },
-    OfSubscription {
+    SubscriptionProperty {
         #[serde(rename = "subscription-property")]
         name: String,
     },
-    OfConsumer {
+    ConsumerProperty {
         #[serde(rename = "consumer-property")]
         name: String,
     },
@@ -98,47 +101,47 @@ enum FieldAnswer {
 }
 
 /// Types that a property can be read as.
-const AS: [&str; 2] = ["text", "i64"];
+const PROPERTY_TYPES: [&str; 2] = ["text", "i64"];
 
 /// Parses the fields that an extension declares it will read. An invalid list is a
 /// [`CallFailureKind::InvalidResponse`].
-pub(crate) fn fields_of(json: &str) -> Result<Vec<Field>, Broke> {
-    fields(json).map_err(|reason| Broke { kind: BrokeKind::BadAnswer, reason })
+pub(crate) fn parse_fields(json: &str) -> Result<Vec<Field>, CallFailure> {
+    fields(json).map_err(|reason| CallFailure { kind: CallFailureKind::InvalidResponse, reason })
 }
 
 /// Parses a field list. Each item is `{"property": name}`, `{"property": name, "as": type}`,
 /// `{"subscription-property": name}`, `{"consumer-property": name}` or `{"field": name}`. The types are in
 /// [`PROPERTY_TYPES`], the field names in [`Field::NAMED`].
 fn fields(json: &str) -> Result<Vec<Field>, String> {
-    let wrong = |why: String| format!("the extension declares an invalid field list: {why}");
-    if json.len() > MAX_DESCRIPTION {
-        return Err(wrong(format!("{} bytes exceed the size limit", json.len())));
+    let invalid = |reason: String| format!("the extension declares an invalid field list: {reason}");
+    if json.len() > MAX_DESCRIPTION_BYTES {
+        return Err(invalid(format!("{} bytes exceed the size limit", json.len())));
     }
-    let answers: Vec<FieldAnswer> =
-        serde_json::from_str(json).map_err(|error| wrong(format!("{error}: {}", cut(json))))?;
-    if answers.len() > MAX_FIELDS {
-        return Err(wrong(format!("{} fields; the limit is {MAX_FIELDS}", answers.len())));
+    let raw_fields: Vec<RawField> =
+        serde_json::from_str(json).map_err(|error| invalid(format!("{error}: {}", truncate(json))))?;
+    if raw_fields.len() > MAX_FIELDS {
+        return Err(invalid(format!("{} fields; the limit is {MAX_FIELDS}", raw_fields.len())));
     }
-    answers
+    raw_fields
         .into_iter()
-        .map(|answer| match answer {
-            FieldAnswer::Property { property, read_as } => match read_as.as_deref() {
+        .map(|raw| match raw {
+            RawField::Property { property, read_as } => match read_as.as_deref() {
                 None | Some("text") => Ok(Field::Property(property.into())),
                 Some("i64") => Ok(Field::Number(property.into())),
-                Some(other) => Err(wrong(format!(
+                Some(other) => Err(invalid(format!(
                     "property {:?} has the unknown type {:?}; expected one of {}",
-                    cut(&property),
-                    cut(other),
-                    AS.join(", ")
+                    truncate(&property),
+                    truncate(other),
+                    PROPERTY_TYPES.join(", ")
                 ))),
             },
-            FieldAnswer::OfSubscription { name } => Ok(Field::SubscriptionProperty(name.into())),
-            FieldAnswer::OfConsumer { name } => Ok(Field::ConsumerProperty(name.into())),
-            FieldAnswer::Named { field } => {
+            RawField::SubscriptionProperty { name } => Ok(Field::SubscriptionProperty(name.into())),
+            RawField::ConsumerProperty { name } => Ok(Field::ConsumerProperty(name.into())),
+            RawField::Named { field } => {
                 let known = Field::NAMED.iter().find(|(name, _)| *name == field);
                 known.map(|(_, field)| field.clone()).ok_or_else(|| {
                     let names = Field::NAMED.map(|(name, _)| name).join(", ");
-                    wrong(format!("unknown field {:?}; expected one of {names}", cut(&field)))
+                    invalid(format!("unknown field {:?}; expected one of {names}", truncate(&field)))
                 })
             }
         })
@@ -146,7 +149,7 @@ fn fields(json: &str) -> Result<Vec<Field>, String> {
 }
 
 /// Truncates untrusted text for use in an error message.
-fn cut(text: &str) -> String {
+fn truncate(text: &str) -> String {
     text.chars().take(200).collect()
 }
 
@@ -166,22 +169,22 @@ mod tests {
     }
 
     #[track_caller]
-    fn refused(json: &str, because: &str) {
+    fn assert_rejected(json: &str, expected: &str) {
         let error = Description::parse(json).unwrap_err().to_string();
-        assert!(error.contains(because), "{error}");
+        assert!(error.contains(expected), "{error}");
     }
 
     #[test]
     fn invalid_description_reports_cause() {
-        refused("{", "description is invalid");
-        refused(r#"{"class":"a","kinds":["sorter"],"contract":"1.0"}"#, "sorter");
-        refused(r#"{"class":"a b","kinds":["filter"],"contract":"1.0"}"#, "contains ' '");
-        refused(r#"{"class":"a","kinds":[],"contract":"1.0"}"#, "neither a filter nor a lister");
-        refused(
+        assert_rejected("{", "description is invalid");
+        assert_rejected(r#"{"class":"a","kinds":["sorter"],"contract":"1.0"}"#, "sorter");
+        assert_rejected(r#"{"class":"a b","kinds":["filter"],"contract":"1.0"}"#, "contains ' '");
+        assert_rejected(r#"{"class":"a","kinds":[],"contract":"1.0"}"#, "neither a filter nor a lister");
+        assert_rejected(
             r#"{"class":"a","kinds":["filter"],"contract":"2.0"}"#,
             "contract version 2.0, but this host supports 1.x",
         );
-        refused(&" ".repeat(MAX_DESCRIPTION + 1), "the limit is 1048576");
+        assert_rejected(&" ".repeat(MAX_DESCRIPTION_BYTES + 1), "the limit is 1048576");
     }
 
     #[test]

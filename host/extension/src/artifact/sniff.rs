@@ -2,13 +2,13 @@
 //! is started.
 
 use crate::artifact::OpenError;
-use crate::extensions::Form;
+use crate::registry::Form;
 
 #[cfg(test)]
 mod tests;
 
 /// Prefix of every error message about a truncated artifact.
-pub(crate) const CUT: &str = "the file is truncated";
+pub(crate) const TRUNCATED_PREFIX: &str = "the file is truncated";
 
 /// Detects the artifact form of `bytes`.
 ///
@@ -16,24 +16,24 @@ pub(crate) const CUT: &str = "the file is truncated";
 /// Fails if the bytes are truncated, or are neither a component nor a library for this machine. The error
 /// names the detected file type.
 pub(crate) fn sniff(bytes: &[u8]) -> Result<Form, OpenError> {
-    let refuse = |what: String| Err(OpenError(what));
+    let reject = |message: String| Err(OpenError(message));
     match bytes {
-        [] => refuse("the file is empty".into()),
+        [] => reject("the file is empty".into()),
         [0, b'a', b's', b'm', rest @ ..] => wasm(bytes.len(), rest),
         [0x7f, b'E', b'L', b'F', ..] => elf(bytes),
         [b'M', b'Z', ..] => {
-            refuse("found a Windows program; expected a WebAssembly component or an ELF library".into())
+            reject("found a Windows program; expected a WebAssembly component or an ELF library".into())
         }
         [0xfe | 0xcf, 0xed | 0xfa, ..] => {
-            refuse("found a macOS library; expected a WebAssembly component or an ELF library".into())
+            reject("found a macOS library; expected a WebAssembly component or an ELF library".into())
         }
         [0xca, 0xfe, 0xba, 0xbe, ..] => {
-            refuse("found a Java class; expected a WebAssembly component or an ELF library".into())
+            reject("found a Java class; expected a WebAssembly component or an ELF library".into())
         }
         [b'P', b'K', 3, 4, ..] => {
-            refuse("found a ZIP or JAR archive; expected a WebAssembly component or an ELF library".into())
+            reject("found a ZIP or JAR archive; expected a WebAssembly component or an ELF library".into())
         }
-        _ => refuse(match text(bytes) {
+        _ => reject(match text(bytes) {
             Some(text) if is_html(text) => {
                 "found an HTML page (possibly from a failed download); expected a WebAssembly \
                      component or an ELF library"
@@ -55,10 +55,10 @@ pub(crate) fn sniff(bytes: &[u8]) -> Result<Form, OpenError> {
 fn wasm(len: usize, rest: &[u8]) -> Result<Form, OpenError> {
     match rest {
         // Layer 1, version 0d of the component model's binary format.
-        [0x0d, 0, 1, 0, sections @ ..] => match cut(sections) {
+        [0x0d, 0, 1, 0, sections @ ..] => match missing_bytes(sections) {
             None => Ok(Form::Component),
             Some(missing) => Err(OpenError(format!(
-                "{CUT}: it ends at byte {len}, but its last section ends at byte {}",
+                "{TRUNCATED_PREFIX}: it ends at byte {len}, but its last section ends at byte {}",
                 len as u64 + missing
             ))),
         },
@@ -71,13 +71,13 @@ fn wasm(len: usize, rest: &[u8]) -> Result<Form, OpenError> {
             "found WebAssembly version {a:02x} {b:02x} {c:02x} {d:02x}; expected a component (0d 00 \
                  01 00)"
         ))),
-        _ => Err(OpenError(format!("{CUT}: the WebAssembly header ends at byte {len}"))),
+        _ => Err(OpenError(format!("{TRUNCATED_PREFIX}: the WebAssembly header ends at byte {len}"))),
     }
 }
 
 /// Returns how many bytes are missing from the last section. Each section is an id, a length and that many
 /// bytes.
-fn cut(mut sections: &[u8]) -> Option<u64> {
+fn missing_bytes(mut sections: &[u8]) -> Option<u64> {
     while let [_, rest @ ..] = sections {
         let mut length = 0u64;
         let mut read = 0;
@@ -118,37 +118,40 @@ const MACHINE: u16 = 183;
 const MACHINE: u16 = 243;
 
 /// Size of a 64-bit ELF header, in bytes.
-const ELF_HEADER: u64 = 64;
+const ELF_HEADER_BYTES: u64 = 64;
 
 /// Checks an ELF file for defects that the dynamic loader would crash on or misreport. A truncated library is
 /// mapped without error and raises SIGBUS when the missing part is accessed.
 fn elf(bytes: &[u8]) -> Result<Form, OpenError> {
     let u16_at = |at: usize| Some(u16::from_le_bytes(bytes.get(at..at + 2)?.try_into().ok()?));
     let u64_at = |at: usize| Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
-    let short = || OpenError(format!("{CUT}: the ELF header ends at byte {}", bytes.len()));
-    let refuse = |what: String| Err(OpenError(what));
-    let (Some(kind), Some(machine)) = (u16_at(16), u16_at(18)) else { return Err(short()) };
+    let truncated = || OpenError(format!("{TRUNCATED_PREFIX}: the ELF header ends at byte {}", bytes.len()));
+    let reject = |message: String| Err(OpenError(message));
+    let (Some(kind), Some(machine)) = (u16_at(16), u16_at(18)) else { return Err(truncated()) };
     if bytes[4] != 2 || bytes[5] != 1 || machine != MACHINE {
         let name = |machine: u16| {
             let known = MACHINES.iter().find(|(number, _)| *number == machine);
             known.map_or_else(|| format!("machine {machine}"), |(_, name)| (*name).to_owned())
         };
-        return refuse(format!(
+        return reject(format!(
             "found an ELF file for {}; expected one for {}",
             name(machine),
             name(MACHINE)
         ));
     }
     if kind != 3 {
-        return refuse("the ELF file is not a shared library; build it as a cdylib".into());
+        return reject("the ELF file is not a shared library; build it as a cdylib".into());
     }
     let (Some(sections), Some(size), Some(count)) = (u64_at(40), u16_at(58), u16_at(60)) else {
-        return Err(short());
+        return Err(truncated());
     };
     // Linkers put the section headers last, so a file that contains them is complete.
-    let end = sections.saturating_add(u64::from(size) * u64::from(count)).max(ELF_HEADER);
+    let end = sections.saturating_add(u64::from(size) * u64::from(count)).max(ELF_HEADER_BYTES);
     if end > bytes.len() as u64 {
-        return refuse(format!("{CUT}: it ends at byte {}, but its headers end at byte {end}", bytes.len()));
+        return reject(format!(
+            "{TRUNCATED_PREFIX}: it ends at byte {}, but its headers end at byte {end}",
+            bytes.len()
+        ));
     }
     Ok(Form::Native)
 }

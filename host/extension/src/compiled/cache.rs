@@ -8,78 +8,78 @@ use std::path::{Path, PathBuf};
 use rustix::fs::OFlags;
 use tracing::{debug, warn};
 
-use super::{MAX_COMPILED, write_code};
-use crate::child::in_memory;
-use crate::frame;
+use super::{MAX_COMPILED_BYTES, write_code};
+use crate::checksummed_frame;
+use crate::subprocess::memory_file;
 
 /// Maximum number of cached components. The oldest files are evicted first. A host with more extensions
 /// recompiles some of them at each startup.
 const MAX_CACHED: usize = 512;
 
 /// File name prefix used while a cache file is being written.
-const UNFINISHED: &str = ".tmp";
+const TEMP_PREFIX: &str = ".tmp";
 
 /// The cache directory. It holds one file per artifact and engine, up to [`MAX_CACHED`].
-pub(crate) struct Cache {
-    folder: PathBuf,
+pub(crate) struct CodeCache {
+    directory: PathBuf,
 }
 
 /// Identifies compiled code by artifact and engine, including the engine's version, settings and CPU
 /// features.
-pub(crate) struct Name(String);
+pub(crate) struct CacheKey(String);
 
-impl Name {
+impl CacheKey {
     pub(super) fn new(sha256: &str, engine: &str) -> Self {
         Self(format!("{sha256}-{engine}"))
     }
 }
 
 /// A cache file that passed the owner, mode and size checks.
-pub(super) struct Cached {
+pub(super) struct CacheFile {
     file: File,
-    name: Name,
+    name: CacheKey,
 }
 
-impl Cached {
+impl CacheFile {
     /// Copies the code into a private in-memory file.
     ///
     /// # Errors
     /// Fails if the file is corrupt or was written for another key.
     pub(super) fn code(self) -> io::Result<File> {
-        let mut code = in_memory()?;
-        frame::copy_content(&self.name.0, self.file, &mut code)?;
+        let mut code = memory_file()?;
+        checksummed_frame::copy_content(&self.name.0, self.file, &mut code)?;
         Ok(code)
     }
 }
 
-impl Cache {
+impl CodeCache {
     /// Opens the cache directory, creating it if necessary.
     ///
     /// # Errors
     /// Fails if the directory cannot be created or belongs to another user.
-    pub(crate) fn open(folder: &Path) -> io::Result<Self> {
-        private_folder(folder)?;
+    pub(crate) fn open(directory: &Path) -> io::Result<Self> {
+        ensure_private_directory(directory)?;
         // A child can be killed at any time and leave a partial file.
-        for entry in fs::read_dir(folder)?.flatten() {
-            if entry.file_name().to_string_lossy().starts_with(UNFINISHED)
+        for entry in fs::read_dir(directory)?.flatten() {
+            if entry.file_name().to_string_lossy().starts_with(TEMP_PREFIX)
                 && let Err(error) = fs::remove_file(entry.path())
             {
                 debug!(%error, "failed to remove a partial cache file");
             }
         }
-        Ok(Self { folder: folder.to_owned() })
+        Ok(Self { directory: directory.to_owned() })
     }
 
-    pub(super) fn path(&self, name: &Name) -> PathBuf {
-        self.folder.join(format!("{}.cwasm", name.0))
+    pub(super) fn path(&self, name: &CacheKey) -> PathBuf {
+        self.directory.join(format!("{}.cwasm", name.0))
     }
 
     /// Opens the file for a key. Returns `None` if it is missing or weir cannot have written it.
     /// [`CacheFile::code`] verifies the content.
-    pub(super) fn get(&self, name: Name) -> Option<Cached> {
+    pub(super) fn get(&self, name: CacheKey) -> Option<CacheFile> {
         let path = self.path(&name);
-        match open_own(&path) {
-            Ok(file) => Some(Cached { file, name }),
+        match open_trusted(&path) {
+            Ok(file) => Some(CacheFile { file, name }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
                 warn!(path = %path.display(), %error, "cannot read cached code; recompiling");
@@ -91,12 +91,12 @@ impl Cache {
     /// Removes the oldest files in excess of [`MAX_CACHED`].
     pub(super) fn prune(&self) {
         if let Err(error) = self.prune_to(MAX_CACHED) {
-            warn!(folder = %self.folder.display(), %error, "failed to evict cached code");
+            warn!(folder = %self.directory.display(), %error, "failed to evict cached code");
         }
     }
 
     /// Removes code that is no longer needed.
-    pub(super) fn remove(&self, name: &Name) {
+    pub(super) fn remove(&self, name: &CacheKey) {
         match fs::remove_file(self.path(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 debug!(%error, "failed to remove obsolete cached code");
@@ -105,9 +105,9 @@ impl Cache {
         }
     }
 
-    fn prune_to(&self, most: usize) -> io::Result<()> {
+    fn prune_to(&self, limit: usize) -> io::Result<()> {
         let mut files = Vec::new();
-        for entry in fs::read_dir(&self.folder)? {
+        for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
             // Another thread may have removed the file.
             if let Ok(modified) = entry.metadata().and_then(|metadata| metadata.modified()) {
@@ -115,7 +115,7 @@ impl Cache {
             }
         }
         files.sort();
-        for (_, path) in files.iter().take(files.len().saturating_sub(most)) {
+        for (_, path) in files.iter().take(files.len().saturating_sub(limit)) {
             match fs::remove_file(path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
@@ -127,22 +127,22 @@ impl Cache {
 
 /// Writes code to a path returned by [`CodeCache::path`].
 pub(super) fn put(path: &Path, code: &[u8]) -> io::Result<()> {
-    let (folder, name) = path.parent().zip(path.file_stem()).ok_or(io::ErrorKind::InvalidFilename)?;
-    let mut file = tempfile::NamedTempFile::with_prefix_in(UNFINISHED, folder)?;
-    file.write_all(&frame::header(&name.to_string_lossy(), code))?;
+    let (directory, name) = path.parent().zip(path.file_stem()).ok_or(io::ErrorKind::InvalidFilename)?;
+    let mut file = tempfile::NamedTempFile::with_prefix_in(TEMP_PREFIX, directory)?;
+    file.write_all(&checksummed_frame::header(&name.to_string_lossy(), code))?;
     write_code(&mut file, code)?;
     file.persist(path).map(drop).map_err(|error| error.error)
 }
 
 /// Opens a file of executable code. It must be a regular file that this user owns and no other user can
 /// write.
-fn open_own(path: &Path) -> io::Result<File> {
+fn open_trusted(path: &Path) -> io::Result<File> {
     let flags =
         i32::try_from((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits()).expect("open flags fit in an i32");
     let file = File::options().read(true).custom_flags(flags).open(path)?;
     let metadata = file.metadata()?;
-    let most = MAX_COMPILED + frame::HEADER as u64;
-    if !metadata.is_file() || metadata.len() > most {
+    let limit = MAX_COMPILED_BYTES + checksummed_frame::HEADER_BYTES as u64;
+    if !metadata.is_file() || metadata.len() > limit {
         return Err(io::Error::other("untrusted cache file: it is not a regular file, or is too large"));
     }
     if metadata.uid() != rustix::process::geteuid().as_raw() || metadata.mode() & 0o022 != 0 {
@@ -156,18 +156,18 @@ fn open_own(path: &Path) -> io::Result<File> {
 ///
 /// # Errors
 /// Fails if the directory cannot be created, is a symbolic link, or belongs to another user.
-pub(crate) fn private_folder(folder: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    let metadata = fs::symlink_metadata(folder)?;
-    let refuse = |why: &str| Err(io::Error::other(format!("{} {why}", folder.display())));
+pub(crate) fn ensure_private_directory(directory: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    let metadata = fs::symlink_metadata(directory)?;
+    let reject = |reason: &str| Err(io::Error::other(format!("{} {reason}", directory.display())));
     if !metadata.is_dir() {
-        return refuse("is not a directory; executable code must not be stored behind a symbolic link");
+        return reject("is not a directory; executable code must not be stored behind a symbolic link");
     }
     if metadata.uid() != rustix::process::geteuid().as_raw() {
-        return refuse("belongs to another user; executable code must not be stored there");
+        return reject("belongs to another user; executable code must not be stored there");
     }
     if metadata.mode() & 0o077 != 0 {
-        File::open(folder)?.set_permissions(fs::Permissions::from_mode(0o700))?;
+        File::open(directory)?.set_permissions(fs::Permissions::from_mode(0o700))?;
     }
     Ok(())
 }
@@ -178,15 +178,15 @@ mod tests {
 
     use super::*;
 
-    fn cache(folder: &tempfile::TempDir) -> Cache {
-        Cache::open(&folder.path().join("a/b")).unwrap()
+    fn cache(directory: &tempfile::TempDir) -> CodeCache {
+        CodeCache::open(&directory.path().join("a/b")).unwrap()
     }
 
-    fn name(sha256: &str) -> Name {
-        Name::new(sha256, "engine")
+    fn name(sha256: &str) -> CacheKey {
+        CacheKey::new(sha256, "engine")
     }
 
-    fn kept(cache: &Cache, sha256: &str) -> Option<Vec<u8>> {
+    fn read_cached(cache: &CodeCache, sha256: &str) -> Option<Vec<u8>> {
         let (mut file, mut code) = (cache.get(name(sha256))?.code().ok()?, Vec::new());
         file.rewind().and_then(|()| file.read_to_end(&mut code)).unwrap();
         Some(code)
@@ -194,76 +194,76 @@ mod tests {
 
     #[test]
     fn returns_intact_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let cache = cache(&folder);
-        assert_eq!(kept(&cache, "00"), None);
+        let directory = tempfile::tempdir().unwrap();
+        let cache = cache(&directory);
+        assert_eq!(read_cached(&cache, "00"), None);
         put(&cache.path(&name("00")), b"code").unwrap();
-        assert_eq!(kept(&cache, "00").as_deref(), Some(&b"code"[..]));
-        assert!(cache.get(Name::new("00", "other engine")).is_none());
+        assert_eq!(read_cached(&cache, "00").as_deref(), Some(&b"code"[..]));
+        assert!(cache.get(CacheKey::new("00", "other engine")).is_none());
         cache.remove(&name("00"));
-        assert_eq!(kept(&cache, "00"), None);
+        assert_eq!(read_cached(&cache, "00"), None);
     }
 
     #[test]
     fn ignores_corrupt_and_untrusted_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let cache = cache(&folder);
+        let directory = tempfile::tempdir().unwrap();
+        let cache = cache(&directory);
         put(&cache.path(&name("00")), b"code").unwrap();
-        let whole = fs::read(cache.path(&name("00"))).unwrap();
-        let place = cache.path(&name("01"));
+        let intact = fs::read(cache.path(&name("00"))).unwrap();
+        let path = cache.path(&name("01"));
         // An intact file that belongs to another artifact.
-        fs::write(&place, &whole).unwrap();
-        fs::set_permissions(&place, fs::Permissions::from_mode(0o600)).unwrap();
-        assert_eq!(kept(&cache, "01"), None);
-        for at in 0..whole.len() {
-            let mut damaged = whole.clone();
+        fs::write(&path, &intact).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+        assert_eq!(read_cached(&cache, "01"), None);
+        for at in 0..intact.len() {
+            let mut damaged = intact.clone();
             damaged[at] ^= 0x80;
             fs::write(cache.path(&name("00")), damaged).unwrap();
-            assert_eq!(kept(&cache, "00"), None, "corrupted at {at}");
-            fs::write(cache.path(&name("00")), &whole[..at]).unwrap();
-            assert_eq!(kept(&cache, "00"), None, "truncated at {at}");
+            assert_eq!(read_cached(&cache, "00"), None, "corrupted at {at}");
+            fs::write(cache.path(&name("00")), &intact[..at]).unwrap();
+            assert_eq!(read_cached(&cache, "00"), None, "truncated at {at}");
         }
-        fs::write(cache.path(&name("00")), &whole).unwrap();
-        assert!(kept(&cache, "00").is_some());
+        fs::write(cache.path(&name("00")), &intact).unwrap();
+        assert!(read_cached(&cache, "00").is_some());
         // A file that other users can write is not trusted.
         fs::set_permissions(cache.path(&name("00")), fs::Permissions::from_mode(0o666)).unwrap();
-        assert_eq!(kept(&cache, "00"), None);
-        fs::remove_file(&place).unwrap();
-        std::os::unix::fs::symlink(cache.path(&name("00")), &place).unwrap();
+        assert_eq!(read_cached(&cache, "00"), None);
+        fs::remove_file(&path).unwrap();
+        std::os::unix::fs::symlink(cache.path(&name("00")), &path).unwrap();
         assert!(cache.get(name("01")).is_none(), "symbolic links are not followed");
     }
 
     #[test]
     fn prune_limits_the_file_count() {
-        let folder = tempfile::tempdir().unwrap();
-        let cache = cache(&folder);
+        let directory = tempfile::tempdir().unwrap();
+        let cache = cache(&directory);
         for sha256 in ["00", "01", "02"] {
             put(&cache.path(&name(sha256)), b"code").unwrap();
         }
         cache.prune_to(1).unwrap();
-        assert_eq!(fs::read_dir(&cache.folder).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(&cache.directory).unwrap().count(), 1);
     }
 
     #[test]
     fn partial_files_are_removed_at_startup() {
-        let folder = tempfile::tempdir().unwrap();
-        let before = cache(&folder);
+        let directory = tempfile::tempdir().unwrap();
+        let before = cache(&directory);
         put(&before.path(&name("00")), b"code").unwrap();
-        fs::write(before.folder.join(format!("{UNFINISHED}x")), b"co").unwrap();
-        assert!(kept(&cache(&folder), "00").is_some());
-        assert_eq!(fs::read_dir(&before.folder).unwrap().count(), 1);
+        fs::write(before.directory.join(format!("{TEMP_PREFIX}x")), b"co").unwrap();
+        assert!(read_cached(&cache(&directory), "00").is_some());
+        assert_eq!(fs::read_dir(&before.directory).unwrap().count(), 1);
     }
 
     #[test]
     fn private_directory_fixes_mode_and_rejects_symlinks() {
-        let folder = tempfile::tempdir().unwrap();
-        let open = folder.path().join("open");
+        let directory = tempfile::tempdir().unwrap();
+        let open = directory.path().join("open");
         fs::create_dir(&open).unwrap();
         fs::set_permissions(&open, fs::Permissions::from_mode(0o777)).unwrap();
-        private_folder(&open).unwrap();
+        ensure_private_directory(&open).unwrap();
         assert_eq!(fs::metadata(&open).unwrap().mode() & 0o777, 0o700);
-        let link = folder.path().join("link");
+        let link = directory.path().join("link");
         std::os::unix::fs::symlink(&open, &link).unwrap();
-        assert!(private_folder(&link).unwrap_err().to_string().contains("link"));
+        assert!(ensure_private_directory(&link).unwrap_err().to_string().contains("link"));
     }
 }

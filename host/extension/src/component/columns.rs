@@ -7,29 +7,31 @@
 
 use weir_plugin_api::native::{Slot, Value};
 
-use crate::filter::{Broke, BrokeKind};
-use crate::message::{Absent, CellKind, Column as Cells, Field, Mapping, Messages, Numbers, Texts, copy};
+use crate::filter::{CallFailure, CallFailureKind};
+use crate::message::{
+    CellKind, Column as Cells, ColumnMapping, Field, Messages, MissingBitmap, NumberColumn, TextColumn, copy,
+};
 
 #[cfg(test)]
 mod tests;
 
 /// Payloads up to this size are stored in their column. A filter fetches larger ones on demand.
-pub(super) const INLINE_PAYLOAD: usize = 4 << 10;
+pub(super) const MAX_INLINE_PAYLOAD_BYTES: usize = 4 << 10;
 
 /// Maximum size of an encoded batch. Offsets are 32 bits, and the guest must hold the whole batch in memory.
-const MAX_BATCH: usize = 64 << 20;
+const MAX_BATCH_BYTES: usize = 64 << 20;
 
 /// Layout version, header size and column descriptor size.
-const LAYOUT: u16 = 1;
-const HEADER: usize = 16;
-const DESCRIPTOR: usize = 16;
+const LAYOUT_VERSION: u16 = 1;
+const HEADER_BYTES: usize = 16;
+const DESCRIPTOR_BYTES: usize = 16;
 
 /// Column flags.
 const CONSTANT: u8 = 1;
 const ALL_PRESENT: u8 = 2;
 
 /// Encodes the batches of one instance into a reused buffer.
-pub(super) struct Columns {
+pub(super) struct BatchEncoder {
     columns: Vec<Column>,
     /// Sized for the largest estimate so far.
     buffer: Vec<u8>,
@@ -39,14 +41,14 @@ struct Column {
     /// Index in the filter's field list.
     slot: u16,
     kind: CellKind,
-    source: Source,
+    source: CellSource,
     /// Estimated bytes per row, based on earlier batches.
-    foreseen: usize,
+    row_estimate: usize,
 }
 
 /// The source of a column's cells.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Source {
+enum CellSource {
     Cells,
     /// Like `Cells`, but usually the same text for the whole batch.
     Shared,
@@ -54,7 +56,7 @@ enum Source {
 }
 
 /// The contents of a column descriptor.
-struct Described {
+struct ColumnLayout {
     flags: u8,
     presence: usize,
     offsets: usize,
@@ -63,26 +65,26 @@ struct Described {
 }
 
 /// The column does not fit in the buffer.
-struct Full;
+struct BufferFull;
 
-impl Columns {
+impl BatchEncoder {
     pub(super) fn new(fields: &[Field]) -> Self {
         let column = |(slot, field): (usize, &Field)| Column {
             slot: u16::try_from(slot).expect("a filter reads at most MAX_FIELDS fields"),
             kind: field.kind(),
             source: match field {
-                Field::Payload => Source::Payloads,
+                Field::Payload => CellSource::Payloads,
                 Field::Topic
                 | Field::Producer
                 | Field::Subscription
                 | Field::SubscriptionProperty(_)
                 | Field::Consumer
-                | Field::ConsumerProperty(_) => Source::Shared,
-                _ => Source::Cells,
+                | Field::ConsumerProperty(_) => CellSource::Shared,
+                _ => CellSource::Cells,
             },
-            foreseen: 16,
+            row_estimate: 16,
         };
-        Self { columns: fields.iter().enumerate().map(column).collect(), buffer: vec![0; HEADER] }
+        Self { columns: fields.iter().enumerate().map(column).collect(), buffer: vec![0; HEADER_BYTES] }
     }
 
     /// Encodes `rows` of `messages`. Fields that the batch lacks get no column.
@@ -93,44 +95,44 @@ impl Columns {
         &mut self,
         messages: &Messages<'_>,
         rows: &[u32],
-        mapping: &Mapping,
-    ) -> Result<&[u8], Broke> {
+        mapping: &ColumnMapping,
+    ) -> Result<&[u8], CallFailure> {
         let buffer = &mut self.buffer;
         let n_columns = mapping.columns().flatten().count();
-        let mut at = HEADER + DESCRIPTOR * n_columns;
-        let mut descriptor = HEADER;
-        for (column, place) in self.columns.iter_mut().zip(mapping.columns()) {
-            let Some(place) = place else { continue };
-            let mut room =
-                Some(column.room(messages.column(place), rows.len())).filter(|room| at + room <= MAX_BATCH);
-            let described = loop {
+        let mut at = HEADER_BYTES + DESCRIPTOR_BYTES * n_columns;
+        let mut descriptor = HEADER_BYTES;
+        for (column, index) in self.columns.iter_mut().zip(mapping.columns()) {
+            let Some(index) = index else { continue };
+            let mut size = Some(column.estimated_size(messages.column(index), rows.len()))
+                .filter(|size| at + size <= MAX_BATCH_BYTES);
+            let layout = loop {
                 // If the estimate was too small or exceeds the limit, compute the exact size.
-                let room = room.take().unwrap_or_else(|| column.need(messages, rows, place));
-                if at + room > MAX_BATCH {
+                let size = size.take().unwrap_or_else(|| column.exact_size(messages, rows, index));
+                if at + size > MAX_BATCH_BYTES {
                     return Err(too_large(rows.len()));
                 }
-                if buffer.len() < at + room {
-                    buffer.resize(at + room, 0);
+                if buffer.len() < at + size {
+                    buffer.resize(at + size, 0);
                 }
-                if let Ok(described) = column.write(buffer, at, messages, rows, place) {
-                    break described;
+                if let Ok(layout) = column.write(buffer, at, messages, rows, index) {
+                    break layout;
                 }
             };
-            column.describe(&mut buffer[descriptor..][..DESCRIPTOR], &described);
-            descriptor += DESCRIPTOR;
-            at = described.end;
+            column.write_descriptor(&mut buffer[descriptor..][..DESCRIPTOR_BYTES], &layout);
+            descriptor += DESCRIPTOR_BYTES;
+            at = layout.end;
         }
-        buffer[..2].copy_from_slice(&LAYOUT.to_le_bytes());
-        buffer[2..4].copy_from_slice(&short(n_columns).to_le_bytes()[..2]);
-        buffer[4..8].copy_from_slice(&short(rows.len()).to_le_bytes());
-        buffer[8..12].copy_from_slice(&short(at).to_le_bytes());
+        buffer[..2].copy_from_slice(&LAYOUT_VERSION.to_le_bytes());
+        buffer[2..4].copy_from_slice(&to_u32(n_columns).to_le_bytes()[..2]);
+        buffer[4..8].copy_from_slice(&to_u32(rows.len()).to_le_bytes());
+        buffer[8..12].copy_from_slice(&to_u32(at).to_le_bytes());
         Ok(&buffer[..at])
     }
 }
 
 /// Narrows a length or offset, which is at most [`MAX_BATCH_BYTES`].
 #[inline(always)]
-fn short(length: usize) -> u32 {
+fn to_u32(length: usize) -> u32 {
     length as u32
 }
 
@@ -138,32 +140,32 @@ fn padded(length: usize) -> usize {
     length.next_multiple_of(8)
 }
 
-fn too_large(n: usize) -> Broke {
-    Broke {
-        kind: BrokeKind::Memory,
+fn too_large(n: usize) -> CallFailure {
+    CallFailure {
+        kind: CallFailureKind::Memory,
         reason: format!(
-            "the fields that the filter reads from {n} messages exceed the limit of {MAX_BATCH} bytes"
+            "the fields that the filter reads from {n} messages exceed the limit of {MAX_BATCH_BYTES} bytes"
         ),
     }
 }
 
 impl Column {
     /// Estimates the size of a column of `n` cells.
-    fn room(&self, cells: &Cells<'_>, n: usize) -> usize {
+    fn estimated_size(&self, cells: &Cells<'_>, n: usize) -> usize {
         match cells {
-            Cells::Texts(texts) if texts.ends().len() == n => room(n, texts.data().len()),
+            Cells::Texts(texts) if texts.ends().len() == n => column_size(n, texts.data().len()),
             Cells::Numbers(_) => presence_len(n) + 8 * n,
-            Cells::Texts(_) | Cells::Slots(_) => room(n, n.saturating_mul(self.foreseen.max(8))),
+            Cells::Texts(_) | Cells::Slots(_) => column_size(n, n.saturating_mul(self.row_estimate.max(8))),
         }
     }
 
     /// Computes the size that the column needs.
-    fn need(&self, messages: &Messages<'_>, rows: &[u32], place: usize) -> usize {
-        let bytes: usize = match (self.source, messages.column(place)) {
-            (Source::Payloads, _) => rows
+    fn exact_size(&self, messages: &Messages<'_>, rows: &[u32], index: usize) -> usize {
+        let bytes: usize = match (self.source, messages.column(index)) {
+            (CellSource::Payloads, _) => rows
                 .iter()
                 .filter_map(|row| messages.payload(*row))
-                .map(|p| p.len().min(INLINE_PAYLOAD))
+                .map(|p| p.len().min(MAX_INLINE_PAYLOAD_BYTES))
                 .sum(),
             (_, Cells::Texts(texts)) if rows.len() == messages.len() => texts.data().len(),
             (_, cells) => {
@@ -171,7 +173,7 @@ impl Column {
                 rows.iter().map(len).sum()
             }
         };
-        room(rows.len(), bytes.max(8 * rows.len()))
+        column_size(rows.len(), bytes.max(8 * rows.len()))
     }
 
     fn write(
@@ -180,15 +182,18 @@ impl Column {
         at: usize,
         messages: &Messages<'_>,
         rows: &[u32],
-        place: usize,
-    ) -> Result<Described, Full> {
+        index: usize,
+    ) -> Result<ColumnLayout, BufferFull> {
         let n = rows.len();
         // Rows are strictly ascending, so an equal count means all rows.
         let all = n == messages.len();
-        let described = match (self.source, messages.column(place)) {
-            (Source::Payloads, _) => {
+        let layout = match (self.source, messages.column(index)) {
+            (CellSource::Payloads, _) => {
                 let payload = |row: &u32| {
-                    messages.payload(*row).map(|payload| &payload[..]).filter(|p| p.len() <= INLINE_PAYLOAD)
+                    messages
+                        .payload(*row)
+                        .map(|payload| &payload[..])
+                        .filter(|p| p.len() <= MAX_INLINE_PAYLOAD_BYTES)
                 };
                 write_bytes(buffer, at, n, rows.iter().map(payload))?
             }
@@ -211,9 +216,10 @@ impl Column {
             }
         };
         // The estimate is a decaying maximum. A batch that exceeds it is written twice.
-        let per_row = (described.end - at) / n;
-        self.foreseen = per_row.min(INLINE_PAYLOAD).max(self.foreseen - self.foreseen / 8);
-        Ok(described)
+        let per_row = (layout.end - at) / n;
+        self.row_estimate =
+            per_row.min(MAX_INLINE_PAYLOAD_BYTES).max(self.row_estimate - self.row_estimate / 8);
+        Ok(layout)
     }
 
     #[inline(always)]
@@ -223,11 +229,11 @@ impl Column {
         at: usize,
         n: usize,
         slots: impl Iterator<Item = &'c Slot<'c>> + Clone,
-    ) -> Result<Described, Full> {
+    ) -> Result<ColumnLayout, BufferFull> {
         if self.kind == CellKind::Number {
             return Ok(write_numbers(buffer, at, n, slots.map(number)));
         }
-        if self.source == Source::Shared
+        if self.source == CellSource::Shared
             && let Some(shared) = shared(slots.clone().map(bytes))
         {
             return write_constant(buffer, at, shared);
@@ -235,7 +241,7 @@ impl Column {
         write_bytes(buffer, at, n, slots.map(bytes))
     }
 
-    fn describe(&self, descriptor: &mut [u8], described: &Described) {
+    fn write_descriptor(&self, descriptor: &mut [u8], layout: &ColumnLayout) {
         let kind = match self.kind {
             CellKind::Bytes => 1,
             CellKind::Text => 2,
@@ -243,16 +249,15 @@ impl Column {
         };
         descriptor[..2].copy_from_slice(&self.slot.to_le_bytes());
         descriptor[2] = kind;
-        descriptor[3] = described.flags;
-        for (place, offset) in [described.presence, described.offsets, described.data].into_iter().enumerate()
-        {
-            descriptor[4 + 4 * place..][..4].copy_from_slice(&short(offset).to_le_bytes());
+        descriptor[3] = layout.flags;
+        for (index, offset) in [layout.presence, layout.offsets, layout.data].into_iter().enumerate() {
+            descriptor[4 + 4 * index..][..4].copy_from_slice(&to_u32(offset).to_le_bytes());
         }
     }
 }
 
 /// Returns the size of a column of `n` cells with `bytes` bytes of data.
-fn room(n: usize, bytes: usize) -> usize {
+fn column_size(n: usize, bytes: usize) -> usize {
     presence_len(n) + offsets_len(n) + padded(bytes) + 64
 }
 
@@ -303,64 +308,65 @@ fn write_bytes<'c>(
     at: usize,
     n: usize,
     cells: impl Iterator<Item = Option<&'c [u8]>> + Clone,
-) -> Result<Described, Full> {
+) -> Result<ColumnLayout, BufferFull> {
     let (presence, rest) = buffer[at..].split_at_mut(presence_len(n));
     let (offsets, data) = rest.split_at_mut(offsets_len(n));
     let (offsets, _) = offsets.as_chunks_mut::<4>();
-    let Some((first, offsets)) = offsets.split_first_mut() else { return Err(Full) };
+    let Some((first, offsets)) = offsets.split_first_mut() else { return Err(BufferFull) };
     *first = [0; 4];
-    let room = data.len();
+    let capacity = data.len();
     let mut rest = data;
     let mut missing = false;
     for (offset, cell) in offsets.iter_mut().zip(cells.clone()) {
         match cell {
             Some(cell) => {
-                let Some((to, after)) = rest.split_at_mut_checked(cell.len()) else { return Err(Full) };
+                let Some((to, after)) = rest.split_at_mut_checked(cell.len()) else { return Err(BufferFull) };
                 copy(to, cell);
                 rest = after;
             }
             None => missing = true,
         }
-        *offset = short(room - rest.len()).to_le_bytes();
+        *offset = to_u32(capacity - rest.len()).to_le_bytes();
     }
-    let end = room - rest.len();
+    let end = capacity - rest.len();
     if missing {
         write_presence(presence, cells.map(|cell| cell.is_some()));
     }
     let offsets = at + presence_len(n);
     let data = offsets + offsets_len(n);
     let (flags, presence) = if missing { (0, at) } else { (ALL_PRESENT, 0) };
-    Ok(Described { flags, presence, offsets, data, end: padded(data + end) }).and_then(|d| within(buffer, d))
+    Ok(ColumnLayout { flags, presence, offsets, data, end: padded(data + end) })
+        .and_then(|d| check_fits(buffer, d))
 }
 
 /// Copies a text column that is already in the encoded layout.
-fn write_texts(buffer: &mut [u8], at: usize, texts: &Texts) -> Result<Described, Full> {
+fn write_texts(buffer: &mut [u8], at: usize, texts: &TextColumn) -> Result<ColumnLayout, BufferFull> {
     let n = texts.ends().len();
     let offsets = at + if texts.absent().any() { presence_len(n) } else { 0 };
     let data = offsets + offsets_len(n);
     let end = padded(data + texts.data().len());
     if end > buffer.len() {
-        return Err(Full);
+        return Err(BufferFull);
     }
     buffer[offsets..][..4].fill(0);
     buffer[offsets + 4..][..4 * n].copy_from_slice(texts.ends().as_flattened());
     buffer[data..][..texts.data().len()].copy_from_slice(texts.data());
     let (flags, presence) = write_absent(&mut buffer[at..offsets], at, texts.absent());
-    Ok(Described { flags, presence, offsets, data, end })
+    Ok(ColumnLayout { flags, presence, offsets, data, end })
 }
 
 /// Copies a number column that is already in the encoded layout.
-fn write_all_numbers(buffer: &mut [u8], at: usize, numbers: &Numbers) -> Described {
+fn write_all_numbers(buffer: &mut [u8], at: usize, numbers: &NumberColumn) -> ColumnLayout {
     let n = numbers.data().len();
     let data = at + if numbers.absent().any() { presence_len(n) } else { 0 };
     let end = data + 8 * n;
     buffer[data..end].copy_from_slice(numbers.data().as_flattened());
     let (flags, presence) = write_absent(&mut buffer[at..data], at, numbers.absent());
-    Described { flags, presence, offsets: 0, data, end }
+    ColumnLayout { flags, presence, offsets: 0, data, end }
 }
 
 /// Writes the presence section, if there is one. Returns the column flags and the section offset.
-fn write_absent(section: &mut [u8], at: usize, absent: &Absent) -> (u8, usize) {
+fn write_absent(section: &mut [u8], at: usize, absent: &MissingBitmap) -> (u8, usize) {
     if section.is_empty() {
         return (ALL_PRESENT, 0);
     }
@@ -368,14 +374,14 @@ fn write_absent(section: &mut [u8], at: usize, absent: &Absent) -> (u8, usize) {
     (0, at)
 }
 
-fn write_constant(buffer: &mut [u8], at: usize, value: &[u8]) -> Result<Described, Full> {
+fn write_constant(buffer: &mut [u8], at: usize, value: &[u8]) -> Result<ColumnLayout, BufferFull> {
     let (offsets, data) = (at, at + 8);
     let end = padded(data + value.len());
-    let Some(section) = buffer.get_mut(at..end) else { return Err(Full) };
+    let Some(section) = buffer.get_mut(at..end) else { return Err(BufferFull) };
     section[..4].fill(0);
-    section[4..8].copy_from_slice(&short(value.len()).to_le_bytes());
+    section[4..8].copy_from_slice(&to_u32(value.len()).to_le_bytes());
     section[8..][..value.len()].copy_from_slice(value);
-    Ok(Described { flags: CONSTANT | ALL_PRESENT, presence: 0, offsets, data, end })
+    Ok(ColumnLayout { flags: CONSTANT | ALL_PRESENT, presence: 0, offsets, data, end })
 }
 
 #[inline(always)]
@@ -384,20 +390,20 @@ fn write_numbers(
     at: usize,
     n: usize,
     cells: impl Iterator<Item = Option<i64>> + Clone,
-) -> Described {
+) -> ColumnLayout {
     let (presence, data) = buffer[at..].split_at_mut(presence_len(n));
-    let (places, _) = data.as_chunks_mut::<8>();
+    let (targets, _) = data.as_chunks_mut::<8>();
     let mut missing = false;
-    for (place, cell) in places.iter_mut().zip(cells.clone()) {
+    for (target, cell) in targets.iter_mut().zip(cells.clone()) {
         missing |= cell.is_none();
-        *place = cell.unwrap_or(0).to_le_bytes();
+        *target = cell.unwrap_or(0).to_le_bytes();
     }
     if missing {
         write_presence(presence, cells.map(|cell| cell.is_some()));
     }
     let data = at + presence_len(n);
     let (flags, presence) = if missing { (0, at) } else { (ALL_PRESENT, 0) };
-    Described { flags, presence, offsets: 0, data, end: data + 8 * n }
+    ColumnLayout { flags, presence, offsets: 0, data, end: data + 8 * n }
 }
 
 #[cold]
@@ -409,6 +415,6 @@ fn write_presence(presence: &mut [u8], present: impl Iterator<Item = bool>) {
 }
 
 /// Checks that the column's padding also fits.
-fn within(buffer: &[u8], described: Described) -> Result<Described, Full> {
-    if described.end <= buffer.len() { Ok(described) } else { Err(Full) }
+fn check_fits(buffer: &[u8], layout: ColumnLayout) -> Result<ColumnLayout, BufferFull> {
+    if layout.end <= buffer.len() { Ok(layout) } else { Err(BufferFull) }
 }

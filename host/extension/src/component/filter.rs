@@ -4,59 +4,63 @@ use std::sync::Arc;
 
 use wasmtime::component::TypedFunc;
 
-use super::code::{Code, Origin};
-use super::columns::Columns;
-use super::{Guest, cut, verdicts};
+use super::code::{ComponentCode, InstanceSource};
+use super::columns::BatchEncoder;
+use super::{Guest, truncate_reason, verdicts};
 use crate::artifact::Limits;
-use crate::filter::{Broke, BrokeKind, MessageFilter, Verdict};
-use crate::message::{Field, Mapping, Messages};
+use crate::filter::{CallFailure, CallFailureKind, MessageFilter, Verdict};
+use crate::message::{ColumnMapping, Field, Messages};
 
 /// The guest's `judge` export. Despite the `'static`, wasmtime accepts a batch of any lifetime.
-pub(super) type Judge = TypedFunc<(&'static [u8],), (Result<Vec<u8>, String>,)>;
+pub(super) type JudgeFunc = TypedFunc<(&'static [u8],), (Result<Vec<u8>, String>,)>;
 
 pub(super) struct ComponentFilter {
-    made: Made,
+    instance: FilterInstance,
     fields: Arc<[Field]>,
-    columns: Columns,
-    mapping: Option<Mapping>,
+    columns: BatchEncoder,
+    mapping: Option<ColumnMapping>,
     limits: Limits,
     reads_payload: bool,
 }
 
 /// A filter instance and the source from which it can be recreated.
-struct Made {
+struct FilterInstance {
     guest: Guest,
-    judge: Judge,
-    origin: Origin,
+    judge: JudgeFunc,
+    source: InstanceSource,
 }
 
-impl Made {
-    fn new(code: &Arc<Code>, config: &str, fields: &[Field]) -> Result<Self, Broke> {
-        let (mut guest, origin, found) = code.configured(config)?;
+impl FilterInstance {
+    fn new(code: &Arc<ComponentCode>, config: &str, fields: &[Field]) -> Result<Self, CallFailure> {
+        let (mut guest, source, found) = code.configured(config)?;
         if found != fields {
-            return Err(Broke {
-                kind: BrokeKind::BadAnswer,
+            return Err(CallFailure {
+                kind: CallFailureKind::InvalidResponse,
                 reason: "the filter declared different fields than it did earlier for the same configuration"
                     .into(),
             });
         }
-        let Some(judge) = &origin.linked.exports.judge else {
-            return Err(Broke {
-                kind: BrokeKind::Error,
+        let Some(judge) = &source.linked.exports.judge else {
+            return Err(CallFailure {
+                kind: CallFailureKind::Error,
                 reason: format!("{} is not a filter", code.class()),
             });
         };
         let judge = guest.function(judge, "judge")?;
-        Ok(Self { guest, judge, origin })
+        Ok(Self { guest, judge, source })
     }
 }
 
 impl ComponentFilter {
-    pub(super) fn new(code: &Arc<Code>, config: &str, fields: &Arc<[Field]>) -> Result<Self, Broke> {
+    pub(super) fn new(
+        code: &Arc<ComponentCode>,
+        config: &str,
+        fields: &Arc<[Field]>,
+    ) -> Result<Self, CallFailure> {
         Ok(Self {
-            made: Made::new(code, config, fields)?,
+            instance: FilterInstance::new(code, config, fields)?,
             fields: fields.clone(),
-            columns: Columns::new(fields),
+            columns: BatchEncoder::new(fields),
             mapping: None,
             limits: code.limits(),
             reads_payload: fields.contains(&Field::Payload),
@@ -65,34 +69,37 @@ impl ComponentFilter {
 }
 
 impl MessageFilter for ComponentFilter {
-    fn judge(
+    fn evaluate(
         &mut self,
         messages: &Messages<'_>,
         rows: &[u32],
         verdicts: &mut Vec<Verdict>,
-    ) -> Result<(), Broke> {
+    ) -> Result<(), CallFailure> {
         if rows.is_empty() {
             return Ok(());
         }
-        let Self { made, fields, .. } = self;
-        if made.origin.is_superseded()
-            && let Some(better) = made.origin.better(|code, config| Made::new(code, config, fields))
+        let Self { instance: made, fields, .. } = self;
+        if made.source.is_superseded()
+            && let Some(optimized) =
+                made.source.tier_up(|code, config| FilterInstance::new(code, config, fields))
         {
-            *made = better;
+            *made = optimized;
         }
-        let Made { guest, judge, .. } = &mut self.made;
-        let mapping = Mapping::of(&mut self.mapping, &self.fields, messages.fields());
+        let FilterInstance { guest, judge, .. } = &mut self.instance;
+        let mapping = ColumnMapping::of(&mut self.mapping, &self.fields, messages.fields());
         let batch = self.columns.write(messages, rows, mapping)?;
         if self.reads_payload {
             let payloads = rows.iter().map(|row| messages.payload(*row).cloned());
             guest.store.data_mut().payloads.extend(payloads);
         }
-        let deadline = self.limits.deadline_of(rows.len());
-        let answer = guest.call(judge, (batch,), deadline);
+        let deadline = self.limits.batch_deadline(rows.len());
+        let response = guest.call(judge, (batch,), deadline);
         guest.store.data_mut().payloads.clear();
-        match answer?.0 {
-            Ok(answer) => verdicts::read(&answer, rows.len(), verdicts),
-            Err(reason) => Err(Broke { kind: BrokeKind::Error, reason: cut(&reason) }),
+        match response?.0 {
+            Ok(response) => verdicts::read(&response, rows.len(), verdicts),
+            Err(reason) => {
+                Err(CallFailure { kind: CallFailureKind::Error, reason: truncate_reason(&reason) })
+            }
         }
     }
 }

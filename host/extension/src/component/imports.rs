@@ -16,11 +16,11 @@ use wasmtime::component::{
 };
 use wasmtime::{Engine, StoreContextMut};
 
-use super::limits::{HANDLES, Limiter};
+use super::deadline::{CHECK_INTERVAL_BYTES, TimeBudget};
+use super::limits::{Limiter, MAX_HANDLES};
 use super::lister;
-use super::ticker::{Allowance, BETWEEN_LOOKS};
 use crate::artifact::{Grant, Grants, OpenError};
-use crate::said::{self, MAX_LINE, Speaker, one_line};
+use crate::guest_log::{self, LogSource, MAX_LINE_BYTES, one_line};
 
 /// The interfaces of the contract. Imports and exports are both matched by semantic version.
 pub(super) const META: &str = "weir:extension/meta@1.0.0";
@@ -32,39 +32,39 @@ const TEXT_FILTER: &str = "weir:extension/filter-text";
 
 /// Name prefix of the WASI clock interfaces, and the hint shown when a component calls one without the grant.
 pub(super) const CLOCKS: &str = "wasi:clocks/";
-pub(super) const HOW_TO_GRANT_THE_CLOCK: &str = "to let the component read the time, add `grants = [\"clock\"]` to its section of the configuration \
+pub(super) const CLOCK_GRANT_HINT: &str = "to let the component read the time, add `grants = [\"clock\"]` to its section of the configuration \
      file";
 /// Name prefix of the clock functions that sleep.
-pub(super) const WAITING: &str = "subscribe-";
-pub(super) const NEVER_WAITS: &str = "components cannot sleep, regardless of their grants";
+pub(super) const SLEEP_PREFIX: &str = "subscribe-";
+pub(super) const NO_SLEEP_HINT: &str = "components cannot sleep, regardless of their grants";
 
 /// Origin of the monotonic clock.
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Write size reported by WASI's `check-write`.
-const WRITE_AT_ONCE: u64 = 4096;
+const WRITE_PERMIT_BYTES: u64 = 4096;
 
 /// Host-side state of one instance.
-pub(super) struct State {
+pub(super) struct InstanceState {
     pub(super) limiter: Limiter,
-    pub(super) allowance: Allowance,
-    log: Log,
+    pub(super) time_budget: TimeBudget,
+    log: InstanceLog,
     /// Payloads of the batch being evaluated, if the filter reads payloads.
     pub(super) payloads: Vec<Option<Bytes>>,
-    pub(super) sets: lister::Sets,
+    pub(super) sets: lister::ListingState,
     pub(super) table: ResourceTable,
 }
 
-impl State {
-    pub(super) fn new(speaker: Speaker, limiter: Limiter) -> Self {
+impl InstanceState {
+    pub(super) fn new(log_source: LogSource, limiter: Limiter) -> Self {
         let mut table = ResourceTable::new();
-        table.set_max_capacity(HANDLES);
+        table.set_max_capacity(MAX_HANDLES);
         Self {
             limiter,
-            allowance: Allowance::default(),
-            log: Log::new(speaker),
+            time_budget: TimeBudget::default(),
+            log: InstanceLog::new(log_source),
             payloads: Vec::new(),
-            sets: lister::Sets::default(),
+            sets: lister::ListingState::default(),
             table,
         }
     }
@@ -81,14 +81,14 @@ impl State {
     }
 
     /// Takes the last error-level line of the call that just ended. A panic hook writes such a line.
-    pub(super) fn last_words(&mut self) -> Option<String> {
+    pub(super) fn take_last_error(&mut self) -> Option<String> {
         self.log.last_error.take()
     }
 }
 
 /// Log state of one instance.
-struct Log {
-    speaker: Speaker,
+struct InstanceLog {
+    log_source: LogSource,
     /// Whether the guest has written anything since the last call ended.
     used: bool,
     last_error: Option<String>,
@@ -96,9 +96,9 @@ struct Log {
     partial: [Vec<u8>; 2],
 }
 
-impl Log {
-    fn new(speaker: Speaker) -> Self {
-        Self { speaker, used: false, last_error: None, partial: [Vec::new(), Vec::new()] }
+impl InstanceLog {
+    fn new(log_source: LogSource) -> Self {
+        Self { log_source, used: false, last_error: None, partial: [Vec::new(), Vec::new()] }
     }
 
     /// Marks the log as used. The first write of a call clears the previous call's last error.
@@ -115,7 +115,7 @@ impl Log {
         if level >= 4 && !text.starts_with("note: ") {
             self.last_error = Some(one_line(text));
         }
-        said::log(&self.speaker, level, text);
+        guest_log::log(&self.log_source, level, text);
     }
 
     fn write(&mut self, stream: Stream, bytes: &[u8]) {
@@ -125,9 +125,9 @@ impl Log {
             Stream::Error => (4, 1),
         };
         let mut partial = std::mem::take(&mut self.partial[at]);
-        for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
-            partial.extend_from_slice(&piece[..piece.len().min(MAX_LINE)]);
-            if piece.ends_with(b"\n") || partial.len() >= MAX_LINE {
+        for chunk in bytes.split_inclusive(|byte| *byte == b'\n') {
+            partial.extend_from_slice(&chunk[..chunk.len().min(MAX_LINE_BYTES)]);
+            if chunk.ends_with(b"\n") || partial.len() >= MAX_LINE_BYTES {
                 self.line(level, String::from_utf8_lossy(&partial).trim_end());
                 partial.clear();
             }
@@ -155,69 +155,71 @@ pub(super) fn link(
     engine: &Engine,
     component: &Component,
     grants: Grants,
-) -> Result<InstancePre<State>, OpenError> {
-    let mut linker = Linker::<State>::new(engine);
+) -> Result<InstancePre<InstanceState>, OpenError> {
+    let mut linker = Linker::<InstanceState>::new(engine);
     for (name, import) in component.component_type().imports(engine) {
         let ComponentItem::ComponentInstance(interface) = &import.ty else {
-            return Err(unknown(name));
+            return Err(unknown_import(name));
         };
         define(&mut linker, engine, name, interface, grants)?;
     }
-    let wrong = |error: wasmtime::Error| {
-        let error = super::cut(&format!("{error:#}"));
+    let type_mismatch = |error: wasmtime::Error| {
+        let error = super::truncate_reason(&format!("{error:#}"));
         OpenError(format!("an import of the component does not match the type that weir provides: {error}"))
     };
-    linker.define_unknown_imports_as_traps(component).map_err(wrong)?;
-    linker.instantiate_pre(component).map_err(wrong)
+    linker.define_unknown_imports_as_traps(component).map_err(type_mismatch)?;
+    linker.instantiate_pre(component).map_err(type_mismatch)
 }
 
 /// Defines an imported interface under the exact name that the component uses. Once an exact name is defined,
 /// the linker does not look for other versions.
 pub(super) fn define(
-    linker: &mut Linker<State>,
+    linker: &mut Linker<InstanceState>,
     engine: &Engine,
     name: &str,
     interface: &ComponentInstance,
     grants: Grants,
 ) -> Result<(), OpenError> {
     let (path, version) = name.split_once('@').unwrap_or((name, ""));
-    let ours = [HOST, TOPICS].into_iter().find(|ours| ours.split('@').next() == Some(path));
-    if ours.is_none() && !path.starts_with("wasi:") {
-        return Err(unknown(name));
+    let contract_interface = [HOST, TOPICS]
+        .into_iter()
+        .find(|contract_interface| contract_interface.split('@').next() == Some(path));
+    if contract_interface.is_none() && !path.starts_with("wasi:") {
+        return Err(unknown_import(name));
     }
-    if let Some(ours) = ours
+    if let Some(contract_interface) = contract_interface
         && !version.starts_with("1.")
     {
-        let (version, name) = (super::cut(version), super::cut(name));
+        let (version, name) = (super::truncate_reason(version), super::truncate_reason(name));
         return Err(OpenError(format!(
             "the component was built for contract version {version}, but this host supports 1.x: it \
-                 imports {name}; expected {ours}"
+                 imports {name}; expected {contract_interface}"
         )));
     }
-    let defined = linker.instance(name).and_then(|mut instance| match ours {
+    let defined = linker.instance(name).and_then(|mut instance| match contract_interface {
         Some(HOST) => host(&mut instance),
         Some(_) => lister::topics(&mut instance),
         None => wasi(&mut instance, engine, path, interface, grants),
     });
     defined.map_err(|error| {
-        let (name, error) = (super::cut(name), super::cut(&format!("{error:#}")));
+        let (name, error) = (super::truncate_reason(name), super::truncate_reason(&format!("{error:#}")));
         OpenError(format!("cannot link the import {name}: {error}"))
     })
 }
 
-fn unknown(name: &str) -> OpenError {
-    let name = super::cut(name);
+fn unknown_import(name: &str) -> OpenError {
+    let name = super::truncate_reason(name);
     OpenError(format!(
         "the component imports {name:?}, which weir does not provide; expected {HOST}, {TOPICS} or wasi:*"
     ))
 }
 
-type Context<'a> = StoreContextMut<'a, State>;
+type Context<'a> = StoreContextMut<'a, InstanceState>;
 
-fn host(instance: &mut LinkerInstance<'_, State>) -> wasmtime::Result<()> {
+fn host(instance: &mut LinkerInstance<'_, InstanceState>) -> wasmtime::Result<()> {
     instance.func_wrap("log", |mut context: Context<'_>, (level, text): (u8, String)| {
         context.data_mut().log.line(level, &text);
-        context.data_mut().allowance.handle(text.len())
+        context.data_mut().time_budget.charge(text.len())
     })?;
     instance.func_wrap("payload", |mut context: Context<'_>, (index,): (u32,)| {
         let payloads = &context.data().payloads;
@@ -227,7 +229,7 @@ fn host(instance: &mut LinkerInstance<'_, State>) -> wasmtime::Result<()> {
             None if payloads.is_empty() => Err("the filter did not declare the payload field".into()),
             None => Err(format!("there is no message {index} in this batch")),
         };
-        context.data_mut().allowance.handle(payload.as_ref().map_or(0, Vec::len))?;
+        context.data_mut().time_budget.charge(payload.as_ref().map_or(0, Vec::len))?;
         Ok((payload,))
     })
 }
@@ -275,7 +277,7 @@ fn stream(handle: &Resource<Stream>) -> Stream {
 /// Defines the supported WASI functions. A resource shared by several interfaces must have the same type in
 /// all of them, so it is defined in every interface that names it.
 fn wasi(
-    instance: &mut LinkerInstance<'_, State>,
+    instance: &mut LinkerInstance<'_, InstanceState>,
     engine: &Engine,
     path: &str,
     interface: &ComponentInstance,
@@ -294,27 +296,28 @@ fn wasi(
     }
     match path {
         "wasi:io/streams" => {
-            type Written = Result<(), StreamError>;
+            type WriteResult = Result<(), StreamError>;
             instance.func_wrap(
                 "[method]output-stream.check-write",
-                |_: Context<'_>, (_,): (Resource<Stream>,)| Ok((Ok::<u64, StreamError>(WRITE_AT_ONCE),)),
+                |_: Context<'_>, (_,): (Resource<Stream>,)| Ok((Ok::<u64, StreamError>(WRITE_PERMIT_BYTES),)),
             )?;
             for name in ["[method]output-stream.write", "[method]output-stream.blocking-write-and-flush"] {
                 instance.func_wrap(
                     name,
                     |mut context: Context<'_>, (to, bytes): (Resource<Stream>, Vec<u8>)| {
-                        let State { allowance, log, .. } = context.data_mut();
-                        for piece in bytes.chunks(BETWEEN_LOOKS) {
-                            allowance.handle(piece.len())?;
-                            log.write(stream(&to), piece);
+                        let InstanceState { time_budget: allowance, log, .. } = context.data_mut();
+                        for chunk in bytes.chunks(CHECK_INTERVAL_BYTES) {
+                            allowance.charge(chunk.len())?;
+                            log.write(stream(&to), chunk);
                         }
-                        Ok((Written::Ok(()),))
+                        Ok((WriteResult::Ok(()),))
                     },
                 )?;
             }
             for name in ["[method]output-stream.flush", "[method]output-stream.blocking-flush"] {
-                instance
-                    .func_wrap(name, |_: Context<'_>, (_,): (Resource<Stream>,)| Ok((Written::Ok(()),)))?;
+                instance.func_wrap(name, |_: Context<'_>, (_,): (Resource<Stream>,)| {
+                    Ok((WriteResult::Ok(()),))
+                })?;
             }
             instance
                 .func_wrap("[method]output-stream.subscribe", |_: Context<'_>, (_,): (Resource<Stream>,)| {
@@ -360,10 +363,10 @@ fn wasi(
 pub(super) fn wrong_world(engine: &Engine, component: &Component) -> String {
     let ty = component.component_type();
     let exports: Vec<&str> = ty.exports(engine).map(|(name, _)| name).collect();
-    let ours = |name: &&&str| name.starts_with("weir:extension/");
-    if let Some(other) = exports.iter().filter(ours).find(|name| !name.contains("@1.")) {
+    let is_contract = |name: &&&str| name.starts_with("weir:extension/");
+    if let Some(other) = exports.iter().filter(is_contract).find(|name| !name.contains("@1.")) {
         let version = other.split_once('@').map_or("(none)", |(_, version)| version);
-        let (version, other) = (super::cut(version), super::cut(other));
+        let (version, other) = (super::truncate_reason(version), super::truncate_reason(other));
         return format!(
             "the component was built for contract version {version}, but this host supports 1.x: it \
              exports {other}"
@@ -376,7 +379,7 @@ pub(super) fn wrong_world(engine: &Engine, component: &Component) -> String {
     }
     let found = match &exports[..] {
         [] => "nothing".to_owned(),
-        some => super::cut(&some.join(", ")),
+        names => super::truncate_reason(&names.join(", ")),
     };
     format!(
         "the component implements a different WIT world: it exports {found}; expected {META} and \

@@ -6,43 +6,43 @@ use std::sync::atomic::Ordering;
 use wasmtime::ResourceLimiter;
 use wasmtime::component::Component;
 
-use crate::artifact::{Cost, Limits, OpenError};
+use crate::artifact::{ComponentCost, Limits, OpenError};
 
 /// Maximum number of core instances per component. Guests in scripting languages have about ten.
-const INSTANCES: usize = 64;
+const MAX_INSTANCES: usize = 64;
 
 /// Maximum number of memories per component. Even a small one reserves address space.
-const MEMORIES: usize = 16;
+const MAX_MEMORIES: usize = 16;
 
 /// Maximum number of tables per component.
-const TABLES: usize = 64;
+const MAX_TABLES: usize = 64;
 
 /// Maximum number of elements in all tables, at 8 to 16 bytes each. Large Rust guests have a few thousand.
-const TABLE_ELEMENTS: usize = 100_000;
+const MAX_TABLE_ELEMENTS: usize = 100_000;
 
 /// Maximum number of live resource handles (topic sets and streams).
-pub(super) const HANDLES: usize = 10_000;
+pub(super) const MAX_HANDLES: usize = 10_000;
 
 /// Maximum bytes that the host allocates for one call from the guest, such as a log line, a pattern or topic
 /// names. Also bounds a response, which has one byte per message plus delays.
-pub(super) const HOST_CALL_BYTES: usize = 16 << 20;
+pub(super) const MAX_HOST_CALL_BYTES: usize = 16 << 20;
 
 /// Prefix of the error for a lister whose topic sets use more host memory than its own memory limit.
 pub(super) const TOO_MANY_SETS: &str = "the lister's topic sets use";
 
-const PAGE: u64 = 64 << 10;
+const PAGE_BYTES: u64 = 64 << 10;
 
 /// Enforces limits on an instance's total resource use. wasmtime's built-in limits apply to each memory
 /// separately.
 pub(super) struct Limiter {
     /// Totals for all instances of the component.
-    cost: Arc<Cost>,
+    cost: Arc<ComponentCost>,
     memory: Budget,
     tables: Budget,
     /// Whether a growth request was denied since the last call ended.
-    refused: bool,
+    growth_denied: bool,
     /// Whether a growth request was denied during the last call.
-    refused_then: bool,
+    denied_in_last_call: bool,
 }
 
 /// Usage never decreases, because wasmtime also reports failed growths that it never asked the limiter about.
@@ -67,21 +67,21 @@ impl Budget {
 }
 
 impl Limiter {
-    pub(super) fn new(memory: usize, cost: Arc<Cost>) -> Self {
-        let (memory, tables) = (Budget::new(memory), Budget::new(TABLE_ELEMENTS));
-        Self { cost, memory, tables, refused: false, refused_then: false }
+    pub(super) fn new(memory: usize, cost: Arc<ComponentCost>) -> Self {
+        let (memory, tables) = (Budget::new(memory), Budget::new(MAX_TABLE_ELEMENTS));
+        Self { cost, memory, tables, growth_denied: false, denied_in_last_call: false }
     }
 
     /// Returns whether a growth request was denied in the call that just ended. The guest may have recovered;
     /// if the call failed, this is the cause.
-    pub(super) fn refused(&self) -> bool {
-        self.refused || self.refused_then
+    pub(super) fn growth_denied(&self) -> bool {
+        self.growth_denied || self.denied_in_last_call
     }
 
     /// Resets the flag, so that a denial that the guest recovered from is not blamed for a later failure.
     #[inline]
     pub(super) fn end_of_call(&mut self) {
-        self.refused_then = std::mem::take(&mut self.refused);
+        self.denied_in_last_call = std::mem::take(&mut self.growth_denied);
     }
 
     pub(super) fn limit(&self) -> usize {
@@ -103,13 +103,13 @@ impl ResourceLimiter for Limiter {
         own_maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
         // This is the guest's own maximum, so do not report it as weir's limit.
-        if own_maximum.is_some_and(|most| desired > most) {
+        if own_maximum.is_some_and(|max| desired > max) {
             return Ok(false);
         }
         let before = self.memory.used;
         let fits = self.memory.grow(current, desired);
         self.cost.memory.fetch_add((self.memory.used - before) as u64, Ordering::Relaxed);
-        self.refused |= !fits;
+        self.growth_denied |= !fits;
         Ok(fits)
     }
 
@@ -119,24 +119,24 @@ impl ResourceLimiter for Limiter {
         desired: usize,
         own_maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
-        if own_maximum.is_some_and(|most| desired > most) {
+        if own_maximum.is_some_and(|max| desired > max) {
             return Ok(false);
         }
         let fits = self.tables.grow(current, desired);
-        self.refused |= !fits;
+        self.growth_denied |= !fits;
         Ok(fits)
     }
 
     fn instances(&self) -> usize {
-        INSTANCES
+        MAX_INSTANCES
     }
 
     fn tables(&self) -> usize {
-        TABLES
+        MAX_TABLES
     }
 
     fn memories(&self) -> usize {
-        MEMORIES
+        MAX_MEMORIES
     }
 }
 
@@ -145,16 +145,17 @@ pub(super) fn check(component: &Component, limits: &Limits) -> Result<(), OpenEr
     let Some(needs) = component.resources_required() else {
         return Err(OpenError("the component imports core modules, which weir does not provide".into()));
     };
-    let refuse = |what: String| Err(OpenError(format!("the component exceeds its resource limits: {what}")));
-    if needs.num_memories as usize > MEMORIES {
-        return refuse(format!("{} memories; the limit is {MEMORIES}", needs.num_memories));
+    let reject =
+        |detail: String| Err(OpenError(format!("the component exceeds its resource limits: {detail}")));
+    if needs.num_memories as usize > MAX_MEMORIES {
+        return reject(format!("{} memories; the limit is {MAX_MEMORIES}", needs.num_memories));
     }
-    if needs.num_tables as usize > TABLES {
-        return refuse(format!("{} tables; the limit is {TABLES}", needs.num_tables));
+    if needs.num_tables as usize > MAX_TABLES {
+        return reject(format!("{} tables; the limit is {MAX_TABLES}", needs.num_tables));
     }
-    let memory = needs.max_initial_memory_size.unwrap_or(0).saturating_mul(PAGE);
+    let memory = needs.max_initial_memory_size.unwrap_or(0).saturating_mul(PAGE_BYTES);
     if memory > limits.memory as u64 {
-        return refuse(format!("an initial memory of {memory} bytes; the limit is {}", limits.memory));
+        return reject(format!("an initial memory of {memory} bytes; the limit is {}", limits.memory));
     }
     Ok(())
 }

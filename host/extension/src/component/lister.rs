@@ -5,32 +5,32 @@ use std::sync::Arc;
 use wasmtime::component::{LinkerInstance, Resource, ResourceTableError, ResourceType, TypedFunc};
 use wasmtime::{StoreContextMut, bail};
 
-use super::code::{Code, Origin};
-use super::imports::State;
+use super::code::{ComponentCode, InstanceSource};
+use super::imports::InstanceState;
 use super::limits::TOO_MANY_SETS;
-use super::{Guest, cut};
-use crate::filter::{Broke, BrokeKind};
+use super::{Guest, truncate_reason};
+use crate::filter::{CallFailure, CallFailureKind};
 use crate::lister::{ListRequest, TopicLister, TopicSet, Topics};
 
 /// Maximum number of names per [`Topics::names`] call, whatever the guest requests. A name can have thousands
 /// of bytes; a guest that needs more names calls again.
-const NAMES_AT_ONCE: u32 = 4096;
+const MAX_NAMES_PER_CALL: u32 = 4096;
 
-pub(super) type Answer = TypedFunc<(String,), (Result<Resource<Set>, String>,)>;
+pub(super) type AnswerFunc = TypedFunc<(String,), (Result<Resource<GuestSet>, String>,)>;
 
 /// A topic set to which the guest holds a handle. A guest can keep handles across calls, but a set from an
 /// earlier call belongs to another snapshot and its ranks would select the wrong topics.
-pub(super) struct Set {
+pub(super) struct GuestSet {
     topics: TopicSet,
-    answer: u64,
+    call_id: u64,
     bytes: usize,
 }
 
 /// The snapshot and memory accounting for the current listing call.
 #[derive(Default)]
-pub(super) struct Sets {
+pub(super) struct ListingState {
     topics: Option<Arc<dyn Topics>>,
-    answer: u64,
+    call_id: u64,
     /// Host memory used by all sets with live handles.
     bytes: usize,
 }
@@ -46,48 +46,51 @@ fn bytes_of(set: &TopicSet) -> usize {
 
 pub(super) struct ComponentLister {
     guest: Guest,
-    answer: Answer,
-    origin: Origin,
+    answer: AnswerFunc,
+    source: InstanceSource,
 }
 
 impl ComponentLister {
-    pub(super) fn new(code: &Arc<Code>, config: &str) -> Result<Self, Broke> {
-        let (mut guest, origin, _) = code.configured(config)?;
-        let Some(answer) = &origin.linked.exports.answer else {
-            return Err(Broke {
-                kind: BrokeKind::Error,
+    pub(super) fn new(code: &Arc<ComponentCode>, config: &str) -> Result<Self, CallFailure> {
+        let (mut guest, source, _) = code.configured(config)?;
+        let Some(answer) = &source.linked.exports.answer else {
+            return Err(CallFailure {
+                kind: CallFailureKind::Error,
                 reason: format!("{} is not a lister", code.class()),
             });
         };
         let answer = guest.function(answer, "answer")?;
-        Ok(Self { guest, answer, origin })
+        Ok(Self { guest, answer, source })
     }
 }
 
 impl TopicLister for ComponentLister {
-    fn answer(&mut self, request: &ListRequest, topics: &Arc<dyn Topics>) -> Result<TopicSet, Broke> {
-        if self.origin.is_superseded()
-            && let Some(better) = self.origin.better(Self::new)
+    fn answer(&mut self, request: &ListRequest, topics: &Arc<dyn Topics>) -> Result<TopicSet, CallFailure> {
+        if self.source.is_superseded()
+            && let Some(optimized) = self.source.tier_up(Self::new)
         {
-            *self = better;
+            *self = optimized;
         }
-        let broke = |kind: BrokeKind, reason: String| Broke { kind, reason };
+        let failure = |kind: CallFailureKind, reason: String| CallFailure { kind, reason };
         let request = serde_json::to_string(request).map_err(|error| {
-            broke(BrokeKind::Error, format!("cannot serialize the listing request: {error}"))
+            failure(CallFailureKind::Error, format!("cannot serialize the listing request: {error}"))
         })?;
         let sets = &mut self.guest.store.data_mut().sets;
         sets.topics = Some(topics.clone());
-        sets.answer += 1;
-        let answer = self.guest.call(&self.answer, (request,), self.origin.code.limits().deadline);
+        sets.call_id += 1;
+        let answer = self.guest.call(&self.answer, (request,), self.source.code.limits().deadline);
         let state = self.guest.store.data_mut();
         state.sets.topics = None;
-        let set = answer?.0.map_err(|reason| broke(BrokeKind::Error, cut(&reason)))?;
+        let set = answer?.0.map_err(|reason| failure(CallFailureKind::Error, truncate_reason(&reason)))?;
         let set = state.drop_set(set).map_err(|error| {
-            broke(BrokeKind::BadAnswer, format!("the lister returned an invalid topic set: {error}"))
+            failure(
+                CallFailureKind::InvalidResponse,
+                format!("the lister returned an invalid topic set: {error}"),
+            )
         })?;
-        if set.answer != state.sets.answer {
-            return Err(broke(
-                BrokeKind::BadAnswer,
+        if set.call_id != state.sets.call_id {
+            return Err(failure(
+                CallFailureKind::InvalidResponse,
                 "the lister returned a topic set from an earlier call".into(),
             ));
         }
@@ -95,44 +98,47 @@ impl TopicLister for ComponentLister {
     }
 }
 
-type Context<'a> = StoreContextMut<'a, State>;
+type Context<'a> = StoreContextMut<'a, InstanceState>;
 
-impl State {
+impl InstanceState {
     fn topics(&mut self) -> wasmtime::Result<Arc<dyn Topics>> {
-        self.allowance.check()?;
+        self.time_budget.check()?;
         match &self.sets.topics {
             Some(topics) => Ok(topics.clone()),
             None => bail!("topics are available only during a listing call"),
         }
     }
 
-    fn push(&mut self, topics: TopicSet) -> wasmtime::Result<Resource<Set>> {
-        let (answer, bytes) = (self.sets.answer, bytes_of(&topics));
+    fn push(&mut self, topics: TopicSet) -> wasmtime::Result<Resource<GuestSet>> {
+        let (call_id, bytes) = (self.sets.call_id, bytes_of(&topics));
         let limit = self.limiter.limit();
         if self.sets.bytes + bytes > limit {
             bail!("{TOO_MANY_SETS} more than {limit} bytes");
         }
         self.sets.bytes += bytes;
-        Ok(self.table.push(Set { topics, answer, bytes })?)
+        Ok(self.table.push(GuestSet { topics, call_id, bytes })?)
     }
 
-    fn drop_set(&mut self, handle: Resource<Set>) -> Result<Set, ResourceTableError> {
+    fn drop_set(&mut self, handle: Resource<GuestSet>) -> Result<GuestSet, ResourceTableError> {
         let set = self.table.delete(handle)?;
         self.sets.bytes -= set.bytes;
         Ok(set)
     }
 
     /// Like [`push`](Self::push), but passes an error message on to the guest.
-    fn pushed(&mut self, found: Result<TopicSet, String>) -> wasmtime::Result<Result<Resource<Set>, String>> {
+    fn push_result(
+        &mut self,
+        found: Result<TopicSet, String>,
+    ) -> wasmtime::Result<Result<Resource<GuestSet>, String>> {
         match found {
             Ok(topics) => self.push(topics).map(Ok),
-            Err(sentence) => Ok(Err(sentence)),
+            Err(message) => Ok(Err(message)),
         }
     }
 
-    fn set(&self, handle: &Resource<Set>) -> wasmtime::Result<&TopicSet> {
+    fn set(&self, handle: &Resource<GuestSet>) -> wasmtime::Result<&TopicSet> {
         let set = self.table.get(handle)?;
-        if set.answer != self.sets.answer {
+        if set.call_id != self.sets.call_id {
             bail!("the lister used a topic set from an earlier call");
         }
         Ok(&set.topics)
@@ -140,9 +146,9 @@ impl State {
 }
 
 /// Defines `weir:extension/topics`.
-pub(super) fn topics(instance: &mut LinkerInstance<'_, State>) -> wasmtime::Result<()> {
-    instance.resource("set", ResourceType::host::<Set>(), |mut context, rep| {
-        context.data_mut().drop_set(Resource::<Set>::new_own(rep))?;
+pub(super) fn topics(instance: &mut LinkerInstance<'_, InstanceState>) -> wasmtime::Result<()> {
+    instance.resource("set", ResourceType::host::<GuestSet>(), |mut context, rep| {
+        context.data_mut().drop_set(Resource::<GuestSet>::new_own(rep))?;
         Ok(())
     })?;
     type Operation = fn(&TopicSet, &TopicSet) -> TopicSet;
@@ -154,11 +160,11 @@ pub(super) fn topics(instance: &mut LinkerInstance<'_, State>) -> wasmtime::Resu
     for (name, operation) in operations {
         instance.func_wrap(
             name,
-            move |mut context: Context<'_>, (one, other): (Resource<Set>, Resource<Set>)| {
+            move |mut context: Context<'_>, (one, other): (Resource<GuestSet>, Resource<GuestSet>)| {
                 let state = context.data_mut();
-                state.allowance.check()?;
-                let made = operation(state.set(&one)?, state.set(&other)?);
-                Ok((Ok::<_, String>(state.push(made)?),))
+                state.time_budget.check()?;
+                let result = operation(state.set(&one)?, state.set(&other)?);
+                Ok((Ok::<_, String>(state.push(result)?),))
             },
         )?;
     }
@@ -175,11 +181,11 @@ pub(super) fn topics(instance: &mut LinkerInstance<'_, State>) -> wasmtime::Resu
     instance.func_wrap("matching", |mut context: Context<'_>, (pattern,): (String,)| {
         let state = context.data_mut();
         let found = state.topics()?.matching(&pattern);
-        Ok((state.pushed(found)?,))
+        Ok((state.push_result(found)?,))
     })?;
     instance.func_wrap("named", |mut context: Context<'_>, (names,): (Vec<u8>,)| {
         let state = context.data_mut();
-        state.allowance.handle(names.len())?;
+        state.time_budget.charge(names.len())?;
         let found = match std::str::from_utf8(&names) {
             Ok(names) => {
                 let names: Vec<&str> = names.split('\n').filter(|name| !name.is_empty()).collect();
@@ -187,12 +193,15 @@ pub(super) fn topics(instance: &mut LinkerInstance<'_, State>) -> wasmtime::Resu
             }
             Err(error) => Err(format!("the names are not UTF-8: {error}")),
         };
-        Ok((state.pushed(found)?,))
+        Ok((state.push_result(found)?,))
     })?;
-    instance.func_wrap("names", |mut context: Context<'_>, (of, start, limit): (Resource<Set>, u32, u32)| {
-        let state = context.data_mut();
-        let limit = limit.min(NAMES_AT_ONCE) as usize;
-        let names = state.topics()?.names(state.set(&of)?, start as usize, limit);
-        Ok((names.join("\n").into_bytes(),))
-    })
+    instance.func_wrap(
+        "names",
+        |mut context: Context<'_>, (of, start, limit): (Resource<GuestSet>, u32, u32)| {
+            let state = context.data_mut();
+            let limit = limit.min(MAX_NAMES_PER_CALL) as usize;
+            let names = state.topics()?.names(state.set(&of)?, start as usize, limit);
+            Ok((names.join("\n").into_bytes(),))
+        },
+    )
 }

@@ -14,54 +14,54 @@ pub(crate) enum Column<'a> {
     /// Cells borrowed from the entries.
     Slots(Vec<Slot<'a>>),
     /// A property copied as text.
-    Texts(Texts),
+    Texts(TextColumn),
     /// A property parsed as a number.
-    Numbers(Numbers),
+    Numbers(NumberColumn),
 }
 
 /// Concatenated text values and their end offsets.
 #[derive(Default)]
-pub(crate) struct Texts {
+pub(crate) struct TextColumn {
     /// The values up to `used`, followed by spare capacity.
     data: Vec<u8>,
     used: usize,
     /// End offsets as little-endian u32. A missing value has length zero.
     ends: Vec<[u8; 4]>,
-    absent: Absent,
+    absent: MissingBitmap,
 }
 
 /// Numbers as little-endian i64. A missing value is stored as 0.
 #[derive(Clone, Default)]
-pub(crate) struct Numbers {
+pub(crate) struct NumberColumn {
     data: Vec<[u8; 8]>,
-    absent: Absent,
+    absent: MissingBitmap,
 }
 
 /// An immutable column from which other columns copy their cells.
-pub(super) enum Finished {
+pub(super) enum FrozenColumn {
     /// Like [`TextColumn`], without spare capacity.
     Texts {
         data: Box<str>,
         ends: Vec<[u8; 4]>,
-        absent: Absent,
+        absent: MissingBitmap,
     },
-    Numbers(Numbers),
+    Numbers(NumberColumn),
 }
 
 /// Bitmap of missing cells, least significant bit first. Empty if no cell is missing.
 #[derive(Clone, Default)]
-pub(crate) struct Absent {
+pub(crate) struct MissingBitmap {
     bits: Vec<u8>,
 }
 
 /// Maximum buffer size that a text column retains between batches.
-const MAX_SPARE: usize = 1 << 20;
+const MAX_RETAINED_BYTES: usize = 1 << 20;
 
 /// Minimum growth of a text column's buffer.
-const LEAST: usize = 4 << 10;
+const MIN_GROWTH_BYTES: usize = 4 << 10;
 
 /// The values do not fit in the buffer.
-pub(super) struct Full;
+pub(super) struct BufferFull;
 
 impl<'a> Column<'a> {
     /// Clears the column for another batch and retains its memory.
@@ -75,7 +75,7 @@ impl<'a> Column<'a> {
             }
             Self::Texts(mut texts) => {
                 texts.truncate(0);
-                if texts.data.len() > MAX_SPARE {
+                if texts.data.len() > MAX_RETAINED_BYTES {
                     texts.data = Vec::new();
                 }
                 Column::Texts(texts)
@@ -128,64 +128,68 @@ impl<'a> Column<'a> {
             Self::Slots(slots) if as_number => slots.push(number_slot(value)),
             Self::Slots(slots) => slots.push(Slot::text(value)),
             Self::Texts(texts) => texts.push(value),
-            Self::Numbers(numbers) => numbers.push(whole_number(value)),
+            Self::Numbers(numbers) => numbers.push(parse_integer(value)),
         }
     }
 
     /// Returns an immutable copy of the column. Returns `None` for a bytes column and for text of more than
     /// `max_bytes` in total.
-    pub(super) fn finished(&self, kind: CellKind, most_bytes: usize) -> Option<Finished> {
+    pub(super) fn freeze(&self, kind: CellKind, max_bytes: usize) -> Option<FrozenColumn> {
         let cells = (0..self.len()).map(|row| self.cell(row));
         match (self, kind) {
-            (Self::Texts(texts), _) => texts.finished(most_bytes),
-            (Self::Numbers(numbers), _) => Some(Finished::Numbers(numbers.clone())),
+            (Self::Texts(texts), _) => texts.freeze(max_bytes),
+            (Self::Numbers(numbers), _) => Some(FrozenColumn::Numbers(numbers.clone())),
             (Self::Slots(_), CellKind::Text) => {
-                let mut texts = Texts::default();
+                let mut texts = TextColumn::default();
                 for (row, cell) in cells.enumerate() {
                     match cell {
-                        Cell::Text(text) if texts.used + text.len() > most_bytes => return None,
+                        Cell::Text(text) if texts.used + text.len() > max_bytes => return None,
                         Cell::Text(text) => texts.push(text),
                         _ => texts.extend_to(row + 1),
                     }
                 }
-                texts.finished(most_bytes)
+                texts.freeze(max_bytes)
             }
             (Self::Slots(_), CellKind::Number) => {
-                let mut numbers = Numbers::default();
+                let mut numbers = NumberColumn::default();
                 cells.for_each(|cell| numbers.push(if let Cell::Number(n) = cell { Some(n) } else { None }));
-                Some(Finished::Numbers(numbers))
+                Some(FrozenColumn::Numbers(numbers))
             }
             (Self::Slots(_), CellKind::Bytes) => None,
         }
     }
 
     /// Appends the cells of a frozen column for the same field.
-    pub(super) fn extend_from(&mut self, cells: &'a Finished) {
+    pub(super) fn extend_from(&mut self, cells: &'a FrozenColumn) {
         let first = self.len();
         match (&mut *self, cells) {
-            (Self::Slots(slots), Finished::Texts { data, ends, .. }) => {
+            (Self::Slots(slots), FrozenColumn::Texts { data, ends, .. }) => {
                 let mut start = 0;
                 slots.extend(ends.iter().map(|end| {
                     let end = u32::from_le_bytes(*end) as usize;
                     Slot::text(&data[std::mem::replace(&mut start, end)..end])
                 }));
             }
-            (Self::Slots(slots), Finished::Numbers(more)) => {
+            (Self::Slots(slots), FrozenColumn::Numbers(more)) => {
                 slots.extend(more.data.iter().map(|number| Slot::number(i64::from_le_bytes(*number))));
             }
-            (Self::Texts(texts), Finished::Texts { data, ends, .. }) => {
+            (Self::Texts(texts), FrozenColumn::Texts { data, ends, .. }) => {
                 let before = texts.used;
                 texts.write(data);
                 texts.ends.extend(ends.iter().map(|own| end(before + u32::from_le_bytes(*own) as usize)));
             }
-            (Self::Numbers(numbers), Finished::Numbers(more)) => numbers.data.extend_from_slice(&more.data),
+            (Self::Numbers(numbers), FrozenColumn::Numbers(more)) => {
+                numbers.data.extend_from_slice(&more.data)
+            }
             (Self::Texts(_) | Self::Numbers(_), _) => unreachable!("all cells of a field have the same kind"),
         }
-        let (Finished::Texts { absent, .. } | Finished::Numbers(Numbers { absent, .. })) = cells;
+        let (FrozenColumn::Texts { absent, .. } | FrozenColumn::Numbers(NumberColumn { absent, .. })) = cells;
         for row in absent.rows().map(|row| first + row) {
             match self {
                 Self::Slots(slots) => slots[row] = Slot::MISSING,
-                Self::Texts(Texts { absent, .. }) | Self::Numbers(Numbers { absent, .. }) => absent.add(row),
+                Self::Texts(TextColumn { absent, .. }) | Self::Numbers(NumberColumn { absent, .. }) => {
+                    absent.add(row)
+                }
             }
         }
     }
@@ -210,13 +214,13 @@ impl<'a> Column<'a> {
 
 /// Parses a property as an integer: digits with an optional sign.
 #[inline(always)]
-pub(super) fn whole_number(text: &str) -> Option<i64> {
-    small_number(text).or_else(|| text.parse().ok())
+pub(super) fn parse_integer(text: &str) -> Option<i64> {
+    parse_small_integer(text).or_else(|| text.parse().ok())
 }
 
 /// Fast path for one or two digits, which covers nearly all numbers used in filters.
 #[inline(always)]
-pub(super) fn small_number(text: &str) -> Option<i64> {
+pub(super) fn parse_small_integer(text: &str) -> Option<i64> {
     let digit = |byte: u8| Some(u64::from(byte).wrapping_sub(b'0'.into())).filter(|digit| *digit < 10);
     let number = match *text.as_bytes() {
         [a] => digit(a)?,
@@ -237,23 +241,23 @@ pub(super) fn extend_while<T, C>(
     // Moving the vector to a local keeps its length in a register, and the loop condition doubles as the
     // capacity check of `push`.
     let mut own = std::mem::take(cells);
-    let most = own.len() + n;
+    let limit = own.len() + n;
     own.reserve(n);
     while own.len() < own.capacity()
         && let Some(cell) = items.next().and_then(&mut cell)
     {
         own.push(cell);
     }
-    own.truncate(most);
+    own.truncate(limit);
     *cells = own;
 }
 
 #[inline(always)]
 pub(super) fn number_slot(text: &str) -> Slot<'_> {
-    whole_number(text).map_or(Slot::MISSING, Slot::number)
+    parse_integer(text).map_or(Slot::MISSING, Slot::number)
 }
 
-impl Texts {
+impl TextColumn {
     /// Returns the concatenated values.
     pub(crate) fn data(&self) -> &[u8] {
         &self.data[..self.used]
@@ -265,7 +269,7 @@ impl Texts {
     }
 
     /// Returns the bitmap of missing cells.
-    pub(crate) fn absent(&self) -> &Absent {
+    pub(crate) fn absent(&self) -> &MissingBitmap {
         &self.absent
     }
 
@@ -279,10 +283,10 @@ impl Texts {
         Some(&self.data[start..self.end(row)])
     }
 
-    fn finished(&self, most_bytes: usize) -> Option<Finished> {
-        (self.used <= most_bytes).then(|| {
+    fn freeze(&self, max_bytes: usize) -> Option<FrozenColumn> {
+        (self.used <= max_bytes).then(|| {
             let data = std::str::from_utf8(self.data()).expect("the bytes were copied from strs").into();
-            Finished::Texts { data, ends: self.ends.clone(), absent: self.absent.clone() }
+            FrozenColumn::Texts { data, ends: self.ends.clone(), absent: self.absent.clone() }
         })
     }
 
@@ -313,7 +317,7 @@ impl Texts {
 
     fn write(&mut self, text: &str) {
         if self.data.len() - self.used < text.len() {
-            self.grow(text.len().max(LEAST));
+            self.grow(text.len().max(MIN_GROWTH_BYTES));
         }
         self.data[self.used..][..text.len()].copy_from_slice(text.as_bytes());
         self.used += text.len();
@@ -323,15 +327,15 @@ impl Texts {
     /// `length` must be between N and 2N. The destinations are independent of each other, so the CPU can
     /// overlap the copies.
     #[inline(always)]
-    pub(super) fn extend_alike<'t, T, const N: usize>(
+    pub(super) fn extend_uniform<'t, T, const N: usize>(
         &mut self,
         (n, length): (usize, usize),
         items: impl Iterator<Item = T>,
         text: impl Fn(T) -> Option<&'t str>,
     ) {
-        let room = &mut self.data[self.used..];
-        let (most, mut done) = (room.len().min(n * length), 0);
-        for (to, item) in room[..most].chunks_exact_mut(length).zip(items) {
+        let spare = &mut self.data[self.used..];
+        let (limit, mut done) = (spare.len().min(n * length), 0);
+        for (to, item) in spare[..limit].chunks_exact_mut(length).zip(items) {
             let Some(text) = text(item).filter(|text| text.len() == length) else { break };
             copy_ends::<N>(to, text.as_bytes());
             done += 1;
@@ -354,7 +358,7 @@ impl Texts {
         n: usize,
         items: impl Iterator<Item = T>,
         mut text: impl FnMut(T) -> Option<&'t str>,
-    ) -> Result<(), Full> {
+    ) -> Result<(), BufferFull> {
         let Self { data, used, ends, absent, .. } = self;
         let first = ends.len();
         ends.resize(first + n, [0; 4]);
@@ -366,7 +370,7 @@ impl Texts {
                     let Some(to) = buffer.get_mut(at..at.wrapping_add(text.len())) else {
                         ends.truncate(first);
                         absent.truncate(first);
-                        return Err(Full);
+                        return Err(BufferFull);
                     };
                     copy(to, text.as_bytes());
                     at += text.len();
@@ -383,31 +387,31 @@ impl Texts {
     }
 
     /// Grows the buffer.
-    pub(super) fn make_room(&mut self) {
-        self.grow(LEAST);
+    pub(super) fn reserve_more(&mut self) {
+        self.grow(MIN_GROWTH_BYTES);
     }
 
     /// Grows the buffer to at least twice its size, with space for at least `more` further bytes.
     #[cold]
     #[inline(never)]
     fn grow(&mut self, more: usize) {
-        let wanted = self.used.saturating_add(more).max(2 * self.data.len());
+        let new_len = self.used.saturating_add(more).max(2 * self.data.len());
         assert!(
-            u32::try_from(wanted).is_ok(),
+            u32::try_from(new_len).is_ok(),
             "the values of one property in a batch must total less than 4 GiB"
         );
-        self.data.resize(wanted, 0);
+        self.data.resize(new_len, 0);
     }
 }
 
-impl Numbers {
+impl NumberColumn {
     /// Returns the encoded numbers.
     pub(crate) fn data(&self) -> &[[u8; 8]] {
         &self.data
     }
 
     /// Returns the bitmap of missing cells.
-    pub(crate) fn absent(&self) -> &Absent {
+    pub(crate) fn absent(&self) -> &MissingBitmap {
         &self.absent
     }
 
@@ -433,13 +437,13 @@ impl Numbers {
 
     /// Appends the numbers of up to `n` items while each has one or two digits.
     #[inline(always)]
-    pub(super) fn extend_alike<'t, T>(
+    pub(super) fn extend_uniform<'t, T>(
         &mut self,
         n: usize,
         items: impl Iterator<Item = T>,
         text: impl Fn(T) -> Option<&'t str>,
     ) {
-        extend_while(&mut self.data, n, items, |item| Some(small_number(text(item)?)?.to_le_bytes()));
+        extend_while(&mut self.data, n, items, |item| Some(parse_small_integer(text(item)?)?.to_le_bytes()));
     }
 
     /// Appends `n` numbers, one per item, padded with missing cells.
@@ -455,7 +459,7 @@ impl Numbers {
         data.resize(first + n, [0; 8]);
         let mut done = 0;
         for (to, item) in data[first..].iter_mut().zip(items) {
-            match text(item).and_then(whole_number) {
+            match text(item).and_then(parse_integer) {
                 Some(number) => *to = number.to_le_bytes(),
                 None => absent.add(first + done),
             }
@@ -466,7 +470,7 @@ impl Numbers {
     }
 }
 
-impl Absent {
+impl MissingBitmap {
     /// Returns whether the cell of `row` is missing.
     #[inline]
     pub(crate) fn has(&self, row: usize) -> bool {

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use super::Field;
 
 /// Marks a field that the batch does not have.
-const NONE: u16 = u16::MAX;
+const NO_COLUMN: u16 = u16::MAX;
 
 /// The batch column of each filter field. It is computed once and reused while batches have the same fields.
-pub(crate) struct Mapping {
+pub(crate) struct ColumnMapping {
     /// Retained so that its address, which identifies the field list, cannot be reused.
     batch: Arc<[Field]>,
     /// The batch column of each filter field, or [`NO_COLUMN`].
     columns: Vec<u16>,
 }
 
-impl Mapping {
+impl ColumnMapping {
     /// Returns the mapping for a batch, and recomputes it only if the fields differ from those of the
     /// previous batch.
     #[inline]
@@ -31,7 +31,7 @@ impl Mapping {
         let find = |field: &Field| batch.iter().position(|other| other == field);
         let columns: Vec<u16> = filter
             .iter()
-            .map(|field| find(field).and_then(|column| u16::try_from(column).ok()).unwrap_or(NONE))
+            .map(|field| find(field).and_then(|column| u16::try_from(column).ok()).unwrap_or(NO_COLUMN))
             .collect();
         Self { batch: batch.clone(), columns }
     }
@@ -39,7 +39,7 @@ impl Mapping {
     /// Returns the batch column of each filter field, if the batch has one.
     #[inline]
     pub(crate) fn columns(&self) -> impl ExactSizeIterator<Item = Option<usize>> + '_ {
-        self.columns.iter().map(|column| (*column != NONE).then_some(usize::from(*column)))
+        self.columns.iter().map(|column| (*column != NO_COLUMN).then_some(usize::from(*column)))
     }
 }
 
@@ -54,7 +54,7 @@ mod tests {
     #[test]
     fn maps_filter_fields_to_batch_columns() {
         let found = |filter: &[&str], batch: &[&str]| {
-            Mapping::new(&fields(filter), &fields(batch)).columns().collect::<Vec<_>>()
+            ColumnMapping::new(&fields(filter), &fields(batch)).columns().collect::<Vec<_>>()
         };
         assert_eq!(found(&["b", "a", "b"], &["a", "b"]), [Some(1), Some(0), Some(1)]);
         assert_eq!(found(&["c", "b", "a"], &["a", "b"]), [None, Some(1), Some(0)]);

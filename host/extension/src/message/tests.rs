@@ -1,10 +1,10 @@
 use super::*;
 
 /// Constructor of a batch view.
-type New = fn(Arc<[Field]>) -> Messages<'static>;
+type NewView = fn(Arc<[Field]>) -> Messages<'static>;
 
 /// Both property layouts of a view.
-const FORMS: [New; 2] = [Messages::new, Messages::for_components];
+const FORMS: [NewView; 2] = [Messages::new, Messages::for_components];
 
 fn fields(names: &[&str]) -> Arc<[Field]> {
     names.iter().map(|name| Field::Property((*name).into())).collect()
@@ -12,17 +12,17 @@ fn fields(names: &[&str]) -> Arc<[Field]> {
 
 /// Checks two columns after setting the properties individually and in bulk.
 #[track_caller]
-fn check(offered: &[(&str, &str)], expected: [Option<&str>; 2]) {
+fn check(properties: &[(&str, &str)], expected: [Option<&str>; 2]) {
     for new in FORMS {
         let mut messages = new(fields(&["region", "priority"])).recycle();
         // Run twice, so that the second pass uses the learned property order.
         for _ in 0..2 {
             let mut row = messages.row();
-            for (name, value) in offered {
+            for (name, value) in properties {
                 row.property(name, value);
             }
             let first = messages.append(1);
-            messages.fill_properties(first, std::iter::once(offered));
+            messages.fill_properties(first, std::iter::once(properties));
         }
         for row in 0..4 {
             let cells = [0, 1].map(|column| match messages.cell(row, column) {
@@ -227,11 +227,11 @@ fn any_number_and_order_of_properties_is_supported() {
     for number in 0..12 {
         let names: Vec<String> = (0..number).map(|n| format!("p{n}")).collect();
         for (region, priority) in [(0, number), (number, 0), (number / 2, number / 2)] {
-            let mut offered: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "x")).collect();
-            offered.insert(region, ("region", "eu"));
-            check(&offered, [Some("eu"), None]);
-            offered.insert(priority, ("priority", "3"));
-            check(&offered, [Some("eu"), Some("3")]);
+            let mut properties: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "x")).collect();
+            properties.insert(region, ("region", "eu"));
+            check(&properties, [Some("eu"), None]);
+            properties.insert(priority, ("priority", "3"));
+            check(&properties, [Some("eu"), Some("3")]);
         }
     }
 }

@@ -15,42 +15,42 @@ use parking_lot::{Condvar, Mutex};
 use tracing::{debug, info, warn};
 use weir_plugin_api::native::{Failure, FilterBox, Host, ListerBox, v1_0};
 
-use super::{Extension, Rehearsals, rehearsal};
+use super::{ConfigProbe, LoadedLibrary, probe};
 use crate::artifact::OpenError;
-use crate::child::ChildCommand;
-use crate::compiled::private_folder;
+use crate::compiled::ensure_private_directory;
+use crate::subprocess::ChildCommand;
 
 /// Time limit for loading a library or creating an instance in the child process. Both normally take
 /// milliseconds.
-const OPENING: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The loaded libraries, and the directory in which each gets a unique path.
-pub(crate) struct Libraries {
-    folder: PathBuf,
+pub(crate) struct LibraryLoader {
+    directory: PathBuf,
     child: ChildCommand,
-    most: usize,
-    pub(super) patience: Duration,
+    limit: usize,
+    pub(super) timeout: Duration,
     /// Number of libraries that are loaded or being loaded.
     opened: AtomicUsize,
     /// Loaded libraries by digest, at most `limit`. They are never unloaded, so they are reused.
-    by_digest: Mutex<HashMap<String, Open>>,
+    by_digest: Mutex<HashMap<String, LoadState>>,
     /// Digests currently being loaded. Only one thread loads each, so no library is loaded twice.
     opening: Mutex<HashSet<String>>,
     /// Signalled when a digest leaves `opening`.
-    settled: Condvar,
+    load_finished: Condvar,
 }
 
 /// The load state of a digest. No lock is held while library code runs.
 #[derive(Clone)]
-enum Open {
-    Taken(Arc<Extension>),
+enum LoadState {
+    Loaded(Arc<LoadedLibrary>),
     /// The library is mapped, but starting or describing it failed. The cause may be transient.
-    Refused(Mapped),
+    Rejected(MappedLibrary),
 }
 
 /// A permanently mapped library.
 #[derive(Clone)]
-struct Mapped {
+struct MappedLibrary {
     header: &'static LibHeader,
     /// The file that it was mapped from.
     file: Arc<Mutex<File>>,
@@ -67,45 +67,45 @@ pub(crate) struct Library {
 
 /// The reason why a library was rejected.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct LibraryRejection {
     /// The message for the user.
-    pub(super) sentence: String,
+    pub(super) message: String,
     /// The `abi_stable` report on mismatched types, which is tens of kilobytes long.
     pub(super) report: Option<String>,
 }
 
-impl From<Refusal> for OpenError {
-    fn from(refusal: Refusal) -> Self {
-        if let Some(report) = refusal.report {
+impl From<LibraryRejection> for OpenError {
+    fn from(rejection: LibraryRejection) -> Self {
+        if let Some(report) = rejection.report {
             debug!(report, "the types of a native library do not match the host's");
         }
-        Self(refusal.sentence)
+        Self(rejection.message)
     }
 }
 
-impl From<String> for Refusal {
-    fn from(sentence: String) -> Self {
-        Self { sentence, report: None }
+impl From<String> for LibraryRejection {
+    fn from(message: String) -> Self {
+        Self { message, report: None }
     }
 }
 
-impl Libraries {
+impl LibraryLoader {
     /// Opens the directory, creating it if necessary. At most `limit` libraries are loaded, and `child`
     /// starts the process that probes each.
     ///
     /// # Errors
     /// Fails if the directory cannot be created or belongs to another user.
-    pub(crate) fn open(folder: &Path, child: ChildCommand, most: usize) -> io::Result<Self> {
-        private_folder(folder)?;
+    pub(crate) fn open(directory: &Path, child: ChildCommand, limit: usize) -> io::Result<Self> {
+        ensure_private_directory(directory)?;
         Ok(Self {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             child,
-            most,
-            patience: OPENING,
+            limit,
+            timeout: PROBE_TIMEOUT,
             opened: AtomicUsize::new(0),
             by_digest: Mutex::default(),
             opening: Mutex::default(),
-            settled: Condvar::new(),
+            load_finished: Condvar::new(),
         })
     }
 
@@ -115,8 +115,8 @@ impl Libraries {
     }
 
     /// Returns the maximum number of loaded libraries.
-    pub(crate) fn most(&self) -> usize {
-        self.most
+    pub(crate) fn limit(&self) -> usize {
+        self.limit
     }
 
     /// Loads a library from a private copy, or returns the loaded library with that digest. `from` is used
@@ -130,75 +130,75 @@ impl Libraries {
         bytes: &[u8],
         sha256: &str,
         from: &Path,
-    ) -> Result<Arc<Extension>, OpenError> {
-        let _alone = self.alone(sha256);
+    ) -> Result<Arc<LoadedLibrary>, OpenError> {
+        let _guard = self.lock_digest(sha256);
         let open = self.by_digest.lock().get(sha256).cloned();
-        let Mapped { header, file } = match open {
-            Some(Open::Taken(extension)) => return Ok(extension),
-            Some(Open::Refused(mapped)) => mapped,
+        let MappedLibrary { header, file } = match open {
+            Some(LoadState::Loaded(extension)) => return Ok(extension),
+            Some(LoadState::Rejected(mapped)) => mapped,
             None => {
                 let mapped = self.map(bytes, sha256, from)?;
-                self.by_digest.lock().insert(sha256.to_owned(), Open::Refused(mapped.clone()));
+                self.by_digest.lock().insert(sha256.to_owned(), LoadState::Rejected(mapped.clone()));
                 mapped
             }
         };
-        let library = Library::of(header, header.version_strings().version.to_string())?;
+        let library = Library::from_header(header, header.version_strings().version.to_string())?;
         let contract = library.version.clone();
-        let mut extension = Extension::open(library)?;
-        extension.rehearsals = Some(Rehearsals {
+        let mut extension = LoadedLibrary::open(library)?;
+        extension.config_probe = Some(ConfigProbe {
             command: self.child.clone(),
-            folder: self.folder.clone(),
+            directory: self.directory.clone(),
             file,
-            patience: self.patience,
+            timeout: self.timeout,
         });
         let extension = Arc::new(extension);
         info!(from = %from.display(), contract, libraries = self.count(), "native library loaded");
-        self.by_digest.lock().insert(sha256.to_owned(), Open::Taken(extension.clone()));
+        self.by_digest.lock().insert(sha256.to_owned(), LoadState::Loaded(extension.clone()));
         Ok(extension)
     }
 
     /// Probes a library in a child process and then maps it permanently.
-    fn map(&self, bytes: &[u8], sha256: &str, from: &Path) -> Result<Mapped, OpenError> {
+    fn map(&self, bytes: &[u8], sha256: &str, from: &Path) -> Result<MappedLibrary, OpenError> {
         let copy = self.copy(bytes, sha256)?;
         let file = File::open(&copy.0)
             .map_err(|error| format!("cannot read the private copy of the library: {error}"));
         let file = Arc::new(Mutex::new(file.map_err(OpenError)?));
         // Probe before counting, because a library that fails here was never loaded into weir.
-        rehearsal::in_child(&self.child, &copy.0, self.patience)?;
+        probe::probe_in_child(&self.child, &copy.0, self.timeout)?;
         let count = self.opened.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |open| {
-            (open < self.most).then_some(open + 1)
+            (open < self.limit).then_some(open + 1)
         });
         if count.is_err() {
             return Err(OpenError(format!(
                 "{} native libraries are loaded, which is the limit (plugins.max-native-libraries); \
                      libraries cannot be unloaded, so restart weir to load others",
-                self.most
+                self.limit
             )));
         }
-        header(&copy.0).map(|header| Mapped { header, file }).map_err(|refusal| {
+        header(&copy.0).map(|header| MappedLibrary { header, file }).map_err(|rejection| {
             // The system did not map the library, or `abi_stable` has unloaded it again.
             self.opened.fetch_sub(1, Ordering::Relaxed);
             debug!(from = %from.display(), "a library loaded in the child process but failed to load in weir");
-            refusal.into()
+            rejection.into()
         })
     }
 
     /// Waits until no other thread is loading this digest.
-    fn alone<'a>(&'a self, sha256: &'a str) -> Alone<'a> {
+    fn lock_digest<'a>(&'a self, sha256: &'a str) -> DigestGuard<'a> {
         let mut opening = self.opening.lock();
         while !opening.insert(sha256.to_owned()) {
-            self.settled.wait(&mut opening);
+            self.load_finished.wait(&mut opening);
         }
-        Alone { libraries: self, sha256 }
+        DigestGuard { libraries: self, sha256 }
     }
 
     /// Writes a private copy of a library. `dlopen` identifies a library by path and inode and keeps
     /// returning the first match, so each copy gets a path that this process has never used. The inode cannot
     /// be reused while the library is mapped, which is until the process exits.
-    pub(super) fn copy(&self, bytes: &[u8], sha256: &str) -> Result<Copy, OpenError> {
+    pub(super) fn copy(&self, bytes: &[u8], sha256: &str) -> Result<PrivateCopy, OpenError> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let next = NEXT.fetch_add(1, Ordering::Relaxed);
-        let copy = Copy(self.folder.join(format!("{sha256}-{}-{next}.so", std::process::id())));
+        let copy = PrivateCopy(self.directory.join(format!("{sha256}-{}-{next}.so", std::process::id())));
         let written = fs::OpenOptions::new()
             .write(true)
             .create_new(true)
@@ -215,22 +215,22 @@ impl Libraries {
 }
 
 /// Exclusive permission to load one digest.
-struct Alone<'a> {
-    libraries: &'a Libraries,
+struct DigestGuard<'a> {
+    libraries: &'a LibraryLoader,
     sha256: &'a str,
 }
 
-impl Drop for Alone<'_> {
+impl Drop for DigestGuard<'_> {
     fn drop(&mut self) {
         self.libraries.opening.lock().remove(self.sha256);
-        self.libraries.settled.notify_all();
+        self.libraries.load_finished.notify_all();
     }
 }
 
 /// A private copy of a library, unlinked on drop. A loaded library no longer needs its path.
-pub(super) struct Copy(pub(super) PathBuf);
+pub(super) struct PrivateCopy(pub(super) PathBuf);
 
-impl Drop for Copy {
+impl Drop for PrivateCopy {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_file(&self.0) {
             warn!(path = %self.0.display(), %error, "failed to remove the private copy of a library");
@@ -243,12 +243,12 @@ impl Library {
     ///
     /// # Errors
     /// Fails if it is not a weir library or has an unsupported major contract version.
-    pub(super) fn open(path: &Path) -> Result<Self, Refusal> {
+    pub(super) fn open(path: &Path) -> Result<Self, LibraryRejection> {
         let header = header(path)?;
-        Self::of(header, header.version_strings().version.to_string())
+        Self::from_header(header, header.version_strings().version.to_string())
     }
 
-    pub(super) fn of(header: &'static LibHeader, version: String) -> Result<Self, Refusal> {
+    pub(super) fn from_header(header: &'static LibHeader, version: String) -> Result<Self, LibraryRejection> {
         let (major, minor) = version.split_once('.').unwrap_or((&version, "0"));
         if major != "1" {
             return Err(format!(
@@ -261,12 +261,12 @@ impl Library {
             Some(minor) if minor != "0" => super::tests::open_as_next_minor(header, version),
             // Load a later minor version as the latest known one, because minor versions only extend the
             // types.
-            _ => Self::of_first_minor(header, version),
+            _ => Self::from_v1_0(header, version),
         }
     }
 
-    pub(super) fn of_first_minor(header: &'static LibHeader, version: String) -> Result<Self, Refusal> {
-        let root: v1_0::RootRef = header.init_root_module().map_err(|error| explain(&error))?;
+    pub(super) fn from_v1_0(header: &'static LibHeader, version: String) -> Result<Self, LibraryRejection> {
+        let root: v1_0::RootRef = header.init_root_module().map_err(|error| describe_error(&error))?;
         Ok(Self {
             version,
             start: root.start(),
@@ -277,13 +277,13 @@ impl Library {
     }
 }
 
-pub(super) fn header(path: &Path) -> Result<&'static LibHeader, Refusal> {
-    lib_header_from_path(path).map_err(|error| explain(&error))
+pub(super) fn header(path: &Path) -> Result<&'static LibHeader, LibraryRejection> {
+    lib_header_from_path(path).map_err(|error| describe_error(&error))
 }
 
 /// Converts an `abi_stable` error into a short message.
-pub(super) fn explain(error: &LibraryError) -> Refusal {
-    let sentence = match error {
+pub(super) fn describe_error(error: &LibraryError) -> LibraryRejection {
+    let message = match error {
         LibraryError::OpenError { err, .. } => {
             format!("the system cannot load the library: {}", first_line(err))
         }
@@ -304,16 +304,16 @@ pub(super) fn explain(error: &LibraryError) -> Refusal {
                 .into()
         }
         LibraryError::AbiInstability(report) => {
-            let sentence = "the library's types do not match the contract version that it declares; rebuild it with \
+            let message = "the library's types do not match the contract version that it declares; rebuild it with \
                  the unmodified SDK (the full report is logged at debug level)";
-            return Refusal { sentence: sentence.into(), report: Some(report.to_string()) };
+            return LibraryRejection { message: message.into(), report: Some(report.to_string()) };
         }
         LibraryError::RootModule { err, .. } => {
             format!("cannot initialize the library's root module: {}", first_line(err))
         }
         other => format!("cannot load the library: {}", first_line(other)),
     };
-    sentence.into()
+    message.into()
 }
 
 fn first_line(error: &impl std::fmt::Display) -> String {

@@ -8,15 +8,15 @@ use abi_stable::std_types::{RErr, ROk, RResult, RStr, RString, RVec};
 use weir_plugin_api::native::v1_0::TopicSets_TO;
 use weir_plugin_api::native::{Failure, ListerBox, TopicSets};
 
-use super::broke;
-use crate::filter::{Broke, BrokeKind};
+use super::to_call_failure;
+use crate::filter::{CallFailure, CallFailureKind};
 use crate::lister::{ListRequest, TopicLister, TopicSet, Topics};
 
 /// Maximum number of sets in one listing call.
 const MAX_SETS: usize = 10_000;
 
 /// Maximum number of names per call, whatever the lister requests. A lister that needs more calls again.
-const NAMES_AT_ONCE: u32 = 4096;
+const MAX_NAMES_PER_CALL: u32 = 4096;
 
 /// An invalid handle. Using it is an error.
 const NO_SET: u32 = u32::MAX;
@@ -24,66 +24,66 @@ const NO_SET: u32 = u32::MAX;
 pub(super) struct NativeLister {
     lister: ListerBox,
     /// Set after a panic, which may have left the instance in an inconsistent state.
-    broken: Option<Broke>,
+    first_failure: Option<CallFailure>,
 }
 
 impl NativeLister {
     pub(super) fn new(lister: ListerBox) -> Self {
-        Self { lister, broken: None }
+        Self { lister, first_failure: None }
     }
 }
 
 impl TopicLister for NativeLister {
-    fn answer(&mut self, request: &ListRequest, topics: &Arc<dyn Topics>) -> Result<TopicSet, Broke> {
-        if let Some(Broke { kind, reason }) = &self.broken {
+    fn answer(&mut self, request: &ListRequest, topics: &Arc<dyn Topics>) -> Result<TopicSet, CallFailure> {
+        if let Some(CallFailure { kind, reason }) = &self.first_failure {
             let reason = format!("this instance failed earlier and must be discarded: {reason}");
-            return Err(Broke { kind: *kind, reason });
+            return Err(CallFailure { kind: *kind, reason });
         }
-        let request = serde_json::to_string(request).map_err(|error| Broke {
-            kind: BrokeKind::Error,
+        let request = serde_json::to_string(request).map_err(|error| CallFailure {
+            kind: CallFailureKind::Error,
             reason: format!("cannot serialize the listing request: {error}"),
         })?;
-        let sets = Sets { topics: topics.clone(), made: RefCell::default() };
+        let sets = SetTable { topics: topics.clone(), slots: RefCell::default() };
         let borrowed = TopicSets_TO::from_ptr(&sets, TD_Opaque);
         match self.lister.answer(request.as_str().into(), borrowed) {
-            ROk(handle) => sets.get(handle).map_err(|error| Broke {
-                kind: BrokeKind::BadAnswer,
+            ROk(handle) => sets.get(handle).map_err(|error| CallFailure {
+                kind: CallFailureKind::InvalidResponse,
                 reason: format!("the lister returned an invalid topic set: {error}"),
             }),
             RErr(failure) => {
                 let panicked = matches!(failure, Failure::Panic(_));
-                let broke = broke(failure);
-                self.broken = panicked.then(|| broke.clone());
-                Err(broke)
+                let call_failure = to_call_failure(failure);
+                self.first_failure = panicked.then(|| call_failure.clone());
+                Err(call_failure)
             }
         }
     }
 }
 
 /// The sets of one listing call, indexed by handle.
-struct Sets {
+struct SetTable {
     topics: Arc<dyn Topics>,
-    made: RefCell<Vec<Option<TopicSet>>>,
+    slots: RefCell<Vec<Option<TopicSet>>>,
 }
 
-impl Sets {
+impl SetTable {
     fn get(&self, handle: u32) -> Result<TopicSet, RString> {
-        let made = self.made.borrow();
-        let set = made.get(handle as usize).cloned().flatten();
+        let slots = self.slots.borrow();
+        let set = slots.get(handle as usize).cloned().flatten();
         set.ok_or_else(|| {
             format!("topic set {handle} does not exist, or the limit of {MAX_SETS} sets was exceeded").into()
         })
     }
 
     fn push(&self, set: TopicSet) -> Result<u32, RString> {
-        let mut made = self.made.borrow_mut();
+        let mut slots = self.slots.borrow_mut();
         // Reuse released slots at the end, because temporary sets are usually released in stack order.
-        while made.pop_if(|last| last.is_none()).is_some() {}
-        if made.len() >= MAX_SETS {
+        while slots.pop_if(|last| last.is_none()).is_some() {}
+        if slots.len() >= MAX_SETS {
             return Err(format!("the lister holds more than {MAX_SETS} topic sets").into());
         }
-        made.push(Some(set));
-        Ok(u32::try_from(made.len() - 1).unwrap_or(NO_SET))
+        slots.push(Some(set));
+        Ok(u32::try_from(slots.len() - 1).unwrap_or(NO_SET))
     }
 
     fn combine(
@@ -97,7 +97,7 @@ impl Sets {
     }
 }
 
-impl TopicSets for Sets {
+impl TopicSets for SetTable {
     fn all(&self) -> u32 {
         self.push(self.topics.all()).unwrap_or(NO_SET)
     }
@@ -117,7 +117,7 @@ impl TopicSets for Sets {
 
     fn names(&self, of: u32, start: u32, limit: u32) -> RVec<u8> {
         let set = self.get(of).unwrap_or_default();
-        let limit = limit.min(NAMES_AT_ONCE) as usize;
+        let limit = limit.min(MAX_NAMES_PER_CALL) as usize;
         self.topics.names(&set, start as usize, limit).join("\n").into_bytes().into()
     }
 
@@ -134,7 +134,7 @@ impl TopicSets for Sets {
     }
 
     fn forget(&self, set: u32) {
-        if let Some(set) = self.made.borrow_mut().get_mut(set as usize) {
+        if let Some(set) = self.slots.borrow_mut().get_mut(set as usize) {
             *set = None;
         }
     }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Bench, filter, guest, judge};
+use super::{LoaderFixture, evaluate, filter, guest};
 use crate::artifact::Limits;
 use crate::filter::{Delay, Verdict};
-use crate::message::{Field, Messages, Offer};
+use crate::message::{DeliveryContext, Field, Messages};
 
 /// The fields of one test message, including edge-case values.
 #[derive(Clone)]
@@ -26,7 +26,7 @@ struct Sample {
     sequence_id: Option<i64>,
     payload: Option<Bytes>,
     /// The subscription's and the consumer's properties, each with an optional `a`.
-    said: [BTreeMap<String, String>; 2],
+    context_properties: [BTreeMap<String, String>; 2],
     redelivery_count: u32,
 }
 
@@ -34,9 +34,9 @@ const TOPIC: &str = "persistent://public/default/grüße";
 const CONSUMER: &str = "c-7";
 
 /// Xorshift generator, so that every run uses the same messages.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, n: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -95,15 +95,16 @@ impl Dice {
             event_time: self.number(),
             sequence_id: self.number(),
             payload: self.bytes().map(Bytes::from),
-            said: [(); 2].map(|()| self.text().map(|text| ("a".to_owned(), text)).into_iter().collect()),
+            context_properties: [(); 2]
+                .map(|()| self.text().map(|text| ("a".to_owned(), text)).into_iter().collect()),
             redelivery_count: self.below(3) as u32,
         }
     }
 }
 
 fn samples(n: usize) -> Vec<Sample> {
-    let mut dice = Dice(0x9e37_79b9_7f4a_7c15);
-    (0..n).map(|_| dice.sample()).collect()
+    let mut rng = Rng(0x9e37_79b9_7f4a_7c15);
+    (0..n).map(|_| rng.sample()).collect()
 }
 
 fn view<'a>(fields: &Arc<[Field]>, samples: &'a [Sample]) -> Messages<'a> {
@@ -142,10 +143,10 @@ fn filled<'a>(mut messages: Messages<'a>, samples: &'a [Sample]) -> Messages<'a>
         if let Some(payload) = &sample.payload {
             row.payload(payload);
         }
-        let [properties, consumer] = &sample.said;
+        let [properties, consumer] = &sample.context_properties;
         let (consumer, redelivery_count) = (Some((CONSUMER, consumer)), sample.redelivery_count);
-        let offer = Offer { subscription: Some("s"), properties, consumer, redelivery_count };
-        messages.fill_offer(messages.len() - 1..messages.len(), &offer);
+        let context = DeliveryContext { subscription: Some("s"), properties, consumer, redelivery_count };
+        messages.fill_delivery_context(messages.len() - 1..messages.len(), &context);
     }
     messages.fill_text(&Field::Topic, 0, TOPIC);
     messages
@@ -153,8 +154,8 @@ fn filled<'a>(mut messages: Messages<'a>, samples: &'a [Sample]) -> Messages<'a>
 
 /// Reference implementation of the `fingerprint` guest. `also` is whether that property is configured and in
 /// the batch.
-fn plain(sample: &Sample, also: bool) -> Verdict {
-    let Some(payload) = &sample.payload else { return Verdict::Broke };
+fn reference_verdict(sample: &Sample, also: bool) -> Verdict {
+    let Some(payload) = &sample.payload else { return Verdict::Failed };
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     let mut byte = |byte: u8| hash = (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
     let mut value = |value: Option<&[u8]>| {
@@ -174,7 +175,8 @@ fn plain(sample: &Sample, also: bool) -> Verdict {
     for number in [count, sample.publish_time, sample.event_time, sample.sequence_id] {
         value(number.map(i64::to_le_bytes).as_ref().map(<[u8; 8]>::as_slice));
     }
-    let [subscription, consumer] = sample.said.each_ref().map(|said| said.get("a").map(String::as_bytes));
+    let [subscription, consumer] =
+        sample.context_properties.each_ref().map(|properties| properties.get("a").map(String::as_bytes));
     value(Some(b"s"));
     value(subscription);
     value(Some(CONSUMER.as_bytes()));
@@ -185,7 +187,7 @@ fn plain(sample: &Sample, also: bool) -> Verdict {
         0 => Verdict::Accept,
         1 => Verdict::Reject,
         2 => Verdict::Reschedule(Delay::from_millis((hash >> 40) as u32)),
-        _ => Verdict::Broke,
+        _ => Verdict::Failed,
     }
 }
 
@@ -193,26 +195,28 @@ const CONFIG: &str = r#"{"also":["also"],"offer":true}"#;
 
 #[test]
 fn both_forms_match_the_reference_function() {
-    let bench = Bench::new();
-    for (form, loaded) in bench.both("fingerprint") {
+    let fixture = LoaderFixture::new();
+    for (form, loaded) in fixture.load_both_forms("fingerprint") {
         let (mut filter, fields) = filter(&*loaded, CONFIG).unwrap();
         for n in [1, 16, 256, 3] {
             let samples = samples(n);
-            let expected: Vec<Verdict> = samples.iter().map(|sample| plain(sample, true)).collect();
-            assert_eq!(judge(&mut *filter, &view(&fields, &samples)).unwrap(), expected, "{form}, {n}");
+            let expected: Vec<Verdict> =
+                samples.iter().map(|sample| reference_verdict(sample, true)).collect();
+            assert_eq!(evaluate(&mut *filter, &view(&fields, &samples)).unwrap(), expected, "{form}, {n}");
             let copied = filled(Messages::for_components(fields.clone()), &samples);
-            assert_eq!(judge(&mut *filter, &copied).unwrap(), expected, "{form}, {n}, copied");
+            assert_eq!(evaluate(&mut *filter, &copied).unwrap(), expected, "{form}, {n}, copied");
         }
     }
 }
 
 #[test]
 fn both_forms_evaluate_a_row_subset_of_a_wider_view() {
-    let bench = Bench::new();
+    let fixture = LoaderFixture::new();
     let samples = samples(100);
     let rows: Vec<u32> = (0..100).filter(|row| row % 3 == 1).collect();
-    let expected: Vec<Verdict> = rows.iter().map(|row| plain(&samples[*row as usize], true)).collect();
-    for (form, loaded) in bench.both("fingerprint") {
+    let expected: Vec<Verdict> =
+        rows.iter().map(|row| reference_verdict(&samples[*row as usize], true)).collect();
+    for (form, loaded) in fixture.load_both_forms("fingerprint") {
         let (mut filter, fields) = filter(&*loaded, CONFIG).unwrap();
         // Add a field that another filter of the chain reads, and reverse the order.
         let mut wider = vec![Field::Property("unread".into())];
@@ -221,7 +225,7 @@ fn both_forms_evaluate_a_row_subset_of_a_wider_view() {
         for messages in [Messages::new(wider.clone()), Messages::for_components(wider)] {
             let messages = filled(messages, &samples);
             let mut verdicts = Vec::new();
-            filter.judge(&messages, &rows, &mut verdicts).unwrap();
+            filter.evaluate(&messages, &rows, &mut verdicts).unwrap();
             assert_eq!(verdicts, expected, "{form}");
         }
     }
@@ -229,42 +233,45 @@ fn both_forms_evaluate_a_row_subset_of_a_wider_view() {
 
 #[test]
 fn both_forms_treat_absent_fields_as_missing() {
-    let bench = Bench::new();
+    let fixture = LoaderFixture::new();
     let samples = samples(50);
-    let expected: Vec<Verdict> =
-        samples.iter().map(|sample| plain(&Sample { also: None, ..sample.clone() }, true)).collect();
-    for (form, loaded) in bench.both("fingerprint") {
+    let expected: Vec<Verdict> = samples
+        .iter()
+        .map(|sample| reference_verdict(&Sample { also: None, ..sample.clone() }, true))
+        .collect();
+    for (form, loaded) in fixture.load_both_forms("fingerprint") {
         let (mut filter, fields) = filter(&*loaded, CONFIG).unwrap();
         let fewer: Vec<Field> =
             fields.iter().filter(|field| **field != Field::Property("also".into())).cloned().collect();
         let messages = view(&fewer.into(), &samples);
-        assert_eq!(judge(&mut *filter, &messages).unwrap(), expected, "{form}");
+        assert_eq!(evaluate(&mut *filter, &messages).unwrap(), expected, "{form}");
     }
 }
 
 #[test]
 fn both_forms_have_the_same_description() {
-    let bench = Bench::new();
+    let fixture = LoaderFixture::new();
     for name in ["late-flights", "even", "misbehaving", "any-lister", "tenant-lister"] {
-        let [native, component] = bench.both(name).map(|(_, loaded)| format!("{:?}", loaded.description()));
+        let [native, component] =
+            fixture.load_both_forms(name).map(|(_, loaded)| format!("{:?}", loaded.description()));
         assert_eq!(native, component);
     }
 }
 
 #[test]
 fn empty_batch_returns_no_verdicts() {
-    let bench = Bench::new();
-    for (_, loaded) in bench.both("even") {
+    let fixture = LoaderFixture::new();
+    for (_, loaded) in fixture.load_both_forms("even") {
         let (mut filter, fields) = filter(&*loaded, "{}").unwrap();
-        assert_eq!(judge(&mut *filter, &Messages::new(fields)).unwrap(), []);
+        assert_eq!(evaluate(&mut *filter, &Messages::new(fields)).unwrap(), []);
     }
 }
 
 #[test]
 fn next_minor_component_runs_until_it_calls_a_new_import() {
-    let bench = Bench::new();
-    let patient = Limits { deadline: std::time::Duration::from_secs(60), ..Limits::default() };
-    let loaded = bench.component(&guest("next-minor.wasm"), patient).unwrap();
+    let fixture = LoaderFixture::new();
+    let relaxed_limits = Limits { deadline: std::time::Duration::from_secs(60), ..Limits::default() };
+    let loaded = fixture.component(&guest("next-minor.wasm"), relaxed_limits).unwrap();
     assert_eq!(loaded.description().contract, "1.1");
     let (mut filter, fields) = filter(&*loaded, "{}").unwrap();
     let mut messages = Messages::new(fields);
@@ -272,8 +279,8 @@ fn next_minor_component_runs_until_it_calls_a_new_import() {
         messages.row().property("do", what);
     }
     let mut verdicts = Vec::new();
-    filter.judge(&messages, &[0, 1], &mut verdicts).unwrap();
+    filter.evaluate(&messages, &[0, 1], &mut verdicts).unwrap();
     assert_eq!(verdicts, [Verdict::Accept, Verdict::Reject]);
-    let broke = filter.judge(&messages, &[2], &mut verdicts).unwrap_err();
-    assert!(broke.reason.contains("batches"), "{broke}");
+    let failure = filter.evaluate(&messages, &[2], &mut verdicts).unwrap_err();
+    assert!(failure.reason.contains("batches"), "{failure}");
 }

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use weir_fuzz::fuzz;
 
-use super::{Bench, filter, guest, judge, text};
-use crate::artifact::{Description, Limits, fields_of, sniff};
+use super::{LoaderFixture, evaluate, filter, guest, wat_component};
+use crate::artifact::{Description, Limits, parse_fields, sniff};
 use crate::component::fuzzing;
-use crate::extensions::Form;
 use crate::filter::{Delay, Verdict};
 use crate::message::Messages;
+use crate::registry::Form;
 
 /// Returns the start of a file, which is all that file type detection needs.
 fn head(mut bytes: Vec<u8>) -> Vec<u8> {
@@ -22,15 +22,15 @@ fn head(mut bytes: Vec<u8>) -> Vec<u8> {
 #[test]
 fn fuzz_file_type_detection() {
     let page = b"<!DOCTYPE html><html></html>".to_vec();
-    let whole = text("accepts-everything");
-    let seeds = [whole, text("core-module"), head(guest("even.wasm")), head(guest("even.so")), page];
+    let whole = wat_component("accepts-everything");
+    let seeds = [whole, wat_component("core-module"), head(guest("even.wasm")), head(guest("even.so")), page];
     fuzz(&seeds, |bytes, _| match sniff(bytes) {
         Ok(Form::Component) => assert!(bytes.starts_with(b"\0asm\x0d\0\x01\0")),
         Ok(Form::Native) => assert!(bytes.starts_with(b"\x7fELF") && bytes.len() >= 64),
         Ok(form @ (Form::BuiltIn | Form::Reference)) => panic!("detection must not return {form:?}"),
         Err(error) => {
-            let sentence = error.to_string();
-            assert!(sentence.len() < 300 && !sentence.contains('\n'), "{sentence}");
+            let message = error.to_string();
+            assert!(message.len() < 300 && !message.contains('\n'), "{message}");
         }
     });
 }
@@ -50,16 +50,16 @@ fn fuzz_descriptions_and_field_lists() {
             }
             Err(error) => assert!(error.to_string().len() < 2000, "{error}"),
         }
-        if let Err(broke) = fields_of(&text) {
-            assert!(broke.reason.len() < 2000, "{broke}");
+        if let Err(failure) = parse_fields(&text) {
+            assert!(failure.reason.len() < 2000, "{failure}");
         }
     });
 }
 
 /// Reference decoder, written directly from the contract.
-fn plainly(answer: &[u8], n: usize) -> Option<Vec<Verdict>> {
-    let codes = answer.get(..n)?;
-    let mut delays = answer[n..].chunks(4);
+fn reference_decode(response: &[u8], n: usize) -> Option<Vec<Verdict>> {
+    let codes = response.get(..n)?;
+    let mut delays = response[n..].chunks(4);
     let mut verdicts = Vec::new();
     for code in codes {
         verdicts.push(match code {
@@ -69,7 +69,7 @@ fn plainly(answer: &[u8], n: usize) -> Option<Vec<Verdict>> {
                 let millis = u32::from_le_bytes(delays.next()?.try_into().ok()?);
                 Verdict::Reschedule(Delay::from_millis(millis))
             }
-            3 => Verdict::Broke,
+            3 => Verdict::Failed,
             _ => return None,
         });
     }
@@ -80,14 +80,14 @@ fn plainly(answer: &[u8], n: usize) -> Option<Vec<Verdict>> {
 fn fuzz_responses_match_the_reference_decoder() {
     let mut seeds = vec![Vec::new(), vec![0; 256], vec![1; 7], vec![2, 0, 1, 0, 0, 0]];
     seeds.push([&[0, 1, 2, 3, 2][..], &[7; 8]].concat());
-    fuzz(&seeds, |answer, dice| {
-        for n in [answer.len(), 5, dice.below(answer.len() + 2)] {
-            let mut verdicts = vec![Verdict::Broke];
-            match (fuzzing::verdicts(answer, n, &mut verdicts), plainly(answer, n)) {
+    fuzz(&seeds, |response, rng| {
+        for n in [response.len(), 5, rng.below(response.len() + 2)] {
+            let mut verdicts = vec![Verdict::Failed];
+            match (fuzzing::verdicts(response, n, &mut verdicts), reference_decode(response, n)) {
                 (Ok(()), Some(expected)) => assert_eq!(verdicts[1..], expected),
-                (Err(broke), None) => {
-                    assert_eq!(verdicts, [Verdict::Broke], "verdicts are unchanged on error");
-                    assert!(broke.reason.len() < 300, "{broke}");
+                (Err(failure), None) => {
+                    assert_eq!(verdicts, [Verdict::Failed], "verdicts are unchanged on error");
+                    assert!(failure.reason.len() < 300, "{failure}");
                 }
                 (read, expected) => panic!("{read:?}, expected {expected:?}"),
             }
@@ -99,9 +99,9 @@ fn fuzz_responses_match_the_reference_decoder() {
 /// anything outside its sandbox, including the next instance.
 #[test]
 fn fuzz_invalid_batches_affect_only_the_guest() {
-    let bench = Bench::new();
-    let patient = Limits { deadline: Duration::from_secs(60), ..Limits::default() };
-    let loaded = bench.component(&guest("fingerprint.wasm"), patient).unwrap();
+    let fixture = LoaderFixture::new();
+    let relaxed_limits = Limits { deadline: Duration::from_secs(60), ..Limits::default() };
+    let loaded = fixture.component(&guest("fingerprint.wasm"), relaxed_limits).unwrap();
     let fields = loaded.configure("{}").unwrap();
     let mut messages = Messages::new(fields.clone().into());
     for value in ["", "a", "some value"] {
@@ -110,7 +110,7 @@ fn fuzz_invalid_batches_affect_only_the_guest() {
         row.property("b", "b");
     }
     let seeds = [fuzzing::batch(&fields, &messages)];
-    let mut raw = fuzzing::Raw::new(&guest("fingerprint.wasm"));
+    let mut raw = fuzzing::RawGuest::new(&guest("fingerprint.wasm"));
     assert!(raw.evaluate(&seeds[0]), "a valid batch is evaluated");
     fuzz(&seeds, |batch, _| {
         raw.evaluate(batch);
@@ -118,5 +118,5 @@ fn fuzz_invalid_batches_affect_only_the_guest() {
     let (mut filter, fields) = filter(&*loaded, "{}").unwrap();
     let mut messages = Messages::new(fields);
     messages.row();
-    assert_eq!(judge(&mut *filter, &messages).unwrap().len(), 1);
+    assert_eq!(evaluate(&mut *filter, &messages).unwrap().len(), 1);
 }

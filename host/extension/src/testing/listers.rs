@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Bench, guest};
+use super::{LoaderFixture, guest};
 use crate::artifact::Limits;
-use crate::filter::BrokeKind;
+use crate::filter::CallFailureKind;
 use crate::lister::{ListRequest, Mode, TopicLister, TopicSet, Topics};
 use crate::names::NamespaceName;
 
@@ -14,28 +14,29 @@ use crate::names::NamespaceName;
 struct Snapshot(Vec<&'static str>);
 
 impl Snapshot {
-    fn those(&self, wanted: impl Fn(&str) -> bool) -> TopicSet {
-        let ranks = self.0.iter().enumerate().filter(|(_, name)| wanted(name)).map(|(rank, _)| rank as u32);
-        TopicSet::of_ranks(ranks.collect())
+    fn select(&self, predicate: impl Fn(&str) -> bool) -> TopicSet {
+        let ranks =
+            self.0.iter().enumerate().filter(|(_, name)| predicate(name)).map(|(rank, _)| rank as u32);
+        TopicSet::from_ranks(ranks.collect())
     }
 }
 
 impl Topics for Snapshot {
     fn all(&self) -> TopicSet {
-        self.those(|_| true)
+        self.select(|_| true)
     }
     fn with_property(&self, key: &str, value: &str) -> TopicSet {
-        self.those(|name| key == "n" && name.ends_with(value))
+        self.select(|name| key == "n" && name.ends_with(value))
     }
     fn matching(&self, pattern: &str) -> Result<TopicSet, String> {
         if pattern == "(" {
             Err("unclosed group".into())
         } else {
-            Ok(self.those(|name| name.ends_with(pattern)))
+            Ok(self.select(|name| name.ends_with(pattern)))
         }
     }
     fn named(&self, names: &[&str]) -> Result<TopicSet, String> {
-        let mut set = self.those(|name| names.contains(&name));
+        let mut set = self.select(|name| names.contains(&name));
         let foreign = names.iter().filter(|name| !self.0.contains(name)).map(|name| (*name).to_owned());
         set.names = Arc::new(foreign.collect());
         Ok(set)
@@ -53,7 +54,7 @@ const NAMES: [&str; 5] = [
     "persistent://a/b/e",
 ];
 
-fn ask(lister: &mut dyn TopicLister, properties: &[(&str, &str)]) -> Result<String, crate::Broke> {
+fn list(lister: &mut dyn TopicLister, properties: &[(&str, &str)]) -> Result<String, crate::CallFailure> {
     let topics: Arc<dyn Topics> = Arc::new(Snapshot(NAMES.to_vec()));
     let properties: BTreeMap<String, String> =
         properties.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
@@ -65,13 +66,13 @@ fn ask(lister: &mut dyn TopicLister, properties: &[(&str, &str)]) -> Result<Stri
 
 /// Sends the requests in order to one instance of each form.
 #[track_caller]
-fn check(asked: &[(&[(&str, &str)], &str)]) {
-    let bench = Bench::new();
-    for (form, loaded) in bench.both("any-lister") {
+fn check(requests: &[(&[(&str, &str)], &str)]) {
+    let fixture = LoaderFixture::new();
+    for (form, loaded) in fixture.load_both_forms("any-lister") {
         assert!(loaded.configure("{}").unwrap().is_empty());
         let mut lister = loaded.lister("{}").unwrap();
-        for (properties, expected) in asked {
-            assert_eq!(ask(&mut *lister, properties).unwrap(), *expected, "{form}: {properties:?}");
+        for (properties, expected) in requests {
+            assert_eq!(list(&mut *lister, properties).unwrap(), *expected, "{form}: {properties:?}");
         }
     }
 }
@@ -92,33 +93,37 @@ fn builds_and_combines_sets() {
 
 #[test]
 fn classifies_each_failure_kind() {
-    let bench = Bench::new();
-    for (form, loaded) in bench.both("any-lister") {
-        let broke = |properties: &[(&str, &str)]| {
+    let fixture = LoaderFixture::new();
+    for (form, loaded) in fixture.load_both_forms("any-lister") {
+        let failure = |properties: &[(&str, &str)]| {
             let mut lister = loaded.lister("{}").unwrap();
-            let broke = ask(&mut *lister, properties).unwrap_err();
-            (broke.kind, broke.reason)
+            let failure = list(&mut *lister, properties).unwrap_err();
+            (failure.kind, failure.reason)
         };
-        let (kind, reason) = broke(&[("do", "error")]);
+        let (kind, reason) = failure(&[("do", "error")]);
         assert_eq!(
             (kind, reason.contains("told to return an error")),
-            (BrokeKind::Error, true),
+            (CallFailureKind::Error, true),
             "{form}: {reason}"
         );
-        let (kind, reason) = broke(&[("do", "matching"), ("pattern", "(")]);
-        assert_eq!((kind, reason.contains("unclosed group")), (BrokeKind::Error, true), "{form}: {reason}");
-        let (kind, reason) = broke(&[("do", "panic")]);
-        let expected = if form == "native" { BrokeKind::Panic } else { BrokeKind::Trap };
+        let (kind, reason) = failure(&[("do", "matching"), ("pattern", "(")]);
+        assert_eq!(
+            (kind, reason.contains("unclosed group")),
+            (CallFailureKind::Error, true),
+            "{form}: {reason}"
+        );
+        let (kind, reason) = failure(&[("do", "panic")]);
+        let expected = if form == "native" { CallFailureKind::Panic } else { CallFailureKind::Trap };
         assert_eq!((kind, reason.contains("told to panic")), (expected, true), "{form}: {reason}");
-        let (kind, reason) = broke(&[("do", "hoard")]);
-        assert!(kind != BrokeKind::Deadline, "{form}: {reason}");
+        let (kind, reason) = failure(&[("do", "hoard")]);
+        assert!(kind != CallFailureKind::Deadline, "{form}: {reason}");
     }
-    let patient = Limits { deadline: std::time::Duration::from_secs(60), ..Limits::default() };
-    let hoarder = bench.component(&guest("any-lister.wasm"), patient).unwrap();
-    let broke = ask(&mut *hoarder.lister("{}").unwrap(), &[("do", "hoard-names")]).unwrap_err();
-    assert_eq!(broke.kind, BrokeKind::Memory, "{broke}");
-    assert!(broke.reason.contains("topic sets use more than 67108864 bytes"), "{broke}");
-    let impatient = bench.component(&guest("any-lister.wasm"), Limits::default()).unwrap();
-    let broke = ask(&mut *impatient.lister("{}").unwrap(), &[("do", "loop")]).unwrap_err();
-    assert_eq!(broke.kind, BrokeKind::Deadline);
+    let relaxed_limits = Limits { deadline: std::time::Duration::from_secs(60), ..Limits::default() };
+    let hoarder = fixture.component(&guest("any-lister.wasm"), relaxed_limits).unwrap();
+    let failure = list(&mut *hoarder.lister("{}").unwrap(), &[("do", "hoard-names")]).unwrap_err();
+    assert_eq!(failure.kind, CallFailureKind::Memory, "{failure}");
+    assert!(failure.reason.contains("topic sets use more than 67108864 bytes"), "{failure}");
+    let with_default_deadline = fixture.component(&guest("any-lister.wasm"), Limits::default()).unwrap();
+    let failure = list(&mut *with_default_deadline.lister("{}").unwrap(), &[("do", "loop")]).unwrap_err();
+    assert_eq!(failure.kind, CallFailureKind::Deadline);
 }

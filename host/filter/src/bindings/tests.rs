@@ -1,5 +1,5 @@
 use serde_json::json;
-use weir_extension::{Broke, Builtin, MessageFilter, Messages, Verdict};
+use weir_extension::{Builtin, CallFailure, MessageFilter, Messages, Verdict};
 
 use super::*;
 use crate::binding::{FilterRef, MAX_PATTERN_BYTES, OnFailure};
@@ -7,7 +7,12 @@ use crate::binding::{FilterRef, MAX_PATTERN_BYTES, OnFailure};
 struct AcceptAll;
 
 impl MessageFilter for AcceptAll {
-    fn judge(&mut self, _: &Messages<'_>, rows: &[u32], verdicts: &mut Vec<Verdict>) -> Result<(), Broke> {
+    fn evaluate(
+        &mut self,
+        _: &Messages<'_>,
+        rows: &[u32],
+        verdicts: &mut Vec<Verdict>,
+    ) -> Result<(), CallFailure> {
         verdicts.extend(rows.iter().map(|_| Verdict::Accept));
         Ok(())
     }
@@ -25,7 +30,7 @@ fn table() -> Bindings {
     let builtin = Builtin::filter(class("test.A"), vec![], |_| Ok(Box::new(AcceptAll))).with_schema(json!({
         "type": "object", "properties": { "minutes": { "type": "integer" } }, "additionalProperties": false
     }));
-    Bindings::new(Extensions::with_builtins(vec![builtin]))
+    Bindings::new(Registry::with_builtins(vec![builtin]))
 }
 
 /// Returns a binding with one filter of class `name`, which identifies it in assertions.
@@ -159,21 +164,21 @@ fn new_topic_matching_two_patterns_is_paused() {
 #[test]
 fn put_all_is_one_atomic_change() {
     let table = table();
-    let of_file = |target| Binding { origin: Origin::File, ..binding(target, None, "test.A") };
+    let from_file = |target| Binding { origin: Origin::File, ..binding(target, None, "test.A") };
     let names = || (0..5000).map(|n| format!("a/b/t{n}"));
-    table.put_all(names().map(|name| of_file(exact(&name)))).unwrap();
+    table.put_all(names().map(|name| from_file(exact(&name)))).unwrap();
     assert_eq!((table.list().len(), table.generation()), (5000, 1));
     check(&table, "a/b/t4999", "s", Some("test.A"));
-    let patterns = names().take(2000).map(|name| of_file(pattern(&format!("{name}-.*"))));
+    let patterns = names().take(2000).map(|name| from_file(pattern(&format!("{name}-.*"))));
     table.put_all(patterns).unwrap();
     check(&table, "a/b/t1999-x", "s", Some("test.A"));
 
     // All bindings are added or none, and the error has the index of the invalid one.
     let same = ["a/c/.*", "a/d/.*", "a/c/.*"];
-    table.put_all(same.map(|text| of_file(pattern(text)))).unwrap();
-    let (i, error) = table.put_all([pattern("a/e/.*"), pattern("(")].map(of_file)).unwrap_err();
+    table.put_all(same.map(|text| from_file(pattern(text)))).unwrap();
+    let (i, error) = table.put_all([pattern("a/e/.*"), pattern("(")].map(from_file)).unwrap_err();
     assert!(i == 1 && error.to_string().contains("unclosed group"), "{error}");
-    let too_many = (0..5000).map(|n| of_file(exact(&format!("a/f/t{n}"))));
+    let too_many = (0..5000).map(|n| from_file(exact(&format!("a/f/t{n}"))));
     assert_eq!(table.put_all(too_many).unwrap_err(), (10_000 - 7002, BindingError::TooManyBindings));
     check(&table, "a/e/x", "s", None);
     check(&table, "a/f/t0", "s", None);
@@ -182,39 +187,42 @@ fn put_all_is_one_atomic_change() {
 #[test]
 fn rest_cannot_change_file_bindings() {
     let table = table();
-    let of_file = Binding { origin: Origin::File, ..binding(exact("t"), None, "file") };
-    let of_rest = binding(exact("t"), None, "rest");
-    table.put(of_rest.clone(), []).unwrap();
-    table.put(of_file, []).unwrap();
+    let from_file = Binding { origin: Origin::File, ..binding(exact("t"), None, "file") };
+    let from_rest = binding(exact("t"), None, "rest");
+    table.put(from_rest.clone(), []).unwrap();
+    table.put(from_file, []).unwrap();
     let (put, restored) =
-        (table.put(of_rest.clone(), []).unwrap_err(), table.restore([of_rest]).remove(0).unwrap_err());
+        (table.put(from_rest.clone(), []).unwrap_err(), table.restore([from_rest]).remove(0).unwrap_err());
     assert_eq!(put, restored);
     assert!(put.to_string().contains("under `bindings` in the configuration file"), "{put}");
-    assert!(matches!(table.remove(&exact("t"), None), Err(BindingError::FixedByFile { .. })));
+    assert!(matches!(table.remove(&exact("t"), None), Err(BindingError::DefinedInFile { .. })));
     check(&table, "t", "s", Some("file"));
 }
 
 #[test]
 fn malformed_bindings_are_rejected() {
     #[track_caller]
-    fn refused(binding: Binding, because: &str) {
+    fn assert_rejected(binding: Binding, cause: &str) {
         let table = table();
         let error = table.put(binding.clone(), []).unwrap_err().to_string();
-        assert!(error.contains(because), "{error}");
+        assert!(error.contains(cause), "{error}");
         assert_eq!(table.restore([binding]).remove(0).unwrap_err().to_string(), error);
         assert_eq!((table.list(), table.generation()), (vec![], 0));
     }
     let good = binding(exact("t"), None, "x");
     let one = &good.filters[0];
-    refused(Binding { filters: vec![], ..good.clone() }, "at least one filter");
-    refused(Binding { filters: vec![one.clone(); MAX_FILTERS + 1], ..good.clone() }, "has 33 filters");
-    refused(binding(exact("t"), Some(""), "x"), "name has 0 bytes");
-    refused(binding(pattern(""), None, "x"), "it has 0 bytes");
-    refused(binding(pattern(&"x".repeat(MAX_PATTERN_BYTES + 1)), None, "x"), "it has 1025 bytes");
-    refused(binding(pattern("a)|(b"), None, "x"), "unopened group");
-    refused(binding(pattern("(?=a)"), None, "x"), "look-around");
-    refused(binding(pattern("(a{1000}){1000}"), None, "x"), "size limit");
-    refused(binding(pattern("http://a/b/c"), None, "x"), "its domain is \"http\"");
+    assert_rejected(Binding { filters: vec![], ..good.clone() }, "at least one filter");
+    assert_rejected(
+        Binding { filters: vec![one.clone(); MAX_FILTERS + 1], ..good.clone() },
+        "has 33 filters",
+    );
+    assert_rejected(binding(exact("t"), Some(""), "x"), "name has 0 bytes");
+    assert_rejected(binding(pattern(""), None, "x"), "it has 0 bytes");
+    assert_rejected(binding(pattern(&"x".repeat(MAX_PATTERN_BYTES + 1)), None, "x"), "it has 1025 bytes");
+    assert_rejected(binding(pattern("a)|(b"), None, "x"), "unopened group");
+    assert_rejected(binding(pattern("(?=a)"), None, "x"), "look-around");
+    assert_rejected(binding(pattern("(a{1000}){1000}"), None, "x"), "size limit");
+    assert_rejected(binding(pattern("http://a/b/c"), None, "x"), "its domain is \"http\"");
 }
 
 #[test]
@@ -283,7 +291,7 @@ fn inapplicable_binding_is_rejected_when_new_but_restored_when_stored() {
         ..group("T@G")
     };
     let escaped = exact(&format!("a/b/{}", "\"".repeat(4000)));
-    for (refused, cause) in [
+    for (rejected, cause) in [
         (group("T@my group"), "group name \"my group\" contains ' '"),
         (group("orders.eu@G"), "topic name \"orders.eu\" contains '.'"),
         (group("T@*"), "contains '*'"),
@@ -296,10 +304,10 @@ fn inapplicable_binding_is_rejected_when_new_but_restored_when_stored() {
         (configured(json!("x".repeat(300_000))), "it has 300002 bytes"),
     ] {
         let table = table();
-        let error = table.put(refused.clone(), []).unwrap_err().to_string();
+        let error = table.put(rejected.clone(), []).unwrap_err().to_string();
         assert!(error.contains(cause), "{error}");
-        assert_eq!(table.restore([refused.clone()]), [Ok(())]);
-        assert_eq!(table.remove(&refused.target, refused.subscription.as_deref()), Ok(true));
+        assert_eq!(table.restore([rejected.clone()]), [Ok(())]);
+        assert_eq!(table.remove(&rejected.target, rejected.subscription.as_deref()), Ok(true));
     }
     table().put(group(&format!("ns%a|_-{}@{}", "T".repeat(120), "G".repeat(255))), []).unwrap();
 }

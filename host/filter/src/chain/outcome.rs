@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_extension::{Broke, ClassName, Configured, Identity, TopicName, Unavailable};
+use weir_extension::{CallFailure, ClassName, ConfiguredExtension, TopicName, Unavailable, VersionIdentity};
 
-use super::UNAVAILABLE_PAUSE;
+use super::UNAVAILABLE_RETRY_DELAY;
 
 /// A chain's result for one message, after the failure policy is applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,14 +30,14 @@ pub enum Outcome {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     /// The filter failed on this message individually.
-    #[error("{class} failed ({broke})")]
-    Broke {
+    #[error("{class} failed ({cause})")]
+    Failed {
         /// The filter.
         class: ClassName,
         /// The filter's version.
-        identity: Arc<Identity>,
+        identity: Arc<VersionIdentity>,
         /// The cause of the failure.
-        broke: Broke,
+        cause: CallFailure,
     },
     /// The filter failed on a batch, and time ran out while its messages were evaluated individually. This
     /// message is retried later.
@@ -45,7 +45,7 @@ pub enum Failure {
         "{class} failed on a batch and is too slow to evaluate its messages individually; this message \
          was not evaluated"
     )]
-    NotReached {
+    NotEvaluated {
         /// The filter.
         class: ClassName,
     },
@@ -55,17 +55,17 @@ pub enum Failure {
     /// The filter is skipped because its circuit breaker is open. Occurs only with the `deliver` policy.
     #[error(
         "{class} is skipped while its circuit breaker is open, because it failed on every message; \
-             last failure: {broke}"
+             last failure: {cause}"
     )]
-    Resting {
+    CircuitOpen {
         /// The filter.
         class: ClassName,
         /// The last failure.
-        broke: Broke,
+        cause: CallFailure,
     },
     /// A call of the filter hangs. Occurs only with the `deliver` policy.
     #[error("{class} hangs in a call and is skipped until the call returns")]
-    Away {
+    Hung {
         /// The filter.
         class: ClassName,
     },
@@ -75,10 +75,10 @@ impl Failure {
     /// Returns the filter's class.
     pub fn class(&self) -> &ClassName {
         match self {
-            Self::Broke { class, .. }
-            | Self::NotReached { class }
-            | Self::Resting { class, .. }
-            | Self::Away { class } => class,
+            Self::Failed { class, .. }
+            | Self::NotEvaluated { class }
+            | Self::CircuitOpen { class, .. }
+            | Self::Hung { class } => class,
             Self::Unavailable(unavailable) => unavailable.class(),
         }
     }
@@ -86,9 +86,9 @@ impl Failure {
 
 /// A chain's result for a batch.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Judgement {
+pub enum Evaluation {
     /// One outcome per message, in order.
-    Judged(Vec<Outcome>),
+    Completed(Vec<Outcome>),
     /// No message was evaluated and none may be delivered. Delivery pauses at the cursor.
     Paused(Paused),
 }
@@ -123,19 +123,19 @@ pub enum PauseReason {
         second: String,
     },
     /// A filter's circuit breaker is open because it failed on every message of several batches.
-    #[error("{class} fails on every message; last failure: {broke}")]
-    BreaksOnEverything {
+    #[error("{class} fails on every message; last failure: {cause}")]
+    CircuitOpen {
         /// The filter.
         class: ClassName,
         /// The last failure.
-        broke: Broke,
+        cause: CallFailure,
     },
     /// A call of a filter hangs.
     #[error(
         "{class} (version {version}) hangs in a call that cannot be interrupted; activate another \
              version (replace its file, or run weir extension rollback {class}), or unbind it"
     )]
-    Away {
+    Hung {
         /// The filter.
         class: ClassName,
         /// The version that the filter declares.
@@ -156,22 +156,22 @@ impl Paused {
     }
 
     pub(crate) fn unavailable(unavailable: Unavailable) -> Self {
-        Self { reason: unavailable.into(), retry_after: UNAVAILABLE_PAUSE }
+        Self { reason: unavailable.into(), retry_after: UNAVAILABLE_RETRY_DELAY }
     }
 
     /// Returns a pause with a short retry delay, since the call may still return.
-    pub(crate) fn does_not_come_back(filter: &Configured) -> Self {
-        Self { reason: PauseReason::away(filter), retry_after: UNAVAILABLE_PAUSE }
+    pub(crate) fn hung(filter: &ConfiguredExtension) -> Self {
+        Self { reason: PauseReason::hung(filter), retry_after: UNAVAILABLE_RETRY_DELAY }
     }
 
-    pub(crate) fn breaks_on_everything(class: &ClassName, broke: Broke, retry_after: Duration) -> Self {
-        Self { reason: PauseReason::BreaksOnEverything { class: class.clone(), broke }, retry_after }
+    pub(crate) fn circuit_open(class: &ClassName, cause: CallFailure, retry_after: Duration) -> Self {
+        Self { reason: PauseReason::CircuitOpen { class: class.clone(), cause }, retry_after }
     }
 }
 
 impl PauseReason {
-    pub(super) fn away(filter: &Configured) -> Self {
-        Self::Away { class: filter.class().clone(), version: filter.identity().version.clone() }
+    pub(super) fn hung(filter: &ConfiguredExtension) -> Self {
+        Self::Hung { class: filter.class().clone(), version: filter.identity().version.clone() }
     }
 }
 

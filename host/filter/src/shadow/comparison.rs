@@ -5,21 +5,21 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
-use weir_extension::{Broke, BrokeKind, Candidate, ClassName};
+use weir_extension::{CallFailure, CallFailureKind, Candidate, ClassName};
 
-use super::Place;
-use super::costs::Costs;
-use crate::judge::Answer;
+use super::MessageLocation;
+use super::costs::CostHistogram;
+use crate::evaluate::RowResult;
 
 /// Number of latest differences that are retained with their message IDs.
-const DIFFERENCES: usize = 100;
+const MAX_DIFFERENCES: usize = 100;
 
 /// Maximum length of a retained failure reason, in bytes.
-const MAX_REASON: usize = 512;
+const MAX_REASON_BYTES: usize = 512;
 
 /// One version's result for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum FilterVerdict {
     /// The message may be delivered.
     Accept,
     /// The message is filtered out and acknowledged.
@@ -27,7 +27,7 @@ pub enum Said {
     /// The message is evaluated again after this many milliseconds.
     Reschedule(u64),
     /// The version failed on this message individually.
-    Broke,
+    Failed,
 }
 
 /// Comparison of a candidate with the active version on the same messages.
@@ -37,9 +37,10 @@ pub struct Diff {
     /// The class of both versions.
     pub class: ClassName,
     /// The active version.
-    pub in_force: Contender,
+    #[serde(rename = "in-force")]
+    pub active: ComparedVersion,
     /// The candidate.
-    pub candidate: Contender,
+    pub candidate: ComparedVersion,
     /// `judging` while the candidate runs, or `stopped: …` with the reason.
     pub state: String,
     /// Start of the comparison, in milliseconds since the Unix epoch.
@@ -50,16 +51,18 @@ pub struct Diff {
     /// Messages for which both versions returned the same result.
     pub agreements: u64,
     /// Counts of differing results, by pair of results.
-    pub differences: Vec<Differing>,
+    pub differences: Vec<VerdictDifference>,
     /// The candidate's failures by kind. Kinds that never occurred are omitted.
     pub failures: Vec<FailureKind>,
     /// Messages that the active version evaluated and the candidate skipped to stay within its CPU budget.
     pub skipped: u64,
     /// Messages that the candidate received but did not evaluate, because failures on other messages used up
     /// the time or they could not be decoded again.
-    pub unreached: u64,
+    #[serde(rename = "unreached")]
+    pub not_evaluated: u64,
     /// The active version's cost per message, in wall-clock nanoseconds.
-    pub in_force_cost: Cost,
+    #[serde(rename = "in-force-cost")]
+    pub active_cost: Cost,
     /// The candidate's cost per message. The candidate runs at a lower priority.
     pub candidate_cost: Cost,
     /// The latest differences, oldest first.
@@ -69,7 +72,7 @@ pub struct Diff {
 /// One of the two compared versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Contender {
+pub struct ComparedVersion {
     /// The version that the extension declares.
     pub version: String,
     /// SHA-256 of the artifact, in lower-case hex.
@@ -79,9 +82,10 @@ pub struct Contender {
 /// A pair of differing results and its message count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Differing {
+pub struct VerdictDifference {
     /// The active version's result: `accept`, `reject`, `reschedule` or `broke`.
-    pub in_force: String,
+    #[serde(rename = "in-force")]
+    pub active: String,
     /// The candidate's result. Both are `reschedule` if only the delays differ.
     pub candidate: String,
     /// Number of messages with this pair of results.
@@ -124,7 +128,8 @@ pub struct Difference {
     /// The message ID in client format: `ledger:entry:partition`, plus the batch index for a batched message.
     pub id: String,
     /// The active version's result, such as `reschedule in 50 ms`.
-    pub in_force: String,
+    #[serde(rename = "in-force")]
+    pub active: String,
     /// The candidate's result.
     pub candidate: String,
     /// The failure reason, if the candidate failed.
@@ -138,18 +143,18 @@ pub(super) struct Comparison {
     messages: u64,
     agreements: u64,
     differences: BTreeMap<(&'static str, &'static str), u64>,
-    failures: BTreeMap<BrokeKind, (u64, String)>,
-    unreached: u64,
-    in_force: Costs,
-    candidate: Costs,
+    failures: BTreeMap<CallFailureKind, (u64, String)>,
+    not_evaluated: u64,
+    active: CostHistogram,
+    candidate: CostHistogram,
     last: VecDeque<Difference>,
 }
 
 impl Comparison {
     /// Records the evaluation times of one batch.
-    pub(super) fn cost(&mut self, messages: usize, in_force: Duration, candidate: Option<Duration>) {
+    pub(super) fn record_cost(&mut self, messages: usize, active: Duration, candidate: Option<Duration>) {
         if let Some(candidate) = candidate {
-            self.in_force.add(messages, in_force);
+            self.active.add(messages, active);
             self.candidate.add(messages, candidate);
         }
     }
@@ -157,23 +162,23 @@ impl Comparison {
     /// Records both results for one message. Returns the difference, if any.
     pub(super) fn compare(
         &mut self,
-        in_force: Said,
-        candidate: &Answer,
-        place: impl FnOnce() -> Place,
+        active: FilterVerdict,
+        candidate: &RowResult,
+        location: impl FnOnce() -> MessageLocation,
     ) -> Option<&Difference> {
-        let Some(said) = candidate.said() else {
-            self.unreached += 1;
+        let Some(verdict) = candidate.to_verdict() else {
+            self.not_evaluated += 1;
             return None;
         };
         self.messages += 1;
-        let reason = candidate.broke().map(|broke| self.failed(broke));
-        if said == in_force {
+        let reason = candidate.failure().map(|cause| self.record_failure(cause));
+        if verdict == active {
             self.agreements += 1;
             return None;
         }
-        *self.differences.entry((in_force.as_str(), said.as_str())).or_default() += 1;
-        let Place { topic, subscription, id } = place();
-        if self.last.len() >= DIFFERENCES {
+        *self.differences.entry((active.as_str(), verdict.as_str())).or_default() += 1;
+        let MessageLocation { topic, subscription, id } = location();
+        if self.last.len() >= MAX_DIFFERENCES {
             self.last.pop_front();
         }
         self.last.push_back(Difference {
@@ -181,43 +186,43 @@ impl Comparison {
             topic,
             subscription,
             id,
-            in_force: in_force.to_string(),
-            candidate: said.to_string(),
+            active: active.to_string(),
+            candidate: verdict.to_string(),
             reason,
         });
         self.last.back()
     }
 
     /// Records a message that the active version did not evaluate in time, so there is nothing to compare.
-    pub(super) fn not_said(&mut self) {
-        self.unreached += 1;
+    pub(super) fn record_not_evaluated(&mut self) {
+        self.not_evaluated += 1;
     }
 
-    fn failed(&mut self, broke: &Broke) -> String {
-        let mut reason = broke.reason.clone();
-        reason.truncate(reason.floor_char_boundary(MAX_REASON));
-        let (messages, last) = self.failures.entry(broke.kind).or_default();
+    fn record_failure(&mut self, cause: &CallFailure) -> String {
+        let mut reason = cause.reason.clone();
+        reason.truncate(reason.floor_char_boundary(MAX_REASON_BYTES));
+        let (messages, last) = self.failures.entry(cause.kind).or_default();
         *messages += 1;
         last.clone_from(&reason);
-        format!("{}: {reason}", broke.kind)
+        format!("{}: {reason}", cause.kind)
     }
 
-    pub(super) fn told(self, in_force: Contender, candidate: &Candidate, skipped: u64) -> Diff {
-        let cost = |costs: &Costs| Cost { mean_ns: costs.mean(), p99_ns: costs.percentile(99) };
-        let differing = |((in_force, candidate), messages): ((&str, &str), u64)| Differing {
-            in_force: in_force.to_owned(),
+    pub(super) fn into_diff(self, active: ComparedVersion, candidate: &Candidate, skipped: u64) -> Diff {
+        let cost = |costs: &CostHistogram| Cost { mean_ns: costs.mean(), p99_ns: costs.percentile(99) };
+        let to_difference = |((active, candidate), messages): ((&str, &str), u64)| VerdictDifference {
+            active: active.to_owned(),
             candidate: candidate.to_owned(),
             messages,
         };
-        let failure = |(kind, (messages, last_reason)): (BrokeKind, (u64, String))| FailureKind {
+        let failure = |(kind, (messages, last_reason)): (CallFailureKind, (u64, String))| FailureKind {
             kind: kind.as_str().to_owned(),
             messages,
             last_reason,
         };
         Diff {
             class: candidate.class().clone(),
-            in_force,
-            candidate: Contender {
+            active,
+            candidate: ComparedVersion {
                 version: candidate.version().to_owned(),
                 sha256: candidate.sha256().to_owned(),
             },
@@ -225,29 +230,29 @@ impl Comparison {
             since: millis(candidate.since()),
             messages: self.messages,
             agreements: self.agreements,
-            differences: self.differences.into_iter().map(differing).collect(),
+            differences: self.differences.into_iter().map(to_difference).collect(),
             failures: self.failures.into_iter().map(failure).collect(),
             skipped,
-            unreached: self.unreached,
-            in_force_cost: cost(&self.in_force),
+            not_evaluated: self.not_evaluated,
+            active_cost: cost(&self.active),
             candidate_cost: cost(&self.candidate),
             last: self.last.into(),
         }
     }
 }
 
-impl Said {
+impl FilterVerdict {
     fn as_str(self) -> &'static str {
         match self {
             Self::Accept => "accept",
             Self::Reject => "reject",
             Self::Reschedule(_) => "reschedule",
-            Self::Broke => "broke",
+            Self::Failed => "broke",
         }
     }
 }
 
-impl std::fmt::Display for Said {
+impl std::fmt::Display for FilterVerdict {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Reschedule(millis) => write!(f, "reschedule in {millis} ms"),

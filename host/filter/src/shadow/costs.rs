@@ -36,13 +36,13 @@ const BOUNDS: [u64; 28] = [
 
 /// Cost histogram. Each message is counted at the mean cost of its batch.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Costs {
+pub(super) struct CostHistogram {
     messages: u64,
     nanos: u128,
     buckets: [u64; BOUNDS.len() + 1],
 }
 
-impl Costs {
+impl CostHistogram {
     /// Records the duration of a batch.
     pub(super) fn add(&mut self, messages: usize, time: Duration) {
         if messages == 0 {
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn costs_are_weighted_by_message_count() {
-        let mut costs = Costs::default();
+        let mut costs = CostHistogram::default();
         assert_eq!((costs.mean(), costs.percentile(99)), (0, 0));
         costs.add(0, Duration::from_secs(1));
         costs.add(99, Duration::from_nanos(99 * 15));

@@ -65,11 +65,11 @@ pub(super) enum Search {
 }
 
 impl Search {
-    fn finds(self, text: &str, wanted: &str) -> bool {
+    fn finds(self, text: &str, needle: &str) -> bool {
         match self {
-            Self::Anywhere => text.contains(wanted),
-            Self::AtStart => text.starts_with(wanted),
-            Self::AtEnd => text.ends_with(wanted),
+            Self::Anywhere => text.contains(needle),
+            Self::AtStart => text.starts_with(needle),
+            Self::AtEnd => text.ends_with(needle),
         }
     }
 }
@@ -93,8 +93,8 @@ impl Expression {
     pub(super) fn required(&self) -> Option<(usize, &str)> {
         match self {
             Self::Equal(operands) => match &**operands {
-                [Self::Property(place), Self::Constant(Constant::Text(text))]
-                | [Self::Constant(Constant::Text(text)), Self::Property(place)] => Some((*place, text)),
+                [Self::Property(index), Self::Constant(Constant::Text(text))]
+                | [Self::Constant(Constant::Text(text)), Self::Property(index)] => Some((*index, text)),
                 _ => None,
             },
             Self::And(operands) => {
@@ -110,10 +110,10 @@ impl Expression {
         property: &impl Fn(usize) -> Option<&'a str>,
     ) -> Result<Option<bool>, Incomparable> {
         match self {
-            Self::Flag(place) => Ok(property(*place).map(|_| false)),
+            Self::Flag(index) => Ok(property(*index).map(|_| false)),
             Self::Not(operand) => Ok(operand.truth(property)?.map(|truth| !truth)),
-            Self::And(operands) => all(operands, false, property),
-            Self::Or(operands) => all(operands, true, property),
+            Self::And(operands) => evaluate_logical(operands, false, property),
+            Self::Or(operands) => evaluate_logical(operands, true, property),
             Self::Equal(operands) => equal(operands, property),
             Self::Order(comparison, operands) => {
                 let [left, right] = &**operands;
@@ -128,11 +128,11 @@ impl Expression {
                 left.order(right).map(|order| Some(comparison.holds(order)))
             }
             Self::IsNull(operand) => Ok(Some(operand.value(property)?.is_null())),
-            Self::In(place, texts, negated) => Ok(property(*place)
+            Self::In(index, texts, negated) => Ok(property(*index)
                 .map(|value| texts.binary_search_by(|text| (**text).cmp(value)).is_ok() != *negated)),
-            Self::Search(search, operand, wanted, negated) => {
+            Self::Search(search, operand, needle, negated) => {
                 let found = match operand.value(property)? {
-                    Value::Text(text) if !wanted.is_empty() => search.finds(text, wanted) != *negated,
+                    Value::Text(text) if !needle.is_empty() => search.finds(text, needle) != *negated,
                     // For a non-string operand, both the test and its negation are false.
                     _ => false,
                 };
@@ -154,7 +154,7 @@ impl Expression {
     ) -> Result<Value<'v>, Incomparable> {
         match self {
             Self::Constant(constant) => Ok(constant.value()),
-            Self::Property(place) => Ok(property(*place).map_or(Value::Null, Value::Text)),
+            Self::Property(index) => Ok(property(*index).map_or(Value::Null, Value::Text)),
             Self::Negated(operand) => Ok(operand.value(property)?.negated()),
             _ => Ok(self.truth(property)?.map_or(Value::Null, Value::Bool)),
         }
@@ -163,15 +163,15 @@ impl Expression {
 
 /// Evaluates AND or OR in three-valued logic. The first operand equal to `decisive` short-circuits. Otherwise
 /// a NULL operand makes the result NULL.
-fn all<'a>(
+fn evaluate_logical<'a>(
     operands: &[Expression],
-    decides: bool,
+    decisive: bool,
     property: &impl Fn(usize) -> Option<&'a str>,
 ) -> Result<Option<bool>, Incomparable> {
-    let mut truth = Some(!decides);
+    let mut truth = Some(!decisive);
     for operand in operands {
         match operand.truth(property)? {
-            Some(known) if known == decides => return Ok(Some(decides)),
+            Some(known) if known == decisive => return Ok(Some(decisive)),
             Some(_) => {}
             None => truth = None,
         }
@@ -185,8 +185,8 @@ fn equal<'a>(
     property: &impl Fn(usize) -> Option<&'a str>,
 ) -> Result<Option<bool>, Incomparable> {
     // Fast path for the most common case.
-    if let [Expression::Property(place), Expression::Constant(Constant::Text(text))] = operands {
-        return Ok(property(*place).map(|value| *value == **text));
+    if let [Expression::Property(index), Expression::Constant(Constant::Text(text))] = operands {
+        return Ok(property(*index).map(|value| *value == **text));
     }
     let (left, right) = (operands[0].value(property)?, operands[1].value(property)?);
     // Equality of strings needs no ordering.

@@ -53,7 +53,7 @@ impl Keyword {
         ("ENDSWITH", Self::EndsWith),
     ];
 
-    fn of(word: &str) -> Option<Self> {
+    fn from_word(word: &str) -> Option<Self> {
         Self::ALL.iter().find(|(name, _)| name.eq_ignore_ascii_case(word)).map(|(_, keyword)| *keyword)
     }
 
@@ -65,14 +65,14 @@ impl Keyword {
 impl std::fmt::Display for Token<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         /// Number of characters of a token that are shown in an error.
-        const SHOWN: usize = 40;
+        const MAX_SHOWN_CHARS: usize = 40;
         let visible = |c: char| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c };
-        let cut = |text: &str| text.chars().take(SHOWN).map(visible).collect::<String>();
+        let truncate = |text: &str| text.chars().take(MAX_SHOWN_CHARS).map(visible).collect::<String>();
         match self {
             Self::Keyword(keyword) => f.write_str(keyword.name()),
-            Self::Name(name) => write!(f, "the name {}", cut(name)),
-            Self::Integer(number) | Self::Decimal(number) => write!(f, "the number {}", cut(number)),
-            Self::Text(text) => write!(f, "the string '{}'", cut(text)),
+            Self::Name(name) => write!(f, "the name {}", truncate(name)),
+            Self::Integer(number) | Self::Decimal(number) => write!(f, "the number {}", truncate(number)),
+            Self::Text(text) => write!(f, "the string '{}'", truncate(text)),
             Self::Symbol(symbol) => write!(f, "`{symbol}`"),
             Self::End => f.write_str("the end"),
         }
@@ -113,19 +113,19 @@ impl<'a> Lexer<'a> {
         let length = rest.bytes().take_while(is_name).count();
         if length == 0 {
             let found = rest.chars().next().unwrap_or(char::REPLACEMENT_CHARACTER);
-            let instead = match found {
+            let hint = match found {
                 '!' => "; use <> for inequality",
                 '"' => "; use single quotes for strings",
                 '&' => "; use AND",
                 '|' => "; use OR",
                 _ => "",
             };
-            let reason = format!("expected a name, a literal or an operator, found {found:?}{instead}");
+            let reason = format!("expected a name, a literal or an operator, found {found:?}{hint}");
             return Err(SyntaxError { at, reason });
         }
         let word = &rest[..length];
         self.at += length;
-        Ok((Keyword::of(word).map_or(Token::Name(word), Token::Keyword), at))
+        Ok((Keyword::from_word(word).map_or(Token::Name(word), Token::Keyword), at))
     }
 
     /// Skips white space and comments. An unterminated comment is not skipped, so its opening characters
@@ -182,24 +182,24 @@ fn number(rest: &str) -> Option<(Token<'_>, usize)> {
         };
         if n == 0 { 0 } else { 1 + sign + n }
     };
-    let whole = digits(0);
-    let point = bytes.get(whole) == Some(&b'.');
-    let fraction = if point { digits(whole + 1) } else { 0 };
-    if point && whole + fraction > 0 {
-        let end = whole + 1 + fraction;
+    let integer_digits = digits(0);
+    let point = bytes.get(integer_digits) == Some(&b'.');
+    let fraction = if point { digits(integer_digits + 1) } else { 0 };
+    if point && integer_digits + fraction > 0 {
+        let end = integer_digits + 1 + fraction;
         let end = end + exponent(end);
         return Some((Token::Decimal(&rest[..end]), end));
     }
-    if whole == 0 {
+    if integer_digits == 0 {
         return None;
     }
-    match exponent(whole) {
+    match exponent(integer_digits) {
         // `05` is the two tokens 0 and 5.
         0 if bytes[0] == b'0' => Some((Token::Integer("0"), 1)),
         0 => {
-            let long = usize::from(matches!(bytes.get(whole), Some(b'l' | b'L')));
-            Some((Token::Integer(&rest[..whole]), whole + long))
+            let long = usize::from(matches!(bytes.get(integer_digits), Some(b'l' | b'L')));
+            Some((Token::Integer(&rest[..integer_digits]), integer_digits + long))
         }
-        exponent => Some((Token::Decimal(&rest[..whole + exponent]), whole + exponent)),
+        exponent => Some((Token::Decimal(&rest[..integer_digits + exponent]), integer_digits + exponent)),
     }
 }

@@ -16,7 +16,7 @@ pub(super) struct SyntaxError {
 }
 
 /// A subexpression with the metadata needed during parsing.
-struct Part {
+struct Node {
     expression: Expression,
     /// Byte offset of its start.
     at: usize,
@@ -33,35 +33,35 @@ struct Parser<'a> {
     at: usize,
     properties: Vec<Arc<str>>,
     /// Number of enclosing parentheses, signs and NOTs.
-    open: usize,
+    nesting: usize,
 }
 
-type Parsed<T = Part> = Result<T, SyntaxError>;
+type Parsed<T = Node> = Result<T, SyntaxError>;
 
 /// The result of parsing.
-pub(super) struct Whole {
+pub(super) struct ParsedExpression {
     pub(super) expression: Expression,
     /// The properties that the expression refers to.
     pub(super) properties: Vec<Arc<str>>,
     /// An error that describes ignored tokens after the expression, if there are any.
-    pub(super) passed_over: Option<SyntaxError>,
+    pub(super) trailing_input: Option<SyntaxError>,
 }
 
 /// Parses a complete expression.
-pub(super) fn parse(text: &str) -> Parsed<Whole> {
+pub(super) fn parse(text: &str) -> Parsed<ParsedExpression> {
     let mut lexer = Lexer::new(text);
     let (token, at) = lexer.next()?;
-    let mut parser = Parser { lexer, token, at, properties: Vec::new(), open: 0 };
-    let whole = parser.or()?;
-    let expression = condition(whole, "the expression")?.expression;
-    let passed_over = (parser.token != Token::End).then(|| {
+    let mut parser = Parser { lexer, token, at, properties: Vec::new(), nesting: 0 };
+    let root = parser.or()?;
+    let expression = condition(root, "the expression")?.expression;
+    let trailing_input = (parser.token != Token::End).then(|| {
         let mut error = parser.unexpected("an operator or the end");
         if matches!(parser.token, Token::Name(word) if word.eq_ignore_ascii_case("like")) {
             error.reason += "; use CONTAINS, STARTSWITH or ENDSWITH to match substrings";
         }
         error
     });
-    Ok(Whole { expression, properties: parser.properties, passed_over })
+    Ok(ParsedExpression { expression, properties: parser.properties, trailing_input })
 }
 
 impl Parser<'_> {
@@ -78,21 +78,21 @@ impl Parser<'_> {
         &mut self,
         keyword: Keyword,
         operand: fn(&mut Self) -> Parsed,
-        of: fn(Vec<Expression>) -> Expression,
+        build: fn(Vec<Expression>) -> Expression,
     ) -> Parsed {
         let first = operand(self)?;
         if !self.is_keyword(keyword) {
             return Ok(first);
         }
-        let what = if keyword == Keyword::And { "an operand of AND" } else { "an operand of OR" };
-        let first = condition(first, what)?;
+        let role = if keyword == Keyword::And { "an operand of AND" } else { "an operand of OR" };
+        let first = condition(first, role)?;
         let (at, mut depth, mut operands) = (first.at, first.depth, vec![first.expression]);
         while self.take_keyword(keyword)? {
-            let next = condition(operand(self)?, what)?;
+            let next = condition(operand(self)?, role)?;
             depth = depth.max(next.depth);
             operands.push(next.expression);
         }
-        deeper(Part { expression: of(operands), at, depth: depth + 1, literal: false })
+        check_depth(Node { expression: build(operands), at, depth: depth + 1, literal: false })
     }
 
     fn equality(&mut self) -> Parsed {
@@ -110,7 +110,7 @@ impl Parser<'_> {
                     let expected = if negated { "NULL after IS NOT" } else { "NULL or NOT NULL after IS" };
                     return Err(self.unexpected(expected));
                 }
-                let null = left.within(Expression::IsNull)?;
+                let null = left.wrap(Expression::IsNull)?;
                 left = if negated { not(null) } else { null };
             } else {
                 return Ok(left);
@@ -138,14 +138,14 @@ impl Parser<'_> {
             left = if self.take_keyword(Keyword::Between)? {
                 self.between(left, negated)?
             } else if self.take_keyword(Keyword::In)? {
-                self.one_of(&left, negated)?
+                self.in_list(&left, negated)?
             } else if let Some(search) = self.search()? {
                 let Token::Text(text) = &self.token else {
                     return Err(self.unexpected("a search string in single quotes"));
                 };
                 let text = text.as_str().into();
                 self.advance()?;
-                left.within(|left| Expression::Search(search, left, text, negated))?
+                left.wrap(|left| Expression::Search(search, left, text, negated))?
             } else if negated {
                 return Err(self.unexpected("BETWEEN, IN, CONTAINS, STARTSWITH or ENDSWITH after NOT"));
             } else {
@@ -166,7 +166,7 @@ impl Parser<'_> {
     }
 
     /// Parses `BETWEEN low AND high`. As in RocketMQ, `NOT BETWEEN` is not checked for reversed bounds.
-    fn between(&mut self, left: Part, negated: bool) -> Parsed {
+    fn between(&mut self, left: Node, negated: bool) -> Parsed {
         let low = self.unary()?;
         if !self.take_keyword(Keyword::And)? {
             return Err(self.unexpected("AND between the bounds of BETWEEN"));
@@ -175,20 +175,20 @@ impl Parser<'_> {
         if !negated && low.literal && high.literal {
             check_bounds(&low, &high)?;
         }
-        let again = Part { expression: left.expression.clone(), ..left };
-        let (below, above, of): (_, _, fn(Vec<Expression>) -> Expression) = if negated {
+        let left_copy = Node { expression: left.expression.clone(), ..left };
+        let (below, above, build): (_, _, fn(Vec<Expression>) -> Expression) = if negated {
             (Comparison::Less, Comparison::Greater, Expression::Or)
         } else {
             (Comparison::AtLeast, Comparison::AtMost, Expression::And)
         };
-        let (low, high) = (ordered(below, left, low)?, ordered(above, again, high)?);
+        let (low, high) = (ordered(below, left, low)?, ordered(above, left_copy, high)?);
         let (at, depth) = (low.at, 1 + low.depth.max(high.depth));
-        let expression = of(vec![low.expression, high.expression]);
-        deeper(Part { expression, at, depth, literal: false })
+        let expression = build(vec![low.expression, high.expression]);
+        check_depth(Node { expression, at, depth, literal: false })
     }
 
-    fn one_of(&mut self, left: &Part, negated: bool) -> Parsed {
-        let Expression::Property(place) = left.expression else {
+    fn in_list(&mut self, left: &Node, negated: bool) -> Parsed {
+        let Expression::Property(index) = left.expression else {
             let reason = "expected a property name before IN".to_owned();
             return Err(SyntaxError { at: left.at, reason });
         };
@@ -210,8 +210,8 @@ impl Parser<'_> {
             }
         }
         texts.sort_unstable();
-        let expression = Expression::In(place, texts.into(), negated);
-        Ok(Part { expression, at: left.at, depth: 1, literal: false })
+        let expression = Expression::In(index, texts.into(), negated);
+        Ok(Node { expression, at: left.at, depth: 1, literal: false })
     }
 
     fn unary(&mut self) -> Parsed {
@@ -226,11 +226,11 @@ impl Parser<'_> {
                 // RocketMQ accepts any operand. Negating a non-number gives NULL.
                 other => Expression::Negated(Box::new(other)),
             };
-            return deeper(Part { expression: negated, at, depth: operand.depth + 1, literal: false });
+            return check_depth(Node { expression: negated, at, depth: operand.depth + 1, literal: false });
         }
         if self.take_keyword(Keyword::Not)? {
             let operand = condition(self.nested(at, Self::unary)?, "the operand of NOT")?;
-            return deeper(Part { at, depth: operand.depth + 1, ..not(operand) });
+            return check_depth(Node { at, depth: operand.depth + 1, ..not(operand) });
         }
         self.primary()
     }
@@ -242,13 +242,13 @@ impl Parser<'_> {
             if !self.take_symbol(")")? {
                 return Err(self.unexpected("`)`"));
             }
-            return Ok(Part { at, ..inner });
+            return Ok(Node { at, ..inner });
         }
         let constant = match &self.token {
             Token::Name(name) => {
-                let place = property(&mut self.properties, name, at)?;
+                let index = property(&mut self.properties, name, at)?;
                 self.advance()?;
-                return Ok(Part { expression: Expression::Property(place), at, depth: 1, literal: false });
+                return Ok(Node { expression: Expression::Property(index), at, depth: 1, literal: false });
             }
             Token::Text(text) => Constant::Text(text.as_str().into()),
             Token::Integer(digits) => integer(digits, at)?,
@@ -261,17 +261,17 @@ impl Parser<'_> {
             }
         };
         self.advance()?;
-        Ok(Part { expression: Expression::Constant(constant), at, depth: 1, literal: true })
+        Ok(Node { expression: Expression::Constant(constant), at, depth: 1, literal: true })
     }
 
     /// Parses the content of parentheses, or the operand of a sign or NOT, within the depth limit.
     fn nested(&mut self, at: usize, inner: fn(&mut Self) -> Parsed) -> Parsed {
-        self.open += 1;
-        if self.open > MAX_DEPTH {
+        self.nesting += 1;
+        if self.nesting > MAX_DEPTH {
             return Err(too_deep(at));
         }
         let inner = inner(self)?;
-        self.open -= 1;
+        self.nesting -= 1;
         Ok(inner)
     }
 
@@ -305,11 +305,11 @@ impl Parser<'_> {
     }
 }
 
-impl Part {
+impl Node {
     /// Wraps this node as the operand of a new expression.
-    fn within(self, of: impl FnOnce(Box<Expression>) -> Expression) -> Parsed {
-        let expression = of(Box::new(self.expression));
-        deeper(Part { expression, at: self.at, depth: self.depth + 1, literal: false })
+    fn wrap(self, build: impl FnOnce(Box<Expression>) -> Expression) -> Parsed {
+        let expression = build(Box::new(self.expression));
+        check_depth(Node { expression, at: self.at, depth: self.depth + 1, literal: false })
     }
 
     /// Returns whether the node is syntactically a condition. A bare property is not.
@@ -326,62 +326,62 @@ impl Part {
 }
 
 /// Requires a node to be a condition. A bare property is allowed and converted to one.
-fn condition(part: Part, what: &str) -> Parsed {
-    match part.expression {
-        Expression::Property(place) => Ok(Part { expression: Expression::Flag(place), ..part }),
-        _ if part.is_condition() => Ok(part),
+fn condition(node: Node, role: &str) -> Parsed {
+    match node.expression {
+        Expression::Property(index) => Ok(Node { expression: Expression::Flag(index), ..node }),
+        _ if node.is_condition() => Ok(node),
         _ => Err(SyntaxError {
-            at: part.at,
-            reason: format!("expected a condition as {what}, found a non-boolean value"),
+            at: node.at,
+            reason: format!("expected a condition as {role}, found a non-boolean value"),
         }),
     }
 }
 
-fn not(part: Part) -> Part {
-    Part {
-        expression: Expression::Not(Box::new(part.expression)),
-        depth: part.depth + 1,
+fn not(node: Node) -> Node {
+    Node {
+        expression: Expression::Not(Box::new(node.expression)),
+        depth: node.depth + 1,
         literal: false,
-        ..part
+        ..node
     }
 }
 
-fn equal(left: Part, right: Part) -> Parsed {
-    let is_null = |part: &Part| part.literal && part.expression == Expression::Constant(Constant::Null);
-    for part in [&left, &right] {
-        if is_null(part) {
+fn equal(left: Node, right: Node) -> Parsed {
+    let is_null = |node: &Node| node.literal && node.expression == Expression::Constant(Constant::Null);
+    for node in [&left, &right] {
+        if is_null(node) {
             let reason = "cannot compare with NULL; use IS NULL or IS NOT NULL".to_owned();
-            return Err(SyntaxError { at: part.at, reason });
+            return Err(SyntaxError { at: node.at, reason });
         }
     }
     if left.literal && right.literal && left.is_condition() && !right.is_condition() {
         let reason = "expected a property, TRUE or FALSE to compare with a boolean, found another literal";
         return Err(SyntaxError { at: right.at, reason: reason.to_owned() });
     }
-    both(left, right, Expression::Equal)
+    binary(left, right, Expression::Equal)
 }
 
 /// Builds an ordering comparison. Both operands must be numbers or properties.
-fn ordered(comparison: Comparison, left: Part, right: Part) -> Parsed {
-    for part in [&left, &right] {
-        let is_text = matches!(part.expression, Expression::Constant(Constant::Text(_)));
-        if part.is_condition() || is_text {
+fn ordered(comparison: Comparison, left: Node, right: Node) -> Parsed {
+    for node in [&left, &right] {
+        let is_text = matches!(node.expression, Expression::Constant(Constant::Text(_)));
+        if node.is_condition() || is_text {
             let found = if is_text { "a string" } else { "a condition" };
             let reason = format!("expected a number or a property in an ordering comparison, found {found}");
-            return Err(SyntaxError { at: part.at, reason });
+            return Err(SyntaxError { at: node.at, reason });
         }
     }
-    both(left, right, |operands| Expression::Order(comparison, operands))
+    binary(left, right, |operands| Expression::Order(comparison, operands))
 }
 
-fn both(left: Part, right: Part, of: impl FnOnce(Box<[Expression; 2]>) -> Expression) -> Parsed {
+fn binary(left: Node, right: Node, build: impl FnOnce(Box<[Expression; 2]>) -> Expression) -> Parsed {
     let (at, depth) = (left.at, 1 + left.depth.max(right.depth));
-    let expression = of(Box::new([left.expression, right.expression]));
-    deeper(Part { expression, at, depth, literal: false })
+    let expression = build(Box::new([left.expression, right.expression]));
+    check_depth(Node { expression, at, depth, literal: false })
 }
 
-fn deeper(part: Part) -> Parsed {
-    if part.depth > MAX_DEPTH { Err(too_deep(part.at)) } else { Ok(part) }
+fn check_depth(node: Node) -> Parsed {
+    if node.depth > MAX_DEPTH { Err(too_deep(node.at)) } else { Ok(node) }
 }
 
 fn too_deep(at: usize) -> SyntaxError {
@@ -389,8 +389,8 @@ fn too_deep(at: usize) -> SyntaxError {
 }
 
 /// Checks that literal bounds of BETWEEN are in ascending order.
-fn check_bounds(low: &Part, high: &Part) -> Parsed<()> {
-    let value = |part: &Part| match &part.expression {
+fn check_bounds(low: &Node, high: &Node) -> Parsed<()> {
+    let value = |node: &Node| match &node.expression {
         Expression::Constant(Constant::Int(number)) => Some(Value::Int(*number)),
         Expression::Constant(Constant::Long(number)) => Some(Value::Long(*number)),
         Expression::Constant(Constant::Double(number)) => Some(Value::Double(*number)),
@@ -408,8 +408,8 @@ fn check_bounds(low: &Part, high: &Part) -> Parsed<()> {
 
 /// Returns the index of a property in the list, adding it if it is new.
 fn property(properties: &mut Vec<Arc<str>>, name: &str, at: usize) -> Parsed<usize> {
-    if let Some(place) = properties.iter().position(|own| **own == *name) {
-        return Ok(place);
+    if let Some(index) = properties.iter().position(|own| **own == *name) {
+        return Ok(index);
     }
     if properties.len() == MAX_PROPERTIES {
         let reason = format!("too many properties at {name}; the limit is {MAX_PROPERTIES}");
@@ -433,12 +433,12 @@ fn decimal(number: &str, at: usize) -> Parsed<Constant> {
     let value = number.parse::<f64>().unwrap_or(f64::INFINITY);
     let mantissa = number.split(['e', 'E']).next().unwrap_or(number);
     let is_zero = mantissa.bytes().all(|byte| matches!(byte, b'0' | b'.'));
-    let wrong = match value {
+    let found = match value {
         value if value.is_infinite() => "a larger one",
         0.0 if !is_zero => "a smaller one",
         value => return Ok(Constant::Double(value)),
     };
-    let reason = format!("expected a number between 4.9E-324 and {:E}, or zero, found {wrong}", f64::MAX);
+    let reason = format!("expected a number between 4.9E-324 and {:E}, or zero, found {found}", f64::MAX);
     Err(SyntaxError { at, reason })
 }
 

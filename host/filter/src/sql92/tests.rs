@@ -8,7 +8,7 @@ use super::*;
 fn evaluate(expression: &str, properties: &[(&str, &str)]) -> Truth {
     let compiled = Sql92::new(expression).unwrap_or_else(|error| panic!("{expression}: {error}"));
     let names = compiled.properties().to_vec();
-    compiled.evaluate(|place| properties.iter().find(|(name, _)| **name == *names[place]).map(|(_, v)| *v))
+    compiled.evaluate(|index| properties.iter().find(|(name, _)| **name == *names[index]).map(|(_, v)| *v))
 }
 
 /// Counts NULL as false, like the helper in RocketMQ's own tests.
@@ -21,7 +21,7 @@ fn check(expression: &str, rows: &[(&[(&str, &str)], bool)]) {
 }
 
 #[track_caller]
-fn check_refused(expression: &str, reason: &str) {
+fn assert_rejected(expression: &str, reason: &str) {
     assert_eq!(Sql92::new(expression).unwrap_err().to_string(), reason, "{expression}");
 }
 
@@ -117,9 +117,9 @@ fn rocketmq_parser_tests() {
     ] {
         assert!(Sql92::new(expression).is_err());
     }
-    let of = |text| Sql92::new(text).unwrap().expression;
-    assert_eq!(of("a=3  and    b<>4 And c>5 AND d<=4"), of("a=3 and b<>4 And c>5 AND d<=4"));
-    assert_ne!(of("a=3 or b<>4 Or c>5 OR d<=4"), of("a=3 and b<>4 And c>5 AND d<=4"));
+    let parse = |text| Sql92::new(text).unwrap().expression;
+    assert_eq!(parse("a=3  and    b<>4 And c>5 AND d<=4"), parse("a=3 and b<>4 And c>5 AND d<=4"));
+    assert_ne!(parse("a=3 or b<>4 Or c>5 OR d<=4"), parse("a=3 and b<>4 And c>5 AND d<=4"));
 }
 
 /// Each case is an expression and the values that match it.
@@ -144,7 +144,7 @@ fn decimals_and_exponents_compare_as_numbers() {
     let largest = "9223372036854775807";
     check("a = 9223372036854775807", &[(&[("a", largest)], true), (&[("a", "9223372036854775806")], false)]);
     check("a > 9223372036854775806", &[(&[("a", largest)], true)]);
-    check_refused(
+    assert_rejected(
         "a = 9223372036854775808",
         "at character 5 of the expression: expected a number of at most 9223372036854775807, found a larger one",
     );
@@ -179,22 +179,22 @@ fn syntax_errors_report_position_and_reason() {
             "expected a number between 4.9E-324 and 1.7976931348623157E308, or zero, found a larger one",
         ),
     ] {
-        check_refused(expression, &at(position, reason));
+        assert_rejected(expression, &at(position, reason));
     }
 }
 
 #[test]
 fn oversized_expressions_are_rejected_quickly() {
-    let begun = Instant::now();
-    check_refused(&"a = 1 OR ".repeat(120_000), "the expression has 1080000 bytes; the limit is 65536");
+    let start = Instant::now();
+    assert_rejected(&"a = 1 OR ".repeat(120_000), "the expression has 1080000 bytes; the limit is 65536");
     let deep = "at character 101 of the expression: nesting is deeper than 100 levels";
-    check_refused(&"(".repeat(10_000), deep);
-    check_refused(&format!("{}a{}", "(".repeat(10_000), ")".repeat(10_000)), deep);
-    check_refused(
+    assert_rejected(&"(".repeat(10_000), deep);
+    assert_rejected(&format!("{}a{}", "(".repeat(10_000), ")".repeat(10_000)), deep);
+    assert_rejected(
         &"- ".repeat(10_000),
         "at character 201 of the expression: nesting is deeper than 100 levels",
     );
-    check_refused(
+    assert_rejected(
         &"NOT ".repeat(10_000),
         "at character 401 of the expression: nesting is deeper than 100 levels",
     );
@@ -206,7 +206,7 @@ fn oversized_expressions_are_rejected_quickly() {
     (1..=MAX_PROPERTIES).for_each(|n| write!(many, " OR a{n}").unwrap());
     let error = Sql92::new(&many).unwrap_err().to_string();
     assert!(error.ends_with("too many properties at a256; the limit is 256"), "{error}");
-    assert!(begun.elapsed() < Duration::from_secs(20), "{:?}", begun.elapsed());
+    assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
 }
 
 #[test]
@@ -246,12 +246,12 @@ fn fuzz_any_expression_compiles_or_is_rejected() {
                 let given: Vec<Option<&str>> = (0..compiled.properties().len())
                     .map(|_| values.get(dice.below(values.len() + 2)).copied())
                     .collect();
-                let truth = compiled.evaluate(|place| given[place]);
-                assert_eq!(truth == Truth::Known(true), compiled.matches(|place| given[place]));
+                let truth = compiled.evaluate(|index| given[index]);
+                assert_eq!(truth == Truth::Known(true), compiled.matches(|index| given[index]));
             }
             Err(error) => {
-                let sentence = error.to_string();
-                assert!(sentence.len() < 400 && !sentence.contains('\n'), "{sentence}");
+                let message = error.to_string();
+                assert!(message.len() < 400 && !message.contains('\n'), "{message}");
             }
         }
     });

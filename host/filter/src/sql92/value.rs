@@ -79,34 +79,34 @@ fn compare_doubles(left: f64, right: f64) -> Ordering {
     } else if left > right {
         Ordering::Greater
     } else {
-        let place = |number: f64| (number.is_nan(), number == 0.0 && number.is_sign_positive());
-        place(left).cmp(&place(right))
+        let sort_key = |number: f64| (number.is_nan(), number == 0.0 && number.is_sign_positive());
+        sort_key(left).cmp(&sort_key(right))
     }
 }
 
 /// Java's `Integer.valueOf`.
 fn int(text: &str) -> Result<i32, Incomparable> {
-    whole(text).and_then(|number| i32::try_from(number).ok()).ok_or(Incomparable)
+    integer(text).and_then(|number| i32::try_from(number).ok()).ok_or(Incomparable)
 }
 
 /// Java's `Long.valueOf`.
 fn long(text: &str) -> Result<i64, Incomparable> {
-    whole(text).ok_or(Incomparable)
+    integer(text).ok_or(Incomparable)
 }
 
 /// Parses an optional sign and decimal digits, in any script that Java accepts.
 #[inline]
-fn whole(text: &str) -> Option<i64> {
+fn integer(text: &str) -> Option<i64> {
     // Fast path: most numbers used in filters have one digit.
     if let [digit @ b'0'..=b'9'] = text.as_bytes() {
         return Some(i64::from(digit - b'0'));
     }
     // For ASCII, Rust and Java accept the same syntax: one sign, then digits.
-    if text.is_ascii() { text.parse().ok() } else { whole_of_any_script(text) }
+    if text.is_ascii() { text.parse().ok() } else { integer_in_any_script(text) }
 }
 
 #[cold]
-fn whole_of_any_script(text: &str) -> Option<i64> {
+fn integer_in_any_script(text: &str) -> Option<i64> {
     let (negative, digits) = match text.strip_prefix(['-', '+']) {
         Some(digits) => (text.starts_with('-'), digits),
         None => (false, text),
@@ -156,12 +156,12 @@ fn double(text: &str) -> Result<f64, Incomparable> {
     Ok(if negative { -number } else { number })
 }
 
-fn without_type(number: &str) -> &str {
+fn strip_type_suffix(number: &str) -> &str {
     number.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(number)
 }
 
 fn decimal_double(number: &str) -> Option<f64> {
-    let number = without_type(number);
+    let number = strip_type_suffix(number);
     // Rust's parser also accepts words such as `inf`, and a further sign.
     let plain = |byte: u8| byte.is_ascii_digit() || matches!(byte, b'.' | b'e' | b'E' | b'+' | b'-');
     if !number.bytes().all(plain) || number.starts_with(['+', '-']) {
@@ -172,7 +172,7 @@ fn decimal_double(number: &str) -> Option<f64> {
 
 /// Parses a hexadecimal float such as `1.8p1`. Rounds once, to nearest with ties to even.
 fn hexadecimal_double(number: &str) -> Option<f64> {
-    let number = without_type(number);
+    let number = strip_type_suffix(number);
     let (digits, exponent) = number.split_once(['p', 'P'])?;
     let exponent_digits = exponent.strip_prefix(['-', '+']).unwrap_or(exponent);
     if exponent_digits.is_empty() || !exponent_digits.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -181,33 +181,33 @@ fn hexadecimal_double(number: &str) -> Option<f64> {
     // Clamp a huge exponent, which gives the same result.
     let magnitude = exponent_digits.parse::<i64>().unwrap_or(i64::MAX).min(1 << 40);
     let mut exponent = if exponent.starts_with('-') { -magnitude } else { magnitude };
-    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    if whole.is_empty() && fraction.is_empty() {
+    let (integer, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    if integer.is_empty() && fraction.is_empty() {
         return None;
     }
     // Keep 60 bits of mantissa. Lower bits only set the sticky flag.
-    let (mut held, mut below) = (0_u64, false);
-    for (digits, after_point) in [(whole, false), (fraction, true)] {
+    let (mut mantissa, mut sticky) = (0_u64, false);
+    for (digits, after_point) in [(integer, false), (fraction, true)] {
         for digit in digits.chars() {
             let digit = digit.to_digit(16)?;
-            if held >> 56 == 0 {
-                held = held << 4 | u64::from(digit);
+            if mantissa >> 56 == 0 {
+                mantissa = mantissa << 4 | u64::from(digit);
                 exponent -= if after_point { 4 } else { 0 };
             } else {
-                below |= digit != 0;
+                sticky |= digit != 0;
                 exponent += if after_point { 0 } else { 4 };
             }
         }
     }
-    Some(scaled(held, below, exponent))
+    Some(scaled(mantissa, sticky, exponent))
 }
 
 /// Returns `mantissa` × 2^`exponent`, rounded once. `sticky` indicates non-zero bits below the mantissa.
-fn scaled(held: u64, below: bool, exponent: i64) -> f64 {
-    if held == 0 {
+fn scaled(mantissa: u64, sticky: bool, exponent: i64) -> f64 {
+    if mantissa == 0 {
         return 0.0;
     }
-    let length = i64::from(64 - held.leading_zeros());
+    let length = i64::from(64 - mantissa.leading_zeros());
     // The exponent of the highest bit determines the precision. Subnormal doubles have fewer bits.
     let highest = exponent + length - 1;
     if highest > 1023 {
@@ -218,16 +218,16 @@ fn scaled(held: u64, below: bool, exponent: i64) -> f64 {
         return 0.0;
     }
     let dropped = length - bits;
-    let (kept, exponent) = if dropped <= 0 {
-        (held, exponent)
+    let (rounded, exponent) = if dropped <= 0 {
+        (mantissa, exponent)
     } else {
         let half = 1_u64 << (dropped - 1);
-        let (kept, rest) = (held >> dropped, held & (half | (half - 1)));
-        let up = rest > half || rest == half && (below || kept & 1 == 1);
-        (kept + u64::from(up), exponent + dropped)
+        let (rounded, rest) = (mantissa >> dropped, mantissa & (half | (half - 1)));
+        let up = rest > half || rest == half && (sticky || rounded & 1 == 1);
+        (rounded + u64::from(up), exponent + dropped)
     };
     // Scale in exact steps, because the power of two itself may underflow.
-    let (mut number, mut left) = (kept as f64, exponent);
+    let (mut number, mut left) = (rounded as f64, exponent);
     while left != 0 {
         let step = left.clamp(-500, 500);
         number *= f64::powi(2.0, step as i32);
@@ -294,7 +294,7 @@ mod tests {
             assert_eq!(int(text), expected, "{text}");
         }
         assert_eq!(long("-9223372036854775808"), Ok(i64::MIN));
-        assert_eq!(whole_of_any_script("-9223372036854775808"), Some(i64::MIN));
+        assert_eq!(integer_in_any_script("-9223372036854775808"), Some(i64::MIN));
         for text in ["", "+", "-", "3.0", " 3", "3 ", "0x3", "1e3", "2147483648", "+-3", "٣x", "+"] {
             assert_eq!(int(text), Err(Incomparable), "{text}");
         }

@@ -1,18 +1,25 @@
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use weir_extension::{Broke, Builtin, ClassName, Extensions, MessageFilter, Messages, TopicName, Verdict};
+use weir_extension::{
+    Builtin, CallFailure, ClassName, MessageFilter, Messages, Registry, TopicName, Verdict,
+};
 
 use super::*;
 use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
 use crate::bindings::Bindings;
-use crate::chain::Judgement;
+use crate::chain::Evaluation;
 
 /// Blocks until the sender is dropped, then accepts every message.
-struct Waits(Receiver<()>);
+struct BlockingFilter(Receiver<()>);
 
-impl MessageFilter for Waits {
-    fn judge(&mut self, _: &Messages<'_>, rows: &[u32], verdicts: &mut Vec<Verdict>) -> Result<(), Broke> {
+impl MessageFilter for BlockingFilter {
+    fn evaluate(
+        &mut self,
+        _: &Messages<'_>,
+        rows: &[u32],
+        verdicts: &mut Vec<Verdict>,
+    ) -> Result<(), CallFailure> {
         assert!(self.0.recv().is_err(), "nothing is sent");
         verdicts.extend(rows.iter().map(|_| Verdict::Accept));
         Ok(())
@@ -20,11 +27,12 @@ impl MessageFilter for Waits {
 }
 
 /// Returns a chain whose filter blocks until the returned sender is dropped.
-fn waiting_chain() -> (Sender<()>, Pinned) {
-    let (go, wait) = bounded(0);
+fn blocking_chain() -> (Sender<()>, Pinned) {
+    let (release, wait) = bounded(0);
     let class = ClassName::new("test.Waits").unwrap();
-    let waits = Builtin::filter(class.clone(), Vec::new(), move |_| Ok(Box::new(Waits(wait.clone()))));
-    let bindings = Bindings::new(Extensions::with_builtins(vec![waits]));
+    let waits =
+        Builtin::filter(class.clone(), Vec::new(), move |_| Ok(Box::new(BlockingFilter(wait.clone()))));
+    let bindings = Bindings::new(Registry::with_builtins(vec![waits]));
     let topic = TopicName::new("t").unwrap();
     let binding = Binding {
         target: Target::Topic(topic.clone()),
@@ -34,91 +42,91 @@ fn waiting_chain() -> (Sender<()>, Pinned) {
         origin: Origin::Rest,
     };
     bindings.put(binding, []).unwrap();
-    (go, bindings.chain(&topic, "s").unwrap().pin())
+    (release, bindings.chain(&topic, "s").unwrap().pin())
 }
 
-fn judge_one(worker: &mut Worker, chain: &Pinned) -> Judgement {
+fn evaluate_one(worker: &mut Worker, chain: &Pinned) -> Evaluation {
     let mut messages = chain.view();
     messages.append(1);
-    worker.judge(chain, &messages)
+    worker.evaluate(chain, &messages)
 }
 
 #[tokio::test]
 async fn unproven_filter_does_not_block_other_jobs() {
     let workers = Workers::new(2);
-    let (go, chain) = waiting_chain();
+    let (release, chain) = blocking_chain();
     // More jobs than there are permits.
-    let mut judging = Vec::new();
+    let mut handles = Vec::new();
     for _ in 0..100 {
         let pinned = chain.clone();
-        judging.push(workers.judge(&chain, move |worker| judge_one(worker, &pinned)).await);
+        handles.push(workers.evaluate(&chain, move |worker| evaluate_one(worker, &pinned)).await);
         assert_eq!(workers.run(|_| 42).await, Ok(42));
     }
-    drop(go);
-    for mut judging in judging {
-        assert!(matches!(judging.end().await, Ok(Ok(Judgement::Judged(all))) if all.len() == 1));
+    drop(release);
+    for mut handles in handles {
+        assert!(matches!(handles.wait().await, Ok(Ok(Evaluation::Completed(all))) if all.len() == 1));
     }
 }
 
 #[tokio::test]
 async fn spare_thread_runs_jobs_while_scans_occupy_pool() {
-    let workers = Workers::held_after(2, Duration::from_secs(3600));
-    let (_, chain) = waiting_chain();
-    judge_one(&mut Worker::default(), &chain);
-    let ((go, wait), mut scans) = (bounded::<()>(0), Vec::new());
+    let workers = Workers::with_hang_timeout(2, Duration::from_secs(3600));
+    let (_, chain) = blocking_chain();
+    evaluate_one(&mut Worker::default(), &chain);
+    let ((release, wait), mut scans) = (bounded::<()>(0), Vec::new());
     let thread = |_: &mut Worker| std::thread::current().id();
     for _ in 0..3 {
         let wait = wait.clone();
         scans.push(workers.scan(&chain, move |worker| wait.recv().map_err(|_gone| thread(worker))).await);
     }
     let spare = tokio::time::timeout(Duration::from_secs(60), workers.run(thread)).await.unwrap().unwrap();
-    drop(go);
+    drop(release);
     for mut scan in scans {
-        assert!(matches!(scan.end().await, Ok(Ok(Err(thread))) if thread != spare));
+        assert!(matches!(scan.wait().await, Ok(Ok(Err(thread))) if thread != spare));
     }
 }
 
 #[tokio::test]
 async fn jobs_do_not_wait_for_blocked_spare_thread() {
-    let workers = Workers::held_after(1, Duration::from_secs(3600));
-    let (_, chain) = waiting_chain();
-    judge_one(&mut Worker::default(), &chain);
-    let [(end_scan, scan), (_end_hold, hold)] = [bounded::<()>(0), bounded(0)];
+    let workers = Workers::with_hang_timeout(1, Duration::from_secs(3600));
+    let (_, chain) = blocking_chain();
+    evaluate_one(&mut Worker::default(), &chain);
+    let [(end_scan, scan), (_end_hold, block)] = [bounded::<()>(0), bounded(0)];
     let _scan = workers.scan(&chain, move |_| scan.recv()).await;
     let (begins, begun) = bounded(0);
-    let _held = workers.judge(&chain, move |_| (begins.send(()), hold.recv())).await;
+    let _blocked = workers.evaluate(&chain, move |_| (begins.send(()), block.recv())).await;
     begun.recv().unwrap();
-    let mut behind = workers.judge(&chain, |_| 42).await;
+    let mut queued = workers.evaluate(&chain, |_| 42).await;
     drop(end_scan);
-    assert!(matches!(tokio::time::timeout(Duration::from_secs(60), behind.end()).await, Ok(Ok(Ok(42)))));
+    assert!(matches!(tokio::time::timeout(Duration::from_secs(60), queued.wait()).await, Ok(Ok(Ok(42)))));
 }
 
 #[tokio::test]
 async fn new_filter_runs_while_others_hang() {
-    let workers = Workers::held_after(2, Duration::from_millis(200));
-    let (_go, hanging) = waiting_chain();
-    let mut held = Vec::new();
+    let workers = Workers::with_hang_timeout(2, Duration::from_millis(200));
+    let (_release, hanging) = blocking_chain();
+    let mut blocked = Vec::new();
     for _ in 0..50 {
         let pinned = hanging.clone();
-        held.push(workers.judge(&hanging, move |worker| judge_one(worker, &pinned)).await);
+        blocked.push(workers.evaluate(&hanging, move |worker| evaluate_one(worker, &pinned)).await);
     }
-    let (go, good) = waiting_chain();
-    drop(go);
+    let (release, good) = blocking_chain();
+    drop(release);
     let pinned = good.clone();
-    let mut judging = workers.judge(&good, move |worker| judge_one(worker, &pinned)).await;
-    assert!(matches!(judging.end().await, Ok(Ok(Judgement::Judged(_)))));
+    let mut handle = workers.evaluate(&good, move |worker| evaluate_one(worker, &pinned)).await;
+    assert!(matches!(handle.wait().await, Ok(Ok(Evaluation::Completed(_)))));
 }
 
 #[tokio::test]
 async fn job_queued_behind_hung_filter_runs() {
-    let workers = Workers::held_after(2, Duration::from_millis(20));
-    let (_go, chain) = waiting_chain();
+    let workers = Workers::with_hang_timeout(2, Duration::from_millis(20));
+    let (_release, chain) = blocking_chain();
     let pinned = chain.clone();
-    let mut held = workers.judge(&chain, move |worker| judge_one(worker, &pinned)).await;
+    let mut blocked = workers.evaluate(&chain, move |worker| evaluate_one(worker, &pinned)).await;
     // This job is queued behind the hung one, although it calls no filter.
-    let mut behind = workers.judge(&chain, |_| 42).await;
-    assert!(held.end().await.is_err());
-    assert!(matches!(behind.end().await, Ok(Ok(42))));
+    let mut queued = workers.evaluate(&chain, |_| 42).await;
+    assert!(blocked.wait().await.is_err());
+    assert!(matches!(queued.wait().await, Ok(Ok(42))));
 }
 
 #[tokio::test]
@@ -168,7 +176,7 @@ async fn callers_beyond_permit_limit_all_complete() {
 async fn drop_waits_for_running_job() {
     let workers = Workers::new(1);
     let done = Arc::new(AtomicUsize::new(0));
-    let (go, wait) = bounded(0);
+    let (release, wait) = bounded(0);
     let worked = Arc::clone(&done);
     let mut running = Box::pin(workers.run(move |_| {
         wait.recv().unwrap();
@@ -181,17 +189,19 @@ async fn drop_waits_for_running_job() {
     })
     .await;
     drop(running);
-    go.send(()).unwrap();
+    release.send(()).unwrap();
     drop(workers);
     assert_eq!(done.load(Ordering::Relaxed), 1);
 }
 
 /// Blocks a pool thread until the returned sender is dropped. The task then yields `true`.
-async fn hold(workers: &Arc<Workers>) -> (Sender<()>, tokio::task::JoinHandle<Result<bool, Panicked>>) {
-    let (go, wait) = bounded(0);
+async fn block_thread(
+    workers: &Arc<Workers>,
+) -> (Sender<()>, tokio::task::JoinHandle<Result<bool, Panicked>>) {
+    let (release, wait) = bounded(0);
     let (began, begins) = oneshot::channel();
     let workers = Arc::clone(workers);
-    let held = tokio::spawn(async move {
+    let blocked = tokio::spawn(async move {
         let work = move |_: &mut Worker| {
             began.send(()).unwrap();
             wait.recv().is_err()
@@ -199,21 +209,21 @@ async fn hold(workers: &Arc<Workers>) -> (Sender<()>, tokio::task::JoinHandle<Re
         workers.run(work).await
     });
     begins.await.unwrap();
-    (go, held)
+    (release, blocked)
 }
 
 #[tokio::test]
 async fn blocked_thread_is_replaced() {
-    let workers = Arc::new(Workers::held_after(1, Duration::from_millis(20)));
-    let (go, held) = hold(&workers).await;
+    let workers = Arc::new(Workers::with_hang_timeout(1, Duration::from_millis(20)));
+    let (release, blocked) = block_thread(&workers).await;
     assert_eq!(workers.run(|_| 42).await, Ok(42));
     assert_eq!(workers.run(|_| 43).await, Ok(43));
-    assert_eq!(workers.held(), 1);
+    assert_eq!(workers.n_blocked(), 1);
     // The blocked job eventually returns.
-    drop(go);
-    assert_eq!(held.await.unwrap(), Ok(true));
+    drop(release);
+    assert_eq!(blocked.await.unwrap(), Ok(true));
     // The caller may get the result just before the watchdog updates its count.
-    while workers.held() > 0 {
+    while workers.n_blocked() > 0 {
         tokio::task::yield_now().await;
     }
     assert_eq!(workers.run(|_| 44).await, Ok(44));
@@ -221,9 +231,9 @@ async fn blocked_thread_is_replaced() {
 
 #[tokio::test]
 async fn drop_does_not_wait_for_blocked_thread() {
-    let workers = Arc::new(Workers::held_after(1, Duration::from_millis(20)));
-    let (_go, held) = hold(&workers).await;
-    held.abort();
-    let _ = held.await;
+    let workers = Arc::new(Workers::with_hang_timeout(1, Duration::from_millis(20)));
+    let (_release, blocked) = block_thread(&workers).await;
+    blocked.abort();
+    let _ = blocked.await;
     drop(Arc::into_inner(workers).expect("no other reference to the pool"));
 }

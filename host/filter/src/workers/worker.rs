@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use weir_extension::{Configured, MessageFilter, Messages};
+use weir_extension::{ConfiguredExtension, MessageFilter, Messages};
 
-use super::seat::Seat;
+use super::watchdog_slot::WatchdogSlot;
 use crate::chain::Pinned;
-use crate::judge::ONE_BY_ONE;
-use crate::judge::pace::Paces;
-use crate::shadow::Asked;
+use crate::evaluate::ISOLATION_BUDGET;
+use crate::evaluate::batch_size::BatchSizers;
+use crate::shadow::ShadowBatch;
 
 /// Maximum number of cells, of 16 bytes each, in a view that is reused for the next batch. Enough for a
 /// thousand messages with 64 fields.
@@ -25,27 +25,27 @@ const MAX_INSTANCES: usize = 256;
 /// depends on the versions in use and not on the number of topics.
 pub struct Worker {
     /// By [`Configured::id`].
-    instances: HashMap<u64, Warm>,
+    instances: HashMap<u64, CachedInstance>,
     /// Use counter for LRU eviction.
     uses: u64,
     /// The last view's allocation, reused for the next view with the same fields.
     spare: Option<Messages<'static>>,
     /// Call sizes of slow filters.
-    pub(crate) paces: Paces,
+    pub(crate) batch_sizers: BatchSizers,
     /// Time that a filter may spend in failed calls for one batch.
-    patience: Duration,
+    isolation_budget: Duration,
     /// The last batch's verdicts from filters that have a shadow candidate.
-    asked: Vec<Asked>,
+    shadow_batches: Vec<ShadowBatch>,
     /// See [`Worker::decided_by`].
     decided_by: Vec<u8>,
     /// The thread's watchdog slot. `None` outside the pool.
-    seat: Option<Arc<Seat>>,
+    slot: Option<Arc<WatchdogSlot>>,
 }
 
-struct Warm {
+struct CachedInstance {
     /// `None` during a call, and after a failed call.
     instance: Option<Box<dyn MessageFilter>>,
-    of: Weak<Configured>,
+    filter: Weak<ConfiguredExtension>,
     last_use: u64,
 }
 
@@ -55,11 +55,11 @@ impl Default for Worker {
             instances: HashMap::new(),
             uses: 0,
             spare: None,
-            paces: Paces::default(),
-            patience: ONE_BY_ONE,
-            asked: Vec::new(),
+            batch_sizers: BatchSizers::default(),
+            isolation_budget: ISOLATION_BUDGET,
+            shadow_batches: Vec::new(),
             decided_by: Vec::new(),
-            seat: None,
+            slot: None,
         }
     }
 }
@@ -75,44 +75,44 @@ impl Worker {
     }
 
     /// Keeps a view's memory for the next batch, unless it is large.
-    pub fn give_back(&mut self, view: Messages<'_>) {
+    pub fn recycle(&mut self, view: Messages<'_>) {
         if view.len() * view.fields().len() <= MAX_SPARE_CELLS {
             self.spare = Some(view.recycle());
         }
     }
 
     /// Returns the time that a filter may spend in failed calls for one batch.
-    pub(crate) fn patience(&self) -> Duration {
-        self.patience
+    pub(crate) fn isolation_budget(&self) -> Duration {
+        self.isolation_budget
     }
 
     /// Creates a worker for [`evaluate_uncounted`](Self::evaluate_uncounted). Per batch, each filter gets
     /// `isolation_budget` for successful calls and the same again for failed ones.
-    pub(crate) fn aside(patience: Duration) -> Self {
-        Self { patience, ..Self::default() }
+    pub(crate) fn uncounted(isolation_budget: Duration) -> Self {
+        Self { isolation_budget, ..Self::default() }
     }
 
     /// Creates a worker that reports its activity to the watchdog.
-    pub(super) fn on(seat: &Arc<Seat>) -> Self {
-        Self { seat: Some(Arc::clone(seat)), ..Self::default() }
+    pub(super) fn with_slot(slot: &Arc<WatchdogSlot>) -> Self {
+        Self { slot: Some(Arc::clone(slot)), ..Self::default() }
     }
 
     /// Tells the watchdog that the current job has finished.
-    pub(super) fn rest(&self) {
-        if let Some(seat) = &self.seat {
-            seat.rest();
+    pub(super) fn finish_job(&self) {
+        if let Some(slot) = &self.slot {
+            slot.finish();
         }
     }
 
     #[cfg(test)]
-    pub(crate) fn with_patience(patience: Duration) -> Self {
-        Self { patience, ..Self::default() }
+    pub(crate) fn with_isolation_budget(isolation_budget: Duration) -> Self {
+        Self { isolation_budget, ..Self::default() }
     }
 
     /// Takes the last batch's verdicts from filters that have a shadow candidate. The caller offers them to
     /// the candidates along with the messages. Usually empty.
-    pub fn asked(&mut self) -> Vec<Asked> {
-        std::mem::take(&mut self.asked)
+    pub fn shadow_batches(&mut self) -> Vec<ShadowBatch> {
+        std::mem::take(&mut self.shadow_batches)
     }
 
     /// Takes, for each message of the last batch, the zero-based index of the filter that decided it. Missing
@@ -122,57 +122,61 @@ impl Worker {
         std::mem::take(&mut self.decided_by)
     }
 
-    pub(crate) fn note_decided_by(&mut self, decided_by: Vec<u8>) {
+    pub(crate) fn set_decided_by(&mut self, decided_by: Vec<u8>) {
         self.decided_by = decided_by;
     }
 
     /// Stores a filter's verdicts for its candidate, if there are any.
-    pub(crate) fn note(&mut self, asked: Option<Asked>) {
-        self.asked.extend(asked);
+    pub(crate) fn push_shadow_batch(&mut self, batch: Option<ShadowBatch>) {
+        self.shadow_batches.extend(batch);
     }
 
     /// Drops the stored verdicts from row `end` onwards, because those messages will be evaluated again.
-    pub(crate) fn forget_asked_from(&mut self, end: u32) {
-        self.asked.iter_mut().for_each(|asked| asked.end_at(end));
+    pub(crate) fn truncate_shadow_batches(&mut self, end: u32) {
+        self.shadow_batches.iter_mut().for_each(|batch| batch.end_at(end));
     }
 
-    pub(crate) fn forget_asked(&mut self) {
-        self.asked.clear();
+    pub(crate) fn clear_batch_state(&mut self) {
+        self.shadow_batches.clear();
         self.decided_by.clear();
     }
 
     /// Tells the watchdog that a call of this filter begins.
-    pub(crate) fn beat(&self, filter: &Configured) {
-        if let Some(seat) = &self.seat {
-            seat.beat(filter.id());
+    pub(crate) fn begin_call(&self, filter: &ConfiguredExtension) {
+        if let Some(slot) = &self.slot {
+            slot.begin_call(filter.id());
         }
     }
 
-    pub(super) fn forget_instances(&mut self) {
+    pub(super) fn clear_instances(&mut self) {
         self.instances.clear();
     }
 
     /// Takes the cached instance with this ID, if there is one.
-    pub(crate) fn take(&mut self, id: u64) -> Option<Box<dyn MessageFilter>> {
+    pub(crate) fn take_instance(&mut self, id: u64) -> Option<Box<dyn MessageFilter>> {
         self.instances.get_mut(&id)?.instance.take()
     }
 
     /// Caches an instance for the next batch, and drops the instances of unloaded versions.
-    pub(crate) fn keep(&mut self, of: &Arc<Configured>, instance: Box<dyn MessageFilter>) {
+    pub(crate) fn cache_instance(
+        &mut self,
+        filter: &Arc<ConfiguredExtension>,
+        instance: Box<dyn MessageFilter>,
+    ) {
         self.uses += 1;
         // The entry persists between calls to avoid updating a reference count that all threads share.
-        let new = || Warm { instance: None, of: Arc::downgrade(of), last_use: 0 };
-        let warm = self.instances.entry(of.id()).or_insert_with(new);
-        (warm.instance, warm.last_use) = (Some(instance), self.uses);
-        self.forget_gone();
+        let new = || CachedInstance { instance: None, filter: Arc::downgrade(filter), last_use: 0 };
+        let cached = self.instances.entry(filter.id()).or_insert_with(new);
+        (cached.instance, cached.last_use) = (Some(instance), self.uses);
+        self.evict_unloaded();
         if self.instances.len() > MAX_INSTANCES {
-            let oldest = self.instances.iter().min_by_key(|(_, warm)| warm.last_use).map(|(id, _)| *id);
+            let oldest = self.instances.iter().min_by_key(|(_, cached)| cached.last_use).map(|(id, _)| *id);
             oldest.and_then(|id| self.instances.remove(&id));
         }
     }
 
     /// Drops the instances of unloaded versions.
-    pub(super) fn forget_gone(&mut self) {
-        self.instances.retain(|_, warm| warm.of.strong_count() > 0);
+    pub(super) fn evict_unloaded(&mut self) {
+        self.instances.retain(|_, cached| cached.filter.strong_count() > 0);
     }
 }

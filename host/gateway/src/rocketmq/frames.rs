@@ -9,7 +9,7 @@ use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::Semaphore;
 use weir_wire::rocketmq::{Decoder, Frame, Limits};
 
-use super::large::{self, Ended, Large};
+use super::oversized_request::{self, OversizedRequest, ReadError};
 use crate::memory::{PROGRESS_BYTES, Reservation, Share, attach};
 
 /// Capacity reserved in the read buffer before each read.
@@ -19,7 +19,7 @@ const READ_BUFFER: usize = 32 * 1024;
 pub const SMALL_FRAME: usize = 8 * 1024;
 
 /// Reads complete frames from a socket. Not cancel-safe: a cancelled read leaves it unusable.
-pub struct Frames {
+pub struct FrameReader {
     socket: OwnedReadHalf,
     buffer: BytesMut,
     decoder: Decoder,
@@ -45,7 +45,7 @@ impl RawFrame {
     }
 }
 
-impl Frames {
+impl FrameReader {
     /// Creates a reader that enforces `limits` and reserves the size of each frame in `memory`.
     pub fn new(socket: OwnedReadHalf, limits: Limits, memory: Share) -> Self {
         Self { socket, buffer: BytesMut::new(), decoder: Decoder::new(limits), memory }
@@ -61,15 +61,15 @@ impl Frames {
     /// # Errors
     /// See [`ReadError`]. After a frame that is too large, reading can continue with
     /// [`read_oversized`](Self::read_oversized).
-    pub async fn next(&mut self) -> Result<Option<RawFrame>, Ended> {
+    pub async fn next(&mut self) -> Result<Option<RawFrame>, ReadError> {
         loop {
-            if let Some(bytes) = self.decoder.cut(&mut self.buffer)? {
+            if let Some(bytes) = self.decoder.split_frame(&mut self.buffer)? {
                 let is_small = bytes.len() < SMALL_FRAME;
                 let reservation = if is_small { None } else { Some(self.memory.reserve(bytes.len()).await) };
                 return Ok(Some(RawFrame { bytes, reservation }));
             }
             if self.buffer.len() >= SMALL_FRAME {
-                return self.complete().await.map(Some);
+                return self.read_remainder().await.map(Some);
             }
             self.buffer.reserve(READ_BUFFER);
             if self.socket.read_buf(&mut self.buffer).await? == 0 {
@@ -80,7 +80,7 @@ impl Frames {
 
     /// Reads the rest of the partly buffered frame. The frame gets its own allocation, because the buffer
     /// would never shrink again.
-    async fn complete(&mut self) -> Result<RawFrame, Ended> {
+    async fn read_remainder(&mut self) -> Result<RawFrame, ReadError> {
         let size = size_of::<u32>() + (&self.buffer[..]).get_u32() as usize;
         let reservation = self.memory.reserve(size).await;
         let mut frame = Vec::with_capacity(size);
@@ -100,7 +100,7 @@ impl Frames {
             tokio::select! {
                 biased;
                 read = read => read?,
-                () = self.memory.budget().stall_timeout() => return Err(Ended::Stalled),
+                () = self.memory.budget().stall_timeout() => return Err(ReadError::Stalled),
             }
         }
         Ok(RawFrame { bytes: frame.into(), reservation: Some(reservation) })
@@ -110,9 +110,19 @@ impl Frames {
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub async fn large(&mut self, largest_filter: usize, places: &Arc<Semaphore>) -> Result<Large, Ended> {
-        let request =
-            large::read(&self.decoder, &mut self.socket, &mut self.buffer, largest_filter, places).await?;
+    pub async fn read_oversized(
+        &mut self,
+        max_filter_size: usize,
+        permits: &Arc<Semaphore>,
+    ) -> Result<OversizedRequest, ReadError> {
+        let request = oversized_request::read(
+            &self.decoder,
+            &mut self.socket,
+            &mut self.buffer,
+            max_filter_size,
+            permits,
+        )
+        .await?;
         // Frees the capacity that the frame needed.
         self.buffer = BytesMut::from(&self.buffer[..]);
         Ok(request)

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 use weir_extension::ClassName;
-use weir_filter::groups::GroupError;
+use weir_filter::group_filters::GroupError;
 use weir_wire::rocketmq::body::Heartbeat;
 use weir_wire::rocketmq::frame::{DecodeError, encode_head};
 use weir_wire::rocketmq::header::{Header, PullMessage, RegisterFilterClass};
@@ -27,83 +27,83 @@ use weir_wire::rocketmq::json::from_body;
 use weir_wire::rocketmq::{Frame, RequestCode, ResponseCode};
 
 use super::Gateway;
-use super::classes::{register, remark, upload_of};
-use super::doors::Door;
-use super::frames::{Frames, RawFrame};
-use super::large::{Ended, Large};
-use super::pull::Known;
-use super::remote::{Reading, Remote};
-use crate::outbox::{Closed, Outbox, Outgoing, outbox};
+use super::broker_proxies::BrokerProxy;
+use super::class_filter::{register, remark, to_upload};
+use super::frames::{FrameReader, RawFrame};
+use super::oversized_request::{OversizedRequest, ReadError};
+use super::pull::QueueHints;
+use super::upstream::{Upstream, UpstreamReader};
+use crate::outbox::{Closed, OutboundFrame, Outbox, outbox};
 
 /// Maximum number of class filter subscriptions tracked per connection. Further ones are ignored.
-const MAX_NAMED: usize = 10_000;
+const MAX_CLASS_SUBSCRIPTIONS: usize = 10_000;
 
 /// Maximum length in bytes of a topic or group name that brokers accept.
-const MAX_NAME: usize = 255;
+const MAX_NAME_BYTES: usize = 255;
 
 /// An intercepted request takes one extra permit for each this many bytes that it retains.
-const LARGE_REQUEST: usize = 1024;
+const BYTES_PER_PERMIT: usize = 1024;
 
 /// Maximum number of pulls per connection that may collect messages from more than one broker response.
-const MAX_GATHERING: usize = 10;
+const MAX_PREFETCHING_PULLS: usize = 10;
 
 /// Time allowed for writing the last responses when a connection ends.
-const LAST_ANSWERS: Duration = Duration::from_secs(3);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(1);
 
 /// The server that a client wants to reach.
 #[derive(Clone)]
-pub(super) enum Counterpart {
+pub(super) enum Target {
     /// Any reachable name server.
     NameServer,
     /// A broker.
-    Broker(Arc<Door>),
+    Broker(Arc<BrokerProxy>),
 }
 
 /// A request that the gateway handles instead of forwarding it.
-enum Here {
+enum Intercepted {
     /// A filter registration.
     Register,
     /// A route or cluster query.
     Route(RequestCode),
     /// A filtered pull from this broker.
-    Pull(Arc<Door>),
+    Pull(Arc<BrokerProxy>),
 }
 
 /// State shared by the requests of one connection.
 pub(super) struct Relay {
     pub(super) gateway: Arc<Gateway>,
     /// The proxy that the client connected to; `None` for a name server connection.
-    pub(super) door: Option<Arc<Door>>,
+    pub(super) proxy: Option<Arc<BrokerProxy>>,
     /// The connection to which requests are forwarded.
-    pub(super) remote: Arc<Remote>,
+    pub(super) upstream: Arc<Upstream>,
     /// The local address that the client connected to.
     pub(super) local: SocketAddr,
     /// One permit per pull that may collect messages from several broker responses.
-    pub(super) gathering: Semaphore,
+    pub(super) prefetch_permits: Semaphore,
     /// The last known state of the queues that this connection pulls from.
-    pub(super) known: Known,
+    pub(super) queue_hints: QueueHints,
     /// Cancelled when the connection ends, to wake pending requests.
-    pub(super) gone: CancellationToken,
+    pub(super) closed: CancellationToken,
     /// When the client connected.
-    pub(super) connected: Instant,
+    pub(super) connected_at: Instant,
     id: u64,
     client: Outbox,
-    from: SocketAddr,
+    peer: SocketAddr,
     /// The filter class that the client's heartbeats name, and the time when it first appeared, by topic and
     /// group. Locked only briefly.
-    named: Mutex<HashMap<(String, String), (ClassName, Instant)>>,
+    filter_classes: Mutex<HashMap<(String, String), (ClassName, Instant)>>,
     /// Limits the number of intercepted requests in progress.
-    working: Arc<Semaphore>,
+    request_permits: Arc<Semaphore>,
     requests: TaskTracker,
 }
 
 /// Serves a client until its connection or the upstream connection ends.
 pub(super) async fn run(
     socket: TcpStream,
-    from: SocketAddr,
-    to: Counterpart,
+    peer: SocketAddr,
+    target: Target,
     gateway: Arc<Gateway>,
     stop: CancellationToken,
 ) {
@@ -114,31 +114,33 @@ pub(super) async fn run(
     let limits = &gateway.options.limits;
     let (reader, writer_half) = socket.into_split();
     let sizes = weir_wire::rocketmq::Limits { frame: limits.frame, ..Default::default() };
-    let mut frames = Frames::new(reader, sizes, gateway.memory.requests.share());
-    let (client, writer) = outbox(limits.pending_output, limits.idle);
-    let mut writing = tokio::spawn(writer.yielding(gateway.memory.clone()).run(writer_half));
-    let reached = tokio::select! {
+    let mut frames = FrameReader::new(reader, sizes, gateway.memory.requests.share());
+    let (client, writer) = outbox(limits.pending_output, limits.idle_timeout);
+    let mut writing = tokio::spawn(writer.with_stall_detection(gateway.memory.clone()).run(writer_half));
+    let connected = tokio::select! {
         () = stop.cancelled() => None,
-        reached = reach(&gateway, &to, &mut frames, &client) => reached,
+        connected = connect_upstream(&gateway, &target, &mut frames, &client) => connected,
     };
-    let Some(Reached { remote, reading, first }) = reached else { return };
-    let door = match &to {
-        Counterpart::NameServer => None,
-        Counterpart::Broker(door) => Some(Arc::clone(door)),
+    let Some(UpstreamConnection { upstream: remote, upstream_reader: reading, first }) = connected else {
+        return;
+    };
+    let proxy = match &target {
+        Target::NameServer => None,
+        Target::Broker(proxy) => Some(Arc::clone(proxy)),
     };
     let relay = Arc::new(Relay {
-        connected: Instant::now(),
-        door,
+        connected_at: Instant::now(),
+        proxy,
         id: NEXT_CONNECTION.fetch_add(1, Ordering::Relaxed),
-        remote,
+        upstream: remote,
         local,
-        from,
+        peer: peer,
         client,
-        named: Mutex::default(),
-        working: Arc::new(Semaphore::new(limits.pulls.min(Semaphore::MAX_PERMITS))),
-        gathering: Semaphore::new(MAX_GATHERING),
-        known: Known::default(),
-        gone: CancellationToken::new(),
+        filter_classes: Mutex::default(),
+        request_permits: Arc::new(Semaphore::new(limits.pulls.min(Semaphore::MAX_PERMITS))),
+        prefetch_permits: Semaphore::new(MAX_PREFETCHING_PULLS),
+        queue_hints: QueueHints::default(),
+        closed: CancellationToken::new(),
         requests: TaskTracker::new(),
         gateway: Arc::clone(&gateway),
     });
@@ -147,14 +149,14 @@ pub(super) async fn run(
         _ended = &mut writing => { written = true; Ok(()) }
         () = stop.cancelled() => Ok(()),
         ended = relay.read_client(frames, first) => ended,
-        ended = relay.read_remote(reading) => ended,
+        ended = relay.read_upstream(reading) => ended,
     };
-    if let Err(reason @ (Ended::Violation(_) | Ended::Stalled)) = &ended {
+    if let Err(reason @ (ReadError::Violation(_) | ReadError::Stalled)) = &ended {
         gateway.options.metrics.protocol_errors.inc();
         info!(%reason, "closing the connection");
     }
-    relay.gone.cancel();
-    gateway.filters.gone(relay.id);
+    relay.closed.cancel();
+    gateway.filters.remove_member(relay.id);
     relay.requests.close();
     let abort = writing.abort_handle();
     let finish = async {
@@ -164,19 +166,23 @@ pub(super) async fn run(
             let _written = writing.await;
         }
     };
-    if timeout(LAST_ANSWERS, finish).await.is_err() {
+    if timeout(DRAIN_TIMEOUT, finish).await.is_err() {
         abort.abort();
     }
 }
 
 impl Relay {
-    async fn read_client(self: &Arc<Self>, mut frames: Frames, first: Option<Bytes>) -> Result<(), Ended> {
+    async fn read_client(
+        self: &Arc<Self>,
+        mut frames: FrameReader,
+        first: Option<Bytes>,
+    ) -> Result<(), ReadError> {
         let limits = &self.gateway.options.limits;
-        let (mut first, mut has_asked) = (first, false);
+        let (mut first, mut has_valid_request) = (first, false);
         loop {
             let next = match first.take() {
                 Some(bytes) => Ok(Some(bytes)),
-                None => match timeout(limits.idle, frames.next()).await {
+                None => match timeout(limits.idle_timeout, frames.next()).await {
                     Ok(next) => next.map(|raw| raw.map(RawFrame::into_bytes)),
                     Err(_elapsed) => break,
                 },
@@ -184,55 +190,60 @@ impl Relay {
             let bytes = match next {
                 Ok(Some(bytes)) => bytes,
                 Ok(None) => return Ok(()),
-                Err(Ended::Violation(DecodeError::FrameTooLarge { .. })) if has_asked => {
-                    let large = timeout(limits.idle, frames.large(limits.filter, &self.gateway.large)).await;
-                    let Ok(large) = large else { break };
-                    self.take_large(large?).await;
+                Err(ReadError::Violation(DecodeError::FrameTooLarge { .. })) if has_valid_request => {
+                    let oversized = timeout(
+                        limits.idle_timeout,
+                        frames.read_oversized(limits.filter, &self.gateway.oversized_permits),
+                    )
+                    .await;
+                    let Ok(oversized) = oversized else { break };
+                    self.handle_oversized(oversized?).await;
                     continue;
                 }
                 Err(ended) => return Err(ended),
             };
             let request = frames.read(&bytes).filter(|frame| !frame.is_response());
-            has_asked |= request.is_some();
+            has_valid_request |= request.is_some();
             if let Some(mut request) = request
-                && let Some(here) = self.stops_here(&request)
+                && let Some(intercepted) = self.intercept(&request)
             {
-                let mut kept = bytes.len();
-                if let Here::Pull(_) = here {
+                let mut retained = bytes.len();
+                if let Intercepted::Pull(_) = intercepted {
                     // The pull may wait a long time, so drop its body.
-                    kept -= request.body.len();
+                    retained -= request.body.len();
                     request.body = Bytes::new();
                 }
                 drop(bytes);
-                let permits = u32::try_from((1 + kept / LARGE_REQUEST).min(limits.pulls)).unwrap_or(u32::MAX);
-                let permits = Arc::clone(&self.working).acquire_many_owned(permits).await;
-                self.start(here, request, permits.expect("the semaphore is never closed"));
-            } else if self.remote.pass_on(bytes).await.is_err() {
+                let permits =
+                    u32::try_from((1 + retained / BYTES_PER_PERMIT).min(limits.pulls)).unwrap_or(u32::MAX);
+                let permits = Arc::clone(&self.request_permits).acquire_many_owned(permits).await;
+                self.start(intercepted, request, permits.expect("the semaphore is never closed"));
+            } else if self.upstream.forward(bytes).await.is_err() {
                 return Ok(());
             }
         }
-        debug!(idle = ?limits.idle, "closing the idle connection: no complete frame received");
+        debug!(idle = ?limits.idle_timeout, "closing the idle connection: no complete frame received");
         Ok(())
     }
 
     /// Handles an oversized request. These are never forwarded.
-    async fn take_large(self: &Arc<Self>, large: Large) {
-        match large {
-            Large::Filter(request, place) if self.door.is_some() => {
-                self.start(Here::Register, request, place);
+    async fn handle_oversized(self: &Arc<Self>, oversized: OversizedRequest) {
+        match oversized {
+            OversizedRequest::Filter(request, permit) if self.proxy.is_some() => {
+                self.start(Intercepted::Register, request, permit);
             }
-            Large::Filter(request, _) => {
+            OversizedRequest::Filter(request, _) => {
                 let remark = "filters cannot be registered with a name server".to_owned();
-                let _gone = send(&self.client, &request, refused(&request, remark)).await;
+                let _closed = send(&self.client, &request, error_response(&request, remark)).await;
             }
-            Large::Refused(request, remark) => {
-                let _gone = send(&self.client, &request, refused(&request, remark)).await;
+            OversizedRequest::Rejected(request, remark) => {
+                let _closed = send(&self.client, &request, error_response(&request, remark)).await;
             }
         }
     }
 
-    async fn read_remote(&self, mut reading: Reading) -> Result<(), Ended> {
-        while let Some(frame) = reading.next().await? {
+    async fn read_upstream(&self, mut upstream_reader: UpstreamReader) -> Result<(), ReadError> {
+        while let Some(frame) = upstream_reader.next().await? {
             if self.client.send(frame).await.is_err() {
                 break;
             }
@@ -242,22 +253,22 @@ impl Relay {
 
     /// Returns how to handle a request locally, or `None` to forward it. Also records the filter classes
     /// named in heartbeats.
-    fn stops_here(&self, request: &Frame) -> Option<Here> {
+    fn intercept(&self, request: &Frame) -> Option<Intercepted> {
         let code = RequestCode::of(request.code)?;
-        let Some(door) = &self.door else {
-            let is_question =
+        let Some(proxy) = &self.proxy else {
+            let is_route_query =
                 matches!(code, RequestCode::GetRouteInfoByTopic | RequestCode::GetBrokerClusterInfo);
-            return is_question.then_some(Here::Route(code));
+            return is_route_query.then_some(Intercepted::Route(code));
         };
         match code {
-            RequestCode::RegisterMessageFilterClass => Some(Here::Register),
+            RequestCode::RegisterMessageFilterClass => Some(Intercepted::Register),
             RequestCode::PullMessage | RequestCode::LitePullMessage => {
                 let flags = request.fields.read::<i32>("sysFlag");
-                let is_judged = flags.is_ok_and(|flags| flags & PullMessage::CLASS_FILTER != 0);
-                is_judged.then(|| Here::Pull(Arc::clone(door)))
+                let is_filtered = flags.is_ok_and(|flags| flags & PullMessage::CLASS_FILTER != 0);
+                is_filtered.then(|| Intercepted::Pull(Arc::clone(proxy)))
             }
             RequestCode::HeartBeat => {
-                self.heard(request);
+                self.record_heartbeat(request);
                 None
             }
             _ => None,
@@ -266,46 +277,46 @@ impl Relay {
 
     /// Records the filter classes named in a heartbeat. Consumers from 5.1.1 on upload no filter, so this is
     /// the only source of the class name.
-    fn heard(&self, request: &Frame) {
+    fn record_heartbeat(&self, request: &Frame) {
         // The broker reports malformed heartbeats.
         let Ok(heartbeat) = from_body::<Heartbeat>(&request.body) else { return };
-        let mut before = self.named.lock();
-        let mut named = HashMap::new();
+        let mut previous = self.filter_classes.lock();
+        let mut filter_classes = HashMap::new();
         for group in heartbeat.consumer_data_set {
             for subscription in group.subscription_data_set {
                 if subscription.class_filter_mode
-                    && named.len() < MAX_NAMED
-                    && subscription.topic.len().max(group.group_name.len()) <= MAX_NAME
+                    && filter_classes.len() < MAX_CLASS_SUBSCRIPTIONS
+                    && subscription.topic.len().max(group.group_name.len()) <= MAX_NAME_BYTES
                     && let Ok(class) = ClassName::new(&subscription.sub_string)
                 {
                     let key = (subscription.topic, group.group_name.clone());
-                    let since = before.get(&key).map_or_else(Instant::now, |(_, since)| *since);
-                    named.insert(key, (class, since));
+                    let since = previous.get(&key).map_or_else(Instant::now, |(_, since)| *since);
+                    filter_classes.insert(key, (class, since));
                 }
             }
         }
-        *before = named;
+        *previous = filter_classes;
     }
 
     /// Returns the filter class that the client's heartbeats name, and the time when it first appeared.
-    pub(super) fn named(&self, topic: &str, group: &str) -> Option<(ClassName, Instant)> {
-        let named = self.named.lock();
-        if named.is_empty() {
+    pub(super) fn filter_class(&self, topic: &str, group: &str) -> Option<(ClassName, Instant)> {
+        let filter_class = self.filter_classes.lock();
+        if filter_class.is_empty() {
             return None;
         }
-        named.get(&(topic.to_owned(), group.to_owned())).cloned()
+        filter_class.get(&(topic.to_owned(), group.to_owned())).cloned()
     }
 
-    fn start(self: &Arc<Self>, here: Here, request: Frame, permit: OwnedSemaphorePermit) {
+    fn start(self: &Arc<Self>, intercepted: Intercepted, request: Frame, permit: OwnedSemaphorePermit) {
         let relay = Arc::clone(self);
         self.requests.spawn(async move {
-            let answer = match here {
-                Here::Register => relay.register(&request).await,
-                Here::Route(code) => relay.route(code, &request).await,
-                Here::Pull(door) => relay.pull(&door, &request).await,
+            let response = match intercepted {
+                Intercepted::Register => relay.register(&request).await,
+                Intercepted::Route(code) => relay.route(code, &request).await,
+                Intercepted::Pull(proxy) => relay.pull(&proxy, &request).await,
             };
             // If the client has disconnected, the response is not needed.
-            let _gone = send(&relay.client, &request, answer).await;
+            let _closed = send(&relay.client, &request, response).await;
             // Held until now, so that a client that does not read cannot pile up responses.
             drop(permit);
         });
@@ -314,70 +325,79 @@ impl Relay {
     async fn register(&self, request: &Frame) -> Frame {
         let header = match RegisterFilterClass::read(&request.fields) {
             Ok(header) => header,
-            Err(error) => return refused(request, error.to_string()),
+            Err(error) => return error_response(request, error.to_string()),
         };
-        let _one_of_few = self.gateway.registering.acquire().await;
+        let _permit = self.gateway.registration_permits.acquire().await;
         let (gateway, declared) = (Arc::clone(&self.gateway), header.class_crc);
-        let upload = upload_of(header, request.body.clone(), self.id, self.from);
+        let upload = to_upload(header, request.body.clone(), self.id, self.peer);
         let registered = tokio::task::spawn_blocking(move || {
-            let is_in_force = register(&gateway.filters, &upload, declared)?;
-            if let Some(shared) = gateway.shared.as_ref().filter(|_| is_in_force) {
+            let is_active = register(&gateway.filters, &upload, declared)?;
+            if let Some(shared) = gateway.shared.as_ref().filter(|_| is_active) {
                 shared.put(&upload, &gateway.filters);
             }
-            Ok::<_, GroupError>(is_in_force)
+            Ok::<_, GroupError>(is_active)
         });
         match registered.await {
-            Ok(Ok(is_in_force)) => request.response(ResponseCode::Success, remark(is_in_force)),
-            Ok(Err(error)) => refused(request, error.to_string()),
-            Err(panicked) => refused(request, format!("the request was aborted: {panicked}")),
+            Ok(Ok(is_active)) => request.response(ResponseCode::Success, remark(is_active)),
+            Ok(Err(error)) => error_response(request, error.to_string()),
+            Err(panicked) => error_response(request, format!("the request was aborted: {panicked}")),
         }
     }
 }
 
 /// An established upstream connection.
-struct Reached {
-    remote: Arc<Remote>,
-    reading: Reading,
+struct UpstreamConnection {
+    upstream: Arc<Upstream>,
+    upstream_reader: UpstreamReader,
     /// The client's latest frame, which has not been processed yet.
     first: Option<Bytes>,
 }
 
 /// Connects to the upstream server. While it is unreachable, the client's requests are rejected, because the
 /// client would otherwise wait 30 seconds. Returns `None` if the client disconnects.
-async fn reach(gateway: &Gateway, to: &Counterpart, frames: &mut Frames, client: &Outbox) -> Option<Reached> {
+async fn connect_upstream(
+    gateway: &Gateway,
+    target: &Target,
+    frames: &mut FrameReader,
+    client: &Outbox,
+) -> Option<UpstreamConnection> {
     let mut first: Option<Bytes> = None;
     loop {
-        if let Some((remote, reading)) = gateway.connect(to).await {
-            return Some(Reached { remote, reading, first });
+        if let Some((upstream, upstream_reader)) = gateway.connect(target).await {
+            return Some(UpstreamConnection { upstream, upstream_reader, first });
         }
         let request = first.and_then(|bytes| frames.read(&bytes)).filter(|frame| !frame.is_response());
         if let Some(request) = request {
-            let answer = refused(&request, "weir cannot reach the upstream name server or broker".to_owned());
-            send(client, &request, answer).await.ok()?;
+            let response =
+                error_response(&request, "weir cannot reach the upstream name server or broker".to_owned());
+            send(client, &request, response).await.ok()?;
         }
-        first =
-            timeout(gateway.options.limits.idle, frames.next()).await.ok()?.ok()?.map(RawFrame::into_bytes);
+        first = timeout(gateway.options.limits.idle_timeout, frames.next())
+            .await
+            .ok()?
+            .ok()?
+            .map(RawFrame::into_bytes);
         first.as_ref()?;
     }
 }
 
 /// Sends the response to a request, unless the request is one-way.
-async fn send(client: &Outbox, request: &Frame, answer: Frame) -> Result<(), Closed> {
+async fn send(client: &Outbox, request: &Frame, response: Frame) -> Result<(), Closed> {
     if request.is_one_way() {
         return Ok(());
     }
     let mut head = BytesMut::new();
-    if let Err(error) = encode_head(&answer, answer.body.len(), &mut head) {
+    if let Err(error) = encode_head(&response, response.body.len(), &mut head) {
         info!(%error, "the response is too large");
         // An error message always fits.
-        let _written = encode_head(&refused(request, error.to_string()), 0, &mut head);
+        let _written = encode_head(&error_response(request, error.to_string()), 0, &mut head);
         return client.send(head.freeze()).await;
     }
-    client.send(Outgoing { head: head.freeze(), body: answer.body }).await
+    client.send(OutboundFrame { head: head.freeze(), body: response.body }).await
 }
 
 /// Builds an error response. All errors use the same code, because clients only check for success.
-pub(super) fn refused(request: &Frame, remark: String) -> Frame {
+pub(super) fn error_response(request: &Frame, remark: String) -> Frame {
     debug!(request = request.code, remark, "request rejected");
     request.response(ResponseCode::SystemError, Some(remark))
 }

@@ -7,52 +7,52 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_wire::rocketmq::body::{BrokerData, ClusterInfo, Keys, RouteData};
+use weir_wire::rocketmq::body::{BrokerData, ClusterInfo, KeyFormat, RouteData};
 use weir_wire::rocketmq::json::{JsonError, from_body};
 use weir_wire::rocketmq::{Frame, RequestCode, ResponseCode};
 
 use super::Gateway;
-use super::relay::{Relay, refused};
+use super::relay::{Relay, error_response};
 
 /// Timeout for a name server request. Clients wait three or five seconds.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Relay {
     /// Serves a topic route or cluster info request (codes 105 and 106).
     pub(super) async fn route(&self, code: RequestCode, request: &Frame) -> Frame {
-        let response = match self.remote.ask(request, PATIENCE).await {
+        let response = match self.upstream.call(request, REQUEST_TIMEOUT).await {
             Ok(response) => response.frame,
-            Err(unanswered) => {
-                return refused(request, format!("the name server request failed: {unanswered}"));
+            Err(error) => {
+                return error_response(request, format!("the name server request failed: {error}"));
             }
         };
         if response.code != ResponseCode::Success.number() {
             return response;
         }
         let standard = request.fields.read::<Option<bool>>("acceptStandardJsonOnly");
-        let keys = Keys::of(request.version, standard == Ok(Some(true)));
+        let keys = KeyFormat::for_client(request.version, standard == Ok(Some(true)));
         let body = match code {
-            RequestCode::GetBrokerClusterInfo => self.cluster(&response, keys),
-            _ => self.of_topic(&response, keys),
+            RequestCode::GetBrokerClusterInfo => self.rewrite_cluster_info(&response, keys),
+            _ => self.rewrite_topic_route(&response, keys),
         };
         match body {
             Ok(body) => Frame { body: body.into(), ..response },
-            Err(error) => refused(request, format!("invalid response from the name server: {error}")),
+            Err(error) => error_response(request, format!("invalid response from the name server: {error}")),
         }
     }
 
-    fn of_topic(&self, response: &Frame, keys: Keys) -> Result<Vec<u8>, JsonError> {
+    fn rewrite_topic_route(&self, response: &Frame, keys: KeyFormat) -> Result<Vec<u8>, JsonError> {
         let mut route: RouteData = from_body(&response.body)?;
         let brokers = route.broker_datas.iter_mut();
-        let doors = brokers.flat_map(|broker| self.gateway.put_doors(broker, self.local));
-        route.filter_server_table = doors.map(|door| (door.clone(), vec![door])).collect();
+        let proxies = brokers.flat_map(|broker| self.gateway.substitute_proxies(broker, self.local));
+        route.filter_server_table = proxies.map(|proxy| (proxy.clone(), vec![proxy])).collect();
         Ok(route.to_body(keys))
     }
 
-    fn cluster(&self, response: &Frame, keys: Keys) -> Result<Vec<u8>, JsonError> {
+    fn rewrite_cluster_info(&self, response: &Frame, keys: KeyFormat) -> Result<Vec<u8>, JsonError> {
         let mut info: ClusterInfo = from_body(&response.body)?;
         for broker in info.broker_addr_table.values_mut() {
-            self.gateway.put_doors(broker, self.local);
+            self.gateway.substitute_proxies(broker, self.local);
         }
         Ok(info.to_body(keys))
     }
@@ -62,15 +62,15 @@ impl Gateway {
     /// Replaces a broker's addresses with its proxy addresses, as seen by a client that connected to `local`,
     /// and returns them. An address without a proxy is omitted, because a client that connected to it
     /// directly would bypass its filter.
-    fn put_doors(self: &Arc<Self>, broker: &mut BrokerData, local: SocketAddr) -> Vec<String> {
+    fn substitute_proxies(self: &Arc<Self>, broker: &mut BrokerData, local: SocketAddr) -> Vec<String> {
         let addresses = std::mem::take(&mut broker.broker_addrs).into_iter();
-        let doors: BTreeMap<i64, String> = addresses
+        let proxies: BTreeMap<i64, String> = addresses
             .filter_map(|(id, address)| {
-                let door = self.door(&broker.broker_name, id, &address)?;
-                Some((id, (self.options.advertise)(SocketAddr::new(local.ip(), door.local.port()))))
+                let proxy = self.proxy(&broker.broker_name, id, &address)?;
+                Some((id, (self.options.advertise)(SocketAddr::new(local.ip(), proxy.local.port()))))
             })
             .collect();
-        broker.broker_addrs = doors;
+        broker.broker_addrs = proxies;
         broker.broker_addrs.values().cloned().collect()
     }
 }

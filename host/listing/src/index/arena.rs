@@ -24,10 +24,10 @@ pub(crate) struct Arena {
 
 /// Prefetch distance, in ranges. Scattered strings each cause a cache miss. A larger distance gives no
 /// further gain.
-const AHEAD: usize = 32;
+const PREFETCH_DISTANCE: usize = 32;
 
 /// Number of strings per block.
-const BLOCK: u32 = 1 << 16;
+const BLOCK_LEN: u32 = 1 << 16;
 
 impl Arena {
     pub(crate) fn with_capacity(texts: usize, bytes: usize) -> Self {
@@ -44,7 +44,7 @@ impl Arena {
         self.joined.push_str(text);
         self.joined.push(',');
         let end = self.joined.len() as u64;
-        if self.len().wrapping_add(1).is_multiple_of(BLOCK) {
+        if self.len().wrapping_add(1).is_multiple_of(BLOCK_LEN) {
             self.bases.push(end);
         }
         let base = self.bases.last().copied().unwrap_or(0);
@@ -63,7 +63,7 @@ impl Arena {
 
     fn start(&self, rank: u32) -> usize {
         let Some(start) = self.starts.get(rank as usize) else { return 0 };
-        let base = self.bases[(rank / BLOCK) as usize];
+        let base = self.bases[(rank / BLOCK_LEN) as usize];
         usize::try_from(base).expect("an in-memory offset fits in usize") + *start as usize
     }
 
@@ -74,23 +74,23 @@ impl Arena {
 
     /// Returns the byte span of each range of ranks, including the commas.
     pub(crate) fn spans(&self, ranks: &[Range<u32>]) -> Vec<Range<usize>> {
-        let of = |(at, of): (usize, &Range<u32>)| {
-            if let Some(later) = ranks.get(at + AHEAD) {
-                prefetch_index(&self.starts, later.start as usize);
+        let span = |(at, span): (usize, &Range<u32>)| {
+            if let Some(upcoming) = ranks.get(at + PREFETCH_DISTANCE) {
+                prefetch_index(&self.starts, upcoming.start as usize);
             }
-            self.start(of.start)..self.start(of.end)
+            self.start(span.start)..self.start(span.end)
         };
-        ranks.iter().enumerate().map(of).collect()
+        ranks.iter().enumerate().map(span).collect()
     }
 
     /// Appends the strings of `ranks`, whose byte spans are `spans`, to the buffer and records where each
     /// ends.
     pub(crate) fn copy(&self, ranks: &[Range<u32>], spans: &[Range<usize>], to: &mut Buffer) {
         for (at, (ranks, span)) in ranks.iter().zip(spans).enumerate() {
-            if let Some(later) = spans.get(at + AHEAD) {
-                prefetch_index(self.joined.as_bytes(), later.start);
+            if let Some(upcoming) = spans.get(at + PREFETCH_DISTANCE) {
+                prefetch_index(self.joined.as_bytes(), upcoming.start);
                 // Most names are shorter than a cache line, but many straddle two.
-                prefetch_index(self.joined.as_bytes(), later.end - 1);
+                prefetch_index(self.joined.as_bytes(), upcoming.end - 1);
             }
             let begin = to.joined.len();
             to.joined.push_str(&self.joined[span.clone()]);
@@ -113,13 +113,13 @@ impl Arena {
     /// Returns the first rank in `within` whose string is not less than `text`, or the end of `within` if
     /// there is none.
     pub(crate) fn lower_bound(&self, within: Range<u32>, text: &[u8]) -> u32 {
-        self.partition_point(within, |known| known < text)
+        self.partition_point(within, |stored| stored < text)
     }
 
     /// Returns the ranks in `within` whose strings start with `prefix`.
-    pub(crate) fn beginning_with(&self, within: Range<u32>, prefix: &[u8]) -> Range<u32> {
+    pub(crate) fn prefix_range(&self, within: Range<u32>, prefix: &[u8]) -> Range<u32> {
         let first = self.lower_bound(within.clone(), prefix);
-        let end = self.partition_point(first..within.end, |known| known.starts_with(prefix));
+        let end = self.partition_point(first..within.end, |stored| stored.starts_with(prefix));
         first..end
     }
 

@@ -6,14 +6,14 @@ use roaring::RoaringBitmap;
 
 /// A set of ranks with one bit per topic. Intersection processes about 64 topics per nanosecond.
 #[derive(Debug)]
-pub(crate) struct Bits {
+pub(crate) struct BitSet {
     words: Box<[u64]>,
     len: usize,
 }
 
 const BITS: u32 = u64::BITS;
 
-impl Bits {
+impl BitSet {
     /// Creates a set from sorted ranks.
     pub(crate) fn new(ranks: &[u32]) -> Self {
         let words = ranks.last().map_or(0, |last| last / BITS + 1);
@@ -34,17 +34,17 @@ impl Bits {
     }
 
     /// Returns the sorted ranks in `within` that are in all of the sets. There must be at least one set.
-    pub(crate) fn common(sets: &[&Self], within: Range<u32>) -> Vec<u32> {
+    pub(crate) fn intersect(sets: &[&Self], within: Range<u32>) -> Vec<u32> {
         // A chunk of this many words fits in the L1 cache.
-        const PIECE: usize = 512;
+        const CHUNK_WORDS: usize = 512;
         let mut found = Vec::new();
         let Some((first, others)) = sets.split_first() else { return found };
         let shortest = sets.iter().map(|set| set.words.len()).min().unwrap_or(0);
         let end = (within.end.div_ceil(BITS) as usize).min(shortest);
         let mut at = (within.start / BITS) as usize;
-        let mut piece = [0; PIECE];
+        let mut chunk = [0; CHUNK_WORDS];
         while at < end {
-            let words = &mut piece[..PIECE.min(end - at)];
+            let words = &mut chunk[..CHUNK_WORDS.min(end - at)];
             words.copy_from_slice(&first.words[at..at + words.len()]);
             for other in others {
                 for (word, other) in words.iter_mut().zip(&other.words[at..]) {
@@ -60,14 +60,14 @@ impl Bits {
                 found[next] = first + word.trailing_zeros();
                 found[next + 1] = first + second.trailing_zeros();
                 next += usize::from(*word != 0) + usize::from(second != 0);
-                let mut left = second & second.wrapping_sub(1);
-                if left != 0 {
+                let mut remaining = second & second.wrapping_sub(1);
+                if remaining != 0 {
                     found.resize(found.len() + BITS as usize, 0);
                 }
-                while left != 0 {
-                    found[next] = first + left.trailing_zeros();
+                while remaining != 0 {
+                    found[next] = first + remaining.trailing_zeros();
                     next += 1;
-                    left &= left - 1;
+                    remaining &= remaining - 1;
                 }
             }
             found.truncate(next);
@@ -81,7 +81,7 @@ impl Bits {
 
     /// Returns all ranks in order.
     pub(crate) fn ranks(&self) -> Vec<u32> {
-        Self::common(&[self], 0..u32::MAX)
+        Self::intersect(&[self], 0..u32::MAX)
     }
 
     /// Converts the set to the bitmap type that listers use.
@@ -112,12 +112,12 @@ mod tests {
         #[test]
         fn intersection_matches_btree_set(sets in proptest::collection::vec(ranks(), 1..4), start in 0_u32..40_000, length in 0_u32..40_000) {
             let within = start..start + length;
-            let bits: Vec<Bits> =
-                sets.iter().map(|set| Bits::new(&set.iter().copied().collect::<Vec<_>>())).collect();
+            let bits: Vec<BitSet> =
+                sets.iter().map(|set| BitSet::new(&set.iter().copied().collect::<Vec<_>>())).collect();
             let common = sets[0].iter().copied();
             let common = common.filter(|rank| within.contains(rank) && sets.iter().all(|set| set.contains(rank)));
             let expected: Vec<u32> = common.collect();
-            prop_assert_eq!(Bits::common(&bits.iter().collect::<Vec<_>>(), within), expected);
+            prop_assert_eq!(BitSet::intersect(&bits.iter().collect::<Vec<_>>(), within), expected);
             for (bits, set) in bits.iter().zip(&sets) {
                 prop_assert!(bits.to_bitmap().iter().eq(set.iter().copied()));
                 prop_assert!(bits.ranks().iter().eq(set));

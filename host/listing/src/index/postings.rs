@@ -12,14 +12,14 @@ use hashbrown::HashMap;
 use roaring::RoaringBitmap;
 
 use super::arena::Arena;
-use super::bits::Bits;
+use super::bits::BitSet;
 
 /// A value is rare if fewer than this many topics have it.
-const RARE: usize = 64;
+const RARE_THRESHOLD: usize = 64;
 
 /// A value that at least one in this many topics has uses a dense bitset, which is at most twice the size of
 /// a roaring bitmap.
-const DENSE: usize = 32;
+const DENSE_RATIO: usize = 32;
 
 /// The property index of a segment. Each key and value is stored once.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub(crate) struct Postings {
 
 #[derive(Debug, Default)]
 struct Values {
-    frequent: HashMap<Box<str>, Frequent>,
+    frequent: HashMap<Box<str>, FrequentPostings>,
     /// The sorted rare values, the start of each value's ranks, and those ranks. At most twelve bytes per
     /// value and topic, plus the value itself.
     rare: Arena,
@@ -39,24 +39,24 @@ struct Values {
 
 /// The ranks of the topics that have a frequent value.
 #[derive(Debug)]
-enum Frequent {
+enum FrequentPostings {
     /// The bitmap is built when a lister first requests it.
-    Bits(Bits, OnceLock<Arc<RoaringBitmap>>),
+    Bits(BitSet, OnceLock<Arc<RoaringBitmap>>),
     Bitmap(Arc<RoaringBitmap>),
 }
 
 /// A borrowed posting list in any representation, for intersections.
-enum Found<'a> {
-    Bits(&'a Bits),
+enum PostingList<'a> {
+    Bits(&'a BitSet),
     Bitmap(&'a RoaringBitmap),
     Rare(&'a [u32]),
 }
 
-impl Frequent {
+impl FrequentPostings {
     /// Creates a posting list from sorted ranks, in a segment of `topics` topics.
     fn new(ranks: Vec<u32>, topics: usize) -> Self {
-        if ranks.len() >= topics / DENSE {
-            return Self::Bits(Bits::new(&ranks), OnceLock::new());
+        if ranks.len() >= topics / DENSE_RATIO {
+            return Self::Bits(BitSet::new(&ranks), OnceLock::new());
         }
         let bitmap = RoaringBitmap::from_sorted_iter(ranks).expect("ranks were collected in order");
         Self::Bitmap(Arc::new(bitmap))
@@ -69,10 +69,10 @@ impl Frequent {
         }
     }
 
-    fn found(&self) -> Found<'_> {
+    fn as_list(&self) -> PostingList<'_> {
         match self {
-            Self::Bits(bits, _) => Found::Bits(bits),
-            Self::Bitmap(bitmap) => Found::Bitmap(bitmap),
+            Self::Bits(bits, _) => PostingList::Bits(bits),
+            Self::Bitmap(bitmap) => PostingList::Bitmap(bitmap),
         }
     }
 
@@ -94,7 +94,7 @@ impl Frequent {
     }
 }
 
-impl Found<'_> {
+impl PostingList<'_> {
     fn contains(&self, rank: u32) -> bool {
         match self {
             Self::Bits(bits) => bits.contains(rank),
@@ -113,7 +113,7 @@ impl Found<'_> {
 
     fn within(&self, within: Range<u32>) -> Vec<u32> {
         match self {
-            Self::Bits(bits) => Bits::common(&[bits], within),
+            Self::Bits(bits) => BitSet::intersect(&[bits], within),
             Self::Bitmap(bitmap) => bitmap.range(within).collect(),
             Self::Rare(ranks) => ranks.iter().copied().filter(|rank| within.contains(rank)).collect(),
         }
@@ -122,36 +122,36 @@ impl Found<'_> {
 
 impl Postings {
     /// Returns the sorted ranks in `within` that have all of the properties.
-    pub(crate) fn having(&self, properties: &BTreeMap<String, String>, within: Range<u32>) -> Vec<u32> {
+    pub(crate) fn matching_all(&self, properties: &BTreeMap<String, String>, within: Range<u32>) -> Vec<u32> {
         let found: Option<Vec<_>> = properties.iter().map(|(key, value)| self.find(key, value)).collect();
         let Some(mut found) = found else { return Vec::new() };
         let bits = found.iter().map_while(|found| match found {
-            Found::Bits(bits) => Some(*bits),
-            Found::Bitmap(_) | Found::Rare(_) => None,
+            PostingList::Bits(bits) => Some(*bits),
+            PostingList::Bitmap(_) | PostingList::Rare(_) => None,
         });
-        let bits: Vec<&Bits> = bits.collect();
+        let bits: Vec<&BitSet> = bits.collect();
         if bits.len() == found.len() {
-            return Bits::common(&bits, within);
+            return BitSet::intersect(&bits, within);
         }
-        found.sort_by_key(Found::len);
-        let (fewest, others) = found.split_first().expect("an empty property list takes the bitset path");
-        let mut ranks = fewest.within(within);
+        found.sort_by_key(PostingList::len);
+        let (shortest, others) = found.split_first().expect("an empty property list takes the bitset path");
+        let mut ranks = shortest.within(within);
         ranks.retain(|rank| others.iter().all(|other| other.contains(*rank)));
         ranks
     }
 
     /// Returns the number of topics with the rarest of the properties, of which there must be at least one.
-    pub(crate) fn fewest(&self, properties: &BTreeMap<String, String>) -> u64 {
+    pub(crate) fn rarest_count(&self, properties: &BTreeMap<String, String>) -> u64 {
         let lengths =
             properties.iter().map(|(key, value)| self.find(key, value).map_or(0, |found| found.len()));
         lengths.min().unwrap_or(0)
     }
 
-    fn find(&self, key: &str, value: &str) -> Option<Found<'_>> {
+    fn find(&self, key: &str, value: &str) -> Option<PostingList<'_>> {
         let values = self.keys.get(key)?;
         match values.frequent.get(value) {
-            Some(frequent) => Some(frequent.found()),
-            None => values.rare.find(value).map(|at| Found::Rare(values.rare_ranks(at))),
+            Some(frequent) => Some(frequent.as_list()),
+            None => values.rare.find(value).map(|at| PostingList::Rare(values.rare_ranks(at))),
         }
     }
 
@@ -191,10 +191,10 @@ impl Values {
         let mut values = Self::default();
         let mut rare: Vec<(String, Vec<u32>)> = Vec::new();
         for (value, ranks) in all {
-            if ranks.len() < RARE {
+            if ranks.len() < RARE_THRESHOLD {
                 rare.push((value, ranks));
             } else {
-                values.frequent.insert(value.into(), Frequent::new(ranks, topics));
+                values.frequent.insert(value.into(), FrequentPostings::new(ranks, topics));
             }
         }
         rare.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
@@ -212,25 +212,25 @@ impl Values {
 
 /// Builds [`Postings`] from topics that are added in rank order.
 #[derive(Default)]
-pub(crate) struct Collecting {
+pub(crate) struct PostingsBuilder {
     keys: HashMap<String, HashMap<String, Vec<u32>>>,
 }
 
-impl Collecting {
+impl PostingsBuilder {
     pub(crate) fn push(&mut self, rank: u32, key: &str, value: &str) {
         self.keys.entry_ref(key).or_default().entry_ref(value).or_default().push(rank);
     }
 
     /// Adds a segment's postings, mapping each old rank through `remap` and dropping those that map to
     /// `None`. The new ranks of several segments may interleave.
-    pub(crate) fn extend(&mut self, postings: &Postings, new: impl Fn(u32) -> Option<u32>) {
+    pub(crate) fn extend(&mut self, postings: &Postings, remap: impl Fn(u32) -> Option<u32>) {
         for (key, values) in &postings.keys {
             let all = self.keys.entry_ref(&**key).or_default();
             for (value, frequent) in &values.frequent {
-                all.entry_ref(&**value).or_default().extend(frequent.ranks().into_iter().filter_map(&new));
+                all.entry_ref(&**value).or_default().extend(frequent.ranks().into_iter().filter_map(&remap));
             }
             for at in 0..values.rare.len() {
-                let ranks = values.rare_ranks(at).iter().copied().filter_map(&new);
+                let ranks = values.rare_ranks(at).iter().copied().filter_map(&remap);
                 let mut ranks = ranks.peekable();
                 if ranks.peek().is_some() {
                     all.entry_ref(values.rare.get(at)).or_default().extend(ranks);

@@ -4,12 +4,12 @@ use roaring::RoaringBitmap;
 use weir_extension::TopicName;
 
 use super::arena::Arena;
-use super::postings::{Collecting, Postings};
+use super::postings::{Postings, PostingsBuilder};
 use crate::properties::Properties;
 
 /// A topic's metadata.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Topic {
+pub(crate) struct TopicMetadata {
     pub(crate) partitions: Option<u32>,
     pub(crate) properties: Properties,
 }
@@ -38,10 +38,10 @@ pub(crate) struct Segment {
 
 impl Segment {
     /// Builds a segment from topics that are sorted by name and distinct.
-    pub(crate) fn new<'a>(topics: impl IntoIterator<Item = (&'a TopicName, &'a Topic)>) -> Self {
-        let mut growing = Growing::default();
-        topics.into_iter().for_each(|(name, topic)| growing.push(name, topic));
-        growing.finish()
+    pub(crate) fn new<'a>(topics: impl IntoIterator<Item = (&'a TopicName, &'a TopicMetadata)>) -> Self {
+        let mut builder = SegmentBuilder::default();
+        topics.into_iter().for_each(|(name, topic)| builder.push(name, topic));
+        builder.finish()
     }
 
     /// Returns whether all names of `other` sort after those of this segment.
@@ -58,31 +58,31 @@ impl Segment {
         let in_order = segments.is_sorted_by(|(a, _), (b, _)| a.is_before(b));
         let mut heads = vec![0_u32; segments.len()];
         let mut maps: Vec<Vec<u32>> =
-            segments.iter().map(|(segment, _)| vec![GONE; segment.len() as usize]).collect();
+            segments.iter().map(|(segment, _)| vec![REMOVED; segment.len() as usize]).collect();
         loop {
-            for (head, (segment, gone)) in heads.iter_mut().zip(segments) {
-                while *head < segment.len() && gone.contains(*head) {
+            for (head, (segment, hidden)) in heads.iter_mut().zip(segments) {
+                while *head < segment.len() && hidden.contains(*head) {
                     *head += 1;
                 }
             }
-            let left = segments.iter().zip(&heads).enumerate();
-            let mut left = left.filter(|(_, ((segment, _), head))| **head < segment.len());
+            let remaining = segments.iter().zip(&heads).enumerate();
+            let mut remaining = remaining.filter(|(_, ((segment, _), head))| **head < segment.len());
             let first = match in_order {
-                true => left.next(),
-                false => left.min_by_key(|(_, ((segment, _), head))| segment.names.get(**head)),
+                true => remaining.next(),
+                false => remaining.min_by_key(|(_, ((segment, _), head))| segment.names.get(**head)),
             };
-            let Some((of, ((segment, _), head))) = first else { break };
+            let Some((source, ((segment, _), head))) = first else { break };
             let head = *head;
             let partitions = segment.partitions(head);
             let n_properties = segment.n_properties[head as usize];
             let system = segment.system.contains(head);
             let rank = merged.push(segment.names.get(head), partitions, n_properties, system);
-            maps[of][head as usize] = rank;
-            heads[of] += 1;
+            maps[source][head as usize] = rank;
+            heads[source] += 1;
         }
-        let mut postings = Collecting::default();
+        let mut postings = PostingsBuilder::default();
         for ((segment, _), map) in segments.iter().zip(&maps) {
-            postings.extend(&segment.postings, |rank| Some(map[rank as usize]).filter(|new| *new != GONE));
+            postings.extend(&segment.postings, |rank| Some(map[rank as usize]).filter(|new| *new != REMOVED));
         }
         merged.finish(postings)
     }
@@ -103,7 +103,7 @@ impl Segment {
         rank
     }
 
-    fn finish(mut self, postings: Collecting) -> Self {
+    fn finish(mut self, postings: PostingsBuilder) -> Self {
         self.postings = postings.finish(self.len() as usize);
         self.names.shrink();
         self.partitions.shrink_to_fit();
@@ -127,9 +127,9 @@ impl Segment {
     }
 
     /// Returns whether the stored metadata at `rank` equals `topic`.
-    pub(crate) fn is(&self, rank: u32, topic: &Topic) -> bool {
+    pub(crate) fn has_metadata(&self, rank: u32, topic: &TopicMetadata) -> bool {
         self.partitions(rank) == topic.partitions
-            && self.n_properties[rank as usize] == count(topic)
+            && self.n_properties[rank as usize] == property_count(topic)
             && topic.properties.iter().all(|(key, value)| self.postings.has(key, value, rank))
     }
 
@@ -143,15 +143,16 @@ impl Segment {
 
 /// Builds a segment from topics in sorted order.
 #[derive(Default)]
-pub(crate) struct Growing {
+pub(crate) struct SegmentBuilder {
     segment: Segment,
-    postings: Collecting,
+    postings: PostingsBuilder,
 }
 
-impl Growing {
+impl SegmentBuilder {
     /// Adds a topic whose name sorts after the [last](Self::last) one.
-    pub(crate) fn push(&mut self, name: &TopicName, topic: &Topic) {
-        let rank = self.segment.push(name.as_str(), topic.partitions, count(topic), name.is_system());
+    pub(crate) fn push(&mut self, name: &TopicName, topic: &TopicMetadata) {
+        let rank =
+            self.segment.push(name.as_str(), topic.partitions, property_count(topic), name.is_system());
         for (key, value) in topic.properties.iter() {
             self.postings.push(rank, key, value);
         }
@@ -168,7 +169,7 @@ impl Growing {
 }
 
 /// Marks a removed topic in a map from old to new ranks.
-const GONE: u32 = u32::MAX;
+const REMOVED: u32 = u32::MAX;
 
 /// Returns whether a name has a character above U+FFFF. Other names have the same order in UTF-8 and UTF-16.
 pub(crate) fn is_astral(name: &str) -> bool {
@@ -176,6 +177,6 @@ pub(crate) fn is_astral(name: &str) -> bool {
 }
 
 /// Returns the number of properties, saturating at `u16::MAX`. The broker allows only a thousand.
-fn count(topic: &Topic) -> u16 {
+fn property_count(topic: &TopicMetadata) -> u16 {
     u16::try_from(topic.properties.len()).unwrap_or(u16::MAX)
 }

@@ -11,19 +11,19 @@ use std::sync::{Arc, OnceLock};
 use roaring::RoaringBitmap;
 use weir_extension::{Mode, TopicName};
 
-use super::segment::{Segment, Topic};
+use super::segment::{Segment, TopicMetadata};
 
 /// A segment is merged with the next one if it has at most this many times as many topics. The number of
 /// small segments, and of merges per topic, is therefore logarithmic in the number of changes.
-const RATIO: u32 = 4;
+const MERGE_RATIO: u32 = 4;
 
 /// Maximum number of topics that are merged synchronously, which takes a few milliseconds.
-const INLINE_TOPICS: u32 = 1 << 14;
+const MAX_INLINE_MERGE_TOPICS: u32 = 1 << 14;
 
 /// A background merge starts when the small segments exceed both this many topics and the size of the large
 /// segment divided by [`DELTA_DIVISOR`].
-const DELTA_TOPICS: u32 = 10_000;
-const SHARE: u32 = 64;
+const MIN_DELTA_TOPICS: u32 = 10_000;
+const DELTA_DIVISOR: u32 = 64;
 
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {
@@ -45,13 +45,13 @@ pub(crate) struct Part {
     /// The ID of rank 0.
     pub(crate) first: u32,
     /// The ranks that later segments hide.
-    pub(crate) gone: Arc<RoaringBitmap>,
+    pub(crate) hidden: Arc<RoaringBitmap>,
 }
 
 impl Part {
     fn new(segment: Segment, removed: Vec<TopicName>) -> Self {
         let (segment, removed) = (Arc::new(segment), Arc::new(removed));
-        Self { segment, removed, first: 0, gone: Arc::default() }
+        Self { segment, removed, first: 0, hidden: Arc::default() }
     }
 
     /// Returns the ranks of a mode, including hidden ones.
@@ -64,7 +64,7 @@ impl Part {
         }
     }
 
-    fn says(&self) -> u32 {
+    fn n_entries(&self) -> u32 {
         self.segment.len() + u32::try_from(self.removed.len()).unwrap_or(u32::MAX)
     }
 
@@ -74,24 +74,24 @@ impl Part {
         let hidden = names.chain(later.removed.iter().map(TopicName::as_str));
         let hidden: Vec<u32> = hidden.filter_map(|name| self.segment.names.find(name)).collect();
         if !hidden.is_empty() {
-            Arc::make_mut(&mut self.gone).extend(hidden);
+            Arc::make_mut(&mut self.hidden).extend(hidden);
         }
     }
 }
 
 impl Snapshot {
     /// Returns this snapshot plus a segment that overrides its entries for the same topics.
-    pub(crate) fn loaded(&self, segment: Segment, version: u64) -> Self {
+    pub(crate) fn with_segment(&self, segment: Segment, version: u64) -> Self {
         let new = Part::new(segment, Vec::new());
         let mut parts = self.parts.clone();
         for part in &mut parts {
             part.hide(&new);
         }
         parts.push(new);
-        Self::placed(parts, self.merging, version)
+        Self::from_parts(parts, self.merging, version)
     }
 
-    fn placed(mut parts: Vec<Part>, merging: usize, version: u64) -> Self {
+    fn from_parts(mut parts: Vec<Part>, merging: usize, version: u64) -> Self {
         let mut first = 0_u32;
         for part in &mut parts {
             part.first = first;
@@ -102,7 +102,11 @@ impl Snapshot {
 
     /// Returns this snapshot with `changes` applied, where `None` is a removal. Takes time linear in the
     /// changes, plus occasional merges of earlier ones.
-    pub(crate) fn changed(&self, changes: &BTreeMap<TopicName, Option<Topic>>, version: u64) -> Self {
+    pub(crate) fn with_changes(
+        &self,
+        changes: &BTreeMap<TopicName, Option<TopicMetadata>>,
+        version: u64,
+    ) -> Self {
         let live = changes.iter().filter_map(|(name, topic)| Some((name, topic.as_ref()?)));
         let removed = changes.iter().filter(|(_, topic)| topic.is_none()).map(|(name, _)| name.clone());
         let new = Part::new(Segment::new(live), removed.collect());
@@ -112,28 +116,28 @@ impl Snapshot {
         }
         parts.push(new);
         while let [.., older, newest] = &parts[self.merging..]
-            && older.says() <= newest.says().saturating_mul(RATIO)
-            && older.says().saturating_add(newest.says()) <= INLINE_TOPICS
+            && older.n_entries() <= newest.n_entries().saturating_mul(MERGE_RATIO)
+            && older.n_entries().saturating_add(newest.n_entries()) <= MAX_INLINE_MERGE_TOPICS
         {
             let is_first = parts.len() == 2;
             let merged = merge(&parts[parts.len() - 2..], is_first);
             parts.truncate(parts.len() - 2);
             parts.push(merged);
         }
-        Self::placed(parts, self.merging, version)
+        Self::from_parts(parts, self.merging, version)
     }
 
     /// Returns whether the small segments are large enough to merge with the large one, and no merge is
     /// running.
-    pub(crate) fn wants_merging(&self) -> bool {
+    pub(crate) fn needs_merge(&self) -> bool {
         let Some((large, small)) = self.parts.split_first() else { return false };
-        let small = small.iter().fold(0_u32, |sum, part| sum.saturating_add(part.says()));
-        self.merging == 0 && small > DELTA_TOPICS.max(large.segment.len() / SHARE)
+        let small = small.iter().fold(0_u32, |sum, part| sum.saturating_add(part.n_entries()));
+        self.merging == 0 && small > MIN_DELTA_TOPICS.max(large.segment.len() / DELTA_DIVISOR)
     }
 
     /// Returns a copy with all segments marked as the input of [`merged`](Self::merged).
     pub(crate) fn begin_merging(&self) -> Self {
-        Self::placed(self.parts.clone(), self.parts.len(), self.version)
+        Self::from_parts(self.parts.clone(), self.parts.len(), self.version)
     }
 
     /// Merges the marked segments into one, at about 0.3 µs per topic.
@@ -148,7 +152,7 @@ impl Snapshot {
             merged.hide(part);
         }
         let parts = std::iter::once(merged).chain(later.iter().cloned()).collect();
-        Self::placed(parts, 0, self.version)
+        Self::from_parts(parts, 0, self.version)
     }
 
     pub(crate) fn parts(&self) -> &[Part] {
@@ -166,15 +170,15 @@ impl Snapshot {
     /// Returns the ID of a base topic.
     pub(crate) fn id(&self, name: &str) -> Option<u32> {
         self.parts.iter().rev().find_map(|part| {
-            let rank = part.segment.names.find(name).filter(|rank| !part.gone.contains(*rank))?;
+            let rank = part.segment.names.find(name).filter(|rank| !part.hidden.contains(*rank))?;
             Some(part.first + rank)
         })
     }
 
     /// Returns whether the stored metadata of `name` equals `topic`.
-    pub(crate) fn is(&self, name: &str, topic: &Topic) -> bool {
+    pub(crate) fn has_metadata(&self, name: &str, topic: &TopicMetadata) -> bool {
         let found = self.id(name).and_then(|id| self.part(id));
-        found.is_some_and(|(part, rank)| part.segment.is(rank, topic))
+        found.is_some_and(|(part, rank)| part.segment.has_metadata(rank, topic))
     }
 
     /// Returns the IDs of all topics in a mode.
@@ -185,7 +189,7 @@ impl Snapshot {
                 let Range { start, end } = part.range(mode);
                 all.insert_range(part.first + start..part.first + end);
             }
-            self.show(&mut all);
+            self.remove_hidden(&mut all);
             Arc::new(all)
         })
     }
@@ -195,7 +199,7 @@ impl Snapshot {
     pub(crate) fn with_property(&self, mode: Mode, key: &str, value: &str) -> Arc<RoaringBitmap> {
         if let [part] = &self.parts[..]
             && part.range(mode) == (0..part.segment.len())
-            && part.gone.is_empty()
+            && part.hidden.is_empty()
         {
             return part.segment.postings.get(key, value).unwrap_or_default();
         }
@@ -216,20 +220,20 @@ impl Snapshot {
                     .expect("later parts have larger IDs");
             }
         }
-        self.show(&mut found);
+        self.remove_hidden(&mut found);
         Arc::new(found)
     }
 
     /// Removes hidden topics from a set of IDs.
-    pub(crate) fn show(&self, ids: &mut RoaringBitmap) {
+    pub(crate) fn remove_hidden(&self, ids: &mut RoaringBitmap) {
         for part in &self.parts {
-            if part.gone.is_empty() {
+            if part.hidden.is_empty() {
                 continue;
             }
             if part.first == 0 {
-                *ids -= &*part.gone;
+                *ids -= &*part.hidden;
             } else {
-                for rank in &*part.gone {
+                for rank in &*part.hidden {
                     ids.remove(part.first + rank);
                 }
             }
@@ -238,19 +242,19 @@ impl Snapshot {
 
     /// Returns the number of topics.
     pub(crate) fn len(&self) -> u64 {
-        self.parts.iter().map(|part| u64::from(part.segment.len()) - part.gone.len()).sum()
+        self.parts.iter().map(|part| u64::from(part.segment.len()) - part.hidden.len()).sum()
     }
 
     /// Returns the approximate memory use in bytes.
     pub(crate) fn memory(&self) -> usize {
-        self.parts.iter().map(|part| part.segment.memory() + part.gone.serialized_size()).sum()
+        self.parts.iter().map(|part| part.segment.memory() + part.hidden.serialized_size()).sum()
     }
 }
 
 /// Merges adjacent parts. If they start the snapshot, their removals are dropped, because no earlier segment
 /// exists.
 fn merge(parts: &[Part], is_first: bool) -> Part {
-    let segments: Vec<_> = parts.iter().map(|part| (&*part.segment, &*part.gone)).collect();
+    let segments: Vec<_> = parts.iter().map(|part| (&*part.segment, &*part.hidden)).collect();
     let segment = Segment::merged(&segments);
     let mut removed = Vec::new();
     if !is_first {

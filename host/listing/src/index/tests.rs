@@ -124,9 +124,9 @@ fn names_are_paged() {
 #[test]
 fn custom_names_and_patterns_are_validated() {
     let topics = index(&[]).snapshot(&namespace(), Mode::All);
-    let long = "x".repeat(crate::MAX_OWN_NAME_BYTES + 1);
+    let long = "x".repeat(crate::MAX_CUSTOM_NAME_BYTES + 1);
     assert!(topics.named(&[&long]).unwrap_err().contains("4097 bytes"));
-    let many = vec!["x"; crate::MAX_OWN_NAMES + 1];
+    let many = vec!["x"; crate::MAX_CUSTOM_NAMES + 1];
     assert!(topics.named(&many).unwrap_err().contains("the limit is 100000"));
     assert!(topics.matching("(a").unwrap_err().contains("unclosed group"));
     assert!(topics.matching("a++").unwrap_err().contains("possessive"));
@@ -150,7 +150,7 @@ fn numbered_properties(number: u16, kind: u8) -> BTreeMap<String, String> {
 }
 
 /// Applies changes and compares the index with a plain map after each `every` steps.
-fn follows(changes: &[Change], every: usize) {
+fn check_against_model(changes: &[Change], every: usize) {
     let index = Index::default();
     let mut model: BTreeMap<TopicName, (Option<u32>, BTreeMap<String, String>)> = BTreeMap::new();
     for (step, (number, change)) in changes.iter().enumerate() {
@@ -163,34 +163,35 @@ fn follows(changes: &[Change], every: usize) {
                 model.insert(name, new.clone()) != Some(new)
             }
             None => {
-                let was_there = model.remove(&name).is_some();
-                assert_eq!(index.remove(&name), was_there);
-                was_there
+                let existed = model.remove(&name).is_some();
+                assert_eq!(index.remove(&name), existed);
+                existed
             }
         };
         assert_eq!(index.version(&namespace()) > version, changed, "{step}");
         if step % every == 0 || step + 1 == changes.len() {
-            agrees(&index, &model);
+            assert_matches_model(&index, &model);
         }
     }
 }
 
-fn agrees(index: &Index, model: &BTreeMap<TopicName, (Option<u32>, BTreeMap<String, String>)>) {
+fn assert_matches_model(index: &Index, model: &BTreeMap<TopicName, (Option<u32>, BTreeMap<String, String>)>) {
     for mode in [Mode::Persistent, Mode::NonPersistent, Mode::All] {
-        let of_mode = |name: &TopicName| match mode {
+        let in_mode = |name: &TopicName| match mode {
             Mode::Persistent => name.as_str().starts_with("persistent:"),
             Mode::NonPersistent => name.as_str().starts_with("non-"),
             Mode::All => true,
         };
         // A long timeout avoids failures on a busy machine.
-        let view = index.view(&namespace(), mode).with_patience(Duration::from_secs(600));
+        let view = index.view(&namespace(), mode).with_pattern_timeout(Duration::from_secs(600));
         let names = |set: &weir_extension::TopicSet| {
             let pages = (0..).step_by(MAX_PAGE).map(|start| view.names(set, start, usize::MAX));
             pages.take_while(|page| !page.is_empty()).flatten().collect::<Vec<_>>()
         };
         let wanted = |keep: &dyn Fn(&TopicName, &BTreeMap<String, String>) -> bool| -> Vec<String> {
-            let kept = model.iter().filter(|(name, (_, properties))| of_mode(name) && keep(name, properties));
-            kept.map(|(name, _)| name.as_str().to_owned()).collect()
+            let selected =
+                model.iter().filter(|(name, (_, properties))| in_mode(name) && keep(name, properties));
+            selected.map(|(name, _)| name.as_str().to_owned()).collect()
         };
         assert_eq!(names(&view.all()), wanted(&|_, _| true));
         for (key, value) in [("kind", "1"), ("kind", "2"), ("all", ""), ("owner", "7/1"), ("none", "")] {
@@ -232,7 +233,7 @@ proptest! {
         ),
         every in 1..100_usize,
     ) {
-        follows(&changes, every);
+        check_against_model(&changes, every);
     }
 }
 
@@ -253,10 +254,10 @@ fn index_matches_model_during_background_merge() {
         model.insert(other.clone(), (Some(2), numbered_properties(n, 2)));
         index.put(&other, Some(2), numbered_properties(n, 2));
         if n % 2500 == 0 {
-            agrees(&index, &model);
+            assert_matches_model(&index, &model);
         }
     }
-    agrees(&index, &model);
+    assert_matches_model(&index, &model);
 }
 
 #[test]
@@ -283,7 +284,7 @@ fn intersection_across_rare_sparse_and_dense_values() {
         for within in [0..20_000, 1_001..12_345] {
             let has_all = |n: &u32| wanted.iter().all(|(key, value)| pairs(*n).get(key) == Some(value));
             let expected: Vec<u32> = within.clone().filter(has_all).collect();
-            assert_eq!(postings.having(&wanted, within), expected, "{wanted:?}");
+            assert_eq!(postings.matching_all(&wanted, within), expected, "{wanted:?}");
         }
     }
 }
@@ -295,22 +296,23 @@ fn rare_values_use_little_memory() {
     index.load((0..20_000).map(|n| (topic(&format!("topic-{n:08}")), None, pairs(n))));
     let (bytes, topics) = index.memory(&namespace());
     let name = "persistent://public/default/topic-00000000".len();
-    let beside = bytes as f64 / topics as f64 - (name + "00000000".len()) as f64;
-    assert!(beside < 30.0, "{beside} bytes per topic, excluding its name and serial number");
+    let overhead = bytes as f64 / topics as f64 - (name + "00000000".len()) as f64;
+    assert!(overhead < 30.0, "{overhead} bytes per topic, excluding its name and serial number");
 }
 
 #[tokio::test]
 async fn topic_added_during_merge_to_empty_segment_is_listed() {
-    let change = |name: &str, is_there: bool| BTreeMap::from([(topic(name), is_there.then(Topic::default))]);
+    let change =
+        |name: &str, exists: bool| BTreeMap::from([(topic(name), exists.then(TopicMetadata::default))]);
     let index = Index::default();
-    let marked = Snapshot::default().changed(&change("a", true), 1).changed(&change("a", false), 2);
+    let marked = Snapshot::default().with_changes(&change("a", true), 1).with_changes(&change("a", false), 2);
     let marked = marked.begin_merging();
-    let merged = marked.changed(&change("b", true), 3).end_merging(marked.merged());
+    let merged = marked.with_changes(&change("b", true), 3).end_merging(marked.merged());
     assert_eq!(merged.parts().iter().map(|part| part.segment.len()).collect::<Vec<_>>(), [0, 1]);
-    let of = index.namespace_or_new(&namespace());
-    of.snapshot.store(Arc::new(merged));
-    of.version.store(3, Ordering::Release);
-    let extensions = weir_extension::Extensions::with_builtins(vec![crate::property_equality()]);
+    let entry = index.namespace_or_new(&namespace());
+    entry.snapshot.store(Arc::new(merged));
+    entry.version.store(3, Ordering::Release);
+    let extensions = weir_extension::Registry::with_builtins(vec![crate::property_equality()]);
     let listing = crate::Listing::new(extensions, Arc::new(index), crate::Config::default());
     let request = crate::ListRequest { namespace: namespace(), mode: Mode::All, properties: BTreeMap::new() };
     let answer = listing.list(crate::Query { request, pattern: None, hash: None }).await.unwrap();

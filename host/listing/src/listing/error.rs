@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use weir_extension::{Broke, ClassName, Unavailable};
+use weir_extension::{CallFailure, ClassName, Unavailable};
 
 /// Reason that a listing failed. A partial list is never returned, because clients unsubscribe from missing
 /// topics.
@@ -10,12 +10,12 @@ use weir_extension::{Broke, ClassName, Unavailable};
 #[non_exhaustive]
 pub enum ListError {
     /// The lister failed.
-    #[error("lister {class} failed ({broke})")]
-    Broke {
+    #[error("lister {class} failed ({cause})")]
+    Failed {
         /// The lister's class.
         class: ClassName,
         /// The cause of the failure.
-        broke: Broke,
+        cause: CallFailure,
     },
     /// The lister cannot be called.
     #[error(transparent)]
@@ -30,7 +30,7 @@ pub enum ListError {
     },
     /// The broker cannot watch this pattern, although it may be valid.
     #[error("pattern {pattern:?} cannot be watched: {reason}")]
-    PatternRefused {
+    UnwatchablePattern {
         /// The pattern, truncated to 200 characters.
         pattern: String,
         /// The cause.
@@ -88,7 +88,7 @@ pub enum ListError {
     },
     /// The response alone exceeds the memory budget.
     #[error("the list needs {bytes} bytes; the limit for all lists together is {limit} ({key})")]
-    AnswerTooLarge {
+    ResponseTooLarge {
         /// The memory needed, in bytes.
         bytes: usize,
         /// The budget, in bytes.
@@ -105,7 +105,7 @@ pub enum ListError {
     /// Other responses held the memory budget until the wait timed out.
     #[error("no memory became available for the list within {} s; the limit for all lists together is \
          {limit} bytes ({key})", .waited.as_secs_f32())]
-    NoRoom {
+    MemoryTimeout {
         /// The time spent waiting.
         waited: Duration,
         /// The budget, in bytes.
@@ -115,5 +115,5 @@ pub enum ListError {
     },
     /// The listing ended without a result, because of a shutdown or an internal error that was logged.
     #[error("the listing was aborted; try again")]
-    Stopped,
+    Aborted,
 }

@@ -15,173 +15,176 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::{JoinError, JoinHandle};
-use weir_extension::clock::{Monitor, Observed};
+use weir_extension::clock::{Monitor, MonitorTarget};
 use weir_extension::{
-    Broke, BrokeKind, ClassName, Configured, Extensions, Kind, ListRequest, Tally, TopicLister, Topics,
-    Trial, Unavailable,
+    BatchStats, CallFailure, CallFailureKind, ClassName, ConfiguredExtension, Kind, ListRequest, Registry,
+    TopicLister, Topics, Trial, Unavailable,
 };
 
-use super::listed::Listed;
-use super::{Asked, ListError};
-use crate::config::{Config, MAX_OWN_NAMES};
+use super::lister_result::ListerResult;
+use super::{CallResult, ListError};
+use crate::config::{Config, MAX_CUSTOM_NAMES};
 use crate::index::Index;
 use crate::pattern::Pattern;
 use crate::property_equality;
 use crate::topics::View;
 
 /// Number of hung calls at which a version is no longer called.
-const MAX_CALLS_AWAY: u64 = 4;
+const MAX_HUNG_CALLS: u64 = 4;
 
 /// Number of threads blocked by hung calls of any version at which no lister is called any more.
-const MAX_HELD: usize = 16;
+const MAX_BLOCKED_THREADS: usize = 16;
 
 /// Limits for doing the built-in lister's search on the caller's thread, in about 0.1 ms: topics times
 /// properties, and topics that have the rarest property. Waking another thread takes half that time.
-const MOST_HERE: (u64, u64) = (4_000_000, 100_000);
+const INLINE_SEARCH_LIMITS: (u64, u64) = (4_000_000, 100_000);
 
 /// If more topics than this have the rarest property, equal requests share one lister call.
-const MOST_ALONE: u64 = 1_000_000;
+const MAX_UNCOALESCED_TOPICS: u64 = 1_000_000;
 
 pub(super) struct Lister {
-    extensions: Arc<Extensions>,
+    extensions: Arc<Registry>,
     class: ClassName,
     /// The class of [`property_equality`](crate::property_equality).
-    own_class: ClassName,
+    builtin_class: ClassName,
     config: Option<Value>,
     /// The resolved lister, and the registry generation that it was resolved in.
-    found: ArcSwapOption<Found>,
+    resolved: ArcSwapOption<ResolvedLister>,
     /// Time limit of one call.
-    patience: Duration,
+    call_timeout: Duration,
     /// One permit per running call.
-    calls: Arc<Semaphore>,
+    call_permits: Arc<Semaphore>,
     /// One permit per hung call.
-    held: Arc<Semaphore>,
+    hung_permits: Arc<Semaphore>,
     /// One permit per running chunk of weir's own work.
-    own: Arc<Semaphore>,
+    work_permits: Arc<Semaphore>,
     /// Idle instances, each with the ID of its version and configuration. No more than the number of
     /// concurrent calls.
     idle: Mutex<Vec<(u64, Box<dyn TopicLister>)>>,
 }
 
-struct Found {
+struct ResolvedLister {
     generation: u64,
-    lister: InForce,
+    lister: ActiveLister,
 }
 
 /// The active lister.
 #[derive(Clone)]
-pub(super) struct InForce {
-    pub(super) lister: Arc<Configured>,
+pub(super) struct ActiveLister {
+    pub(super) lister: Arc<ConfiguredExtension>,
     /// Set while its version is on trial.
     trial: Option<Trial>,
 }
 
 /// A lister's input. The topic snapshot is taken when the call starts.
-pub(super) struct Question {
+pub(super) struct ListerInput {
     pub(super) request: ListRequest,
     pub(super) index: Arc<Index>,
     /// Time limit for matching one pattern against the topics.
     pub(super) pattern_timeout: Duration,
 }
 
-impl Question {
+impl ListerInput {
     fn view(&self) -> Arc<View> {
         let view = self.index.view(&self.request.namespace, self.request.mode);
-        Arc::new(view.with_patience(self.pattern_timeout))
+        Arc::new(view.with_pattern_timeout(self.pattern_timeout))
     }
 }
 
 /// Set when a call returns or times out. Whichever happens first determines its result.
 #[derive(Clone, Default)]
-struct Over(Arc<AtomicBool>);
+struct CallEnded(Arc<AtomicBool>);
 
-impl Over {
-    fn comes_first(&self) -> bool {
+impl CallEnded {
+    fn claim(&self) -> bool {
         !self.0.swap(true, Ordering::Relaxed)
     }
 }
 
 impl Lister {
-    pub(super) fn new(extensions: Arc<Extensions>, config: &Config) -> Self {
+    pub(super) fn new(extensions: Arc<Registry>, config: &Config) -> Self {
         Self {
             extensions,
             class: config.class.clone(),
-            own_class: property_equality::class(),
+            builtin_class: property_equality::class(),
             config: config.config.clone(),
-            found: ArcSwapOption::empty(),
-            patience: config.call_timeout,
-            calls: Arc::new(Semaphore::new(config.concurrent_calls.get())),
-            held: Arc::new(Semaphore::new(MAX_HELD)),
-            own: Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from))),
+            resolved: ArcSwapOption::empty(),
+            call_timeout: config.call_timeout,
+            call_permits: Arc::new(Semaphore::new(config.concurrent_calls.get())),
+            hung_permits: Arc::new(Semaphore::new(MAX_BLOCKED_THREADS)),
+            work_permits: Arc::new(Semaphore::new(
+                std::thread::available_parallelism().map_or(1, usize::from),
+            )),
             idle: Mutex::default(),
         }
     }
 
     /// Returns the active version. Costs an atomic load while the registry is unchanged. Otherwise resolves
     /// it on a blocking thread, because a version may have to be configured.
-    pub(super) async fn current(self: &Arc<Self>) -> Result<InForce, ListError> {
-        if let Some(found) = &*self.found.load()
-            && found.generation == self.extensions.generation()
+    pub(super) async fn current(self: &Arc<Self>) -> Result<ActiveLister, ListError> {
+        if let Some(resolved) = &*self.resolved.load()
+            && resolved.generation == self.extensions.generation()
         {
-            return Ok(found.lister.clone());
+            return Ok(resolved.lister.clone());
         }
         let this = Arc::clone(self);
-        let resolved = self.off_thread(move || this.resolve()).await;
-        Ok(resolved.ok_or(ListError::Stopped)??)
+        let resolved = self.run_blocking(move || this.resolve()).await;
+        Ok(resolved.ok_or(ListError::Aborted)??)
     }
 
     /// Resolves the active version. Blocks.
-    pub(super) fn resolve(&self) -> Result<InForce, Unavailable> {
+    pub(super) fn resolve(&self) -> Result<ActiveLister, Unavailable> {
         // Read the generation first, so that the next call detects a concurrent change.
         let generation = self.extensions.generation();
-        let found = self.extensions.on_trial(&self.class, Kind::Lister, self.config.as_ref())?;
-        let lister = InForce { lister: found.0, trial: found.1 };
-        self.found.store(Some(Arc::new(Found { generation, lister: lister.clone() })));
+        let resolved =
+            self.extensions.configured_with_trial(&self.class, Kind::Lister, self.config.as_ref())?;
+        let lister = ActiveLister { lister: resolved.0, trial: resolved.1 };
+        self.resolved.store(Some(Arc::new(ResolvedLister { generation, lister: lister.clone() })));
         Ok(lister)
     }
 
     /// Runs weir's own work on a blocking thread once a permit is free. Returns `None` if the work panicked,
     /// which is logged, or if the runtime is shutting down.
-    pub(super) async fn off_thread<T: Send + 'static>(
+    pub(super) async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let place = Arc::clone(&self.own).acquire_owned().await;
-        let place = place.expect("the semaphore is never closed");
+        let permit = Arc::clone(&self.work_permits).acquire_owned().await;
+        let permit = permit.expect("the semaphore is never closed");
         let done = tokio::task::spawn_blocking(move || {
-            let _place = place;
+            let _permit = permit;
             work()
         });
-        self.unless_panicked(done.await)
+        self.log_panic(done.await)
     }
 
     /// Like `run_blocking`, for several chunks of work. Runs them in parallel if there are permits for all,
     /// otherwise sequentially. Returns the results in order.
-    pub(super) async fn off_threads<T: Send + 'static>(
+    pub(super) async fn run_blocking_parallel<T: Send + 'static>(
         &self,
-        pieces: Vec<impl FnOnce() -> T + Send + 'static>,
+        chunks: Vec<impl FnOnce() -> T + Send + 'static>,
     ) -> Option<Vec<T>> {
         // Waiting for several permits would withhold the free ones from other callers.
-        let n = u32::try_from(pieces.len()).unwrap_or(u32::MAX);
-        let Ok(places) = Arc::clone(&self.own).try_acquire_many_owned(n) else {
-            return self.off_thread(|| pieces.into_iter().map(|piece| piece()).collect()).await;
+        let n = u32::try_from(chunks.len()).unwrap_or(u32::MAX);
+        let Ok(permits) = Arc::clone(&self.work_permits).try_acquire_many_owned(n) else {
+            return self.run_blocking(|| chunks.into_iter().map(|chunk| chunk()).collect()).await;
         };
-        let mut begun = begin(pieces.into_iter(), places);
+        let mut pending = spawn_chain(chunks.into_iter(), permits);
         let mut done = Vec::new();
-        while let Some(piece) = begun {
-            let Done { value, next } = self.unless_panicked(piece.await)?;
+        while let Some(chunk) = pending {
+            let ChunkResult { value, next } = self.log_panic(chunk.await)?;
             done.push(value);
-            begun = next;
+            pending = next;
         }
         Some(done)
     }
 
     /// Returns the best number of chunks for parallel work: the number of free permits, and at least one.
-    pub(super) fn places(&self) -> usize {
-        self.own.available_permits().max(1)
+    pub(super) fn parallelism(&self) -> usize {
+        self.work_permits.available_permits().max(1)
     }
 
-    fn unless_panicked<T>(&self, done: Result<T, JoinError>) -> Option<T> {
+    fn log_panic<T>(&self, done: Result<T, JoinError>) -> Option<T> {
         if let Err(error) = &done
             && error.is_panic()
         {
@@ -192,57 +195,66 @@ impl Lister {
 
     /// Calls the active lister. While its version is on trial, a failed request falls back to the last good
     /// version.
-    pub(super) async fn ask(self: &Arc<Self>, in_force: &InForce, question: &Arc<Question>) -> Asked {
-        let answer = self.ask_one(&in_force.lister, question).await;
-        let Some(trial) = &in_force.trial else { return answer };
-        let error = match answer {
+    pub(super) async fn call_with_fallback(
+        self: &Arc<Self>,
+        active: &ActiveLister,
+        input: &Arc<ListerInput>,
+    ) -> CallResult {
+        let result = self.call_with_timeout(&active.lister, input).await;
+        let Some(trial) = &active.trial else { return result };
+        let error = match result {
             Ok(listed) => {
                 trial.count(1, 0, None);
                 return Ok(listed);
             }
             Err(error) => error,
         };
-        if in_force.lister.calls_away() > 0 {
-            trial.stays_away();
+        if active.lister.hung_calls() > 0 {
+            trial.report_hang();
         }
         let Some(last_good) = trial.last_good() else { return Err(error) };
         // A request that fails on both versions does not count against the new one.
-        let Ok(second) = self.ask_one(last_good, question).await else { return Err(error) };
-        let broke = match error {
-            ListError::Broke { broke, .. } => broke,
-            other => Broke { kind: BrokeKind::Error, reason: other.to_string() },
+        let Ok(fallback) = self.call_with_timeout(last_good, input).await else { return Err(error) };
+        let failure = match error {
+            ListError::Failed { cause: broke, .. } => broke,
+            other => CallFailure { kind: CallFailureKind::Error, reason: other.to_string() },
         };
-        trial.count(0, 1, Some(&broke));
-        Ok(second)
+        trial.count(0, 1, Some(&failure));
+        Ok(fallback)
     }
 
     /// Computes the built-in lister's result without calling it, if it is the active lister. Returns `None`
     /// if the result is large enough to be worth coalescing, or if the snapshot is out of date.
-    pub(super) fn spare(
+    pub(super) fn try_builtin(
         &self,
-        in_force: &InForce,
-        question: &Question,
+        active: &ActiveLister,
+        input: &ListerInput,
         pattern: Option<&Pattern>,
-    ) -> Option<Listed> {
-        if *in_force.lister.class() != self.own_class {
+    ) -> Option<ListerResult> {
+        if *active.lister.class() != self.builtin_class {
             return None;
         }
-        let Question { request, index, pattern_timeout } = question;
-        let view = index.ready_view(&request.namespace, request.mode)?.with_patience(*pattern_timeout);
+        let ListerInput { request, index, pattern_timeout } = input;
+        let view = index.ready_view(&request.namespace, request.mode)?.with_pattern_timeout(*pattern_timeout);
         let work = view.snapshot().len().saturating_mul(request.properties.len() as u64);
-        let fewest = view.fewest(&request.properties);
-        if fewest > MOST_ALONE {
+        let rarest_count = view.rarest_count(&request.properties);
+        if rarest_count > MAX_UNCOALESCED_TOPICS {
             return None;
         }
         let view = Arc::new(view);
-        if work > MOST_HERE.0 || fewest > MOST_HERE.1 {
+        if work > INLINE_SEARCH_LIMITS.0 || rarest_count > INLINE_SEARCH_LIMITS.1 {
             // The duration is recorded when the search runs.
-            return Some(Listed::having_later(view, request, fewest, Arc::clone(&in_force.lister)));
+            return Some(ListerResult::with_properties_deferred(
+                view,
+                request,
+                rarest_count,
+                Arc::clone(&active.lister),
+            ));
         }
-        let began = Instant::now();
-        let listed = Listed::having(view, request, pattern);
-        let tally = Tally { calls: 1, answered: 1, elapsed: began.elapsed(), ..Tally::default() };
-        in_force.lister.count(&tally);
+        let start = Instant::now();
+        let listed = ListerResult::with_properties(view, request, pattern);
+        let tally = BatchStats { calls: 1, answered: 1, elapsed: start.elapsed(), ..BatchStats::default() };
+        active.lister.count(&tally);
         Some(listed)
     }
 
@@ -250,122 +262,132 @@ impl Lister {
     ///
     /// # Errors
     /// If too many calls hang.
-    pub(super) fn check(&self, lister: &Configured) -> Result<(), ListError> {
-        let reason = if lister.is_given_up(MAX_CALLS_AWAY) {
-            format!("{MAX_CALLS_AWAY} of its calls hang; activate another version")
-        } else if self.held.available_permits() == 0 {
-            format!("{MAX_HELD} lister calls hang; restart weir")
+    pub(super) fn check(&self, lister: &ConfiguredExtension) -> Result<(), ListError> {
+        let reason = if lister.exceeds_hung_limit(MAX_HUNG_CALLS) {
+            format!("{MAX_HUNG_CALLS} of its calls hang; activate another version")
+        } else if self.hung_permits.available_permits() == 0 {
+            format!("{MAX_BLOCKED_THREADS} lister calls hang; restart weir")
         } else {
             return Ok(());
         };
-        Err(Unavailable::Refused { class: lister.class().clone(), reason }.into())
+        Err(Unavailable::Rejected { class: lister.class().clone(), reason }.into())
     }
 
-    async fn ask_one(self: &Arc<Self>, lister: &Arc<Configured>, question: &Arc<Question>) -> Asked {
-        let _place = self.calls.acquire().await.expect("the semaphore is never closed");
+    async fn call_with_timeout(
+        self: &Arc<Self>,
+        lister: &Arc<ConfiguredExtension>,
+        input: &Arc<ListerInput>,
+    ) -> CallResult {
+        let _permit = self.call_permits.acquire().await.expect("the semaphore is never closed");
         // The calls that held the permits may have hung in the meantime.
         self.check(lister)?;
-        let over = Over::default();
-        let (this, of, asked, ended) =
-            (Arc::clone(self), Arc::clone(lister), Arc::clone(question), over.clone());
-        let (begins, begun) = oneshot::channel();
+        let ended_flag = CallEnded::default();
+        let (this, version, call_input, ended) =
+            (Arc::clone(self), Arc::clone(lister), Arc::clone(input), ended_flag.clone());
+        let (started_sender, started) = oneshot::channel();
         let mut call = tokio::task::spawn_blocking(move || {
             // The caller may no longer be waiting.
-            drop(begins.send(Observed::this_thread()));
-            this.call(&of, &asked, &ended)
+            drop(started_sender.send(MonitorTarget::this_thread()));
+            this.call(&version, &call_input, &ended)
         });
         // Start the timeout only now. Waiting for a thread is not the lister's fault.
-        let thread = begun.await.ok();
+        let thread = started.await.ok();
         let done = tokio::select! {
             biased;
             done = &mut call => done,
-            () = active_for(thread, self.patience) => match over.comes_first() {
-                true => return Err(self.give_up(lister, call)),
+            () = active_for(thread, self.call_timeout) => match ended_flag.claim() {
+                true => return Err(self.abandon(lister, call)),
                 // The call is returning at this moment.
                 false => call.await,
             },
         };
-        self.unless_panicked(done).unwrap_or(Err(ListError::Stopped))
+        self.log_panic(done).unwrap_or(Err(ListError::Aborted))
     }
 
     /// Abandons a hung call and its thread.
-    fn give_up(&self, lister: &Arc<Configured>, call: JoinHandle<Asked>) -> ListError {
-        let mut tally = Tally { calls: 1, elapsed: self.patience, ..Tally::default() };
-        tally.broken_call(BrokeKind::Deadline);
+    fn abandon(&self, lister: &Arc<ConfiguredExtension>, call: JoinHandle<CallResult>) -> ListError {
+        let mut tally = BatchStats { calls: 1, elapsed: self.call_timeout, ..BatchStats::default() };
+        tally.add_failed_call(CallFailureKind::Deadline);
         lister.count(&tally);
-        lister.stays_away();
+        lister.begin_hung_call();
         let (class, version) = (lister.class().clone(), &lister.identity().version);
-        tracing::error!(%class, version, after = ?self.patience, "a lister call hangs");
-        let (lister, held) = (Arc::clone(lister), Arc::clone(&self.held).try_acquire_owned());
+        tracing::error!(%class, version, after = ?self.call_timeout, "a lister call hangs");
+        let (lister, hung_permit) = (Arc::clone(lister), Arc::clone(&self.hung_permits).try_acquire_owned());
         tokio::spawn(async move {
             // The result is discarded.
             drop(call.await);
-            lister.came_back();
-            drop(held);
+            lister.end_hung_call();
+            drop(hung_permit);
         });
         let reason = format!(
             "the call did not return within {} s (listing.call-timeout)",
-            self.patience.as_secs_f32()
+            self.call_timeout.as_secs_f32()
         );
-        ListError::Broke { class, broke: Broke { kind: BrokeKind::Deadline, reason } }
+        ListError::Failed { class, cause: CallFailure { kind: CallFailureKind::Deadline, reason } }
     }
 
     /// Calls the lister on an exclusive instance, which is dropped if the call fails.
-    fn call(&self, lister: &Arc<Configured>, question: &Question, over: &Over) -> Asked {
-        let mut instance = match self.take(lister.id()) {
+    fn call(
+        &self,
+        lister: &Arc<ConfiguredExtension>,
+        input: &ListerInput,
+        ended_flag: &CallEnded,
+    ) -> CallResult {
+        let mut instance = match self.take_instance(lister.id()) {
             Some(instance) => instance,
-            None => lister.lister().map_err(|broke| Unavailable::Refused {
+            None => lister.lister().map_err(|failure| Unavailable::Rejected {
                 class: lister.class().clone(),
-                reason: format!("failed to create an instance: {broke}"),
+                reason: format!("failed to create an instance: {failure}"),
             })?,
         };
-        let view = question.view();
+        let view = input.view();
         let topics: Arc<dyn Topics> = Arc::<View>::clone(&view);
-        let request = &question.request;
-        let began = Instant::now();
+        let request = &input.request;
+        let start = Instant::now();
         // An instance that panicked is never reused, so no partial state is observed.
-        let answer = catch_unwind(AssertUnwindSafe(|| instance.answer(request, &topics)))
-            .unwrap_or_else(|_| broke(BrokeKind::Panic, "the lister panicked".to_owned()));
-        let answer = answer.and_then(|set| match set.names.len() {
-            0..=MAX_OWN_NAMES => Ok(set),
-            n => broke(
-                BrokeKind::BadAnswer,
-                format!("the lister returned {n} names; the limit is {MAX_OWN_NAMES}"),
+        let result = catch_unwind(AssertUnwindSafe(|| instance.answer(request, &topics)))
+            .unwrap_or_else(|_| failure(CallFailureKind::Panic, "the lister panicked".to_owned()));
+        let result = result.and_then(|set| match set.names.len() {
+            0..=MAX_CUSTOM_NAMES => Ok(set),
+            n => failure(
+                CallFailureKind::InvalidResponse,
+                format!("the lister returned {n} names; the limit is {MAX_CUSTOM_NAMES}"),
             ),
         });
-        if !over.comes_first() {
-            return Err(ListError::Stopped);
+        if !ended_flag.claim() {
+            return Err(ListError::Aborted);
         }
-        let mut tally = Tally { calls: 1, elapsed: began.elapsed(), ..Tally::default() };
-        match &answer {
+        let mut tally = BatchStats { calls: 1, elapsed: start.elapsed(), ..BatchStats::default() };
+        match &result {
             Ok(_) => tally.answered = 1,
-            Err(broke) => tally.broken_call(broke.kind),
+            Err(failure) => tally.add_failed_call(failure.kind),
         }
         lister.count(&tally);
-        match answer {
+        match result {
             Ok(set) => {
-                self.keep(lister.id(), instance);
-                Ok(Arc::new(Listed::new(view, request, &set)))
+                self.cache_instance(lister.id(), instance);
+                Ok(Arc::new(ListerResult::new(view, request, &set)))
             }
-            Err(broke) => {
+            Err(failure) => {
                 let class = lister.class().clone();
-                tracing::warn!(%class, %broke, namespace = %request.namespace, "lister failed");
-                Err(ListError::Broke { class, broke })
+                tracing::warn!(%class, %failure, namespace = %request.namespace, "lister failed");
+                Err(ListError::Failed { class, cause: failure })
             }
         }
     }
 
-    fn take(&self, id: u64) -> Option<Box<dyn TopicLister>> {
+    fn take_instance(&self, id: u64) -> Option<Box<dyn TopicLister>> {
         let mut idle = self.idle.lock();
-        let at = idle.iter().position(|(of, _)| *of == id)?;
+        let at = idle.iter().position(|(instance_id, _)| *instance_id == id)?;
         Some(idle.swap_remove(at).1)
     }
 
     /// Caches an instance for the next call, and drops the instances of other versions. Either those have
     /// been replaced, or this version is about to be.
-    fn keep(&self, id: u64, instance: Box<dyn TopicLister>) {
+    fn cache_instance(&self, id: u64, instance: Box<dyn TopicLister>) {
         let mut idle = self.idle.lock();
-        let (same, others): (Vec<_>, Vec<_>) = idle.drain(..).partition(|(of, _)| *of == id);
+        let (same, others): (Vec<_>, Vec<_>) =
+            idle.drain(..).partition(|(instance_id, _)| *instance_id == id);
         *idle = same;
         idle.push((id, instance));
         // Dropping an instance calls into the extension, so release the lock first.
@@ -375,7 +397,7 @@ impl Lister {
 }
 
 /// Resolves when a thread has run or blocked for `limit`. Waiting for a CPU does not count.
-async fn active_for(thread: Option<Observed>, limit: Duration) {
+async fn active_for(thread: Option<MonitorTarget>, limit: Duration) {
     let Some(thread) = thread else { return std::future::pending().await };
     let interval = (limit / 20).min(Duration::from_millis(500));
     // Most calls finish within the first interval and are never sampled.
@@ -387,26 +409,26 @@ async fn active_for(thread: Option<Observed>, limit: Duration) {
 }
 
 /// The result of one chunk, and the handle of the next.
-struct Done<T> {
+struct ChunkResult<T> {
     value: T,
     next: Option<JoinHandle<Self>>,
 }
 
 /// Spawns the first chunk, which spawns the next, and so on. If the caller woke all threads itself, it would
 /// stay runnable meanwhile, and on a small machine two of the threads would compete for one CPU.
-fn begin<T: Send + 'static, W: FnOnce() -> T + Send + 'static>(
-    mut pieces: std::vec::IntoIter<W>,
-    mut places: OwnedSemaphorePermit,
-) -> Option<JoinHandle<Done<T>>> {
-    let work = pieces.next()?;
+fn spawn_chain<T: Send + 'static, W: FnOnce() -> T + Send + 'static>(
+    mut chunks: std::vec::IntoIter<W>,
+    mut permits: OwnedSemaphorePermit,
+) -> Option<JoinHandle<ChunkResult<T>>> {
+    let work = chunks.next()?;
     Some(tokio::task::spawn_blocking(move || {
-        let next = places.split(pieces.len()).and_then(|places| begin(pieces, places));
+        let next = permits.split(chunks.len()).and_then(|permits| spawn_chain(chunks, permits));
         let value = work();
-        drop(places);
-        Done { value, next }
+        drop(permits);
+        ChunkResult { value, next }
     }))
 }
 
-fn broke<T>(kind: BrokeKind, reason: String) -> Result<T, Broke> {
-    Err(Broke { kind, reason })
+fn failure<T>(kind: CallFailureKind, reason: String) -> Result<T, CallFailure> {
+    Err(CallFailure { kind, reason })
 }

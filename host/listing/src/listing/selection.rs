@@ -8,52 +8,52 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use weir_extension::TopicName;
 
-use super::{Answer, ListError, MAX_INLINE_NAMES};
-use crate::hash::{hash_of_pieces, utf16_order};
+use super::{ListError, ListResponse, MAX_INLINE_NAMES};
+use crate::hash::{hash_of_chunks, utf16_order};
 use crate::index::{Part, is_astral};
-use crate::names::{Buffer, Names, Pool};
+use crate::names::{Buffer, BufferPool, Names};
 use crate::pattern::Pattern;
-use crate::topics::{Timer, TooSlow, View, without_domain};
+use crate::topics::{MatchTimer, PatternTimeout, View, without_domain};
 
 /// The topics selected for one client's response.
 #[derive(Debug)]
 pub(super) struct Selection {
     view: Arc<View>,
-    own: Arc<Vec<TopicName>>,
+    custom_names: Arc<Vec<TopicName>>,
     /// The chunks in topic order, whether they were selected in parallel or in one pass.
-    pieces: Vec<Piece>,
+    chunks: Vec<SelectionChunk>,
     filtered: bool,
 }
 
 /// The topics selected in one pass.
 #[derive(Debug, Default)]
-pub(super) struct Piece {
+pub(super) struct SelectionChunk {
     /// Ranks of non-partitioned topics in the large segment.
     ranks: Vec<Range<u32>>,
     /// The byte spans of their names. Empty if they must be recomputed.
     spans: Vec<Range<usize>>,
     /// All other topics.
-    others: Vec<Other>,
+    others: Vec<OtherTopic>,
     /// Number of names.
     count: usize,
     /// Total length of the names, including a comma for each.
     bytes: usize,
     /// Time spent searching for the client's properties.
-    pub(super) searched: Duration,
+    pub(super) search_time: Duration,
     /// Whether system topics are included.
     system: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Other {
+enum OtherTopic {
     /// A topic ID in the snapshot.
     Topic(u32),
     /// An index into the lister's custom names.
-    Own(usize),
+    Custom(usize),
 }
 
 /// A name to insert between those of the large segment.
-struct Extra<'a> {
+struct ExtraName<'a> {
     /// A partition's name is formatted once here, because names are compared many times.
     name: Cow<'a, str>,
     /// The rank before which it is inserted.
@@ -61,7 +61,7 @@ struct Extra<'a> {
 }
 
 /// A consecutive run of a response's names, and its CRC.
-pub(super) struct Written {
+pub(super) struct WrittenNames {
     names: Buffer,
     crc: u32,
 }
@@ -69,28 +69,28 @@ pub(super) struct Written {
 /// Memory per name in addition to its bytes, for its end offset. A frame or text needs less.
 const NAME_OVERHEAD: usize = size_of::<usize>();
 
-impl Piece {
+impl SelectionChunk {
     pub(super) fn new(system: bool) -> Self {
         Self { system, ..Self::default() }
     }
 
     /// Adds the topics of `range` that match `engine`, or all of them without a pattern. The range must be
     /// within one segment and come after those added before.
-    pub(super) fn take(
+    pub(super) fn add_range(
         &mut self,
         view: &View,
         range: &Range<u32>,
         engine: Option<&Pattern>,
-        timer: &mut Timer,
+        timer: &mut MatchTimer,
         ids: impl Iterator<Item = u32>,
-    ) -> Result<(), TooSlow> {
+    ) -> Result<(), PatternTimeout> {
         let Some((part, _)) = view.snapshot().part(range.start) else { return Ok(()) };
         // If the large segment is empty, the next one starts at the same ID.
         let large = view.snapshot().parts().first().is_some_and(|large| range.start < large.segment.len());
         let segment = &part.segment;
-        let hides = !self.system && !segment.system.is_empty();
+        let hides_system = !self.system && !segment.system.is_empty();
         // Every topic in the range is listed under its stored name.
-        let plain = large && !hides && part.gone.is_empty() && segment.partitioned.is_empty();
+        let plain = large && !hides_system && part.hidden.is_empty() && segment.partitioned.is_empty();
         if plain && engine.is_none() {
             self.extend(ids.map(|id| id - part.first));
             return Ok(());
@@ -106,9 +106,9 @@ impl Piece {
             }
             if plain {
                 self.push(rank);
-            } else if !(part.gone.contains(rank) || hides && segment.system.contains(rank)) {
+            } else if !(part.hidden.contains(rank) || hides_system && segment.system.contains(rank)) {
                 let partitioned = part.segment.partitioned.contains(rank);
-                if large && !partitioned { self.push(rank) } else { self.other(part, id) }
+                if large && !partitioned { self.push(rank) } else { self.add_other(part, id) }
             }
         }
         Ok(())
@@ -137,23 +137,23 @@ impl Piece {
         self.ranks.push(last);
     }
 
-    fn other(&mut self, part: &Part, id: u32) {
+    fn add_other(&mut self, part: &Part, id: u32) {
         let rank = id - part.first;
         let length = part.segment.names.bytes(rank..rank + 1);
         let partitions = part.segment.partitions(rank).map(|n| n as usize);
         self.count = self.count.saturating_add(partitions.unwrap_or(1));
         let one = length + partitions.map_or(0, |_| "-partition-".len() + 4);
         self.bytes = self.bytes.saturating_add(one.saturating_mul(partitions.unwrap_or(1)));
-        self.others.push(Other::Topic(id));
+        self.others.push(OtherTopic::Topic(id));
     }
 
     /// Adds the lister's custom names that match the pattern.
-    pub(super) fn take_own(&mut self, own: &[TopicName], pattern: Option<&Pattern>) {
-        for (at, name) in own.iter().enumerate() {
+    pub(super) fn add_custom_names(&mut self, custom_names: &[TopicName], pattern: Option<&Pattern>) {
+        for (at, name) in custom_names.iter().enumerate() {
             if pattern.is_none_or(|pattern| pattern.is_match(name.base().without_domain())) {
                 self.count += 1;
                 self.bytes += name.as_str().len() + 1;
-                self.others.push(Other::Own(at));
+                self.others.push(OtherTopic::Custom(at));
             }
         }
     }
@@ -170,22 +170,22 @@ impl Piece {
 impl Selection {
     pub(super) fn new(
         view: Arc<View>,
-        own: Arc<Vec<TopicName>>,
-        mut pieces: Vec<Piece>,
+        custom_names: Arc<Vec<TopicName>>,
+        mut chunks: Vec<SelectionChunk>,
         filtered: bool,
     ) -> Self {
-        pieces.retain(|piece| piece.count > 0);
-        Self { view, own, pieces, filtered }
+        chunks.retain(|chunk| chunk.count > 0);
+        Self { view, custom_names, chunks, filtered }
     }
 
     /// Returns the number of names.
     pub(super) fn count(&self) -> usize {
-        self.pieces.iter().fold(0, |sum, piece| sum.saturating_add(piece.count))
+        self.chunks.iter().fold(0, |sum, chunk| sum.saturating_add(chunk.count))
     }
 
     /// Returns the memory that the names need, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        let bytes = self.pieces.iter().fold(0_usize, |sum, piece| sum.saturating_add(piece.bytes));
+        let bytes = self.chunks.iter().fold(0_usize, |sum, chunk| sum.saturating_add(chunk.bytes));
         bytes.saturating_add(self.count().saturating_mul(NAME_OVERHEAD))
     }
 
@@ -195,8 +195,8 @@ impl Selection {
     }
 
     /// Frees data that can be recomputed, because many selections may be waiting for memory.
-    pub(super) fn waits(&mut self) {
-        self.pieces.iter_mut().for_each(|piece| piece.spans = Vec::new());
+    pub(super) fn release_spans(&mut self) {
+        self.chunks.iter_mut().for_each(|chunk| chunk.spans = Vec::new());
     }
 
     /// Checks the number of names.
@@ -210,40 +210,41 @@ impl Selection {
 
     /// Groups consecutive chunks whose names are written together. Returns as many groups as are worth
     /// writing in parallel, or one if names must be inserted between those of the large segment.
-    pub(super) fn lots(&self) -> Vec<Range<usize>> {
-        let n = self.pieces.len();
-        let lots = if self.is_plain() { (self.count() / MAX_INLINE_NAMES).clamp(1, n.max(1)) } else { 1 };
-        (0..lots).map(|lot| lot * n / lots..(lot + 1) * n / lots).collect()
+    pub(super) fn write_groups(&self) -> Vec<Range<usize>> {
+        let n = self.chunks.len();
+        let write_groups =
+            if self.is_plain() { (self.count() / MAX_INLINE_NAMES).clamp(1, n.max(1)) } else { 1 };
+        (0..write_groups).map(|group| group * n / write_groups..(group + 1) * n / write_groups).collect()
     }
 
     /// Returns whether all names can be copied from the large segment in their stored order.
     fn is_plain(&self) -> bool {
         let large = self.view.snapshot().parts().first();
         large.is_some_and(|large| !large.segment.astral)
-            && self.pieces.iter().all(|piece| piece.others.is_empty())
+            && self.chunks.iter().all(|chunk| chunk.others.is_empty())
     }
 
     /// Writes the names of one [group](Self::write_groups).
-    pub(super) fn write(&self, lot: Range<usize>, pool: &Pool) -> Written {
-        let pieces = &self.pieces[lot.clone()];
-        let bytes = pieces.iter().fold(0_usize, |sum, piece| sum.saturating_add(piece.bytes));
-        let names = pool.take(pieces.iter().fold(0, |sum, piece| sum.saturating_add(piece.count)), bytes);
+    pub(super) fn write(&self, group: Range<usize>, pool: &BufferPool) -> WrittenNames {
+        let chunks = &self.chunks[group.clone()];
+        let bytes = chunks.iter().fold(0_usize, |sum, chunk| sum.saturating_add(chunk.bytes));
+        let names = pool.take(chunks.iter().fold(0, |sum, chunk| sum.saturating_add(chunk.count)), bytes);
         let mut names =
-            if self.is_plain() { self.write_plain(pieces, names) } else { self.write_mixed(names) };
-        if lot.end == self.pieces.len() {
+            if self.is_plain() { self.write_plain(chunks, names) } else { self.write_mixed(names) };
+        if group.end == self.chunks.len() {
             // The hash covers the commas between names, but no trailing comma.
             names.joined.truncate(names.ends.last().copied().unwrap_or(0));
         }
-        Written { crc: crc32c::crc32c(names.joined.as_bytes()), names }
+        WrittenNames { crc: crc32c::crc32c(names.joined.as_bytes()), names }
     }
 
-    fn write_plain(&self, pieces: &[Piece], mut to: Buffer) -> Buffer {
+    fn write_plain(&self, chunks: &[SelectionChunk], mut to: Buffer) -> Buffer {
         let Some(large) = self.view.snapshot().parts().first() else { return to };
         let names = &large.segment.names;
-        for piece in pieces {
-            match piece.spans.is_empty() {
-                true => names.copy(&piece.ranks, &names.spans(&piece.ranks), &mut to),
-                false => names.copy(&piece.ranks, &piece.spans, &mut to),
+        for chunk in chunks {
+            match chunk.spans.is_empty() {
+                true => names.copy(&chunk.ranks, &names.spans(&chunk.ranks), &mut to),
+                false => names.copy(&chunk.ranks, &chunk.spans, &mut to),
             }
         }
         to
@@ -260,7 +261,7 @@ impl Selection {
         let names = &large.segment.names;
         astral |= large.segment.astral;
         let mut between: Vec<Range<u32>> = Vec::new();
-        let mut ranges = self.pieces.iter().flat_map(|piece| piece.ranks.iter().cloned()).peekable();
+        let mut ranges = self.chunks.iter().flat_map(|chunk| chunk.ranks.iter().cloned()).peekable();
         for extra in extras {
             between.clear();
             while let Some(range) = ranges.peek_mut().filter(|range| range.start < extra.at) {
@@ -278,26 +279,27 @@ impl Selection {
     }
 
     /// Returns the sorted, distinct names to insert between those of the large segment.
-    fn extras(&self) -> Vec<Extra<'_>> {
+    fn extras(&self) -> Vec<ExtraName<'_>> {
         let snapshot = self.view.snapshot();
         let mut extras = Vec::new();
-        for other in self.pieces.iter().flat_map(|piece| &piece.others) {
+        for other in self.chunks.iter().flat_map(|chunk| &chunk.others) {
             let (name, partitions) = match *other {
-                Other::Own(at) => (self.own[at].as_str(), None),
-                Other::Topic(id) => match snapshot.part(id) {
+                OtherTopic::Custom(at) => (self.custom_names[at].as_str(), None),
+                OtherTopic::Topic(id) => match snapshot.part(id) {
                     Some((part, rank)) => (part.segment.names.get(rank), part.segment.partitions(rank)),
                     None => continue,
                 },
             };
             match partitions {
-                None => extras.push(Extra { name: name.into(), at: 0 }),
+                None => extras.push(ExtraName { name: name.into(), at: 0 }),
                 Some(n) => {
                     // Partition names sort as text.
                     let mut order: Vec<u32> = (0..n).collect();
                     if n > 10 {
                         order.sort_by_cached_key(u32::to_string);
                     }
-                    let partition = |index| Extra { name: format!("{name}-partition-{index}").into(), at: 0 };
+                    let partition =
+                        |index| ExtraName { name: format!("{name}-partition-{index}").into(), at: 0 };
                     extras.extend(order.into_iter().map(partition));
                 }
             }
@@ -316,25 +318,26 @@ impl Selection {
     }
 }
 
-impl Answer {
+impl ListResponse {
     /// Builds a response from the written names and compares its hash with the client's. The names hold the
     /// memory permit.
     pub(super) fn new(
-        written: Vec<Written>,
+        written: Vec<WrittenNames>,
         filtered: bool,
         known_hash: Option<&str>,
-        pool: &Arc<Pool>,
-        room: OwnedSemaphorePermit,
+        pool: &Arc<BufferPool>,
+        permit: OwnedSemaphorePermit,
     ) -> Self {
-        let hash = hash_of_pieces(written.iter().map(|lot| (lot.crc, lot.names.joined.len())));
-        let topics = Names::new(written.into_iter().map(|lot| lot.names).collect(), Arc::clone(pool), room);
+        let hash = hash_of_chunks(written.iter().map(|group| (group.crc, group.names.joined.len())));
+        let topics =
+            Names::new(written.into_iter().map(|group| group.names).collect(), Arc::clone(pool), permit);
         let changed = known_hash != Some(hash.as_str());
         let topics = if changed { topics } else { Names::default() };
         Self { topics, filtered, hash, changed }
     }
 }
 
-impl Extra<'_> {
+impl ExtraName<'_> {
     fn write(&self, to: &mut Buffer) {
         to.joined.push_str(&self.name);
         to.ends.push(to.joined.len());

@@ -10,8 +10,8 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender};
 use serde_json::json;
 use weir_extension::{
-    Broke, BrokeKind, Builtin, ClassName, Mode, NamespaceName, TopicLister, TopicName, TopicSet, Topics,
-    TrialRule, Unavailable,
+    Builtin, CallFailure, CallFailureKind, ClassName, Mode, NamespaceName, TopicLister, TopicName, TopicSet,
+    Topics, TrialRule, Unavailable,
 };
 use weir_units::ByteSize;
 
@@ -19,13 +19,13 @@ use super::*;
 use crate::hash::topic_list_hash;
 use crate::property_equality;
 
-type Answering = dyn Fn(&ListRequest, &Arc<dyn Topics>) -> Result<TopicSet, Broke> + Send + Sync;
+type AnswerFn = dyn Fn(&ListRequest, &Arc<dyn Topics>) -> Result<TopicSet, CallFailure> + Send + Sync;
 
 /// A lister that runs a test's closure.
-struct Scripted(Arc<Answering>);
+struct Scripted(Arc<AnswerFn>);
 
 impl TopicLister for Scripted {
-    fn answer(&mut self, request: &ListRequest, topics: &Arc<dyn Topics>) -> Result<TopicSet, Broke> {
+    fn answer(&mut self, request: &ListRequest, topics: &Arc<dyn Topics>) -> Result<TopicSet, CallFailure> {
         (self.0)(request, topics)
     }
 }
@@ -35,9 +35,9 @@ fn scripted_class() -> ClassName {
 }
 
 fn scripted(
-    answer: impl Fn(&ListRequest, &Arc<dyn Topics>) -> Result<TopicSet, Broke> + Send + Sync + 'static,
+    answer: impl Fn(&ListRequest, &Arc<dyn Topics>) -> Result<TopicSet, CallFailure> + Send + Sync + 'static,
 ) -> Builtin {
-    let answer: Arc<Answering> = Arc::new(answer);
+    let answer: Arc<AnswerFn> = Arc::new(answer);
     Builtin::lister(scripted_class(), move |_| Ok(Box::new(Scripted(Arc::clone(&answer)))))
 }
 
@@ -51,22 +51,22 @@ fn properties(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
 
 /// Creates a listing with the built-in lister.
 fn listing(config: Config) -> Listing {
-    Listing::new(Extensions::with_builtins(vec![property_equality()]), Arc::default(), config)
+    Listing::new(Registry::with_builtins(vec![property_equality()]), Arc::default(), config)
 }
 
 /// Creates a listing whose lister runs the closure.
 fn listing_by(
-    answer: impl Fn(&ListRequest, &Arc<dyn Topics>) -> Result<TopicSet, Broke> + Send + Sync + 'static,
+    answer: impl Fn(&ListRequest, &Arc<dyn Topics>) -> Result<TopicSet, CallFailure> + Send + Sync + 'static,
 ) -> Listing {
     listing_with(Config::default(), answer)
 }
 
 fn listing_with(
     config: Config,
-    answer: impl Fn(&ListRequest, &Arc<dyn Topics>) -> Result<TopicSet, Broke> + Send + Sync + 'static,
+    answer: impl Fn(&ListRequest, &Arc<dyn Topics>) -> Result<TopicSet, CallFailure> + Send + Sync + 'static,
 ) -> Listing {
     let config = Config { class: scripted_class(), ..config };
-    Listing::new(Extensions::with_builtins(vec![scripted(answer)]), Arc::default(), config)
+    Listing::new(Registry::with_builtins(vec![scripted(answer)]), Arc::default(), config)
 }
 
 fn query(mode: Mode, pairs: &[(&str, &str)]) -> Query {
@@ -120,7 +120,7 @@ async fn pulsar_end_to_end_example_returns_seven_names() {
     assert_eq!((answer.topics.len(), answer.filtered, answer.changed), (7, false, true));
     let pattern = Some("persistent://public/default/.*".to_owned());
     let filtered = listing.list(Query { pattern, ..query(Mode::Persistent, &prod) }).await.unwrap();
-    assert_eq!(filtered, Answer { filtered: true, ..answer });
+    assert_eq!(filtered, ListResponse { filtered: true, ..answer });
 }
 
 #[tokio::test]
@@ -135,8 +135,12 @@ async fn response_flags_and_hash_follow_documented_table() {
 
     let known = Query { hash: Some("5958c183".to_owned()), ..with_pattern("public/default/orders.*") };
     let unchanged = listing.list(known).await.unwrap();
-    let expected =
-        Answer { topics: Names::default(), filtered: true, hash: "5958c183".to_owned(), changed: false };
+    let expected = ListResponse {
+        topics: Names::default(),
+        filtered: true,
+        hash: "5958c183".to_owned(),
+        changed: false,
+    };
     assert_eq!(unchanged, expected);
 
     let stale = Query { hash: Some("00000000".to_owned()), ..with_pattern("public/default/orders.*") };
@@ -144,7 +148,7 @@ async fn response_flags_and_hash_follow_documented_table() {
 
     let none = listing.list(with_pattern("public/default/none")).await.unwrap();
     let expected =
-        Answer { topics: Names::default(), filtered: true, hash: "00000000".to_owned(), changed: true };
+        ListResponse { topics: Names::default(), filtered: true, hash: "00000000".to_owned(), changed: true };
     assert_eq!(none, expected);
 
     // A pattern of exactly 50 UTF-16 units is applied. A longer one, or one without an exact translation, is
@@ -223,7 +227,7 @@ async fn invalid_and_foreign_names_are_dropped() {
 
 #[tokio::test]
 async fn ranks_of_other_mode_are_dropped() {
-    let listing = listing_by(|_, _| Ok(TopicSet::of_ranks((0..1000).collect())));
+    let listing = listing_by(|_, _| Ok(TopicSet::from_ranks((0..1000).collect())));
     put(listing.index(), "p", None, &[]);
     put(listing.index(), "non-persistent://public/default/n", None, &[]);
     assert_eq!(local(&listing, query(Mode::Persistent, &[])).await, ["p"]);
@@ -235,10 +239,10 @@ async fn ranks_of_other_mode_are_dropped() {
 async fn lister_failure_returns_error_and_no_list() {
     let calls = Arc::new(AtomicUsize::new(0));
     let listing = listing_by(move |_, topics| match calls.fetch_add(1, Ordering::Relaxed) {
-        0 => Err(Broke { kind: BrokeKind::Error, reason: "no database".to_owned() }),
+        0 => Err(CallFailure { kind: CallFailureKind::Error, reason: "no database".to_owned() }),
         1 => panic!("boom"),
         2 => Ok(TopicSet {
-            names: Arc::new((0..=crate::MAX_OWN_NAMES).map(|i| i.to_string()).collect::<BTreeSet<_>>()),
+            names: Arc::new((0..=crate::MAX_CUSTOM_NAMES).map(|i| i.to_string()).collect::<BTreeSet<_>>()),
             ..TopicSet::default()
         }),
         3 => Ok(TopicSet::default()),
@@ -248,11 +252,11 @@ async fn lister_failure_returns_error_and_no_list() {
     let mut kinds = Vec::new();
     for _ in 0..3 {
         match listing.list(query(Mode::Persistent, &[])).await {
-            Err(ListError::Broke { class, broke }) if class == scripted_class() => kinds.push(broke.kind),
+            Err(ListError::Failed { class, cause }) if class == scripted_class() => kinds.push(cause.kind),
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(kinds, [BrokeKind::Error, BrokeKind::Panic, BrokeKind::BadAnswer]);
+    assert_eq!(kinds, [CallFailureKind::Error, CallFailureKind::Panic, CallFailureKind::InvalidResponse]);
     // An empty result is not a failure.
     assert!(local(&listing, query(Mode::Persistent, &[])).await.is_empty());
     assert_eq!(local(&listing, query(Mode::Persistent, &[])).await, ["x"]);
@@ -260,7 +264,7 @@ async fn lister_failure_returns_error_and_no_list() {
 
 #[tokio::test]
 async fn missing_lister_is_error_until_registered() {
-    let extensions = Extensions::with_builtins(vec![]);
+    let extensions = Registry::with_builtins(vec![]);
     let config = Config { class: scripted_class(), ..Config::default() };
     let listing = Listing::new(Arc::clone(&extensions), Arc::default(), config);
     put(listing.index(), "x", None, &[]);
@@ -335,8 +339,8 @@ async fn chunked_listing_matches_expected_names() {
             ("t-0000.*", |number| number < 100),
         ] {
             let pattern = Some(format!("public/default/{pattern}"));
-            let asked = Query { pattern, ..query(Mode::Persistent, &[(property, "yes")]) };
-            let answer = listing.list(asked).await.unwrap();
+            let request = Query { pattern, ..query(Mode::Persistent, &[(property, "yes")]) };
+            let answer = listing.list(request).await.unwrap();
             let expected = all.clone().filter(|number| has(*number, property)).chain(more);
             let expected: Vec<String> = expected.filter(|number| matches(*number)).map(name).collect();
             assert_eq!(answer.hash, topic_list_hash(&expected));
@@ -364,19 +368,19 @@ fn any_chunk_count_gives_same_response() {
     index.load((0..30_000).map(|number| (TopicName::new(&name(number)).unwrap(), None, properties(&[]))));
     let request = query(Mode::All, &[]).request;
     let view = Arc::new(index.view(&request.namespace, request.mode));
-    let listed = Listed::having(view, &request, None);
+    let result = ListerResult::with_properties(view, &request, None);
     let expected: Vec<String> = (0..30_000).map(name).collect();
     for n in [0, 1, 2, 3, 7, 100] {
-        let pieces = listed.candidates(None).0.pieces(n);
-        assert_eq!(pieces.len(), n.max(1));
-        let pieces = pieces.into_iter().map(|piece| listed.select(piece, None).unwrap()).collect();
-        let selection = listed.selection(pieces, None);
-        let lots = selection.lots();
-        assert_eq!(lots.len(), n.clamp(1, 30_000 / MAX_INLINE_NAMES));
+        let chunks = result.candidates(None).0.chunks(n);
+        assert_eq!(chunks.len(), n.max(1));
+        let chunks = chunks.into_iter().map(|chunk| result.select(chunk, None).unwrap()).collect();
+        let selection = result.selection(chunks, None);
+        let groups = selection.write_groups();
+        assert_eq!(groups.len(), n.clamp(1, 30_000 / MAX_INLINE_NAMES));
         let pool = Arc::default();
-        let written = lots.into_iter().map(|lot| selection.write(lot, &pool)).collect();
-        let room = Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
-        let answer = Answer::new(written, false, None, &pool, room);
+        let written = groups.into_iter().map(|group| selection.write(group, &pool)).collect();
+        let permit = Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
+        let answer = ListResponse::new(written, false, None, &pool, permit);
         assert_eq!((answer.topics.to_vec(), answer.hash), (expected.clone(), topic_list_hash(&expected)));
     }
 }
@@ -387,22 +391,22 @@ fn blocking() -> (Listing, Receiver<ListRequest>, Sender<()>) {
 }
 
 fn blocking_with(config: Config) -> (Listing, Receiver<ListRequest>, Sender<()>) {
-    let (tell, told) = crossbeam_channel::unbounded();
-    let (go, wait) = crossbeam_channel::unbounded::<()>();
+    let (call_sender, calls) = crossbeam_channel::unbounded();
+    let (release, wait) = crossbeam_channel::unbounded::<()>();
     let listing = listing_with(config, move |request, topics| {
-        tell.send(request.clone()).unwrap();
+        call_sender.send(request.clone()).unwrap();
         assert!(wait.recv().is_err(), "the test releases the lister by dropping the sender");
         Ok(topics.all())
     });
     put(listing.index(), "x", None, &[]);
-    (listing, told, go)
+    (listing, calls, release)
 }
 
 /// Polls a listing once, so that it starts or joins a lister call.
 async fn begin<'a>(
     listing: &'a Listing,
     query: Query,
-) -> std::pin::Pin<Box<dyn Future<Output = Result<Answer, ListError>> + Send + 'a>> {
+) -> std::pin::Pin<Box<dyn Future<Output = Result<ListResponse, ListError>> + Send + 'a>> {
     let mut future: std::pin::Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(listing.list(query));
     std::future::poll_fn(|cx| {
         assert!(future.as_mut().poll(cx).is_pending());
@@ -419,56 +423,56 @@ async fn ready(listing: &Listing) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn equal_requests_in_flight_share_one_call() {
-    let (listing, told, go) = blocking();
+    let (listing, calls, release) = blocking();
     ready(&listing).await;
     let pattern = Some("public/default/y".to_owned());
     let first = begin(&listing, query(Mode::Persistent, &[("a", "b|c=d")])).await;
-    told.recv().unwrap();
+    calls.recv().unwrap();
     // The pattern and hash are per request and do not affect coalescing.
     let joined = Query { pattern, ..query(Mode::Persistent, &[("a", "b|c=d")]) };
     let second = begin(&listing, joined).await;
     // Properties that collide in Pulsar's coalescing key are distinct here, and so is a different mode.
     let others = [query(Mode::Persistent, &[("a", "b"), ("c", "d")]), query(Mode::All, &[("a", "b|c=d")])];
-    let mut asked_by_others = Vec::new();
+    let mut other_requests = Vec::new();
     for other in others {
-        asked_by_others.push(begin(&listing, other).await);
-        told.recv().unwrap();
+        other_requests.push(begin(&listing, other).await);
+        calls.recv().unwrap();
     }
-    drop(go);
+    drop(release);
     assert_eq!(first.await.unwrap().topics, ["persistent://public/default/x"]);
     let second = second.await.unwrap();
     assert_eq!((second.topics.len(), second.filtered), (0, true));
-    for other in asked_by_others {
+    for other in other_requests {
         assert_eq!(other.await.unwrap().topics.len(), 1);
     }
-    assert!(told.is_empty(), "no further lister call was made");
+    assert!(calls.is_empty(), "no further lister call was made");
     // Results are not cached, so the next request calls the lister again.
     listing.list(query(Mode::Persistent, &[("a", "b|c=d")])).await.unwrap();
-    assert_eq!(told.len(), 1);
+    assert_eq!(calls.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cancelled_leader_does_not_affect_joined_requests() {
-    let (listing, told, go) = blocking();
+    let (listing, calls, release) = blocking();
     ready(&listing).await;
     let leader = begin(&listing, query(Mode::Persistent, &[])).await;
-    told.recv().unwrap();
+    calls.recv().unwrap();
     let joined = begin(&listing, query(Mode::Persistent, &[])).await;
     drop(leader);
-    drop(go);
+    drop(release);
     assert_eq!(joined.await.unwrap().topics.len(), 1);
-    assert!(told.is_empty(), "the lister was not called again");
+    assert!(calls.is_empty(), "the lister was not called again");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn request_after_topic_creation_includes_new_topic() {
-    let (listing, told, go) = blocking();
+    let (listing, calls, release) = blocking();
     ready(&listing).await;
     let before = begin(&listing, query(Mode::Persistent, &[])).await;
-    told.recv().unwrap();
+    calls.recv().unwrap();
     put(listing.index(), "y", None, &[]);
     let after = begin(&listing, query(Mode::Persistent, &[])).await;
-    drop(go);
+    drop(release);
     assert_eq!(before.await.unwrap().topics.len(), 1);
     assert_eq!(after.await.unwrap().topics.len(), 2);
 }
@@ -476,15 +480,15 @@ async fn request_after_topic_creation_includes_new_topic() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn listings_in_flight_are_limited() {
     let one = std::num::NonZeroUsize::MIN;
-    let (listing, told, go) = blocking_with(Config { max_in_flight: one, ..Config::default() });
+    let (listing, calls, release) = blocking_with(Config { max_in_flight: one, ..Config::default() });
     ready(&listing).await;
     let first = begin(&listing, query(Mode::Persistent, &[])).await;
-    told.recv().unwrap();
+    calls.recv().unwrap();
     let error = listing.list(query(Mode::All, &[])).await.unwrap_err();
     assert_eq!(error, ListError::TooManyListings { limit: 1 });
     // A request that joins a call does not count towards the limit.
     let joined = begin(&listing, query(Mode::Persistent, &[])).await;
-    drop(go);
+    drop(release);
     first.await.unwrap();
     joined.await.unwrap();
     listing.list(query(Mode::All, &[])).await.unwrap();
@@ -493,11 +497,11 @@ async fn listings_in_flight_are_limited() {
 /// A topic number and its new partition count and property bitmask, or `None` for a removal.
 type Change = (u16, Option<(Option<u32>, u8)>);
 
-fn change(index: &Index, (number, becomes): Change) {
+fn change(index: &Index, (number, new_state): Change) {
     let domain = if number.is_multiple_of(5) { "non-persistent" } else { "persistent" };
     let kind = ["orders", "flights", "__change_events"][usize::from(number % 3)];
     let name = format!("{domain}://public/default/{kind}-{number}");
-    let Some((partitions, has)) = becomes else {
+    let Some((partitions, has)) = new_state else {
         index.remove(&TopicName::new(&name).unwrap());
         return;
     };
@@ -508,7 +512,7 @@ fn change(index: &Index, (number, becomes): Change) {
 }
 
 /// Returns queries of each kind: no properties, frequent values, rare values, both, and no match.
-fn questions() -> Vec<Query> {
+fn queries() -> Vec<Query> {
     let properties = [
         &[][..],
         &[("many", "a")],
@@ -517,16 +521,16 @@ fn questions() -> Vec<Query> {
         &[("none", "")],
     ];
     let patterns = [None, Some("orders-.*"), Some(".*-1[0-9]"), Some("orders-12")];
-    let mut questions = Vec::new();
+    let mut queries = Vec::new();
     for mode in [Mode::Persistent, Mode::NonPersistent, Mode::All] {
         for pairs in properties {
             for pattern in patterns {
                 let pattern = pattern.map(|pattern| format!("public/default/{pattern}"));
-                questions.push(Query { pattern, ..query(mode, pairs) });
+                queries.push(Query { pattern, ..query(mode, pairs) });
             }
         }
     }
-    questions
+    queries
 }
 
 proptest::proptest! {
@@ -550,16 +554,16 @@ proptest::proptest! {
             let pairs = request.properties.iter().map(|(key, value)| topics.with_property(key, value));
             Ok(pairs.fold(topics.all(), |set, other| set.intersect(&other)))
         };
-        let by_calls = Extensions::with_builtins(vec![scripted(equal)]);
+        let by_calls = Registry::with_builtins(vec![scripted(equal)]);
         let config = Config { class: scripted_class(), ..Config::default() };
         let long = Listing::new(by_calls, Arc::clone(short.index()), config);
         // Enough topics for some values to use a dense bitset.
         let first: Vec<Change> = (0..500).map(|number| (number, Some((None, 15)))).collect();
         for changes in [&first, &changes] {
             changes.iter().for_each(|one| change(short.index(), *one));
-            for question in questions() {
-                let expected = runtime.block_on(long.list(question.clone())).unwrap();
-                proptest::prop_assert_eq!(runtime.block_on(short.list(question.clone())).unwrap(), expected, "{:?}", question);
+            for request in queries() {
+                let expected = runtime.block_on(long.list(request.clone())).unwrap();
+                proptest::prop_assert_eq!(runtime.block_on(short.list(request.clone())).unwrap(), expected, "{:?}", request);
             }
         }
     }
@@ -577,37 +581,37 @@ fn config_deserializes_and_rejects_invalid_input() {
 
 #[tokio::test]
 async fn trial_falls_back_to_last_good_lister_on_failure() {
-    const RULE: TrialRule = TrialRule { messages: 100, minimum: 100, broken_of_million: 1_000_000 };
+    const RULE: TrialRule = TrialRule { messages: 100, minimum: 100, max_failures_per_million: 1_000_000 };
     let all = |topics: &Arc<dyn Topics>| Ok(topics.all());
-    let extensions = Extensions::with_builtins(vec![scripted(move |_, topics| all(topics))]);
+    let extensions = Registry::with_builtins(vec![scripted(move |_, topics| all(topics))]);
     let config = Config { class: scripted_class(), ..Config::default() };
     let listing = Listing::new(Arc::clone(&extensions), Arc::default(), config);
     put(listing.index(), "A", None, &[]);
-    let trap = || Err(Broke { kind: BrokeKind::Trap, reason: "unreachable".to_owned() });
-    let asked = Arc::new(AtomicUsize::new(0));
-    let counted = Arc::clone(&asked);
+    let trap = || Err(CallFailure { kind: CallFailureKind::Trap, reason: "unreachable".to_owned() });
+    let calls = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&calls);
     let new = scripted(move |request, topics| {
         counted.fetch_add(1, Ordering::Relaxed);
         if request.properties.is_empty() { all(topics) } else { trap() }
     });
     extensions.put_on_trial(new, RULE);
-    let so_far = || {
+    let trial_counts = || {
         let trial = extensions.info(&scripted_class()).unwrap().trial.unwrap();
-        (trial.judged, trial.broke)
+        (trial.evaluated, trial.failed)
     };
     assert_eq!(local(&listing, query(Mode::Persistent, &[])).await, ["A"]);
-    assert_eq!(so_far(), (1, 0));
+    assert_eq!(trial_counts(), (1, 0));
     assert_eq!(
         local(&listing, query(Mode::Persistent, &[("break", "it")])).await,
         ["A"],
         "the fallback serves the request"
     );
-    assert_eq!((so_far(), asked.load(Ordering::Relaxed)), ((2, 1), 2));
+    assert_eq!((trial_counts(), calls.load(Ordering::Relaxed)), ((2, 1), 2));
 
     // A request that fails on both versions is an error and does not count against the new one.
     extensions.put_builtin(scripted(move |_, _| trap()));
     extensions.put_on_trial(scripted(move |_, _| trap()), RULE);
     let error = listing.list(query(Mode::Persistent, &[])).await.unwrap_err();
-    assert!(matches!(error, ListError::Broke { .. }), "{error}");
-    assert_eq!(so_far(), (0, 0));
+    assert!(matches!(error, ListError::Failed { .. }), "{error}");
+    assert_eq!(trial_counts(), (0, 0));
 }

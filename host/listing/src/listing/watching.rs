@@ -13,22 +13,22 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use weir_extension::ListRequest;
 
-use super::clients::quoted_name;
-use super::{Answer, Inner, ListError, Room};
+use super::client_properties::quoted_name;
+use super::{Inner, ListError, ListResponse, MemoryLimiter};
 use crate::names::Names;
 use crate::pattern::{self, Pattern, PatternError};
 
 /// Minimum interval between two listings of one watch, as a duration and as a multiple of the last listing's
 /// duration. Topics that are created in bulk are thus reported together.
-const PAUSE: Duration = Duration::from_millis(10);
-const PAUSE_FACTOR: u32 = 4;
+const MIN_INTERVAL: Duration = Duration::from_millis(10);
+const INTERVAL_FACTOR: u32 = 4;
 
 /// Minimum interval before a periodic renewal, as a multiple of the last listing's duration.
 const RENEWAL_FACTOR: u32 = 100;
 
 /// Initial and maximum backoff after a failed listing.
-const FIRST_RETRY: Duration = Duration::from_secs(1);
-const LONGEST_RETRY: Duration = Duration::from_secs(30);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// A client's request to watch a topic list.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -53,7 +53,7 @@ pub struct ListUpdate {
 /// A handle to a watched list. Dropping it ends the watch.
 #[derive(Debug)]
 pub struct Watch {
-    told: watch::Receiver<Told>,
+    receiver: watch::Receiver<WatchState>,
     last: Arc<List>,
 }
 
@@ -106,12 +106,12 @@ impl ChangeSignal {
 }
 
 /// The latest result shared by equal watches. `None` before the first listing completes.
-type Told = Option<Result<Arc<List>, ListError>>;
+type WatchState = Option<Result<Arc<List>, ListError>>;
 
 /// The table of active watches.
 #[derive(Default)]
 pub(super) struct Watches {
-    table: Mutex<HashMap<Arc<WatchRequest>, Weak<watch::Sender<Told>>>>,
+    table: Mutex<HashMap<Arc<WatchRequest>, Weak<watch::Sender<WatchState>>>>,
 }
 
 impl Watch {
@@ -133,8 +133,8 @@ impl Watch {
     /// Like [`next`](Self::next), but lets the caller decide when the names are copied.
     pub async fn changed(&mut self) -> Option<ListChange> {
         loop {
-            self.told.changed().await.ok()?;
-            let Some(Ok(now)) = self.told.borrow_and_update().clone() else { continue };
+            self.receiver.changed().await.ok()?;
+            let Some(Ok(now)) = self.receiver.borrow_and_update().clone() else { continue };
             let before = std::mem::replace(&mut self.last, Arc::clone(&now));
             if before.hash != now.hash {
                 return Some(ListChange { before, now });
@@ -174,12 +174,12 @@ impl Inner {
     pub(super) async fn watch(self: &Arc<Self>, request: WatchRequest) -> Result<Watch, ListError> {
         self.check(&request.request)?;
         self.watched_pattern(&request.pattern)?;
-        let mut told = self.watches.join(self, request);
-        let first = match told.wait_for(Option::is_some).await.as_deref() {
+        let mut receiver = self.watches.join(self, request);
+        let first = match receiver.wait_for(Option::is_some).await.as_deref() {
             Ok(Some(first)) => first.clone(),
-            Ok(None) | Err(_) => Err(ListError::Stopped),
+            Ok(None) | Err(_) => Err(ListError::Aborted),
         };
-        first.map(|last| Watch { told, last })
+        first.map(|last| Watch { receiver, last })
     }
 
     /// Validates and compiles the pattern of a watch.
@@ -187,56 +187,58 @@ impl Inner {
     /// Source: Pulsar `TopicListService.handleWatchTopicList`, which counts only the length after `://`. Here
     /// the text before the domain counts too, since it is part of the pattern.
     pub(super) fn watched_pattern(&self, text: &str) -> Result<Pattern, ListError> {
-        let refused = |reason: String| ListError::PatternRefused { pattern: super::cut(text), reason };
+        let unwatchable =
+            |reason: String| ListError::UnwatchablePattern { pattern: super::truncate(text), reason };
         if !self.config.evaluate_patterns {
-            return Err(refused(
+            return Err(unwatchable(
                 "evaluating subscription patterns is disabled (listing.evaluate-patterns)".into(),
             ));
         }
         let limit = self.config.pattern_max_length;
         if pattern::length(text) > limit {
-            return Err(refused(format!(
+            return Err(unwatchable(format!(
                 "it is longer than the maximum: {limit} (listing.pattern-max-length)"
             )));
         }
         match Pattern::new(text) {
             Ok(pattern) => Ok(pattern),
-            Err(error @ PatternError::Inexact(_)) => Err(refused(error.to_string())),
+            Err(error @ PatternError::Inexact(_)) => Err(unwatchable(error.to_string())),
             Err(PatternError::Invalid(reason)) => {
-                Err(ListError::BadPattern { pattern: super::cut(text), reason })
+                Err(ListError::BadPattern { pattern: super::truncate(text), reason })
             }
         }
     }
 
     /// Keeps a watched list up to date for as long as it has watchers.
-    async fn follow(self: Arc<Self>, request: Arc<WatchRequest>, tell: Arc<watch::Sender<Told>>) {
+    async fn run_watch(self: Arc<Self>, request: Arc<WatchRequest>, sender: Arc<watch::Sender<WatchState>>) {
         let mut topics = self.index.changes(&request.request.namespace);
         let mut lister = self.lister_changes.subscribe();
-        let mut retry = FIRST_RETRY;
+        let mut retry = INITIAL_BACKOFF;
         loop {
             // Mark changes as seen first, so that a change during the listing triggers another one.
             topics.mark_unchanged();
             lister.mark_unchanged();
-            let began = tokio::time::Instant::now();
+            let start = tokio::time::Instant::now();
             let mut renewal = self.config.watch_renewal;
-            let room = if tell.borrow().is_none() { &self.first_watch_room } else { &self.watch_room };
-            let pause = match self.watched(&request, room).await {
+            let memory =
+                if sender.borrow().is_none() { &self.first_watch_memory } else { &self.watch_memory };
+            let pause = match self.list_for_watch(&request, memory).await {
                 Ok(answer) => {
-                    retry = FIRST_RETRY;
+                    retry = INITIAL_BACKOFF;
                     let list = Arc::new(List { topics: answer.topics, hash: answer.hash });
-                    tell.send_if_modified(|told| {
-                        let is_new = !matches!(told, Some(Ok(last)) if last.hash == list.hash);
+                    sender.send_if_modified(|state| {
+                        let is_new = !matches!(state, Some(Ok(last)) if last.hash == list.hash);
                         if is_new {
-                            *told = Some(Ok(list));
+                            *state = Some(Ok(list));
                         }
                         is_new
                     });
-                    renewal = renewal.max(began.elapsed().saturating_mul(RENEWAL_FACTOR));
-                    PAUSE.max(began.elapsed().saturating_mul(PAUSE_FACTOR))
+                    renewal = renewal.max(start.elapsed().saturating_mul(RENEWAL_FACTOR));
+                    MIN_INTERVAL.max(start.elapsed().saturating_mul(INTERVAL_FACTOR))
                 }
-                Err(error) if tell.borrow().is_none() => {
-                    self.watches.forget(&request);
-                    tell.send_replace(Some(Err(error)));
+                Err(error) if sender.borrow().is_none() => {
+                    self.watches.remove(&request);
+                    sender.send_replace(Some(Err(error)));
                     return;
                 }
                 Err(error) => {
@@ -244,7 +246,7 @@ impl Inner {
                         "failed to refresh a watched topic list; watchers keep the previous list");
                     topics.mark_changed();
                     let pause = retry;
-                    retry = (retry * 2).min(LONGEST_RETRY);
+                    retry = (retry * 2).min(MAX_BACKOFF);
                     pause
                 }
             };
@@ -257,25 +259,29 @@ impl Inner {
                 }
             };
             tokio::select! {
-                () = tell.closed() => if self.watches.end(&request, &tell) { return },
-                goes_on = wait => if !goes_on { return },
+                () = sender.closed() => if self.watches.end_if_unused(&request, &sender) { return },
+                keep_running = wait => if !keep_running { return },
             }
         }
     }
 
-    async fn watched(self: &Arc<Self>, request: &WatchRequest, room: &Room) -> Result<Answer, ListError> {
+    async fn list_for_watch(
+        self: &Arc<Self>,
+        request: &WatchRequest,
+        memory: &MemoryLimiter,
+    ) -> Result<ListResponse, ListError> {
         let pattern = self.watched_pattern(&request.pattern)?;
         // A watch must show the same topics as a listing with its pattern.
         let named = quoted_name(&request.pattern).filter(|_| request.request.properties.is_empty());
-        let (listed, pattern) = match named {
-            Some(name) => (self.named(request.request.clone(), name).await?, None),
-            None => (self.listed(request.request.clone(), Some(&pattern)).await?, Some(pattern)),
+        let (result, pattern) = match named {
+            Some(name) => (self.find_by_name(request.request.clone(), name).await?, None),
+            None => (self.lister_result(request.request.clone(), Some(&pattern)).await?, Some(pattern)),
         };
-        let answer = self.answer(listed, pattern, None, room).await?;
+        let answer = self.build_response(result, pattern, None, memory).await?;
         match answer.filtered {
             true => Ok(answer),
-            false => Err(ListError::PatternRefused {
-                pattern: super::cut(&request.pattern),
+            false => Err(ListError::UnwatchablePattern {
+                pattern: super::truncate(&request.pattern),
                 reason: "matching it takes too long (listing.pattern-timeout)".to_owned(),
             }),
         }
@@ -283,27 +289,27 @@ impl Inner {
 }
 
 impl Watches {
-    fn join(&self, inner: &Arc<Inner>, request: WatchRequest) -> watch::Receiver<Told> {
+    fn join(&self, inner: &Arc<Inner>, request: WatchRequest) -> watch::Receiver<WatchState> {
         let mut table = self.table.lock();
-        if let Some(tell) = table.get(&request).and_then(Weak::upgrade) {
-            return tell.subscribe();
+        if let Some(sender) = table.get(&request).and_then(Weak::upgrade) {
+            return sender.subscribe();
         }
-        let (tell, told) = watch::channel(None);
-        let (request, tell) = (Arc::new(request), Arc::new(tell));
-        table.insert(Arc::clone(&request), Arc::downgrade(&tell));
+        let (sender, receiver) = watch::channel(None);
+        let (request, sender) = (Arc::new(request), Arc::new(sender));
+        table.insert(Arc::clone(&request), Arc::downgrade(&sender));
         drop(table);
-        tokio::spawn(Arc::clone(inner).follow(request, tell));
-        told
+        tokio::spawn(Arc::clone(inner).run_watch(request, sender));
+        receiver
     }
 
-    fn forget(&self, request: &WatchRequest) {
+    fn remove(&self, request: &WatchRequest) {
         self.table.lock().remove(request);
     }
 
     /// Ends a watch unless a new watcher has joined. Returns whether it ended.
-    fn end(&self, request: &WatchRequest, tell: &watch::Sender<Told>) -> bool {
+    fn end_if_unused(&self, request: &WatchRequest, sender: &watch::Sender<WatchState>) -> bool {
         let mut table = self.table.lock();
-        let ends = tell.receiver_count() == 0;
+        let ends = sender.receiver_count() == 0;
         if ends {
             table.remove(request);
         }

@@ -18,11 +18,11 @@ fn inexact(pattern: &str) {
 }
 
 #[track_caller]
-fn invalid(pattern: &str, because: &str) {
+fn invalid(pattern: &str, cause: &str) {
     let Err(PatternError::Invalid(reason)) = Pattern::new(pattern) else {
         panic!("{pattern} should be invalid");
     };
-    assert!(reason.contains(because), "{pattern}: {reason}");
+    assert!(reason.contains(cause), "{pattern}: {reason}");
 }
 
 // Test vectors from Pulsar's TopicListTest and TopicsPatternTest. The names have no domain.
@@ -178,10 +178,14 @@ fn invalid_pattern_reports_reason() {
 #[test]
 fn prefix_is_extracted() {
     #[track_caller]
-    fn check(pattern: &str, prefix: &str, is_a_range: bool) {
+    fn check(pattern: &str, prefix: &str, is_prefix_only: bool) {
         let planned = Pattern::new(pattern).unwrap();
         let prefix_found = String::from_utf8_lossy(planned.prefix());
-        assert_eq!((&*prefix_found, planned.is_a_range()), (prefix, is_a_range), "{pattern}: {planned:?}");
+        assert_eq!(
+            (&*prefix_found, planned.is_prefix_only()),
+            (prefix, is_prefix_only),
+            "{pattern}: {planned:?}"
+        );
     }
     check("persistent://public/default/orders-.*", "public/default/orders-", true);
     check("^persistent://public/default/orders-.*$", "public/default/orders-", true);

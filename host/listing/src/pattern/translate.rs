@@ -37,30 +37,30 @@ struct Translator<'a> {
 
 /// The kind of the previous token.
 #[derive(Clone, Copy, PartialEq)]
-enum Last {
+enum PreviousToken {
     Other,
     Repetition,
     LazyRepetition,
 }
 
-fn inexact<T>(what: &str) -> Result<T, PatternError> {
-    Err(PatternError::Inexact(what.to_owned()))
+fn inexact<T>(reason: &str) -> Result<T, PatternError> {
+    Err(PatternError::Inexact(reason.to_owned()))
 }
 
-fn invalid<T>(what: &str) -> Result<T, PatternError> {
-    Err(PatternError::Invalid(what.to_owned()))
+fn invalid<T>(reason: &str) -> Result<T, PatternError> {
+    Err(PatternError::Invalid(reason.to_owned()))
 }
 
 impl Translator<'_> {
     fn run(&mut self) -> Result<(), PatternError> {
-        let mut last = Last::Other;
+        let mut last = PreviousToken::Other;
         while let Some(c) = self.rest.next() {
             last = match c {
                 '*' | '+' | '?' => self.repetition(c, last)?,
                 '{' => self.counted(last)?,
                 _ => {
                     self.other(c)?;
-                    Last::Other
+                    PreviousToken::Other
                 }
             };
         }
@@ -86,20 +86,22 @@ impl Translator<'_> {
     }
 
     /// Translates `*`, `+` or `?`. Laziness does not affect a full match, but possessiveness does.
-    fn repetition(&mut self, c: char, last: Last) -> Result<Last, PatternError> {
+    fn repetition(&mut self, c: char, last: PreviousToken) -> Result<PreviousToken, PatternError> {
         let now = match (last, c) {
-            (Last::Other, _) => Last::Repetition,
-            (Last::Repetition, '?') => Last::LazyRepetition,
-            (Last::Repetition, '+') => return inexact("possessive repetition"),
-            (Last::Repetition | Last::LazyRepetition, _) => return inexact("repetition of a repetition"),
+            (PreviousToken::Other, _) => PreviousToken::Repetition,
+            (PreviousToken::Repetition, '?') => PreviousToken::LazyRepetition,
+            (PreviousToken::Repetition, '+') => return inexact("possessive repetition"),
+            (PreviousToken::Repetition | PreviousToken::LazyRepetition, _) => {
+                return inexact("repetition of a repetition");
+            }
         };
         self.out.push(c);
         Ok(now)
     }
 
     /// Translates `{n}`, `{n,}` or `{n,m}`. Other braces are literals in RE2/J and errors in Rust.
-    fn counted(&mut self, last: Last) -> Result<Last, PatternError> {
-        if last != Last::Other {
+    fn counted(&mut self, last: PreviousToken) -> Result<PreviousToken, PatternError> {
+        if last != PreviousToken::Other {
             return inexact("repetition of a repetition");
         }
         let mut inside = String::new();
@@ -118,13 +120,13 @@ impl Translator<'_> {
         self.out.push('{');
         self.out.push_str(&inside);
         self.out.push('}');
-        Ok(Last::Repetition)
+        Ok(PreviousToken::Repetition)
     }
 
     /// Translates the text after `(`.
     fn group(&mut self) -> Result<(), PatternError> {
         self.out.push('(');
-        if self.rest.next_if_eq(&'?').is_some() && self.special_group()? == Flags::OfTheRest {
+        if self.rest.next_if_eq(&'?').is_some() && self.special_group()? == FlagScope::RestOfPattern {
             return Ok(());
         }
         self.depth += 1;
@@ -132,7 +134,7 @@ impl Translator<'_> {
     }
 
     /// Translates the text after `(?`.
-    fn special_group(&mut self) -> Result<Flags, PatternError> {
+    fn special_group(&mut self) -> Result<FlagScope, PatternError> {
         self.out.push('?');
         match self.rest.peek() {
             Some('=' | '!') => inexact("look-ahead"),
@@ -143,7 +145,7 @@ impl Translator<'_> {
     }
 
     /// Translates `<name>` or `P<name>`.
-    fn group_name(&mut self) -> Result<Flags, PatternError> {
+    fn group_name(&mut self) -> Result<FlagScope, PatternError> {
         if let Some(p) = self.rest.next_if_eq(&'P') {
             self.out.push(p);
         }
@@ -160,14 +162,14 @@ impl Translator<'_> {
         match self.rest.next() {
             Some('>') => {
                 self.out.push('>');
-                Ok(Flags::OfTheGroup)
+                Ok(FlagScope::Group)
             }
             _ => inexact("a group name with characters other than letters and digits"),
         }
     }
 
     /// Translates `flags:` or `flags)`. The flags before a colon may be empty.
-    fn flags(&mut self) -> Result<Flags, PatternError> {
+    fn flags(&mut self) -> Result<FlagScope, PatternError> {
         while let Some(c) = self.rest.next_if(|c| matches!(c, 'i' | 'm' | 's' | 'U' | '-')) {
             self.ignores_case |= c == 'i';
             self.out.push(c);
@@ -175,11 +177,11 @@ impl Translator<'_> {
         match self.rest.next() {
             Some(':') => {
                 self.out.push(':');
-                Ok(Flags::OfTheGroup)
+                Ok(FlagScope::Group)
             }
             Some(')') => {
                 self.out.push(')');
-                Ok(Flags::OfTheRest)
+                Ok(FlagScope::RestOfPattern)
             }
             Some(_) => inexact("a flag that RE2/J does not support"),
             None => invalid("unclosed group"),
@@ -230,7 +232,7 @@ impl Translator<'_> {
             'S' => self.out.push_str(r"[^\t\n\f\r ]"),
             'b' => self.out.push_str(r"(?-u:\b)"),
             'A' | 'z' | 't' | 'n' | 'r' | 'f' | 'a' => self.out.extend(['\\', c]),
-            _ => return self.escaped_sign(c),
+            _ => return self.escaped_punctuation(c),
         }
         Ok(())
     }
@@ -242,12 +244,12 @@ impl Translator<'_> {
             'w' => self.out.push_str("0-9A-Za-z_"),
             's' => self.out.push_str(r"\t\n\f\r "),
             't' | 'n' | 'r' | 'f' | 'a' => self.out.extend(['\\', c]),
-            _ => return self.escaped_sign(c),
+            _ => return self.escaped_punctuation(c),
         }
         Ok(())
     }
 
-    fn escaped_sign(&mut self, c: char) -> Result<(), PatternError> {
+    fn escaped_punctuation(&mut self, c: char) -> Result<(), PatternError> {
         match c {
             // When escaped, these are word boundaries in Rust.
             '<' | '>' => self.out.push(c),
@@ -270,9 +272,9 @@ impl Translator<'_> {
 
 /// The scope of inline flags.
 #[derive(PartialEq)]
-enum Flags {
+enum FlagScope {
     /// `(?i:…)`, which opens a group.
-    OfTheGroup,
+    Group,
     /// `(?i)`, which opens no group.
-    OfTheRest,
+    RestOfPattern,
 }

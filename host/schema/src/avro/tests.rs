@@ -1,9 +1,9 @@
 //! Avro compatibility tests, including results recorded from the Pulsar broker.
 
-use super::{Avro, Effort, TooComplex};
+use super::{AvroSchema, StepBudget, TooComplex};
 
-fn reads(reader: &Avro, writer: &Avro) -> Result<bool, TooComplex> {
-    reader.reads(writer, &mut Effort::default())
+fn can_read(reader: &AvroSchema, writer: &AvroSchema) -> Result<bool, TooComplex> {
+    reader.can_read(writer, &mut StepBudget::default())
 }
 
 /// Each line has a writer schema, a reader schema, and whether Pulsar 4.2.4 accepts the second after the
@@ -15,9 +15,9 @@ fn compatibility_matches_pulsar() {
     let mut wrong = Vec::new();
     for line in PAIRS.lines() {
         let mut words = line.split('\t');
-        let mut schema = || Avro::parse(words.next().expect("a schema").as_bytes());
+        let mut schema = || AvroSchema::parse(words.next().expect("a schema").as_bytes());
         let (writer, reader) = (schema().unwrap(), schema().unwrap());
-        if reads(&reader, &writer).unwrap() != (words.next() == Some("yes")) {
+        if can_read(&reader, &writer).unwrap() != (words.next() == Some("yes")) {
             wrong.push(line);
         }
     }
@@ -30,30 +30,30 @@ fn compatibility_matches_pulsar() {
 }
 
 #[track_caller]
-fn refused(definition: &str, because: &str) {
-    let error = Avro::parse(definition.as_bytes()).unwrap_err();
-    assert!(error.contains(because), "{error}");
+fn assert_invalid(definition: &str, expected: &str) {
+    let error = AvroSchema::parse(definition.as_bytes()).unwrap_err();
+    assert!(error.contains(expected), "{error}");
 }
 
 #[test]
 fn invalid_definitions_report_the_cause() {
-    refused("{", "invalid JSON");
-    refused("7", "7 is not a schema");
-    refused(r#"{"name":"R"}"#, "has no type");
-    refused(r#""Other""#, "used before it is defined");
-    refused(r#"[["int"]]"#, "directly contains another");
-    refused(r#"{"type":"record","name":"R","fields":[{"name":"a"}]}"#, r#"field "a" has no type"#);
+    assert_invalid("{", "invalid JSON");
+    assert_invalid("7", "7 is not a schema");
+    assert_invalid(r#"{"name":"R"}"#, "has no type");
+    assert_invalid(r#""Other""#, "used before it is defined");
+    assert_invalid(r#"[["int"]]"#, "directly contains another");
+    assert_invalid(r#"{"type":"record","name":"R","fields":[{"name":"a"}]}"#, r#"field "a" has no type"#);
     let twice = r#"{"type":"fixed","name":"F","size":1}"#;
-    refused(&format!("[{twice},{twice}]"), "defined twice");
+    assert_invalid(&format!("[{twice},{twice}]"), "defined twice");
     // Exceeds the JSON parser's nesting limit.
-    refused(&format!("{}1{}", "[".repeat(500), "]".repeat(500)), "invalid JSON");
+    assert_invalid(&format!("{}1{}", "[".repeat(500), "]".repeat(500)), "invalid JSON");
 }
 
 #[test]
 fn recursive_record_is_accepted() {
     let list = r#"{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"]}]}"#;
-    let list = Avro::parse(list.as_bytes()).unwrap();
-    assert!(reads(&list, &list).unwrap());
+    let list = AvroSchema::parse(list.as_bytes()).unwrap();
+    assert!(can_read(&list, &list).unwrap());
 }
 
 #[test]
@@ -65,14 +65,14 @@ fn comparison_stops_at_the_step_limit() {
             format!(r#"{{"type":"record","name":"R{}","fields":[{field}]}}"#, n + offset)
         });
         let records = records.collect::<Vec<_>>().join(",");
-        Avro::parse(format!("[{records}]").as_bytes()).unwrap()
+        AvroSchema::parse(format!("[{records}]").as_bytes()).unwrap()
     };
-    reads(&union(10_000), &union(0)).unwrap_err();
+    can_read(&union(10_000), &union(0)).unwrap_err();
 }
 
 /// Builds a record with a chain of `length` records, each referring to the previous one by name. The
 /// definitions are in a field that is not compared, so the comparison starts at the last record.
-fn chain(length: usize, definitions: &str, link: fn(String) -> String) -> Avro {
+fn chain(length: usize, definitions: &str, link: fn(String) -> String) -> AvroSchema {
     let record = |n: usize| {
         let field = match n {
             0 => String::new(),
@@ -86,17 +86,17 @@ fn chain(length: usize, definitions: &str, link: fn(String) -> String) -> Avro {
         r#"{{"name":"{definitions}","type":[{records}],"default":{{}}}},{{"name":"last","type":{last}}}"#
     );
     let chain = format!(r#"{{"type":"record","name":"T","fields":[{fields}]}}"#);
-    Avro::parse(chain.as_bytes()).unwrap()
+    AvroSchema::parse(chain.as_bytes()).unwrap()
 }
 
 #[test]
 fn long_reference_chain_does_not_overflow_the_stack() {
     let plain: fn(String) -> String = |name| name;
     let optional: fn(String) -> String = |name| format!(r#"["null",{name}]"#);
-    let turned: fn(String) -> String = |name| format!(r#"[{name},"null"]"#);
+    let reversed: fn(String) -> String = |name| format!(r#"[{name},"null"]"#);
     let compare = move || {
-        for (written, read) in [(plain, plain), (optional, optional), (optional, turned)] {
-            let compare = |length| reads(&chain(length, "b", read), &chain(length, "c", written));
+        for (written, read) in [(plain, plain), (optional, optional), (optional, reversed)] {
+            let compare = |length| can_read(&chain(length, "b", read), &chain(length, "c", written));
             assert!(compare(100).unwrap());
             compare(20_000).unwrap_err();
         }

@@ -80,7 +80,7 @@ fn to_classic(open_metrics: &str) -> Result<String, fmt::Error> {
         };
         let mut words = comment.splitn(3, ' ');
         match (words.next(), words.next(), words.next()) {
-            (Some("HELP"), _, Some(sentence)) => help = sentence,
+            (Some("HELP"), _, Some(description)) => help = description,
             (Some("TYPE"), Some(name), Some(kind)) => {
                 let (suffix, kind) = match kind {
                     "counter" => ("_total", kind),

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer};
 
-use super::{MessagePlace, Position};
+use super::{MessagePosition, Position};
 
 /// A message ID: `ledger:entry`, `ledger:entry:partition` or `ledger:entry:partition:index`. Partition −1
 /// means that the topic is not partitioned.
@@ -40,8 +40,8 @@ impl FromStr for MessageId {
             rest.is_none().then_some(Self { position: Position { ledger, entry }, partition, index })
         };
         read().ok_or_else(|| {
-            let shown: String = text.chars().take(100).collect();
-            format!("{shown:?} is not a message id; expected ledger:entry, ledger:entry:partition or ledger:entry:partition:index")
+            let excerpt: String = text.chars().take(100).collect();
+            format!("{excerpt:?} is not a message id; expected ledger:entry, ledger:entry:partition or ledger:entry:partition:index")
         })
     }
 }
@@ -66,20 +66,20 @@ impl<'de> Deserialize<'de> for MessageId {
 
 /// Pagination cursor that identifies the last message of a page. Its text form is opaque to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct After {
+pub(super) struct PageCursor {
     pub(super) partition: u32,
-    pub(super) place: MessagePlace,
+    pub(super) location: MessagePosition,
     pub(super) subscription: String,
 }
 
-impl fmt::Display for After {
+impl fmt::Display for PageCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let MessagePlace { position: Position { ledger, entry }, index } = self.place;
+        let MessagePosition { position: Position { ledger, entry }, index } = self.location;
         write!(f, "{}:{ledger}:{entry}:{index}:{}", self.partition, self.subscription)
     }
 }
 
-impl FromStr for After {
+impl FromStr for PageCursor {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -87,7 +87,7 @@ impl FromStr for After {
             let mut parts = text.splitn(5, ':');
             Some(Self {
                 partition: parts.next()?.parse().ok()?,
-                place: MessagePlace {
+                location: MessagePosition {
                     position: Position {
                         ledger: parts.next()?.parse().ok()?,
                         entry: parts.next()?.parse().ok()?,
@@ -101,7 +101,7 @@ impl FromStr for After {
     }
 }
 
-impl<'de> Deserialize<'de> for After {
+impl<'de> Deserialize<'de> for PageCursor {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
     }
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn parses_pulsar_message_ids() {
-        for (text, whole) in [
+        for (text, canonical) in [
             ("5:3", "5:3:-1"),
             ("5:3:-1", "5:3:-1"),
             ("5:3:2", "5:3:2"),
@@ -121,7 +121,7 @@ mod tests {
             ("5:3:2:7", "5:3:2:7"),
             ("5:3:-1:-1", "5:3:-1"),
         ] {
-            assert_eq!(text.parse::<MessageId>().unwrap().to_string(), whole);
+            assert_eq!(text.parse::<MessageId>().unwrap().to_string(), canonical);
         }
         for text in ["", "5", "5:", "5:x", "-1:-1", "5:3:-2", "5:3:0:0:0", "5:3:1:-2", "(5,3)"] {
             let error = text.parse::<MessageId>().unwrap_err();
@@ -131,11 +131,11 @@ mod tests {
 
     #[test]
     fn page_cursor_round_trips_with_any_subscription_name() {
-        let place = MessagePlace { position: Position { ledger: 5, entry: 3 }, index: 2 };
+        let location = MessagePosition { position: Position { ledger: 5, entry: 3 }, index: 2 };
         for subscription in ["s", "a:b", "", ":"] {
-            let after = After { partition: 1, place, subscription: subscription.to_owned() };
+            let after = PageCursor { partition: 1, location, subscription: subscription.to_owned() };
             assert_eq!(after.to_string().parse(), Ok(after));
         }
-        assert!("5:3".parse::<After>().is_err());
+        assert!("5:3".parse::<PageCursor>().is_err());
     }
 }

@@ -21,7 +21,7 @@ impl Groups {
     fn restore(&self, saved: Vec<(String, Vec<SubscriptionData>)>, now: Instant) {
         let mut state = self.state.lock();
         for (name, subscriptions) in saved {
-            let mut group = Group { deserted: Some(now), ..Group::default() };
+            let mut group = Group { empty_since: Some(now), ..Group::default() };
             group.set_topics(&subscriptions);
             state.bytes += group.bytes();
             state.groups.insert(name, group);
@@ -33,9 +33,14 @@ impl Groups {
         let _saving = self.saving.lock();
         let changed: Vec<(String, Option<Vec<SubscriptionData>>)> = {
             let state = &mut *self.state.lock();
-            let of =
-                |group: &Group| group.subscriptions.values().map(|known| (*known.data).clone()).collect();
-            state.unsaved.drain().map(|name| (name.clone(), state.groups.get(&name).map(of))).collect()
+            let subscriptions_of = |group: &Group| {
+                group.subscriptions.values().map(|subscription| (*subscription.data).clone()).collect()
+            };
+            state
+                .unsaved
+                .drain()
+                .map(|name| (name.clone(), state.groups.get(&name).map(subscriptions_of)))
+                .collect()
         };
         let saved = queues.save_subscriptions(&changed);
         if saved.is_err() {
@@ -51,7 +56,7 @@ impl Service {
         let queues = Arc::clone(&self.queues);
         match blocking(move || queues.saved_subscriptions()).await {
             Ok(saved) => self.groups.restore(saved, Instant::now()),
-            Err(refused) => warn!(reason = refused.remark, "cannot load the saved subscriptions"),
+            Err(error) => warn!(reason = error.remark, "cannot load the saved subscriptions"),
         }
     }
 
@@ -61,8 +66,8 @@ impl Service {
             return;
         }
         let service = Arc::clone(self);
-        if let Err(refused) = blocking(move || service.groups.save(&service.queues)).await {
-            warn!(reason = refused.remark, "cannot save subscriptions; retrying later");
+        if let Err(error) = blocking(move || service.groups.save(&service.queues)).await {
+            warn!(reason = error.remark, "cannot save subscriptions; retrying later");
         }
     }
 

@@ -4,19 +4,19 @@ use bytes::{BufMut, BytesMut};
 use weir_broker::queues::{Queue, QueueEntry};
 use weir_extension::ClassName;
 use weir_gateway::memory::Reservation;
-use weir_gateway::rocketmq::judging::Fate;
-use weir_gateway::rocketmq::marks::GATEWAY_GROUP;
+use weir_gateway::rocketmq::evaluate::Disposition;
+use weir_gateway::rocketmq::retry_properties::GATEWAY_GROUP;
 use weir_wire::rocketmq::{Message, legacy};
 
-use super::{HeldUp, Pull};
+use super::{BlockReason, Pull};
 use crate::rocketmq::Service;
 use crate::rocketmq::connection::Peer;
-use crate::rocketmq::errors::Refused;
-use crate::rocketmq::later::{DEAD, Subscriber};
+use crate::rocketmq::delay::{DLQ_PREFIX, Subscriber};
+use crate::rocketmq::errors::RequestError;
 use crate::rocketmq::offsets::signed;
 
 /// The result of scanning a queue.
-pub(in crate::rocketmq) struct Looked {
+pub(in crate::rocketmq) struct ScanResult {
     /// The accepted messages, in wire format.
     pub(super) body: BytesMut,
     /// The reservation for `body`; `None` while it is empty.
@@ -25,32 +25,32 @@ pub(in crate::rocketmq) struct Looked {
     /// The offset after the last scanned message.
     pub(in crate::rocketmq) next: u64,
     /// Set if further messages cannot be evaluated now.
-    pub(in crate::rocketmq) held_up: Option<HeldUp>,
+    pub(in crate::rocketmq) blocked: Option<BlockReason>,
 }
 
-impl Looked {
+impl ScanResult {
     pub(in crate::rocketmq) fn from(next: u64) -> Self {
-        Self { body: BytesMut::new(), reservation: None, messages: 0, next, held_up: None }
+        Self { body: BytesMut::new(), reservation: None, messages: 0, next, blocked: None }
     }
 
     /// Appends an accepted message. Returns `false` if it does not fit.
-    fn take(&mut self, pull: &Pull, entry: &QueueEntry) -> bool {
+    fn try_push(&mut self, pull: &Pull, entry: &QueueEntry) -> bool {
         if self.messages > 0 && self.body.len() + entry.bytes.len() > pull.max_bytes {
             return false;
         }
-        put(&pull.queue, entry, &mut self.body);
+        append_message(&pull.queue, entry, &mut self.body);
         self.messages += 1;
         true
     }
 
     /// Retains as much of a reservation as the body has grown since it had `before` bytes.
-    fn keep(&mut self, mut reservation: Reservation, before: usize) {
+    fn retain_reservation(&mut self, mut reservation: Reservation, before: usize) {
         if self.body.len() == before {
             return;
         }
         reservation.shrink(self.body.len() - before);
         match &mut self.reservation {
-            Some(kept) => kept.merge(reservation),
+            Some(existing) => existing.merge(reservation),
             None => self.reservation = Some(reservation),
         }
     }
@@ -58,7 +58,7 @@ impl Looked {
 
 impl Pull {
     /// Returns whether this message must be converted for the client.
-    pub(in crate::rocketmq) fn converts(&self, entry: &QueueEntry) -> bool {
+    pub(in crate::rocketmq) fn needs_conversion(&self, entry: &QueueEntry) -> bool {
         legacy::needs_conversion(&entry.bytes, self.version)
     }
 }
@@ -73,75 +73,86 @@ impl Peer {
         &self,
         pull: &Pull,
         class: Option<&ClassName>,
-        looked: &mut Looked,
+        scan: &mut ScanResult,
         entries: Vec<QueueEntry>,
-        fates: Vec<Fate>,
+        dispositions: Vec<Disposition>,
         reservation: Reservation,
-    ) -> Result<bool, Refused> {
+    ) -> Result<bool, RequestError> {
         let service = &self.service;
-        let mut messages: Vec<(QueueEntry, Fate)> = entries.into_iter().zip(fates).collect();
-        if messages.iter().any(|(entry, fate)| matches!(fate, Fate::Wanted) && pull.converts(entry)) {
-            let (version, max, max_bytes) = (pull.version, pull.max, pull.max_bytes);
-            let limit = service.largest_unpacked();
+        let mut messages: Vec<(QueueEntry, Disposition)> = entries.into_iter().zip(dispositions).collect();
+        if messages.iter().any(|(entry, disposition)| {
+            matches!(disposition, Disposition::Deliver) && pull.needs_conversion(entry)
+        }) {
+            let (version, max, max_bytes) = (pull.version, pull.max_messages, pull.max_bytes);
+            let limit = service.max_decompressed_size();
             messages = service.decompress(move || convert(messages, version, max, max_bytes, limit)).await?;
         }
-        let of = Subscriber { group: &pull.group, topic: &pull.topic, class };
-        let (mut aside, mut is_over, before) = (Vec::new(), false, looked.body.len());
-        for (entry, fate) in messages {
+        let subscriber = Subscriber { group: &pull.group, topic: &pull.topic, class };
+        let (mut diverted, mut is_complete, before) = (Vec::new(), false, scan.body.len());
+        for (entry, disposition) in messages {
             // Include the offsets, under which later verdicts on the message are recorded.
-            let placed = || {
-                let mut placed = BytesMut::new();
-                put(&pull.queue, &entry, &mut placed);
-                placed
+            let with_offsets = || {
+                let mut with_offsets = BytesMut::new();
+                append_message(&pull.queue, &entry, &mut with_offsets);
+                with_offsets
             };
-            match fate {
-                Fate::Wanted => is_over = !looked.take(pull, &entry),
-                Fate::Unwanted => {}
-                Fate::Unreached => is_over = true,
-                Fate::Later(delay) => aside.push(service.put_off(of, &placed(), delay)?),
-                Fate::Broke(failure) => aside.push(service.withhold(of, &placed(), &failure)?),
+            match disposition {
+                Disposition::Deliver => is_complete = !scan.try_push(pull, &entry),
+                Disposition::FilterOut => {}
+                Disposition::NotEvaluated => is_complete = true,
+                Disposition::Reschedule(delay) => {
+                    diverted.push(service.reschedule(subscriber, &with_offsets(), delay)?)
+                }
+                Disposition::Failed(failure) => {
+                    diverted.push(service.withhold(subscriber, &with_offsets(), &failure)?)
+                }
                 // A gateway pulls for other groups and must see every message.
-                Fate::Unreadable(_) if of.group == GATEWAY_GROUP => is_over = !looked.take(pull, &entry),
+                Disposition::Unreadable(_) if subscriber.group == GATEWAY_GROUP => {
+                    is_complete = !scan.try_push(pull, &entry)
+                }
                 // The message is already in the group's dead-letter queue.
-                Fate::Unreadable(_) if of.topic.strip_prefix(DEAD) == Some(of.group) => {}
-                Fate::Unreadable(reason) => aside.push(Service::dead_letter(of, &entry.bytes, &reason)?),
+                Disposition::Unreadable(_)
+                    if subscriber.topic.strip_prefix(DLQ_PREFIX) == Some(subscriber.group) => {}
+                Disposition::Unreadable(reason) => {
+                    diverted.push(Service::dead_letter(subscriber, &entry.bytes, &reason)?)
+                }
             }
-            if !is_over {
-                looked.next = entry.offset + 1;
-                is_over = looked.messages == pull.max;
+            if !is_complete {
+                scan.next = entry.offset + 1;
+                is_complete = scan.messages == pull.max_messages;
             }
-            if is_over {
+            if is_complete {
                 break;
             }
         }
         // Store diverted messages before the client receives an offset past them.
-        service.set_aside(&pull.group, aside).await?;
-        looked.keep(reservation, before);
-        Ok(is_over)
+        service.store_diverted(&pull.group, diverted).await?;
+        scan.retain_reservation(reservation, before);
+        Ok(is_complete)
     }
 }
 
 /// Converts accepted messages for a client of this version, but only as many as one response can hold.
 fn convert(
-    mut messages: Vec<(QueueEntry, Fate)>,
+    mut messages: Vec<(QueueEntry, Disposition)>,
     version: i32,
     max: usize,
     max_bytes: usize,
     limit: usize,
-) -> Vec<(QueueEntry, Fate)> {
+) -> Vec<(QueueEntry, Disposition)> {
     let mut bytes = 0;
-    for (nth, (entry, fate)) in
-        messages.iter_mut().filter(|(_, fate)| matches!(fate, Fate::Wanted)).enumerate()
+    for (index, (entry, disposition)) in
+        messages.iter_mut().filter(|(_, disposition)| matches!(disposition, Disposition::Deliver)).enumerate()
     {
-        if nth == max || bytes > max_bytes {
-            *fate = Fate::Unreached;
+        if index == max || bytes > max_bytes {
+            *disposition = Disposition::NotEvaluated;
             break;
         }
         if legacy::needs_conversion(&entry.bytes, version) {
             match legacy::convert(&entry.bytes, version, limit) {
                 Ok(converted) => entry.bytes = converted,
                 Err(error) => {
-                    *fate = Fate::Unreadable(
+                    *disposition = Disposition::Unreadable(
                         format!("cannot convert the message for a client before 5.0: {error}").into(),
                     );
                     // The failed attempt may have cost as much as decompressing the largest allowed body.
@@ -155,8 +166,8 @@ fn convert(
 }
 
 /// Appends a stored message in wire format, filling in the offsets that were unknown when it was stored.
-fn put(queue: &Queue, entry: &QueueEntry, body: &mut BytesMut) {
+fn append_message(queue: &Queue, entry: &QueueEntry, body: &mut BytesMut) {
     let start = body.len();
     body.put_slice(&entry.bytes);
-    Message::place(&mut body[start..], signed(entry.offset), queue.locator(entry.offset));
+    Message::set_offsets(&mut body[start..], signed(entry.offset), queue.locator(entry.offset));
 }

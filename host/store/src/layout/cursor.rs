@@ -9,9 +9,9 @@
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::{Input, put_position};
+use super::{Decoder, put_position};
 use crate::entries::Position;
-use crate::records::{AliasedPart, CursorState, Filtered};
+use crate::records::{AliasedPart, CursorFilterState, CursorState};
 use crate::store::StoreError;
 
 const LAYOUT: u8 = 1;
@@ -19,24 +19,24 @@ const LAYOUT_OF_FORMAT_6: u8 = 0;
 
 /// Maximum number of acknowledged ranges that are stored. Entries in further ranges are redelivered after a
 /// restart.
-const MAX_RUNS: usize = 100_000;
+const MAX_ACKED_RANGES: usize = 100_000;
 
 /// Sentinel that is stored as the last range of a cursor that ends with a filter state. It covers no entry.
-const FILTERED: (Position, Position) =
+const FILTER_STATE_SENTINEL: (Position, Position) =
     (Position { ledger: u64::MAX, entry: u64::MAX - 1 }, Position { ledger: u64::MAX, entry: u64::MAX });
 
 pub(crate) fn encode_cursor(cursor: &CursorState) -> Vec<u8> {
     let mut value = vec![LAYOUT];
     put_optional(&mut value, cursor.mark_delete);
-    let done = &cursor.done[..cursor.done.len().min(MAX_RUNS)];
-    let filtered = cursor.filtered.as_ref().map(|_| &FILTERED);
-    put_count(&mut value, done.len() + usize::from(filtered.is_some()));
-    for (after, up_to) in done.iter().chain(filtered) {
+    let acked_ranges = &cursor.acked_ranges[..cursor.acked_ranges.len().min(MAX_ACKED_RANGES)];
+    let filtered = cursor.filtered.as_ref().map(|_| &FILTER_STATE_SENTINEL);
+    put_count(&mut value, acked_ranges.len() + usize::from(filtered.is_some()));
+    for (after, up_to) in acked_ranges.iter().chain(filtered) {
         put_position(&mut value, *after);
         put_position(&mut value, *up_to);
     }
-    put_count(&mut value, cursor.partly.len());
-    for (position, indexes) in &cursor.partly {
+    put_count(&mut value, cursor.partly_acked.len());
+    for (position, indexes) in &cursor.partly_acked {
         put_position(&mut value, *position);
         put_indexes(&mut value, indexes);
     }
@@ -56,18 +56,18 @@ pub(crate) fn encode_cursor(cursor: &CursorState) -> Vec<u8> {
 }
 
 pub(crate) fn decode_cursor(value: &[u8]) -> Result<CursorState, StoreError> {
-    let mut input = Input(value);
+    let mut input = Decoder(value);
     let layout = input.u8()?;
     if ![LAYOUT, LAYOUT_OF_FORMAT_6].contains(&layout) {
         return Err(StoreError::damaged("a cursor has an unknown layout"));
     }
     let mut cursor = CursorState { mark_delete: optional(&mut input)?, ..CursorState::default() };
     for _ in 0..input.u64_le()? {
-        cursor.done.push((input.position()?, input.position()?));
+        cursor.acked_ranges.push((input.position()?, input.position()?));
     }
-    let is_filtered = cursor.done.pop_if(|run| *run == FILTERED).is_some();
+    let is_filtered = cursor.acked_ranges.pop_if(|range| *range == FILTER_STATE_SENTINEL).is_some();
     for _ in 0..input.u64_le()? {
-        cursor.partly.push((input.position()?, indexes(&mut input)?));
+        cursor.partly_acked.push((input.position()?, indexes(&mut input)?));
     }
     if layout == LAYOUT {
         for _ in 0..input.u64_le()? {
@@ -84,7 +84,7 @@ pub(crate) fn decode_cursor(value: &[u8]) -> Result<CursorState, StoreError> {
         (false, []) => None,
         (false, _) => return Err(StoreError::damaged("a cursor has trailing bytes")),
         // Format 5 stored only the fact that the subscription had filters.
-        (true, []) => Some(Filtered { has_kept_back: true, ..Filtered::default() }),
+        (true, []) => Some(CursorFilterState { has_deferred: true, ..CursorFilterState::default() }),
         (true, json) => Some(from_json(json)?),
     };
     if layout == LAYOUT_OF_FORMAT_6 {
@@ -100,11 +100,11 @@ fn migrate(cursor: &mut CursorState, json: &[u8]) -> Result<(), StoreError> {
     struct LastCumulative {
         cumulative: Option<(String, Position)>,
     }
-    cursor.rewritten_up_to = cursor.partly.last().map(|(position, _)| *position);
+    cursor.rewritten_up_to = cursor.partly_acked.last().map(|(position, _)| *position);
     let Some(filtered) = &mut cursor.filtered else { return Ok(()) };
-    let sent = filtered.sent_up_to.or(Some(FILTERED.1));
+    let sent = filtered.sent_up_to.or(Some(FILTER_STATE_SENTINEL.1));
     filtered.reduced_up_to = cursor.rewritten_up_to;
-    filtered.deferred_up_to = sent.filter(|_| filtered.has_kept_back);
+    filtered.deferred_up_to = sent.filter(|_| filtered.has_deferred);
     cursor.rewritten_up_to = cursor.rewritten_up_to.max(sent);
     if !json.is_empty() {
         filtered.consumers.extend(from_json::<LastCumulative>(json)?.cumulative.map(|(name, _)| name));
@@ -126,7 +126,7 @@ fn put_optional(value: &mut Vec<u8>, position: Option<Position>) {
     position.into_iter().for_each(|position| put_position(value, position));
 }
 
-fn optional(input: &mut Input<'_>) -> Result<Option<Position>, StoreError> {
+fn optional(input: &mut Decoder<'_>) -> Result<Option<Position>, StoreError> {
     (input.u8()? != 0).then(|| input.position()).transpose()
 }
 
@@ -135,7 +135,7 @@ fn put_indexes(value: &mut Vec<u8>, indexes: &[u32]) {
     indexes.iter().for_each(|index| value.extend_from_slice(&index.to_le_bytes()));
 }
 
-fn indexes(input: &mut Input<'_>) -> Result<Vec<u32>, StoreError> {
+fn indexes(input: &mut Decoder<'_>) -> Result<Vec<u32>, StoreError> {
     (0..input.u64_le()?).map(|_| input.take().map(u32::from_le_bytes)).collect()
 }
 
@@ -154,10 +154,13 @@ mod tests {
     }
 
     /// Decodes a format 6 cursor with the given partly acknowledged batches and filter state.
-    fn of_format_6(partly: &[Position], filtered: Option<&str>) -> CursorState {
+    fn decode_format_6(partly: &[Position], filtered: Option<&str>) -> CursorState {
         let mut value = vec![LAYOUT_OF_FORMAT_6, 0];
         put_count(&mut value, usize::from(filtered.is_some()));
-        filtered.iter().flat_map(|_| [FILTERED.0, FILTERED.1]).for_each(|end| put_position(&mut value, end));
+        filtered
+            .iter()
+            .flat_map(|_| [FILTER_STATE_SENTINEL.0, FILTER_STATE_SENTINEL.1])
+            .for_each(|end| put_position(&mut value, end));
         put_count(&mut value, partly.len());
         for position in partly {
             put_position(&mut value, *position);
@@ -169,54 +172,58 @@ mod tests {
 
     #[test]
     fn older_formats_assume_sent_batches_were_rewritten() {
-        let at_rest = r#"{"has_kept_back":false,"sent_up_to":{"ledger":7,"entry":5},"cumulative":null}"#;
-        let at_work = r#"{"has_kept_back":false,"sent_up_to":null,"cumulative":null}"#;
-        for (partly, filtered, rewritten_up_to, has_kept_back) in [
+        let idle = r#"{"has_kept_back":false,"sent_up_to":{"ledger":7,"entry":5},"cumulative":null}"#;
+        let dispatching = r#"{"has_kept_back":false,"sent_up_to":null,"cumulative":null}"#;
+        for (partly, filtered, rewritten_up_to, has_deferred) in [
             (&[][..], None, None, None),
             (&[at(2), at(3)], None, Some(at(3)), None),
-            (&[at(2)], Some(at_rest), Some(at(5)), Some(false)),
-            (&[], Some(at_work), Some(FILTERED.1), Some(false)),
-            (&[], Some(""), Some(FILTERED.1), Some(true)),
+            (&[at(2)], Some(idle), Some(at(5)), Some(false)),
+            (&[], Some(dispatching), Some(FILTER_STATE_SENTINEL.1), Some(false)),
+            (&[], Some(""), Some(FILTER_STATE_SENTINEL.1), Some(true)),
         ] {
-            let cursor = of_format_6(partly, filtered);
-            assert_eq!(cursor.partly, partly.iter().map(|at| (*at, vec![1])).collect::<Vec<_>>());
+            let cursor = decode_format_6(partly, filtered);
+            assert_eq!(cursor.partly_acked, partly.iter().map(|at| (*at, vec![1])).collect::<Vec<_>>());
             assert_eq!(cursor.rewritten_up_to, rewritten_up_to, "{filtered:?}");
-            assert_eq!(cursor.filtered.map(|filtered| filtered.has_kept_back), has_kept_back);
+            assert_eq!(cursor.filtered.map(|filtered| filtered.has_deferred), has_deferred);
         }
     }
 
     #[test]
     fn format_6_cumulative_consumer_is_migrated() {
         let json = r#"{"has_kept_back":true,"sent_up_to":{"ledger":7,"entry":5},"cumulative":["c",{"ledger":7,"entry":3}]}"#;
-        let filtered = of_format_6(&[at(2)], Some(json)).filtered.unwrap();
+        let filtered = decode_format_6(&[at(2)], Some(json)).filtered.unwrap();
         assert_eq!((filtered.deferred_up_to, filtered.reduced_up_to), (Some(at(5)), Some(at(2))));
         assert_eq!(filtered.consumers, ["c"]);
     }
 
     #[test]
     fn ranges_beyond_the_limit_are_dropped() {
-        let runs = |count: u64| (0..count).map(|i| (at(3 * i), at(3 * i + 1))).collect();
-        let kept =
-            |done| decode_cursor(&encode_cursor(&CursorState { done, ..CursorState::default() })).unwrap();
-        assert_eq!(kept(runs(MAX_RUNS as u64 + 5)).done, runs(MAX_RUNS as u64));
+        let ranges = |count: u64| (0..count).map(|i| (at(3 * i), at(3 * i + 1))).collect();
+        let round_trip = |acked_ranges| {
+            decode_cursor(&encode_cursor(&CursorState { acked_ranges, ..CursorState::default() })).unwrap()
+        };
+        assert_eq!(
+            round_trip(ranges(MAX_ACKED_RANGES as u64 + 5)).acked_ranges,
+            ranges(MAX_ACKED_RANGES as u64)
+        );
     }
 
     proptest! {
         #[test]
         fn cursor_round_trips(
             (mark_delete, rewritten_up_to) in (prop::option::of(positions()), prop::option::of(positions())),
-            done in prop::collection::vec((positions(), positions()), 0..20),
-            partly in prop::collection::vec((positions(), any::<Vec<u32>>()), 0..20),
+            acked_ranges in prop::collection::vec((positions(), positions()), 0..20),
+            partly_acked in prop::collection::vec((positions(), any::<Vec<u32>>()), 0..20),
             aliased in prop::collection::vec((positions(), any::<(u32, u64, Vec<u32>)>()), 0..5),
             filtered in prop::option::of((any::<bool>(), positions(), ".*")),
         ) {
-            let filtered = filtered.map(|(has_kept_back, at, name)| {
+            let filtered = filtered.map(|(has_deferred, at, name)| {
                 let at = Some(at);
-                Filtered { has_kept_back, sent_up_to: at, deferred_up_to: at, reduced_up_to: at, consumers: vec![name] }
+                CursorFilterState { has_deferred, sent_up_to: at, deferred_up_to: at, reduced_up_to: at, consumers: vec![name] }
             });
             let part = |(position, (messages, alias, indexes))| AliasedPart { position, messages, alias, indexes };
             let aliased = aliased.into_iter().map(part).collect();
-            let cursor = CursorState { mark_delete, done, partly, aliased, rewritten_up_to, filtered };
+            let cursor = CursorState { mark_delete, acked_ranges, partly_acked, aliased, rewritten_up_to, filtered };
             prop_assert_eq!(decode_cursor(&encode_cursor(&cursor)).unwrap(), cursor);
         }
 

@@ -15,9 +15,9 @@ use std::borrow::Cow;
 use fjall::{Keyspace, OwnedWriteBatch};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::{FILED_RUN_BYTES, HEADER_BYTES, Input, decode_ledger_key, decode_topic_key, ledger_key};
+use super::{Decoder, HEADER_BYTES, MAX_FILE_RUN_BYTES, decode_ledger_key, decode_topic_key, ledger_key};
 use crate::entries::Position;
-use crate::files::LedgerId;
+use crate::ledger_files::LedgerId;
 use crate::store::StoreError;
 
 /// Location of a run's body in its ledger file, and the body's XXH3 checksum.
@@ -29,9 +29,9 @@ pub(crate) struct Extent {
 }
 
 /// A run, encoded for writing to a ledger file.
-pub(crate) struct Record<'a> {
+pub(crate) struct FileRecord<'a> {
     frame: Vec<u8>,
-    head: Vec<u8>,
+    header: Vec<u8>,
     body: Cow<'a, [u8]>,
     extent: Extent,
 }
@@ -41,13 +41,13 @@ pub(crate) struct Frame {
     pub(crate) follows_sync: bool,
     /// Entry ID of the run's last entry.
     pub(crate) last: u64,
-    head_bytes: u32,
+    header_bytes: u32,
     checksum: u64,
 }
 
 /// The end of the part of a ledger file that the engine has indexed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Written {
+pub(crate) struct WriteMark {
     /// File offset after the last record.
     pub(crate) position: u64,
     /// Entry ID after that record's last entry.
@@ -58,14 +58,14 @@ pub(crate) struct Written {
 /// its own key, because different threads advance them.
 pub(crate) struct Marks;
 
-const WRITTEN: u8 = 0;
-const SYNCED: u8 = 1;
+const WRITTEN_MARK: u8 = 0;
+const SYNCED_MARK: u8 = 1;
 
 impl Extent {
     pub(super) const BYTES: usize = 8 + 4 + 8;
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
-        let mut input = Input(bytes);
+        let mut input = Decoder(bytes);
         let (position, length) = (input.u64_le()?, u32::from_le_bytes(input.take()?));
         let extent = Self { position, length, checksum: input.u64_le()? };
         if input.0.is_empty() {
@@ -81,40 +81,41 @@ impl Extent {
     }
 
     /// Returns whether `body` matches the checksum.
-    pub(crate) fn is_of(&self, body: &[u8]) -> bool {
+    pub(crate) fn matches(&self, body: &[u8]) -> bool {
         xxh3_64(body) == self.checksum
     }
 }
 
-impl<'a> Record<'a> {
+impl<'a> FileRecord<'a> {
     /// Builds the record to be written at file offset `position`. The extent is appended to `header`.
     pub(super) fn new(
         last: Position,
         position: u64,
         follows_sync: bool,
-        mut head: Vec<u8>,
+        mut header: Vec<u8>,
         body: Cow<'a, [u8]>,
     ) -> Self {
-        let short = |length| u32::try_from(length).expect("oversized entries are rejected on append");
-        let position = position + (Frame::BYTES + head.len() + Extent::BYTES) as u64;
-        let extent = Extent { position, length: short(body.len()), checksum: xxh3_64(&body) };
-        head.extend_from_slice(&extent.position.to_le_bytes());
-        head.extend_from_slice(&extent.length.to_le_bytes());
-        head.extend_from_slice(&extent.checksum.to_le_bytes());
-        let (head_bytes, checksum) = (short(head.len()).to_le_bytes(), checksum(last, &head).to_le_bytes());
+        let to_u32 = |length| u32::try_from(length).expect("oversized entries are rejected on append");
+        let position = position + (Frame::BYTES + header.len() + Extent::BYTES) as u64;
+        let extent = Extent { position, length: to_u32(body.len()), checksum: xxh3_64(&body) };
+        header.extend_from_slice(&extent.position.to_le_bytes());
+        header.extend_from_slice(&extent.length.to_le_bytes());
+        header.extend_from_slice(&extent.checksum.to_le_bytes());
+        let (header_bytes, checksum) =
+            (to_u32(header.len()).to_le_bytes(), checksum(last, &header).to_le_bytes());
         let frame =
-            [&[u8::from(follows_sync)][..], &last.entry.to_le_bytes(), &head_bytes, &checksum].concat();
-        Self { frame, head, body, extent }
+            [&[u8::from(follows_sync)][..], &last.entry.to_le_bytes(), &header_bytes, &checksum].concat();
+        Self { frame, header, body, extent }
     }
 
     /// Returns the header, which is also stored in the engine.
-    pub(crate) fn head(&self) -> &[u8] {
-        &self.head
+    pub(crate) fn header(&self) -> &[u8] {
+        &self.header
     }
 
     /// Returns the parts to write to the file, in order.
     pub(crate) fn parts(&self) -> [&[u8]; 3] {
-        [&self.frame, &self.head, &self.body]
+        [&self.frame, &self.header, &self.body]
     }
 
     /// Returns the file offset after the record.
@@ -130,29 +131,29 @@ impl Frame {
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let [follows_sync @ 0..=1, rest @ ..] = bytes else { return None };
         let (last, rest) = rest.split_first_chunk()?;
-        let (head_bytes, rest) = rest.split_first_chunk()?;
+        let (header_bytes, rest) = rest.split_first_chunk()?;
         let frame = Self {
             follows_sync: *follows_sync == 1,
             last: u64::from_le_bytes(*last),
-            head_bytes: u32::from_le_bytes(*head_bytes),
+            header_bytes: u32::from_le_bytes(*header_bytes),
             checksum: u64::from_le_bytes(*rest.first_chunk()?),
         };
-        (frame.head_bytes() <= HEADER_BYTES + FILED_RUN_BYTES + Extent::BYTES).then_some(frame)
+        (frame.header_bytes() <= HEADER_BYTES + MAX_FILE_RUN_BYTES + Extent::BYTES).then_some(frame)
     }
 
-    pub(crate) fn head_bytes(&self) -> usize {
-        self.head_bytes as usize
+    pub(crate) fn header_bytes(&self) -> usize {
+        self.header_bytes as usize
     }
 
     /// Returns whether the frame was written with this header and to this ledger. After a crash, a file can
     /// contain stale blocks of another file.
-    pub(crate) fn is_of(&self, ledger: u64, head: &[u8]) -> bool {
-        checksum(Position { ledger, entry: self.last }, head) == self.checksum
+    pub(crate) fn matches(&self, ledger: u64, header: &[u8]) -> bool {
+        checksum(Position { ledger, entry: self.last }, header) == self.checksum
     }
 }
 
-fn checksum(last: Position, head: &[u8]) -> u64 {
-    xxh3_64_with_seed(head, xxh3_64([last.ledger, last.entry].map(u64::to_le_bytes).as_flattened()))
+fn checksum(last: Position, header: &[u8]) -> u64 {
+    xxh3_64_with_seed(header, xxh3_64([last.ledger, last.entry].map(u64::to_le_bytes).as_flattened()))
 }
 
 impl Marks {
@@ -168,28 +169,32 @@ impl Marks {
     }
 
     /// Returns `None` if the ledger has no file that is being written.
-    pub(crate) fn written(table: &Keyspace, id: LedgerId) -> Result<Option<Written>, StoreError> {
-        let Some(value) = table.get(key(id, WRITTEN))? else { return Ok(None) };
-        let mut input = Input(&value);
-        Ok(Some(Written { position: input.u64_le()?, entry: input.u64_le()? }))
+    pub(crate) fn written(table: &Keyspace, id: LedgerId) -> Result<Option<WriteMark>, StoreError> {
+        let Some(value) = table.get(key(id, WRITTEN_MARK))? else { return Ok(None) };
+        let mut input = Decoder(&value);
+        Ok(Some(WriteMark { position: input.u64_le()?, entry: input.u64_le()? }))
     }
 
     /// Returns the entry ID before which the file is synced, or `None` if every write to it is synced.
     pub(crate) fn synced(table: &Keyspace, id: LedgerId) -> Result<Option<u64>, StoreError> {
-        table.get(key(id, SYNCED))?.map(|value| Input(&value).u64_le()).transpose()
+        table.get(key(id, SYNCED_MARK))?.map(|value| Decoder(&value).u64_le()).transpose()
     }
 
-    pub(crate) fn put_written(table: &Keyspace, batch: &mut OwnedWriteBatch, id: LedgerId, to: Written) {
-        batch.insert(table, key(id, WRITTEN), [to.position, to.entry].map(u64::to_le_bytes).as_flattened());
+    pub(crate) fn put_written(table: &Keyspace, batch: &mut OwnedWriteBatch, id: LedgerId, mark: WriteMark) {
+        batch.insert(
+            table,
+            key(id, WRITTEN_MARK),
+            [mark.position, mark.entry].map(u64::to_le_bytes).as_flattened(),
+        );
     }
 
     pub(crate) fn put_synced(table: &Keyspace, batch: &mut OwnedWriteBatch, id: LedgerId, entry: u64) {
-        batch.insert(table, key(id, SYNCED), entry.to_le_bytes());
+        batch.insert(table, key(id, SYNCED_MARK), entry.to_le_bytes());
     }
 
     pub(crate) fn remove(table: &Keyspace, batch: &mut OwnedWriteBatch, id: LedgerId) {
-        batch.remove(table, key(id, WRITTEN));
-        batch.remove(table, key(id, SYNCED));
+        batch.remove(table, key(id, WRITTEN_MARK));
+        batch.remove(table, key(id, SYNCED_MARK));
     }
 }
 

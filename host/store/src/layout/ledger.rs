@@ -1,7 +1,7 @@
 //! On-disk encoding of a ledger row: (topic, ledger) → timestamps, the topic's counts before the ledger, and
 //! the ledger's own counts.
 
-use super::Input;
+use super::Decoder;
 use crate::entries::{Counts, TopicId};
 use crate::store::StoreError;
 
@@ -11,33 +11,33 @@ const ROW_LAYOUT: u8 = 0;
 /// time (milliseconds since the Unix epoch; 0 while open), then the entries, messages and bytes before the
 /// ledger, then those in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Row {
+pub(crate) struct LedgerRow {
     pub(crate) created_at: u64,
     pub(crate) closed_at: Option<u64>,
     /// The topic's cumulative counts before this ledger, including deleted data.
     pub(crate) before: Counts,
     /// The ledger's own counts. They are zero while it is open.
-    pub(crate) holds: Counts,
+    pub(crate) contents: Counts,
 }
 
-impl Row {
-    pub(crate) fn begun(created_at: u64, before: Counts) -> Self {
+impl LedgerRow {
+    pub(crate) fn new(created_at: u64, before: Counts) -> Self {
         Self { created_at, before, ..Self::default() }
     }
 
     /// Returns the row of the closed ledger, given the topic's cumulative counts `through` its last entry.
     pub(crate) fn closed(self, closed_at: u64, through: Counts) -> Self {
         // 0 means open.
-        Self { closed_at: Some(closed_at.max(1)), holds: through.since(self.before), ..self }
+        Self { closed_at: Some(closed_at.max(1)), contents: through.since(self.before), ..self }
     }
 
     /// Returns the topic's cumulative counts at the time the ledger was closed.
     pub(crate) fn through(&self) -> Counts {
-        self.before.plus(self.holds)
+        self.before.plus(self.contents)
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let Self { created_at, closed_at, before, holds } = self;
+        let Self { created_at, closed_at, before, contents: holds } = self;
         let mut value = vec![ROW_LAYOUT];
         for number in [
             *created_at,
@@ -55,7 +55,7 @@ impl Row {
     }
 
     pub(crate) fn decode(value: &[u8]) -> Result<Self, StoreError> {
-        let mut input = Input(value);
+        let mut input = Decoder(value);
         match input.u8()? {
             ROW_LAYOUT => {}
             _ => return Err(StoreError::damaged("a ledger row has an unknown layout")),
@@ -65,7 +65,7 @@ impl Row {
         let mut counts = || -> Result<Counts, StoreError> {
             Ok(Counts { entries: input.u64_le()?, messages: input.u64_le()?, bytes: input.u64_le()? })
         };
-        let row = Self { created_at, closed_at, before: counts()?, holds: counts()? };
+        let row = Self { created_at, closed_at, before: counts()?, contents: counts()? };
         if input.0.is_empty() { Ok(row) } else { Err(StoreError::damaged("a ledger row has trailing bytes")) }
     }
 }
@@ -79,7 +79,7 @@ pub(crate) fn ledger_key(topic: TopicId, ledger: u64) -> [u8; 16] {
 }
 
 pub(crate) fn decode_ledger_key(key: &[u8]) -> Result<u64, StoreError> {
-    let mut input = Input(key);
+    let mut input = Decoder(key);
     let _topic = input.u64_be()?;
     input.u64_be()
 }
@@ -102,15 +102,15 @@ mod tests {
         #[test]
         fn ledger_row_round_trips(
             created_at in any::<u64>(), closed_at in proptest::option::of(1..u64::MAX),
-            before in counts(), holds in counts(),
+            before in counts(), contents in counts(),
         ) {
-            let row = Row { created_at, closed_at, before, holds };
-            prop_assert_eq!(Row::decode(&row.encode()).unwrap(), row);
+            let row = LedgerRow { created_at, closed_at, before, contents };
+            prop_assert_eq!(LedgerRow::decode(&row.encode()).unwrap(), row);
         }
 
         #[test]
         fn decoding_arbitrary_bytes_round_trips_or_fails(bytes in proptest::collection::vec(0_u8..3, 0..80)) {
-            if let Ok(row) = Row::decode(&bytes) {
+            if let Ok(row) = LedgerRow::decode(&bytes) {
                 prop_assert_eq!(row.encode(), bytes);
             }
         }

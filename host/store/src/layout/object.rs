@@ -1,7 +1,7 @@
 //! On-disk encoding of offload rows: (topic, ledger) → the ledger's object and the state of its local copy.
 
-use super::{Input, ledger_key};
-use crate::offload::{Local, ObjectId};
+use super::{Decoder, ledger_key};
+use crate::offload::{LocalCopy, ObjectId};
 use crate::store::StoreError;
 
 const ROW_LAYOUT: u8 = 0;
@@ -14,7 +14,7 @@ pub(crate) struct ObjectRow {
     pub(crate) attempt: u64,
     pub(crate) object_bytes: u64,
     pub(crate) offloaded_at: u64,
-    pub(crate) local: Local,
+    pub(crate) local: LocalCopy,
 }
 
 impl ObjectRow {
@@ -24,16 +24,16 @@ impl ObjectRow {
             value.extend_from_slice(&number.to_le_bytes());
         }
         value.push(match self.local {
-            Local::Kept => 0,
-            Local::Going => 1,
-            Local::Gone => 2,
+            LocalCopy::Present => 0,
+            LocalCopy::Deleting => 1,
+            LocalCopy::Deleted => 2,
         });
         value
     }
 
     pub(crate) fn decode(value: &[u8]) -> Result<Self, StoreError> {
         let damaged = || StoreError::damaged("the row of an offloaded ledger has an unknown layout");
-        let mut input = Input(value);
+        let mut input = Decoder(value);
         if input.u8()? != ROW_LAYOUT {
             return Err(damaged());
         }
@@ -42,9 +42,9 @@ impl ObjectRow {
             object_bytes: input.u64_le()?,
             offloaded_at: input.u64_le()?,
             local: match input.u8()? {
-                0 => Local::Kept,
-                1 => Local::Going,
-                2 => Local::Gone,
+                0 => LocalCopy::Present,
+                1 => LocalCopy::Deleting,
+                2 => LocalCopy::Deleted,
                 _ => return Err(damaged()),
             },
         };
@@ -61,7 +61,7 @@ pub(crate) fn object_key(object: ObjectId) -> [u8; 24] {
 }
 
 pub(crate) fn decode_object_key(key: &[u8]) -> Result<ObjectId, StoreError> {
-    let mut input = Input(key);
+    let mut input = Decoder(key);
     let topic = crate::entries::TopicId(input.u64_be()?);
     Ok(ObjectId { topic, ledger: input.u64_be()?, attempt: input.u64_be()? })
 }
@@ -76,7 +76,7 @@ mod tests {
     proptest! {
         #[test]
         fn object_row_round_trips(attempt in any::<u64>(), object_bytes in any::<u64>(), offloaded_at in any::<u64>()) {
-            for local in [Local::Kept, Local::Going, Local::Gone] {
+            for local in [LocalCopy::Present, LocalCopy::Deleting, LocalCopy::Deleted] {
                 let row = ObjectRow { attempt, object_bytes, offloaded_at, local };
                 prop_assert_eq!(ObjectRow::decode(&row.encode()).unwrap(), row);
             }

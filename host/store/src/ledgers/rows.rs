@@ -5,41 +5,41 @@
 
 use fjall::{OwnedWriteBatch, Readable, Snapshot};
 
-use crate::disk::Engine;
+use crate::engine::Engine;
 use crate::entries::{Counts, Position, TopicId};
-use crate::layout::{self, Row, Run};
+use crate::layout::{self, LedgerRow, Run};
 use crate::ledgers::LedgerInfo;
 use crate::offload;
 use crate::store::StoreError;
 
 /// A snapshot of a topic's ledgers and entries.
-pub(crate) struct View<'a> {
+pub(crate) struct LedgerView<'a> {
     engine: &'a Engine,
     at: Snapshot,
     topic: TopicId,
 }
 
-impl<'a> View<'a> {
+impl<'a> LedgerView<'a> {
     pub(crate) fn new(engine: &'a Engine, topic: TopicId) -> Self {
         Self { engine, at: engine.snapshot(), topic }
     }
 
-    fn last_row(&self) -> Result<Option<(u64, Row)>, StoreError> {
+    fn last_row(&self) -> Result<Option<(u64, LedgerRow)>, StoreError> {
         let prefix = layout::topic_key(self.topic);
         let Some(last) = self.at.prefix(&self.engine.ledgers, prefix).next_back() else { return Ok(None) };
         let (key, value) = last.into_inner()?;
-        Ok(Some((layout::decode_ledger_key(&key)?, Row::decode(&value)?)))
+        Ok(Some((layout::decode_ledger_key(&key)?, LedgerRow::decode(&value)?)))
     }
 
     /// Returns the last ledger that has an entry.
-    fn last_filled(&self) -> Result<Option<u64>, StoreError> {
+    fn last_non_empty(&self) -> Result<Option<u64>, StoreError> {
         let prefix = layout::topic_key(self.topic);
         let Some(last) = self.at.prefix(&self.engine.entries, prefix).next_back() else { return Ok(None) };
         Ok(Some(layout::decode_entry_key(&last.key()?)?.ledger))
     }
 
     /// Returns the first non-empty ledger at or after `from`, and the topic's cumulative counts before it.
-    fn first_filled(&self, from: u64) -> Result<Option<(u64, Counts)>, StoreError> {
+    fn first_non_empty(&self, from: u64) -> Result<Option<(u64, Counts)>, StoreError> {
         let range = layout::entry_key(self.topic, Position { ledger: from, entry: 0 })
             ..=layout::entry_key(self.topic, Position { ledger: u64::MAX, entry: u64::MAX });
         let Some(first) = self.at.range(&self.engine.entries, range).next() else { return Ok(None) };
@@ -59,37 +59,37 @@ impl<'a> View<'a> {
 
     /// Returns whether any ledger has no row.
     pub(crate) fn is_missing_rows(&self) -> Result<bool, StoreError> {
-        Ok(self.last_filled()? > self.last_row()?.map(|(ledger, _)| ledger))
+        Ok(self.last_non_empty()? > self.last_row()?.map(|(ledger, _)| ledger))
     }
 
     /// Returns the ID of the open ledger, or of the most recent one.
     pub(crate) fn current(&self) -> Result<Option<u64>, StoreError> {
-        Ok(self.last_filled()?.max(self.last_row()?.map(|(ledger, _)| ledger)))
+        Ok(self.last_non_empty()?.max(self.last_row()?.map(|(ledger, _)| ledger)))
     }
 
     /// Returns the last stored row and the missing rows after it, in order. All but the last are closed.
-    fn tail(&self, now: u64) -> Result<Vec<(u64, Row)>, StoreError> {
-        let mut tail: Vec<(u64, Row)> = self.last_row()?.into_iter().collect();
+    fn tail(&self, now: u64) -> Result<Vec<(u64, LedgerRow)>, StoreError> {
+        let mut tail: Vec<(u64, LedgerRow)> = self.last_row()?.into_iter().collect();
         loop {
             let from = match tail.last() {
                 None => 0,
                 Some((u64::MAX, _)) => break,
                 Some((ledger, _)) => ledger + 1,
             };
-            let Some((ledger, before)) = self.first_filled(from)? else { break };
+            let Some((ledger, before)) = self.first_non_empty(from)? else { break };
             if let Some((ledger, row)) = tail.last_mut()
                 && row.closed_at.is_none()
             {
                 let through = self.through(*ledger)?.unwrap_or(row.before);
                 *row = row.closed(now, through);
             }
-            tail.push((ledger, Row::begun(now, before)));
+            tail.push((ledger, LedgerRow::new(now, before)));
         }
         Ok(tail)
     }
 
     /// Writes the missing rows. The last ledger stays open.
-    pub(crate) fn adopt(&self, batch: &mut OwnedWriteBatch, now: u64) -> Result<(), StoreError> {
+    pub(crate) fn write_missing_rows(&self, batch: &mut OwnedWriteBatch, now: u64) -> Result<(), StoreError> {
         for (ledger, row) in self.tail(now)? {
             put(self.engine, batch, self.topic, ledger, &row);
         }
@@ -100,9 +100,9 @@ impl<'a> View<'a> {
     /// removed.
     pub(crate) fn close(&self, batch: &mut OwnedWriteBatch, now: u64) -> Result<Counts, StoreError> {
         let mut tail = self.tail(now)?;
-        let mut taken = Counts::default();
+        let mut totals = Counts::default();
         if let Some((ledger, row)) = tail.last_mut() {
-            taken = match (row.closed_at, self.through(*ledger)?) {
+            totals = match (row.closed_at, self.through(*ledger)?) {
                 (Some(_), _) => row.through(),
                 (None, Some(through)) => {
                     *row = row.closed(now, through);
@@ -119,39 +119,40 @@ impl<'a> View<'a> {
         for (ledger, row) in tail {
             put(self.engine, batch, self.topic, ledger, &row);
         }
-        Ok(taken)
+        Ok(totals)
     }
 
     /// Returns the counts and creation time of the last ledger, or `None` if there is no ledger. No rows may
     /// be missing.
-    pub(crate) fn open(&self) -> Result<Option<(Counts, u64)>, StoreError> {
+    pub(crate) fn open_ledger(&self) -> Result<Option<(Counts, u64)>, StoreError> {
         let Some((ledger, row)) = self.last_row()? else { return Ok(None) };
         let through = self.through(ledger)?.unwrap_or(row.before);
         Ok(Some((through.since(row.before), row.created_at)))
     }
 
     /// Iterates over the rows from `floor` onwards, oldest first.
-    fn rows(&self, floor: u64) -> impl Iterator<Item = Result<(u64, Row), StoreError>> {
+    fn rows(&self, floor: u64) -> impl Iterator<Item = Result<(u64, LedgerRow), StoreError>> {
         let range = layout::ledger_key(self.topic, floor)..=layout::ledger_key(self.topic, u64::MAX);
         self.at.range(&self.engine.ledgers, range).map(|guard| {
             let (key, value) = guard.into_inner()?;
-            Ok((layout::decode_ledger_key(&key)?, Row::decode(&value)?))
+            Ok((layout::decode_ledger_key(&key)?, LedgerRow::decode(&value)?))
         })
     }
 
     /// Lists the ledgers from `floor` onwards, oldest first, each with the number of entries before it. No
     /// rows may be missing.
-    pub(crate) fn taken_before(&self, floor: u64) -> Result<Vec<(u64, u64)>, StoreError> {
+    pub(crate) fn ledger_offsets(&self, floor: u64) -> Result<Vec<(u64, u64)>, StoreError> {
         self.rows(floor).map(|row| row.map(|(ledger, row)| (ledger, row.before.entries))).collect()
     }
 
     /// Lists the ledgers from `floor` onwards, oldest first. No rows may be missing.
     pub(crate) fn list(&self, floor: u64) -> Result<Vec<LedgerInfo>, StoreError> {
-        let mut offloaded = offload::rows::from(self.engine, &self.at, self.topic, floor).peekable();
+        let mut offloaded =
+            offload::rows::offloaded_from(self.engine, &self.at, self.topic, floor).peekable();
         let mut ledgers = Vec::new();
         for row in self.rows(floor) {
             let (ledger, row) = row?;
-            let Row { created_at, closed_at, .. } = row;
+            let LedgerRow { created_at, closed_at, .. } = row;
             // Both iterators are ordered by ledger ID.
             let mut object = None;
             while let Some(found) =
@@ -160,16 +161,28 @@ impl<'a> View<'a> {
                 let (at, row) = found?;
                 object = (at == ledger).then(|| row.info());
             }
-            ledgers.push(LedgerInfo { ledger, created_at, closed_at, holds: row.holds, offloaded: object });
+            ledgers.push(LedgerInfo {
+                ledger,
+                created_at,
+                closed_at,
+                contents: row.contents,
+                offloaded: object,
+            });
             if closed_at.is_none() {
                 let through = self.through(ledger)?.unwrap_or(row.before);
-                ledgers.last_mut().expect("a ledger was just pushed").holds = through.since(row.before);
+                ledgers.last_mut().expect("a ledger was just pushed").contents = through.since(row.before);
             }
         }
         Ok(ledgers)
     }
 }
 
-pub(crate) fn put(engine: &Engine, batch: &mut OwnedWriteBatch, topic: TopicId, ledger: u64, row: &Row) {
+pub(crate) fn put(
+    engine: &Engine,
+    batch: &mut OwnedWriteBatch,
+    topic: TopicId,
+    ledger: u64,
+    row: &LedgerRow,
+) {
     batch.insert(&engine.ledgers, layout::ledger_key(topic, ledger), row.encode());
 }

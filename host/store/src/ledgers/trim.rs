@@ -8,7 +8,7 @@ use std::ops::Bound;
 
 use parking_lot::RwLock;
 
-use crate::disk::{Disk, Durability, Engine};
+use crate::engine::{Disk, Durability, Engine};
 use crate::entries::{Position, TopicId};
 use crate::layout;
 use crate::store::StoreError;
@@ -39,15 +39,15 @@ impl Disk {
         &self,
         topic: TopicId,
         floor: u64,
-        go_on: &dyn Fn() -> bool,
+        should_continue: &dyn Fn() -> bool,
     ) -> Result<bool, StoreError> {
         let entries = layout::entry_key(topic, Position { ledger: floor, entry: 0 });
         let rows = layout::ledger_key(topic, floor);
         let from = layout::topic_key(topic);
         let below = &from[..]..&entries[..];
-        Ok(self.files.remove_below(topic, floor, go_on)?
-            && self.disown_below(topic, Bound::Excluded(floor), go_on)?
-            && self.remove_entries(below.clone(), below, go_on)?
-            && self.remove_range(|e: &Engine| &e.ledgers, &from, &rows, go_on)?)
+        Ok(self.files.remove_below(topic, floor, should_continue)?
+            && self.queue_deletions_below(topic, Bound::Excluded(floor), should_continue)?
+            && self.remove_entries(below.clone(), below, should_continue)?
+            && self.remove_range(|e: &Engine| &e.ledgers, &from, &rows, should_continue)?)
     }
 }

@@ -45,20 +45,20 @@ impl FromStr for Compression {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let zstd = |level: &str| level.parse().ok().filter(|level| (1..=19).contains(level)).map(Self::Zstd);
-        let found = match text {
+        let parsed = match text {
             "none" => Some(Self::None),
             "lz4" => Some(Self::Lz4),
             "zstd" => Some(Self::Zstd(1)),
             _ => text.strip_prefix("zstd:").and_then(zstd),
         };
-        found.ok_or_else(|| format!("unknown compression {text:?}; expected {}", Self::EXPECTED))
+        parsed.ok_or_else(|| format!("unknown compression {text:?}; expected {}", Self::EXPECTED))
     }
 }
 
 /// The codec of a stored block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Codec {
-    Stored,
+    Uncompressed,
     Lz4,
     Zstd,
 }
@@ -66,58 +66,62 @@ pub(super) enum Codec {
 impl Codec {
     pub(super) fn number(self) -> u8 {
         match self {
-            Self::Stored => 0,
+            Self::Uncompressed => 0,
             Self::Lz4 => 1,
             Self::Zstd => 2,
         }
     }
 
-    pub(super) fn of(number: u8) -> Option<Self> {
-        [Self::Stored, Self::Lz4, Self::Zstd].into_iter().find(|codec| codec.number() == number)
+    pub(super) fn from_number(number: u8) -> Option<Self> {
+        [Self::Uncompressed, Self::Lz4, Self::Zstd].into_iter().find(|codec| codec.number() == number)
     }
 }
 
 /// Compresses a block. Returns it uncompressed if compression saves less than one sixteenth.
-pub(super) fn pack(unpacked: Vec<u8>, compression: Compression) -> Result<(Codec, Vec<u8>), ObjectError> {
-    let (codec, packed) = match compression {
-        Compression::None => return Ok((Codec::Stored, unpacked)),
-        Compression::Lz4 => (Codec::Lz4, lz4::block::compress(&unpacked, None, false)?),
-        Compression::Zstd(level) => (Codec::Zstd, zstd::bulk::compress(&unpacked, level)?),
+pub(super) fn compress(
+    uncompressed: Vec<u8>,
+    compression: Compression,
+) -> Result<(Codec, Vec<u8>), ObjectError> {
+    let (codec, compressed) = match compression {
+        Compression::None => return Ok((Codec::Uncompressed, uncompressed)),
+        Compression::Lz4 => (Codec::Lz4, lz4::block::compress(&uncompressed, None, false)?),
+        Compression::Zstd(level) => (Codec::Zstd, zstd::bulk::compress(&uncompressed, level)?),
     };
-    let worth_it = packed.len() <= unpacked.len() - unpacked.len() / 16;
-    Ok(if worth_it { (codec, packed) } else { (Codec::Stored, unpacked) })
+    let saves_enough = compressed.len() <= uncompressed.len() - uncompressed.len() / 16;
+    Ok(if saves_enough { (codec, compressed) } else { (Codec::Uncompressed, uncompressed) })
 }
 
 /// Decompresses the block at byte offset `at`, which must yield `length` bytes. Memory use is bounded by the
 /// actual data, whatever length the block declares.
-pub(super) fn unpack(codec: Codec, stored: &[u8], length: usize, at: u64) -> Result<Bytes, ObjectError> {
-    let bad = |what: String| ObjectError::damaged(at, what);
-    let unpacked = match codec {
+pub(super) fn decompress(codec: Codec, stored: &[u8], length: usize, at: u64) -> Result<Bytes, ObjectError> {
+    let damaged = |problem: String| ObjectError::damaged(at, problem);
+    let uncompressed = match codec {
         // Copy the block, because a slice would keep the whole read buffer alive.
-        Codec::Stored => Bytes::copy_from_slice(stored),
+        Codec::Uncompressed => Bytes::copy_from_slice(stored),
         Codec::Lz4 => {
             // An LZ4 block expands by a factor of at most 255.
             let Some(length) =
                 i32::try_from(length).ok().filter(|_| length <= stored.len().saturating_mul(255))
             else {
-                return Err(bad(format!("{} bytes of LZ4 cannot decompress to {length}", stored.len())));
+                return Err(damaged(format!("{} bytes of LZ4 cannot decompress to {length}", stored.len())));
             };
-            let unpacked = lz4::block::decompress(stored, Some(length));
-            unpacked.map_err(|error| bad(format!("invalid LZ4 block: {error}")))?.into()
+            let uncompressed = lz4::block::decompress(stored, Some(length));
+            uncompressed.map_err(|error| damaged(format!("invalid LZ4 block: {error}")))?.into()
         }
         Codec::Zstd => {
-            let mut unpacked = Vec::with_capacity(length.min(stored.len().saturating_mul(64)));
+            let mut uncompressed = Vec::with_capacity(length.min(stored.len().saturating_mul(64)));
             let decoder = zstd::Decoder::with_buffer(stored);
-            let read = decoder.and_then(|decoder| decoder.take(length as u64 + 1).read_to_end(&mut unpacked));
-            read.map_err(|error| bad(format!("invalid Zstandard block: {error}")))?;
-            unpacked.into()
+            let read =
+                decoder.and_then(|decoder| decoder.take(length as u64 + 1).read_to_end(&mut uncompressed));
+            read.map_err(|error| damaged(format!("invalid Zstandard block: {error}")))?;
+            uncompressed.into()
         }
     };
-    if unpacked.len() != length {
-        return Err(bad(format!(
+    if uncompressed.len() != length {
+        return Err(damaged(format!(
             "expected a block to decompress to {length} bytes, but got {} or more",
-            unpacked.len()
+            uncompressed.len()
         )));
     }
-    Ok(unpacked)
+    Ok(uncompressed)
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::codec::Codec;
-use super::{MAX_UNPACKED_BYTES, ObjectError};
+use super::{MAX_UNCOMPRESSED_BYTES, ObjectError};
 use crate::entries::{Counts, TopicId};
 
 /// The object format version that this weir writes and reads.
@@ -14,19 +14,19 @@ pub(super) const MAGIC: [u8; 8] = *b"WEIRLDGR";
 const END_MAGIC: [u8; 8] = *b"WEIREND1";
 
 pub(super) const PRELUDE_BYTES: usize = 16;
-pub(super) const BLOCK_HEAD_BYTES: usize = 32;
+pub(super) const BLOCK_HEADER_BYTES: usize = 32;
 pub(super) const TAIL_BYTES: usize = 48;
 /// Size of the header that precedes each entry in a block.
-pub(super) const ENTRY_HEAD_BYTES: usize = 8;
+pub(super) const ENTRY_HEADER_BYTES: usize = 8;
 /// Maximum length of a topic name.
 pub(super) const MAX_NAME_BYTES: usize = 64 * 1024;
 /// Sizes of the index fields before the topic name, and of the index entry for one block.
-const HEAD_BYTES: usize = 10 * 8;
+const METADATA_BYTES: usize = 10 * 8;
 const BLOCK_INFO_BYTES: usize = 8 + 4 + 3 * 8;
 
 /// Metadata that identifies the ledger in an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Head {
+pub struct ObjectMetadata {
     /// ID of the topic in the store that wrote the object.
     pub topic: Option<TopicId>,
     /// Topic name, for information only.
@@ -40,7 +40,7 @@ pub struct Head {
     /// The topic's cumulative counts before the ledger.
     pub before: Counts,
     /// The ledger's own counts.
-    pub holds: Counts,
+    pub contents: Counts,
 }
 
 /// Index entry for one block.
@@ -66,14 +66,14 @@ pub(super) fn prelude() -> [u8; PRELUDE_BYTES] {
 }
 
 pub(super) fn check_prelude(bytes: &[u8]) -> Result<(), ObjectError> {
-    let mut input = Input::new(bytes, 0);
+    let mut input = Decoder::new(bytes, 0);
     if input.take::<8>()? != MAGIC {
         return Err(ObjectError::NotAnObject("it does not begin with WEIRLDGR"));
     }
     version(&mut input)
 }
 
-fn version(input: &mut Input<'_>) -> Result<(), ObjectError> {
+fn version(input: &mut Decoder<'_>) -> Result<(), ObjectError> {
     let found = u16::from_le_bytes(input.take()?);
     if found != VERSION {
         return Err(ObjectError::Version { found });
@@ -83,22 +83,22 @@ fn version(input: &mut Input<'_>) -> Result<(), ObjectError> {
 
 /// The header that precedes a block's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct BlockHead {
+pub(super) struct BlockHeader {
     pub(super) first_entry: u64,
     pub(super) entries: u32,
     pub(super) codec: Codec,
-    pub(super) unpacked: u32,
+    pub(super) uncompressed: u32,
     pub(super) stored: u32,
 }
 
-impl BlockHead {
+impl BlockHeader {
     /// Encodes the header, including its checksum over `stored`.
-    pub(super) fn encode(&self, stored: &[u8]) -> [u8; BLOCK_HEAD_BYTES] {
-        let mut bytes = [0; BLOCK_HEAD_BYTES];
+    pub(super) fn encode(&self, stored: &[u8]) -> [u8; BLOCK_HEADER_BYTES] {
+        let mut bytes = [0; BLOCK_HEADER_BYTES];
         bytes[..8].copy_from_slice(&self.first_entry.to_le_bytes());
         bytes[8..12].copy_from_slice(&self.entries.to_le_bytes());
         bytes[12] = self.codec.number();
-        bytes[16..20].copy_from_slice(&self.unpacked.to_le_bytes());
+        bytes[16..20].copy_from_slice(&self.uncompressed.to_le_bytes());
         bytes[20..24].copy_from_slice(&self.stored.to_le_bytes());
         let sum = checksum(&bytes[..24], stored);
         bytes[24..].copy_from_slice(&sum.to_le_bytes());
@@ -107,48 +107,49 @@ impl BlockHead {
 
     /// Decodes a complete block at byte offset `at` into its header and stored data.
     pub(super) fn decode(block: &Bytes, at: u64) -> Result<(Self, Bytes), ObjectError> {
-        let mut input = Input::new(block, at);
+        let mut input = Decoder::new(block, at);
         let first_entry = input.u64()?;
         let entries = input.u32()?;
         let [codec] = input.take()?;
         input.zeros::<3>()?;
-        let (unpacked, stored) = (input.u32()?, input.u32()?);
+        let (uncompressed, stored) = (input.u32()?, input.u32()?);
         let sum = input.u64()?;
         if input.rest().len() != stored as usize {
-            let what = format!("a block has {} stored bytes but declares {stored}", input.rest().len());
-            return Err(ObjectError::damaged(at, what));
+            let problem = format!("a block has {} stored bytes but declares {stored}", input.rest().len());
+            return Err(ObjectError::damaged(at, problem));
         }
         if checksum(&block[..24], input.rest()) != sum {
             return Err(ObjectError::damaged(at, "block checksum mismatch"));
         }
-        let codec = Codec::of(codec).ok_or_else(|| {
+        let codec = Codec::from_number(codec).ok_or_else(|| {
             ObjectError::damaged(at, format!("a block has unknown codec {codec}, expected 0, 1 or 2"))
         })?;
-        if unpacked as usize > MAX_UNPACKED_BYTES {
+        if uncompressed as usize > MAX_UNCOMPRESSED_BYTES {
             return Err(ObjectError::damaged(
                 at,
                 format!(
-                    "a block declares {unpacked} uncompressed bytes, expected at most \
-                     {MAX_UNPACKED_BYTES}"
+                    "a block declares {uncompressed} uncompressed bytes, expected at most \
+                     {MAX_UNCOMPRESSED_BYTES}"
                 ),
             ));
         }
-        let head = Self { first_entry, entries, codec, unpacked, stored };
-        Ok((head, block.slice(BLOCK_HEAD_BYTES..)))
+        let header = Self { first_entry, entries, codec, uncompressed, stored };
+        Ok((header, block.slice(BLOCK_HEADER_BYTES..)))
     }
 }
 
-fn checksum(head: &[u8], stored: &[u8]) -> u64 {
+fn checksum(header: &[u8], stored: &[u8]) -> u64 {
     let mut sum = Xxh3::new();
-    sum.update(head);
+    sum.update(header);
     sum.update(stored);
     sum.digest()
 }
 
 /// Encodes the index and the tail. The index starts at `offset`.
-pub(super) fn encode_end(head: &Head, blocks: &[BlockInfo], offset: u64) -> Vec<u8> {
-    let mut index = Vec::with_capacity(HEAD_BYTES + head.name.len() + blocks.len() * BLOCK_INFO_BYTES + 64);
-    let Head { topic, name, ledger, created_at, closed_at, before, holds } = head;
+pub(super) fn encode_index_and_tail(metadata: &ObjectMetadata, blocks: &[BlockInfo], offset: u64) -> Vec<u8> {
+    let mut index =
+        Vec::with_capacity(METADATA_BYTES + metadata.name.len() + blocks.len() * BLOCK_INFO_BYTES + 64);
+    let ObjectMetadata { topic, name, ledger, created_at, closed_at, before, contents: holds } = metadata;
     let put = |index: &mut Vec<u8>, number: u64| index.extend_from_slice(&number.to_le_bytes());
     for number in [topic.map_or(u64::MAX, |topic| topic.0), *ledger, *created_at, *closed_at] {
         put(&mut index, number);
@@ -194,16 +195,16 @@ impl Tail {
     /// Decodes the last bytes of an object whose length is `object`.
     pub(super) fn decode(bytes: &[u8], object: u64) -> Result<Self, ObjectError> {
         let at = object.saturating_sub(bytes.len() as u64);
-        let mut input = Input::new(bytes, at);
+        let mut input = Decoder::new(bytes, at);
         let (index, index_bytes, sum, length) = (input.u64()?, input.u64()?, input.u64()?, input.u64()?);
-        let mut end = Input::new(input.rest(), at + 32);
+        let mut end = Decoder::new(input.rest(), at + 32);
         if end.rest().len() != 16 || end.rest()[8..] != END_MAGIC {
             return Err(ObjectError::NotAnObject("it does not end with WEIREND1 (is it truncated?)"));
         }
         version(&mut end)?;
         if length != object {
-            let what = format!("the object has {object} bytes but declares {length}");
-            return Err(ObjectError::damaged(at, what));
+            let problem = format!("the object has {object} bytes but declares {length}");
+            return Err(ObjectError::damaged(at, problem));
         }
         let end = index.checked_add(index_bytes).and_then(|end| end.checked_add(TAIL_BYTES as u64));
         if end != Some(object) || index < PRELUDE_BYTES as u64 {
@@ -213,22 +214,22 @@ impl Tail {
     }
 
     /// Decodes the index, and checks that blocks are contiguous and entries are in order.
-    pub(super) fn decode_index(&self, bytes: &[u8]) -> Result<(Head, Vec<BlockInfo>), ObjectError> {
+    pub(super) fn decode_index(&self, bytes: &[u8]) -> Result<(ObjectMetadata, Vec<BlockInfo>), ObjectError> {
         if xxh3_64(bytes) != self.sum {
             return Err(ObjectError::damaged(self.index, "index checksum mismatch"));
         }
-        let mut input = Input::new(bytes, self.index);
+        let mut input = Decoder::new(bytes, self.index);
         let topic = Some(input.u64()?).filter(|topic| *topic != u64::MAX).map(TopicId);
         let (ledger, created_at, closed_at) = (input.u64()?, input.u64()?, input.u64()?);
-        let (before, holds) = (input.counts()?, input.counts()?);
+        let (before, contents) = (input.counts()?, input.counts()?);
         let name = input.text()?;
         let count = input.u32()? as usize;
         if input.rest().len() != count.saturating_mul(BLOCK_INFO_BYTES) {
-            let what =
+            let problem =
                 format!("the index declares {count} blocks but has {} bytes for them", input.rest().len());
-            return Err(ObjectError::damaged(input.at, what));
+            return Err(ObjectError::damaged(input.at, problem));
         }
-        let head = Head { topic, name, ledger, created_at, closed_at, before, holds };
+        let metadata = ObjectMetadata { topic, name, ledger, created_at, closed_at, before, contents };
         let mut blocks: Vec<BlockInfo> = Vec::with_capacity(count);
         let mut next = PRELUDE_BYTES as u64;
         for _ in 0..count {
@@ -248,10 +249,10 @@ impl Tail {
                         && last.bytes <= block.bytes
                 }
             };
-            let fits = block.offset == next && (block.length as usize) >= BLOCK_HEAD_BYTES;
-            let inside = block.first_entry < holds.entries
-                && block.messages <= holds.messages
-                && block.bytes <= holds.bytes;
+            let fits = block.offset == next && (block.length as usize) >= BLOCK_HEADER_BYTES;
+            let inside = block.first_entry < contents.entries
+                && block.messages <= contents.messages
+                && block.bytes <= contents.bytes;
             if !(follows && fits && inside) {
                 return Err(ObjectError::damaged(
                     at,
@@ -261,20 +262,20 @@ impl Tail {
             next += u64::from(block.length);
             blocks.push(block);
         }
-        if next != self.index || blocks.is_empty() != (holds.entries == 0) {
+        if next != self.index || blocks.is_empty() != (contents.entries == 0) {
             return Err(ObjectError::damaged(self.index, "the blocks in the index do not cover the object"));
         }
-        Ok((head, blocks))
+        Ok((metadata, blocks))
     }
 }
 
 /// Decoder for the remaining bytes, with their offset in the object.
-pub(super) struct Input<'a> {
+pub(super) struct Decoder<'a> {
     bytes: &'a [u8],
     at: u64,
 }
 
-impl<'a> Input<'a> {
+impl<'a> Decoder<'a> {
     pub(super) fn new(bytes: &'a [u8], at: u64) -> Self {
         Self { bytes, at }
     }
@@ -313,8 +314,8 @@ impl<'a> Input<'a> {
 
     pub(super) fn skip(&mut self, bytes: usize) -> Result<(), ObjectError> {
         if bytes > self.bytes.len() {
-            let what = format!("expected {bytes} more bytes, found {}", self.bytes.len());
-            return Err(ObjectError::damaged(self.at, what));
+            let problem = format!("expected {bytes} more bytes, found {}", self.bytes.len());
+            return Err(ObjectError::damaged(self.at, problem));
         }
         self.bytes = &self.bytes[bytes..];
         self.at += bytes as u64;
@@ -336,13 +337,13 @@ impl<'a> Input<'a> {
         }
         let text = String::from_utf8(self.bytes[..bytes].to_vec());
         self.skip(bytes)?;
-        text.map_err(|_not_text| ObjectError::damaged(at, "the topic name is not valid UTF-8"))
+        text.map_err(|_not_utf8| ObjectError::damaged(at, "the topic name is not valid UTF-8"))
     }
 }
 
 /// Recomputes the checksums of an object that a test has modified.
 #[cfg(test)]
-pub(super) fn seal(object: &mut [u8]) -> Option<()> {
+pub(super) fn recompute_checksums(object: &mut [u8]) -> Option<()> {
     let number = |object: &[u8], at: usize| -> Option<u64> {
         Some(u64::from_le_bytes(object.get(at..at.checked_add(8)?)?.try_into().ok()?))
     };
@@ -354,11 +355,11 @@ pub(super) fn seal(object: &mut [u8]) -> Option<()> {
     object[tail + 16..tail + 24].copy_from_slice(&sum.to_le_bytes());
     object[tail + 24..tail + 32].copy_from_slice(&end.to_le_bytes());
     let mut at = PRELUDE_BYTES;
-    while at.checked_add(BLOCK_HEAD_BYTES)? <= index {
+    while at.checked_add(BLOCK_HEADER_BYTES)? <= index {
         let stored = u32::from_le_bytes(object.get(at + 20..at + 24)?.try_into().ok()?) as usize;
         let sum = checksum(object.get(at..at + 24)?, object.get(at + 32..(at + 32).checked_add(stored)?)?);
         object[at + 24..at + 32].copy_from_slice(&sum.to_le_bytes());
-        at += BLOCK_HEAD_BYTES + stored;
+        at += BLOCK_HEADER_BYTES + stored;
     }
     Some(())
 }

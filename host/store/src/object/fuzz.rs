@@ -12,14 +12,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 
-use super::format::seal;
+use super::format::recompute_checksums;
 use super::tests::object;
 use super::*;
 
 /// Xorshift random number generator.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -31,9 +31,10 @@ impl Dice {
         usize::try_from(self.next() % n.max(1) as u64).unwrap()
     }
 
-    fn change(&mut self, bytes: &mut Vec<u8>) {
+    fn mutate(&mut self, bytes: &mut Vec<u8>) {
         /// Boundary values for lengths and offsets.
-        const ODD: [u64; 9] = [0, 1, 0x7f, 0xffff, 0x7fff_ffff, 0x8000_0000, 0xffff_ffff, 1 << 63, u64::MAX];
+        const BOUNDARY_VALUES: [u64; 9] =
+            [0, 1, 0x7f, 0xffff, 0x7fff_ffff, 0x8000_0000, 0xffff_ffff, 1 << 63, u64::MAX];
         for _ in 0..=self.below(3) {
             let at = self.below(bytes.len());
             match self.below(5) {
@@ -41,15 +42,15 @@ impl Dice {
                 1 => bytes.truncate(at),
                 2 => bytes.insert(at, self.next().to_le_bytes()[0]),
                 3 => {
-                    let odd = ODD[self.below(ODD.len())].to_le_bytes();
+                    let boundary = BOUNDARY_VALUES[self.below(BOUNDARY_VALUES.len())].to_le_bytes();
                     let length = [1, 2, 4, 8][self.below(4)];
-                    bytes.iter_mut().skip(at).zip(&odd[..length]).for_each(|(to, from)| *to = *from);
+                    bytes.iter_mut().skip(at).zip(&boundary[..length]).for_each(|(to, from)| *to = *from);
                 }
                 // Mutate the index and tail, where every field matters.
                 _ => {
                     let at = bytes.len().saturating_sub(1 + self.below(400));
-                    let odd = ODD[self.below(ODD.len())].to_le_bytes();
-                    bytes.iter_mut().skip(at).zip(&odd).for_each(|(to, from)| *to = *from);
+                    let boundary = BOUNDARY_VALUES[self.below(BOUNDARY_VALUES.len())].to_le_bytes();
+                    bytes.iter_mut().skip(at).zip(&boundary).for_each(|(to, from)| *to = *from);
                 }
             }
         }
@@ -68,38 +69,38 @@ fn seeds() -> Vec<Vec<u8>> {
 fn target(bytes: &[u8]) {
     let object = Bytes::copy_from_slice(bytes);
     let Ok(verified) = verify(&object, |_| {}) else { return };
-    let holds = verified.index.head().holds;
+    let contents = verified.index.metadata().contents;
     let plan = verified.index.plan(0, usize::MAX, usize::MAX);
-    assert_eq!(plan.is_none(), holds.entries == 0);
+    assert_eq!(plan.is_none(), contents.entries == 0);
     let Some(plan) = plan else { return };
     let read = verified.index.decode(&plan, &object.read(plan.bytes.clone()).unwrap()).unwrap();
-    assert_eq!(read.len() as u64, holds.entries);
-    assert_eq!(read.iter().map(|entry| entry.bytes.len() as u64).sum::<u64>(), holds.bytes);
+    assert_eq!(read.len() as u64, contents.entries);
+    assert_eq!(read.iter().map(|entry| entry.bytes.len() as u64).sum::<u64>(), contents.bytes);
 }
 
 #[test]
 fn fuzz_object_reader() {
-    let told = |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
-    let time = told("WEIR_FUZZ_SECONDS").map_or(Duration::from_millis(200), Duration::from_secs);
-    let seed = told("WEIR_FUZZ_SEED").unwrap_or_else(|| {
+    let env_number = |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
+    let duration = env_number("WEIR_FUZZ_SECONDS").map_or(Duration::from_millis(200), Duration::from_secs);
+    let seed = env_number("WEIR_FUZZ_SEED").unwrap_or_else(|| {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         u64::from(now.subsec_nanos()) << 20 | 1
     });
     let seeds = seeds();
     seeds.iter().for_each(|seed| target(seed));
-    let (mut dice, mut input, mut runs) = (Dice(seed), Vec::new(), 0_u64);
-    let begun = Instant::now();
-    let found = catch_unwind(AssertUnwindSafe(|| {
-        while begun.elapsed() < time {
-            input.clone_from(&seeds[dice.below(seeds.len())]);
-            dice.change(&mut input);
-            if dice.below(8) > 0 {
+    let (mut rng, mut input, mut runs) = (Rng(seed), Vec::new(), 0_u64);
+    let start = Instant::now();
+    let outcome = catch_unwind(AssertUnwindSafe(|| {
+        while start.elapsed() < duration {
+            input.clone_from(&seeds[rng.below(seeds.len())]);
+            rng.mutate(&mut input);
+            if rng.below(8) > 0 {
                 // If the object is too corrupt to recompute its checksums, use it as it is.
-                let _ = seal(&mut input);
+                let _ = recompute_checksums(&mut input);
             }
             target(&input);
             runs += 1;
         }
     }));
-    assert!(found.is_ok(), "seed {seed}, run {runs}: {input:02x?}");
+    assert!(outcome.is_ok(), "seed {seed}, run {runs}: {input:02x?}");
 }

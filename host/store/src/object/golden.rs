@@ -24,5 +24,5 @@ fn object_format_is_unchanged() {
     let golden = Bytes::from(fs::read(&path).unwrap());
     assert_eq!(golden, written);
     let verified = verify(&golden, |_| {}).unwrap();
-    assert_eq!((verified.index.head().holds.messages, verified.index.blocks().len()), (12, 1));
+    assert_eq!((verified.index.metadata().contents.messages, verified.index.blocks().len()), (12, 1));
 }

@@ -8,16 +8,17 @@ use std::os::unix::fs::FileExt;
 use bytes::Bytes;
 
 use super::format::{
-    self, BlockHead, BlockInfo, ENTRY_HEAD_BYTES, Head, Input, PRELUDE_BYTES, TAIL_BYTES, Tail,
+    self, BlockHeader, BlockInfo, Decoder, ENTRY_HEADER_BYTES, ObjectMetadata, PRELUDE_BYTES, TAIL_BYTES,
+    Tail,
 };
 use super::{ObjectError, codec};
 use crate::entries::{Counts, Position, StoredEntry};
 
 /// Size of the first read. It covers the tail and, except for large ledgers, the index.
-const END_BYTES: u64 = 64 * 1024;
+const INITIAL_READ_BYTES: u64 = 64 * 1024;
 
 /// Random-access storage of an object. All methods block.
-pub trait Source {
+pub trait ObjectSource {
     /// Returns the length of the object in bytes.
     ///
     /// # Errors
@@ -31,7 +32,7 @@ pub trait Source {
     fn read(&self, range: Range<u64>) -> io::Result<Bytes>;
 }
 
-impl Source for File {
+impl ObjectSource for File {
     fn length(&self) -> io::Result<u64> {
         Ok(self.metadata()?.len())
     }
@@ -44,7 +45,7 @@ impl Source for File {
     }
 }
 
-impl Source for Bytes {
+impl ObjectSource for Bytes {
     fn length(&self) -> io::Result<u64> {
         Ok(self.len() as u64)
     }
@@ -62,49 +63,49 @@ impl Source for Bytes {
 /// An object's metadata and block locations, which is all that is needed to read from it. Uses 40 bytes of
 /// memory per block.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Index {
-    head: Head,
+pub struct ObjectIndex {
+    metadata: ObjectMetadata,
     blocks: Vec<BlockInfo>,
     object_bytes: u64,
 }
 
 /// One ranged read and the blocks that it covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
+pub struct ReadPlan {
     /// Byte range in the object.
     pub bytes: Range<u64>,
     /// Indexes of the blocks in that range.
     pub blocks: Range<usize>,
 }
 
-impl Index {
+impl ObjectIndex {
     /// Reads the index with one read, or two if it is larger than 64 KiB.
     ///
     /// # Errors
     /// Fails if the source cannot be read or is not a valid object.
-    pub fn open(source: &impl Source) -> Result<Self, ObjectError> {
+    pub fn open(source: &impl ObjectSource) -> Result<Self, ObjectError> {
         let length = source.length()?;
-        let least = (PRELUDE_BYTES + TAIL_BYTES) as u64;
-        if length < least {
+        let min_length = (PRELUDE_BYTES + TAIL_BYTES) as u64;
+        if length < min_length {
             return Err(ObjectError::NotAnObject("it is too short"));
         }
-        let from = length.saturating_sub(END_BYTES);
+        let from = length.saturating_sub(INITIAL_READ_BYTES);
         let end = read(source, from..length)?;
         let tail = Tail::decode(&end[end.len() - TAIL_BYTES..], length)?;
         let index = tail.index..tail.index + tail.index_bytes;
-        let (head, blocks) = if index.start >= from {
+        let (metadata, blocks) = if index.start >= from {
             let at =
                 |at: u64| usize::try_from(at - from).expect("the index is within the bytes that were read");
             tail.decode_index(&end[at(index.start)..at(index.end)])?
         } else {
             tail.decode_index(&read(source, index)?)?
         };
-        Ok(Self { head, blocks, object_bytes: length })
+        Ok(Self { metadata, blocks, object_bytes: length })
     }
 
     /// Returns the ledger's metadata.
-    pub fn head(&self) -> &Head {
-        &self.head
+    pub fn metadata(&self) -> &ObjectMetadata {
+        &self.metadata
     }
 
     /// Returns the blocks, in order.
@@ -119,34 +120,34 @@ impl Index {
 
     /// Returns the ledger's counts before a block. For an index past the last block, returns the ledger's
     /// totals.
-    pub(crate) fn in_front_of(&self, block: usize) -> Counts {
+    pub(crate) fn counts_before_block(&self, block: usize) -> Counts {
         let counts = |block: &BlockInfo| Counts {
             entries: block.first_entry,
             messages: block.messages,
             bytes: block.bytes,
         };
-        self.blocks.get(block).map_or(self.head.holds, counts)
+        self.blocks.get(block).map_or(self.metadata.contents, counts)
     }
 
     /// Plans one ranged read starting at entry `from`. It covers the block of that entry, and further blocks
     /// as long as each starts within `max_entries` entries of `from` and the total stored size is at most
     /// `max_bytes`. Returns `None` if `from` is past the last entry.
-    pub fn plan(&self, from: u64, max_entries: usize, max_bytes: usize) -> Option<Plan> {
-        if from >= self.head.holds.entries || max_entries == 0 {
+    pub fn plan(&self, from: u64, max_entries: usize, max_bytes: usize) -> Option<ReadPlan> {
+        if from >= self.metadata.contents.entries || max_entries == 0 {
             return None;
         }
         let first = self.blocks.partition_point(|block| block.first_entry <= from).checked_sub(1)?;
         let begin = self.blocks[first].offset;
-        let enough = from.saturating_add(max_entries as u64);
+        let entry_limit = from.saturating_add(max_entries as u64);
         let mut end = first + 1;
         while let Some(block) = self.blocks.get(end)
-            && block.first_entry < enough
+            && block.first_entry < entry_limit
             && block.offset + u64::from(block.length) - begin <= max_bytes as u64
         {
             end += 1;
         }
         let last = &self.blocks[end - 1];
-        Some(Plan { bytes: begin..last.offset + u64::from(last.length), blocks: first..end })
+        Some(ReadPlan { bytes: begin..last.offset + u64::from(last.length), blocks: first..end })
     }
 
     /// Decodes all entries in the bytes read for a [`plan`](Self::plan). Each entry shares the memory of its
@@ -154,10 +155,10 @@ impl Index {
     ///
     /// # Errors
     /// Fails if a block is corrupt.
-    pub fn decode(&self, plan: &Plan, bytes: &Bytes) -> Result<Vec<StoredEntry>, ObjectError> {
+    pub fn decode(&self, plan: &ReadPlan, bytes: &Bytes) -> Result<Vec<StoredEntry>, ObjectError> {
         let mut entries = Vec::new();
         for number in plan.blocks.clone() {
-            self.decode_block(number, self.checked(plan, bytes, number)?, &mut entries)?;
+            self.decode_block(number, self.checked_block(plan, bytes, number)?, &mut entries)?;
         }
         Ok(entries)
     }
@@ -166,7 +167,7 @@ impl Index {
     /// [`decode`](Self::decode).
     pub fn before(&self, block: usize, entries: &[StoredEntry], entry: u64) -> Option<Counts> {
         self.blocks.get(block)?;
-        let mut counts = self.head.before.plus(self.in_front_of(block));
+        let mut counts = self.metadata.before.plus(self.counts_before_block(block));
         for one in entries.iter().take_while(|one| one.position.entry < entry) {
             let bytes = one.bytes.len() as u64;
             counts = counts.plus(Counts { entries: 1, messages: u64::from(one.messages), bytes });
@@ -176,12 +177,12 @@ impl Index {
 
     /// Returns one block of a planned read, still compressed, after checking its checksum and that its header
     /// matches the index.
-    pub(super) fn checked(
+    pub(super) fn checked_block(
         &self,
-        plan: &Plan,
+        plan: &ReadPlan,
         bytes: &Bytes,
         number: usize,
-    ) -> Result<(BlockHead, Bytes), ObjectError> {
+    ) -> Result<(BlockHeader, Bytes), ObjectError> {
         let Some(info) = self.blocks.get(number) else {
             return Err(ObjectError::damaged(plan.bytes.start, "the read plan belongs to another object"));
         };
@@ -193,52 +194,52 @@ impl Index {
         let block = block.ok_or_else(|| {
             ObjectError::damaged(info.offset, "the read returned fewer bytes than requested")
         })?;
-        let after = self.in_front_of(number + 1);
+        let after = self.counts_before_block(number + 1);
         let at = info.offset;
-        let (head, stored) = BlockHead::decode(&block, at)?;
-        let end = head.first_entry.checked_add(u64::from(head.entries));
-        if head.first_entry != info.first_entry || end != Some(after.entries) {
+        let (header, stored) = BlockHeader::decode(&block, at)?;
+        let end = header.first_entry.checked_add(u64::from(header.entries));
+        if header.first_entry != info.first_entry || end != Some(after.entries) {
             return Err(ObjectError::damaged(at, "a block's entry range does not match the index"));
         }
         // Check this before decompressing: callers rely on the index to budget memory.
-        let holds = after.since(self.in_front_of(number));
-        let expected = holds
+        let contents = after.since(self.counts_before_block(number));
+        let expected = contents
             .entries
-            .checked_mul(ENTRY_HEAD_BYTES as u64)
-            .and_then(|heads| heads.checked_add(holds.bytes));
-        if expected != Some(head.unpacked.into()) {
+            .checked_mul(ENTRY_HEADER_BYTES as u64)
+            .and_then(|headers| headers.checked_add(contents.bytes));
+        if expected != Some(header.uncompressed.into()) {
             return Err(ObjectError::damaged(at, "a block's uncompressed size does not match the index"));
         }
-        Ok((head, stored))
+        Ok((header, stored))
     }
 
     fn decode_block(
         &self,
         number: usize,
-        (head, stored): (BlockHead, Bytes),
+        (header, stored): (BlockHeader, Bytes),
         entries: &mut Vec<StoredEntry>,
     ) -> Result<(), ObjectError> {
-        let (at, after) = (self.blocks[number].offset, self.in_front_of(number + 1));
-        let unpacked = codec::unpack(head.codec, &stored, head.unpacked as usize, at)?;
-        let mut input = Input::new(&unpacked, 0);
-        let mut taken = self.in_front_of(number);
-        for _ in 0..head.entries {
-            let entry = |input: &mut Input<'_>| {
+        let (at, after) = (self.blocks[number].offset, self.counts_before_block(number + 1));
+        let uncompressed = codec::decompress(header.codec, &stored, header.uncompressed as usize, at)?;
+        let mut input = Decoder::new(&uncompressed, 0);
+        let mut totals = self.counts_before_block(number);
+        for _ in 0..header.entries {
+            let entry = |input: &mut Decoder<'_>| {
                 let (messages, length) = (input.u32()?, input.u32()? as usize);
-                let from = unpacked.len() - input.rest().len();
+                let from = uncompressed.len() - input.rest().len();
                 input.skip(length)?;
-                Ok::<_, ObjectError>((messages, unpacked.slice(from..from + length)))
+                Ok::<_, ObjectError>((messages, uncompressed.slice(from..from + length)))
             };
             let (messages, bytes) = entry(&mut input)
                 .map_err(|_short| ObjectError::damaged(at, "a block ends in the middle of an entry"))?;
-            let position = Position { ledger: self.head.ledger, entry: taken.entries };
+            let position = Position { ledger: self.metadata.ledger, entry: totals.entries };
             let one = Counts { entries: 1, messages: u64::from(messages), bytes: bytes.len() as u64 };
-            taken = taken
+            totals = totals
                 .checked_plus(one)
                 .ok_or_else(|| ObjectError::damaged(at, "entry counts overflow 64 bits"))?;
             entries.push(StoredEntry { position, messages, bytes });
         }
-        if !input.rest().is_empty() || taken != after {
+        if !input.rest().is_empty() || totals != after {
             return Err(ObjectError::damaged(at, "a block's contents do not match the index"));
         }
         Ok(())
@@ -246,7 +247,7 @@ impl Index {
 }
 
 /// Reads a range and checks that the result has the requested length.
-pub(super) fn read(source: &impl Source, range: Range<u64>) -> Result<Bytes, ObjectError> {
+pub(super) fn read(source: &impl ObjectSource, range: Range<u64>) -> Result<Bytes, ObjectError> {
     let (from, expected) = (range.start, range.end - range.start);
     let bytes = source.read(range)?;
     if bytes.len() as u64 != expected {
@@ -256,9 +257,9 @@ pub(super) fn read(source: &impl Source, range: Range<u64>) -> Result<Bytes, Obj
 }
 
 /// Checks the object's prelude.
-pub(super) fn check_begin(source: &impl Source) -> Result<(), ObjectError> {
+pub(super) fn check_prelude(source: &impl ObjectSource) -> Result<(), ObjectError> {
     format::check_prelude(&read(source, 0..PRELUDE_BYTES as u64)?)
 }
 
 /// Maximum size that an entry adds to a block beyond its payload.
-pub const ENTRY_OVERHEAD_BYTES: usize = ENTRY_HEAD_BYTES;
+pub const ENTRY_OVERHEAD_BYTES: usize = ENTRY_HEADER_BYTES;

@@ -11,20 +11,20 @@ use super::writer::BLOCK_BYTES;
 use super::*;
 use crate::entries::{Counts, Position, StoredEntry, TopicId};
 
-pub(super) fn head() -> Head {
-    Head {
+pub(super) fn metadata() -> ObjectMetadata {
+    ObjectMetadata {
         topic: Some(TopicId(7)),
         name: "persistent://public/default/t".to_owned(),
         ledger: 42,
         created_at: 1000,
         closed_at: 2000,
         before: Counts { entries: 5, messages: 6, bytes: 70 },
-        holds: Counts::default(),
+        contents: Counts::default(),
     }
 }
 
 pub(super) fn object(entries: &[(u32, Vec<u8>)], compression: Compression) -> Bytes {
-    let mut writer = Writer::new(Vec::new(), head(), compression).unwrap();
+    let mut writer = ObjectWriter::new(Vec::new(), metadata(), compression).unwrap();
     for (messages, bytes) in entries {
         writer.push(*messages, bytes).unwrap();
     }
@@ -34,7 +34,7 @@ pub(super) fn object(entries: &[(u32, Vec<u8>)], compression: Compression) -> By
 }
 
 /// Generates `count` text entries of `size` bytes.
-fn words(count: usize, size: usize) -> Vec<(u32, Vec<u8>)> {
+fn text_entries(count: usize, size: usize) -> Vec<(u32, Vec<u8>)> {
     let entry = |i: usize| {
         let text = format!("{{\"id\":{i},\"region\":\"us-west-{}\",\"delay\":{}}}", i % 4, i * 7 % 300);
         (1 + (i % 3) as u32, text.bytes().cycle().take(size).collect())
@@ -52,12 +52,12 @@ fn stored(entries: &[(u32, Vec<u8>)]) -> Vec<StoredEntry> {
 }
 
 /// An object source that records its reads.
-struct Noted {
+struct RecordingSource {
     object: Bytes,
     reads: RefCell<Vec<Range<u64>>>,
 }
 
-impl Source for Noted {
+impl ObjectSource for RecordingSource {
     fn length(&self) -> io::Result<u64> {
         self.object.length()
     }
@@ -68,19 +68,19 @@ impl Source for Noted {
     }
 }
 
-fn all(object: &Bytes) -> Result<Vec<StoredEntry>, ObjectError> {
-    let index = Index::open(object)?;
+fn read_all(object: &Bytes) -> Result<Vec<StoredEntry>, ObjectError> {
+    let index = ObjectIndex::open(object)?;
     let Some(plan) = index.plan(0, usize::MAX, usize::MAX) else { return Ok(Vec::new()) };
     index.decode(&plan, &object.read(plan.bytes.clone())?)
 }
 
 #[test]
 fn any_entry_range_takes_one_ranged_read() {
-    let entries = words(5000, 300);
+    let entries = text_entries(5000, 300);
     let expected = stored(&entries);
     for compression in [Compression::None, Compression::Lz4, Compression::Zstd(1)] {
-        let source = Noted { object: object(&entries, compression), reads: RefCell::default() };
-        let index = Index::open(&source).unwrap();
+        let source = RecordingSource { object: object(&entries, compression), reads: RefCell::default() };
+        let index = ObjectIndex::open(&source).unwrap();
         assert_eq!(source.reads.take().len(), 1, "opening takes one read");
         assert!(index.blocks().len() > 4, "{}", index.blocks().len());
         for (from, count) in [(0, 1), (1, 1), (2500, 1), (4999, 1), (850, 3), (100, 4000)] {
@@ -102,13 +102,13 @@ fn any_entry_range_takes_one_ranged_read() {
 
 #[test]
 fn counts_before_an_entry_are_derived_from_its_block() {
-    let entries = words(3000, 300);
+    let entries = text_entries(3000, 300);
     let object = object(&entries, Compression::Lz4);
-    let index = Index::open(&object).unwrap();
+    let index = ObjectIndex::open(&object).unwrap();
     for entry in [0_usize, 1, 1500, 2999] {
         let plan = index.plan(entry as u64, 1, 0).unwrap();
         let read = index.decode(&plan, &object.read(plan.bytes.clone()).unwrap()).unwrap();
-        let mut expected = head().before;
+        let mut expected = metadata().before;
         for (messages, bytes) in &entries[..entry] {
             expected = expected.plus(Counts {
                 entries: 1,
@@ -122,19 +122,25 @@ fn counts_before_an_entry_are_derived_from_its_block() {
 
 #[test]
 fn intact_object_passes_verification() {
-    for entries in
-        [vec![], vec![(1, vec![])], words(3000, 300), vec![(9, vec![1; 3 * BLOCK_BYTES]), (1, vec![2])]]
-    {
+    for entries in [
+        vec![],
+        vec![(1, vec![])],
+        text_entries(3000, 300),
+        vec![(9, vec![1; 3 * BLOCK_BYTES]), (1, vec![2])],
+    ] {
         for compression in [Compression::None, Compression::Lz4, Compression::Zstd(3)] {
             let object = object(&entries, compression);
-            let mut told = 0;
-            let verified = verify(&object, |bytes| told = bytes).unwrap();
-            let holds = verified.index.head().holds;
-            assert_eq!(holds.entries, entries.len() as u64);
-            assert_eq!(holds.messages, entries.iter().map(|(messages, _)| u64::from(*messages)).sum::<u64>());
-            assert_eq!(verified.index.head(), &Head { holds, ..head() });
-            assert!(told < object.len() as u64 && (told > 0) != entries.is_empty());
-            assert_eq!(all(&object).unwrap(), stored(&entries));
+            let mut progress = 0;
+            let verified = verify(&object, |bytes| progress = bytes).unwrap();
+            let contents = verified.index.metadata().contents;
+            assert_eq!(contents.entries, entries.len() as u64);
+            assert_eq!(
+                contents.messages,
+                entries.iter().map(|(messages, _)| u64::from(*messages)).sum::<u64>()
+            );
+            assert_eq!(verified.index.metadata(), &ObjectMetadata { contents, ..metadata() });
+            assert!(progress < object.len() as u64 && (progress > 0) != entries.is_empty());
+            assert_eq!(read_all(&object).unwrap(), stored(&entries));
         }
     }
 }
@@ -142,8 +148,8 @@ fn intact_object_passes_verification() {
 #[test]
 fn large_index_takes_two_reads() {
     let entries = vec![(1, vec![7; BLOCK_BYTES]); 2500];
-    let source = Noted { object: object(&entries, Compression::Lz4), reads: RefCell::default() };
-    assert_eq!(Index::open(&source).unwrap().blocks().len(), 2500);
+    let source = RecordingSource { object: object(&entries, Compression::Lz4), reads: RefCell::default() };
+    assert_eq!(ObjectIndex::open(&source).unwrap().blocks().len(), 2500);
     assert_eq!(source.reads.take().len(), 2);
 }
 
@@ -163,13 +169,13 @@ fn incompressible_block_is_stored_uncompressed() {
 
 #[test]
 fn every_corrupt_byte_and_truncation_is_detected() {
-    let good = object(&words(40, 20), Compression::Zstd(1));
+    let good = object(&text_entries(40, 20), Compression::Zstd(1));
     for at in 0..good.len() {
         let mut bad = good.to_vec();
         bad[at] ^= 0x10;
         let bad = Bytes::from(bad);
-        let is_found = verify(&bad, |_| {}).is_err() && verify::verify_checksums(&bad, |_| {}).is_err();
-        assert!(is_found, "byte {at} of {}", good.len());
+        let is_detected = verify(&bad, |_| {}).is_err() && verify::verify_checksums(&bad, |_| {}).is_err();
+        assert!(is_detected, "byte {at} of {}", good.len());
     }
     for length in 0..good.len() {
         assert!(verify(&good.slice(..length), |_| {}).is_err(), "truncated to {length}");
@@ -178,26 +184,32 @@ fn every_corrupt_byte_and_truncation_is_detected() {
 
 #[test]
 fn errors_describe_the_corruption() {
-    let good = object(&words(40, 20), Compression::None);
-    let said = |change: &dyn Fn(&mut Vec<u8>)| {
+    let good = object(&text_entries(40, 20), Compression::None);
+    let error_after = |change: &dyn Fn(&mut Vec<u8>)| {
         let mut bad = good.to_vec();
         change(&mut bad);
         verify(&Bytes::from(bad), |_| {}).unwrap_err().to_string()
     };
-    assert_eq!(said(&|bad| bad.clear()), "not a weir ledger object: it is too short");
-    assert_eq!(said(&|bad| bad[0] = b'X'), "not a weir ledger object: it does not begin with WEIRLDGR");
+    assert_eq!(error_after(&|bad| bad.clear()), "not a weir ledger object: it is too short");
     assert_eq!(
-        said(&|bad| bad.truncate(good.len() - 1)),
+        error_after(&|bad| bad[0] = b'X'),
+        "not a weir ledger object: it does not begin with WEIRLDGR"
+    );
+    assert_eq!(
+        error_after(&|bad| bad.truncate(good.len() - 1)),
         "not a weir ledger object: it does not end with WEIREND1 (is it truncated?)"
     );
     let tail = good.len() - 48;
-    assert_eq!(said(&|bad| bad[tail + 32] = 9), "object has format version 9, but this weir reads version 1");
-    assert_eq!(said(&|bad| bad[100] ^= 1), "object is damaged at byte 16: block checksum mismatch");
+    assert_eq!(
+        error_after(&|bad| bad[tail + 32] = 9),
+        "object has format version 9, but this weir reads version 1"
+    );
+    assert_eq!(error_after(&|bad| bad[100] ^= 1), "object is damaged at byte 16: block checksum mismatch");
     let index = format!(
         "object is damaged at byte {}: ",
         u64::from_le_bytes(good[tail..tail + 8].try_into().unwrap())
     );
-    assert_eq!(said(&|bad| bad[tail - 1] ^= 1), format!("{index}index checksum mismatch"));
+    assert_eq!(error_after(&|bad| bad[tail - 1] ^= 1), format!("{index}index checksum mismatch"));
 }
 
 #[test]
@@ -219,8 +231,8 @@ fn compression_names_round_trip() {
 
 #[test]
 fn overlong_topic_name_is_rejected() {
-    let head = Head { name: "x".repeat(65_537), ..head() };
-    let error = Writer::new(Vec::new(), head, Compression::None).err().unwrap();
+    let metadata = ObjectMetadata { name: "x".repeat(65_537), ..metadata() };
+    let error = ObjectWriter::new(Vec::new(), metadata, Compression::None).err().unwrap();
     assert_eq!(error.to_string(), "the topic name has 65537 bytes, but the limit in an object is 65536");
 }
 
@@ -242,7 +254,7 @@ proptest! {
     ) {
         let object = object(&entries, compression);
         let expected = stored(&entries);
-        prop_assert_eq!(&all(&object).unwrap(), &expected);
+        prop_assert_eq!(&read_all(&object).unwrap(), &expected);
         let index = verify(&object, |_| {}).unwrap().index;
         match index.plan(from, count, bytes) {
             None => prop_assert!(from >= entries.len() as u64 || count == 0),

@@ -3,8 +3,10 @@
 use std::io::Write;
 
 use super::codec::{self, Compression};
-use super::format::{self, BLOCK_HEAD_BYTES, BlockHead, BlockInfo, ENTRY_HEAD_BYTES, Head, MAX_NAME_BYTES};
-use super::{MAX_UNPACKED_BYTES, ObjectError};
+use super::format::{
+    self, BLOCK_HEADER_BYTES, BlockHeader, BlockInfo, ENTRY_HEADER_BYTES, MAX_NAME_BYTES, ObjectMetadata,
+};
+use super::{MAX_UNCOMPRESSED_BYTES, ObjectError};
 use crate::entries::Counts;
 
 /// Size at which a block is closed. Compressing a block or reading one entry processes the whole block and
@@ -12,22 +14,22 @@ use crate::entries::Counts;
 pub const BLOCK_BYTES: usize = 64 * 1024;
 
 /// Writes an object. It holds one block in memory, plus 36 bytes of index per block.
-pub struct Writer<W> {
+pub struct ObjectWriter<W> {
     out: W,
-    at: u64,
-    head: Head,
+    offset: u64,
+    metadata: ObjectMetadata,
     compression: Compression,
     blocks: Vec<BlockInfo>,
-    open: Block,
+    open_block: Block,
 }
 
 /// Summary of a finished object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Written {
+pub struct WriteSummary {
     /// Size of the object in bytes.
     pub object_bytes: u64,
     /// Counts of the entries in the object.
-    pub holds: Counts,
+    pub contents: Counts,
 }
 
 /// Entries that are compressed together.
@@ -37,32 +39,32 @@ pub(crate) struct Block {
     /// The ledger's counts before this block.
     before: Counts,
     /// The ledger's counts including this block.
-    holds: Counts,
+    through: Counts,
 }
 
 /// An encoded block, ready to be written.
-pub(crate) struct Packed {
-    head: [u8; BLOCK_HEAD_BYTES],
+pub(crate) struct CompressedBlock {
+    header: [u8; BLOCK_HEADER_BYTES],
     stored: Vec<u8>,
     /// The same counts as in [`Block`].
     before: Counts,
-    pub(crate) holds: Counts,
+    pub(crate) through: Counts,
 }
 
 impl Block {
     /// Creates an empty block, given the ledger's counts before it.
-    pub(crate) fn behind(before: Counts) -> Self {
-        Self { bytes: Vec::with_capacity(BLOCK_BYTES), before, holds: before }
+    pub(crate) fn after(before: Counts) -> Self {
+        Self { bytes: Vec::with_capacity(BLOCK_BYTES), before, through: before }
     }
 
     /// Returns whether an entry of `entry` bytes fits into a block that already has `uncompressed` bytes.
-    pub(crate) fn takes(unpacked: usize, entry: usize) -> bool {
-        unpacked == 0 || unpacked + ENTRY_HEAD_BYTES + entry <= BLOCK_BYTES
+    pub(crate) fn fits(uncompressed: usize, entry: usize) -> bool {
+        uncompressed == 0 || uncompressed + ENTRY_HEADER_BYTES + entry <= BLOCK_BYTES
     }
 
     /// Appends an entry.
     pub(crate) fn push(&mut self, messages: u32, bytes: &[u8]) -> Result<(), ObjectError> {
-        let limit = MAX_UNPACKED_BYTES - ENTRY_HEAD_BYTES;
+        let limit = MAX_UNCOMPRESSED_BYTES - ENTRY_HEADER_BYTES;
         let Some(length) = u32::try_from(bytes.len()).ok().filter(|_| bytes.len() <= limit) else {
             return Err(ObjectError::TooLarge { what: "an entry", bytes: bytes.len(), limit });
         };
@@ -70,38 +72,38 @@ impl Block {
         self.bytes.extend_from_slice(&length.to_le_bytes());
         self.bytes.extend_from_slice(bytes);
         let entry = Counts { entries: 1, messages: u64::from(messages), bytes: u64::from(length) };
-        self.holds = self.holds.plus(entry);
+        self.through = self.through.plus(entry);
         Ok(())
     }
 
     /// Compresses the block. This is the most expensive step, and it is independent of other blocks, so it
     /// can run in parallel.
-    pub(crate) fn pack(self, compression: Compression) -> Result<Packed, ObjectError> {
-        let Self { bytes, before, holds } = self;
-        let (unpacked, entries) = (short(bytes.len()), holds.entries - before.entries);
-        let (codec, stored) = codec::pack(bytes, compression)?;
-        let head = BlockHead {
+    pub(crate) fn compress(self, compression: Compression) -> Result<CompressedBlock, ObjectError> {
+        let Self { bytes, before, through: holds } = self;
+        let (uncompressed, entries) = (to_u32(bytes.len()), holds.entries - before.entries);
+        let (codec, stored) = codec::compress(bytes, compression)?;
+        let header = BlockHeader {
             first_entry: before.entries,
             entries: u32::try_from(entries).expect("the entry count is bounded by the block size"),
             codec,
-            unpacked,
-            stored: short(stored.len()),
+            uncompressed,
+            stored: to_u32(stored.len()),
         };
-        Ok(Packed { head: head.encode(&stored), stored, before, holds })
+        Ok(CompressedBlock { header: header.encode(&stored), stored, before, through: holds })
     }
 }
 
-fn short(length: usize) -> u32 {
+fn to_u32(length: usize) -> u32 {
     u32::try_from(length).expect("a block has at most MAX_UNCOMPRESSED_BYTES")
 }
 
-impl<W: Write> Writer<W> {
+impl<W: Write> ObjectWriter<W> {
     /// Starts the object for a ledger. The `contents` of `metadata` are ignored and recomputed.
     ///
     /// # Errors
     /// Fails if `out` cannot be written or the topic name is longer than 64 KiB.
-    pub fn new(mut out: W, head: Head, compression: Compression) -> Result<Self, ObjectError> {
-        let bytes = head.name.len();
+    pub fn new(mut out: W, metadata: ObjectMetadata, compression: Compression) -> Result<Self, ObjectError> {
+        let bytes = metadata.name.len();
         if bytes > MAX_NAME_BYTES {
             return Err(ObjectError::TooLarge { what: "the topic name", bytes, limit: MAX_NAME_BYTES });
         }
@@ -109,11 +111,11 @@ impl<W: Write> Writer<W> {
         out.write_all(&prelude)?;
         Ok(Self {
             out,
-            at: prelude.len() as u64,
-            head: Head { holds: Counts::default(), ..head },
+            offset: prelude.len() as u64,
+            metadata: ObjectMetadata { contents: Counts::default(), ..metadata },
             compression,
             blocks: Vec::new(),
-            open: Block::default(),
+            open_block: Block::default(),
         })
     }
 
@@ -122,24 +124,25 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// Fails if `out` cannot be written or the entry exceeds the size limit.
     pub fn push(&mut self, messages: u32, bytes: &[u8]) -> Result<(), ObjectError> {
-        if !Block::takes(self.open.bytes.len(), bytes.len()) {
+        if !Block::fits(self.open_block.bytes.len(), bytes.len()) {
             self.close_block()?;
         }
-        self.open.push(messages, bytes)
+        self.open_block.push(messages, bytes)
     }
 
     /// Writes the last block, the index and the tail. Returns `out` without flushing it.
     ///
     /// # Errors
     /// Fails if `out` cannot be written.
-    pub fn finish(mut self) -> Result<(W, Written), ObjectError> {
-        if !self.open.bytes.is_empty() {
+    pub fn finish(mut self) -> Result<(W, WriteSummary), ObjectError> {
+        if !self.open_block.bytes.is_empty() {
             self.close_block()?;
         }
-        let end = format::encode_end(&self.head, &self.blocks, self.at);
+        let end = format::encode_index_and_tail(&self.metadata, &self.blocks, self.offset);
         self.out.write_all(&end)?;
-        let written = Written { object_bytes: self.at + end.len() as u64, holds: self.head.holds };
-        Ok((self.out, written))
+        let summary =
+            WriteSummary { object_bytes: self.offset + end.len() as u64, contents: self.metadata.contents };
+        Ok((self.out, summary))
     }
 
     /// Returns the output, so that the caller can drain what has been written so far.
@@ -148,20 +151,20 @@ impl<W: Write> Writer<W> {
     }
 
     fn close_block(&mut self) -> Result<(), ObjectError> {
-        let next = Block::behind(self.open.holds);
-        let packed = std::mem::replace(&mut self.open, next).pack(self.compression)?;
-        self.append(&packed)
+        let next = Block::after(self.open_block.through);
+        let compressed = std::mem::replace(&mut self.open_block, next).compress(self.compression)?;
+        self.append(&compressed)
     }
 
     /// Appends a block that the caller has already compressed.
-    pub(crate) fn append(&mut self, block: &Packed) -> Result<(), ObjectError> {
-        self.out.write_all(&block.head)?;
+    pub(crate) fn append(&mut self, block: &CompressedBlock) -> Result<(), ObjectError> {
+        self.out.write_all(&block.header)?;
         self.out.write_all(&block.stored)?;
-        let length = short(block.head.len() + block.stored.len());
+        let length = to_u32(block.header.len() + block.stored.len());
         let Counts { entries: first_entry, messages, bytes } = block.before;
-        self.blocks.push(BlockInfo { offset: self.at, length, first_entry, messages, bytes });
-        self.at += u64::from(length);
-        self.head.holds = block.holds;
+        self.blocks.push(BlockInfo { offset: self.offset, length, first_entry, messages, bytes });
+        self.offset += u64::from(length);
+        self.metadata.contents = block.through;
         Ok(())
     }
 }

@@ -12,23 +12,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::{ObjectId, random, rows};
-use crate::disk::{Disk, Durability};
+use crate::engine::{Disk, Durability};
 use crate::entries::TopicId;
 use crate::store::StoreError;
 
 /// The low bits of an attempt ID are a sequence number. The high bits are chosen randomly at startup.
-const COUNTING_BITS: u32 = 32;
+const SEQUENCE_BITS: u32 = 32;
 
 /// Allocator of this process's attempt IDs.
 pub(super) struct Attempts {
     next: AtomicU64,
     /// The highest persisted attempt ID. Held while persisting, and locked before the disk's own lock.
-    noted: Mutex<u64>,
+    persisted: Mutex<u64>,
 }
 
 impl Attempts {
     pub(super) fn new() -> Result<Self, StoreError> {
-        Ok(Self { next: AtomicU64::new(random()? << COUNTING_BITS), noted: Mutex::default() })
+        Ok(Self { next: AtomicU64::new(random()? << SEQUENCE_BITS), persisted: Mutex::default() })
     }
 
     /// Returns an object ID that has never been used.
@@ -38,11 +38,11 @@ impl Attempts {
 
     /// Durably records that an object belongs to this store and that no ledger references it yet.
     pub(super) fn begin(&self, disk: &Disk, object: ObjectId) -> Result<(), StoreError> {
-        let mut noted = self.noted.lock();
-        *noted = object.attempt.max(*noted);
+        let mut persisted = self.persisted.lock();
+        *persisted = object.attempt.max(*persisted);
         disk.commit(Durability::Machine, |engine, batch| {
-            batch.insert(&engine.counters, counter(object), noted.saturating_add(1).to_be_bytes());
-            rows::disown(engine, batch, object, "");
+            batch.insert(&engine.counters, counter_name(object), persisted.saturating_add(1).to_be_bytes());
+            rows::queue_deletion(engine, batch, object, "");
             Ok(())
         })
     }
@@ -50,9 +50,9 @@ impl Attempts {
 
 /// Returns whether [`Attempts::begin`] was called for this object in this data directory.
 pub(super) fn is_ours(disk: &Disk, object: ObjectId) -> Result<bool, StoreError> {
-    Ok(object.attempt < disk.read(|engine| engine.counter(&counter(object)))?)
+    Ok(object.attempt < disk.read(|engine| engine.counter(&counter_name(object)))?)
 }
 
-fn counter(object: ObjectId) -> String {
-    format!("attempts-{:08x}", object.attempt >> COUNTING_BITS)
+fn counter_name(object: ObjectId) -> String {
+    format!("attempts-{:08x}", object.attempt >> SEQUENCE_BITS)
 }

@@ -3,9 +3,9 @@
 //! Requests run on two dedicated threads, so the blocking methods can be called from any thread.
 //! `object_store` cannot list incomplete multipart uploads; see `incomplete_uploads`.
 
+mod incomplete_uploads;
 mod options;
 mod requests;
-mod unfinished;
 
 use std::future::Future;
 use std::io::{self, Write};
@@ -25,48 +25,50 @@ use object_store::{MultipartId, ObjectStore, ObjectStoreExt as _, PutPayload};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-use super::place::{Address, Keeps, Kind, Note, PlaceError, Unfinished};
+use super::backend::{
+    AddressKind, BackendDriver, ObjectStoreError, ObjectUpload, OffloadAddress, UploadIdCallback,
+};
+use crate::io_throttle::IoThrottle;
 use crate::store::StoreError;
-use crate::traffic::Traffic;
-use options::Options;
-use requests::{Requests, retry_config};
+use options::HttpOptions;
+use requests::{HttpTransport, retry_config};
 
 /// Number of threads for object store requests.
 const THREADS: usize = 2;
 
 /// Number of names listed per page.
-const PAGE: usize = 1000;
+const LIST_PAGE_SIZE: usize = 1000;
 
 /// Size of each buffer that is passed to the kernel for sending.
-const PIECE_BYTES: usize = 16 << 10;
+const SEND_BUFFER_BYTES: usize = 16 << 10;
 
 /// Minimum part size of a multipart upload. The providers allow 10,000 parts of at least 5 MiB.
-const PART_BYTES: u64 = 8 << 20;
+const MIN_PART_BYTES: u64 = 8 << 20;
 const MAX_PARTS: u64 = 9_000;
 
 /// Maximum number of parts in flight, in addition to the one being filled.
-const PARTS_ON_THEIR_WAY: usize = 3;
+const MAX_PARTS_IN_FLIGHT: usize = 3;
 
-pub(super) struct Cloud {
+pub(super) struct CloudBackend {
     store: Arc<dyn ObjectStore>,
     /// The same client, for multipart uploads.
     parts: Arc<dyn MultipartStore>,
     /// The same client, for signing requests that `object_store` cannot make.
     signer: Arc<dyn Signer>,
     /// Whether the provider retains incomplete multipart uploads until they are aborted.
-    keeps_parts: bool,
-    requests: Requests,
-    folder: Path,
+    retains_incomplete_uploads: bool,
+    requests: HttpTransport,
+    prefix: Path,
     /// `Some` until the backend is dropped.
     runtime: Option<Runtime>,
 }
 
-impl Cloud {
+impl CloudBackend {
     pub(super) fn open(
-        address: &Address,
-        own: &str,
+        address: &OffloadAddress,
+        store_dir: &str,
         variables: &[(String, String)],
-        traffic: &Arc<Traffic>,
+        traffic: &Arc<IoThrottle>,
     ) -> Result<Self, String> {
         let unsigned = [("aws_unsigned_payload".to_owned(), "true")];
         let settings = variables
@@ -74,8 +76,8 @@ impl Cloud {
             .filter(|(name, _)| address.role(name).is_some())
             .map(|(name, value)| (name.to_ascii_lowercase(), value.as_str()));
         let settings: Vec<(String, &str)> = unsigned.into_iter().chain(settings).collect();
-        let options = Options::of(address, variables)?;
-        let requests = Requests::new(options, Arc::clone(traffic)).map_err(|error| error.to_string())?;
+        let options = HttpOptions::from_variables(address, variables)?;
+        let requests = HttpTransport::new(options, Arc::clone(traffic)).map_err(|error| error.to_string())?;
         /// The three builder types need the same calls but share no trait.
         macro_rules! build {
             ($builder:ty) => {{
@@ -97,11 +99,11 @@ impl Cloud {
                 })
             }};
         }
-        let (built, folder) = match &address.kind {
-            Kind::S3 { folder } => (build!(AmazonS3Builder), folder),
-            Kind::Google { folder } => (build!(GoogleCloudStorageBuilder), folder),
-            Kind::Azure { folder } => (build!(MicrosoftAzureBuilder), folder),
-            Kind::Folder(path) => {
+        let (built, prefix) = match &address.kind {
+            AddressKind::S3 { prefix: folder } => (build!(AmazonS3Builder), folder),
+            AddressKind::Google { prefix: folder } => (build!(GoogleCloudStorageBuilder), folder),
+            AddressKind::Azure { prefix: folder } => (build!(MicrosoftAzureBuilder), folder),
+            AddressKind::Directory(path) => {
                 return Err(format!("{} is a directory, not a cloud address", path.display()));
             }
         };
@@ -110,15 +112,15 @@ impl Cloud {
             .thread_name("weir-objects")
             .enable_all()
             .build();
-        let (store, parts, signer) = built.map_err(|error| in_words(&error).to_string())?;
+        let (store, parts, signer) = built.map_err(|error| sanitize_error(&error).to_string())?;
         Ok(Self {
             store,
             parts,
             signer,
             // Azure discards incomplete uploads after a week.
-            keeps_parts: !matches!(address.kind, Kind::Azure { .. }),
+            retains_incomplete_uploads: !matches!(address.kind, AddressKind::Azure { .. }),
             requests,
-            folder: Path::parse(folder).map_err(|error| error.to_string())?.join(own),
+            prefix: Path::parse(prefix).map_err(|error| error.to_string())?.join(store_dir),
             runtime: Some(runtime.map_err(|error| error.to_string())?),
         })
     }
@@ -128,42 +130,42 @@ impl Cloud {
     }
 
     fn path(&self, name: &str) -> Path {
-        self.folder.clone().join(name)
+        self.prefix.clone().join(name)
     }
 
     /// Runs `work` on this backend's threads and blocks until it completes.
     fn wait<T: Send + 'static>(
         &self,
         work: impl Future<Output = object_store::Result<T>> + Send + 'static,
-    ) -> Result<T, PlaceError> {
-        self.run(work)?.map_err(|error| in_words(&error))
+    ) -> Result<T, ObjectStoreError> {
+        self.run(work)?.map_err(|error| sanitize_error(&error))
     }
 
     /// Like [`wait`](Self::wait), for a request about an object or upload that may not exist.
     fn wait_for_object<T: Send + 'static>(
         &self,
         work: impl Future<Output = object_store::Result<T>> + Send + 'static,
-    ) -> Result<T, PlaceError> {
+    ) -> Result<T, ObjectStoreError> {
         self.run(work)?.map_err(|error| match &error {
             object_store::Error::NotFound { path, .. } if !is_missing_bucket(&error.to_string()) => {
-                PlaceError::Missing(path.clone())
+                ObjectStoreError::Missing(path.clone())
             }
-            _ => in_words(&error),
+            _ => sanitize_error(&error),
         })
     }
 
     fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
-    ) -> Result<T, PlaceError> {
-        let (answer, answered) = crossbeam_channel::bounded(1);
+    ) -> Result<T, ObjectStoreError> {
+        let (sender, receiver) = crossbeam_channel::bounded(1);
         // The receiver stays alive because the caller blocks on it below.
-        self.runtime().spawn(async move { drop(answer.send(work.await)) });
-        answered.recv().map_err(|_panicked| PlaceError::Failed("the request was aborted".to_owned()))
+        self.runtime().spawn(async move { drop(sender.send(work.await)) });
+        receiver.recv().map_err(|_panicked| ObjectStoreError::Failed("the request was aborted".to_owned()))
     }
 }
 
-impl Drop for Cloud {
+impl Drop for CloudBackend {
     fn drop(&mut self) {
         // The backend may be dropped in an async context, where blocking is not allowed.
         if let Some(runtime) = self.runtime.take() {
@@ -172,36 +174,36 @@ impl Drop for Cloud {
     }
 }
 
-impl Keeps for Cloud {
-    fn length(&self, name: &str) -> Result<u64, PlaceError> {
+impl BackendDriver for CloudBackend {
+    fn length(&self, name: &str) -> Result<u64, ObjectStoreError> {
         let (store, path) = (Arc::clone(&self.store), self.path(name));
         let length = self.wait_for_object(async move { store.head(&path).await.map(|found| found.size) });
-        if matches!(length, Err(PlaceError::Missing(_))) {
+        if matches!(length, Err(ObjectStoreError::Missing(_))) {
             // A response to HEAD has no body that would show whether the object or the bucket is missing.
             self.read(name, 0..1)?;
         }
         length
     }
 
-    fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, PlaceError> {
+    fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, ObjectStoreError> {
         let (store, path) = (Arc::clone(&self.store), self.path(name));
         self.wait_for_object(async move { store.get_range(&path, range).await })
     }
 
-    fn delete(&self, name: &str) -> Result<(), PlaceError> {
+    fn delete(&self, name: &str) -> Result<(), ObjectStoreError> {
         let (store, path) = (Arc::clone(&self.store), self.path(name));
         match self.wait_for_object(async move { store.delete(&path).await }) {
-            Err(PlaceError::Missing(_)) => Ok(()),
+            Err(ObjectStoreError::Missing(_)) => Ok(()),
             other => other,
         }
     }
 
-    fn list(&self, each: &mut dyn FnMut(&str) -> Result<bool, StoreError>) -> Result<(), StoreError> {
-        let mut listed = self.store.list(Some(&self.folder));
+    fn list(&self, visit: &mut dyn FnMut(&str) -> Result<bool, StoreError>) -> Result<(), StoreError> {
+        let mut listed = self.store.list(Some(&self.prefix));
         loop {
             let (page, rest) = self.wait(async move {
                 let mut page = Vec::new();
-                while page.len() < PAGE {
+                while page.len() < LIST_PAGE_SIZE {
                     match listed.next().await {
                         Some(found) => page.push(found?.location),
                         None => break,
@@ -211,97 +213,97 @@ impl Keeps for Cloud {
             })?;
             listed = rest;
             for found in &page {
-                if !each(found.filename().unwrap_or_default())? {
+                if !visit(found.filename().unwrap_or_default())? {
                     return Ok(());
                 }
             }
-            if page.len() < PAGE {
+            if page.len() < LIST_PAGE_SIZE {
                 return Ok(());
             }
         }
     }
 
-    fn begin<'a>(
+    fn begin_upload<'a>(
         &'a self,
         name: &str,
         bytes: u64,
-        note: Note<'a>,
-    ) -> Result<Box<dyn Unfinished + 'a>, PlaceError> {
-        let part_bytes = usize::try_from(PART_BYTES.max(bytes.div_ceil(MAX_PARTS))).unwrap_or(usize::MAX);
+        on_upload_id: UploadIdCallback<'a>,
+    ) -> Result<Box<dyn ObjectUpload + 'a>, ObjectStoreError> {
+        let part_bytes = usize::try_from(MIN_PART_BYTES.max(bytes.div_ceil(MAX_PARTS))).unwrap_or(usize::MAX);
         let path = self.path(name);
-        Ok(Box::new(Upload { cloud: self, path, note, part_bytes, part: Vec::new(), parts: None }))
+        Ok(Box::new(Upload { cloud: self, path, on_upload_id, part_bytes, part: Vec::new(), parts: None }))
     }
 
-    fn give_up(&self, name: &str, upload: &str) -> Result<(), PlaceError> {
+    fn abort_upload(&self, name: &str, upload: &str) -> Result<(), ObjectStoreError> {
         let (store, path, upload) = (Arc::clone(&self.parts), self.path(name), upload.to_owned());
         match self.wait_for_object(async move { store.abort_multipart(&path, &upload).await }) {
             // The upload has already been completed or aborted.
-            Err(PlaceError::Missing(_)) => Ok(()),
+            Err(ObjectStoreError::Missing(_)) => Ok(()),
             other => other,
         }
     }
 
-    fn list_unfinished(
+    fn list_incomplete_uploads(
         &self,
-        each: &mut dyn FnMut(&str, &str) -> Result<(), StoreError>,
+        visit: &mut dyn FnMut(&str, &str) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        if self.keeps_parts { unfinished::list(self, each) } else { Ok(()) }
+        if self.retains_incomplete_uploads { incomplete_uploads::list(self, visit) } else { Ok(()) }
     }
 }
 
 /// Writer for one object. It holds up to four parts in memory. An object that fits in one part is sent in a
 /// single request.
 struct Upload<'a> {
-    cloud: &'a Cloud,
+    cloud: &'a CloudBackend,
     path: Path,
-    note: Note<'a>,
+    on_upload_id: UploadIdCallback<'a>,
     part_bytes: usize,
     part: Vec<u8>,
     /// Set once the object needs more than one part.
-    parts: Option<Parts>,
+    parts: Option<MultipartUpload>,
 }
 
 /// State of a multipart upload.
-struct Parts {
+struct MultipartUpload {
     upload: MultipartId,
-    under_way: JoinSet<object_store::Result<(usize, PartId)>>,
+    in_flight: JoinSet<object_store::Result<(usize, PartId)>>,
     sent: usize,
-    there: Vec<(usize, PartId)>,
+    completed: Vec<(usize, PartId)>,
 }
 
-impl Parts {
+impl MultipartUpload {
     /// Waits until at most `in_flight` parts are in flight.
-    async fn until(&mut self, under_way: usize) -> object_store::Result<()> {
-        while self.under_way.len() > under_way
-            && let Some(sent) = self.under_way.join_next().await
+    async fn wait_for_parts(&mut self, in_flight: usize) -> object_store::Result<()> {
+        while self.in_flight.len() > in_flight
+            && let Some(sent) = self.in_flight.join_next().await
         {
-            self.there.push(sent??);
+            self.completed.push(sent??);
         }
         Ok(())
     }
 }
 
 impl Upload<'_> {
-    fn begin_parts(&mut self) -> Result<Parts, PlaceError> {
+    fn begin_parts(&mut self) -> Result<MultipartUpload, ObjectStoreError> {
         if let Some(parts) = self.parts.take() {
             return Ok(parts);
         }
         let (store, path) = (Arc::clone(&self.cloud.parts), self.path.clone());
         let upload = self.cloud.wait(async move { store.create_multipart(&path).await })?;
-        (self.note)(&upload).map_err(|error| PlaceError::Failed(error.to_string()))?;
-        Ok(Parts { upload, under_way: JoinSet::new(), sent: 0, there: Vec::new() })
+        (self.on_upload_id)(&upload).map_err(|error| ObjectStoreError::Failed(error.to_string()))?;
+        Ok(MultipartUpload { upload, in_flight: JoinSet::new(), sent: 0, completed: Vec::new() })
     }
 
-    fn send_part(&mut self) -> Result<(), PlaceError> {
+    fn send_part(&mut self) -> Result<(), ObjectStoreError> {
         let mut parts = self.begin_parts()?;
         let part = Bytes::from(std::mem::take(&mut self.part));
         let (store, path) = (Arc::clone(&self.cloud.parts), self.path.clone());
         let parts = self.cloud.wait(async move {
-            parts.until(PARTS_ON_THEIR_WAY - 1).await?;
+            parts.wait_for_parts(MAX_PARTS_IN_FLIGHT - 1).await?;
             let (number, upload) = (parts.sent, parts.upload.clone());
             parts.sent += 1;
-            parts.under_way.spawn(async move {
-                store.put_part(&path, &upload, number, in_pieces(part)).await.map(|part| (number, part))
+            parts.in_flight.spawn(async move {
+                store.put_part(&path, &upload, number, split_payload(part)).await.map(|part| (number, part))
             });
             Ok(parts)
         })?;
@@ -312,14 +314,14 @@ impl Upload<'_> {
 
 impl Write for Upload<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let taken = &bytes[..bytes.len().min(self.part_bytes - self.part.len())];
+        let accepted = &bytes[..bytes.len().min(self.part_bytes - self.part.len())];
         // Reserve the whole part at once, because growing the buffer would copy megabytes.
         self.part.reserve_exact(self.part_bytes - self.part.len());
-        self.part.extend_from_slice(taken);
+        self.part.extend_from_slice(accepted);
         if self.part.len() == self.part_bytes {
             self.send_part().map_err(io::Error::other)?;
         }
-        Ok(taken.len())
+        Ok(accepted.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -327,43 +329,45 @@ impl Write for Upload<'_> {
     }
 }
 
-impl Unfinished for Upload<'_> {
-    fn finish(mut self: Box<Self>) -> Result<(), PlaceError> {
+impl ObjectUpload for Upload<'_> {
+    fn finish(mut self: Box<Self>) -> Result<(), ObjectStoreError> {
         if self.parts.is_some() && !self.part.is_empty() {
             self.send_part()?;
         }
         let path = self.path.clone();
         let Some(mut parts) = self.parts.take() else {
             let (store, all) = (Arc::clone(&self.cloud.store), Bytes::from(std::mem::take(&mut self.part)));
-            return self.cloud.wait(async move { store.put(&path, in_pieces(all)).await.map(drop) });
+            return self.cloud.wait(async move { store.put(&path, split_payload(all)).await.map(drop) });
         };
         let store = Arc::clone(&self.cloud.parts);
         self.cloud.wait(async move {
-            parts.until(0).await?;
-            parts.there.sort_unstable_by_key(|(number, _)| *number);
-            let there = parts.there.into_iter().map(|(_, part)| part).collect();
-            store.complete_multipart(&path, &parts.upload, there).await.map(drop)
+            parts.wait_for_parts(0).await?;
+            parts.completed.sort_unstable_by_key(|(number, _)| *number);
+            let completed = parts.completed.into_iter().map(|(_, part)| part).collect();
+            store.complete_multipart(&path, &parts.upload, completed).await.map(drop)
         })
     }
 }
 
 /// Splits a payload into small buffers. Given megabytes at once, the kernel copies them all before it
 /// reschedules, which would delay an append by milliseconds.
-fn in_pieces(mut bytes: Bytes) -> PutPayload {
-    iter::from_fn(|| (!bytes.is_empty()).then(|| bytes.split_to(bytes.len().min(PIECE_BYTES)))).collect()
+fn split_payload(mut bytes: Bytes) -> PutPayload {
+    iter::from_fn(|| (!bytes.is_empty()).then(|| bytes.split_to(bytes.len().min(SEND_BUFFER_BYTES))))
+        .collect()
 }
 
 /// Converts a provider error to a short message. It omits the request details that servers echo, which
 /// include keys and signatures.
-fn in_words(error: &object_store::Error) -> PlaceError {
+fn sanitize_error(error: &object_store::Error) -> ObjectStoreError {
     /// Limit for each part of the message. A response can be a large HTML page.
-    const MOST: usize = 400;
-    let whole = error.to_string();
-    let (head, body) = whole.split_at(whole.find(['<', '\n']).unwrap_or(whole.len()));
-    let said: Vec<&str> = ["Code", "Message"].into_iter().filter_map(|name| part(body, name)).collect();
-    let [head, said] = [head, &said.join(": ")].map(|text| text[..text.floor_char_boundary(MOST)].to_owned());
+    const MAX_MESSAGE_BYTES: usize = 400;
+    let message = error.to_string();
+    let (head, body) = message.split_at(message.find(['<', '\n']).unwrap_or(message.len()));
+    let details: Vec<&str> = ["Code", "Message"].into_iter().filter_map(|name| part(body, name)).collect();
+    let [head, details] = [head, &details.join(": ")]
+        .map(|text| text[..text.floor_char_boundary(MAX_MESSAGE_BYTES)].to_owned());
     let cause = if is_missing_bucket(body) { "the bucket or container does not exist: " } else { "" };
-    PlaceError::Failed(format!("{cause}{head}{said}").trim_end_matches([' ', ':']).to_owned())
+    ObjectStoreError::Failed(format!("{cause}{head}{details}").trim_end_matches([' ', ':']).to_owned())
 }
 
 /// S3 and GCS respond with the first code, Azure with the second. The status is 404, as for a missing object.
@@ -383,10 +387,10 @@ mod tests {
 
     #[test]
     fn errors_omit_echoed_request_details() {
-        let said = "Server returned non-2xx status code: 403 Forbidden: <?xml version=\"1.0\"?>\n<Error>\
+        let details = "Server returned non-2xx status code: 403 Forbidden: <?xml version=\"1.0\"?>\n<Error>\
                     <Code>SignatureDoesNotMatch</Code><Message>No.</Message><AWSAccessKeyId>AKIA</AWSAccessKeyId></Error>";
-        let error = object_store::Error::Generic { store: "S3", source: said.into() };
+        let error = object_store::Error::Generic { store: "S3", source: details.into() };
         let expected = "Generic S3 error: Server returned non-2xx status code: 403 Forbidden: SignatureDoesNotMatch: No.";
-        assert_eq!(in_words(&error).to_string(), expected);
+        assert_eq!(sanitize_error(&error).to_string(), expected);
     }
 }

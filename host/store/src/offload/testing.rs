@@ -8,45 +8,45 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
-use super::place::{Keeps, Note, Place, PlaceError, Unfinished};
+use super::backend::{BackendDriver, ObjectStoreError, ObjectUpload, OffloadBackend, UploadIdCallback};
 use crate::store::StoreError;
 
 /// A fault of the object store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Trouble {
+pub(crate) enum ObjectStoreFault {
     #[default]
-    Nothing,
+    Healthy,
     /// Rejects all uploads.
     Full,
     /// Fails in the middle of an upload.
-    HalfWay,
+    FailsMidUpload,
     /// Serves reads but rejects uploads and deletions.
     ReadOnly,
     /// Fails all requests.
     Unreachable,
     /// Acknowledges an upload but stores nothing.
-    Forgets,
+    DropsUploads,
     /// Stores the object without its last bytes.
-    Cuts,
+    Truncates,
     /// Stores the object with one bit flipped.
-    Flips,
+    Corrupts,
     /// Stores the object but reports a failure.
-    KeepsAndDenies,
+    StoresButFails,
     /// Blocks all requests until the fault is cleared.
-    Holds,
+    Hangs,
 }
 
-impl Trouble {
+impl ObjectStoreFault {
     /// All faults that make an offload fail.
     pub(crate) const ALL: [Self; 8] = [
         Self::Full,
-        Self::HalfWay,
+        Self::FailsMidUpload,
         Self::ReadOnly,
         Self::Unreachable,
-        Self::Forgets,
-        Self::Cuts,
-        Self::Flips,
-        Self::KeepsAndDenies,
+        Self::DropsUploads,
+        Self::Truncates,
+        Self::Corrupts,
+        Self::StoresButFails,
     ];
 }
 
@@ -62,50 +62,54 @@ pub(crate) fn noise(bytes: usize) -> Vec<u8> {
 }
 
 #[derive(Default)]
-pub(crate) struct Troubled {
+pub(crate) struct FaultyObjectStore {
     objects: Mutex<BTreeMap<String, Bytes>>,
     /// Uploads that are neither finished nor aborted.
     uploads: Mutex<BTreeSet<String>>,
-    trouble: Mutex<Trouble>,
+    fault: Mutex<ObjectStoreFault>,
     /// Name of an object for which reads and deletions fail.
-    refused: Mutex<String>,
-    over: Condvar,
+    failing_object: Mutex<String>,
+    fault_changed: Condvar,
     /// Name and range of each read so far.
     reads: Mutex<Vec<(String, Range<u64>)>>,
 }
 
-fn failed(why: &str) -> PlaceError {
-    PlaceError::Failed(why.to_owned())
+fn failed(reason: &str) -> ObjectStoreError {
+    ObjectStoreError::Failed(reason.to_owned())
 }
 
-impl Troubled {
-    pub(crate) fn place(self: &Arc<Self>) -> Place {
-        Place::on(Box::new(Arc::clone(self)))
+impl FaultyObjectStore {
+    pub(crate) fn backend(self: &Arc<Self>) -> OffloadBackend {
+        OffloadBackend::with_driver(Box::new(Arc::clone(self)))
     }
 
-    pub(crate) fn set(&self, trouble: Trouble) {
-        *self.trouble.lock() = trouble;
-        self.over.notify_all();
+    pub(crate) fn set(&self, fault: ObjectStoreFault) {
+        *self.fault.lock() = fault;
+        self.fault_changed.notify_all();
     }
 
     /// Makes requests fail for one object only. An empty name clears this.
-    pub(crate) fn refuse(&self, name: &str) {
-        name.clone_into(&mut self.refused.lock());
+    pub(crate) fn fail_object(&self, name: &str) {
+        name.clone_into(&mut self.failing_object.lock());
     }
 
-    fn check(&self, name: &str) -> Result<(), PlaceError> {
-        if *self.refused.lock() == name { Err(failed("injected failure for this object")) } else { Ok(()) }
+    fn check(&self, name: &str) -> Result<(), ObjectStoreError> {
+        if *self.failing_object.lock() == name {
+            Err(failed("injected failure for this object"))
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns the current fault, blocking while it is `Hangs`.
-    fn trouble(&self) -> Trouble {
-        let mut trouble = self.trouble.lock();
-        self.over.wait_while(&mut trouble, |trouble| *trouble == Trouble::Holds);
-        *trouble
+    fn fault(&self) -> ObjectStoreFault {
+        let mut fault = self.fault.lock();
+        self.fault_changed.wait_while(&mut fault, |fault| *fault == ObjectStoreFault::Hangs);
+        *fault
     }
 
-    fn answers(&self) -> Result<(), PlaceError> {
-        if self.trouble() == Trouble::Unreachable { Err(failed("unreachable")) } else { Ok(()) }
+    fn check_reachable(&self) -> Result<(), ObjectStoreError> {
+        if self.fault() == ObjectStoreFault::Unreachable { Err(failed("unreachable")) } else { Ok(()) }
     }
 
     pub(crate) fn take_reads(&self) -> Vec<(String, Range<u64>)> {
@@ -132,35 +136,35 @@ impl Troubled {
     }
 
     /// Copies the content of object `from` over object `to`.
-    pub(crate) fn mistake(&self, one: &str, for_another: &str) {
+    pub(crate) fn copy_over(&self, from: &str, to: &str) {
         let mut objects = self.objects.lock();
-        let content = objects[one].clone();
-        objects.insert(for_another.to_owned(), content);
+        let content = objects[from].clone();
+        objects.insert(to.to_owned(), content);
     }
 
     /// Adds an object that weir did not write.
-    pub(crate) fn plant(&self, name: &str) {
+    pub(crate) fn insert_object(&self, name: &str) {
         self.objects.lock().insert(name.to_owned(), Bytes::from_static(b"left"));
     }
 
     /// Adds an incomplete upload that weir does not know about.
-    pub(crate) fn plant_parts(&self, name: &str) {
+    pub(crate) fn insert_incomplete_upload(&self, name: &str) {
         self.uploads.lock().insert(name.to_owned());
     }
 
-    fn object(&self, name: &str) -> Result<Bytes, PlaceError> {
-        self.answers()?;
+    fn object(&self, name: &str) -> Result<Bytes, ObjectStoreError> {
+        self.check_reachable()?;
         self.check(name)?;
-        self.objects.lock().get(name).cloned().ok_or_else(|| PlaceError::Missing(name.to_owned()))
+        self.objects.lock().get(name).cloned().ok_or_else(|| ObjectStoreError::Missing(name.to_owned()))
     }
 }
 
-impl Keeps for Arc<Troubled> {
-    fn length(&self, name: &str) -> Result<u64, PlaceError> {
+impl BackendDriver for Arc<FaultyObjectStore> {
+    fn length(&self, name: &str) -> Result<u64, ObjectStoreError> {
         self.object(name).map(|object| object.len() as u64)
     }
 
-    fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, PlaceError> {
+    fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, ObjectStoreError> {
         let object = self.object(name)?;
         self.reads.lock().push((name.to_owned(), range.clone()));
         let at = |at: u64| usize::try_from(at).unwrap();
@@ -170,65 +174,65 @@ impl Keeps for Arc<Troubled> {
             .ok_or_else(|| failed("too short"))
     }
 
-    fn delete(&self, name: &str) -> Result<(), PlaceError> {
-        match self.trouble() {
-            Trouble::ReadOnly => return Err(failed("read-only")),
-            Trouble::Unreachable => return Err(failed("unreachable")),
+    fn delete(&self, name: &str) -> Result<(), ObjectStoreError> {
+        match self.fault() {
+            ObjectStoreFault::ReadOnly => return Err(failed("read-only")),
+            ObjectStoreFault::Unreachable => return Err(failed("unreachable")),
             _ => self.check(name)?,
         }
         drop(self.objects.lock().remove(name));
         Ok(())
     }
 
-    fn list(&self, each: &mut dyn FnMut(&str) -> Result<bool, StoreError>) -> Result<(), StoreError> {
-        self.answers()?;
+    fn list(&self, visit: &mut dyn FnMut(&str) -> Result<bool, StoreError>) -> Result<(), StoreError> {
+        self.check_reachable()?;
         let names: Vec<String> = self.objects.lock().keys().cloned().collect();
         for name in names {
-            if !each(&name)? {
+            if !visit(&name)? {
                 break;
             }
         }
         Ok(())
     }
 
-    fn begin<'a>(
+    fn begin_upload<'a>(
         &'a self,
         name: &str,
         _bytes: u64,
-        note: Note<'a>,
-    ) -> Result<Box<dyn Unfinished + 'a>, PlaceError> {
-        self.answers()?;
-        note(name).map_err(|error| failed(&error.to_string()))?;
+        on_upload_id: UploadIdCallback<'a>,
+    ) -> Result<Box<dyn ObjectUpload + 'a>, ObjectStoreError> {
+        self.check_reachable()?;
+        on_upload_id(name).map_err(|error| failed(&error.to_string()))?;
         assert!(self.uploads.lock().insert(name.to_owned()));
-        Ok(Box::new(Writing { store: self, name: name.to_owned(), bytes: Vec::new() }))
+        Ok(Box::new(MemoryUpload { store: self, name: name.to_owned(), bytes: Vec::new() }))
     }
 
-    fn give_up(&self, name: &str, upload: &str) -> Result<(), PlaceError> {
+    fn abort_upload(&self, name: &str, upload: &str) -> Result<(), ObjectStoreError> {
         assert_eq!(name, upload);
-        self.answers()?;
+        self.check_reachable()?;
         self.uploads.lock().remove(upload);
         Ok(())
     }
 
-    fn list_unfinished(
+    fn list_incomplete_uploads(
         &self,
-        each: &mut dyn FnMut(&str, &str) -> Result<(), StoreError>,
+        visit: &mut dyn FnMut(&str, &str) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        self.answers()?;
+        self.check_reachable()?;
         let uploads = self.uploads.lock().clone();
-        uploads.iter().try_for_each(|name| each(name, name))
+        uploads.iter().try_for_each(|name| visit(name, name))
     }
 }
 
-struct Writing<'a> {
-    store: &'a Troubled,
+struct MemoryUpload<'a> {
+    store: &'a FaultyObjectStore,
     name: String,
     bytes: Vec<u8>,
 }
 
-impl Write for Writing<'_> {
+impl Write for MemoryUpload<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.store.trouble() == Trouble::HalfWay && !self.bytes.is_empty() {
+        if self.store.fault() == ObjectStoreFault::FailsMidUpload && !self.bytes.is_empty() {
             return Err(io::Error::other(failed("no space left")));
         }
         self.bytes.extend_from_slice(bytes);
@@ -240,22 +244,22 @@ impl Write for Writing<'_> {
     }
 }
 
-impl Unfinished for Writing<'_> {
-    fn finish(mut self: Box<Self>) -> Result<(), PlaceError> {
-        let trouble = self.store.trouble();
+impl ObjectUpload for MemoryUpload<'_> {
+    fn finish(mut self: Box<Self>) -> Result<(), ObjectStoreError> {
+        let fault = self.store.fault();
         let middle = self.bytes.len() / 3;
-        match trouble {
-            Trouble::Full | Trouble::HalfWay => return Err(failed("no space left")),
-            Trouble::ReadOnly => return Err(failed("read-only")),
-            Trouble::Unreachable => return Err(failed("unreachable")),
-            Trouble::Forgets => return Ok(()),
-            Trouble::Cuts => self.bytes.truncate(self.bytes.len() - 7),
-            Trouble::Flips => self.bytes[middle] ^= 1,
-            Trouble::Nothing | Trouble::KeepsAndDenies | Trouble::Holds => {}
+        match fault {
+            ObjectStoreFault::Full | ObjectStoreFault::FailsMidUpload => return Err(failed("no space left")),
+            ObjectStoreFault::ReadOnly => return Err(failed("read-only")),
+            ObjectStoreFault::Unreachable => return Err(failed("unreachable")),
+            ObjectStoreFault::DropsUploads => return Ok(()),
+            ObjectStoreFault::Truncates => self.bytes.truncate(self.bytes.len() - 7),
+            ObjectStoreFault::Corrupts => self.bytes[middle] ^= 1,
+            ObjectStoreFault::Healthy | ObjectStoreFault::StoresButFails | ObjectStoreFault::Hangs => {}
         }
         self.store.uploads.lock().remove(&self.name);
         let bytes = std::mem::take(&mut self.bytes).into();
         self.store.objects.lock().insert(std::mem::take(&mut self.name), bytes);
-        if trouble == Trouble::KeepsAndDenies { Err(failed("timed out")) } else { Ok(()) }
+        if fault == ObjectStoreFault::StoresButFails { Err(failed("timed out")) } else { Ok(()) }
     }
 }

@@ -9,47 +9,47 @@ use std::time::{Duration, Instant};
 use fjall::{Guard, Readable, Snapshot};
 use parking_lot::RwLock;
 
-use super::{Batch, Local, ReadFirst, Remote, rows};
-use crate::disk::Engine;
+use super::{LocalCopy, ReadPriority, RemoteLedger, SearchCollector, rows};
+use crate::engine::Engine;
 use crate::entries::{Counts, Position, TopicId};
-use crate::files::Files;
 use crate::layout::{self, ObjectRow, Run};
+use crate::ledger_files::LedgerFiles;
 use crate::log::{FIRST, LAST, Log};
 use crate::store::StoreError;
 
 /// How long local disk is preferred after an object read has failed. An object store that hangs costs each
 /// read a minute.
-const DISK_FIRST_FOR: Duration = Duration::from_secs(600);
+const DISK_FALLBACK_PERIOD: Duration = Duration::from_secs(600);
 
 /// Offload state of each topic that has offloaded ledgers, about 60 bytes each. The lock is held only
 /// briefly.
 #[derive(Default)]
-pub(crate) struct Tiers(RwLock<HashMap<TopicId, Tier>>);
+pub(crate) struct Tiers(RwLock<HashMap<TopicId, TopicTierState>>);
 
 #[derive(Clone, Copy, Default)]
-struct Tier {
+struct TopicTierState {
     /// The last offloaded ledger, or a later one.
     last: Option<u64>,
-    first: ReadFirst,
+    priority: ReadPriority,
     /// Time of the last failed object read.
     failed_at: Option<Instant>,
 }
 
 impl Tiers {
     pub(crate) fn new(last: Vec<(TopicId, u64)>) -> Self {
-        let tier = |(topic, last)| (topic, Tier { last: Some(last), ..Tier::default() });
+        let tier = |(topic, last)| (topic, TopicTierState { last: Some(last), ..TopicTierState::default() });
         Self(RwLock::new(last.into_iter().map(tier).collect()))
     }
 
-    pub(crate) fn offloaded(&self, topic: TopicId, ledger: u64) {
+    pub(crate) fn record_offload(&self, topic: TopicId, ledger: u64) {
         let mut tiers = self.0.write();
         let tier = tiers.entry(topic).or_default();
         tier.last = tier.last.max(Some(ledger));
     }
 
-    pub(crate) fn read_first(&self, topic: TopicId, first: ReadFirst) {
-        if self.0.read().get(&topic).copied().unwrap_or_default().first != first {
-            self.0.write().entry(topic).or_default().first = first;
+    pub(crate) fn set_read_priority(&self, topic: TopicId, priority: ReadPriority) {
+        if self.0.read().get(&topic).copied().unwrap_or_default().priority != priority {
+            self.0.write().entry(topic).or_default().priority = priority;
         }
     }
 
@@ -57,15 +57,15 @@ impl Tiers {
         self.0.read().values().any(|tier| tier.last.is_some())
     }
 
-    pub(crate) fn forget(&self, topic: TopicId) {
+    pub(crate) fn remove(&self, topic: TopicId) {
         self.0.write().remove(&topic);
     }
 
     /// Returns the topic's effective read priority, if it has offloaded ledgers at or after `ledger`.
-    fn at(&self, topic: TopicId, ledger: u64) -> Option<ReadFirst> {
+    fn at(&self, topic: TopicId, ledger: u64) -> Option<ReadPriority> {
         let tier = self.0.read().get(&topic).copied().filter(|tier| tier.last >= Some(ledger))?;
-        let has_failed = tier.failed_at.is_some_and(|at| at.elapsed() < DISK_FIRST_FOR);
-        Some(if has_failed { ReadFirst::Disk } else { tier.first })
+        let has_failed = tier.failed_at.is_some_and(|at| at.elapsed() < DISK_FALLBACK_PERIOD);
+        Some(if has_failed { ReadPriority::Disk } else { tier.priority })
     }
 
     fn object_failed(&self, topic: TopicId) {
@@ -79,7 +79,7 @@ fn on_disk(topic: TopicId, from: Position, to: Bound<Position>) -> (Bound<[u8; 2
     (Bound::Included(layout::entry_key(topic, from)), to.map(|to| layout::entry_key(topic, to)))
 }
 
-fn begin(ledger: u64) -> Position {
+fn ledger_start(ledger: u64) -> Position {
     Position { ledger, entry: 0 }
 }
 
@@ -87,55 +87,55 @@ fn begin(ledger: u64) -> Position {
 fn read_disk(
     engine: &Engine,
     at: &Snapshot,
-    files: &Files,
+    files: &LedgerFiles,
     topic: TopicId,
     from: Position,
     to: Bound<Position>,
-    batch: &mut Batch<'_>,
+    batch: &mut SearchCollector<'_>,
 ) -> Result<(), StoreError> {
     let mut runs = at.range(&engine.entries, on_disk(topic, from, to));
-    let mut bodies = files.bodies(topic);
+    let mut bodies = files.body_reader(topic);
     while !batch.is_full()
         && let Some(guard) = runs.next()
     {
         let (key, value) = guard.into_inner()?;
         let run = Run::decode(&key, value)?;
-        let body = bodies.of(&run)?;
+        let body = bodies.body(&run)?;
         let mut entries = run.entries(&body, from)?;
-        batch.pass_over_lacking(&mut entries);
+        batch.skip_without_required(&mut entries);
         while let Some(entry) = entries.next().transpose()? {
-            if !batch.pass_over(entry.position, entry.bytes()) && !batch.push(entry.lend()) {
+            if !batch.skip_if_unmatched(entry.position, entry.bytes()) && !batch.push(entry.into_shared()) {
                 break;
             }
-            batch.pass_over_lacking(&mut entries);
+            batch.skip_without_required(&mut entries);
         }
     }
     Ok(())
 }
 
 /// Returns the position at which to continue, given the entries that the batch has already scanned.
-fn behind(batch: &Batch<'_>, from: Position) -> Position {
-    batch.found.last.map_or(from, |last| from.max(Position { entry: last.entry + 1, ..last }))
+fn resume_position(batch: &SearchCollector<'_>, from: Position) -> Position {
+    batch.result.last.map_or(from, |last| from.max(Position { entry: last.entry + 1, ..last }))
 }
 
 /// Returns the first remote-only ledger with an entry at or after `from`, together with its rows.
-fn first_gone(
+fn first_remote_only(
     engine: &Engine,
     at: &Snapshot,
     topic: TopicId,
     from: Position,
-) -> Result<Option<(u64, layout::Row, ObjectRow)>, StoreError> {
-    for found in rows::from(engine, at, topic, from.ledger).filter(is_gone) {
+) -> Result<Option<(u64, layout::LedgerRow, ObjectRow)>, StoreError> {
+    for found in rows::offloaded_from(engine, at, topic, from.ledger).filter(is_remote_only) {
         let found = with_row(engine, at, topic, Some(found?))?;
-        if found.is_some_and(|(ledger, row, _)| ledger > from.ledger || from.entry < row.holds.entries) {
+        if found.is_some_and(|(ledger, row, _)| ledger > from.ledger || from.entry < row.contents.entries) {
             return Ok(found);
         }
     }
     Ok(None)
 }
 
-fn is_gone(row: &Result<(u64, ObjectRow), StoreError>) -> bool {
-    row.as_ref().map_or(true, |(_, row)| row.local != Local::Kept)
+fn is_remote_only(row: &Result<(u64, ObjectRow), StoreError>) -> bool {
+    row.as_ref().map_or(true, |(_, row)| row.local != LocalCopy::Present)
 }
 
 fn with_row(
@@ -143,7 +143,7 @@ fn with_row(
     at: &Snapshot,
     topic: TopicId,
     found: Option<(u64, ObjectRow)>,
-) -> Result<Option<(u64, layout::Row, ObjectRow)>, StoreError> {
+) -> Result<Option<(u64, layout::LedgerRow, ObjectRow)>, StoreError> {
     let Some((ledger, object)) = found else { return Ok(None) };
     let row = rows::ledger(engine, at, topic, ledger)?;
     let row = row.ok_or_else(|| StoreError::damaged("an offloaded ledger has no row"))?;
@@ -156,27 +156,27 @@ impl Log {
         &self,
         topic: TopicId,
         from: Position,
-        batch: &mut Batch<'_>,
+        batch: &mut SearchCollector<'_>,
     ) -> Result<(), StoreError> {
         // `fell_back` is the other tier once the preferred one has failed. `damage` is the local read error.
         let (mut from, mut fell_back, mut damage) = (from, None, None);
         while !batch.is_full() {
-            let n_removals = self.disk.files.n_removals();
+            let removal_count = self.disk.files.removal_count();
             if self.is_deleted(topic) {
                 break;
             }
-            from = self.not_below_floor(topic, from);
+            from = self.clamp_to_floor(topic, from);
             let read = self.disk.read(|engine| {
                 let at = engine.snapshot();
                 // Check after taking the snapshot: any ledger that is not offloaded by now is complete in it.
-                let first = self.tiers.at(topic, from.ledger);
-                let first = first.map(|first| fell_back.unwrap_or(first));
-                let remote = match first {
-                    Some(first) => rows::next_remote(engine, &at, topic, from.ledger, first)?,
+                let priority = self.tiers.at(topic, from.ledger);
+                let priority = priority.map(|priority| fell_back.unwrap_or(priority));
+                let remote = match priority {
+                    Some(priority) => rows::next_remote(engine, &at, topic, from.ledger, priority)?,
                     None => None,
                 };
                 let to = match &remote {
-                    Some(remote) => Bound::Excluded(begin(remote.object.ledger)),
+                    Some(remote) => Bound::Excluded(ledger_start(remote.object.ledger)),
                     None => Bound::Included(LAST),
                 };
                 if remote.is_none_or(|remote| remote.object.ledger > from.ledger) {
@@ -186,19 +186,19 @@ impl Log {
             });
             let remote = match read {
                 Ok(remote) => remote,
-                Err(_) if self.disk.files.n_removals() != n_removals => {
-                    from = behind(batch, from);
+                Err(_) if self.disk.files.removal_count() != removal_count => {
+                    from = resume_position(batch, from);
                     continue;
                 }
                 Err(error) if fell_back.is_none() && self.tiers.at(topic, from.ledger).is_some() => {
                     tracing::warn!(topic = topic.0, %error, "local read failed; falling back to the offloaded copy, if there is one");
-                    (fell_back, damage) = (Some(ReadFirst::Objects), Some(error));
-                    from = behind(batch, from);
+                    (fell_back, damage) = (Some(ReadPriority::Objects), Some(error));
+                    from = resume_position(batch, from);
                     continue;
                 }
                 // Return the entries read so far. The next read starts at the failing entry and reports the
                 // error.
-                Err(_) if batch.found.last.is_some() => return Ok(()),
+                Err(_) if batch.result.last.is_some() => return Ok(()),
                 Err(error) => return Err(error),
             };
             let Some(remote) = remote.filter(|_| !batch.is_full()) else { return Ok(()) };
@@ -206,19 +206,19 @@ impl Log {
             let entry = if ledger == from.ledger { from.entry } else { 0 };
             let read = self.read_remote(&remote, entry, batch);
             // The entries before the unreadable part are valid.
-            from = behind(batch, Position { ledger, entry });
+            from = resume_position(batch, Position { ledger, entry });
             match read {
-                Ok(()) => from = begin(ledger + 1),
-                Err(error) if remote.local == Local::Kept && fell_back.is_none() => {
+                Ok(()) => from = ledger_start(ledger + 1),
+                Err(error) if remote.local == LocalCopy::Present && fell_back.is_none() => {
                     if !matches!(error, StoreError::ObjectsBusy) {
                         tracing::warn!(object = %remote.object, %error, "object read failed; temporarily preferring local disk");
                         self.tiers.object_failed(topic);
                     }
-                    fell_back = Some(ReadFirst::Disk);
+                    fell_back = Some(ReadPriority::Disk);
                 }
                 // The ledger was deleted or offloaded again in the meantime, so retry.
                 Err(_) if self.has_changed(&remote)? => {}
-                Err(error) if batch.found.last.is_none() => return Err(damage.unwrap_or(error)),
+                Err(error) if batch.result.last.is_none() => return Err(damage.unwrap_or(error)),
                 // The next read starts at the failing entry and reports the error.
                 Err(_) => return Ok(()),
             }
@@ -226,15 +226,20 @@ impl Log {
         Ok(())
     }
 
-    fn read_remote(&self, remote: &Remote, entry: u64, batch: &mut Batch<'_>) -> Result<(), StoreError> {
+    fn read_remote(
+        &self,
+        remote: &RemoteLedger,
+        entry: u64,
+        batch: &mut SearchCollector<'_>,
+    ) -> Result<(), StoreError> {
         let objects = self.objects.get().ok_or(StoreError::NoObjectStore)?;
         objects.reader.read(remote, entry, batch)
     }
 
     /// Returns whether the ledger was deleted or its object was replaced since the read located it.
-    fn has_changed(&self, remote: &Remote) -> Result<bool, StoreError> {
+    fn has_changed(&self, remote: &RemoteLedger) -> Result<bool, StoreError> {
         let object = remote.object;
-        if self.is_deleted(object.topic) || self.not_below_floor(object.topic, FIRST).ledger > object.ledger {
+        if self.is_deleted(object.topic) || self.clamp_to_floor(object.topic, FIRST).ledger > object.ledger {
             return Ok(true);
         }
         let row = self.disk.read(|engine| rows::object(engine, object.topic, object.ledger))?;
@@ -242,7 +247,7 @@ impl Log {
     }
 
     /// Returns the first and last entries at or after `from`, across both tiers.
-    pub(crate) fn ends(
+    pub(crate) fn bounds_from(
         &self,
         topic: TopicId,
         from: Position,
@@ -262,14 +267,17 @@ impl Log {
             if self.tiers.at(topic, from.ledger).is_none() {
                 return Ok(on_disk);
             }
-            let Some((gone, ..)) = first_gone(engine, &at, topic, from)? else { return Ok(on_disk) };
-            let last = rows::from(engine, &at, topic, from.ledger).rfind(is_gone).transpose()?;
+            let Some((remote_only, ..)) = first_remote_only(engine, &at, topic, from)? else {
+                return Ok(on_disk);
+            };
+            let last =
+                rows::offloaded_from(engine, &at, topic, from.ledger).rfind(is_remote_only).transpose()?;
             let (last, row, _) = with_row(engine, &at, topic, last)?
                 .ok_or_else(|| StoreError::damaged("the object rows of a topic are inconsistent"))?;
-            let last = Position { ledger: last, entry: row.holds.entries.saturating_sub(1) };
+            let last = Position { ledger: last, entry: row.contents.entries.saturating_sub(1) };
             Ok(Some(match on_disk {
-                Some((first, on_disk)) => (first.min(begin(gone)), on_disk.max(last)),
-                None => (begin(gone), last),
+                Some((first, on_disk)) => (first.min(ledger_start(remote_only)), on_disk.max(last)),
+                None => (ledger_start(remote_only), last),
             }))
         })
     }
@@ -281,19 +289,19 @@ impl Log {
         &self,
         topic: TopicId,
         from: Position,
-        before_inside: impl FnOnce(&layout::Row, &ObjectRow) -> Counts,
+        before_inside: impl FnOnce(&layout::LedgerRow, &ObjectRow) -> Counts,
     ) -> Result<Counts, StoreError> {
         /// The topic's cumulative counts before the start position.
-        enum Before {
+        enum CountsBefore {
             Known(Counts),
             /// The start position is inside a remote-only ledger.
-            Inside(layout::Row, ObjectRow),
+            Inside(layout::LedgerRow, ObjectRow),
         }
         let found = self.disk.read(|engine| {
             let at = engine.snapshot();
             // Check after taking the snapshot, as in `read_into`.
             let offloaded = self.tiers.at(topic, from.ledger).is_some();
-            let gone = if offloaded { first_gone(engine, &at, topic, from)? } else { None };
+            let remote_only = if offloaded { first_remote_only(engine, &at, topic, from)? } else { None };
             let mut runs = at.range(&engine.entries, on_disk(topic, from, Bound::Included(LAST)));
             let (first, last) = match runs.next() {
                 Some(first) => {
@@ -308,24 +316,26 @@ impl Log {
                 }
                 None => (None, None),
             };
-            let before = match (&gone, &first) {
+            let before = match (&remote_only, &first) {
                 (Some((ledger, row, object)), _) if *ledger == from.ledger && from.entry > 0 => {
-                    Before::Inside(*row, *object)
+                    CountsBefore::Inside(*row, *object)
                 }
                 (Some((ledger, row, _)), first) if first.is_none_or(|(first, _)| *ledger <= first) => {
-                    Before::Known(row.before)
+                    CountsBefore::Known(row.before)
                 }
-                (_, Some((_, before))) => Before::Known(*before),
+                (_, Some((_, before))) => CountsBefore::Known(*before),
                 (_, None) => return Ok(None),
             };
-            let last_gone = match gone {
+            let last_remote_only = match remote_only {
                 Some(_) => {
-                    let last = rows::from(engine, &at, topic, from.ledger).rfind(is_gone).transpose()?;
+                    let last = rows::offloaded_from(engine, &at, topic, from.ledger)
+                        .rfind(is_remote_only)
+                        .transpose()?;
                     with_row(engine, &at, topic, last)?
                 }
                 None => None,
             };
-            let through = match (last_gone, last) {
+            let through = match (last_remote_only, last) {
                 (Some((ledger, row, _)), last) if last.is_none_or(|(last, _)| ledger >= last) => {
                     row.through()
                 }
@@ -336,8 +346,8 @@ impl Log {
         })?;
         let Some((before, through)) = found else { return Ok(Counts::default()) };
         let before = match before {
-            Before::Known(before) => before,
-            Before::Inside(row, object) => before_inside(&row, &object),
+            CountsBefore::Known(before) => before,
+            CountsBefore::Inside(row, object) => before_inside(&row, &object),
         };
         Ok(through.since(before))
     }
@@ -349,7 +359,7 @@ impl Log {
         &self,
         topic: TopicId,
         from: Position,
-        row: &layout::Row,
+        row: &layout::LedgerRow,
         object: &ObjectRow,
     ) -> Counts {
         let object = super::ObjectId { topic, ledger: from.ledger, attempt: object.attempt };
@@ -362,14 +372,14 @@ impl Log {
 
 /// Estimates the topic's cumulative counts before an entry, assuming that all entries of its ledger have the
 /// same size.
-pub(crate) fn average_before(at: Position, row: &layout::Row) -> Counts {
-    let share = |of: u64| {
-        let share = u128::from(of) * u128::from(at.entry) / u128::from(row.holds.entries.max(1));
-        u64::try_from(share).unwrap_or(of)
+pub(crate) fn average_before(at: Position, row: &layout::LedgerRow) -> Counts {
+    let share = |total: u64| {
+        let share = u128::from(total) * u128::from(at.entry) / u128::from(row.contents.entries.max(1));
+        u64::try_from(share).unwrap_or(total)
     };
     row.before.plus(Counts {
         entries: at.entry,
-        messages: share(row.holds.messages),
-        bytes: share(row.holds.bytes),
+        messages: share(row.contents.messages),
+        bytes: share(row.contents.bytes),
     })
 }

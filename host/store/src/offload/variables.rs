@@ -10,14 +10,14 @@ use object_store::gcp::GoogleConfigKey as Google;
 use tracing::warn;
 use weir_text::Encoding;
 
-use super::place::{Address, Kind};
+use super::backend::{AddressKind, OffloadAddress};
 
 /// A variable's name and value.
 pub(super) type Variable = (String, String);
 
 /// The purpose of a variable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum VariableRole {
     Credentials,
     Endpoint,
     Region,
@@ -33,7 +33,7 @@ const NO_CONNECTION_STRINGS: &str =
     "connection strings are not supported; set AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY";
 
 /// Variables that name a file that `object_store` reads itself, as plain UTF-8.
-const FILES: [&str; 6] = [
+const FILE_VARIABLES: [&str; 6] = [
     "AWS_WEB_IDENTITY_TOKEN_FILE",
     "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
     "AZURE_FEDERATED_TOKEN_FILE",
@@ -42,7 +42,7 @@ const FILES: [&str; 6] = [
     "GOOGLE_SERVICE_ACCOUNT_PATH",
 ];
 
-impl Address {
+impl OffloadAddress {
     /// Returns the variables for this object store, in ascending precedence. `file` holds the variables of
     /// the credentials file, if one is configured.
     ///
@@ -57,7 +57,7 @@ impl Address {
         environment: Vec<Variable>,
         file: Option<Vec<Variable>>,
     ) -> Result<Vec<Variable>, String> {
-        if matches!(self.kind, Kind::Folder(_)) {
+        if matches!(self.kind, AddressKind::Directory(_)) {
             return Ok(Vec::new());
         }
         if let Some(file) = &file {
@@ -67,7 +67,7 @@ impl Address {
         let trimmed = |(name, value): Variable| (name, value.trim_end_matches(['\r', '\n']).to_owned());
         let mut variables: Vec<Variable> = environment.into_iter().map(trimmed).collect();
         let file = file.unwrap_or_default();
-        for role in [Role::Credentials, Role::Endpoint, Role::Region] {
+        for role in [VariableRole::Credentials, VariableRole::Endpoint, VariableRole::Region] {
             if file.iter().any(|(name, value)| self.role(name) == Some(role) && !value.is_empty()) {
                 variables.retain(|(name, _)| self.role(name) != Some(role));
             }
@@ -83,47 +83,48 @@ impl Address {
     }
 
     /// Returns the purpose of a variable, or `None` if this object store does not use it.
-    pub(super) fn role(&self, name: &str) -> Option<Role> {
+    pub(super) fn role(&self, name: &str) -> Option<VariableRole> {
         let key = name.to_ascii_lowercase();
         Some(match (&self.kind, name) {
-            (Kind::S3 { .. }, "AWS_PROFILE" | "AWS_DEFAULT_PROFILE" | "AWS_SHARED_CREDENTIALS_FILE") => {
-                Role::Unsupported(NO_PROFILES)
+            (
+                AddressKind::S3 { .. },
+                "AWS_PROFILE" | "AWS_DEFAULT_PROFILE" | "AWS_SHARED_CREDENTIALS_FILE",
+            ) => VariableRole::Unsupported(NO_PROFILES),
+            (AddressKind::Azure { .. }, "AZURE_STORAGE_CONNECTION_STRING") => {
+                VariableRole::Unsupported(NO_CONNECTION_STRINGS)
             }
-            (Kind::Azure { .. }, "AZURE_STORAGE_CONNECTION_STRING") => {
-                Role::Unsupported(NO_CONNECTION_STRINGS)
-            }
-            (Kind::S3 { .. }, _) if name.starts_with("AWS_") => match key.parse().ok()? {
+            (AddressKind::S3 { .. }, _) if name.starts_with("AWS_") => match key.parse().ok()? {
                 S3::AccessKeyId
                 | S3::SecretAccessKey
                 | S3::Token
                 | S3::WebIdentityTokenFile
                 | S3::ContainerCredentialsRelativeUri
                 | S3::ContainerCredentialsFullUri
-                | S3::ContainerAuthorizationTokenFile => Role::Credentials,
-                S3::Endpoint | S3::S3Endpoint => Role::Endpoint,
-                S3::Region | S3::DefaultRegion => Role::Region,
-                S3::Client(key) => Role::Client(key),
-                _ => Role::Other,
+                | S3::ContainerAuthorizationTokenFile => VariableRole::Credentials,
+                S3::Endpoint | S3::S3Endpoint => VariableRole::Endpoint,
+                S3::Region | S3::DefaultRegion => VariableRole::Region,
+                S3::Client(key) => VariableRole::Client(key),
+                _ => VariableRole::Other,
             },
-            (Kind::Azure { .. }, _) if name.starts_with("AZURE_") => match key.parse().ok()? {
+            (AddressKind::Azure { .. }, _) if name.starts_with("AZURE_") => match key.parse().ok()? {
                 Azure::AccessKey
                 | Azure::SasKey
                 | Azure::Token
                 | Azure::ClientSecret
                 | Azure::FederatedTokenFile
-                | Azure::FabricSessionToken => Role::Credentials,
-                Azure::Endpoint => Role::Endpoint,
-                Azure::Client(key) => Role::Client(key),
-                _ => Role::Other,
+                | Azure::FabricSessionToken => VariableRole::Credentials,
+                Azure::Endpoint => VariableRole::Endpoint,
+                Azure::Client(key) => VariableRole::Client(key),
+                _ => VariableRole::Other,
             },
-            (Kind::Google { .. }, _) if name.starts_with("GOOGLE_") => match key.parse().ok()? {
+            (AddressKind::Google { .. }, _) if name.starts_with("GOOGLE_") => match key.parse().ok()? {
                 Google::ServiceAccount
                 | Google::ServiceAccountKey
                 | Google::ApplicationCredentials
-                | Google::BearerToken => Role::Credentials,
-                Google::BaseUrl => Role::Endpoint,
-                Google::Client(key) => Role::Client(key),
-                _ => Role::Other,
+                | Google::BearerToken => VariableRole::Credentials,
+                Google::BaseUrl => VariableRole::Endpoint,
+                Google::Client(key) => VariableRole::Client(key),
+                _ => VariableRole::Other,
             },
             _ => return None,
         })
@@ -137,7 +138,7 @@ impl Address {
         let pair = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
         let needs_pair = pair.iter().any(|name| last(name).is_some())
             || file.iter().any(|(name, value)| is_session_token(name) && !value.is_empty());
-        if matches!(self.kind, Kind::S3 { .. })
+        if matches!(self.kind, AddressKind::S3 { .. })
             && needs_pair
             && let Some(missing) = pair.iter().find(|name| last(name).is_none_or(String::is_empty))
         {
@@ -173,13 +174,13 @@ impl Address {
 
     fn has_credentials(&self, variables: &[Variable]) -> bool {
         variables.iter().any(|(name, value)| {
-            self.role(name) == Some(Role::Credentials) && !value.is_empty() && !is_session_token(name)
+            self.role(name) == Some(VariableRole::Credentials) && !value.is_empty() && !is_session_token(name)
         })
     }
 
     fn check_supported(&self, variables: &[Variable]) -> Result<(), String> {
         for (name, value) in variables {
-            if let Some(Role::Unsupported(reason)) = self.role(name)
+            if let Some(VariableRole::Unsupported(reason)) = self.role(name)
                 && !value.is_empty()
                 && !self.has_credentials(variables)
             {
@@ -192,7 +193,7 @@ impl Address {
     /// Rejects values that would make `object_store` panic or fail without stating the cause.
     fn check_value(&self, (name, value): &Variable) -> Result<(), String> {
         let is_document = name == "GOOGLE_SERVICE_ACCOUNT_KEY"
-            || self.role(name) == Some(Role::Client(ClientConfigKey::ProxyCaCertificate));
+            || self.role(name) == Some(VariableRole::Client(ClientConfigKey::ProxyCaCertificate));
         if !is_document && value.contains(weir_text::needs_escape) {
             return Err(format!("{name} contains a line break or another invisible character"));
         }
@@ -201,7 +202,7 @@ impl Address {
         }
         let mut head = Vec::new();
         // An unreadable file is reported when it is used.
-        if FILES.contains(&name.as_str())
+        if FILE_VARIABLES.contains(&name.as_str())
             && std::fs::metadata(value).is_ok_and(|file| file.is_file())
             && std::fs::File::open(value).and_then(|file| file.take(4).read_to_end(&mut head)).is_ok()
             && Encoding::detect(&head) != Ok(Encoding::Utf8)
@@ -226,20 +227,25 @@ pub(super) mod tests {
     const KEYS: &str = "AWS_ACCESS_KEY_ID=env AWS_SECRET_ACCESS_KEY=env";
 
     /// Parses space-separated `NAME=value` assignments.
-    pub(in crate::offload) fn variables(words: &str) -> Vec<Variable> {
-        let pairs = words.split(' ').filter_map(|word| word.split_once('='));
+    pub(in crate::offload) fn variables(assignments: &str) -> Vec<Variable> {
+        let pairs = assignments.split(' ').filter_map(|word| word.split_once('='));
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
     fn merge(to: &str, environment: &str, file: Option<&str>) -> Result<Vec<Variable>, String> {
-        to.parse::<Address>().unwrap().variables(variables(environment), file.map(variables))
+        to.parse::<OffloadAddress>().unwrap().variables(variables(environment), file.map(variables))
     }
 
     #[test]
     fn credentials_endpoint_and_region_each_come_from_one_source() {
-        let of_file = "AWS_ACCESS_KEY_ID=file AWS_SECRET_ACCESS_KEY=file";
+        let file_keys = "AWS_ACCESS_KEY_ID=file AWS_SECRET_ACCESS_KEY=file";
         for (to, environment, file, expected) in [
-            ("s3://b", &*format!("{KEYS} AWS_SESSION_TOKEN=env AWS_PROFILE= HOME=/"), Some(of_file), of_file),
+            (
+                "s3://b",
+                &*format!("{KEYS} AWS_SESSION_TOKEN=env AWS_PROFILE= HOME=/"),
+                Some(file_keys),
+                file_keys,
+            ),
             ("s3://b", KEYS, Some("AWS_REGION=file"), &format!("{KEYS} AWS_REGION=file")),
             (
                 "s3://b",
@@ -269,9 +275,9 @@ pub(super) mod tests {
 
     #[test]
     fn unintended_credentials_are_never_used_silently() {
-        let marked = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&marked, "\u{feff}{}").unwrap();
-        let marked = format!("GOOGLE_APPLICATION_CREDENTIALS={}", marked.path().display());
+        let with_bom = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&with_bom, "\u{feff}{}").unwrap();
+        let with_bom = format!("GOOGLE_APPLICATION_CREDENTIALS={}", with_bom.path().display());
         for (to, environment, file, expected) in [
             ("s3://b", "AWS_PROFILE=p", None, "AWS_PROFILE is set, but profiles are not supported"),
             ("s3://b", "AWS_PROFILE=p AWS_SESSION_TOKEN=t", None, "profiles are not supported"),
@@ -289,7 +295,7 @@ pub(super) mod tests {
             ("s3://b", "AWS_ACCESS_KEY_ID=a\nb", None, "AWS_ACCESS_KEY_ID contains a line break"),
             ("s3://b", "AWS_ACCESS_KEY_ID=ＩＤ", None, "AWS_ACCESS_KEY_ID contains a non-ASCII character"),
             ("azure://c", "AZURE_STORAGE_CONNECTION_STRING=s", None, "connection strings are not supported"),
-            ("gs://b", &marked, None, "has a byte order mark"),
+            ("gs://b", &with_bom, None, "has a byte order mark"),
         ] {
             let error = merge(to, environment, file).unwrap_err();
             assert!(error.contains(expected), "{environment} and {file:?}: {error}");

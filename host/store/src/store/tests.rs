@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
 use super::*;
-use crate::disk::Point;
-use crate::entries::{Counts, Position, Search, Series, StoredEntry, TopicId};
+use crate::engine::FaultPoint;
+use crate::entries::{AppendSequence, Counts, Position, Search, StoredEntry, TopicId};
 use crate::records::CursorState;
-use crate::writer::{MAX_HELD_BYTES, MAX_HELD_ENTRIES};
+use crate::writer::{MAX_PENDING_BYTES, MAX_PENDING_ENTRIES};
 
 mod bulk;
 mod deletion;
@@ -33,52 +33,52 @@ const A: TopicId = TopicId(1);
 const B: TopicId = TopicId(2);
 const START: Position = Position { ledger: 0, entry: 0 };
 
-fn open(folder: &TempDir) -> Store {
-    open_rolling(folder, 50_000)
+fn open(dir: &TempDir) -> Store {
+    open_rolling(dir, 50_000)
 }
 
-fn open_rolling(folder: &TempDir, max_entries_per_ledger: u64) -> Store {
-    open_so(folder, Options { max_entries_per_ledger, ..Options::default() })
+fn open_rolling(dir: &TempDir, max_entries_per_ledger: u64) -> Store {
+    open_with_options(dir, Options { max_entries_per_ledger, ..Options::default() })
 }
 
-fn open_so(folder: &TempDir, options: Options) -> Store {
-    let (store, recovered) = Store::open(folder.path(), options).unwrap();
-    assert_eq!(recovered.repaired, Vec::<String>::new());
+fn open_with_options(dir: &TempDir, options: Options) -> Store {
+    let (store, recovered) = Store::open(dir.path(), options).unwrap();
+    assert_eq!(recovered.repairs, Vec::<String>::new());
     store
 }
 
-fn folder() -> TempDir {
+fn temp_dir() -> TempDir {
     tempfile::tempdir().unwrap()
 }
 
-type Answer = Result<Position, StoreError>;
+type AppendResult = Result<Position, StoreError>;
 
-fn send(log: &dyn EntryLog, topic: TopicId, bytes: &[u8], messages: u32, answers: &Sender<Answer>) {
-    let answers = answers.clone();
-    let done = Box::new(move |answer| answers.send(answer).unwrap());
+fn send(log: &dyn EntryLog, topic: TopicId, bytes: &[u8], messages: u32, results: &Sender<AppendResult>) {
+    let results = results.clone();
+    let done = Box::new(move |result| results.send(result).unwrap());
     log.append(topic, Bytes::copy_from_slice(bytes), messages, done);
 }
 
-fn wait(answers: &Receiver<Answer>) -> Answer {
-    answers.recv_timeout(TIMEOUT).expect("every append completes")
+fn wait(results: &Receiver<AppendResult>) -> AppendResult {
+    results.recv_timeout(TIMEOUT).expect("every append completes")
 }
 
-fn append(store: &Store, topic: TopicId, bytes: &[u8], messages: u32) -> Answer {
-    let (sender, answers) = unbounded();
+fn append(store: &Store, topic: TopicId, bytes: &[u8], messages: u32) -> AppendResult {
+    let (sender, results) = unbounded();
     send(&*store.entries(), topic, bytes, messages, &sender);
-    wait(&answers)
+    wait(&results)
 }
 
-fn everything(store: &Store, topic: TopicId) -> Vec<StoredEntry> {
+fn read_all(store: &Store, topic: TopicId) -> Vec<StoredEntry> {
     store.entries().read(topic, START, usize::MAX, usize::MAX).unwrap()
 }
 
 fn payloads(store: &Store, topic: TopicId) -> Vec<String> {
-    everything(store, topic).iter().map(|entry| String::from_utf8(entry.bytes.to_vec()).unwrap()).collect()
+    read_all(store, topic).iter().map(|entry| String::from_utf8(entry.bytes.to_vec()).unwrap()).collect()
 }
 
 /// Marks a topic as deleted and removes its data.
 fn delete(store: &Store, topic: TopicId) {
-    store.entries().forget(topic).unwrap();
+    store.entries().mark_deleted(topic).unwrap();
     assert!(store.entries().remove(topic, &|| true).unwrap());
 }

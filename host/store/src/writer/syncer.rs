@@ -13,21 +13,21 @@ pub(crate) struct Syncer(Option<(Sender<()>, JoinHandle<()>)>);
 
 impl Syncer {
     pub(crate) fn start(sync: impl Fn() -> Result<(), StoreError> + Send + 'static) -> io::Result<Self> {
-        let (ask, asked) = bounded(0);
+        let (sender, requests) = bounded(0);
         let work = move || {
-            for () in asked {
+            for () in requests {
                 if let Err(error) = sync() {
                     tracing::warn!(%error, "background sync failed; recent writes stay unsynced until the store is reopened");
                 }
             }
         };
-        Ok(Self(Some((ask, Builder::new().name("weir-sync".to_owned()).spawn(work)?))))
+        Ok(Self(Some((sender, Builder::new().name("weir-sync".to_owned()).spawn(work)?))))
     }
 
     /// Starts a sync after the previous one has finished. A slow disk thus applies backpressure to the
     /// writer, which bounds the data that a power failure can lose.
     pub(super) fn sync(&self) {
-        if self.0.as_ref().is_none_or(|(ask, _)| ask.send(()).is_err()) {
+        if self.0.as_ref().is_none_or(|(sender, _)| sender.send(()).is_err()) {
             tracing::error!("background syncing has stopped because its thread panicked");
         }
     }
@@ -35,8 +35,8 @@ impl Syncer {
 
 impl Drop for Syncer {
     fn drop(&mut self) {
-        if let Some((ask, thread)) = self.0.take() {
-            drop(ask);
+        if let Some((sender, thread)) = self.0.take() {
+            drop(sender);
             // A panic has already been logged.
             let _ = thread.join();
         }

@@ -8,8 +8,12 @@ fn sized(sizes: &[u64]) -> Vec<LedgerSize> {
 }
 
 #[track_caller]
-fn check(sizes: &[u64], threshold: u64, first_kept: Option<u64>) {
-    assert_eq!(before(&sized(sizes), threshold).map(|before| before.ledger), first_kept, "{threshold}");
+fn check(sizes: &[u64], threshold: u64, first_retained: Option<u64>) {
+    assert_eq!(
+        offload_boundary(&sized(sizes), threshold).map(|before| before.ledger),
+        first_retained,
+        "{threshold}"
+    );
 }
 
 const THREE: [u64; 3] = [1000, 2000, 3000];
@@ -26,10 +30,10 @@ fn matches_pulsar_test_vectors() {
 
 #[test]
 fn sum_must_exceed_the_threshold() {
-    for (threshold, first_kept) in
+    for (threshold, first_retained) in
         [(2999, Some(2)), (3000, Some(2)), (4999, Some(2)), (5999, Some(1)), (6000, None), (u64::MAX, None)]
     {
-        check(&THREE, threshold, first_kept);
+        check(&THREE, threshold, first_retained);
     }
 }
 
@@ -67,14 +71,14 @@ fn plan_distinguishes_no_data_from_nothing_to_offload() {
     }
 }
 
-fn closed(ledger: u64, bytes: u64) -> Closed {
-    Closed { ledger, bytes, closed_at: Some(ledger * 1000), offloaded: false }
+fn closed(ledger: u64, bytes: u64) -> LedgerState {
+    LedgerState { ledger, bytes, closed_at: Some(ledger * 1000), offloaded: false }
 }
 
 #[test]
 fn single_open_ledger_is_not_offloaded_at_threshold_zero() {
-    let open = Closed { closed_at: None, ..closed(4, 500) };
-    let position = before(&[LedgerSize { ledger: 4, bytes: 500 }], 0).unwrap();
+    let open = LedgerState { closed_at: None, ..closed(4, 500) };
+    let position = offload_boundary(&[LedgerSize { ledger: 4, bytes: 500 }], 0).unwrap();
     assert_eq!(candidates(&[open], position.ledger), []);
 }
 
@@ -82,10 +86,10 @@ fn single_open_ledger_is_not_offloaded_at_threshold_zero() {
 fn candidates_are_closed_non_empty_ledgers_before_the_boundary() {
     let ledgers = [
         closed(1, 10),
-        Closed { offloaded: true, ..closed(2, 10) },
+        LedgerState { offloaded: true, ..closed(2, 10) },
         closed(3, 0),
         closed(4, 10),
-        Closed { closed_at: None, ..closed(7, 10) },
+        LedgerState { closed_at: None, ..closed(7, 10) },
     ];
     assert_eq!(candidates(&ledgers, 7), [1, 4]);
     assert_eq!(candidates(&ledgers, u64::MAX), [1, 4], "the open ledger is never a candidate");
@@ -97,9 +101,9 @@ fn candidates_are_closed_non_empty_ledgers_before_the_boundary() {
 #[test]
 fn size_threshold_handles_negative_zero_and_positive_values() {
     let ledgers =
-        [closed(1, 100), closed(2, 100), closed(3, 100), Closed { closed_at: None, ..closed(4, 70) }];
+        [closed(1, 100), closed(2, 100), closed(3, 100), LedgerState { closed_at: None, ..closed(4, 70) }];
     let check = |bytes, expected: &[u64]| {
-        assert_eq!(due(&ledgers, Automatic::from_policy(bytes, -1), 1 << 40), expected, "{bytes}");
+        assert_eq!(due(&ledgers, OffloadThresholds::from_policy(bytes, -1), 1 << 40), expected, "{bytes}");
     };
     check(-1, &[]);
     check(i64::MIN, &[]);
@@ -113,9 +117,13 @@ fn size_threshold_handles_negative_zero_and_positive_values() {
 
 #[test]
 fn age_is_measured_from_the_close_time() {
-    let ledgers = [closed(1, 100), closed(2, 100), Closed { closed_at: None, ..closed(3, 100) }];
+    let ledgers = [closed(1, 100), closed(2, 100), LedgerState { closed_at: None, ..closed(3, 100) }];
     let check = |seconds, now, expected: &[u64]| {
-        assert_eq!(due(&ledgers, Automatic::from_policy(-1, seconds), now), expected, "{seconds} at {now}");
+        assert_eq!(
+            due(&ledgers, OffloadThresholds::from_policy(-1, seconds), now),
+            expected,
+            "{seconds} at {now}"
+        );
     };
     check(10, 10_999, &[]);
     check(10, 11_000, &[1]);
@@ -128,9 +136,9 @@ fn age_is_measured_from_the_close_time() {
 
 #[test]
 fn offloaded_ledgers_count_towards_the_size_but_are_not_due() {
-    let ledgers = [closed(1, 100), Closed { offloaded: true, ..closed(2, 100) }, closed(3, 100)];
-    assert_eq!(due(&ledgers, Automatic { bytes: Some(150), seconds: None }, 0), [1]);
-    assert_eq!(due(&ledgers, Automatic { bytes: Some(0), seconds: Some(0) }, 10_000), [1, 3]);
+    let ledgers = [closed(1, 100), LedgerState { offloaded: true, ..closed(2, 100) }, closed(3, 100)];
+    assert_eq!(due(&ledgers, OffloadThresholds { bytes: Some(150), seconds: None }, 0), [1]);
+    assert_eq!(due(&ledgers, OffloadThresholds { bytes: Some(0), seconds: Some(0) }, 10_000), [1, 3]);
 }
 
 proptest! {
@@ -142,15 +150,15 @@ proptest! {
         threshold in 0_u64..600,
     ) {
         let total: u64 = sizes.iter().sum();
-        match before(&sized(&sizes), threshold) {
+        match offload_boundary(&sized(&sizes), threshold) {
             None => prop_assert!(total <= threshold),
             Some(Before { ledger }) => {
                 let first = usize::try_from(ledger).unwrap();
-                let stays: u64 = sizes[first..].iter().sum();
-                prop_assert!(stays <= threshold || first == sizes.len() - 1);
+                let retained_bytes: u64 = sizes[first..].iter().sum();
+                prop_assert!(retained_bytes <= threshold || first == sizes.len() - 1);
                 prop_assert!(total > threshold);
-                if stays <= threshold {
-                    prop_assert!(stays + sizes[first - 1] > threshold, "one more would have fitted");
+                if retained_bytes <= threshold {
+                    prop_assert!(retained_bytes + sizes[first - 1] > threshold, "one more would have fitted");
                 }
             }
         }
@@ -161,7 +169,7 @@ proptest! {
         sizes in proptest::collection::vec(0_u64..100, 1..12),
         (small, large) in (0_u64..600, 0_u64..600).prop_map(|(a, b)| (a.min(b), a.max(b))),
     ) {
-        let first = |threshold| before(&sized(&sizes), threshold).map_or(0, |before| before.ledger);
+        let first = |threshold| offload_boundary(&sized(&sizes), threshold).map_or(0, |before| before.ledger);
         prop_assert!(first(large) <= first(small));
     }
 }

@@ -16,8 +16,8 @@ pub fn is_unacked(words: &[i64], index: u32) -> bool {
 
 /// Returns the lowest unacknowledged index.
 pub fn first_unacked(words: &[i64]) -> Option<u32> {
-    let (nth, word) = words.iter().enumerate().find(|(_, word)| **word != 0)?;
-    u32::try_from(nth * 64).ok()?.checked_add(word.trailing_zeros())
+    let (word_index, word) = words.iter().enumerate().find(|(_, word)| **word != 0)?;
+    u32::try_from(word_index * 64).ok()?.checked_add(word.trailing_zeros())
 }
 
 /// Returns the ack set in which exactly these indexes are unacknowledged.

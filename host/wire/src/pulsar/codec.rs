@@ -30,18 +30,18 @@ const ZSTD_LEVEL: i32 = 3;
 #[non_exhaustive]
 pub enum CodecError {
     /// The declared size exceeds the limit.
-    #[error("the decompressed payload has {announced} bytes; the limit is {limit}")]
+    #[error("the decompressed payload has {declared} bytes; the limit is {limit}")]
     TooLarge {
         /// The size in the metadata.
-        announced: usize,
+        declared: usize,
         /// The caller's limit.
         limit: usize,
     },
     /// The decompressed size differs from the declared size.
-    #[error("the decompressed payload has {actual} bytes, but its metadata declares {announced}")]
+    #[error("the decompressed payload has {actual} bytes, but its metadata declares {declared}")]
     Size {
         /// The size in the metadata.
-        announced: usize,
+        declared: usize,
         /// The actual size, or the bound on it that contradicts the metadata.
         actual: usize,
     },
@@ -62,26 +62,26 @@ pub enum CodecError {
 /// See [`CodecError`].
 pub fn decompress(
     compression: CompressionType,
-    packed: Bytes,
+    compressed: Bytes,
     size: usize,
     limit: usize,
 ) -> Result<Bytes, CodecError> {
     if compression == CompressionType::None {
-        return Ok(packed);
+        return Ok(compressed);
     }
     if size > limit {
-        return Err(CodecError::TooLarge { announced: size, limit });
+        return Err(CodecError::TooLarge { declared: size, limit });
     }
-    let unpacked = match compression {
+    let decompressed = match compression {
         CompressionType::None => unreachable!("returned above"),
-        CompressionType::Lz4 => lz4(&packed, size)?,
-        CompressionType::Snappy => snappy(&packed, size)?,
-        CompressionType::Zlib => zlib(&packed, size)?,
-        CompressionType::Zstd => zstd::bulk::decompress(&packed, size).map_err(corrupt(compression))?,
+        CompressionType::Lz4 => lz4(&compressed, size)?,
+        CompressionType::Snappy => snappy(&compressed, size)?,
+        CompressionType::Zlib => zlib(&compressed, size)?,
+        CompressionType::Zstd => zstd::bulk::decompress(&compressed, size).map_err(corrupt(compression))?,
     };
-    match unpacked.len() {
-        actual if actual == size => Ok(unpacked.into()),
-        actual => Err(CodecError::Size { announced: size, actual }),
+    match decompressed.len() {
+        actual if actual == size => Ok(decompressed.into()),
+        actual => Err(CodecError::Size { declared: size, actual }),
     }
 }
 
@@ -89,15 +89,19 @@ pub fn decompress(
 ///
 /// # Errors
 /// When the payload is too large for the codec.
-pub fn compress_as(compression: CompressionType, whole: &[u8], payload: &Bytes) -> Result<Bytes, CodecError> {
-    if compression != CompressionType::Snappy || !whole.starts_with(SNAPPY_STREAM) {
+pub fn compress_as(
+    compression: CompressionType,
+    original: &[u8],
+    payload: &Bytes,
+) -> Result<Bytes, CodecError> {
+    if compression != CompressionType::Snappy || !original.starts_with(SNAPPY_STREAM_MAGIC) {
         return compress(compression, payload);
     }
-    let mut packed = Vec::new();
-    let mut encoder = snap::write::FrameEncoder::new(&mut packed);
+    let mut compressed = Vec::new();
+    let mut encoder = snap::write::FrameEncoder::new(&mut compressed);
     encoder.write_all(payload).and_then(|()| encoder.flush()).map_err(corrupt(compression))?;
     drop(encoder);
-    Ok(packed.into())
+    Ok(compressed.into())
 }
 
 /// Compresses a payload.
@@ -121,50 +125,50 @@ pub fn compress(compression: CompressionType, payload: &Bytes) -> Result<Bytes, 
     })
 }
 
-fn lz4(packed: &[u8], size: usize) -> Result<Vec<u8>, CodecError> {
-    check_growth(packed, size)?;
-    let mut unpacked = vec![0; size];
-    let actual =
-        lz4_flex::block::decompress_into(packed, &mut unpacked).map_err(corrupt(CompressionType::Lz4))?;
-    unpacked.truncate(actual);
-    Ok(unpacked)
+fn lz4(compressed: &[u8], size: usize) -> Result<Vec<u8>, CodecError> {
+    check_growth(compressed, size)?;
+    let mut decompressed = vec![0; size];
+    let actual = lz4_flex::block::decompress_into(compressed, &mut decompressed)
+        .map_err(corrupt(CompressionType::Lz4))?;
+    decompressed.truncate(actual);
+    Ok(decompressed)
 }
 
 /// The magic bytes of the Snappy frame format. The Rust client sends and reads only this format; all other
 /// clients use a raw block.
-const SNAPPY_STREAM: &[u8] = b"\xff\x06\0\0sNaPpY";
+const SNAPPY_STREAM_MAGIC: &[u8] = b"\xff\x06\0\0sNaPpY";
 
-fn snappy(packed: &[u8], size: usize) -> Result<Vec<u8>, CodecError> {
-    if packed.starts_with(SNAPPY_STREAM) {
-        let mut unpacked = Vec::new();
-        let mut stream = snap::read::FrameDecoder::new(packed).take(size as u64 + 1);
-        stream.read_to_end(&mut unpacked).map_err(corrupt(CompressionType::Snappy))?;
-        return Ok(unpacked);
+fn snappy(compressed: &[u8], size: usize) -> Result<Vec<u8>, CodecError> {
+    if compressed.starts_with(SNAPPY_STREAM_MAGIC) {
+        let mut decompressed = Vec::new();
+        let mut stream = snap::read::FrameDecoder::new(compressed).take(size as u64 + 1);
+        stream.read_to_end(&mut decompressed).map_err(corrupt(CompressionType::Snappy))?;
+        return Ok(decompressed);
     }
-    check_growth(packed, size)?;
+    check_growth(compressed, size)?;
     // The block declares its own size, and the decoder allocates that much.
-    let actual = snap::raw::decompress_len(packed).map_err(corrupt(CompressionType::Snappy))?;
+    let actual = snap::raw::decompress_len(compressed).map_err(corrupt(CompressionType::Snappy))?;
     if actual != size {
-        return Err(CodecError::Size { announced: size, actual });
+        return Err(CodecError::Size { declared: size, actual });
     }
-    snap::raw::Decoder::new().decompress_vec(packed).map_err(corrupt(CompressionType::Snappy))
+    snap::raw::Decoder::new().decompress_vec(compressed).map_err(corrupt(CompressionType::Snappy))
 }
 
-fn zlib(packed: &[u8], size: usize) -> Result<Vec<u8>, CodecError> {
-    let mut unpacked = Vec::new();
+fn zlib(compressed: &[u8], size: usize) -> Result<Vec<u8>, CodecError> {
+    let mut decompressed = Vec::new();
     // Read one byte more than declared, to detect excess data.
     let end = size as u64 + 1;
-    match ZlibDecoder::new(packed).take(end).read_to_end(&mut unpacked) {
+    match ZlibDecoder::new(compressed).take(end).read_to_end(&mut decompressed) {
         // The Java client flushes its streams but never finishes them. The size check detects truncation.
         Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(corrupt(CompressionType::Zlib)(error)),
-        _ => Ok(unpacked),
+        _ => Ok(decompressed),
     }
 }
 
-fn check_growth(packed: &[u8], size: usize) -> Result<(), CodecError> {
-    let most = packed.len().saturating_mul(MAX_BLOCK_GROWTH);
-    if size > most {
-        return Err(CodecError::Size { announced: size, actual: most });
+fn check_growth(compressed: &[u8], size: usize) -> Result<(), CodecError> {
+    let max_size = compressed.len().saturating_mul(MAX_BLOCK_GROWTH);
+    if size > max_size {
+        return Err(CodecError::Size { declared: size, actual: max_size });
     }
     Ok(())
 }
@@ -180,7 +184,7 @@ where
 mod tests {
     use super::*;
 
-    const PACKED: [CompressionType; 4] =
+    const CODECS: [CompressionType; 4] =
         [CompressionType::Lz4, CompressionType::Zlib, CompressionType::Zstd, CompressionType::Snappy];
 
     fn text() -> Bytes {
@@ -189,11 +193,12 @@ mod tests {
 
     #[test]
     fn compression_round_trips() {
-        for compression in PACKED {
+        for compression in CODECS {
             for payload in [Bytes::new(), text()] {
-                let packed = compress(compression, &payload).unwrap();
-                let unpacked = decompress(compression, packed.clone(), payload.len(), 1 << 20).unwrap();
-                assert_eq!(unpacked, payload, "{compression:?}");
+                let compressed = compress(compression, &payload).unwrap();
+                let decompressed =
+                    decompress(compression, compressed.clone(), payload.len(), 1 << 20).unwrap();
+                assert_eq!(decompressed, payload, "{compression:?}");
             }
         }
     }
@@ -208,14 +213,14 @@ mod tests {
             decompress(CompressionType::Zlib, flushed.clone(), text().len(), 1 << 20).unwrap(),
             text()
         );
-        let cut = flushed.slice(..flushed.len() / 2);
-        assert!(decompress(CompressionType::Zlib, cut, text().len(), 1 << 20).is_err());
+        let truncated = flushed.slice(..flushed.len() / 2);
+        assert!(decompress(CompressionType::Zlib, truncated, text().len(), 1 << 20).is_err());
     }
 
     #[test]
     fn snappy_frame_format_is_preserved() {
-        let stream = compress_as(CompressionType::Snappy, SNAPPY_STREAM, &text()).unwrap();
-        assert!(stream.starts_with(SNAPPY_STREAM));
+        let stream = compress_as(CompressionType::Snappy, SNAPPY_STREAM_MAGIC, &text()).unwrap();
+        assert!(stream.starts_with(SNAPPY_STREAM_MAGIC));
         assert_eq!(
             decompress(CompressionType::Snappy, stream.clone(), text().len(), 1 << 20).unwrap(),
             text()
@@ -227,20 +232,20 @@ mod tests {
 
     #[test]
     fn declared_size_over_limit_is_rejected() {
-        for compression in PACKED {
-            let packed = compress(compression, &text()).unwrap();
-            let error = decompress(compression, packed.clone(), text().len(), 100).unwrap_err();
-            assert!(matches!(error, CodecError::TooLarge { announced: 3700, limit: 100 }), "{error:?}");
+        for compression in CODECS {
+            let compressed = compress(compression, &text()).unwrap();
+            let error = decompress(compression, compressed.clone(), text().len(), 100).unwrap_err();
+            assert!(matches!(error, CodecError::TooLarge { declared: 3700, limit: 100 }), "{error:?}");
         }
     }
 
     #[test]
     fn size_mismatch_is_rejected() {
-        for compression in PACKED {
-            let packed = compress(compression, &text()).unwrap();
-            for announced in [0, 10, 3699, 3701] {
+        for compression in CODECS {
+            let compressed = compress(compression, &text()).unwrap();
+            for declared in [0, 10, 3699, 3701] {
                 assert!(
-                    decompress(compression, packed.clone(), announced, 1 << 20).is_err(),
+                    decompress(compression, compressed.clone(), declared, 1 << 20).is_err(),
                     "{compression:?}"
                 );
             }
@@ -250,7 +255,7 @@ mod tests {
     #[test]
     fn random_bytes_are_rejected() {
         let noise = Bytes::from_static(&[0xc3, 0x91, 0x17, 0xfe, 0x00, 0x42, 0x99]);
-        for compression in PACKED {
+        for compression in CODECS {
             let error = decompress(compression, noise.clone(), 1000, 1 << 20).unwrap_err();
             assert!(matches!(error, CodecError::Corrupt { .. } | CodecError::Size { .. }), "{error:?}");
         }
@@ -258,9 +263,9 @@ mod tests {
 
     #[test]
     fn small_block_cannot_cause_large_allocation() {
-        let packed = Bytes::from_static(&[0x1f, 0x61]);
+        let compressed = Bytes::from_static(&[0x1f, 0x61]);
         for compression in [CompressionType::Lz4, CompressionType::Snappy] {
-            let error = decompress(compression, packed.clone(), 1 << 25, 1 << 26).unwrap_err();
+            let error = decompress(compression, compressed.clone(), 1 << 25, 1 << 26).unwrap_err();
             assert!(matches!(error, CodecError::Size { actual: 512, .. }), "{error:?}");
         }
     }

@@ -15,8 +15,8 @@ mod enums;
 mod lookup;
 mod producing;
 mod schema;
-pub(super) mod shape;
 mod transactions;
+pub(super) mod validate;
 
 use bytes::{BufMut, Bytes};
 use prost::Message;
@@ -30,8 +30,8 @@ pub use producing::*;
 pub use schema::*;
 pub use transactions::*;
 
-use super::fields::{put_bytes_key, put_varint_field, varint_len};
 use super::frame::DecodeError;
+use super::protobuf_reader::{put_bytes_key, put_varint_field, varint_len};
 
 /// Defines [`Command`] from a table of type number, Pulsar name, variant and message.
 macro_rules! commands {
@@ -157,23 +157,23 @@ impl Command {
     }
 
     /// Returns the encoded length with `extra` bytes of fields appended to the body.
-    pub(super) fn encoded_len_with(&self, more: usize) -> usize {
-        let body = self.body_len() + more;
+    pub(super) fn encoded_len_with(&self, extra: usize) -> usize {
+        let body = self.body_len() + extra;
         let number = self.number() as u64;
         1 + varint_len(number) + varint_len(number << 3) + varint_len(body as u64) + body
     }
 
     /// Encodes the command as a `BaseCommand`.
     pub fn encode(&self, out: &mut impl BufMut) {
-        self.encode_before(0, out);
+        self.encode_with_extra(0, out);
     }
 
     /// Encodes the command with a body length that includes `extra` bytes of fields, which the caller
     /// appends.
-    pub(super) fn encode_before(&self, more: usize, out: &mut impl BufMut) {
+    pub(super) fn encode_with_extra(&self, extra: usize, out: &mut impl BufMut) {
         let number = self.number();
         put_varint_field(1, number as u64, out);
-        put_bytes_key(number as u32, self.body_len() + more, out);
+        put_bytes_key(number as u32, self.body_len() + extra, out);
         self.encode_body(out);
     }
 
@@ -183,7 +183,7 @@ impl Command {
     /// # Errors
     /// When a required field is missing, or the bytes are not a valid message.
     pub(super) fn decode(number: i32, body: Bytes, mut budget: usize) -> Result<Option<Self>, DecodeError> {
-        if let Some(shape) = shape::of_command(number) {
+        if let Some(shape) = validate::rules_for_command(number) {
             shape.check(&body, &mut budget)?;
         }
         Self::decode_body(number, body).map_err(|source| DecodeError::Malformed {

@@ -15,7 +15,7 @@
 
 mod build;
 mod message;
-mod outline;
+mod metadata_view;
 mod rewrite;
 
 use std::ops::Range;
@@ -27,11 +27,11 @@ pub use build::{BatchBuilder, single, write};
 pub use message::Message;
 
 use super::codec::{CodecError, MAX_UNCOMPRESSED_SIZE, decompress};
-use super::command::{CompressionType, shape};
-use super::fields::{Value, fields};
+use super::command::{CompressionType, validate};
 use super::metadata::MessageMetadata;
-use message::{BATCHED, Parsed, Span, Texts, parse};
-use outline::{Outline, tag};
+use super::protobuf_reader::{Value, fields};
+use message::{BATCHED_FIELDS, ParsedMessage, Span, StringTable, parse};
+use metadata_view::{MetadataView, tag};
 
 /// Magic number that precedes the checksum.
 const CHECKSUM_MAGIC: u16 = 0x0e01;
@@ -49,12 +49,12 @@ const MAX_METADATA_FIELDS: usize = 64 * 1024;
 pub enum EntryError {
     /// The entry is truncated.
     #[error("the entry is truncated in its {0}")]
-    Cut(&'static str),
+    Truncated(&'static str),
     /// The checksum does not match.
-    #[error("the entry's crc32c is {actual:08x}, but its producer wrote {announced:08x}")]
+    #[error("the entry's crc32c is {actual:08x}, but its producer wrote {declared:08x}")]
     Checksum {
         /// The checksum stored in the entry.
-        announced: u32,
+        declared: u32,
         /// The checksum computed from its bytes.
         actual: u32,
     },
@@ -71,16 +71,16 @@ pub enum EntryError {
     #[error(transparent)]
     Codec(#[from] CodecError),
     /// The message count in the metadata is impossible.
-    #[error("invalid batch size: {announced} messages in {bytes} bytes")]
+    #[error("invalid batch size: {declared} messages in {bytes} bytes")]
     BatchSize {
         /// The message count in the metadata.
-        announced: i32,
+        declared: i32,
         /// The size of the decompressed payload.
         bytes: usize,
     },
     /// A message in the batch is invalid.
     #[error("message {index} of the batch: {reason}")]
-    Batched {
+    BatchedMessage {
         /// The index of the message.
         index: usize,
         /// The reason why it is invalid.
@@ -88,13 +88,13 @@ pub enum EntryError {
     },
     /// The payload continues after the last message.
     #[error("the batch has trailing data after its last message (bytes: {bytes})")]
-    AfterBatch {
+    TrailingBytes {
         /// The number of trailing bytes.
         bytes: usize,
     },
     /// The entries are not the complete, ordered chunks of one message.
     #[error("the entries are not the complete, ordered chunks of one message")]
-    Parts,
+    InvalidChunks,
     /// Messages cannot be removed from this entry.
     #[error("cannot remove messages from the entry: {0}")]
     NotDivisible(&'static str),
@@ -102,7 +102,7 @@ pub enum EntryError {
 
 /// The metadata of an entry that affects how it is dispatched.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Head {
+pub struct DispatchMetadata {
     /// The earliest delivery time, in milliseconds since the Unix epoch.
     pub deliver_at: Option<u64>,
     /// Set if the entry is one of several chunks of a message.
@@ -115,9 +115,9 @@ pub struct Chunk {
     /// The ID that all chunks of the message share: UTF-8, sliced from the entry.
     pub uuid: Bytes,
     /// The index of this chunk.
-    pub nth: u64,
+    pub index: u64,
     /// The total number of chunks.
-    pub chunks: u64,
+    pub total: u64,
 }
 
 /// The first key bytes of the fields `deliver_at_time` and `uuid`. Field numbers above 15 have two-byte keys.
@@ -125,13 +125,13 @@ const DELIVER_AT_TIME_KEY: u8 = (tag::DELIVER_AT_TIME << 3 | 0x80) as u8;
 const UUID_KEY: u8 = (tag::UUID << 3 | 2 | 0x80) as u8;
 
 /// Returns the dispatch metadata of an entry, or the default if the entry is invalid. Decodes no other field.
-pub fn head(stored: &Bytes) -> Head {
-    let Ok(layout) = Layout::of(stored) else { return Head::default() };
+pub fn dispatch_metadata(stored: &Bytes) -> DispatchMetadata {
+    let Ok(layout) = Layout::parse(stored) else { return DispatchMetadata::default() };
     // Most entries have neither field, which one search for their key bytes shows.
     if memchr::memchr2(DELIVER_AT_TIME_KEY, UUID_KEY, &stored[layout.metadata.clone()]).is_none() {
-        return Head::default();
+        return DispatchMetadata::default();
     }
-    let (mut deliver_at, mut uuid, mut nth, mut chunks) = (None, None, 0, 0);
+    let (mut deliver_at, mut uuid, mut index, mut total) = (None, None, 0, 0);
     for field in fields(&stored[layout.metadata]).map_while(Result::ok) {
         match (field.tag, field.value) {
             // A negative time is in the past.
@@ -139,13 +139,13 @@ pub fn head(stored: &Bytes) -> Head {
                 deliver_at = i64::try_from(time).is_ok().then_some(time);
             }
             (tag::UUID, Value::Bytes(text, _)) => uuid = Some(stored.slice_ref(text)),
-            (tag::NUM_CHUNKS_FROM_MSG, Value::Varint(n)) => chunks = n,
-            (tag::CHUNK_ID, Value::Varint(n)) => nth = n,
+            (tag::NUM_CHUNKS_FROM_MSG, Value::Varint(n)) => total = n,
+            (tag::CHUNK_ID, Value::Varint(n)) => index = n,
             _ => {}
         }
     }
-    let chunk = uuid.filter(|_| chunks > 1).map(|uuid| Chunk { uuid, nth, chunks });
-    Head { deliver_at, chunk }
+    let chunk = uuid.filter(|_| total > 1).map(|uuid| Chunk { uuid, index, total });
+    DispatchMetadata { deliver_at, chunk }
 }
 
 /// A stored entry whose payload has not been decompressed.
@@ -153,11 +153,11 @@ pub fn head(stored: &Bytes) -> Head {
 pub struct Entry {
     stored: Bytes,
     layout: Layout,
-    outline: Outline,
+    metadata_view: MetadataView,
     /// The message fields of the entry's metadata, used if it is not a batch.
-    only: Parsed,
+    single: ParsedMessage,
     /// The strings of that message.
-    texts: Texts,
+    strings: StringTable,
 }
 
 impl Entry {
@@ -166,11 +166,11 @@ impl Entry {
     /// # Errors
     /// When the entry is truncated or its metadata is invalid.
     pub fn parse(stored: &Bytes) -> Result<Self, EntryError> {
-        let layout = Layout::of(stored)?;
-        let mut texts = Texts::default();
-        let (outline, only) =
-            Outline::read(&stored[layout.metadata.clone()], &mut texts).map_err(EntryError::Metadata)?;
-        Ok(Self { stored: stored.clone(), layout, outline, only, texts })
+        let layout = Layout::parse(stored)?;
+        let mut strings = StringTable::default();
+        let (metadata_view, single) = MetadataView::read(&stored[layout.metadata.clone()], &mut strings)
+            .map_err(EntryError::Metadata)?;
+        Ok(Self { stored: stored.clone(), layout, metadata_view, single, strings })
     }
 
     /// Decodes the complete metadata. Frequently used fields have their own accessors, which need no
@@ -180,14 +180,14 @@ impl Entry {
     /// When the metadata has too many fields, or a field without an accessor is invalid.
     pub fn metadata(&self) -> Result<MessageMetadata, EntryError> {
         let bytes = self.stored.slice(self.layout.metadata.clone());
-        let broken = |error: &dyn std::error::Error| EntryError::Metadata(error.to_string());
-        shape::MESSAGE_METADATA
+        let invalid = |error: &dyn std::error::Error| EntryError::Metadata(error.to_string());
+        validate::MESSAGE_METADATA
             .check(&bytes, &mut { MAX_METADATA_FIELDS })
-            .map_err(|error| broken(&error))?;
+            .map_err(|error| invalid(&error))?;
         // Take the key from the in-place parse, which has repaired invalid UTF-8.
         let others = fields(&bytes).flatten().filter(|field| field.tag != tag::PARTITION_KEY);
         let others: Bytes = others.flat_map(|field| &bytes[field.range]).copied().collect();
-        let metadata = MessageMetadata::decode(others).map_err(|error| broken(&error))?;
+        let metadata = MessageMetadata::decode(others).map_err(|error| invalid(&error))?;
         Ok(MessageMetadata { partition_key: self.key().map(str::to_owned), ..metadata })
     }
 
@@ -197,37 +197,37 @@ impl Entry {
 
     /// Returns the producer name.
     pub fn producer_name(&self) -> &str {
-        self.outline.producer_name.map_or("", |name| self.texts.get(self.metadata_bytes(), name))
+        self.metadata_view.producer_name.map_or("", |name| self.strings.get(self.metadata_bytes(), name))
     }
 
     /// Returns the publish time, in milliseconds since the Unix epoch.
     pub fn publish_time(&self) -> u64 {
-        self.outline.publish_time.unwrap_or(0)
+        self.metadata_view.publish_time.unwrap_or(0)
     }
 
     /// Returns the sequence ID. For a batch, it is that of the first message.
     pub fn sequence_id(&self) -> u64 {
-        self.only.sequence_id.unwrap_or(0)
+        self.single.sequence_id.unwrap_or(0)
     }
 
     /// Returns the sequence ID of the last message.
     pub fn last_sequence_id(&self) -> u64 {
-        self.sequence_id().max(self.outline.highest_sequence_id.unwrap_or(0))
+        self.sequence_id().max(self.metadata_view.highest_sequence_id.unwrap_or(0))
     }
 
     /// Returns the partition key as the producer wrote it: in base64 if [`Entry::key_is_base64`].
     pub fn key(&self) -> Option<&str> {
-        self.only.key.map(|key| self.texts.get(self.metadata_bytes(), key))
+        self.single.key.map(|key| self.strings.get(self.metadata_bytes(), key))
     }
 
     /// Returns whether the partition key is base64-encoded bytes.
     pub fn key_is_base64(&self) -> bool {
-        self.only.key_is_base64
+        self.single.key_is_base64
     }
 
     /// Returns the ordering key.
     pub fn ordering_key(&self) -> Option<&[u8]> {
-        self.only.ordering_key.map(|key| key.of(self.metadata_bytes()))
+        self.single.ordering_key.map(|key| key.slice(self.metadata_bytes()))
     }
 
     /// Returns the stored size in bytes.
@@ -247,7 +247,7 @@ impl Entry {
 
     /// Returns the message count in the metadata. Its presence makes the entry a batch.
     pub fn messages_in_batch(&self) -> Option<i32> {
-        self.outline.messages_in_batch
+        self.metadata_view.messages_in_batch
     }
 
     /// Returns the number of messages, which is also the number of permits that the entry costs: at least 1.
@@ -257,7 +257,7 @@ impl Entry {
 
     /// Returns whether opening the entry yields at most one message.
     pub fn is_single(&self) -> bool {
-        !self.is_batch() || (self.messages() == 1 && self.outline.compacted <= 1)
+        !self.is_batch() || (self.messages() == 1 && self.metadata_view.compacted <= 1)
     }
 
     /// Returns whether the entry is a batch, even of one message. Markers and chunks are not batches.
@@ -267,28 +267,28 @@ impl Entry {
 
     /// Returns whether the entry is a broker's internal marker for transactions or replication.
     pub fn is_marker(&self) -> bool {
-        self.outline.is_marker
+        self.metadata_view.is_marker
     }
 
     /// Returns whether the entry is one of several chunks of a message, which was compressed before it was
     /// split.
     pub fn is_chunk(&self) -> bool {
-        self.outline.chunks > 1
+        self.metadata_view.chunks > 1
     }
 
     /// Returns whether the entry is the last chunk of a message, or is not chunked.
     pub fn is_last_chunk(&self) -> bool {
-        !self.is_chunk() || self.outline.chunk.checked_add(1) == Some(self.outline.chunks)
+        !self.is_chunk() || self.metadata_view.chunk.checked_add(1) == Some(self.metadata_view.chunks)
     }
 
     /// Returns whether the payload is compressed.
-    pub fn is_packed(&self) -> bool {
+    pub fn is_compressed(&self) -> bool {
         !matches!(self.compression(), Ok(CompressionType::None))
     }
 
     /// Returns whether the payload is encrypted.
     pub fn is_encrypted(&self) -> bool {
-        self.outline.is_encrypted
+        self.metadata_view.is_encrypted
     }
 
     /// Decompresses the payload to at most `limit` bytes and indexes its messages. This costs the
@@ -300,12 +300,17 @@ impl Entry {
     /// When the entry is encrypted, corrupt, larger than `limit`, or not the batch that its metadata
     /// declares.
     pub fn open(self, limit: usize) -> Result<OpenEntry, EntryError> {
-        let body = self.unpacked(limit)?;
+        let body = self.decompressed_payload(limit)?;
         if !self.is_batch() {
-            return Ok(self.of_one(body));
+            return Ok(self.open_single(body));
         }
-        let mut open =
-            OpenEntry { batch: true, entry: self, body, messages: Vec::new(), texts: Texts::default() };
+        let mut open = OpenEntry {
+            batch: true,
+            entry: self,
+            body,
+            messages: Vec::new(),
+            strings: StringTable::default(),
+        };
         open.find_messages()?;
         Ok(open)
     }
@@ -313,13 +318,13 @@ impl Entry {
     /// Opens a non-batch entry with an empty payload, which is possible because its metadata is neither
     /// compressed nor encrypted. Returns `None` for a batch, whose message metadata is in the payload.
     pub fn open_without_payload(self) -> Option<OpenEntry> {
-        (!self.is_batch()).then(|| self.of_one(Bytes::new()))
+        (!self.is_batch()).then(|| self.open_single(Bytes::new()))
     }
 
     /// Opens the entry as a single message with the payload `body`.
-    fn of_one(mut self, body: Bytes) -> OpenEntry {
-        (self.only.payload, self.only.record) = (0..body.len(), 0..body.len());
-        OpenEntry { batch: false, entry: self, body, messages: Vec::new(), texts: Texts::default() }
+    fn open_single(mut self, body: Bytes) -> OpenEntry {
+        (self.single.payload, self.single.record) = (0..body.len(), 0..body.len());
+        OpenEntry { batch: false, entry: self, body, messages: Vec::new(), strings: StringTable::default() }
     }
 
     /// Reassembles a chunked message from this first chunk and the `others`, in order. It is decompressed to
@@ -329,28 +334,33 @@ impl Entry {
     /// # Errors
     /// As for [`open`](Self::open), and when a chunk is missing or belongs to another message.
     pub fn open_with(self, others: &[Self], limit: usize) -> Result<OpenEntry, EntryError> {
-        fn said(of: &Entry) -> (Option<&[u8]>, i32) {
-            (of.outline.uuid.map(|uuid| uuid.of(of.metadata_bytes())), of.outline.chunks)
+        fn chunk_identity(entry: &Entry) -> (Option<&[u8]>, i32) {
+            (
+                entry.metadata_view.uuid.map(|uuid| uuid.slice(entry.metadata_bytes())),
+                entry.metadata_view.chunks,
+            )
         }
-        let mut parts = Vec::with_capacity(others.len() + 1);
-        for part in std::iter::once(&self).chain(others) {
-            match usize::try_from(part.outline.chunk) {
-                Ok(nth) if nth == parts.len() && said(part) == said(&self) => parts.push(part),
-                Ok(nth) if nth < parts.len() && said(part) == said(&self) => {}
-                _ => return Err(EntryError::Parts),
+        let mut chunks = Vec::with_capacity(others.len() + 1);
+        for chunk in std::iter::once(&self).chain(others) {
+            match usize::try_from(chunk.metadata_view.chunk) {
+                Ok(index) if index == chunks.len() && chunk_identity(chunk) == chunk_identity(&self) => {
+                    chunks.push(chunk)
+                }
+                Ok(index) if index < chunks.len() && chunk_identity(chunk) == chunk_identity(&self) => {}
+                _ => return Err(EntryError::InvalidChunks),
             }
         }
-        if usize::try_from(self.outline.chunks) != Ok(parts.len()) {
-            return Err(EntryError::Parts);
+        if usize::try_from(self.metadata_view.chunks) != Ok(chunks.len()) {
+            return Err(EntryError::InvalidChunks);
         }
-        if parts.iter().any(|part| part.is_encrypted()) {
+        if chunks.iter().any(|chunk| chunk.is_encrypted()) {
             return Err(EntryError::Encrypted);
         }
-        let packed: Vec<u8> = parts.iter().flat_map(|part| part.payload()).collect();
-        let size = self.outline.uncompressed_size as usize;
-        let limit = limit.saturating_mul(parts.len()).min(MAX_UNCOMPRESSED_SIZE);
-        let body = decompress(self.compression()?, packed.into(), size, limit)?;
-        Ok(self.of_one(body))
+        let compressed: Vec<u8> = chunks.iter().flat_map(|chunk| chunk.payload()).collect();
+        let size = self.metadata_view.uncompressed_size as usize;
+        let limit = limit.saturating_mul(chunks.len()).min(MAX_UNCOMPRESSED_SIZE);
+        let body = decompress(self.compression()?, compressed.into(), size, limit)?;
+        Ok(self.open_single(body))
     }
 
     /// Returns the payload, decompressed to at most `limit` bytes. The payload of a chunk or marker is
@@ -358,7 +368,7 @@ impl Entry {
     ///
     /// # Errors
     /// When the entry is encrypted, corrupt, or larger than `limit`.
-    pub fn unpacked(&self, limit: usize) -> Result<Bytes, EntryError> {
+    pub fn decompressed_payload(&self, limit: usize) -> Result<Bytes, EntryError> {
         if self.is_encrypted() {
             return Err(EntryError::Encrypted);
         }
@@ -366,15 +376,16 @@ impl Entry {
         if self.is_chunk() || self.is_marker() {
             return Ok(self.payload());
         }
-        Ok(decompress(compression, self.payload(), self.outline.uncompressed_size as usize, limit)?)
+        Ok(decompress(compression, self.payload(), self.metadata_view.uncompressed_size as usize, limit)?)
     }
 
     fn compression(&self) -> Result<CompressionType, EntryError> {
-        match self.outline.compression {
+        match self.metadata_view.compression {
             None => Ok(CompressionType::None),
             // The prost getter would map an unknown value to `None`.
-            Some(number) => CompressionType::try_from(number)
-                .map_err(|_says_the_number_too| EntryError::Compression(number)),
+            Some(number) => {
+                CompressionType::try_from(number).map_err(|_unknown| EntryError::Compression(number))
+            }
         }
     }
 }
@@ -387,9 +398,9 @@ pub struct OpenEntry {
     /// The decompressed payload.
     body: Bytes,
     /// The messages of a batch. A single message is stored in `entry` instead.
-    messages: Vec<Parsed>,
+    messages: Vec<ParsedMessage>,
     /// The strings of the batch's messages.
-    texts: Texts,
+    strings: StringTable,
 }
 
 impl OpenEntry {
@@ -404,8 +415,8 @@ impl OpenEntry {
     }
 
     /// Returns the memory use in bytes: the decompressed payload and the index of its messages.
-    pub fn unpacked_bytes(&self) -> usize {
-        self.body.len() + size_of_val(self.parsed()) + self.texts().size()
+    pub fn decompressed_bytes(&self) -> usize {
+        self.body.len() + size_of_val(self.parsed()) + self.strings().size()
     }
 
     /// Returns whether the entry is a batch, from which messages can be removed.
@@ -429,8 +440,8 @@ impl OpenEntry {
     }
 
     /// Returns the parsed metadata of each message.
-    fn parsed(&self) -> &[Parsed] {
-        if self.batch { &self.messages } else { std::slice::from_ref(&self.entry.only) }
+    fn parsed(&self) -> &[ParsedMessage] {
+        if self.batch { &self.messages } else { std::slice::from_ref(&self.entry.single) }
     }
 
     /// Returns the bytes that the spans of the messages refer to.
@@ -439,54 +450,54 @@ impl OpenEntry {
     }
 
     #[inline]
-    fn texts(&self) -> &Texts {
-        if self.batch { &self.texts } else { &self.entry.texts }
+    fn strings(&self) -> &StringTable {
+        if self.batch { &self.strings } else { &self.entry.strings }
     }
 
     #[inline]
     fn text_at(&self, span: Span) -> &str {
-        self.texts().get(self.text(), span)
+        self.strings().get(self.text(), span)
     }
 
     fn find_messages(&mut self) -> Result<(), EntryError> {
         /// Minimum size of a batched message: a length, and metadata with only the payload size.
-        const SMALLEST: usize = 4 + 2;
-        let announced = self.entry.messages_in_batch().unwrap_or(1);
-        let compacted = self.entry.outline.compacted;
+        const MIN_MESSAGE_BYTES: usize = 4 + 2;
+        let declared = self.entry.messages_in_batch().unwrap_or(1);
+        let compacted = self.entry.metadata_view.compacted;
         let bytes = self.body.len();
-        let number = if compacted == 0 { usize::try_from(announced).ok() } else { Some(compacted) }
-            .filter(|number| *number > 0 && *number <= bytes / SMALLEST)
-            .ok_or(EntryError::BatchSize { announced, bytes })?;
+        let number = if compacted == 0 { usize::try_from(declared).ok() } else { Some(compacted) }
+            .filter(|number| *number > 0 && *number <= bytes / MIN_MESSAGE_BYTES)
+            .ok_or(EntryError::BatchSize { declared, bytes })?;
         self.messages.reserve_exact(number);
         let body = self.body.clone();
         let mut at = 0;
         for index in 0..number {
-            let parsed = batched(&body, at, &mut self.texts)
-                .map_err(|reason| EntryError::Batched { index, reason })?;
+            let parsed = parse_batched(&body, at, &mut self.strings)
+                .map_err(|reason| EntryError::BatchedMessage { index, reason })?;
             at = parsed.record.end;
             self.messages.push(parsed);
         }
         if at < bytes {
-            return Err(EntryError::AfterBatch { bytes: bytes - at });
+            return Err(EntryError::TrailingBytes { bytes: bytes - at });
         }
         Ok(())
     }
 }
 
 /// Parses the batched message that starts at offset `at`.
-fn batched(body: &[u8], at: usize, texts: &mut Texts) -> Result<Parsed, String> {
-    let cut = |what: &str| format!("the payload is truncated in the message's {what}");
-    let length = be_u32(body, at).ok_or_else(|| cut("length"))? as usize;
+fn parse_batched(body: &[u8], at: usize, strings: &mut StringTable) -> Result<ParsedMessage, String> {
+    let truncated = |what: &str| format!("the payload is truncated in the message's {what}");
+    let length = be_u32(body, at).ok_or_else(|| truncated("length"))? as usize;
     let start = at + 4;
     if length > body.len() - start {
-        return Err(cut("metadata"));
+        return Err(truncated("metadata"));
     }
-    let mut parsed = parse(body, start..start + length, &BATCHED, texts, |_, _| Ok(()))?;
+    let mut parsed = parse(body, start..start + length, &BATCHED_FIELDS, strings, |_, _| Ok(()))?;
     let size = parsed.payload_size.ok_or("its metadata has no payload size")?;
     let size = usize::try_from(size).map_err(|_negative| format!("invalid payload size {size}"))?;
     let start = start + length;
     if size > body.len() - start {
-        return Err(cut("payload"));
+        return Err(truncated("payload"));
     }
     parsed.payload = start..start + size;
     parsed.record = at..start + size;
@@ -498,11 +509,11 @@ fn batched(body: &[u8], at: usize, texts: &mut Texts) -> Result<Parsed, String> 
 /// # Errors
 /// When the checksum does not match, or the entry is truncated.
 pub fn verify_checksum(stored: &[u8]) -> Result<Option<u32>, EntryError> {
-    let layout = Layout::of(stored)?;
-    let Some(announced) = layout.checksum else { return Ok(None) };
-    let actual = crc_fast::crc32_iscsi(&stored[layout.covered..]);
-    if actual != announced {
-        return Err(EntryError::Checksum { announced, actual });
+    let layout = Layout::parse(stored)?;
+    let Some(declared) = layout.checksum else { return Ok(None) };
+    let actual = crc_fast::crc32_iscsi(&stored[layout.checksum_start..]);
+    if actual != declared {
+        return Err(EntryError::Checksum { declared, actual });
     }
     Ok(Some(actual))
 }
@@ -517,10 +528,10 @@ pub fn verify_checksum(stored: &[u8]) -> Result<Option<u32>, EntryError> {
 /// # Errors
 /// When the entry is truncated.
 pub fn deliverable(stored: &Bytes) -> Result<Bytes, EntryError> {
-    let layout = Layout::of(stored)?;
+    let layout = Layout::parse(stored)?;
     match layout.checksum {
-        Some(_) if layout.covered == CHECKSUM_LEN => Ok(stored.clone()),
-        Some(_) => Ok(stored.slice(layout.covered - CHECKSUM_LEN..)),
+        Some(_) if layout.checksum_start == CHECKSUM_LEN => Ok(stored.clone()),
+        Some(_) => Ok(stored.slice(layout.checksum_start - CHECKSUM_LEN..)),
         None => {
             let metadata = &stored[layout.metadata.clone()];
             Ok(build::frame(metadata, &stored[layout.metadata.end..]))
@@ -536,28 +547,28 @@ const CHECKSUM_LEN: usize = 6;
 struct Layout {
     checksum: Option<u32>,
     /// The start of the bytes that the checksum covers.
-    covered: usize,
+    checksum_start: usize,
     metadata: Range<usize>,
 }
 
 impl Layout {
-    fn of(stored: &[u8]) -> Result<Self, EntryError> {
+    fn parse(stored: &[u8]) -> Result<Self, EntryError> {
         let mut at = 0;
         if be_u16(stored, at) == Some(BROKER_MAGIC) {
-            let length = be_u32(stored, at + 2).ok_or(EntryError::Cut("broker metadata"))?;
+            let length = be_u32(stored, at + 2).ok_or(EntryError::Truncated("broker metadata"))?;
             at = 6 + length as usize;
         }
         let mut checksum = None;
         if be_u16(stored, at) == Some(CHECKSUM_MAGIC) {
-            checksum = Some(be_u32(stored, at + 2).ok_or(EntryError::Cut("checksum"))?);
+            checksum = Some(be_u32(stored, at + 2).ok_or(EntryError::Truncated("checksum"))?);
             at += CHECKSUM_LEN;
         }
-        let length = be_u32(stored, at).ok_or(EntryError::Cut("metadata length"))? as usize;
+        let length = be_u32(stored, at).ok_or(EntryError::Truncated("metadata length"))? as usize;
         let metadata = at + 4..(at + 4).saturating_add(length);
         if metadata.end > stored.len() {
-            return Err(EntryError::Cut("metadata"));
+            return Err(EntryError::Truncated("metadata"));
         }
-        Ok(Self { checksum, covered: at, metadata })
+        Ok(Self { checksum, checksum_start: at, metadata })
     }
 }
 

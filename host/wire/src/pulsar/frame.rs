@@ -11,7 +11,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::command::{Command, name_of};
-use super::fields::{FieldError, Value, fields, put_bytes_key, varint_len};
+use super::protobuf_reader::{FieldError, Value, fields, put_bytes_key, varint_len};
 use super::{DEFAULT_MAX_MESSAGE_SIZE, FRAME_PADDING};
 
 /// A decoded frame.
@@ -70,26 +70,26 @@ pub enum DecodeError {
     #[error("the peer uses {0}, not the Pulsar binary protocol")]
     NotPulsar(&'static str),
     /// The frame is too small to hold a command.
-    #[error("a frame declares {announced} bytes; the minimum is {MIN_FRAME}")]
+    #[error("a frame declares {declared} bytes; the minimum is {MIN_FRAME}")]
     FrameTooSmall {
         /// The declared size.
-        announced: usize,
+        declared: usize,
     },
     /// The frame exceeds the size limit.
-    #[error("a frame declares {announced} bytes; the limit is {limit}")]
+    #[error("a frame declares {declared} bytes; the limit is {limit}")]
     FrameTooLarge {
         /// The declared size.
-        announced: usize,
+        declared: usize,
         /// See [`Limits::frame`].
         limit: usize,
     },
     /// The command is larger than its frame.
-    #[error("a command declares {announced} bytes, but its frame has only {room}")]
+    #[error("a command declares {declared} bytes, but its frame has only {available}")]
     CommandTooLarge {
         /// The declared size.
-        announced: usize,
+        declared: usize,
         /// The bytes remaining in the frame.
-        room: usize,
+        available: usize,
     },
     /// A command other than SEND or MESSAGE is followed by more bytes.
     #[error("the command {command} has no payload, but is followed by trailing data (bytes: {bytes})")]
@@ -154,10 +154,10 @@ pub enum DecodeError {
 }
 
 /// Minimum frame size: the command length and a command with only its type.
-const MIN_FRAME: usize = LENGTH + 2;
+const MIN_FRAME: usize = LENGTH_BYTES + 2;
 
 /// Size of a length field.
-const LENGTH: usize = 4;
+const LENGTH_BYTES: usize = 4;
 
 /// Splits a byte stream into frames.
 ///
@@ -188,28 +188,28 @@ impl Decoder {
     pub fn decode(&self, buffer: &mut BytesMut) -> Result<Option<Frame>, DecodeError> {
         let Some(total) = length_at(buffer, 0) else { return Ok(None) };
         self.check_total(total, buffer)?;
-        let Some(command) = length_at(buffer, LENGTH) else { return Ok(None) };
-        let room = total - LENGTH;
-        if command > room {
-            return Err(DecodeError::CommandTooLarge { announced: command, room });
+        let Some(command) = length_at(buffer, LENGTH_BYTES) else { return Ok(None) };
+        let available = total - LENGTH_BYTES;
+        if command > available {
+            return Err(DecodeError::CommandTooLarge { declared: command, available });
         }
-        if buffer.len() < LENGTH + total {
+        if buffer.len() < LENGTH_BYTES + total {
             return Ok(None);
         }
-        let mut frame = buffer.split_to(LENGTH + total).freeze();
-        frame.advance(2 * LENGTH);
+        let mut frame = buffer.split_to(LENGTH_BYTES + total).freeze();
+        frame.advance(2 * LENGTH_BYTES);
         let command = frame.split_to(command);
         self.frame(&command, frame).map(Some)
     }
 
     fn check_total(&self, total: usize, buffer: &[u8]) -> Result<(), DecodeError> {
         if total < MIN_FRAME {
-            return Err(DecodeError::FrameTooSmall { announced: total });
+            return Err(DecodeError::FrameTooSmall { declared: total });
         }
         if total > self.limits.frame {
             return Err(match other_protocol(buffer) {
                 Some(name) => DecodeError::NotPulsar(name),
-                None => DecodeError::FrameTooLarge { announced: total, limit: self.limits.frame },
+                None => DecodeError::FrameTooLarge { declared: total, limit: self.limits.frame },
             });
         }
         Ok(())
@@ -262,7 +262,7 @@ fn base_command(command: &Bytes) -> Result<(i32, Option<Bytes>), DecodeError> {
 }
 
 fn length_at(buffer: &[u8], at: usize) -> Option<usize> {
-    let bytes = buffer.get(at..at + LENGTH)?;
+    let bytes = buffer.get(at..at + LENGTH_BYTES)?;
     Some(u32::from_be_bytes(bytes.try_into().expect("a length field is the size of a u32")) as usize)
 }
 
@@ -283,20 +283,20 @@ pub fn encode(command: &Command, out: &mut BytesMut) {
 
 /// Encodes the frame of a command without a payload, appending `strings` as field `tag` of its body, which
 /// must be empty. This avoids copying a long list into the command first.
-pub fn encode_with_texts<'t>(
+pub fn encode_with_strings<'t>(
     command: &Command,
     tag: u32,
-    texts: impl Iterator<Item = &'t str> + Clone,
+    strings: impl Iterator<Item = &'t str> + Clone,
     out: &mut BytesMut,
 ) {
     let key = varint_len(u64::from(tag) << 3);
-    let more = texts.clone().map(|text| key + varint_len(text.len() as u64) + text.len()).sum();
-    let command_len = command.encoded_len_with(more);
-    out.reserve(2 * LENGTH + command_len);
-    out.put_u32((LENGTH + command_len) as u32);
+    let extra = strings.clone().map(|text| key + varint_len(text.len() as u64) + text.len()).sum();
+    let command_len = command.encoded_len_with(extra);
+    out.reserve(2 * LENGTH_BYTES + command_len);
+    out.put_u32((LENGTH_BYTES + command_len) as u32);
     out.put_u32(command_len as u32);
-    command.encode_before(more, out);
-    for text in texts {
+    command.encode_with_extra(extra, out);
+    for text in strings {
         put_bytes_key(tag, text.len(), out);
         out.put_slice(text.as_bytes());
     }
@@ -312,14 +312,14 @@ pub fn encode_with_payload(command: &Command, entry: &[u8], out: &mut BytesMut) 
 /// next, which avoids a copy with vectored writes.
 pub fn encode_header(command: &Command, entry_len: usize, out: &mut BytesMut) {
     let command_len = command.encoded_len();
-    out.reserve(2 * LENGTH + command_len + entry_len.min(MAX_INLINE));
-    out.put_u32((LENGTH + command_len + entry_len) as u32);
+    out.reserve(2 * LENGTH_BYTES + command_len + entry_len.min(MAX_INLINE_BYTES));
+    out.put_u32((LENGTH_BYTES + command_len + entry_len) as u32);
     out.put_u32(command_len as u32);
     command.encode(out);
 }
 
 /// Entries up to this size are likely to be copied after their header.
-const MAX_INLINE: usize = 64 * 1024;
+const MAX_INLINE_BYTES: usize = 64 * 1024;
 
 #[cfg(test)]
 mod tests;

@@ -23,7 +23,7 @@ pub struct Record<'a> {
 }
 
 /// Size of a record excluding its body and properties.
-const OVERHEAD: usize = 22;
+const RECORD_OVERHEAD_BYTES: usize = 22;
 
 /// Iterates over the records of a batch, stopping after the first error.
 pub fn records(mut batch: &[u8]) -> impl Iterator<Item = Result<Record<'_>, MessageError>> {
@@ -47,8 +47,8 @@ impl<'a> Record<'a> {
     /// See [`MessageError`]. `bytes` is then unchanged.
     pub fn decode(bytes: &mut &'a [u8]) -> Result<Self, MessageError> {
         let total = Reader(bytes).u32("size")? as usize;
-        let of = bytes.get(..total).ok_or(MessageError::Cut("size"))?;
-        let mut rest = Reader(of.get(4..).ok_or(MessageError::Cut("size"))?);
+        let record = bytes.get(..total).ok_or(MessageError::Truncated("size"))?;
+        let mut rest = Reader(record.get(4..).ok_or(MessageError::Truncated("size"))?);
         rest.u32("magic")?;
         rest.u32("checksum")?;
         let flag = rest.i32("flag")?;
@@ -57,7 +57,7 @@ impl<'a> Record<'a> {
         let length = i16::from_be_bytes(rest.take("properties")?);
         let properties = text(rest.bytes(length.into(), "properties")?, "properties")?;
         if !rest.0.is_empty() {
-            return Err(MessageError::Size { announced: total, actual: total - rest.0.len() });
+            return Err(MessageError::Size { declared: total, actual: total - rest.0.len() });
         }
         *bytes = &bytes[total..];
         Ok(Self { flag, body, properties })
@@ -70,10 +70,10 @@ impl<'a> Record<'a> {
     pub fn encode(&self, out: &mut BytesMut) -> Result<(), MessageError> {
         let parts =
             [("properties", self.properties.len(), MAX_PROPERTIES), ("body", self.body.len(), MAX_BODY)];
-        if let Some((part, length, most)) = parts.into_iter().find(|(_, length, most)| length > most) {
-            return Err(MessageError::TooLong { part, length, most });
+        if let Some((part, length, limit)) = parts.into_iter().find(|(_, length, limit)| length > limit) {
+            return Err(MessageError::TooLong { part, length, limit });
         }
-        out.put_u32((OVERHEAD + self.body.len() + self.properties.len()) as u32);
+        out.put_u32((RECORD_OVERHEAD_BYTES + self.body.len() + self.properties.len()) as u32);
         out.put_u32(0);
         out.put_u32(0);
         out.put_i32(self.flag);
@@ -112,18 +112,18 @@ mod tests {
         let bytes = batch();
         let read: Vec<_> = records(&bytes[..bytes.len() - 1]).collect();
         assert_eq!(read.len(), 3);
-        assert_eq!(read[2], Err(MessageError::Cut("size")));
+        assert_eq!(read[2], Err(MessageError::Truncated("size")));
     }
 
     #[test]
     fn fuzz_batch_decoding_does_not_panic() {
         fuzz(&[batch()], |bytes, _| {
-            let mut again = BytesMut::new();
+            let mut reencoded = BytesMut::new();
             for record in records(bytes).map_while(Result::ok) {
-                record.encode(&mut again).unwrap();
+                record.encode(&mut reencoded).unwrap();
             }
-            assert!(again.len() <= bytes.len());
-            assert!(records(&again).all(|record| record.is_ok()));
+            assert!(reencoded.len() <= bytes.len());
+            assert!(records(&reencoded).all(|record| record.is_ok()));
         });
     }
 }

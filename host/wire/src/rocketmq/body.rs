@@ -13,7 +13,7 @@ pub use heartbeat::{
     ConsumeFrom, ConsumeType, ConsumerData, ConsumerRunningInfo, Heartbeat, MessageModel, ProducerData,
     SubscriptionData,
 };
-pub use route::{BrokerData, ClusterInfo, Keys, QueueData, RouteData};
+pub use route::{BrokerData, ClusterInfo, KeyFormat, QueueData, RouteData};
 
 /// The members of a consumer group (request 38).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -48,14 +48,14 @@ pub fn decompress(flags: i32, body: &Bytes, limit: usize) -> Result<Bytes, Compr
         return Ok(body.clone());
     }
     let (decoder, codec) = decoder(flags, body)?;
-    let mut unpacked = Vec::new();
+    let mut decompressed = Vec::new();
     // Read one byte more than the limit, to detect excess data.
-    let read = decoder.take(limit as u64 + 1).read_to_end(&mut unpacked);
+    let read = decoder.take(limit as u64 + 1).read_to_end(&mut decompressed);
     read.map_err(|source| CompressionError::Corrupt { codec, source })?;
-    if unpacked.len() > limit {
+    if decompressed.len() > limit {
         return Err(CompressionError::TooLarge { limit });
     }
-    Ok(unpacked.into())
+    Ok(decompressed.into())
 }
 
 /// Checks that the first `limit` bytes of a compressed body can be decompressed, without retaining them.
@@ -110,28 +110,32 @@ fn decoder(flags: i32, body: &[u8]) -> Result<(Box<dyn Read + '_>, &'static str)
 /// Compresses a body with zlib, which every client supports.
 pub fn compress(body: &[u8]) -> Bytes {
     let mut encoder = ZlibEncoder::new(Vec::new(), Compression::new(ZLIB_LEVEL));
-    let packed = encoder.write_all(body).and_then(|()| encoder.finish());
-    packed.expect("writing to a Vec cannot fail").into()
+    let compressed = encoder.write_all(body).and_then(|()| encoder.finish());
+    compressed.expect("writing to a Vec cannot fail").into()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const PACKED: i32 = sys_flag::COMPRESSED;
+    const COMPRESSED: i32 = sys_flag::COMPRESSED;
 
     #[test]
     fn compression_round_trips() {
         let body = Bytes::from("a weir ".repeat(1000));
-        let packed = compress(&body);
-        assert_eq!(packed[0], 0x78, "expected a zlib header, not raw deflate");
-        for flags in [PACKED, PACKED | 0x300] {
-            assert_eq!(decompress(flags, &packed, 7000).unwrap(), body);
+        let compressed = compress(&body);
+        assert_eq!(compressed[0], 0x78, "expected a zlib header, not raw deflate");
+        for flags in [COMPRESSED, COMPRESSED | 0x300] {
+            assert_eq!(decompress(flags, &compressed, 7000).unwrap(), body);
         }
-        let packed = Bytes::from(zstd::bulk::compress(&body, 3).unwrap());
-        assert_eq!(decompress(PACKED | 0x200, &packed, 7000).unwrap(), body);
-        assert_eq!(decompress(0, &packed, 1).unwrap(), packed, "an uncompressed body is returned unchanged");
-        assert_eq!(decompress(PACKED | 0x100, &lz4(&body), 7000).unwrap(), body);
+        let compressed = Bytes::from(zstd::bulk::compress(&body, 3).unwrap());
+        assert_eq!(decompress(COMPRESSED | 0x200, &compressed, 7000).unwrap(), body);
+        assert_eq!(
+            decompress(0, &compressed, 1).unwrap(),
+            compressed,
+            "an uncompressed body is returned unchanged"
+        );
+        assert_eq!(decompress(COMPRESSED | 0x100, &lz4(&body), 7000).unwrap(), body);
     }
 
     fn lz4(body: &[u8]) -> Bytes {
@@ -144,12 +148,12 @@ mod tests {
     fn corrupt_and_truncated_bodies_fail_verification() {
         let body: Vec<u8> = (0..5_000_u32).flat_map(u32::to_be_bytes).collect();
         let zstd = Bytes::from(zstd::bulk::compress(&body, 3).unwrap());
-        for (flags, packed) in
-            [(PACKED, compress(&body)), (PACKED | 0x100, lz4(&body)), (PACKED | 0x200, zstd)]
+        for (flags, compressed) in
+            [(COMPRESSED, compress(&body)), (COMPRESSED | 0x100, lz4(&body)), (COMPRESSED | 0x200, zstd)]
         {
-            assert!(verify(flags, &packed, usize::MAX).is_ok(), "{flags:#x}");
-            assert!(verify(flags, &packed, 100).is_ok(), "{flags:#x}: the limit only ends the check");
-            for bad in [&packed[..packed.len() / 2], b"not compressed"] {
+            assert!(verify(flags, &compressed, usize::MAX).is_ok(), "{flags:#x}");
+            assert!(verify(flags, &compressed, 100).is_ok(), "{flags:#x}: the limit only ends the check");
+            for bad in [&compressed[..compressed.len() / 2], b"not compressed"] {
                 let error = verify(flags, bad, usize::MAX).unwrap_err();
                 assert!(matches!(error, CompressionError::Corrupt { .. }), "{flags:#x}: {error:?}");
             }
@@ -158,12 +162,12 @@ mod tests {
 
     #[test]
     fn oversized_corrupt_and_unknown_bodies_are_rejected() {
-        let packed = compress(&[0; 100_000]);
-        let error = decompress(PACKED, &packed, 99_999).unwrap_err();
+        let compressed = compress(&[0; 100_000]);
+        let error = decompress(COMPRESSED, &compressed, 99_999).unwrap_err();
         assert!(matches!(error, CompressionError::TooLarge { limit: 99_999 }), "{error:?}");
-        let error = decompress(PACKED, &Bytes::from_static(b"not zlib"), 100).unwrap_err();
+        let error = decompress(COMPRESSED, &Bytes::from_static(b"not zlib"), 100).unwrap_err();
         assert!(matches!(error, CompressionError::Corrupt { codec: "zlib", .. }), "{error:?}");
-        let error = decompress(PACKED | 0x400, &packed, 100).unwrap_err();
+        let error = decompress(COMPRESSED | 0x400, &compressed, 100).unwrap_err();
         assert_eq!(
             error.to_string(),
             "the body uses unknown compression codec 4; expected zlib (0, 3), LZ4 (1) or zstd (2)"
@@ -175,11 +179,11 @@ mod tests {
         let body = b"a weir ".repeat(100);
         let seeds = [compress(&body).to_vec(), lz4(&body).to_vec(), zstd::bulk::compress(&body, 3).unwrap()];
         weir_fuzz::fuzz(&seeds, |bytes, _| {
-            for flags in [PACKED, PACKED | 0x100, PACKED | 0x200] {
+            for flags in [COMPRESSED, COMPRESSED | 0x100, COMPRESSED | 0x200] {
                 if verify(flags, bytes, 1 << 20).is_ok()
-                    && let Ok(unpacked) = decompress(flags, &Bytes::copy_from_slice(bytes), 1 << 20)
+                    && let Ok(decompressed) = decompress(flags, &Bytes::copy_from_slice(bytes), 1 << 20)
                 {
-                    assert!(unpacked.len() <= 1 << 20);
+                    assert!(decompressed.len() <= 1 << 20);
                 }
             }
         });

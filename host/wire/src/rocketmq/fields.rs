@@ -13,11 +13,11 @@ pub struct Fields {
     /// The concatenated names and values, including those that have been replaced.
     text: String,
     /// For each field, the offsets of its start, the end of its name and the end of its value.
-    places: Vec<[usize; 3]>,
+    spans: Vec<[usize; 3]>,
 }
 
 /// Initial capacity in bytes and in fields, which is enough for most headers.
-const ROOM: (usize, usize) = (512, 16);
+const INITIAL_CAPACITY: (usize, usize) = (512, 16);
 
 /// The reason why a header field cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,54 +46,54 @@ pub enum FieldError {
 impl Fields {
     /// Creates an empty set of fields.
     pub const fn new() -> Self {
-        Self { text: String::new(), places: Vec::new() }
+        Self { text: String::new(), spans: Vec::new() }
     }
 
     /// Returns the number of fields.
     pub fn len(&self) -> usize {
-        self.places.len()
+        self.spans.len()
     }
 
     /// Returns whether there are no fields.
     pub fn is_empty(&self) -> bool {
-        self.places.is_empty()
+        self.spans.is_empty()
     }
 
     /// Returns the value of a field.
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.iter().rev().find(|(own, _)| *own == name).map(|(_, text)| text)
+        self.iter().rev().find(|(field_name, _)| *field_name == name).map(|(_, text)| text)
     }
 
     /// Appends a field.
     pub fn push(&mut self, name: &str, text: &str) {
-        let place = self.put(name, |to| to.push_str(text));
-        self.places.push(place);
+        let span = self.put(name, |out| out.push_str(text));
+        self.spans.push(span);
     }
 
     /// Appends a field with a typed value, unless the value is `None`.
     pub fn push_value(&mut self, name: &str, value: &impl FieldValue) {
-        let mut is_there = false;
-        let place = self.put(name, |to| is_there = value.write(to));
-        if is_there {
-            self.places.push(place);
+        let mut is_present = false;
+        let span = self.put(name, |out| is_present = value.write(out));
+        if is_present {
+            self.spans.push(span);
         }
     }
 
     /// Replaces the field with this name, or appends it.
     pub fn set(&mut self, name: &str, value: i64) {
-        let known = self.iter().rposition(|(own, _)| own == name);
-        let place = self.put(name, |to| {
-            value.write(to);
+        let existing = self.iter().rposition(|(field_name, _)| field_name == name);
+        let span = self.put(name, |out| {
+            value.write(out);
         });
-        match known {
-            Some(known) => self.places[known] = place,
-            None => self.places.push(place),
+        match existing {
+            Some(existing) => self.spans[existing] = span,
+            None => self.spans.push(span),
         }
     }
 
     /// Removes all fields with this name.
     pub fn remove(&mut self, name: &str) {
-        let Self { text, places } = self;
+        let Self { text, spans: places } = self;
         places.retain(|[start, middle, _]| text[*start..*middle] != *name);
     }
 
@@ -109,15 +109,13 @@ impl Fields {
 
     /// Returns all fields in order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &str)> + DoubleEndedIterator {
-        self.places
-            .iter()
-            .map(|[start, middle, end]| (&self.text[*start..*middle], &self.text[*middle..*end]))
+        self.spans.iter().map(|[start, middle, end]| (&self.text[*start..*middle], &self.text[*middle..*end]))
     }
 
     fn put(&mut self, name: &str, write: impl FnOnce(&mut String)) -> [usize; 3] {
         if self.text.is_empty() {
-            self.text.reserve(ROOM.0);
-            self.places.reserve(ROOM.1);
+            self.text.reserve(INITIAL_CAPACITY.0);
+            self.spans.reserve(INITIAL_CAPACITY.1);
         }
         let start = self.text.len();
         self.text.push_str(name);
@@ -158,7 +156,7 @@ pub trait FieldValue: Sized {
     fn read(text: Option<&str>, name: &'static str) -> Result<Self, FieldError>;
 
     /// Writes the value. Returns `false` if the field must be omitted.
-    fn write(&self, to: &mut String) -> bool;
+    fn write(&self, out: &mut String) -> bool;
 }
 
 impl<T: FieldValue> FieldValue for Option<T> {
@@ -166,8 +164,8 @@ impl<T: FieldValue> FieldValue for Option<T> {
         text.map(|text| T::read(Some(text), name)).transpose()
     }
 
-    fn write(&self, to: &mut String) -> bool {
-        self.as_ref().is_some_and(|value| value.write(to))
+    fn write(&self, out: &mut String) -> bool {
+        self.as_ref().is_some_and(|value| value.write(out))
     }
 }
 
@@ -176,8 +174,8 @@ impl FieldValue for String {
         text.map(str::to_owned).ok_or(FieldError::Missing { name, expected: "a string" })
     }
 
-    fn write(&self, to: &mut String) -> bool {
-        to.push_str(self);
+    fn write(&self, out: &mut String) -> bool {
+        out.push_str(self);
         true
     }
 }
@@ -189,8 +187,8 @@ impl FieldValue for bool {
         Ok(text.eq_ignore_ascii_case("true") || text == "1")
     }
 
-    fn write(&self, to: &mut String) -> bool {
-        write!(to, "{self}").is_ok()
+    fn write(&self, out: &mut String) -> bool {
+        write!(out, "{self}").is_ok()
     }
 }
 
@@ -199,8 +197,8 @@ impl FieldValue for i32 {
         number(text, name, "a 32-bit integer")
     }
 
-    fn write(&self, to: &mut String) -> bool {
-        write!(to, "{self}").is_ok()
+    fn write(&self, out: &mut String) -> bool {
+        write!(out, "{self}").is_ok()
     }
 }
 
@@ -209,8 +207,8 @@ impl FieldValue for i64 {
         number(text, name, "a 64-bit integer")
     }
 
-    fn write(&self, to: &mut String) -> bool {
-        write!(to, "{self}").is_ok()
+    fn write(&self, out: &mut String) -> bool {
+        write!(out, "{self}").is_ok()
     }
 }
 
@@ -220,7 +218,7 @@ fn number<T: FromStr>(
     expected: &'static str,
 ) -> Result<T, FieldError> {
     let text = text.ok_or(FieldError::Missing { name, expected })?;
-    text.parse().map_err(|_says_no_more| {
+    text.parse().map_err(|_parse_error| {
         let found = text.chars().take(100).collect();
         FieldError::Malformed { name, found, expected }
     })

@@ -92,12 +92,15 @@ impl Language {
         (Self::Rust, "RUST"),
     ];
 
-    fn of_number(number: u8) -> Self {
+    fn from_number(number: u8) -> Self {
         Self::ALL.get(usize::from(number)).map_or(Self::Other, |(language, _)| *language)
     }
 
-    fn of_name(name: &str) -> Self {
-        Self::ALL.iter().find(|(_, own)| *own == name).map_or(Self::Other, |(language, _)| *language)
+    fn from_name(name: &str) -> Self {
+        Self::ALL
+            .iter()
+            .find(|(_, language_name)| *language_name == name)
+            .map_or(Self::Other, |(language, _)| *language)
     }
 
     /// Returns RocketMQ's name for the language.
@@ -183,34 +186,34 @@ pub enum DecodeError {
     #[error("the peer uses {0}, not the RocketMQ remoting protocol")]
     NotRocketmq(&'static str),
     /// The frame is too small to hold the header length.
-    #[error("a frame declares {announced} bytes; the minimum is {LENGTH}")]
+    #[error("a frame declares {declared} bytes; the minimum is {LENGTH_BYTES}")]
     FrameTooSmall {
         /// The declared size.
-        announced: usize,
+        declared: usize,
     },
     /// The frame exceeds the size limit.
-    #[error("a frame declares {announced} bytes; the limit is {limit}")]
+    #[error("a frame declares {declared} bytes; the limit is {limit}")]
     FrameTooLarge {
         /// The declared size.
-        announced: usize,
+        declared: usize,
         /// See [`Limits::frame`].
         limit: usize,
     },
     /// The header exceeds the size limit.
-    #[error("a header declares {announced} bytes; the limit is {limit}")]
+    #[error("a header declares {declared} bytes; the limit is {limit}")]
     HeaderTooLarge {
         /// The declared size.
-        announced: usize,
+        declared: usize,
         /// See [`Limits::header`].
         limit: usize,
     },
     /// The header is larger than its frame.
-    #[error("a header declares {announced} bytes, but its frame has only {room}")]
+    #[error("a header declares {declared} bytes, but its frame has only {available}")]
     HeaderBeyondFrame {
         /// The declared size.
-        announced: usize,
+        declared: usize,
         /// The bytes remaining in the frame.
-        room: usize,
+        available: usize,
     },
     /// The header encoding is unknown.
     #[error("unknown header encoding {0}; expected 0 (JSON) or 1 (binary)")]
@@ -236,7 +239,7 @@ pub enum DecodeError {
     },
     /// A binary header is truncated or contains an invalid length.
     #[error("a binary header is truncated in its {0}")]
-    Cut(&'static str),
+    Truncated(&'static str),
     /// A string in a binary header is not UTF-8.
     #[error("the {0} of a binary header is not UTF-8")]
     NotUtf8(&'static str),
@@ -259,10 +262,10 @@ pub struct EncodeError {
 }
 
 /// Size of a length field.
-const LENGTH: usize = 4;
+const LENGTH_BYTES: usize = 4;
 
 /// Capacity reserved for the lengths and the header, which is enough for most frames.
-const HEAD_ROOM: usize = 512;
+const HEAD_CAPACITY: usize = 512;
 
 /// Splits a byte stream into frames.
 ///
@@ -290,7 +293,7 @@ impl Decoder {
     /// # Errors
     /// See [`DecodeError`]. The contents of `buffer` are then unusable.
     pub fn decode(&self, buffer: &mut BytesMut) -> Result<Option<Frame>, DecodeError> {
-        self.cut(buffer)?.map(|frame| self.read(frame)).transpose()
+        self.split_frame(buffer)?.map(|frame| self.read(frame)).transpose()
     }
 
     /// Removes the next frame from `buffer` like [`decode`](Self::decode), but returns its raw bytes, which
@@ -299,34 +302,34 @@ impl Decoder {
     /// # Errors
     /// When a length is invalid or exceeds a limit. The contents of `buffer` are then unusable, except after
     /// a frame that is too large: see [`peek_head`](Self::peek_head).
-    pub fn cut(&self, buffer: &mut BytesMut) -> Result<Option<Bytes>, DecodeError> {
+    pub fn split_frame(&self, buffer: &mut BytesMut) -> Result<Option<Bytes>, DecodeError> {
         let Some(total) = word_at(buffer, 0) else { return Ok(None) };
         let total = total as usize;
-        if total < LENGTH {
-            return Err(DecodeError::FrameTooSmall { announced: total });
+        if total < LENGTH_BYTES {
+            return Err(DecodeError::FrameTooSmall { declared: total });
         }
         if total > self.limits.frame {
             return Err(match other_protocol(buffer) {
                 Some(name) => DecodeError::NotRocketmq(name),
-                None => DecodeError::FrameTooLarge { announced: total, limit: self.limits.frame },
+                None => DecodeError::FrameTooLarge { declared: total, limit: self.limits.frame },
             });
         }
-        if self.header_length(buffer, total)?.is_none() || buffer.len() < LENGTH + total {
+        if self.header_length(buffer, total)?.is_none() || buffer.len() < LENGTH_BYTES + total {
             return Ok(None);
         }
-        Ok(Some(buffer.split_to(LENGTH + total).freeze()))
+        Ok(Some(buffer.split_to(LENGTH_BYTES + total).freeze()))
     }
 
     /// Returns the header length of a frame that declares `total` bytes, or `None` if it has not arrived yet.
     fn header_length(&self, buffer: &[u8], total: usize) -> Result<Option<usize>, DecodeError> {
-        let Some(word) = word_at(buffer, LENGTH) else { return Ok(None) };
+        let Some(word) = word_at(buffer, LENGTH_BYTES) else { return Ok(None) };
         encoding_of(word)?;
-        let (header, room) = ((word & 0x00ff_ffff) as usize, total.saturating_sub(LENGTH));
-        if header > room {
-            return Err(DecodeError::HeaderBeyondFrame { announced: header, room });
+        let (header, available) = ((word & 0x00ff_ffff) as usize, total.saturating_sub(LENGTH_BYTES));
+        if header > available {
+            return Err(DecodeError::HeaderBeyondFrame { declared: header, available });
         }
         if header > self.limits.header {
-            return Err(DecodeError::HeaderTooLarge { announced: header, limit: self.limits.header });
+            return Err(DecodeError::HeaderTooLarge { declared: header, limit: self.limits.header });
         }
         Ok(Some(header))
     }
@@ -336,13 +339,13 @@ impl Decoder {
     ///
     /// # Errors
     /// When the header is too large or invalid.
-    pub fn head(&self, buffer: &[u8]) -> Result<Option<(Frame, usize)>, DecodeError> {
+    pub fn peek_head(&self, buffer: &[u8]) -> Result<Option<(Frame, usize)>, DecodeError> {
         let Some(total) = word_at(buffer, 0).map(|total| total as usize) else { return Ok(None) };
         let header = self.header_length(buffer, total)?;
-        let Some(bytes) = header.and_then(|header| buffer.get(..2 * LENGTH + header)) else {
+        let Some(bytes) = header.and_then(|header| buffer.get(..2 * LENGTH_BYTES + header)) else {
             return Ok(None);
         };
-        Ok(Some((self.read(Bytes::copy_from_slice(bytes))?, LENGTH + total)))
+        Ok(Some((self.read(Bytes::copy_from_slice(bytes))?, LENGTH_BYTES + total)))
     }
 
     /// Decodes a raw frame returned by [`split_frame`](Self::split_frame).
@@ -351,11 +354,11 @@ impl Decoder {
     /// When the header is invalid.
     pub fn read(&self, frame: Bytes) -> Result<Frame, DecodeError> {
         let mut body = frame;
-        let word = word_at(&body, LENGTH).ok_or(DecodeError::Cut("length"))?;
-        body.advance(2 * LENGTH);
+        let word = word_at(&body, LENGTH_BYTES).ok_or(DecodeError::Truncated("length"))?;
+        body.advance(2 * LENGTH_BYTES);
         let length = (word & 0x00ff_ffff) as usize;
         if length > body.len() {
-            return Err(DecodeError::HeaderBeyondFrame { announced: length, room: body.len() });
+            return Err(DecodeError::HeaderBeyondFrame { declared: length, available: body.len() });
         }
         let header = body.split_to(length);
         match encoding_of(word)? {
@@ -391,24 +394,25 @@ pub fn encode(frame: &Frame, out: &mut BytesMut) -> Result<(), EncodeError> {
 /// When the frame is larger than clients accept. Nothing is written in that case.
 pub fn encode_head(frame: &Frame, body: usize, out: &mut BytesMut) -> Result<(), EncodeError> {
     let start = out.len();
-    out.reserve(HEAD_ROOM);
-    out.put_bytes(0, 2 * LENGTH);
+    out.reserve(HEAD_CAPACITY);
+    out.put_bytes(0, 2 * LENGTH_BYTES);
     let encoding = match frame.encoding {
         Encoding::Binary if binary::encode(frame, out) => 1_u32,
         Encoding::Binary | Encoding::Json => {
-            out.truncate(start + 2 * LENGTH);
+            out.truncate(start + 2 * LENGTH_BYTES);
             text::encode(frame, out);
             0
         }
     };
-    let header = out.len() - start - 2 * LENGTH;
-    let total = LENGTH + header + body;
+    let header = out.len() - start - 2 * LENGTH_BYTES;
+    let total = LENGTH_BYTES + header + body;
     if total > MAX_FRAME || header > 0x00ff_ffff {
         out.truncate(start);
         return Err(EncodeError { header, body });
     }
-    out[start..start + LENGTH].copy_from_slice(&(total as u32).to_be_bytes());
-    out[start + LENGTH..][..LENGTH].copy_from_slice(&(encoding << 24 | header as u32).to_be_bytes());
+    out[start..start + LENGTH_BYTES].copy_from_slice(&(total as u32).to_be_bytes());
+    out[start + LENGTH_BYTES..][..LENGTH_BYTES]
+        .copy_from_slice(&(encoding << 24 | header as u32).to_be_bytes());
     Ok(())
 }
 

@@ -139,9 +139,9 @@ fn filtered_pull_response_round_trips() {
     let pairs: Vec<_> = properties::pairs(message.properties).collect();
     assert_eq!(pairs.len(), 7);
     assert_eq!(properties::get(message.properties, properties::TAGS), Some("TagA"));
-    let mut again = BytesMut::new();
-    message.encode(&mut again).unwrap();
-    assert_eq!(again, frame.body);
+    let mut reencoded = BytesMut::new();
+    message.encode(&mut reencoded).unwrap();
+    assert_eq!(reencoded, frame.body);
     let order = ["suggestWhichBrokerId", "nextBeginOffset", "maxOffset", "minOffset"];
     check_written(FILTERED_PULL, &result.write(), &order);
 }
@@ -162,7 +162,7 @@ fn filter_server_registration_round_trips() {
 fn send_request_round_trips() {
     let frame = decode(SEND);
     assert_eq!(RequestCode::of(frame.code), Some(RequestCode::SendMessageV2));
-    let header = SendMessage::of(RequestCode::SendMessageV2, &frame.fields).unwrap();
+    let header = SendMessage::parse(RequestCode::SendMessageV2, &frame.fields).unwrap();
     assert_eq!((header.topic.as_str(), header.producer_group.as_str()), ("TopicFilter7", "PG"));
     assert_eq!((header.queue_id, header.default_topic_queue_nums), (2, 4));
     assert_eq!((header.born_timestamp, header.batch), (1_795_990_812_969, Some(false)));
@@ -170,22 +170,22 @@ fn send_request_round_trips() {
     assert_eq!(properties::get(text, properties::UNIQUE_KEY), Some("C00002025A835FFD2B2794FD11290000"));
     assert_eq!(&frame.body[..], b"hello 0");
     let order = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "m"];
-    check_written(SEND, &header.write_letters(), &order);
+    check_written(SEND, &header.write_short_names(), &order);
 }
 
 #[test]
 fn batch_send_request_round_trips() {
     let frame = decode(SEND_BATCH);
     assert_eq!(RequestCode::of(frame.code), Some(RequestCode::SendBatchMessage));
-    let header = SendMessage::of(RequestCode::SendBatchMessage, &frame.fields).unwrap();
+    let header = SendMessage::parse(RequestCode::SendBatchMessage, &frame.fields).unwrap();
     assert_eq!((header.batch, header.queue_id), (Some(true), 0));
     let records: Vec<_> = batch::records(&frame.body).map(Result::unwrap).collect();
     let bodies: Vec<_> = records.iter().map(|record| record.body).collect();
     assert_eq!(bodies, [b"batch 0", b"batch 1", b"batch 2"]);
     assert_eq!(properties::get(records[2].properties, "SequenceId"), Some("102"));
-    let mut again = BytesMut::new();
-    records.iter().for_each(|record| record.encode(&mut again).unwrap());
-    assert_eq!(again, frame.body);
+    let mut reencoded = BytesMut::new();
+    records.iter().for_each(|record| record.encode(&mut reencoded).unwrap());
+    assert_eq!(reencoded, frame.body);
 }
 
 #[test]

@@ -95,8 +95,8 @@ pub fn to_body<T: Serialize>(body: &T) -> Vec<u8> {
 
 pub(super) struct Reader<'a> {
     text: &'a str,
-    at: usize,
-    left: usize,
+    position: usize,
+    remaining_values: usize,
     limit: usize,
 }
 
@@ -105,12 +105,12 @@ impl<'a> Reader<'a> {
     pub(super) fn new(text: &'a [u8], limit: usize) -> Result<Self, JsonError> {
         let text =
             std::str::from_utf8(text).map_err(|error| JsonError::NotUtf8 { at: error.valid_up_to() })?;
-        Ok(Self::of_text(text, limit))
+        Ok(Self::from_text(text, limit))
     }
 
     /// Like [`new`](Self::new), for input that is known to be UTF-8.
-    pub(super) fn of_text(text: &'a str, limit: usize) -> Self {
-        Self { text, at: 0, left: limit, limit }
+    pub(super) fn from_text(text: &'a str, limit: usize) -> Self {
+        Self { text, position: 0, remaining_values: limit, limit }
     }
 
     /// Checks that only whitespace remains.
@@ -122,9 +122,10 @@ impl<'a> Reader<'a> {
     /// Parses the next value, at nesting depth `depth`.
     pub(super) fn value(&mut self, depth: usize) -> Result<Value, JsonError> {
         if depth > MAX_DEPTH {
-            return Err(JsonError::TooDeep { at: self.at });
+            return Err(JsonError::TooDeep { at: self.position });
         }
-        self.left = self.left.checked_sub(1).ok_or(JsonError::TooMany { limit: self.limit })?;
+        self.remaining_values =
+            self.remaining_values.checked_sub(1).ok_or(JsonError::TooMany { limit: self.limit })?;
         self.skip_space();
         match self.peek() {
             Some(b'{') => {
@@ -166,17 +167,17 @@ impl<'a> Reader<'a> {
         depth: usize,
         mut member: impl FnMut(Cow<'a, str>, &mut Self) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.at += 1;
+        self.position += 1;
         loop {
             self.skip_space();
             match self.peek() {
                 Some(b'}') => {
-                    self.at += 1;
+                    self.position += 1;
                     return Ok(());
                 }
                 // fastjson accepts trailing and repeated commas.
                 Some(b',') => {
-                    self.at += 1;
+                    self.position += 1;
                     continue;
                 }
                 _ => {}
@@ -193,17 +194,17 @@ impl<'a> Reader<'a> {
     }
 
     fn array(&mut self, depth: usize) -> Result<Value, JsonError> {
-        self.at += 1;
+        self.position += 1;
         let mut values = Vec::new();
         loop {
             self.skip_space();
             match self.peek() {
                 Some(b']') => {
-                    self.at += 1;
+                    self.position += 1;
                     return Ok(Value::Array(values));
                 }
                 Some(b',') => {
-                    self.at += 1;
+                    self.position += 1;
                     continue;
                 }
                 _ => {}
@@ -222,35 +223,35 @@ impl<'a> Reader<'a> {
         match self.peek() {
             Some(quote @ (b'"' | b'\'')) => return self.string(quote),
             Some(b'{') => {
-                let start = self.at;
+                let start = self.position;
                 self.value(depth + 1)?;
-                return Ok(self.text[start..self.at].into());
+                return Ok(self.text[start..self.position].into());
             }
             _ => {}
         }
-        let rest = &self.text[self.at..];
+        let rest = &self.text[self.position..];
         let end = rest.find(|c: char| !(c.is_alphanumeric() || matches!(c, '_' | '$' | '-' | '.')));
         let key = &rest[..end.unwrap_or(rest.len())];
         if key.is_empty() {
             return Err(self.unexpected("a key"));
         }
-        self.at += key.len();
+        self.position += key.len();
         Ok(key.into())
     }
 
     fn string(&mut self, quote: u8) -> Result<Cow<'a, str>, JsonError> {
-        self.at += 1;
+        self.position += 1;
         let mut string = Cow::Borrowed("");
         loop {
-            let rest = &self.text.as_bytes()[self.at..];
+            let rest = &self.text.as_bytes()[self.position..];
             let end = memchr::memchr2(quote, b'\\', rest);
             let Some(end) = end else {
-                self.at = self.text.len();
+                self.position = self.text.len();
                 return Err(self.unexpected("a closing quote"));
             };
             // Quotes and backslashes are single bytes, so both ends are character boundaries.
-            string += &self.text[self.at..self.at + end];
-            self.at += end + 1;
+            string += &self.text[self.position..self.position + end];
+            self.position += end + 1;
             if rest[end] == quote {
                 return Ok(string);
             }
@@ -260,7 +261,7 @@ impl<'a> Reader<'a> {
     }
 
     fn escape(&mut self) -> Result<char, JsonError> {
-        let Some(kind) = self.text[self.at..].chars().next() else {
+        let Some(kind) = self.text[self.position..].chars().next() else {
             return Err(self.unexpected("an escaped character"));
         };
         let plain = match kind {
@@ -275,7 +276,7 @@ impl<'a> Reader<'a> {
             'u' => return self.unicode(),
             _ => return Err(self.unexpected("a valid escape")),
         };
-        self.at += 1;
+        self.position += 1;
         Ok(plain)
     }
 
@@ -283,31 +284,31 @@ impl<'a> Reader<'a> {
     fn unicode(&mut self) -> Result<char, JsonError> {
         let first = self.unit()?;
         if let 0xd800..0xdc00 = first
-            && self.text[self.at..].starts_with("\\u")
+            && self.text[self.position..].starts_with("\\u")
         {
-            let before = self.at;
-            self.at += 1;
+            let before = self.position;
+            self.position += 1;
             let second = self.unit()?;
             if let 0xdc00..0xe000 = second {
                 let code = 0x10000 + ((first - 0xd800) << 10) + (second - 0xdc00);
                 return Ok(char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER));
             }
-            self.at = before;
+            self.position = before;
         }
         Ok(char::from_u32(first).unwrap_or(char::REPLACEMENT_CHARACTER))
     }
 
     fn unit(&mut self) -> Result<u32, JsonError> {
-        self.at += 1;
-        let digits = self.text.as_bytes().get(self.at..self.at + 4);
+        self.position += 1;
+        let digits = self.text.as_bytes().get(self.position..self.position + 4);
         let digits = digits.filter(|digits| digits.iter().all(u8::is_ascii_hexdigit));
         let Some(digits) = digits else { return Err(self.unexpected("four hexadecimal digits")) };
-        self.at += 4;
+        self.position += 4;
         Ok(digits.iter().fold(0, |unit, digit| unit * 16 + char::from(*digit).to_digit(16).unwrap_or(0)))
     }
 
     fn number(&mut self) -> Result<Value, JsonError> {
-        let rest = &self.text[self.at..];
+        let rest = &self.text[self.position..];
         let end = rest.find(|c: char| !matches!(c, '-' | '+' | '.' | 'e' | 'E' | '0'..='9'));
         let token = &rest[..end.unwrap_or(rest.len())];
         let number = token
@@ -317,12 +318,12 @@ impl<'a> Reader<'a> {
             .or_else(|| token.parse::<u64>().ok().map(Number::from));
         let number = number.or_else(|| token.parse::<f64>().ok().and_then(Number::from_f64));
         let Some(number) = number else { return Err(self.unexpected("a number")) };
-        self.at += token.len();
+        self.position += token.len();
         Ok(Value::Number(number))
     }
 
     fn word(&mut self) -> Result<Value, JsonError> {
-        let rest = &self.text[self.at..];
+        let rest = &self.text[self.position..];
         let end = rest.find(|c: char| !c.is_ascii_alphanumeric()).unwrap_or(rest.len());
         let value = match &rest[..end] {
             "true" => Value::Bool(true),
@@ -330,7 +331,7 @@ impl<'a> Reader<'a> {
             "null" => Value::Null,
             _ => return Err(self.unexpected("a value")),
         };
-        self.at += end;
+        self.position += end;
         Ok(value)
     }
 
@@ -338,25 +339,25 @@ impl<'a> Reader<'a> {
         if self.peek() != Some(byte) {
             return Err(self.unexpected(expected));
         }
-        self.at += 1;
+        self.position += 1;
         Ok(())
     }
 
     fn skip_space(&mut self) {
         let space = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c | 0x08);
-        self.at += self.text.as_bytes()[self.at..].iter().take_while(space).count();
+        self.position += self.text.as_bytes()[self.position..].iter().take_while(space).count();
     }
 
     fn peek(&self) -> Option<u8> {
-        self.text.as_bytes().get(self.at).copied()
+        self.text.as_bytes().get(self.position).copied()
     }
 
     fn unexpected(&self, expected: &'static str) -> JsonError {
-        let found = match self.text.get(self.at..).and_then(|rest| rest.chars().next()) {
+        let found = match self.text.get(self.position..).and_then(|rest| rest.chars().next()) {
             Some(found) => format!("{found:?}"),
             None => "end of input".to_owned(),
         };
-        JsonError::Unexpected { at: self.at, expected, found }
+        JsonError::Unexpected { at: self.position, expected, found }
     }
 }
 
@@ -372,7 +373,7 @@ mod tests {
     }
 
     #[track_caller]
-    fn check_refused(text: &str, reason: &str) {
+    fn assert_rejected(text: &str, reason: &str) {
         assert_eq!(parse(text.as_bytes(), 100).unwrap_err().to_string(), reason, "{text}");
     }
 
@@ -397,25 +398,28 @@ mod tests {
 
     #[test]
     fn syntax_errors_report_their_position() {
-        check_refused("{\"a\":1", "at byte 6: expected a comma or the end of the object, found end of input");
-        check_refused("{\"a\" 1}", "at byte 5: expected a colon, found '1'");
-        check_refused("{[]:1}", "at byte 1: expected a key, found '['");
-        check_refused("\"a", "at byte 2: expected a closing quote, found end of input");
-        check_refused("\"\\x\"", "at byte 2: expected a valid escape, found 'x'");
-        check_refused("\"\\u12\"", "at byte 3: expected four hexadecimal digits, found '1'");
-        check_refused("\"\\", "at byte 2: expected an escaped character, found end of input");
-        check_refused("nul", "at byte 0: expected a value, found 'n'");
-        check_refused("1-", "at byte 0: expected a number, found '1'");
-        check_refused("{} x", "at byte 3: expected end of input, found 'x'");
-        check_refused("", "at byte 0: expected a value, found end of input");
+        assert_rejected(
+            "{\"a\":1",
+            "at byte 6: expected a comma or the end of the object, found end of input",
+        );
+        assert_rejected("{\"a\" 1}", "at byte 5: expected a colon, found '1'");
+        assert_rejected("{[]:1}", "at byte 1: expected a key, found '['");
+        assert_rejected("\"a", "at byte 2: expected a closing quote, found end of input");
+        assert_rejected("\"\\x\"", "at byte 2: expected a valid escape, found 'x'");
+        assert_rejected("\"\\u12\"", "at byte 3: expected four hexadecimal digits, found '1'");
+        assert_rejected("\"\\", "at byte 2: expected an escaped character, found end of input");
+        assert_rejected("nul", "at byte 0: expected a value, found 'n'");
+        assert_rejected("1-", "at byte 0: expected a number, found '1'");
+        assert_rejected("{} x", "at byte 3: expected end of input, found 'x'");
+        assert_rejected("", "at byte 0: expected a value, found end of input");
         assert_eq!(parse(b"\"\xff\"", 9), Err(JsonError::NotUtf8 { at: 1 }));
     }
 
     #[test]
     fn depth_and_value_count_are_bounded() {
         let deep = "[".repeat(MAX_DEPTH + 2);
-        check_refused(&deep, "at byte 33: values are nested more than 32 levels deep");
-        check_refused(&format!("[{}]", "1,".repeat(100)), "the document has more than 100 values");
+        assert_rejected(&deep, "at byte 33: values are nested more than 32 levels deep");
+        assert_rejected(&format!("[{}]", "1,".repeat(100)), "the document has more than 100 values");
         let key = format!("{}}}{}", "{".repeat(MAX_DEPTH), ":1}".repeat(MAX_DEPTH - 1));
         check(&format!("{{{key}:1}}"), &json!({ key: 1 }));
     }

@@ -108,9 +108,10 @@ mod tests {
         let mut lz4 = lz4_flex::frame::FrameEncoder::new(Vec::new());
         lz4.write_all(&body).unwrap();
         let plain = stored(host, 0, &body);
-        for (flags, packed) in [(LZ4, lz4.finish().unwrap()), (ZSTD, zstd::bulk::compress(&body, 3).unwrap())]
+        for (flags, compressed) in
+            [(LZ4, lz4.finish().unwrap()), (ZSTD, zstd::bulk::compress(&body, 3).unwrap())]
         {
-            let message = stored(host, flags, &packed);
+            let message = stored(host, flags, &compressed);
             assert!(needs_conversion(&message, V4_9_8) && !needs_conversion(&message, CODECS_VERSION));
             assert_eq!(convert(&message, V4_9_8, 7000).unwrap(), plain);
             let error = convert(&message, V4_9_8, 6999).unwrap_err();
@@ -127,9 +128,9 @@ mod tests {
         let body = vec![7; MAX_BODY + 1];
         let message = stored("127.0.0.1:1", ZSTD, &zstd::bulk::compress(&body, 3).unwrap());
         let converted = convert(&message, V4_9_8, body.len()).unwrap();
-        let (flags, packed) = Message::body_of(&converted).unwrap();
+        let (flags, compressed) = Message::body_of(&converted).unwrap();
         assert_eq!(flags, sys_flag::COMPRESSED);
-        assert!(decompress(flags, &converted.slice_ref(packed), body.len()).unwrap() == body);
+        assert!(decompress(flags, &converted.slice_ref(compressed), body.len()).unwrap() == body);
         assert!(convert(&message, V4_9_8, body.len() - 1).is_err());
     }
 
@@ -145,8 +146,9 @@ mod tests {
 
     #[test]
     fn fuzz_converted_messages_need_no_further_conversion() {
-        let packed = zstd::bulk::compress(&b"a weir ".repeat(100), 3).unwrap();
-        let seeds = [stored("[::1]:1", ZSTD, &packed).to_vec(), stored("127.0.0.1:1", LZ4, b"none").to_vec()];
+        let compressed = zstd::bulk::compress(&b"a weir ".repeat(100), 3).unwrap();
+        let seeds =
+            [stored("[::1]:1", ZSTD, &compressed).to_vec(), stored("127.0.0.1:1", LZ4, b"none").to_vec()];
         weir_fuzz::fuzz(&seeds, |bytes, _| {
             if needs_conversion(bytes, V4_2_0)
                 && let Ok(converted) = convert(bytes, V4_2_0, 4096)

@@ -17,7 +17,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-pub use id::{BadMessageId, MessageId};
+pub use id::{InvalidMessageId, MessageId};
 
 use super::crc31;
 use super::properties::MAX_PROPERTIES;
@@ -92,23 +92,23 @@ pub struct Message<'a> {
 pub enum MessageError {
     /// The message is truncated or contains an invalid length.
     #[error("a message is truncated in its {0}")]
-    Cut(&'static str),
+    Truncated(&'static str),
     /// The magic number is wrong.
     #[error("a message has the magic number {0:08x}; expected {MAGIC:08x} or {MAGIC_V2:08x}")]
     Magic(u32),
     /// The size differs from the declared size.
-    #[error("a message declares {announced} bytes, but its fields have {actual}")]
+    #[error("a message declares {declared} bytes, but its fields have {actual}")]
     Size {
         /// The declared size.
-        announced: usize,
+        declared: usize,
         /// The total size of the fields.
         actual: usize,
     },
     /// The body's checksum does not match.
-    #[error("a message's body has the checksum {actual:08x}, but the message declares {announced:08x}")]
+    #[error("a message's body has the checksum {actual:08x}, but the message declares {declared:08x}")]
     Checksum {
         /// The declared checksum.
-        announced: u32,
+        declared: u32,
         /// The computed checksum.
         actual: u32,
     },
@@ -119,14 +119,14 @@ pub enum MessageError {
     #[error("a host in a message has the invalid port {0}")]
     Port(u32),
     /// A field is too long to encode.
-    #[error("the {part} field of a message has {length} bytes; the limit is {most}")]
+    #[error("the {part} field of a message has {length} bytes; the limit is {limit}")]
     TooLong {
         /// The name of the field.
         part: &'static str,
         /// The field's length in bytes.
         length: usize,
         /// The maximum length in bytes.
-        most: usize,
+        limit: usize,
     },
 }
 
@@ -147,14 +147,14 @@ impl<'a> Message<'a> {
     pub fn decode(bytes: &mut &'a [u8]) -> Result<Self, MessageError> {
         let mut rest = Reader(bytes);
         let total = rest.u32("size")? as usize;
-        let of = bytes.get(..total).ok_or(MessageError::Cut("size"))?;
-        rest = Reader(of.get(4..).ok_or(MessageError::Cut("size"))?);
+        let encoded = bytes.get(..total).ok_or(MessageError::Truncated("size"))?;
+        rest = Reader(encoded.get(4..).ok_or(MessageError::Truncated("size"))?);
         let long_topic = match rest.u32("magic")? {
             MAGIC => false,
             MAGIC_V2 => true,
             other => return Err(MessageError::Magic(other)),
         };
-        let announced = rest.u32("checksum")?;
+        let declared = rest.u32("checksum")?;
         let queue_id = rest.i32("queue")?;
         let flag = rest.i32("flag")?;
         let queue_offset = rest.i64("queue offset")?;
@@ -176,12 +176,12 @@ impl<'a> Message<'a> {
         let length = i16::from_be_bytes(rest.take("properties")?);
         let properties = text(rest.bytes(length.into(), "properties")?, "properties")?;
         if !rest.0.is_empty() {
-            return Err(MessageError::Size { announced: total, actual: total - rest.0.len() });
+            return Err(MessageError::Size { declared: total, actual: total - rest.0.len() });
         }
         let actual = crc31(body);
         // A broker that computes no checksums writes 0.
-        if announced != 0 && announced != actual {
-            return Err(MessageError::Checksum { announced, actual });
+        if declared != 0 && declared != actual {
+            return Err(MessageError::Checksum { declared, actual });
         }
         *bytes = &bytes[total..];
         Ok(Self {
@@ -222,8 +222,8 @@ impl<'a> Message<'a> {
             ("properties", self.properties.len(), MAX_PROPERTIES),
             ("body", self.body.len(), MAX_BODY),
         ];
-        if let Some((part, length, most)) = parts.into_iter().find(|(_, length, most)| length > most) {
-            return Err(MessageError::TooLong { part, length, most });
+        if let Some((part, length, limit)) = parts.into_iter().find(|(_, length, limit)| length > limit) {
+            return Err(MessageError::TooLong { part, length, limit });
         }
         let hosts = [(self.born_host, sys_flag::BORN_HOST_V6), (self.store_host, sys_flag::STORE_HOST_V6)];
         let flags = hosts.iter().fold(
@@ -308,8 +308,8 @@ impl<'a> Message<'a> {
     fn body_and_rest(bytes: &[u8]) -> Option<(&[u8], Reader<'_>)> {
         let flags = Self::sys_flag_of(bytes)?;
         let hosts = [sys_flag::BORN_HOST_V6, sys_flag::STORE_HOST_V6];
-        let longer = 12 * hosts.iter().filter(|v6| flags & **v6 != 0).count();
-        let mut rest = Reader(bytes.get(Self::BODY_AT + longer..)?);
+        let ipv6_extra = 12 * hosts.iter().filter(|v6| flags & **v6 != 0).count();
+        let mut rest = Reader(bytes.get(Self::BODY_AT + ipv6_extra..)?);
         let length = rest.i32("body").ok()?;
         Some((rest.bytes(length, "body").ok()?, rest))
     }
@@ -319,7 +319,7 @@ impl<'a> Message<'a> {
     }
 
     /// Overwrites both offsets in an encoded message. Does nothing if the message is truncated.
-    pub fn place(bytes: &mut [u8], queue_offset: i64, physical_offset: i64) {
+    pub fn set_offsets(bytes: &mut [u8], queue_offset: i64, physical_offset: i64) {
         if let Some(offsets) = bytes.get_mut(Self::QUEUE_OFFSET_AT..Self::QUEUE_OFFSET_AT + 16) {
             offsets[..8].copy_from_slice(&queue_offset.to_be_bytes());
             offsets[8..].copy_from_slice(&physical_offset.to_be_bytes());
@@ -327,10 +327,10 @@ impl<'a> Message<'a> {
     }
 
     /// Overwrites the store timestamp in an encoded message. Does nothing if the message is truncated.
-    pub fn stamp(bytes: &mut [u8], store_timestamp: i64) {
-        let place = Self::store_timestamp_at(bytes).and_then(|at| bytes.get_mut(at..at + 8));
-        if let Some(place) = place {
-            place.copy_from_slice(&store_timestamp.to_be_bytes());
+    pub fn set_store_timestamp(bytes: &mut [u8], store_timestamp: i64) {
+        let field = Self::store_timestamp_at(bytes).and_then(|at| bytes.get_mut(at..at + 8));
+        if let Some(field) = field {
+            field.copy_from_slice(&store_timestamp.to_be_bytes());
         }
     }
 }
@@ -339,13 +339,13 @@ impl<'a> Message<'a> {
 ///
 /// # Errors
 /// When a length is invalid, so that the following messages cannot be located.
-pub fn cut(mut body: Bytes) -> Result<Vec<Bytes>, MessageError> {
+pub fn split_messages(mut body: Bytes) -> Result<Vec<Bytes>, MessageError> {
     // RocketMQ brokers send 32 messages per response.
     let mut messages = Vec::with_capacity(32);
     while !body.is_empty() {
         let total = Reader(&body).u32("size")? as usize;
         if total == 0 || total > body.len() {
-            return Err(MessageError::Cut("size"));
+            return Err(MessageError::Truncated("size"));
         }
         messages.push(body.split_to(total));
     }
@@ -379,7 +379,7 @@ pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
 impl<'a> Reader<'a> {
     pub(super) fn take<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], MessageError> {
-        let (taken, rest) = self.0.split_first_chunk().ok_or(MessageError::Cut(what))?;
+        let (taken, rest) = self.0.split_first_chunk().ok_or(MessageError::Truncated(what))?;
         self.0 = rest;
         Ok(*taken)
     }
@@ -398,8 +398,8 @@ impl<'a> Reader<'a> {
 
     /// Reads `length` bytes. A negative length is an error.
     pub(super) fn bytes(&mut self, length: i32, what: &'static str) -> Result<&'a [u8], MessageError> {
-        let length = usize::try_from(length).map_err(|_negative| MessageError::Cut(what))?;
-        let (taken, rest) = self.0.split_at_checked(length).ok_or(MessageError::Cut(what))?;
+        let length = usize::try_from(length).map_err(|_negative| MessageError::Truncated(what))?;
+        let (taken, rest) = self.0.split_at_checked(length).ok_or(MessageError::Truncated(what))?;
         self.0 = rest;
         Ok(taken)
     }
@@ -414,7 +414,7 @@ impl<'a> Reader<'a> {
 }
 
 pub(super) fn text<'a>(bytes: &'a [u8], what: &'static str) -> Result<&'a str, MessageError> {
-    std::str::from_utf8(bytes).map_err(|_where_is_of_no_use| MessageError::NotUtf8(what))
+    std::str::from_utf8(bytes).map_err(|_utf8_error| MessageError::NotUtf8(what))
 }
 
 #[cfg(test)]

@@ -40,24 +40,24 @@ pub const REAL_QUEUE_ID: &str = "REAL_QID";
 /// Iterates over the name-value pairs in order. Skips malformed pairs: a name without a value, an empty
 /// value, or a value that contains [`NAME_END`].
 pub fn pairs(text: &str) -> impl Iterator<Item = (&str, &str)> {
-    pieces(text).filter_map(pair)
+    segments(text).filter_map(pair)
 }
 
 /// Splits at [`VALUE_END`]. Filters do this for every message, and `str::split` is measurably slower.
-fn pieces(text: &str) -> impl Iterator<Item = &str> {
+fn segments(text: &str) -> impl Iterator<Item = &str> {
     let mut start = 0;
     memchr::memchr_iter(VALUE_END as u8, text.as_bytes()).chain([text.len()]).map(move |end| {
-        let piece = &text[start..end];
+        let segment = &text[start..end];
         start = end + 1;
-        piece
+        segment
     })
 }
 
 /// Parses one pair. Like Java's `split`, ignores trailing empty parts, so a value may be followed by further
 /// [`NAME_END`]s.
-fn pair(piece: &str) -> Option<(&str, &str)> {
-    let end = memchr::memchr(NAME_END as u8, piece.as_bytes())?;
-    let (name, mut value) = (&piece[..end], &piece[end + 1..]);
+fn pair(segment: &str) -> Option<(&str, &str)> {
+    let end = memchr::memchr(NAME_END as u8, segment.as_bytes())?;
+    let (name, mut value) = (&segment[..end], &segment[end + 1..]);
     if memchr::memchr(NAME_END as u8, value.as_bytes()).is_some() {
         value = value.trim_end_matches(NAME_END);
     }
@@ -73,15 +73,15 @@ pub fn get<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let (bytes, mut end) = (text.as_bytes(), text.len());
     loop {
         let start = memchr::memrchr(VALUE_END as u8, &bytes[..end]).map_or(0, |at| at + 1);
-        let piece = &bytes[start..end];
-        if piece.get(name.len()) == Some(&(NAME_END as u8)) && piece.starts_with(name.as_bytes()) {
+        let segment = &bytes[start..end];
+        if segment.get(name.len()) == Some(&(NAME_END as u8)) && segment.starts_with(name.as_bytes()) {
             let value = &text[start + name.len() + 1..end];
             // Values are short and rarely contain `NAME_END`.
             if !value.is_empty() && !value.bytes().any(|byte| byte == NAME_END as u8) {
                 return Some(value);
             }
-            if let Some((own, value)) = pair(&text[start..end])
-                && own == name
+            if let Some((key, value)) = pair(&text[start..end])
+                && key == name
             {
                 return Some(value);
             }
@@ -104,7 +104,7 @@ pub fn push(text: &mut String, name: &str, value: &str) {
 /// Returns the properties without those of this name.
 pub fn without(text: &str, name: &str) -> String {
     let mut rest = String::with_capacity(text.len());
-    pairs(text).filter(|(own, _)| *own != name).for_each(|(own, value)| push(&mut rest, own, value));
+    pairs(text).filter(|(key, _)| *key != name).for_each(|(key, value)| push(&mut rest, key, value));
     rest
 }
 
@@ -158,10 +158,10 @@ mod tests {
         let seeds = ["a\u{1}1\u{2}b\u{1}\u{2}c\u{1}x\u{1}y\u{2}", "\u{1}中\u{2}d\u{1}\u{1}", "e\u{1}6"];
         fuzz(&seeds.map(|seed| seed.as_bytes().to_vec()), |bytes, _| {
             let text = String::from_utf8_lossy(bytes);
-            let mut again = String::new();
-            pairs(&text).for_each(|(name, value)| push(&mut again, name, value));
-            assert!(pairs(&again).eq(pairs(&text)), "{text:?}");
-            let last = |name| pairs(&text).filter(|(own, _)| *own == name).last().map(|(_, value)| value);
+            let mut reencoded = String::new();
+            pairs(&text).for_each(|(name, value)| push(&mut reencoded, name, value));
+            assert!(pairs(&reencoded).eq(pairs(&text)), "{text:?}");
+            let last = |name| pairs(&text).filter(|(key, _)| *key == name).last().map(|(_, value)| value);
             assert!(pairs(&text).all(|(name, _)| get(&text, name) == last(name)), "{text:?}");
         });
     }

@@ -164,10 +164,10 @@ fn constant_column_applies_to_every_row() {
 #[test]
 fn declared_properties_have_a_cell_per_row_in_every_encoding() {
     let constant = |column| Written { flags: CONSTANT | ALL_PRESENT, ..column };
-    let each = Written { flags: 0, presence: vec![0b1101], ..numbers(1, &[0, 0, 7, 8]) };
-    for (columns, texts, wholes) in [
+    let per_row = Written { flags: 0, presence: vec![0b1101], ..numbers(1, &[0, 0, 7, 8]) };
+    for (columns, texts, integers) in [
         (
-            vec![column(0, UTF8, &[Some("us"), None, Some(""), Some("eu")]), each],
+            vec![column(0, UTF8, &[Some("us"), None, Some(""), Some("eu")]), per_row],
             [Some("us"), None, Some(""), Some("eu")],
             [Some(0), None, Some(7), Some(8)],
         ),
@@ -187,7 +187,7 @@ fn declared_properties_have_a_cell_per_row_in_every_encoding() {
             let read = |row: &Read<'_>| {
                 (row.0.text(Place::Property(0)).map(str::to_owned), row.0.number(Place::Property(1)))
             };
-            let expected = texts.map(|text| text.map(str::to_owned)).into_iter().zip(wholes);
+            let expected = texts.map(|text| text.map(str::to_owned)).into_iter().zip(integers);
             assert_eq!(rows(batch).iter().map(read).collect::<Vec<_>>(), expected.collect::<Vec<_>>());
         });
     }

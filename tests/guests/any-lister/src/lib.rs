@@ -16,24 +16,24 @@ impl TopicLister for AnyLister {
     }
 
     fn answer<'t>(&mut self, request: &Request, topics: &Topics<'t>) -> Result<Set<'t>, Error> {
-        let told = |name: &str| {
+        let property = |name: &str| {
             request
                 .properties
                 .get(name)
                 .map(String::as_str)
                 .ok_or_else(|| Error::new(format_args!("no {name}")))
         };
-        match told("do")? {
+        match property("do")? {
             "all" => Ok(topics.all()),
             "none" => topics.named::<&str>(&[]),
-            "with-property" => Ok(topics.with_property(told("key")?, told("value")?)),
-            "matching" => topics.matching(told("pattern")?),
-            "not-matching" => topics.all().without(&topics.matching(told("pattern")?)?),
+            "with-property" => Ok(topics.with_property(property("key")?, property("value")?)),
+            "matching" => topics.matching(property("pattern")?),
+            "not-matching" => topics.all().without(&topics.matching(property("pattern")?)?),
             // The names are separated by spaces.
-            "named" => topics.named(&told("names")?.split(' ').collect::<Vec<_>>()),
+            "named" => topics.named(&property("names")?.split(' ').collect::<Vec<_>>()),
             "named-or-matching" => {
-                let named = topics.named(&told("names")?.split(' ').collect::<Vec<_>>())?;
-                named.unite(&topics.matching(told("pattern")?)?)
+                let named = topics.named(&property("names")?.split(' ').collect::<Vec<_>>())?;
+                named.unite(&topics.matching(property("pattern")?)?)
             }
             // Reads the names in pages of three and selects every other one.
             "every-other" => {
@@ -77,9 +77,9 @@ impl TopicLister for AnyLister {
             // Accumulates sets of names that the lister supplies itself.
             "hoard-names" => {
                 let mut sets = Vec::new();
-                for nth in 0..1000 {
+                for set_index in 0..1000 {
                     let names: Vec<String> =
-                        (0..10_000).map(|n| format!("persistent://x/y/{nth}-{n}")).collect();
+                        (0..10_000).map(|n| format!("persistent://x/y/{set_index}-{n}")).collect();
                     sets.push(topics.named(&names)?);
                 }
                 Ok(sets.swap_remove(0))

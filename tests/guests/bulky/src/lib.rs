@@ -14,7 +14,7 @@ use weir_plugin_api::{Config, Error, Field, Fields, Message, MessageFilter, Verd
 
 /// Search settings.
 #[derive(Config)]
-struct Wanted {
+struct Settings {
     /// The regular expression.
     #[config(default = r"^[\p{Greek}\p{Cyrillic}\w]+@example\.com$")]
     pattern: String,
@@ -28,31 +28,31 @@ struct Bulky {
 }
 
 impl MessageFilter for Bulky {
-    type Config = Wanted;
+    type Config = Settings;
     const CLASS: &'static str = "demo.Bulky";
     const READS: Fields = Fields::of(Field::Payload);
 
-    fn new(wanted: Wanted) -> Result<Self, Error> {
-        let flags = if wanted.ignore_case { "(?i)" } else { "" };
-        let pattern = Regex::new(&format!("{flags}{}", wanted.pattern)).map_err(Error::new)?;
+    fn new(settings: Settings) -> Result<Self, Error> {
+        let flags = if settings.ignore_case { "(?i)" } else { "" };
+        let pattern = Regex::new(&format!("{flags}{}", settings.pattern)).map_err(Error::new)?;
         Ok(Self { pattern })
     }
 
     fn judge(&mut self, message: &Message<'_>) -> Result<Verdict, Error> {
         let payload = message.payload()?;
-        let payload = unpacked(&payload)?;
+        let payload = decompress(&payload)?;
         let value = match serde_json::from_slice(&payload) {
             Ok(value) => value,
-            Err(no_json) => toml::from_slice(&payload).map_err(|no_toml| {
-                Error::new(format_args!("the payload is neither JSON ({no_json}) nor TOML ({no_toml})"))
+            Err(json_error) => toml::from_slice(&payload).map_err(|toml_error| {
+                Error::new(format_args!("the payload is neither JSON ({json_error}) nor TOML ({toml_error})"))
             })?,
         };
-        Ok(Verdict::accept_if(holds(&value, &self.pattern)))
+        Ok(Verdict::accept_if(contains_match(&value, &self.pattern)))
     }
 }
 
 /// Decompresses the payload if it starts with a known compression header.
-fn unpacked(payload: &[u8]) -> Result<Cow<'_, [u8]>, Error> {
+fn decompress(payload: &[u8]) -> Result<Cow<'_, [u8]>, Error> {
     let mut out = Vec::new();
     let read = match payload {
         [0x1f, 0x8b, ..] => GzDecoder::new(payload).read_to_end(&mut out),
@@ -67,15 +67,15 @@ fn unpacked(payload: &[u8]) -> Result<Cow<'_, [u8]>, Error> {
 }
 
 /// Returns whether any string in the value matches.
-fn holds(value: &Value, pattern: &Regex) -> bool {
+fn contains_match(value: &Value, pattern: &Regex) -> bool {
     match value {
         Value::String(text) => {
             // URLs are normalized before matching.
             let text = Url::parse(text).map_or(Cow::Borrowed(text.as_str()), |url| Cow::Owned(url.into()));
             pattern.is_match(&text).is_ok_and(|matches| matches)
         }
-        Value::Array(values) => values.iter().any(|value| holds(value, pattern)),
-        Value::Object(values) => values.values().any(|value| holds(value, pattern)),
+        Value::Array(values) => values.iter().any(|value| contains_match(value, pattern)),
+        Value::Object(values) => values.values().any(|value| contains_match(value, pattern)),
         Value::Null | Value::Bool(_) | Value::Number(_) => false,
     }
 }

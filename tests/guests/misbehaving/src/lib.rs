@@ -11,8 +11,8 @@ use weir_plugin_api::{Config, Error, Field, Fields, Message, MessageFilter, Verd
 #[derive(Config)]
 struct Settings {
     /// Behaviour of the constructor.
-    #[config(default = Making::Fine)]
-    new: Making,
+    #[config(default = ConstructorAction::Fine)]
+    new: ConstructorAction,
     /// Whether dropping it panics.
     #[config(default)]
     panic_in_drop: bool,
@@ -21,7 +21,7 @@ struct Settings {
 }
 
 #[derive(Config)]
-enum Making {
+enum ConstructorAction {
     Fine,
     Error,
     Panic,
@@ -33,8 +33,8 @@ enum Making {
 
 struct Misbehaving {
     settings: Settings,
-    judged: u32,
-    hoard: Vec<Vec<u8>>,
+    evaluated: u32,
+    allocations: Vec<Vec<u8>>,
 }
 
 impl MessageFilter for Misbehaving {
@@ -43,21 +43,21 @@ impl MessageFilter for Misbehaving {
     const READS: Fields = Fields::property("do").and_property("ms").and_property("text").and(Field::Payload);
 
     fn new(settings: Settings) -> Result<Self, Error> {
-        let mut new = Self { settings, judged: 0, hoard: Vec::new() };
+        let mut new = Self { settings, evaluated: 0, allocations: Vec::new() };
         match new.settings.new {
-            Making::Fine => {}
-            Making::Error => return Err(Error::new("told to refuse its configuration")),
-            Making::Panic => panic!("told to panic in new"),
-            Making::Loop => endless_loop(),
-            Making::Wait => wait_for_ever(),
-            Making::Abort => std::process::abort(),
-            Making::Grow => new.grow(),
+            ConstructorAction::Fine => {}
+            ConstructorAction::Error => return Err(Error::new("told to refuse its configuration")),
+            ConstructorAction::Panic => panic!("told to panic in new"),
+            ConstructorAction::Loop => endless_loop(),
+            ConstructorAction::Wait => wait_forever(),
+            ConstructorAction::Abort => std::process::abort(),
+            ConstructorAction::Grow => new.grow(),
         }
         Ok(new)
     }
 
     fn judge(&mut self, message: &Message<'_>) -> Result<Verdict, Error> {
-        self.judged += 1;
+        self.evaluated += 1;
         let ms = Duration::from_millis(message.property_as("ms").unwrap_or(1));
         match message.property("do").unwrap_or("accept") {
             "accept" => Ok(Verdict::Accept),
@@ -138,7 +138,7 @@ impl MessageFilter for Misbehaving {
             // Accepts a payload that has an even number of bytes.
             "payload" => Ok(Verdict::accept_if(message.payload()?.len().is_multiple_of(2))),
             // Accepts only the first message that the instance evaluates.
-            "first" => Ok(Verdict::accept_if(self.judged == 1)),
+            "first" => Ok(Verdict::accept_if(self.evaluated == 1)),
             other => Err(Error::new(format_args!("told to do {other:?}, which it cannot"))),
         }
     }
@@ -148,7 +148,7 @@ impl Misbehaving {
     /// Allocates until memory runs out. Stops at 1 GiB so that the host survives the native form.
     fn grow(&mut self) {
         for _ in 0..1024 {
-            self.hoard.push(black_box(vec![1; 1 << 20]));
+            self.allocations.push(black_box(vec![1; 1 << 20]));
         }
     }
 }
@@ -175,7 +175,7 @@ fn endless_loop() -> ! {
     }
 }
 
-fn wait_for_ever() -> ! {
+fn wait_forever() -> ! {
     loop {
         std::thread::park();
     }

@@ -6,13 +6,14 @@ use super::*;
 
 #[test]
 fn azure_objects_are_readable_after_crash() {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(azure) = Azure::start(folder.path()) else { return };
-    let home = keeps_everything(Home::new()).set("offload.threshold-size=0B").set("offload.deletion-lag=0s");
+    let directory = tempfile::tempdir().unwrap();
+    let Some(azure) = Azure::start(directory.path()) else { return };
+    let home =
+        with_unlimited_retention(Home::new()).set("offload.threshold-size=0B").set("offload.deletion-lag=0s");
     let weir = azure.offload_to(home).start();
     publish(&weir, TOPIC, 0..35);
     until_offloaded(&weir, TOPIC, &[true, true, true, false]);
-    until_only_objects_are_left(&weir, 3);
+    until_local_copies_deleted(&weir, 3);
     let weir = weir.kill().start();
     assert_eq!(read(&weir, TOPIC, 35), (0..35).collect::<Vec<_>>());
     assert!(!weir.log().join("\n").contains(KEY));
@@ -20,11 +21,14 @@ fn azure_objects_are_readable_after_crash() {
 
 #[test]
 fn missing_container_is_named_in_error() {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(azure) = Azure::start(folder.path()) else { return };
-    let weir = azure.offload_to(keeps_everything(Home::new())).set("offload.to=azure://missing/weir").start();
+    let directory = tempfile::tempdir().unwrap();
+    let Some(azure) = Azure::start(directory.path()) else { return };
+    let weir = azure
+        .offload_to(with_unlimited_retention(Home::new()))
+        .set("offload.to=azure://missing/weir")
+        .start();
     publish(&weir, TOPIC, 0..15);
     assert_eq!(trigger(&weir, TOPIC, last_ledger(&weir, TOPIC)).status, 204);
-    let error = until_ended(&weir, TOPIC)["lastError"].to_string();
+    let error = until_finished(&weir, TOPIC)["lastError"].to_string();
     assert!(error.contains("there is no such bucket or container") && error.contains("/missing/"), "{error}");
 }

@@ -17,15 +17,15 @@ fn crash_at_any_step_loses_nothing_and_leaves_no_orphans() {
     let mut published = 0;
     for step in STEPS {
         let weir = home.env("OFFLOAD_STOPS_AT", step).start();
-        let doomed = "persistent://public/default/doomed";
+        let deleted_topic = "persistent://public/default/doomed";
         // Close two more ledgers. They are offloaded automatically, and their local copies are deleted
         // immediately.
         publish_padded(&weir, TOPIC, published..published + 20, BULK_BYTES);
         published += 20;
         if matches!(step, "disowned" | "deleted") {
-            publish(&weir, doomed, 0..15);
-            until_offloaded(&weir, doomed, &[true, false]);
-            assert_eq!(weir.call("DELETE", &address(doomed), b"").status, 204);
+            publish(&weir, deleted_topic, 0..15);
+            until_offloaded(&weir, deleted_topic, &[true, false]);
+            assert_eq!(weir.call("DELETE", &topic_path(deleted_topic), b"").status, 204);
         }
         until_logged(&weir, "stays at this step of an offload");
         if step == "hidden" {
@@ -55,8 +55,8 @@ fn crash_at_any_step_loses_nothing_and_leaves_no_orphans() {
             }
         });
         wait::until(&format!("the local ledger files to be deleted after {step}"), || {
-            let left = files(&weir.home().data().join("store/ledgers"));
-            if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
+            let remaining = files(&weir.home().data().join("store/ledgers"));
+            if remaining.is_empty() { Ok(()) } else { Err(format!("{remaining:?}")) }
         });
         home = weir.kill();
     }

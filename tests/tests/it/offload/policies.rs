@@ -7,30 +7,30 @@ use super::*;
 const NAMESPACE: &str = "/admin/v2/namespaces/public/default";
 
 /// Sets the size threshold through one of the three admin API routes.
-fn set(weir: &Weir, way: usize, topic: &str, threshold: i64) {
+fn set_threshold(weir: &Weir, route: usize, topic: &str, threshold: i64) {
     let policies = json!({
         "managedLedgerOffloadDriver": "filesystem", "managedLedgerOffloadThresholdInBytes": threshold,
         "offloadersDirectory": "./offloaders", "managedLedgerOffloadMaxThreads": 2,
     });
     let policies = policies.to_string();
-    let answer = match way {
+    let response = match route {
         0 => weir.call("PUT", &format!("{NAMESPACE}/offloadThreshold"), threshold.to_string().as_bytes()),
         1 => weir.call("POST", &format!("{NAMESPACE}/offloadPolicies"), policies.as_bytes()),
         _ => weir.call("POST", &path(topic, "offloadPolicies"), policies.as_bytes()),
     };
-    assert_eq!(answer.status, 204, "route {way}: {answer}");
+    assert_eq!(response.status, 204, "route {route}: {response}");
 }
 
 #[test]
 fn threshold_behaves_the_same_through_every_route() {
     let weir = home().start();
-    let topics = [0, 1, 2].map(|way| format!("persistent://public/default/way-{way}"));
+    let topics = [0, 1, 2].map(|route| format!("persistent://public/default/way-{route}"));
     let always = "persistent://public/default/always";
     publish(&weir, always, 0..1);
-    set(&weir, 2, always, 0);
-    for (way, topic) in topics.iter().enumerate() {
+    set_threshold(&weir, 2, always, 0);
+    for (route, topic) in topics.iter().enumerate() {
         publish(&weir, topic, 0..1);
-        set(&weir, way, topic, -1);
+        set_threshold(&weir, route, topic, -1);
         publish(&weir, topic, 1..25);
         // Once another topic's ledgers have been offloaded, the policy check has run.
         let known = offloaded(&weir, always).len();
@@ -39,12 +39,12 @@ fn threshold_behaves_the_same_through_every_route() {
         assert_eq!(
             offloaded(&weir, topic),
             [false; 3],
-            "a threshold of -1 should disable offloading, route {way}"
+            "a threshold of -1 should disable offloading, route {route}"
         );
         // An entry has about 25 bytes, and a ledger about 250.
-        set(&weir, way, topic, 300);
+        set_threshold(&weir, route, topic, 300);
         until_offloaded(&weir, topic, &[true, false, false]);
-        set(&weir, way, topic, 0);
+        set_threshold(&weir, route, topic, 0);
         until_offloaded(&weir, topic, &[true, true, false]);
         publish(&weir, topic, 25..35);
         until_offloaded(&weir, topic, &[true, true, true, false]);
@@ -56,12 +56,12 @@ fn threshold_behaves_the_same_through_every_route() {
 #[test]
 fn time_threshold_offloads_ledger_and_deletes_local_copy() {
     let weir = home().start();
-    for (under, value) in [("offloadThresholdInSeconds", 1), ("offloadDeletionLagMs", 500)] {
-        assert_eq!(weir.put(&format!("{NAMESPACE}/{under}"), &json!(value)).status, 204, "{under}");
+    for (suffix, value) in [("offloadThresholdInSeconds", 1), ("offloadDeletionLagMs", 500)] {
+        assert_eq!(weir.put(&format!("{NAMESPACE}/{suffix}"), &json!(value)).status, 204, "{suffix}");
     }
     publish(&weir, TOPIC, 0..25);
     until_offloaded(&weir, TOPIC, &[true, true, false]);
-    until_only_objects_are_left(&weir, 2);
+    until_local_copies_deleted(&weir, 2);
     assert_eq!(read(&weir, TOPIC, 25), (0..25).collect::<Vec<_>>());
 }
 
@@ -69,14 +69,14 @@ fn time_threshold_offloads_ledger_and_deletes_local_copy() {
 fn policies_are_persisted_and_reported_in_pulsar_format() {
     let weir = home().start();
     publish(&weir, TOPIC, 0..1);
-    let get = |weir: &Weir, under: &str| weir.call("GET", &format!("{NAMESPACE}/{under}"), b"");
+    let get = |weir: &Weir, suffix: &str| weir.call("GET", &format!("{NAMESPACE}/{suffix}"), b"");
     assert_eq!(get(&weir, "offloadThreshold").json(), json!(-1));
     assert_eq!(get(&weir, "offloadThresholdInSeconds").json(), json!(-1));
     for none in ["offloadDeletionLagMs", "offloadPolicies"] {
         assert_eq!(get(&weir, none).status, 204, "{none}");
     }
     let put =
-        |under: &str, body: &str| weir.call("PUT", &format!("{NAMESPACE}/{under}"), body.as_bytes()).status;
+        |suffix: &str, body: &str| weir.call("PUT", &format!("{NAMESPACE}/{suffix}"), body.as_bytes()).status;
     assert_eq!([put("offloadThreshold", "10485760"), put("offloadThresholdInSeconds", "60")], [204, 204]);
     assert_eq!(put("offloadDeletionLagMs", "-1"), 204);
     for bad in ["", "ten", "1.5", "\"10M\"", "99999999999999999999"] {
@@ -92,18 +92,18 @@ fn policies_are_persisted_and_reported_in_pulsar_format() {
     assert_eq!(weir.call("DELETE", &format!("{NAMESPACE}/offloadDeletionLagMs"), b"").status, 204);
     assert_eq!(get(&weir, "offloadDeletionLagMs").status, 204);
 
-    let own = path(TOPIC, "offloadPolicies");
-    assert_eq!(weir.call("GET", &own, b"").status, 204);
+    let topic_policies = path(TOPIC, "offloadPolicies");
+    assert_eq!(weir.call("GET", &topic_policies, b"").status, 204);
     let policy = json!({ "managedLedgerOffloadedReadPriority": "TIERED_STORAGE_FIRST" });
-    assert_eq!(weir.call("POST", &own, policy.to_string().as_bytes()).status, 204);
-    let applied = weir.get(&format!("{own}?applied=true"));
+    assert_eq!(weir.call("POST", &topic_policies, policy.to_string().as_bytes()).status, 204);
+    let applied = weir.get(&format!("{topic_policies}?applied=true"));
     assert_eq!(applied["managedLedgerOffloadThresholdInSeconds"], json!(60));
     assert_eq!(applied["managedLedgerOffloadedReadPriority"], json!("TIERED_STORAGE_FIRST"));
     assert_eq!(applied["managedLedgerOffloadDeletionLagInMillis"], json!(4 * 3600 * 1000));
-    let refused = weir.call("POST", &own, b"{\"managedLedgerOffloadDriver\": \"tape\"}");
-    assert_eq!(refused.status, 412, "{refused}");
-    assert_eq!(weir.call("DELETE", &own, b"").status, 204);
-    assert_eq!(weir.call("GET", &own, b"").status, 204);
+    let rejected = weir.call("POST", &topic_policies, b"{\"managedLedgerOffloadDriver\": \"tape\"}");
+    assert_eq!(rejected.status, 412, "{rejected}");
+    assert_eq!(weir.call("DELETE", &topic_policies, b"").status, 204);
+    assert_eq!(weir.call("GET", &topic_policies, b"").status, 204);
     let missing = weir.call("GET", "/admin/v2/namespaces/public/none/offloadThreshold", b"");
     assert_eq!(missing.status, 404, "{missing}");
 }

@@ -1,23 +1,23 @@
 //! Offloading to a real S3 server that stalls, fails halfway and restarts. Credentials must never be exposed.
 
-use weir_tests::s3::{BUCKET, KEY, Line, S3, SECRET, offload_to};
+use weir_tests::s3::{BUCKET, FaultProxy, KEY, S3, SECRET, offload_to};
 
 use super::*;
 
 /// A trigger during a running offload gets a conflict. After a failure, the next trigger is accepted.
 #[test]
 fn concurrent_trigger_conflicts_and_retry_after_failure_succeeds() {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(s3) = S3::start(folder.path()) else { return };
-    let line = Line::to(s3.address);
-    let weir = offload_to(keeps_everything(Home::new()), line.address).start();
+    let directory = tempfile::tempdir().unwrap();
+    let Some(s3) = S3::start(directory.path()) else { return };
+    let proxy = FaultProxy::to(s3.address);
+    let weir = offload_to(with_unlimited_retention(Home::new()), proxy.address).start();
     publish(&weir, TOPIC, 0..45);
     let last = last_ledger(&weir, TOPIC);
-    line.hold();
+    proxy.stall();
     assert_eq!(trigger(&weir, TOPIC, last).status, 204);
     for _ in 0..3 {
-        let refused = trigger(&weir, TOPIC, last);
-        assert_eq!((refused.status, refused.reason()), (409, "Offload already in progress".to_owned()));
+        let rejected = trigger(&weir, TOPIC, last);
+        assert_eq!((rejected.status, rejected.reason()), (409, "Offload already in progress".to_owned()));
         assert_eq!(status(&weir, TOPIC)["status"], "RUNNING");
         assert_eq!(
             weir.call("PUT", &path(TOPIC, "unload"), b"").status,
@@ -31,23 +31,26 @@ fn concurrent_trigger_conflicts_and_retry_after_failure_succeeds() {
         "readers should not wait for the offload"
     );
     // Cut the connection partway through the offload.
-    line.open();
+    proxy.open();
     wait::until("a ledger to be offloaded", || match offloaded(&weir, TOPIC) {
         found if found[0] => Ok(()),
         found => Err(format!("{found:?}")),
     });
-    line.cut();
-    let ended = until_ended(&weir, TOPIC);
-    if ended["status"] == "ERROR" {
-        assert!(ended["lastError"].as_str().unwrap().starts_with("the object store failed: "), "{ended}");
+    proxy.cut();
+    let final_status = until_finished(&weir, TOPIC);
+    if final_status["status"] == "ERROR" {
+        assert!(
+            final_status["lastError"].as_str().unwrap().starts_with("the object store failed: "),
+            "{final_status}"
+        );
     }
     publish(&weir, TOPIC, 45..65);
     assert_eq!(trigger(&weir, TOPIC, last_ledger(&weir, TOPIC)).status, 204);
-    let ended = until_ended(&weir, TOPIC);
-    assert_eq!(ended["status"], "ERROR", "{ended}");
-    line.open();
+    let final_status = until_finished(&weir, TOPIC);
+    assert_eq!(final_status["status"], "ERROR", "{final_status}");
+    proxy.open();
     assert_eq!(trigger(&weir, TOPIC, last_ledger(&weir, TOPIC)).status, 204);
-    assert_eq!(until_ended(&weir, TOPIC)["status"], "SUCCESS");
+    assert_eq!(until_finished(&weir, TOPIC)["status"], "SUCCESS");
     assert_eq!(offloaded(&weir, TOPIC), [true, true, true, true, true, true, false]);
     wait::until("one object per offloaded ledger", || match s3.objects().len() {
         6 => Ok(()),
@@ -59,23 +62,24 @@ fn concurrent_trigger_conflicts_and_retry_after_failure_succeeds() {
 
 #[test]
 fn objects_are_readable_after_s3_restart() {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(s3) = S3::start(folder.path()) else { return };
-    let home = keeps_everything(Home::new()).set("offload.threshold-size=0B").set("offload.deletion-lag=0s");
+    let directory = tempfile::tempdir().unwrap();
+    let Some(s3) = S3::start(directory.path()) else { return };
+    let home =
+        with_unlimited_retention(Home::new()).set("offload.threshold-size=0B").set("offload.deletion-lag=0s");
     let weir = offload_to(home, s3.address).start();
     publish(&weir, TOPIC, 0..35);
     until_offloaded(&weir, TOPIC, &[true, true, true, false]);
-    until_only_objects_are_left(&weir, 3);
+    until_local_copies_deleted(&weir, 3);
     assert_eq!(read(&weir, TOPIC, 35), (0..35).collect::<Vec<_>>());
     let objects = s3.objects();
     let object = objects[0].to_str().unwrap();
-    let (whole, told) = said(&weir, &["object", "inspect", object]);
-    assert!(whole && told.contains(TOPIC), "{told}");
+    let (succeeded, output) = run_cli(&weir, &["object", "inspect", object]);
+    assert!(succeeded && output.contains(TOPIC), "{output}");
 
     let s3 = s3.restart();
     let weir = weir.kill().set(&format!("offload.endpoint=http://{}", s3.address)).start();
     assert_eq!(read(&weir, TOPIC, 35), (0..35).collect::<Vec<_>>());
-    assert!(said(&weir, &["topic", "delete", "old"]).0);
+    assert!(run_cli(&weir, &["topic", "delete", "old"]).0);
     wait::until("the topic's objects to be deleted", || match s3.objects() {
         none if none.is_empty() => Ok(()),
         some => Err(format!("{some:?}")),
@@ -91,14 +95,14 @@ fn objects_are_readable_after_s3_restart() {
     });
     let log = weir.log().join("\n");
     assert!(log.contains("SignatureDoesNotMatch") && !log.contains("wrong-and-secret"), "{log}");
-    assert!(folder.path().join(BUCKET).is_dir());
+    assert!(directory.path().join(BUCKET).is_dir());
 
     // Credentials from a file override those in the environment, which are still wrong.
-    let file = weir.home().folder().join("credentials");
+    let file = weir.home().directory().join("credentials");
     std::fs::write(&file, format!("AWS_ACCESS_KEY_ID={KEY}\nAWS_SECRET_ACCESS_KEY={SECRET}\n")).unwrap();
     let weir = weir.kill().set(&format!("offload.credentials-file={}", file.display())).start();
     assert_eq!(read(&weir, TOPIC, 15), (0..15).collect::<Vec<_>>());
-    until_only_objects_are_left(&weir, 1);
+    until_local_copies_deleted(&weir, 1);
     assert!(offloaded(&weir, TOPIC)[0] && !weir.log().join("\n").contains(SECRET));
 }
 
@@ -122,11 +126,12 @@ fn unrecorded_multipart_upload_is_garbage_collected() {
     check_crash_in_parts("opened", "objects that nothing knew of were deleted");
 }
 
-fn check_crash_in_parts(step: &str, told: &str) {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(s3) = S3::start(folder.path()) else { return };
-    let home =
-        keeps_everything(Home::new()).set("storage.max-ledger-size=10MiB").set("offload.deletion-lag=0s");
+fn check_crash_in_parts(step: &str, expected_log: &str) {
+    let directory = tempfile::tempdir().unwrap();
+    let Some(s3) = S3::start(directory.path()) else { return };
+    let home = with_unlimited_retention(Home::new())
+        .set("storage.max-ledger-size=10MiB")
+        .set("offload.deletion-lag=0s");
     let home = offload_to(home, s3.address).set("offload.threshold-size=0B").env("OFFLOAD_STOPS_AT", step);
     let weir = home.start();
     let mut client = Connection::open(weir.pulsar);
@@ -140,9 +145,9 @@ fn check_crash_in_parts(step: &str, told: &str) {
     let weir = weir.kill().env("OFFLOAD_STOPS_AT", "").start();
     publish(&weir, TOPIC, 4..5);
     until_offloaded(&weir, TOPIC, &[true, true, false]);
-    until_only_objects_are_left(&weir, 2);
+    until_local_copies_deleted(&weir, 2);
     assert_eq!(read(&weir, TOPIC, 5), [0, 1, 2, 3, 4]);
-    until_logged(&weir, told);
+    until_logged(&weir, expected_log);
     wait::until("the leftovers of the crash to be deleted", || match s3.objects() {
         objects if objects.len() == 2 => Ok(()),
         objects => Err(format!("{objects:?}")),

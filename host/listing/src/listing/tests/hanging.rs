@@ -8,17 +8,17 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 /// Returns a lister that serves requests without properties, and blocks all others until the sender is
 /// dropped.
 fn hanging() -> (Builtin, Sender<()>) {
-    let (go, wait) = crossbeam_channel::unbounded::<()>();
+    let (release, wait) = crossbeam_channel::unbounded::<()>();
     let lister = scripted(move |request, topics| {
         if !request.properties.is_empty() {
             assert!(wait.recv().is_err(), "the test releases the lister by dropping the sender");
         }
         Ok(topics.all())
     });
-    (lister, go)
+    (lister, release)
 }
 
-fn listing_of(extensions: &Arc<Extensions>) -> Listing {
+fn listing_of(extensions: &Arc<Registry>) -> Listing {
     let config = Config { class: scripted_class(), call_timeout: TIMEOUT, ..Config::default() };
     let listing = Listing::new(Arc::clone(extensions), Arc::default(), config);
     put(listing.index(), "x", None, &[]);
@@ -26,11 +26,11 @@ fn listing_of(extensions: &Arc<Extensions>) -> Listing {
 }
 
 /// Retries a listing until it succeeds, because a call can time out on a busy machine.
-async fn answered(listing: &Listing, query: Query) -> Answer {
+async fn list_with_retry(listing: &Listing, query: Query) -> ListResponse {
     loop {
         match listing.list(query.clone()).await {
             Ok(answer) => return answer,
-            Err(ListError::Broke { broke, .. }) if broke.kind == BrokeKind::Deadline => {}
+            Err(ListError::Failed { cause: broke, .. }) if broke.kind == CallFailureKind::Deadline => {}
             Err(other) => panic!("{other}"),
         }
     }
@@ -38,8 +38,8 @@ async fn answered(listing: &Listing, query: Query) -> Answer {
 
 #[tokio::test]
 async fn hung_lister_blocks_neither_other_versions_nor_listing_by_name() {
-    let (lister, go) = hanging();
-    let extensions = Extensions::with_builtins(vec![lister]);
+    let (lister, release) = hanging();
+    let extensions = Registry::with_builtins(vec![lister]);
     let listing = listing_of(&extensions);
     let hang = |n: &str| {
         let (listing, query) = (listing.clone(), query(Mode::Persistent, &[("n", n)]));
@@ -48,10 +48,10 @@ async fn hung_lister_blocks_neither_other_versions_nor_listing_by_name() {
     for hung in ["1", "2", "3", "4"].map(hang) {
         let error = hung.await.unwrap();
         assert!(error.to_string().contains("listing.call-timeout"), "{error}");
-        assert!(matches!(error, ListError::Broke { broke, .. } if broke.kind == BrokeKind::Deadline));
+        assert!(matches!(error, ListError::Failed { cause, .. } if cause.kind == CallFailureKind::Deadline));
     }
     let counts = extensions.info(&scripted_class()).unwrap().counts;
-    assert_eq!((counts.calls_away, counts.broken_calls.get("deadline")), (4, Some(&4)));
+    assert_eq!((counts.hung_calls, counts.failed_calls.get("deadline")), (4, Some(&4)));
     // The version is no longer called, and the readiness check reports that.
     let error = listing.list(query(Mode::Persistent, &[])).await.unwrap_err();
     assert!(error.to_string().contains("activate another version"), "{error}");
@@ -63,38 +63,38 @@ async fn hung_lister_blocks_neither_other_versions_nor_listing_by_name() {
     assert_eq!(partitions.topics.len(), 10_000);
 
     extensions.put_builtin(scripted(|_, topics| Ok(topics.matching("public/default/x").unwrap())));
-    assert_eq!(answered(&listing, query(Mode::Persistent, &[])).await.topics.len(), 1);
+    assert_eq!(list_with_retry(&listing, query(Mode::Persistent, &[])).await.topics.len(), 1);
     assert_eq!(listing.ready().await, Ok(()));
-    drop(go);
+    drop(release);
 }
 
 #[tokio::test]
 async fn hung_call_count_drops_when_call_returns() {
-    let (lister, go) = hanging();
-    let extensions = Extensions::with_builtins(vec![lister]);
+    let (lister, release) = hanging();
+    let extensions = Registry::with_builtins(vec![lister]);
     let listing = listing_of(&extensions);
     let error = listing.list(query(Mode::Persistent, &[("n", "1")])).await.unwrap_err();
-    assert!(matches!(error, ListError::Broke { .. }), "{error}");
-    let away = || extensions.info(&scripted_class()).unwrap().counts.calls_away;
-    assert_eq!(away(), 1);
-    assert_eq!(answered(&listing, query(Mode::Persistent, &[])).await.topics.len(), 1);
-    drop(go);
-    while away() > 0 {
+    assert!(matches!(error, ListError::Failed { .. }), "{error}");
+    let hung_calls = || extensions.info(&scripted_class()).unwrap().counts.hung_calls;
+    assert_eq!(hung_calls(), 1);
+    assert_eq!(list_with_retry(&listing, query(Mode::Persistent, &[])).await.topics.len(), 1);
+    drop(release);
+    while hung_calls() > 0 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(answered(&listing, query(Mode::Persistent, &[("n", "1")])).await.topics.len(), 1);
+    assert_eq!(list_with_retry(&listing, query(Mode::Persistent, &[("n", "1")])).await.topics.len(), 1);
 }
 
 #[tokio::test]
 async fn trial_falls_back_to_last_good_lister_on_hang() {
-    const RULE: TrialRule = TrialRule { messages: 100, minimum: 100, broken_of_million: 1_000_000 };
-    let extensions = Extensions::with_builtins(vec![scripted(|_, topics| Ok(topics.all()))]);
+    const RULE: TrialRule = TrialRule { messages: 100, minimum: 100, max_failures_per_million: 1_000_000 };
+    let extensions = Registry::with_builtins(vec![scripted(|_, topics| Ok(topics.all()))]);
     let listing = listing_of(&extensions);
-    let (lister, go) = hanging();
+    let (lister, release) = hanging();
     extensions.put_on_trial(lister, RULE);
-    let answer = answered(&listing, query(Mode::Persistent, &[("n", "1")])).await;
+    let answer = list_with_retry(&listing, query(Mode::Persistent, &[("n", "1")])).await;
     assert_eq!(answer.topics.len(), 1);
     let info = extensions.info(&scripted_class()).unwrap();
-    assert!(info.counts.calls_away > 0 && info.trial.unwrap().broke > 0);
-    drop(go);
+    assert!(info.counts.hung_calls > 0 && info.trial.unwrap().failed > 0);
+    drop(release);
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn watched(pattern: &str, pairs: &[(&str, &str)]) -> WatchRequest {
+fn watch_request(pattern: &str, pairs: &[(&str, &str)]) -> WatchRequest {
     WatchRequest { request: query(Mode::Persistent, pairs).request, pattern: pattern.to_owned() }
 }
 
@@ -11,7 +11,7 @@ fn full(locals: &[&str]) -> Vec<String> {
 }
 
 /// Waits for an update and checks it, then compares the watched list and its hash with a fresh listing.
-async fn told(listing: &Listing, watch: &mut Watch, pattern: &str, new: &[&str], deleted: &[&str]) {
+async fn expect_update(listing: &Listing, watch: &mut Watch, pattern: &str, new: &[&str], deleted: &[&str]) {
     let update = tokio::time::timeout(Duration::from_secs(10), watch.next()).await.unwrap().unwrap();
     assert_eq!((update.new, update.deleted), (full(new), full(deleted)));
     let now = listing.list(with_pattern(pattern)).await.unwrap();
@@ -25,31 +25,32 @@ async fn watch_reports_added_and_removed_topics() {
     put(index, "orders-eu", None, &[]);
     put(index, "users", None, &[]);
     let pattern = "persistent://public/default/orders.*";
-    let mut watch = listing.watch(watched(pattern, &[])).await.unwrap();
+    let mut watch = listing.watch(watch_request(pattern, &[])).await.unwrap();
     let listed = listing.list(with_pattern(pattern)).await.unwrap();
     assert_eq!((watch.topics(), watch.hash()), (&listed.topics, &*listed.hash));
 
     put(index, "orders-us", None, &[]);
-    told(&listing, &mut watch, pattern, &["orders-us"], &[]).await;
+    expect_update(&listing, &mut watch, pattern, &["orders-us"], &[]).await;
     // Topics that do not match, and changes that leave the list the same, are not reported.
     put(index, "users2", None, &[]);
     put(index, "orders-us", None, &[("env", "prod")]);
     index.remove(&TopicName::new("orders-eu").unwrap());
-    told(&listing, &mut watch, pattern, &[], &["orders-eu"]).await;
+    expect_update(&listing, &mut watch, pattern, &[], &["orders-eu"]).await;
     // Recreate the topic with partitions, then add a partition.
     put(index, "orders-eu", Some(2), &[]);
-    told(&listing, &mut watch, pattern, &["orders-eu-partition-0", "orders-eu-partition-1"], &[]).await;
+    expect_update(&listing, &mut watch, pattern, &["orders-eu-partition-0", "orders-eu-partition-1"], &[])
+        .await;
     put(index, "orders-eu", Some(3), &[]);
-    told(&listing, &mut watch, pattern, &["orders-eu-partition-2"], &[]).await;
+    expect_update(&listing, &mut watch, pattern, &["orders-eu-partition-2"], &[]).await;
 }
 
 #[tokio::test]
 async fn equal_watches_are_shared_until_last_is_dropped() {
     let listing = listing(Config::default());
     put(listing.index(), "x", None, &[("env", "prod")]);
-    let first = listing.watch(watched("public/default/.*", &[("env", "prod")])).await.unwrap();
-    let mut second = listing.watch(watched("public/default/.*", &[("env", "prod")])).await.unwrap();
-    let other = listing.watch(watched("public/default/.*", &[])).await.unwrap();
+    let first = listing.watch(watch_request("public/default/.*", &[("env", "prod")])).await.unwrap();
+    let mut second = listing.watch(watch_request("public/default/.*", &[("env", "prod")])).await.unwrap();
+    let other = listing.watch(watch_request("public/default/.*", &[])).await.unwrap();
     assert_eq!(listing.n_watched(), 2);
     drop((first, other));
     // A topic appears once it gets the watched property.
@@ -65,15 +66,17 @@ async fn equal_watches_are_shared_until_last_is_dropped() {
 
 #[tokio::test]
 async fn lister_change_updates_watches() {
-    let extensions = Extensions::with_builtins(vec![scripted(|_, topics| Ok(topics.all()))]);
+    let extensions = Registry::with_builtins(vec![scripted(|_, topics| Ok(topics.all()))]);
     let config = Config { class: scripted_class(), ..Config::default() };
     let listing = Listing::new(Arc::clone(&extensions), Arc::default(), config);
     put(listing.index(), "x", None, &[]);
     put(listing.index(), "y", None, &[]);
-    let mut watch = listing.watch(watched("public/default/.*", &[])).await.unwrap();
+    let mut watch = listing.watch(watch_request("public/default/.*", &[])).await.unwrap();
     assert_eq!(watch.topics().to_vec(), full(&["x", "y"]));
     // A failing lister causes no update.
-    extensions.put_builtin(scripted(|_, _| Err(Broke { kind: BrokeKind::Error, reason: "no".to_owned() })));
+    extensions.put_builtin(scripted(|_, _| {
+        Err(CallFailure { kind: CallFailureKind::Error, reason: "no".to_owned() })
+    }));
     extensions.put_builtin(scripted(|_, topics| Ok(topics.matching("public/default/y").unwrap())));
     let update = tokio::time::timeout(Duration::from_secs(10), watch.next()).await.unwrap().unwrap();
     assert_eq!((update.new, update.deleted), (vec![], full(&["x"])));
@@ -82,15 +85,15 @@ async fn lister_change_updates_watches() {
 #[tokio::test]
 async fn unwatchable_pattern_is_rejected_with_reason() {
     let listing = listing(Config { watch_memory: ByteSize(1024), ..Config::default() });
-    let reason = async |pattern: &str| listing.watch(watched(pattern, &[])).await.unwrap_err();
+    let reason = async |pattern: &str| listing.watch(watch_request(pattern, &[])).await.unwrap_err();
     let long = format!("persistent://{}", "x".repeat(1001));
     let error = reason(&long).await;
-    assert!(matches!(&error, ListError::PatternRefused { .. }), "{error:?}");
+    assert!(matches!(&error, ListError::UnwatchablePattern { .. }), "{error:?}");
     assert!(error.to_string().contains("longer than the maximum: 1000"), "{error}");
     let before = format!("{}persistent://x", "x".repeat(1001));
     assert!(reason(&before).await.to_string().contains("longer than the maximum"));
     let error = reason("public/default/(?!x).*").await;
-    assert!(matches!(&error, ListError::PatternRefused { .. }), "{error:?}");
+    assert!(matches!(&error, ListError::UnwatchablePattern { .. }), "{error:?}");
     let error = reason("public/default/(").await;
     assert!(matches!(&error, ListError::BadPattern { .. }), "{error:?}");
     for i in 0..100 {
@@ -101,24 +104,24 @@ async fn unwatchable_pattern_is_rejected_with_reason() {
     assert_eq!(listing.n_watched(), 0);
     // The length limit excludes the domain.
     let fits = format!("persistent://{}", "x".repeat(50));
-    listing.watch(watched(&fits, &[])).await.unwrap();
+    listing.watch(watch_request(&fits, &[])).await.unwrap();
     let off = self::listing(Config { evaluate_patterns: false, ..Config::default() });
-    let error = off.watch(watched("public/default/.*", &[])).await.unwrap_err();
+    let error = off.watch(watch_request("public/default/.*", &[])).await.unwrap_err();
     assert!(error.to_string().contains("listing.evaluate-patterns"), "{error}");
 }
 
 #[tokio::test]
 async fn watch_is_renewed_without_topic_changes() {
     // Simulates a database that sends no change notifications.
-    let elsewhere = Arc::new(Mutex::new("public/default/x"));
-    let found = Arc::clone(&elsewhere);
+    let database = Arc::new(Mutex::new("public/default/x"));
+    let found = Arc::clone(&database);
     let config = Config { watch_renewal: Duration::from_millis(10), ..Config::default() };
     let listing = listing_with(config, move |_, topics| Ok(topics.matching(*found.lock()).unwrap()));
     put(listing.index(), "x", None, &[]);
     put(listing.index(), "y", None, &[]);
-    let mut watch = listing.watch(watched("public/default/.*", &[])).await.unwrap();
+    let mut watch = listing.watch(watch_request("public/default/.*", &[])).await.unwrap();
     assert_eq!(watch.topics().to_vec(), full(&["x"]));
-    *elsewhere.lock() = "public/default/y";
+    *database.lock() = "public/default/y";
     let update = tokio::time::timeout(Duration::from_secs(60), watch.next()).await.unwrap().unwrap();
     assert_eq!((update.new, update.deleted), (full(&["y"]), full(&["x"])));
 }

@@ -7,14 +7,14 @@ use object_store::ClientConfigKey as Key;
 use reqwest::header::HeaderValue;
 use reqwest::{Certificate, Client, NoProxy, Proxy, Url};
 
-use crate::offload::place::Address;
-use crate::offload::variables::{Role, Variable};
+use crate::offload::backend::OffloadAddress;
+use crate::offload::variables::{Variable, VariableRole};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The configured options. It does not implement `Debug`, because the proxy URL may contain a password.
 #[derive(Clone, Default)]
-pub(super) struct Options {
+pub(super) struct HttpOptions {
     /// Plain HTTP is allowed unless `…_ALLOW_HTTP` is false.
     pub(super) https_only: bool,
     /// Timeout for a whole request. It replaces weir's own limits.
@@ -31,19 +31,20 @@ pub(super) struct Options {
     user_agent: Option<HeaderValue>,
 }
 
-impl Options {
+impl HttpOptions {
     /// Parses the options in `variables`. Later values take precedence. An error names the variable.
-    pub(super) fn of(address: &Address, variables: &[Variable]) -> Result<Self, String> {
+    pub(super) fn from_variables(address: &OffloadAddress, variables: &[Variable]) -> Result<Self, String> {
         let mut options = Self::default();
         for (name, value) in variables {
-            if let Some(Role::Client(key)) = address.role(name) {
+            if let Some(VariableRole::Client(key)) = address.role(name) {
                 options
                     .set(key, value.trim())
                     .map_err(|reason| format!("{name} cannot be used: {reason}"))?;
             }
         }
         // offload.endpoint comes last and overrides the other endpoint variables.
-        let mut endpoints = variables.iter().filter(|(name, _)| address.role(name) == Some(Role::Endpoint));
+        let mut endpoints =
+            variables.iter().filter(|(name, _)| address.role(name) == Some(VariableRole::Endpoint));
         if let Some((name, endpoint)) = endpoints.next_back() {
             let url = http_url(endpoint).map_err(|reason| format!("{name} cannot be used: {reason}"))?;
             if options.https_only && url.scheme() == "http" {
@@ -140,8 +141,8 @@ mod tests {
     use super::*;
     use crate::offload::variables::tests::variables;
 
-    fn options(to: &str, words: &str) -> Result<Options, String> {
-        Options::of(&to.parse().unwrap(), &variables(words))
+    fn options(to: &str, assignments: &str) -> Result<HttpOptions, String> {
+        HttpOptions::from_variables(&to.parse().unwrap(), &variables(assignments))
     }
 
     #[test]
@@ -155,7 +156,7 @@ mod tests {
 
     #[test]
     fn unsupported_or_invalid_options_are_rejected() {
-        for (words, expected) in [
+        for (assignments, expected) in [
             ("AWS_HTTP2_ONLY=true", "AWS_HTTP2_ONLY cannot be used: weir does not support HTTP/2"),
             ("AWS_HTTP2_MAX_FRAME_SIZE=16384", "weir does not support HTTP/2"),
             ("AWS_RANDOMIZE_ADDRESSES=true", "weir does not support this option"),
@@ -167,8 +168,8 @@ mod tests {
             ("AWS_PROXY_URL=socks5://me:secret@127.0.0.1:1", "expected http://host:port"),
             ("AWS_PROXY_CA_CERTIFICATE=ca.pem", "expected the text of a PEM certificate"),
         ] {
-            let error = options("s3://b", words).err().unwrap();
-            assert!(error.contains(expected) && !error.contains("secret"), "{words}: {error}");
+            let error = options("s3://b", assignments).err().unwrap();
+            assert!(error.contains(expected) && !error.contains("secret"), "{assignments}: {error}");
         }
     }
 }

@@ -19,48 +19,48 @@ use object_store::{BackoffConfig, ClientConfigKey, ClientOptions, RetryConfig};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep, timeout_at};
 
-use super::PART_BYTES;
-use super::options::Options;
-use crate::traffic::Traffic;
+use super::MIN_PART_BYTES;
+use super::options::HttpOptions;
+use crate::io_throttle::IoThrottle;
 
 /// How long a failing request is retried.
-const RETRY_FOR: Duration = Duration::from_secs(20);
-const FIRST_BACKOFF: Duration = Duration::from_millis(100);
+const RETRY_PERIOD: Duration = Duration::from_secs(20);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 /// A request times out when it has neither sent nor received anything for this long.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Minimum upload rate in bytes per second. A request's total timeout is [`IDLE_TIMEOUT`] plus its body size
 /// divided by this rate. The rate is low because several parts share a link that may be slow.
-const SLOWEST_BYTES: u64 = 32 << 10;
+const MIN_BYTES_PER_SECOND: u64 = 32 << 10;
 
 /// Delay between two buffers of a request body while appends have priority. This limits each part to about 6
 /// MB/s.
-const REST: Duration = Duration::from_millis(2);
+const THROTTLE_DELAY: Duration = Duration::from_millis(2);
 
 /// Returns the retry configuration of `object_store`. Retries are limited by time, never by their number.
 pub(super) fn retry_config() -> RetryConfig {
     RetryConfig {
-        backoff: BackoffConfig { init_backoff: FIRST_BACKOFF, max_backoff: MAX_BACKOFF, base: 3.0 },
-        max_retries: (RETRY_FOR.as_millis() / FIRST_BACKOFF.as_millis()) as usize,
-        retry_timeout: RETRY_FOR,
+        backoff: BackoffConfig { init_backoff: INITIAL_BACKOFF, max_backoff: MAX_BACKOFF, base: 3.0 },
+        max_retries: (RETRY_PERIOD.as_millis() / INITIAL_BACKOFF.as_millis()) as usize,
+        retry_timeout: RETRY_PERIOD,
     }
 }
 
 #[derive(Clone)]
-pub(super) struct Requests {
+pub(super) struct HttpTransport {
     client: reqwest::Client,
-    options: Options,
+    options: HttpOptions,
     idle_timeout: Duration,
-    traffic: Arc<Traffic>,
+    throttle: Arc<IoThrottle>,
     /// Time of the first failure since the server last responded.
     unreachable_since: Arc<Mutex<Option<Instant>>>,
 }
 
-impl Requests {
-    pub(super) fn new(options: Options, traffic: Arc<Traffic>) -> reqwest::Result<Self> {
+impl HttpTransport {
+    pub(super) fn new(options: HttpOptions, throttle: Arc<IoThrottle>) -> reqwest::Result<Self> {
         let (client, idle_timeout) = (options.client()?, options.timeout.unwrap_or(IDLE_TIMEOUT));
-        Ok(Self { client, options, idle_timeout, traffic, unreachable_since: Arc::default() })
+        Ok(Self { client, options, idle_timeout, throttle, unreachable_since: Arc::default() })
     }
 
     /// Builds a GET request that `object_store` cannot make itself.
@@ -96,20 +96,25 @@ impl Requests {
             parts.uri.to_string().parse().map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
         let mut request = reqwest::Request::new(parts.method, address);
         *request.headers_mut() = parts.headers;
-        let sending = Duration::from_secs(body.content_length() as u64 / SLOWEST_BYTES);
-        *request.timeout_mut() = Some(self.options.timeout.unwrap_or(IDLE_TIMEOUT + sending));
-        let body =
-            Paced { body, traffic: Arc::clone(&self.traffic), rest: None, progress: Arc::clone(progress) };
+        let send_time = Duration::from_secs(body.content_length() as u64 / MIN_BYTES_PER_SECOND);
+        *request.timeout_mut() = Some(self.options.timeout.unwrap_or(IDLE_TIMEOUT + send_time));
+        let body = ThrottledBody {
+            body,
+            throttle: Arc::clone(&self.throttle),
+            delay: None,
+            progress: Arc::clone(progress),
+        };
         *request.body_mut() = Some(reqwest::Body::wrap(body));
-        let mut answer = self.client.execute(request).await.map_err(error)?;
-        let (status, headers) = (answer.status(), answer.headers().clone());
+        let mut upstream = self.client.execute(request).await.map_err(error)?;
+        let (status, headers) = (upstream.status(), upstream.headers().clone());
         // Each response fits into memory, and callers need all of it.
-        let mut body = Vec::with_capacity(answer.content_length().unwrap_or(0).min(PART_BYTES) as usize);
-        while let Some(chunk) = answer.chunk().await.map_err(error)? {
+        let mut body =
+            Vec::with_capacity(upstream.content_length().unwrap_or(0).min(MIN_PART_BYTES) as usize);
+        while let Some(chunk) = upstream.chunk().await.map_err(error)? {
             *progress.lock() = Instant::now();
-            for piece in chunk.chunks(self.traffic.piece_bytes()) {
-                body.extend_from_slice(piece);
-                if self.traffic.comes_first() {
+            for slice in chunk.chunks(self.throttle.step_bytes()) {
+                body.extend_from_slice(slice);
+                if self.throttle.is_throttling() {
                     std::thread::yield_now();
                 }
             }
@@ -132,7 +137,7 @@ impl Requests {
                 *since = None;
                 Ok(response)
             }
-            Err(error) if since.get_or_insert_with(Instant::now).elapsed() > RETRY_FOR => {
+            Err(error) if since.get_or_insert_with(Instant::now).elapsed() > RETRY_PERIOD => {
                 let cause = error.source().map_or_else(|| error.to_string(), ToString::to_string);
                 Err(HttpError::new(HttpErrorKind::Unknown, io::Error::other(cause)))
             }
@@ -141,32 +146,32 @@ impl Requests {
     }
 }
 
-impl fmt::Debug for Requests {
+impl fmt::Debug for HttpTransport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Requests").finish_non_exhaustive()
     }
 }
 
-impl HttpConnector for Requests {
+impl HttpConnector for HttpTransport {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         // The object store and each credential provider are different servers.
-        let mut requests = Self { unreachable_since: Arc::default(), ..self.clone() };
+        let mut transport = Self { unreachable_since: Arc::default(), ..self.clone() };
         // `object_store` allows plain HTTP for the instance's own credential provider, regardless of the
         // configuration.
         if self.options.https_only
             && options.get_config_value(&ClientConfigKey::AllowHttp).as_deref() == Some("true")
         {
-            requests.options.https_only = false;
+            transport.options.https_only = false;
             let failed =
                 |error| object_store::Error::Generic { store: "HTTP client", source: Box::new(error) };
-            requests.client = requests.options.client().map_err(failed)?;
+            transport.client = transport.options.client().map_err(failed)?;
         }
-        Ok(HttpClient::new(requests))
+        Ok(HttpClient::new(transport))
     }
 }
 
 #[async_trait]
-impl HttpService for Requests {
+impl HttpService for HttpTransport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         match self.attempt_and_classify(request.clone()).await {
             // A timeout can use up the whole retry period, after which `object_store` would not retry.
@@ -180,14 +185,14 @@ impl HttpService for Requests {
 }
 
 /// Request body that pauses between buffers while appends have priority.
-struct Paced {
+struct ThrottledBody {
     body: HttpRequestBody,
-    traffic: Arc<Traffic>,
-    rest: Option<Pin<Box<Sleep>>>,
+    throttle: Arc<IoThrottle>,
+    delay: Option<Pin<Box<Sleep>>>,
     progress: Arc<Mutex<Instant>>,
 }
 
-impl Body for Paced {
+impl Body for ThrottledBody {
     type Data = Bytes;
     type Error = HttpError;
 
@@ -195,10 +200,10 @@ impl Body for Paced {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
-        if let Some(rest) = &mut self.rest {
-            ready!(rest.as_mut().poll(cx));
+        if let Some(delay) = &mut self.delay {
+            ready!(delay.as_mut().poll(cx));
         }
-        self.rest = self.traffic.comes_first().then(|| Box::pin(sleep(REST)));
+        self.delay = self.throttle.is_throttling().then(|| Box::pin(sleep(THROTTLE_DELAY)));
         *self.progress.lock() = Instant::now();
         Pin::new(&mut self.body).poll_frame(cx)
     }
@@ -252,9 +257,9 @@ mod tests {
             BufReader::new(&second).lines().find(|line| line.as_ref().unwrap().is_empty());
             second.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").unwrap();
         });
-        let requests = Requests::new(Options::default(), Arc::default()).unwrap();
-        let requests = Requests { idle_timeout: Duration::from_secs(2), ..requests };
-        assert_eq!(requests.call(request).await.unwrap().status(), 200);
+        let transport = HttpTransport::new(HttpOptions::default(), Arc::default()).unwrap();
+        let transport = HttpTransport { idle_timeout: Duration::from_secs(2), ..transport };
+        assert_eq!(transport.call(request).await.unwrap().status(), 200);
         server.join().unwrap();
     }
 
@@ -263,10 +268,10 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let request = request(&listener);
         let server = std::thread::spawn(move || listener.incoming().take(2).for_each(drop));
-        let requests = Requests::new(Options::default(), Arc::default()).unwrap();
-        assert_eq!(requests.call(request.clone()).await.unwrap_err().kind(), HttpErrorKind::Request);
-        *requests.unreachable_since.lock() = Some(Instant::now() - RETRY_FOR);
-        assert_eq!(requests.call(request).await.unwrap_err().kind(), HttpErrorKind::Unknown);
+        let transport = HttpTransport::new(HttpOptions::default(), Arc::default()).unwrap();
+        assert_eq!(transport.call(request.clone()).await.unwrap_err().kind(), HttpErrorKind::Request);
+        *transport.unreachable_since.lock() = Some(Instant::now() - RETRY_PERIOD);
+        assert_eq!(transport.call(request).await.unwrap_err().kind(), HttpErrorKind::Unknown);
         server.join().unwrap();
     }
 }

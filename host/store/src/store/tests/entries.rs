@@ -4,13 +4,13 @@ use super::*;
 
 #[test]
 fn appended_bytes_are_read_back_unchanged() {
-    let folder = folder();
-    let store = open(&folder);
+    let dir = temp_dir();
+    let store = open(&dir);
     let large: Vec<u8> = (0..3_000_000_u32).map(|i| i.to_le_bytes()[0] ^ i.to_le_bytes()[2]).collect();
     for (bytes, messages) in [(&b""[..], 1), (b"\0\xff", 7), (&large, 1000)] {
         append(&store, A, bytes, messages).unwrap();
     }
-    let read = everything(&store, A);
+    let read = read_all(&store, A);
     assert_eq!(read.iter().map(|entry| entry.messages).collect::<Vec<_>>(), [1, 7, 1000]);
     assert_eq!(read[0].bytes, Bytes::new());
     assert_eq!(read[1].bytes, Bytes::from_static(b"\0\xff"));
@@ -19,24 +19,24 @@ fn appended_bytes_are_read_back_unchanged() {
 
 #[test]
 fn callbacks_run_in_append_order() {
-    let folder = folder();
-    let store = open_rolling(&folder, 300);
+    let dir = temp_dir();
+    let store = open_rolling(&dir, 300);
     let log = store.entries();
-    let (sender, answers) = unbounded();
+    let (sender, results) = unbounded();
     for i in 0..5_000_u32 {
         send(&*log, if i % 3 == 0 { B } else { A }, &i.to_le_bytes(), 1, &sender);
     }
-    let answered: Vec<Position> = (0..5_000).map(|_| wait(&answers).unwrap()).collect();
-    let of = |wanted: TopicId| -> Vec<Position> {
+    let acknowledged: Vec<Position> = (0..5_000).map(|_| wait(&results).unwrap()).collect();
+    let positions_of = |wanted: TopicId| -> Vec<Position> {
         let topic = |i: usize| if i.is_multiple_of(3) { B } else { A };
-        (0..5_000).filter(|&i| topic(i) == wanted).map(|i| answered[i]).collect()
+        (0..5_000).filter(|&i| topic(i) == wanted).map(|i| acknowledged[i]).collect()
     };
     for topic in [A, B] {
-        let stored: Vec<Position> = everything(&store, topic).iter().map(|entry| entry.position).collect();
-        assert_eq!(of(topic), stored, "acknowledged and stored positions of {topic:?}");
+        let stored: Vec<Position> = read_all(&store, topic).iter().map(|entry| entry.position).collect();
+        assert_eq!(positions_of(topic), stored, "acknowledged and stored positions of {topic:?}");
         assert!(stored.is_sorted());
     }
-    let values: Vec<u32> = everything(&store, B)
+    let values: Vec<u32> = read_all(&store, B)
         .iter()
         .map(|entry| u32::from_le_bytes(entry.bytes[..].try_into().unwrap()))
         .collect();
@@ -46,24 +46,31 @@ fn callbacks_run_in_append_order() {
 /// Entries are stored in runs, so the required bytes can appear to match across the boundary of two entries.
 #[test]
 fn required_bytes_do_not_change_search_results() {
-    let folder = folder();
-    let store = open_rolling(&folder, 700);
-    let (sender, answers) = unbounded();
+    let dir = temp_dir();
+    let store = open_rolling(&dir, 700);
+    let (sender, results) = unbounded();
     // Varied strings of a few letters, in pseudo-random order.
     let entry = |n: usize| -> Vec<u8> { (0..n % 23).map(|at| b"abc"[n * 7 % (at + 5) % 3]).collect() };
     (0..2_000).for_each(|n| send(&*store.entries(), A, &entry(n), 1, &sender));
-    let positions: Vec<Position> = (0..2_000).map(|_| wait(&answers).unwrap()).collect();
-    for required in [&b"a"[..], b"ab", b"bca", b"ccccc"] {
-        let wanted = |bytes: &[u8]| bytes.windows(required.len()).any(|window| window == required);
-        for from in [0, 1, 333, 699, 1_900].map(|nth| positions[nth]) {
+    let positions: Vec<Position> = (0..2_000).map(|_| wait(&results).unwrap()).collect();
+    for required_bytes in [&b"a"[..], b"ab", b"bca", b"ccccc"] {
+        let wanted =
+            |bytes: &[u8]| bytes.windows(required_bytes.len()).any(|window| window == required_bytes);
+        for from in [0, 1, 333, 699, 1_900].map(|index| positions[index]) {
             for max_entries in [1, 5, usize::MAX] {
-                for most in [1, 9, 400, usize::MAX] {
-                    for (max_bytes, max_looked) in [(most, usize::MAX), (usize::MAX, most)] {
-                        let all =
-                            Search { max_entries, max_bytes, max_looked, required: b"", wanted: &wanted };
+                for limit in [1, 9, 400, usize::MAX] {
+                    for (max_bytes, max_scanned) in [(limit, usize::MAX), (usize::MAX, limit)] {
+                        let all = Search {
+                            max_entries,
+                            max_bytes,
+                            max_scanned,
+                            required_bytes: b"",
+                            predicate: &wanted,
+                        };
                         let found = store.entries().search(A, from, all).unwrap();
-                        let told = store.entries().search(A, from, Search { required, ..all }).unwrap();
-                        assert_eq!((told.entries, told.last), (found.entries, found.last));
+                        let with_required =
+                            store.entries().search(A, from, Search { required_bytes, ..all }).unwrap();
+                        assert_eq!((with_required.entries, with_required.last), (found.entries, found.last));
                     }
                 }
             }
@@ -73,8 +80,8 @@ fn required_bytes_do_not_change_search_results() {
 
 #[test]
 fn entry_ids_restart_at_zero_after_rollover() {
-    let folder = folder();
-    let store = open_rolling(&folder, 3);
+    let dir = temp_dir();
+    let store = open_rolling(&dir, 3);
     let positions: Vec<(u64, u64)> = (0..8)
         .map(|_| append(&store, A, b"x", 1).unwrap())
         .map(|position| (position.ledger, position.entry))
@@ -86,10 +93,10 @@ fn entry_ids_restart_at_zero_after_rollover() {
 
 #[test]
 fn ledger_ids_are_never_reused_across_restarts() {
-    let folder = folder();
+    let dir = temp_dir();
     let mut seen = Vec::new();
     for _ in 0..3 {
-        let store = open(&folder);
+        let store = open(&dir);
         for topic in [A, B] {
             seen.push(append(&store, topic, b"x", 1).unwrap().ledger);
         }
@@ -100,8 +107,8 @@ fn ledger_ids_are_never_reused_across_restarts() {
 
 #[test]
 fn reads_span_ledgers_and_respect_limits() {
-    let folder = folder();
-    let store = open_rolling(&folder, 2);
+    let dir = temp_dir();
+    let store = open_rolling(&dir, 2);
     let positions: Vec<Position> =
         (0..7).map(|i| append(&store, A, format!("{i:04}").as_bytes(), 1).unwrap()).collect();
     let log = store.entries();
@@ -125,11 +132,11 @@ fn reads_span_ledgers_and_respect_limits() {
 
 #[test]
 fn topics_are_isolated() {
-    let folder = folder();
-    let store = open(&folder);
+    let dir = temp_dir();
+    let store = open(&dir);
     append(&store, B, b"b", 1).unwrap();
     append(&store, TopicId(u64::MAX), b"m", 1).unwrap();
-    assert_eq!(everything(&store, A), []);
+    assert_eq!(read_all(&store, A), []);
     assert_eq!(store.entries().bounds(A).unwrap(), None);
     assert_eq!(store.entries().count_after(A, None).unwrap(), Counts::default());
     assert_eq!(payloads(&store, TopicId(u64::MAX)), ["m"]);
@@ -137,8 +144,8 @@ fn topics_are_isolated() {
 
 #[test]
 fn bounds_and_counts_match_the_entries() {
-    let folder = folder();
-    let store = open_rolling(&folder, 2);
+    let dir = temp_dir();
+    let store = open_rolling(&dir, 2);
     let positions: Vec<Position> = (1..=5).map(|i| append(&store, A, &[0; 10], i).unwrap()).collect();
     let log = store.entries();
     assert_eq!(log.bounds(A).unwrap(), Some((positions[0], positions[4])));
@@ -154,26 +161,26 @@ fn bounds_and_counts_match_the_entries() {
 
 #[test]
 fn all_data_survives_reopening() {
-    let folder = folder();
+    let dir = temp_dir();
     let cursor = CursorState {
         mark_delete: Some(Position { ledger: 0, entry: 3 }),
-        done: vec![(Position { ledger: 0, entry: 7 }, Position { ledger: 4, entry: 8 })],
-        partly: vec![(Position { ledger: 0, entry: 5 }, vec![1, 4])],
-        filtered: Some(crate::Filtered::default()),
+        acked_ranges: vec![(Position { ledger: 0, entry: 7 }, Position { ledger: 4, entry: 8 })],
+        partly_acked: vec![(Position { ledger: 0, entry: 5 }, vec![1, 4])],
+        filtered: Some(crate::CursorFilterState::default()),
         ..CursorState::default()
     };
     let before = {
-        let store = open(&folder);
+        let store = open(&dir);
         for i in 0..10 {
             append(&store, A, format!("{i}").as_bytes(), 2).unwrap();
         }
         store.records().put("topics", "a", &"A".to_owned()).unwrap();
         store.records().put_cursor(A, "sub", &cursor).unwrap();
-        everything(&store, A)
+        read_all(&store, A)
     };
-    let (store, recovered) = Store::open(folder.path(), Options::default()).unwrap();
-    assert_eq!(recovered, Recovered { topics: 1, repaired: Vec::new() });
-    assert_eq!(everything(&store, A), before);
+    let (store, recovered) = Store::open(dir.path(), Options::default()).unwrap();
+    assert_eq!(recovered, RecoveryReport { topics: 1, repairs: Vec::new() });
+    assert_eq!(read_all(&store, A), before);
     assert_eq!(store.records().get("topics", "a").unwrap(), Some("A".to_owned()));
     assert_eq!(store.records().cursors(A).unwrap(), [("sub".to_owned(), cursor)]);
     append(&store, A, b"10", 2).unwrap();

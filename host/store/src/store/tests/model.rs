@@ -37,11 +37,11 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 /// Returns the model's result for the same read.
 fn read_model(model: &[StoredEntry], from: Position, entries: usize, bytes: usize) -> Vec<StoredEntry> {
-    let mut taken = 0;
+    let mut total_bytes = 0;
     let mut read = Vec::new();
     for entry in model.iter().filter(|entry| entry.position >= from).take(entries) {
-        taken += entry.bytes.len();
-        if taken > bytes && !read.is_empty() {
+        total_bytes += entry.bytes.len();
+        if total_bytes > bytes && !read.is_empty() {
             break;
         }
         read.push(entry.clone());
@@ -54,8 +54,8 @@ proptest! {
 
     #[test]
     fn store_matches_the_model(steps in steps(), sync_appends: bool) {
-        let folder = folder();
-        let open = || open_so(&folder, Options { max_entries_per_ledger: 7, sync_appends });
+        let dir = temp_dir();
+        let open = || open_with_options(&dir, Options { max_entries_per_ledger: 7, sync_appends });
         let mut store = open();
         // As in the broker, a deleted topic is recreated with a new ID.
         let mut topics = [TopicId(0), TopicId(1), TopicId(2)];
@@ -65,7 +65,7 @@ proptest! {
             match step {
                 Step::Append { topic, sizes, times } => {
                     let topic = topics[topic as usize];
-                    let (sender, answers) = unbounded();
+                    let (sender, results) = unbounded();
                     let mut entries = Vec::new();
                     for size in sizes {
                         written = written.wrapping_add(1);
@@ -75,7 +75,7 @@ proptest! {
                         entries.push((bytes, messages));
                     }
                     for (bytes, messages) in entries {
-                        let position = wait(&answers).unwrap();
+                        let position = wait(&results).unwrap();
                         model.entry(topic).or_default().push(StoredEntry { position, messages, bytes });
                     }
                 }
@@ -110,7 +110,7 @@ proptest! {
             let bounds = list.first().zip(list.last()).map(|(first, last)| (first.position, last.position));
             prop_assert_eq!(store.entries().bounds(topic).unwrap(), bounds);
             prop_assert!(list.windows(2).all(|pair| pair[0].position < pair[1].position));
-            prop_assert_eq!(everything(&store, topic), list);
+            prop_assert_eq!(read_all(&store, topic), list);
         }
     }
 }

@@ -10,8 +10,8 @@ struct Tenant {
 
 #[test]
 fn records_are_stored_by_table_and_key() {
-    let folder = folder();
-    let records = open(&folder).records();
+    let dir = temp_dir();
+    let records = open(&dir).records();
     let tenant = |name: &str| Tenant { name: name.to_owned(), clusters: vec!["one".to_owned()] };
     for key in ["b/1", "a/2", "a/1", "a/ü", "aa"] {
         records.put("tenants", key, &tenant(key)).unwrap();
@@ -33,8 +33,8 @@ fn records_are_stored_by_table_and_key() {
 
 #[test]
 fn cursors_are_stored_by_topic_and_subscription() {
-    let folder = folder();
-    let store = open(&folder);
+    let dir = temp_dir();
+    let store = open(&dir);
     let records = store.records();
     let at =
         |entry| CursorState { mark_delete: Some(Position { ledger: 1, entry }), ..CursorState::default() };
@@ -42,20 +42,20 @@ fn cursors_are_stored_by_topic_and_subscription() {
     records.put_cursor(A, "late", &at(2)).unwrap();
     records.put_cursor(A, "all", &CursorState::default()).unwrap();
     records.put_cursor(B, "late", &at(9)).unwrap();
-    let of_a = [("all".to_owned(), CursorState::default()), ("late".to_owned(), at(2))];
-    assert_eq!(records.cursors(A).unwrap(), of_a);
+    let expected = [("all".to_owned(), CursorState::default()), ("late".to_owned(), at(2))];
+    assert_eq!(records.cursors(A).unwrap(), expected);
     records.delete_cursor(A, "all").unwrap();
-    assert_eq!(records.cursors(A).unwrap(), of_a[1..]);
+    assert_eq!(records.cursors(A).unwrap(), expected[1..]);
     let long = "s".repeat(40_000);
     assert!(matches!(records.put_cursor(A, &long, &at(1)), Err(StoreError::KeyTooLong { .. })));
 }
 
 #[test]
 fn topic_ids_are_unique() {
-    let folder = folder();
+    let dir = temp_dir();
     let mut ids = Vec::new();
     for _ in 0..2 {
-        let records = open(&folder).records();
+        let records = open(&dir).records();
         let threads: Vec<_> = (0..4)
             .map(|_| {
                 let records = records.clone();

@@ -22,7 +22,7 @@ pub fn single(
     payload: &Bytes,
     compression: CompressionType,
 ) -> Result<Bytes, CodecError> {
-    pack(&mut metadata, payload, compression).map(|packed| write(&metadata, &packed))
+    compress_payload(&mut metadata, payload, compression).map(|compressed| write(&metadata, &compressed))
 }
 
 /// Builder for a batch. It has no size limit: the caller decides when it is full.
@@ -89,12 +89,12 @@ impl BatchBuilder {
             metadata.sequence_id = lowest;
             metadata.highest_sequence_id = Some(highest);
         }
-        let packed = pack(&mut metadata, &self.body.freeze(), compression)?;
-        Ok(write(&metadata, &packed))
+        let compressed = compress_payload(&mut metadata, &self.body.freeze(), compression)?;
+        Ok(write(&metadata, &compressed))
     }
 }
 
-fn pack(
+fn compress_payload(
     metadata: &mut MessageMetadata,
     payload: &Bytes,
     compression: CompressionType,

@@ -10,7 +10,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::OpenEntry;
-use crate::pulsar::fields::{Value, fields};
+use crate::pulsar::protobuf_reader::{Value, fields};
 
 /// Maximum number of properties across all messages of an entry: ten each for 100,000 messages. A six-byte
 /// property uses sixteen bytes here, and as many again when it is read.
@@ -30,7 +30,7 @@ impl Span {
         Self { start: range.start as u32, end: range.end as u32 }
     }
 
-    pub(super) fn of(self, text: &[u8]) -> &[u8] {
+    pub(super) fn slice(self, text: &[u8]) -> &[u8] {
         &text[self.start as usize..self.end as usize]
     }
 }
@@ -40,16 +40,16 @@ impl Span {
 /// Clients built on the C++ client may send arbitrary bytes as a property or key. Such a string is read as
 /// the Java client reads it, with U+FFFD for each invalid sequence. The entry itself is not changed.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Texts {
+pub(super) struct StringTable {
     /// The name and value of each property, in message order.
     pub(super) properties: Vec<(Span, Span)>,
     /// The repaired strings. Spans address them as if they followed the parsed bytes.
     repaired: String,
 }
 
-impl Texts {
+impl StringTable {
     /// Records the string at `range` of `parsed`, repairing it if necessary.
-    fn note(&mut self, parsed: &[u8], range: Range<usize>) -> Span {
+    fn record(&mut self, parsed: &[u8], range: Range<usize>) -> Span {
         let Cow::Owned(repaired) = String::from_utf8_lossy(&parsed[range.clone()]) else {
             return Span::new(&range);
         };
@@ -81,7 +81,7 @@ impl Texts {
 
 /// The numbers of the recorded fields. Entry metadata and batched message metadata use different numbers for
 /// the same fields.
-pub(super) struct Tags {
+pub(super) struct FieldNumbers {
     properties: u32,
     key: u32,
     key_is_base64: u32,
@@ -94,7 +94,7 @@ pub(super) struct Tags {
 }
 
 /// Field numbers in `MessageMetadata`. 0 marks a field that it does not have.
-pub(super) const OUTER: Tags = Tags {
+pub(super) const ENTRY_FIELDS: FieldNumbers = FieldNumbers {
     properties: 4,
     key: 6,
     key_is_base64: 17,
@@ -107,7 +107,7 @@ pub(super) const OUTER: Tags = Tags {
 };
 
 /// Field numbers in `SingleMessageMetadata`.
-pub(super) const BATCHED: Tags = Tags {
+pub(super) const BATCHED_FIELDS: FieldNumbers = FieldNumbers {
     properties: 1,
     key: 2,
     key_is_base64: 6,
@@ -121,11 +121,11 @@ pub(super) const BATCHED: Tags = Tags {
 
 /// The parsed metadata of a message.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Parsed {
+pub(super) struct ParsedMessage {
     /// The range of its properties among those of the entry.
     properties: Range<usize>,
     /// Whether two of its properties may have the same name.
-    may_repeat: bool,
+    may_have_duplicates: bool,
     pub(super) key: Option<Span>,
     pub(super) key_is_base64: bool,
     pub(super) ordering_key: Option<Span>,
@@ -148,14 +148,14 @@ pub(super) struct Parsed {
 pub(super) fn parse(
     text: &[u8],
     range: Range<usize>,
-    tags: &Tags,
-    texts: &mut Texts,
+    tags: &FieldNumbers,
+    strings: &mut StringTable,
     mut others: impl FnMut(u32, Value<'_>) -> Result<(), String>,
-) -> Result<Parsed, String> {
+) -> Result<ParsedMessage, String> {
     let base = range.start;
     let at = |range: &Range<usize>| Span::new(&(base + range.start..base + range.end));
-    let first = texts.properties.len();
-    let mut parsed = Parsed::default();
+    let first = strings.properties.len();
+    let mut parsed = ParsedMessage::default();
     // A one-hash Bloom filter over the length and the first and last byte of each name. Distinct bits prove
     // that the names are distinct.
     let mut seen = 0_u128;
@@ -163,17 +163,17 @@ pub(super) fn parse(
         let field = field.map_err(|error| error.to_string())?;
         match (field.tag, field.value) {
             (tag, Value::Bytes(_, range)) if tag == tags.properties => {
-                if texts.properties.len() == MAX_PROPERTIES {
+                if strings.properties.len() == MAX_PROPERTIES {
                     return Err(format!("the entry has more than {MAX_PROPERTIES} properties"));
                 }
-                let (name, value) = property(text, base + range.start..base + range.end, texts)?;
-                let bit = name_bit(texts.bytes(text, name));
-                parsed.may_repeat |= seen & bit != 0;
+                let (name, value) = property(text, base + range.start..base + range.end, strings)?;
+                let bit = name_bit(strings.bytes(text, name));
+                parsed.may_have_duplicates |= seen & bit != 0;
                 seen |= bit;
-                texts.properties.push((name, value));
+                strings.properties.push((name, value));
             }
             (tag, Value::Bytes(_, range)) if tag == tags.key => {
-                parsed.key = Some(texts.note(text, base + range.start..base + range.end));
+                parsed.key = Some(strings.record(text, base + range.start..base + range.end));
             }
             (tag, Value::Bytes(_, range)) if tag == tags.ordering_key => {
                 parsed.ordering_key = Some(at(&range));
@@ -189,14 +189,14 @@ pub(super) fn parse(
             (tag, value) => others(tag, value)?,
         }
     }
-    parsed.properties = first..texts.properties.len();
+    parsed.properties = first..strings.properties.len();
     Ok(parsed)
 }
 
 /// Parses the `KeyValue` at `range` of `text`.
-fn property(text: &[u8], range: Range<usize>, texts: &mut Texts) -> Result<(Span, Span), String> {
+fn property(text: &[u8], range: Range<usize>, strings: &mut StringTable) -> Result<(Span, Span), String> {
     let (base, bytes) = (range.start, &text[range]);
-    if let Some((name, value)) = usual_property(bytes) {
+    if let Some((name, value)) = property_fast_path(bytes) {
         let at = |range: Range<usize>| Span::new(&(base + range.start..base + range.end));
         return Ok((at(name), at(value)));
     }
@@ -205,8 +205,8 @@ fn property(text: &[u8], range: Range<usize>, texts: &mut Texts) -> Result<(Span
         let field = field.map_err(|error| error.to_string())?;
         let Value::Bytes(_, range) = field.value else { continue };
         match field.tag {
-            1 => name = Some(texts.note(text, base + range.start..base + range.end)),
-            2 => value = Some(texts.note(text, base + range.start..base + range.end)),
+            1 => name = Some(strings.record(text, base + range.start..base + range.end)),
+            2 => value = Some(strings.record(text, base + range.start..base + range.end)),
             _ => {}
         }
     }
@@ -216,7 +216,7 @@ fn property(text: &[u8], range: Range<usize>, texts: &mut Texts) -> Result<(Span
 /// Fast path for a `KeyValue` as producers write it: name then value, once each, both UTF-8 and shorter than
 /// 128 bytes. Returns their ranges, or `None` for any other form. It is twice as fast as iterating over the
 /// fields.
-fn usual_property(bytes: &[u8]) -> Option<(Range<usize>, Range<usize>)> {
+fn property_fast_path(bytes: &[u8]) -> Option<(Range<usize>, Range<usize>)> {
     const NAME: u8 = 1 << 3 | 2;
     const VALUE: u8 = 2 << 3 | 2;
     let [NAME, name_len @ 0..0x80, rest @ ..] = bytes else { return None };
@@ -236,7 +236,7 @@ fn name_bit(name: &[u8]) -> u128 {
     1 << ((name.len() ^ first << 1 ^ last << 3) % 128)
 }
 
-pub(super) fn check_text(what: &str, bytes: &[u8]) -> Result<(), String> {
+pub(super) fn check_utf8(what: &str, bytes: &[u8]) -> Result<(), String> {
     match std::str::from_utf8(bytes) {
         Ok(_) => Ok(()),
         Err(error) => Err(format!("the {what} is not UTF-8: {error}")),
@@ -247,11 +247,11 @@ pub(super) fn check_text(what: &str, bytes: &[u8]) -> Result<(), String> {
 #[derive(Clone, Copy, Debug)]
 pub struct Message<'a> {
     entry: &'a OpenEntry,
-    parsed: &'a Parsed,
+    parsed: &'a ParsedMessage,
 }
 
 impl<'a> Message<'a> {
-    pub(super) fn new(entry: &'a OpenEntry, parsed: &'a Parsed) -> Self {
+    pub(super) fn new(entry: &'a OpenEntry, parsed: &'a ParsedMessage) -> Self {
         Self { entry, parsed }
     }
 
@@ -259,14 +259,14 @@ impl<'a> Message<'a> {
     /// value applies.
     pub fn properties(&self) -> impl ExactSizeIterator<Item = (&'a str, &'a str)> + use<'a> {
         let entry = self.entry;
-        entry.texts().properties[self.parsed.properties.clone()]
+        entry.strings().properties[self.parsed.properties.clone()]
             .iter()
             .map(move |(name, value)| (entry.text_at(*name), entry.text_at(*value)))
     }
 
     /// Returns whether two properties may have the same name. `false` is exact.
-    pub fn may_repeat_a_name(&self) -> bool {
-        self.parsed.may_repeat
+    pub fn may_have_duplicate_names(&self) -> bool {
+        self.parsed.may_have_duplicates
     }
 
     /// Returns the number of properties.
@@ -277,9 +277,9 @@ impl<'a> Message<'a> {
 
     /// Returns the UTF-8 name of the property at `index`, or `None` if it is out of range.
     #[inline]
-    pub fn property_name(&self, nth: usize) -> Option<&'a [u8]> {
-        let (name, _) = self.entry.texts().properties[self.parsed.properties.clone()].get(nth)?;
-        Some(self.entry.texts().bytes(self.entry.text(), *name))
+    pub fn property_name(&self, index: usize) -> Option<&'a [u8]> {
+        let (name, _) = self.entry.strings().properties[self.parsed.properties.clone()].get(index)?;
+        Some(self.entry.strings().bytes(self.entry.text(), *name))
     }
 
     /// Returns the value of the property at `index`.
@@ -287,14 +287,14 @@ impl<'a> Message<'a> {
     /// # Panics
     /// When `index` is out of range.
     #[inline]
-    pub fn property_value(&self, nth: usize) -> &'a str {
-        let (_, value) = self.entry.texts().properties[self.parsed.properties.clone()][nth];
+    pub fn property_value(&self, index: usize) -> &'a str {
+        let (_, value) = self.entry.strings().properties[self.parsed.properties.clone()][index];
         self.entry.text_at(value)
     }
 
     /// Returns the value of the named property, if present.
     pub fn property(&self, name: &str) -> Option<&'a str> {
-        self.properties().filter(|(of, _)| *of == name).last().map(|(_, value)| value)
+        self.properties().filter(|(key, _)| *key == name).last().map(|(_, value)| value)
     }
 
     /// Returns the partition key as the producer wrote it: in base64 if [`Message::key_is_base64`].
@@ -309,7 +309,7 @@ impl<'a> Message<'a> {
 
     /// Returns the ordering key.
     pub fn ordering_key(&self) -> Option<&'a [u8]> {
-        self.parsed.ordering_key.map(|span| span.of(self.entry.text()))
+        self.parsed.ordering_key.map(|span| span.slice(self.entry.text()))
     }
 
     /// Returns the event time in milliseconds since the Unix epoch, if the producer set one.
@@ -374,10 +374,10 @@ mod tests {
 
     #[track_caller]
     fn check(bytes: &[u8]) {
-        let mut texts = Texts::default();
-        let found = property(bytes, 0..bytes.len(), &mut texts).ok();
+        let mut strings = StringTable::default();
+        let found = property(bytes, 0..bytes.len(), &mut strings).ok();
         let found =
-            found.map(|(name, value)| (texts.get(bytes, name).into(), texts.get(bytes, value).into()));
+            found.map(|(name, value)| (strings.get(bytes, name).into(), strings.get(bytes, value).into()));
         assert_eq!(found, by_fields(bytes), "{bytes:02x?}");
     }
 

@@ -2,10 +2,10 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::outline::tag;
+use super::metadata_view::tag;
 use super::{EntryError, OpenEntry, build};
 use crate::pulsar::codec::compress_as;
-use crate::pulsar::fields::{Value, fields, put_varint_field};
+use crate::pulsar::protobuf_reader::{Value, fields, put_varint_field};
 
 /// An empty batch slot: the metadata length, `payload_size = 0` and `compacted_out = true`.
 const EMPTY_SLOT: [u8; 8] = [0, 0, 0, 4, 3 << 3, 0, 4 << 3, 1];
@@ -27,8 +27,8 @@ impl OpenEntry {
         if self.keeps_all(keep)? {
             return Ok(self.entry.stored.clone());
         }
-        let kept = self.records().zip(keep).filter(|(_, keep)| **keep).map(|(record, _)| record);
-        self.with_records(&kept.collect::<Vec<_>>(), keep)
+        let remaining = self.records().zip(keep).filter(|(_, keep)| **keep).map(|(record, _)| record);
+        self.with_records(&remaining.collect::<Vec<_>>(), keep)
     }
 
     /// Returns the entry with an empty slot in place of each message for which `keep` is false, and `padding`
@@ -59,7 +59,7 @@ impl OpenEntry {
         if !keep.contains(&true) {
             return Err(EntryError::NotDivisible("no message would remain"));
         }
-        if keep.contains(&false) && self.entry.outline.compacted > 0 {
+        if keep.contains(&false) && self.entry.metadata_view.compacted > 0 {
             // The messages of a compacted batch are identified by their original indexes.
             return Err(EntryError::NotDivisible("it was compacted"));
         }
@@ -74,16 +74,16 @@ impl OpenEntry {
     /// `keep` is true.
     fn with_records(&self, records: &[&[u8]], keep: &[bool]) -> Result<Bytes, EntryError> {
         let body = Bytes::from(records.concat());
-        let metadata = self.metadata_of(keep, records.len(), body.len());
+        let metadata = self.rewrite_metadata(keep, records.len(), body.len());
         let payload = compress_as(self.entry.compression()?, &self.entry.payload(), &body)?;
         Ok(build::frame(&metadata, &payload))
     }
 
     /// Returns the metadata updated for the remaining messages, preserving the field order.
-    fn metadata_of(&self, keep: &[bool], number: usize, body: usize) -> BytesMut {
+    fn rewrite_metadata(&self, keep: &[bool], number: usize, body: usize) -> BytesMut {
         let ids = || {
-            let kept = self.messages.iter().zip(keep).filter(|(_, keep)| **keep);
-            kept.filter_map(|(parsed, _)| parsed.sequence_id)
+            let remaining = self.messages.iter().zip(keep).filter(|(_, keep)| **keep);
+            remaining.filter_map(|(parsed, _)| parsed.sequence_id)
         };
         let original = self.entry.metadata_bytes();
         let mut metadata = BytesMut::with_capacity(original.len() + 8);

@@ -3,8 +3,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::pulsar::codec::{MAX_UNCOMPRESSED_SIZE, compress};
 use crate::pulsar::command::KeyValue;
-use crate::pulsar::fields::{Value, fields, put_bytes_key, put_varint_field};
 use crate::pulsar::metadata::{BrokerEntryMetadata, EncryptionKeys, SingleMessageMetadata};
+use crate::pulsar::protobuf_reader::{Value, fields, put_bytes_key, put_varint_field};
 
 const CODECS: [CompressionType; 5] = [
     CompressionType::None,
@@ -44,13 +44,13 @@ fn open(stored: &Bytes) -> OpenEntry {
 }
 
 #[track_caller]
-fn refused(stored: impl Into<Bytes>) -> String {
+fn open_error(stored: impl Into<Bytes>) -> String {
     let error = Entry::parse(&stored.into()).and_then(|entry| entry.open(MAX_UNCOMPRESSED_SIZE)).unwrap_err();
     error.to_string()
 }
 
 /// Builds a batch of ten messages, `m0` to `m9`, in which every third has the property `keep`.
-fn ten(compression: CompressionType) -> Bytes {
+fn batch_of_ten(compression: CompressionType) -> Bytes {
     let mut batch = BatchBuilder::new();
     for id in 0..10 {
         let mut single = message(100 + id, &[("n", &id.to_string())]);
@@ -143,7 +143,7 @@ fn all_message_fields_are_readable() {
 #[test]
 fn batch_is_reduced_with_every_codec() {
     for compression in CODECS {
-        let entry = open(&ten(compression));
+        let entry = open(&batch_of_ten(compression));
         let keep: Vec<_> = entry.messages().map(|message| message.property("keep").is_some()).collect();
         let part = entry.keep(&keep).unwrap();
         assert!(verify_checksum(&part).unwrap().is_some());
@@ -160,7 +160,7 @@ fn batch_is_reduced_with_every_codec() {
 
 #[test]
 fn sequence_ids_follow_remaining_messages() {
-    let entry = open(&ten(CompressionType::None));
+    let entry = open(&batch_of_ten(CompressionType::None));
     let keep: Vec<_> = (0..10).map(|index| (4..=6).contains(&index)).collect();
     let part = open(&entry.keep(&keep).unwrap());
     assert_eq!(
@@ -174,7 +174,7 @@ fn sequence_ids_follow_remaining_messages() {
 
 #[test]
 fn batch_reduced_to_one_message_stays_a_batch() {
-    let entry = open(&ten(CompressionType::Zstd));
+    let entry = open(&batch_of_ten(CompressionType::Zstd));
     let keep: Vec<_> = (0..10).map(|index| index == 9).collect();
     let part = open(&entry.keep(&keep).unwrap());
     assert!(part.is_batch());
@@ -183,13 +183,13 @@ fn batch_reduced_to_one_message_stays_a_batch() {
 
 #[test]
 fn keeping_all_messages_returns_stored_entry() {
-    let stored = ten(CompressionType::Snappy);
+    let stored = batch_of_ten(CompressionType::Snappy);
     assert_eq!(open(&stored).keep(&[true; 10]).unwrap(), stored);
 }
 
 #[test]
 fn invalid_keep_requests_are_rejected() {
-    let batch = open(&ten(CompressionType::None));
+    let batch = open(&batch_of_ten(CompressionType::None));
     assert!(matches!(batch.keep(&[false; 10]), Err(EntryError::NotDivisible(_))));
     assert!(matches!(batch.keep(&[true; 9]), Err(EntryError::NotDivisible(_))));
     let single = open(&Bytes::from_static(SINGLE));
@@ -252,7 +252,7 @@ fn wrong_checksum_is_reported() {
     let mut stored = SINGLE.to_vec();
     *stored.last_mut().unwrap() ^= 1;
     let error = verify_checksum(&stored).unwrap_err();
-    assert!(matches!(error, EntryError::Checksum { announced: 0xe6a7_1af0, .. }), "{error}");
+    assert!(matches!(error, EntryError::Checksum { declared: 0xe6a7_1af0, .. }), "{error}");
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn encrypted_entry_cannot_be_opened() {
     let key = EncryptionKeys { key: "k".into(), value: Bytes::new(), metadata: vec![] };
     let stored = write(&MessageMetadata { encryption_keys: vec![key], ..metadata() }, b"secret");
     assert!(Entry::parse(&stored).unwrap().is_encrypted());
-    assert_eq!(refused(stored), "the entry is encrypted");
+    assert_eq!(open_error(stored), "the entry is encrypted");
 }
 
 #[test]
@@ -283,27 +283,27 @@ fn chunks_and_markers_are_not_decompressed() {
 #[test]
 fn chunked_message_is_reassembled() {
     let text = "a payload that is packed before it is cut, as a payload is ".repeat(20);
-    let packed = compress(CompressionType::Zstd, &text.clone().into()).unwrap();
-    let chunk = |nth: usize, uuid: &str| {
+    let compressed = compress(CompressionType::Zstd, &text.clone().into()).unwrap();
+    let chunk = |index: usize, uuid: &str| {
         let metadata = MessageMetadata {
             uuid: Some(uuid.to_owned()),
             num_chunks_from_msg: Some(3),
-            chunk_id: Some(i32::try_from(nth).unwrap()),
+            chunk_id: Some(i32::try_from(index).unwrap()),
             compression: Some(CompressionType::Zstd.into()),
             uncompressed_size: Some(u32::try_from(text.len()).unwrap()),
             ..metadata()
         };
-        let third = packed.len().div_ceil(3);
-        Entry::parse(&write(&metadata, packed.chunks(third).nth(nth).unwrap())).unwrap()
+        let third = compressed.len().div_ceil(3);
+        Entry::parse(&write(&metadata, compressed.chunks(third).nth(index).unwrap())).unwrap()
     };
     let whole = chunk(0, "m").open_with(&[chunk(1, "m"), chunk(2, "m")], 1000).unwrap();
     assert_eq!(payloads(&whole), [text.as_str()]);
-    let sent_again = [chunk(1, "m"), chunk(1, "m"), chunk(2, "m")];
-    assert_eq!(payloads(&chunk(0, "m").open_with(&sent_again, 1000).unwrap()), [text.as_str()]);
+    let with_duplicate = [chunk(1, "m"), chunk(1, "m"), chunk(2, "m")];
+    assert_eq!(payloads(&chunk(0, "m").open_with(&with_duplicate, 1000).unwrap()), [text.as_str()]);
     for others in
         [vec![], vec![chunk(1, "m")], vec![chunk(2, "m"), chunk(1, "m")], vec![chunk(1, "m"), chunk(2, "n")]]
     {
-        assert!(matches!(chunk(0, "m").open_with(&others, 1000), Err(EntryError::Parts)));
+        assert!(matches!(chunk(0, "m").open_with(&others, 1000), Err(EntryError::InvalidChunks)));
     }
     let others = [chunk(1, "m"), chunk(2, "m")];
     assert!(
@@ -332,16 +332,16 @@ fn compacted_batch_has_fewer_messages() {
 
 #[test]
 fn malformed_entries_have_specific_errors() {
-    assert_eq!(refused(&b""[..]), "the entry is truncated in its metadata length");
-    assert_eq!(refused(&b"\x0e\x01\0"[..]), "the entry is truncated in its checksum");
-    assert_eq!(refused(&b"\x0e\x02\0"[..]), "the entry is truncated in its broker metadata");
-    assert_eq!(refused(&b"\0\0\0\x09abc"[..]), "the entry is truncated in its metadata");
-    assert_eq!(refused(&b"\xff\xff\xff\xffabc"[..]), "the entry is truncated in its metadata");
-    assert_eq!(refused(write(&MessageMetadata { compression: Some(7), ..metadata() }, b"")), {
+    assert_eq!(open_error(&b""[..]), "the entry is truncated in its metadata length");
+    assert_eq!(open_error(&b"\x0e\x01\0"[..]), "the entry is truncated in its checksum");
+    assert_eq!(open_error(&b"\x0e\x02\0"[..]), "the entry is truncated in its broker metadata");
+    assert_eq!(open_error(&b"\0\0\0\x09abc"[..]), "the entry is truncated in its metadata");
+    assert_eq!(open_error(&b"\xff\xff\xff\xffabc"[..]), "the entry is truncated in its metadata");
+    assert_eq!(open_error(write(&MessageMetadata { compression: Some(7), ..metadata() }, b"")), {
         "the entry has unknown compression type 7"
     });
     let batch_of = |number, body: &[u8]| {
-        refused(write(&MessageMetadata { num_messages_in_batch: Some(number), ..metadata() }, body))
+        open_error(write(&MessageMetadata { num_messages_in_batch: Some(number), ..metadata() }, body))
     };
     let body = &BATCH[BATCH.len() - 19..];
     assert_eq!(batch_of(3, body), "message 2 of the batch: the payload is truncated in the message's length");
@@ -372,7 +372,7 @@ fn property_count_of_batch_is_bounded() {
         batch.finish(metadata(), CompressionType::None).unwrap()
     };
     assert_eq!(open(&batch(16)).messages().map(|message| message.properties().len()).sum::<usize>(), 1 << 20);
-    assert!(refused(batch(17)).contains("more than 1048576 properties"));
+    assert!(open_error(batch(17)).contains("more than 1048576 properties"));
 }
 
 #[test]
@@ -388,9 +388,9 @@ fn missing_required_metadata_field_is_rejected() {
 
 #[test]
 fn metadata_that_clients_cannot_decode_is_rejected() {
-    let reason = |more: &dyn Fn(&mut Vec<u8>)| {
+    let reason = |append: &dyn Fn(&mut Vec<u8>)| {
         let mut bytes = metadata().encode_to_vec();
-        more(&mut bytes);
+        append(&mut bytes);
         let decodes = MessageMetadata::decode(&bytes[..]).is_ok();
         let parsed = Entry::parse(&build::frame(&bytes, b"")).map_err(|error| error.to_string());
         assert!(decodes || parsed.is_err());
@@ -403,14 +403,14 @@ fn metadata_that_clients_cannot_decode_is_rejected() {
         }
     };
     let number = |number: u32| move |bytes: &mut Vec<u8>| put_varint_field(number, 1, bytes);
-    for of_a_text in [5, 7, 14, 26] {
-        assert!(reason(&text(of_a_text, b"\xff")).contains("is not UTF-8"), "{of_a_text}");
-        assert_eq!(reason(&text(of_a_text, b"a")), "");
+    for string_field in [5, 7, 14, 26] {
+        assert!(reason(&text(string_field, b"\xff")).contains("is not UTF-8"), "{string_field}");
+        assert_eq!(reason(&text(string_field, b"a")), "");
     }
     assert!(reason(&text(13, b"\x0a")).contains("encryption keys"));
-    for known in (1..35).filter(|known| ![4, 10, 13, 21, 23].contains(known)) {
-        let [as_text, as_number] = [reason(&text(known, b"")), reason(&number(known))];
-        assert!(as_text.is_empty() || as_number.is_empty(), "{known}: {as_text}, {as_number}");
+    for field in (1..35).filter(|field| ![4, 10, 13, 21, 23].contains(field)) {
+        let [as_text, as_number] = [reason(&text(field, b"")), reason(&number(field))];
+        assert!(as_text.is_empty() || as_number.is_empty(), "{field}: {as_text}, {as_number}");
     }
     assert_eq!([reason(&text(35, b"\xff")), reason(&number(35))], ["", ""]);
 }
@@ -518,7 +518,7 @@ proptest! {
 
     #[test]
     fn corrupted_entries_do_not_panic(at in any::<prop::sample::Index>(), bit in 0_u32..8, cut in any::<prop::sample::Index>(), compression in any_compression()) {
-        let mut stored = ten(compression).to_vec();
+        let mut stored = batch_of_ten(compression).to_vec();
         let index = at.index(stored.len());
         stored[index] ^= 1 << bit;
         stored.truncate(cut.index(stored.len()) + 1);

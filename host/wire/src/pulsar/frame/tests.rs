@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::pulsar::NO_REQUEST;
 use crate::pulsar::command::*;
-use crate::pulsar::fields::put_bytes_key;
+use crate::pulsar::protobuf_reader::put_bytes_key;
 
 /// Parses hex digits, ignoring whitespace.
 fn hex(text: &str) -> Vec<u8> {
@@ -22,13 +22,13 @@ fn check(bytes: &str, frame: Frame) {
     let bytes = hex(bytes);
     assert_eq!(decode(&bytes).unwrap().unwrap(), frame);
 
-    let mut slowly = BytesMut::new();
+    let mut incremental = BytesMut::new();
     for (at, byte) in bytes.iter().enumerate() {
-        assert_eq!(Decoder::default().decode(&mut slowly), Ok(None), "complete after {at} bytes");
-        slowly.put_u8(*byte);
+        assert_eq!(Decoder::default().decode(&mut incremental), Ok(None), "complete after {at} bytes");
+        incremental.put_u8(*byte);
     }
-    assert_eq!(Decoder::default().decode(&mut slowly), Ok(Some(frame.clone())));
-    assert!(slowly.is_empty());
+    assert_eq!(Decoder::default().decode(&mut incremental), Ok(Some(frame.clone())));
+    assert!(incremental.is_empty());
 
     let mut written = BytesMut::new();
     match frame {
@@ -49,7 +49,7 @@ fn payload(command: impl Into<Command>, entry: &str) -> Frame {
 
 /// Returns the error from decoding these bytes.
 #[track_caller]
-fn refused(bytes: &[u8]) -> DecodeError {
+fn decode_error(bytes: &[u8]) -> DecodeError {
     decode(bytes).expect_err("the bytes must be rejected")
 }
 
@@ -299,9 +299,12 @@ fn ping_may_omit_its_body() {
 
 #[test]
 fn other_commands_require_a_body() {
-    assert_eq!(refused(&hex("00000006 00000002 0804")), DecodeError::NoBody { command: "SUBSCRIBE" });
+    assert_eq!(decode_error(&hex("00000006 00000002 0804")), DecodeError::NoBody { command: "SUBSCRIBE" });
     // A LOOKUP with the body of a PING.
-    assert_eq!(refused(&hex("00000009 00000005 0817 920100")), DecodeError::NoBody { command: "LOOKUP" });
+    assert_eq!(
+        decode_error(&hex("00000009 00000005 0817 920100")),
+        DecodeError::NoBody { command: "LOOKUP" }
+    );
 }
 
 #[test]
@@ -315,23 +318,23 @@ fn unknown_commands_decode_as_unknown() {
 fn invalid_lengths_are_rejected_before_the_body_arrives() {
     let limit = Limits::default().frame;
     assert_eq!(limit, 5_253_120);
-    assert_eq!(refused(&[0, 0, 0, 0]), DecodeError::FrameTooSmall { announced: 0 });
-    assert_eq!(refused(&[0, 0, 0, 3]), DecodeError::FrameTooSmall { announced: 3 });
+    assert_eq!(decode_error(&[0, 0, 0, 0]), DecodeError::FrameTooSmall { declared: 0 });
+    assert_eq!(decode_error(&[0, 0, 0, 3]), DecodeError::FrameTooSmall { declared: 3 });
     let over = (limit as u32 + 1).to_be_bytes();
-    assert_eq!(refused(&over), DecodeError::FrameTooLarge { announced: limit + 1, limit });
-    assert_eq!(refused(&[0xff; 4]), DecodeError::FrameTooLarge { announced: u32::MAX as usize, limit });
+    assert_eq!(decode_error(&over), DecodeError::FrameTooLarge { declared: limit + 1, limit });
+    assert_eq!(decode_error(&[0xff; 4]), DecodeError::FrameTooLarge { declared: u32::MAX as usize, limit });
     assert_eq!(decode(&(limit as u32).to_be_bytes()), Ok(None));
     assert_eq!(
-        refused(&hex("00000009 00000006")),
-        DecodeError::CommandTooLarge { announced: 6, room: 5 },
+        decode_error(&hex("00000009 00000006")),
+        DecodeError::CommandTooLarge { declared: 6, available: 5 },
         "the command may use the bytes of its frame after the command length"
     );
     assert_eq!(
-        refused(&hex("00000009 ffffffff")),
-        DecodeError::CommandTooLarge { announced: u32::MAX as usize, room: 5 }
+        decode_error(&hex("00000009 ffffffff")),
+        DecodeError::CommandTooLarge { declared: u32::MAX as usize, available: 5 }
     );
     assert_eq!(
-        refused(&hex("00000009 00000000 0812 920100")),
+        decode_error(&hex("00000009 00000000 0812 920100")),
         DecodeError::MissingField { message: "BaseCommand", field: "type" }
     );
 }
@@ -346,14 +349,14 @@ fn declared_length_reserves_no_memory() {
 
 #[test]
 fn http_and_tls_are_recognised() {
-    assert_eq!(refused(b"GET /metrics HTTP/1.1\r\n"), DecodeError::NotPulsar("HTTP"));
-    assert_eq!(refused(&hex("1603010200010001fc0303")), DecodeError::NotPulsar("TLS"));
+    assert_eq!(decode_error(b"GET /metrics HTTP/1.1\r\n"), DecodeError::NotPulsar("HTTP"));
+    assert_eq!(decode_error(&hex("1603010200010001fc0303")), DecodeError::NotPulsar("TLS"));
 }
 
 #[test]
 fn trailing_bytes_after_simple_command_are_rejected() {
     assert_eq!(
-        refused(&hex("0000000b 00000005 0812 920100 0000")),
+        decode_error(&hex("0000000b 00000005 0812 920100 0000")),
         DecodeError::TrailingBytes { command: "PING", bytes: 2 }
     );
 }
@@ -379,10 +382,10 @@ fn every_missing_required_field_is_detected() {
 #[test]
 fn error_names_the_missing_field() {
     // A SUBSCRIBE with only a topic.
-    let error = refused(&hex("0000000b 00000007 0804 2203 0a0174"));
+    let error = decode_error(&hex("0000000b 00000007 0804 2203 0a0174"));
     assert_eq!(error.to_string(), "CommandSubscribe is missing its required field subscription");
     // GET_TOPICS_OF_NAMESPACE whose property has no value.
-    let error = refused(&hex("00000013 0000000f 0820 82020a 0801 120161 3203 0a0161"));
+    let error = decode_error(&hex("00000013 0000000f 0820 82020a 0801 120161 3203 0a0161"));
     assert_eq!(error.to_string(), "KeyValue is missing its required field value");
 }
 
@@ -430,7 +433,7 @@ fn nesting_depth_is_bounded() {
 #[test]
 fn strings_must_be_utf8() {
     // A LOOKUP whose topic is the byte `\xff`.
-    let error = refused(&hex("0000000e 0000000a 0817 ba0105 0a01ff 1001"));
+    let error = decode_error(&hex("0000000e 0000000a 0817 ba0105 0a01ff 1001"));
     assert!(matches!(error, DecodeError::Malformed { command: "LOOKUP", .. }), "{error}");
 }
 
@@ -476,10 +479,10 @@ proptest! {
 }
 
 /// Decodes a stream that arrives in parts. Returns its frames and the error that ended it, if any.
-fn all_frames<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Frame>, Option<DecodeError>) {
+fn all_frames<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Frame>, Option<DecodeError>) {
     let (decoder, mut buffer, mut frames) = (Decoder::default(), BytesMut::new(), Vec::new());
-    for piece in pieces {
-        buffer.put_slice(piece);
+    for part in parts {
+        buffer.put_slice(part);
         loop {
             match decoder.decode(&mut buffer) {
                 Ok(Some(frame)) => frames.push(frame),
@@ -495,15 +498,15 @@ fn all_frames<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Frame>, Op
 fn encode_with_strings_matches_regular_encoding() {
     let long = "x".repeat(300);
     for texts in [vec![], vec!["a", "", &long]] {
-        let answer = CommandGetTopicsOfNamespaceResponse {
+        let response = CommandGetTopicsOfNamespaceResponse {
             request_id: 7,
             topics_hash: Some("3b616a66".to_owned()),
             ..Default::default()
         };
         let mut frame = BytesMut::new();
-        encode_with_texts(&answer.clone().into(), 2, texts.iter().copied(), &mut frame);
+        encode_with_strings(&response.clone().into(), 2, texts.iter().copied(), &mut frame);
         let topics = texts.iter().copied().map(str::to_owned).collect();
-        let whole = CommandGetTopicsOfNamespaceResponse { topics, ..answer };
+        let whole = CommandGetTopicsOfNamespaceResponse { topics, ..response };
         assert_eq!(Decoder::default().decode(&mut frame), Ok(Some(Frame::Simple(whole.into()))));
         assert!(frame.is_empty());
     }

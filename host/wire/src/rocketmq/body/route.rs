@@ -76,27 +76,27 @@ pub struct ClusterInfo {
 
 /// The format of broker IDs that are used as JSON object keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Keys {
+pub enum KeyFormat {
     /// `"0"`: standard JSON, which every Java client reads.
     Quoted,
     /// `0`: the format of name servers before 4.9.4, which old Go clients parse by hand.
     Bare,
 }
 
-impl Keys {
+impl KeyFormat {
     /// The first client version that is known to read standard JSON: 4.9.4.
-    const STANDARD: i32 = 401;
+    const FIRST_STANDARD_JSON_VERSION: i32 = 401;
 
     /// Returns the format that a name server uses for a client of this version. `standard_only` is set if the
     /// client requested standard JSON.
-    pub fn of(version: i32, standard_only: bool) -> Self {
-        if standard_only || version >= Self::STANDARD { Self::Quoted } else { Self::Bare }
+    pub fn for_client(version: i32, standard_only: bool) -> Self {
+        if standard_only || version >= Self::FIRST_STANDARD_JSON_VERSION { Self::Quoted } else { Self::Bare }
     }
 }
 
 impl RouteData {
     /// Encodes the route as a response body.
-    pub fn to_body(&self, keys: Keys) -> Vec<u8> {
+    pub fn to_body(&self, keys: KeyFormat) -> Vec<u8> {
         let brokers: Vec<String> = self.broker_datas.iter().map(|broker| broker.to_json(keys)).collect();
         let queues: Vec<String> = self.queue_datas.iter().map(QueueData::to_json).collect();
         let (filter_servers, others) = (json(&self.filter_server_table), members(&self.others));
@@ -111,7 +111,7 @@ impl RouteData {
 
 impl ClusterInfo {
     /// Encodes the cluster info as a response body.
-    pub fn to_body(&self, keys: Keys) -> Vec<u8> {
+    pub fn to_body(&self, keys: KeyFormat) -> Vec<u8> {
         let brokers = self.broker_addr_table.iter();
         let brokers: Vec<String> =
             brokers.map(|(name, broker)| format!("{}:{}", json(name), broker.to_json(keys))).collect();
@@ -122,8 +122,8 @@ impl ClusterInfo {
 }
 
 impl BrokerData {
-    fn to_json(&self, keys: Keys) -> String {
-        let quote = if keys == Keys::Quoted { "\"" } else { "" };
+    fn to_json(&self, keys: KeyFormat) -> String {
+        let quote = if keys == KeyFormat::Quoted { "\"" } else { "" };
         let addresses = self.broker_addrs.iter();
         let addresses: Vec<String> =
             addresses.map(|(id, address)| format!("{quote}{id}{quote}:{}", json(address))).collect();
@@ -186,13 +186,13 @@ mod tests {
     fn route_of_4_2_0_round_trips() {
         let text = r#"{"brokerDatas":[{"brokerAddrs":{0:"127.0.0.1:20911"},"brokerName":"broker-a","cluster":"DefaultCluster"}],"filterServerTable":{"127.0.0.1:20911":["127.0.0.1:41145"]},"queueDatas":[{"brokerName":"broker-a","perm":6,"readQueueNums":4,"topicSynFlag":0,"writeQueueNums":4}]}"#;
         assert_eq!(from_body::<RouteData>(text.as_bytes()).unwrap(), route());
-        let written = String::from_utf8(route().to_body(Keys::Bare)).unwrap();
+        let written = String::from_utf8(route().to_body(KeyFormat::Bare)).unwrap();
         assert_eq!(written.replace(",\"topicSysFlag\":0", ""), text);
     }
 
     #[test]
     fn quoted_keys_produce_standard_json() {
-        let body = route().to_body(Keys::Quoted);
+        let body = route().to_body(KeyFormat::Quoted);
         let value: Value = serde_json::from_slice(&body).unwrap();
         assert_eq!(value["brokerDatas"][0]["brokerAddrs"]["0"], "127.0.0.1:20911");
         assert_eq!(value["queueDatas"][0]["topicSysFlag"], 0);
@@ -203,21 +203,21 @@ mod tests {
     #[test]
     fn unknown_members_are_preserved() {
         let text = r#"{"brokerDatas":[{"brokerAddrs":{"0":"a:1"},"brokerName":"b","cluster":"C","enableActingMaster":false}],"filterServerTable":{},"queueDatas":[],"orderTopicConf":"b:4"}"#;
-        let written = from_body::<RouteData>(text.as_bytes()).unwrap().to_body(Keys::Quoted);
+        let written = from_body::<RouteData>(text.as_bytes()).unwrap().to_body(KeyFormat::Quoted);
         assert_eq!(String::from_utf8(written).unwrap(), text);
     }
 
     #[test]
     fn key_format_depends_on_client_version() {
-        assert_eq!(Keys::of(252, false), Keys::Bare);
-        assert_eq!(Keys::of(252, true), Keys::Quoted);
-        assert_eq!(Keys::of(401, false), Keys::Quoted);
+        assert_eq!(KeyFormat::for_client(252, false), KeyFormat::Bare);
+        assert_eq!(KeyFormat::for_client(252, true), KeyFormat::Quoted);
+        assert_eq!(KeyFormat::for_client(401, false), KeyFormat::Quoted);
     }
 
     #[test]
     fn cluster_info_round_trips() {
         let text = br#"{"brokerAddrTable":{"broker-a":{"brokerAddrs":{0:"ip:port"},"brokerName":"broker-a","cluster":"C"}},"clusterAddrTable":{"C":["broker-a"]}}"#;
         let info: ClusterInfo = from_body(text).unwrap();
-        assert_eq!(info.to_body(Keys::Bare), text);
+        assert_eq!(info.to_body(KeyFormat::Bare), text);
     }
 }

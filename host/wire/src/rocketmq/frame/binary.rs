@@ -18,11 +18,11 @@ pub(super) fn decode(header: &[u8], body: Bytes, limit: usize) -> Result<Frame, 
     let version = i16::from_be_bytes(rest.take("version")?).into();
     let opaque = i32::from_be_bytes(rest.take("opaque")?);
     let flag = i32::from_be_bytes(rest.take("flag")?);
-    let remark = match rest.long("remark")? {
+    let remark = match rest.length_prefixed("remark")? {
         [] => None,
         bytes => Some(text(bytes, "remark")?.to_owned()),
     };
-    let mut pairs = Reader(rest.long("fields")?);
+    let mut pairs = Reader(rest.length_prefixed("fields")?);
     if !rest.0.is_empty() {
         return Err(DecodeError::TrailingBytes(rest.0.len()));
     }
@@ -33,10 +33,10 @@ pub(super) fn decode(header: &[u8], body: Bytes, limit: usize) -> Result<Frame, 
         }
         let length = i16::from_be_bytes(pairs.take("field name")?);
         let name = text(pairs.bytes(length.into(), "field name")?, "field name")?;
-        let value = text(pairs.long("field")?, "field")?;
+        let value = text(pairs.length_prefixed("field")?, "field")?;
         fields.push(name, value);
     }
-    let language = Language::of_number(language);
+    let language = Language::from_number(language);
     Ok(Frame { encoding: Encoding::Binary, code, language, version, opaque, flag, remark, fields, body })
 }
 
@@ -45,26 +45,26 @@ struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
     fn take<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], DecodeError> {
-        let (taken, rest) = self.0.split_first_chunk().ok_or(DecodeError::Cut(what))?;
+        let (taken, rest) = self.0.split_first_chunk().ok_or(DecodeError::Truncated(what))?;
         self.0 = rest;
         Ok(*taken)
     }
 
     fn bytes(&mut self, length: i32, what: &'static str) -> Result<&'a [u8], DecodeError> {
-        let length = usize::try_from(length).map_err(|_negative| DecodeError::Cut(what))?;
-        let (taken, rest) = self.0.split_at_checked(length).ok_or(DecodeError::Cut(what))?;
+        let length = usize::try_from(length).map_err(|_negative| DecodeError::Truncated(what))?;
+        let (taken, rest) = self.0.split_at_checked(length).ok_or(DecodeError::Truncated(what))?;
         self.0 = rest;
         Ok(taken)
     }
 
-    fn long(&mut self, what: &'static str) -> Result<&'a [u8], DecodeError> {
+    fn length_prefixed(&mut self, what: &'static str) -> Result<&'a [u8], DecodeError> {
         let length = i32::from_be_bytes(self.take(what)?);
         self.bytes(length, what)
     }
 }
 
 fn text<'a>(bytes: &'a [u8], what: &'static str) -> Result<&'a str, DecodeError> {
-    std::str::from_utf8(bytes).map_err(|_where_is_of_no_use| DecodeError::NotUtf8(what))
+    std::str::from_utf8(bytes).map_err(|_utf8_error| DecodeError::NotUtf8(what))
 }
 
 /// Encodes a header. Returns `false` if its numbers or names are too large for this encoding.

@@ -34,7 +34,7 @@ fn decode_all(bytes: &[u8]) -> Result<Option<Frame>, DecodeError> {
 }
 
 #[track_caller]
-fn check_refused(bytes: &[u8], reason: &str) {
+fn assert_rejected(bytes: &[u8], reason: &str) {
     assert_eq!(decode_all(bytes).unwrap_err().to_string(), reason);
 }
 
@@ -82,11 +82,11 @@ fn raw_frame_is_complete_and_decodable() {
         let mut stream = sent.clone();
         stream.extend_from_slice(&sent[..9]);
         let decoder = Decoder::default();
-        let cut = decoder.cut(&mut stream).unwrap().unwrap();
-        assert_eq!((&cut[..], stream.len()), (&sent[..], 9));
-        assert_eq!(decoder.read(cut.clone()), Ok(frame(encoding)));
-        assert!(decoder.read(cut.slice(..8)).is_err(), "the header is missing");
-        assert_eq!(decoder.cut(&mut stream), Ok(None));
+        let raw = decoder.split_frame(&mut stream).unwrap().unwrap();
+        assert_eq!((&raw[..], stream.len()), (&sent[..], 9));
+        assert_eq!(decoder.read(raw.clone()), Ok(frame(encoding)));
+        assert!(decoder.read(raw.slice(..8)).is_err(), "the header is missing");
+        assert_eq!(decoder.split_frame(&mut stream), Ok(None));
     }
 }
 
@@ -96,12 +96,12 @@ fn header_of_oversized_frame_can_be_decoded() {
     let bytes = encoded(&whole);
     let decoder = Decoder::new(Limits { frame: bytes.len() - 5, ..Limits::default() });
     let mut buffer = bytes.clone();
-    assert!(matches!(decoder.cut(&mut buffer), Err(DecodeError::FrameTooLarge { .. })));
+    assert!(matches!(decoder.split_frame(&mut buffer), Err(DecodeError::FrameTooLarge { .. })));
     assert_eq!(buffer, bytes, "the buffer is unchanged");
     let head = bytes.len() - whole.body.len();
-    assert_eq!(decoder.head(&bytes[..head - 1]), Ok(None));
+    assert_eq!(decoder.peek_head(&bytes[..head - 1]), Ok(None));
     let without_body = Frame { body: Bytes::new(), ..whole };
-    assert_eq!(decoder.head(&bytes[..head]), Ok(Some((without_body, bytes.len()))));
+    assert_eq!(decoder.peek_head(&bytes[..head]), Ok(Some((without_body, bytes.len()))));
 }
 
 #[test]
@@ -134,48 +134,48 @@ fn lenient_fastjson_headers_are_accepted() {
 
 #[test]
 fn invalid_lengths_are_rejected_immediately() {
-    check_refused(&[0, 0, 0, 0], "a frame declares 0 bytes; the minimum is 4");
-    check_refused(&[0, 0, 0, 3], "a frame declares 3 bytes; the minimum is 4");
-    check_refused(&[0xff, 0xff, 0xff, 0xff], "a frame declares 4294967295 bytes; the limit is 16777216");
-    check_refused(&[0x7f, 0xff, 0xff, 0xff], "a frame declares 2147483647 bytes; the limit is 16777216");
-    check_refused(&[0, 0, 0, 9, 0, 0, 0, 6], "a header declares 6 bytes, but its frame has only 5");
-    check_refused(&[0, 0, 0, 9, 2, 0, 0, 5], "unknown header encoding 2; expected 0 (JSON) or 1 (binary)");
-    check_refused(&[0, 16, 0, 0, 0, 15, 0, 0], "a header declares 983040 bytes; the limit is 262144");
+    assert_rejected(&[0, 0, 0, 0], "a frame declares 0 bytes; the minimum is 4");
+    assert_rejected(&[0, 0, 0, 3], "a frame declares 3 bytes; the minimum is 4");
+    assert_rejected(&[0xff, 0xff, 0xff, 0xff], "a frame declares 4294967295 bytes; the limit is 16777216");
+    assert_rejected(&[0x7f, 0xff, 0xff, 0xff], "a frame declares 2147483647 bytes; the limit is 16777216");
+    assert_rejected(&[0, 0, 0, 9, 0, 0, 0, 6], "a header declares 6 bytes, but its frame has only 5");
+    assert_rejected(&[0, 0, 0, 9, 2, 0, 0, 5], "unknown header encoding 2; expected 0 (JSON) or 1 (binary)");
+    assert_rejected(&[0, 16, 0, 0, 0, 15, 0, 0], "a header declares 983040 bytes; the limit is 262144");
     assert_eq!(decode_all(&[0, 0, 0]), Ok(None));
     assert_eq!(decode_all(&[0, 0, 0, 9, 0, 0, 0]), Ok(None));
 }
 
 #[test]
 fn http_and_tls_are_recognised() {
-    check_refused(b"GET / HTTP/1.1\r\n", "the peer uses HTTP, not the RocketMQ remoting protocol");
-    check_refused(&[0x16, 3, 1, 2, 0, 1], "the peer uses TLS, not the RocketMQ remoting protocol");
+    assert_rejected(b"GET / HTTP/1.1\r\n", "the peer uses HTTP, not the RocketMQ remoting protocol");
+    assert_rejected(&[0x16, 3, 1, 2, 0, 1], "the peer uses TLS, not the RocketMQ remoting protocol");
 }
 
 #[test]
 fn invalid_json_headers_have_specific_errors() {
-    check_refused(
+    assert_rejected(
         &json_frame("{\"code\":1"),
         "a header is not valid JSON: at byte 9: expected a comma or the end of the object, found end \
              of input",
     );
-    check_refused(&json_frame("[]"), "invalid header: the top-level value is [], expected an object");
-    check_refused(&json_frame("{\"code\":1}"), "invalid header: opaque is missing, expected a number");
-    check_refused(
+    assert_rejected(&json_frame("[]"), "invalid header: the top-level value is [], expected an object");
+    assert_rejected(&json_frame("{\"code\":1}"), "invalid header: opaque is missing, expected a number");
+    assert_rejected(
         &json_frame("{\"code\":1.5,\"opaque\":1}"),
         "invalid header: code is 1.5, expected a 32-bit integer",
     );
-    check_refused(
+    assert_rejected(
         &json_frame("{\"code\":1,\"opaque\":1,\"extFields\":{\"a\":[1]}}"),
         "invalid header: extFields is [1], expected an object of strings",
     );
-    check_refused(
+    assert_rejected(
         &json_frame("{\"code\":1,\"opaque\":1,\"remark\":7}"),
         "invalid header: remark is 7, expected a string",
     );
     let many: Vec<String> = (0..200).map(|n| format!("\"f{n}\":1")).collect();
     for fields in [&many[..], &many[..130]] {
         let header = format!("{{\"code\":1,\"opaque\":1,\"extFields\":{{{}}}}}", fields.join(","));
-        check_refused(&json_frame(&header), "a header has more than 128 fields");
+        assert_rejected(&json_frame(&header), "a header has more than 128 fields");
     }
 }
 
@@ -185,7 +185,7 @@ fn invalid_binary_headers_have_specific_errors() {
     fn check(header: &[u8], reason: &str) {
         let mut bytes = vec![0, 0, 0, 4 + header.len() as u8, 1, 0, 0, header.len() as u8];
         bytes.extend(header);
-        check_refused(&bytes, reason);
+        assert_rejected(&bytes, reason);
     }
     let head = [0, 105, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0];
     let with = |rest: &[u8]| [&head[..], rest].concat();
@@ -215,7 +215,7 @@ fn invalid_binary_headers_have_specific_errors() {
         many.len() as u8,
     ];
     bytes.extend(&many);
-    check_refused(&bytes, "a header has more than 128 fields");
+    assert_rejected(&bytes, "a header has more than 128 fields");
 }
 
 #[test]
@@ -229,21 +229,24 @@ fn fuzz_streams_decode_the_same_in_any_split() {
     ];
     fuzz(&seeds, |bytes, dice| {
         let at_once = all_frames([bytes]);
-        let in_pieces = all_frames(bytes.chunks(1 + dice.below(40)));
-        assert_eq!(at_once, in_pieces, "the result must not depend on how the stream is split");
+        let in_parts = all_frames(bytes.chunks(1 + dice.below(40)));
+        assert_eq!(at_once, in_parts, "the result must not depend on how the stream is split");
         for read in at_once.0 {
-            let again = decode_all(&encoded(&read)).unwrap().unwrap();
+            let reencoded = decode_all(&encoded(&read)).unwrap().unwrap();
             // Fields are not compared, because JSON merges duplicate names.
-            assert_eq!((again.code, again.opaque, &again.body), (read.code, read.opaque, &read.body));
+            assert_eq!(
+                (reencoded.code, reencoded.opaque, &reencoded.body),
+                (read.code, read.opaque, &read.body)
+            );
         }
     });
 }
 
 /// Decodes a stream that arrives in parts. Returns its frames and the error that ended it, if any.
-fn all_frames<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Frame>, Option<DecodeError>) {
+fn all_frames<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Frame>, Option<DecodeError>) {
     let (decoder, mut buffer, mut frames) = (Decoder::default(), BytesMut::new(), Vec::new());
-    for piece in pieces {
-        buffer.put_slice(piece);
+    for part in parts {
+        buffer.put_slice(part);
         loop {
             match decoder.decode(&mut buffer) {
                 Ok(Some(frame)) => frames.push(frame),

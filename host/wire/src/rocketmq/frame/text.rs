@@ -9,7 +9,7 @@ use crate::rocketmq::fields::Fields;
 use crate::rocketmq::json::{JsonError, Reader};
 
 /// Allowance for the members of a header other than its fields, including unknown ones.
-const MEMBERS: usize = 64;
+const MAX_EXTRA_MEMBERS: usize = 64;
 
 /// Decodes a header. Unknown members are ignored. Language, version, flag, remark and fields are optional.
 pub(super) fn decode(header: &[u8], body: Bytes, limit: usize) -> Result<Frame, DecodeError> {
@@ -18,9 +18,9 @@ pub(super) fn decode(header: &[u8], body: Bytes, limit: usize) -> Result<Frame, 
         other => other,
     };
     let header = lossy(header);
-    let mut reader = Reader::of_text(&header, limit + MEMBERS);
+    let mut reader = Reader::from_text(&header, limit + MAX_EXTRA_MEMBERS);
     if !reader.is_at_object() {
-        return Err(member("the top-level value", &reader.value(0)?, "an object"));
+        return Err(invalid_member("the top-level value", &reader.value(0)?, "an object"));
     }
     let (mut code, mut opaque) = (None, None);
     let (mut version, mut flag, mut language, mut remark) = (None, None, Language::Java, None);
@@ -34,7 +34,7 @@ pub(super) fn decode(header: &[u8], body: Bytes, limit: usize) -> Result<Frame, 
             "language" => {
                 language = match reader.value(1)? {
                     Value::Null => Language::Java,
-                    Value::String(name) => Language::of_name(&name),
+                    Value::String(name) => Language::from_name(&name),
                     _ => Language::Other,
                 }
             }
@@ -42,7 +42,7 @@ pub(super) fn decode(header: &[u8], body: Bytes, limit: usize) -> Result<Frame, 
                 remark = match reader.value(1)? {
                     Value::Null => None,
                     Value::String(text) => Some(text),
-                    other => return Err(member("remark", &other, "a string")),
+                    other => return Err(invalid_member("remark", &other, "a string")),
                 }
             }
             "extFields" => fields = read_fields(reader, limit)?,
@@ -70,7 +70,7 @@ fn read_fields(reader: &mut Reader<'_>, limit: usize) -> Result<Fields, DecodeEr
     if !reader.is_at_object() {
         return match reader.value(1)? {
             Value::Null => Ok(fields),
-            other => Err(member("extFields", &other, "an object")),
+            other => Err(invalid_member("extFields", &other, "an object")),
         };
     }
     reader.members(1, |name, reader| {
@@ -85,7 +85,7 @@ fn read_fields(reader: &mut Reader<'_>, limit: usize) -> Result<Fields, DecodeEr
                     return Ok(());
                 }
                 other @ (Value::Array(_) | Value::Object(_)) => {
-                    return Err(member("extFields", &other, "an object of strings"));
+                    return Err(invalid_member("extFields", &other, "an object of strings"));
                 }
             },
         };
@@ -106,10 +106,10 @@ fn number(name: &'static str, value: &Value) -> Result<Option<i32>, DecodeError>
         Value::String(text) => text.parse().ok(),
         _ => None,
     };
-    number.map(Some).ok_or_else(|| member(name, value, "a 32-bit integer"))
+    number.map(Some).ok_or_else(|| invalid_member(name, value, "a 32-bit integer"))
 }
 
-fn member(name: &'static str, found: &Value, expected: &'static str) -> DecodeError {
+fn invalid_member(name: &'static str, found: &Value, expected: &'static str) -> DecodeError {
     let found = found.to_string().chars().take(100).collect();
     DecodeError::Member { name, found, expected }
 }

@@ -38,7 +38,7 @@ header! {
 }
 
 /// The one-letter wire names and their long equivalents.
-const LETTERS: [(&str, &str); 13] = [
+const SHORT_NAMES: [(&str, &str); 13] = [
     ("a", "producerGroup"),
     ("b", "topic"),
     ("c", "defaultTopic"),
@@ -59,18 +59,20 @@ impl SendMessage {
     ///
     /// # Errors
     /// When a field is missing or malformed. The error uses the field's long name.
-    pub fn of(code: RequestCode, fields: &Fields) -> Result<Self, FieldError> {
+    pub fn parse(code: RequestCode, fields: &Fields) -> Result<Self, FieldError> {
         match code {
-            RequestCode::SendMessageV2 | RequestCode::SendBatchMessage => Self::read(&Self::long(fields)),
+            RequestCode::SendMessageV2 | RequestCode::SendBatchMessage => {
+                Self::read(&Self::expand_short_names(fields))
+            }
             _ => Self::read(fields),
         }
     }
 
     /// Converts the header to fields with one-letter names.
-    pub fn write_letters(&self) -> Fields {
+    pub fn write_short_names(&self) -> Fields {
         let mut letters = Fields::new();
         let long = self.write();
-        for (letter, name) in LETTERS {
+        for (letter, name) in SHORT_NAMES {
             if let Some(text) = long.get(name) {
                 letters.push(letter, text);
             }
@@ -78,9 +80,9 @@ impl SendMessage {
         letters
     }
 
-    fn long(fields: &Fields) -> Fields {
+    fn expand_short_names(fields: &Fields) -> Fields {
         let mut expanded = Fields::new();
-        for (letter, name) in LETTERS {
+        for (letter, name) in SHORT_NAMES {
             if let Some(text) = fields.get(letter) {
                 expanded.push(name, text);
             }
@@ -126,11 +128,11 @@ mod tests {
             max_reconsume_times: None,
             batch: Some(true),
         };
-        let (long, letters) = (header.write(), header.write_letters());
-        assert_eq!(SendMessage::of(RequestCode::SendMessage, &long).as_ref(), Ok(&header));
+        let (long, letters) = (header.write(), header.write_short_names());
+        assert_eq!(SendMessage::parse(RequestCode::SendMessage, &long).as_ref(), Ok(&header));
         for code in [RequestCode::SendMessageV2, RequestCode::SendBatchMessage] {
-            assert_eq!(SendMessage::of(code, &letters).as_ref(), Ok(&header));
-            let error = SendMessage::of(code, &long).unwrap_err();
+            assert_eq!(SendMessage::parse(code, &letters).as_ref(), Ok(&header));
+            let error = SendMessage::parse(code, &long).unwrap_err();
             assert_eq!(error.to_string(), "header field producerGroup is missing, expected a string");
         }
     }

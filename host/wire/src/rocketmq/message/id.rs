@@ -19,7 +19,7 @@ pub struct MessageId {
     "{found:?} is not a message id; expected 32 hexadecimal digits, or 56 for a broker with an IPv6 \
      address"
 )]
-pub struct BadMessageId {
+pub struct InvalidMessageId {
     /// The string, truncated to 100 characters.
     pub found: String,
 }
@@ -35,10 +35,10 @@ impl fmt::Display for MessageId {
 }
 
 impl FromStr for MessageId {
-    type Err = BadMessageId;
+    type Err = InvalidMessageId;
 
-    fn from_str(text: &str) -> Result<Self, BadMessageId> {
-        parse(text).ok_or_else(|| BadMessageId { found: text.chars().take(100).collect() })
+    fn from_str(text: &str) -> Result<Self, InvalidMessageId> {
+        parse(text).ok_or_else(|| InvalidMessageId { found: text.chars().take(100).collect() })
     }
 }
 

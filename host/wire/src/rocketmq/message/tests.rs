@@ -58,10 +58,10 @@ fn pull_body_is_split_into_messages() {
     let second = Message { queue_offset: 6, body: b"", ..message() };
     let parts = [encoded(&message()), encoded(&second)];
     let whole = Bytes::from(parts.concat());
-    assert_eq!(cut(whole.clone()).unwrap(), parts);
-    assert_eq!(cut(Bytes::new()), Ok(Vec::new()));
+    assert_eq!(split_messages(whole.clone()).unwrap(), parts);
+    assert_eq!(split_messages(Bytes::new()), Ok(Vec::new()));
     for bad in [whole.slice(..whole.len() - 1), whole.slice(..parts[0].len() + 3), vec![0; 8].into()] {
-        assert_eq!(cut(bad), Err(MessageError::Cut("size")));
+        assert_eq!(split_messages(bad), Err(MessageError::Truncated("size")));
     }
 }
 
@@ -86,7 +86,7 @@ fn decodes_5_x_format_with_long_topic() {
 }
 
 #[track_caller]
-fn check_refused(change: impl FnOnce(&mut Vec<u8>), reason: &str) {
+fn assert_rejected(change: impl FnOnce(&mut Vec<u8>), reason: &str) {
     let mut bytes = encoded(&message());
     change(&mut bytes);
     let error = Message::decode(&mut &bytes[..]).unwrap_err();
@@ -95,19 +95,19 @@ fn check_refused(change: impl FnOnce(&mut Vec<u8>), reason: &str) {
 
 #[test]
 fn malformed_messages_have_specific_errors() {
-    check_refused(
+    assert_rejected(
         |bytes| bytes[4] = 0,
         "a message has the magic number 00a320a7; expected daa320a7 or daa320ab",
     );
-    check_refused(|bytes| bytes[3] = 3, "a message is truncated in its size");
-    check_refused(|bytes| bytes.truncate(50), "a message is truncated in its size");
-    check_refused(|bytes| bytes[0] = 0x80, "a message is truncated in its size");
-    check_refused(|bytes| bytes[84] = 0x80, "a message is truncated in its body");
-    check_refused(|bytes| bytes[95] = 0xff, "a message is truncated in its topic");
-    check_refused(|bytes| bytes[108] = 0xff, "a message is truncated in its properties");
-    check_refused(|bytes| bytes[96] = 0xff, "the topic of a message is not UTF-8");
-    check_refused(|bytes| bytes[52] = 1, "a host in a message has the invalid port 16813314");
-    check_refused(
+    assert_rejected(|bytes| bytes[3] = 3, "a message is truncated in its size");
+    assert_rejected(|bytes| bytes.truncate(50), "a message is truncated in its size");
+    assert_rejected(|bytes| bytes[0] = 0x80, "a message is truncated in its size");
+    assert_rejected(|bytes| bytes[84] = 0x80, "a message is truncated in its body");
+    assert_rejected(|bytes| bytes[95] = 0xff, "a message is truncated in its topic");
+    assert_rejected(|bytes| bytes[108] = 0xff, "a message is truncated in its properties");
+    assert_rejected(|bytes| bytes[96] = 0xff, "the topic of a message is not UTF-8");
+    assert_rejected(|bytes| bytes[52] = 1, "a host in a message has the invalid port 16813314");
+    assert_rejected(
         |bytes| bytes[90] ^= 1,
         "a message's body has the checksum 1d882041, but the message declares 20e809f1",
     );
@@ -115,7 +115,7 @@ fn malformed_messages_have_specific_errors() {
         bytes.push(0);
         bytes[3] += 1;
     };
-    check_refused(longer, "a message declares 121 bytes, but its fields have 120");
+    assert_rejected(longer, "a message declares 121 bytes, but its fields have 120");
 }
 
 #[test]
@@ -153,8 +153,8 @@ fn fuzz_decoded_messages_round_trip() {
     fuzz(&seeds, |bytes, _| {
         let _ = Message::store_timestamp_of(bytes);
         for message in messages(bytes).map_while(Result::ok) {
-            let again = encoded(&message);
-            assert_eq!(messages(&again).collect::<Vec<_>>(), [Ok(message)]);
+            let reencoded = encoded(&message);
+            assert_eq!(messages(&reencoded).collect::<Vec<_>>(), [Ok(message)]);
         }
     });
 }

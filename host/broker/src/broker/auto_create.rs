@@ -1,0 +1,91 @@
+//! Topic loading and auto-creation. Missing topics that clients request concurrently are created in one
+//! write.
+
+use std::sync::Arc;
+
+use weir_filter::TopicName;
+
+use super::{Broker, BrokerInner};
+use crate::error::BrokerError;
+use crate::topic::Topic;
+
+/// Registers a missing topic for auto-creation. If the client leaves before the topic is created, no topic is
+/// left behind.
+struct CreationRequest<'i> {
+    inner: &'i BrokerInner,
+    name: &'i TopicName,
+}
+
+impl<'i> CreationRequest<'i> {
+    fn new(inner: &'i BrokerInner, name: &'i TopicName) -> Self {
+        inner.pending_creations.lock().insert(name.clone());
+        Self { inner, name }
+    }
+}
+
+impl Drop for CreationRequest<'_> {
+    fn drop(&mut self) {
+        // Other clients that wait for the same topic create it when their own change runs.
+        self.inner.pending_creations.lock().remove(self.name);
+    }
+}
+
+impl Broker {
+    /// Loads and returns a non-partitioned topic or one partition. Creates a missing topic if `create` is
+    /// true and auto-creation is enabled.
+    ///
+    /// A name with a partition suffix (`-partition-3`) always denotes a partition. It exists if its base
+    /// topic has enough partitions, and is never auto-created.
+    ///
+    /// # Errors
+    /// Fails if the topic does not exist and cannot be auto-created, or is a partitioned base topic.
+    pub async fn topic(&self, name: &TopicName, create: bool) -> Result<Arc<Topic>, BrokerError> {
+        if let Some(topic) = self.inner.loaded.read().get(name) {
+            return Ok(topic.mark_requested());
+        }
+        let create = create && self.options().auto_create_topics;
+        let is_missing = move |inner: &BrokerInner, name: &TopicName| {
+            create && inner.catalogue.info(&name.base()).is_none()
+        };
+        let _request = is_missing(&self.inner, name).then(|| CreationRequest::new(&self.inner, name));
+        let name = name.clone();
+        let load = move |inner: &BrokerInner| {
+            // Loading an existing topic does not trigger the write, so more creations can accumulate in the
+            // meantime.
+            if is_missing(inner, &name) {
+                inner.create_pending_topics();
+            }
+            inner.load(&name, create).map(|topic| topic.mark_requested())
+        };
+        self.change(load).await
+    }
+
+    /// Resolves once the non-partitioned topic or partition exists.
+    pub fn wait_until_created(&self, name: &TopicName) -> impl Future<Output = ()> + Send + use<> {
+        let (inner, name) = (Arc::clone(&self.inner), name.clone());
+        async move {
+            let mut changes = inner.catalogue.changes(&name.namespace());
+            while inner.catalogue.id(&name).is_none() {
+                // The index lives as long as the broker.
+                changes.changed().await.unwrap_or(());
+            }
+        }
+    }
+
+    /// Returns the number of topics that are waiting to be auto-created.
+    #[cfg(test)]
+    pub(crate) fn pending_creations(&self) -> usize {
+        self.inner.pending_creations.lock().len()
+    }
+}
+
+impl BrokerInner {
+    /// Creates all pending topics in one write. A topic that is skipped here is created or rejected when its
+    /// own change runs.
+    fn create_pending_topics(&self) {
+        let pending_creations = std::mem::take(&mut *self.pending_creations.lock());
+        if let Err(error) = self.catalogue.auto_create_all(pending_creations) {
+            tracing::debug!(%error, "failed to auto-create topics in one write");
+        }
+    }
+}

@@ -1,0 +1,459 @@
+//! Filter scheduler: keeps busy filters from occupying every CPU and every filter worker.
+//!
+//! Cooperative yielding ([`weir_filter::CpuYielder`]) is not enough when filters saturate all CPUs, and does
+//! not help a message that waits for a worker. A subscription is *busy* if it is catching up on a backlog or
+//! its batches are slow, and it then evaluates only while it holds a slot.
+//!
+//! While other topics receive messages, or sibling subscriptions are unfiltered or keeping up, busy
+//! subscriptions share a restricted pool with one slot fewer than there are CPUs or workers. Without such
+//! traffic, or if a subscription would otherwise never catch up, they use a pool that is large enough to
+//! saturate all workers. Slots are needed even then: a subscription that waited for a worker instead would
+//! hold the entries that it has read, and others on its connection would wait for that memory budget.
+//!
+//! Memory: one queue entry per busy subscription.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::thread::available_parallelism;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+use weir_store::{RecentTopics, TopicId};
+
+/// Observation time needed to tell that a subscription is not catching up.
+const LAG_OBSERVATION_TIME: Duration = Duration::from_secs(1);
+
+/// A read that takes longer is waiting for a disk or an object store, and releases its slot.
+const SLOW_READ_THRESHOLD: Duration = Duration::from_millis(20);
+
+/// A batch that occupies a filter worker for longer is slow.
+const SLOW_BATCH_THRESHOLD: Duration = Duration::from_millis(1);
+
+/// Assumed duration of a subscription's first time slice: the time limit of one worker job.
+const INITIAL_TIME_SLICE: Duration = Duration::from_millis(200);
+
+/// A subscription waits for a slot this many times as long as the queue would take if all others were as fast
+/// as itself, and then proceeds without one. This bounds how much a slow filter delays the others.
+const SLOT_WAIT_FACTOR: f64 = 2.0;
+
+/// A lagging subscription stays in the restricted pool while it evaluates at least this multiple of the
+/// topic's publish rate.
+const CATCH_UP_FACTOR: u64 = 2;
+
+/// Slots needed to saturate one filter worker: one subscription reads while the other evaluates.
+const SLOTS_PER_THREAD: usize = 2;
+
+/// The scheduler state shared by all topics.
+pub(crate) struct FilterScheduler {
+    /// Slots that leave one CPU free for other work.
+    restricted: SlotPool,
+    /// Slots that saturate all filter workers.
+    full: SlotPool,
+    /// Subscriptions that hold or await a time slice.
+    contenders: RefCounter,
+    /// Topics without busy subscriptions that recently received a message. Held briefly.
+    quiet_topics: Mutex<RecentTopics>,
+}
+
+struct SlotPool {
+    free: Arc<Semaphore>,
+    n: usize,
+}
+
+/// The scheduler state of one topic.
+#[derive(Default)]
+pub(crate) struct TopicSchedule {
+    /// The topic's subscriptions that are currently busy.
+    pub(crate) busy: RefCounter,
+    /// When a subscription that is not busy last dispatched concurrently with a busy one. Held briefly.
+    sibling_active_at: Mutex<Option<Instant>>,
+}
+
+/// Counts the clones of its `Arc`.
+#[derive(Default)]
+pub(crate) struct RefCounter(Arc<()>);
+
+/// The scheduler's current view of a topic.
+#[derive(Clone, Copy)]
+pub(crate) struct SchedulingContext<'a> {
+    pub(crate) scheduler: &'a FilterScheduler,
+    pub(crate) id: TopicId,
+    pub(crate) topic_schedule: &'a TopicSchedule,
+    /// Entries appended to the topic so far.
+    pub(crate) appended: u64,
+}
+
+/// The scheduler state of one subscription.
+#[derive(Default)]
+pub(crate) struct SubscriptionSchedule {
+    /// Counts the subscription in [`TopicSchedule::busy`] while it is busy.
+    busy_token: Option<Arc<()>>,
+    lag: Option<Lag>,
+    /// Consecutive slow batches. A single one may only have waited for a CPU.
+    slow_batches: u32,
+    time_slice: Option<TimeSlice>,
+    last_time_slice: Option<Duration>,
+    /// Whether the subscription has left the budget queue since its last read.
+    has_left_budget_queue: bool,
+}
+
+struct Lag {
+    since: Instant,
+    /// [`SchedulingContext::appended`] when the lag began.
+    appended: u64,
+    /// Entries evaluated since the lag began.
+    evaluated: u64,
+    /// Since when the subscription has had no work or no available consumer.
+    suspended_since: Option<Instant>,
+}
+
+struct TimeSlice {
+    started: Instant,
+    /// `None` if the wait for a slot timed out.
+    #[cfg_attr(not(test), expect(dead_code, reason = "held until the time slice ends"))]
+    slot: Option<OwnedSemaphorePermit>,
+    _contender: Arc<()>,
+}
+
+impl RefCounter {
+    pub(crate) fn get(&self) -> usize {
+        Arc::strong_count(&self.0) - 1
+    }
+}
+
+impl SlotPool {
+    fn new(n: usize) -> Self {
+        Self { free: Arc::new(Semaphore::new(n)), n }
+    }
+}
+
+impl FilterScheduler {
+    pub(crate) fn new(worker_threads: usize) -> Self {
+        let restricted =
+            SlotPool::new((available_parallelism().map_or(1, usize::from).min(worker_threads) - 1).max(1));
+        let full = SlotPool::new(worker_threads * SLOTS_PER_THREAD);
+        Self { restricted, full, contenders: RefCounter::default(), quiet_topics: Mutex::default() }
+    }
+}
+
+impl SchedulingContext<'_> {
+    /// Records that the topic has received a message.
+    pub(crate) fn record_message(self) {
+        if self.topic_schedule.busy.get() == 0 {
+            self.scheduler.quiet_topics.lock().record(self.id, Instant::now());
+        }
+    }
+
+    /// Records that a subscription which is not busy has entries to deliver.
+    fn record_sibling(self) {
+        if self.topic_schedule.busy.get() > 0 {
+            *self.topic_schedule.sibling_active_at.lock() = Some(Instant::now());
+        }
+    }
+
+    pub(crate) fn has_competing_traffic(self) -> bool {
+        let now = Instant::now();
+        let has_sibling = self
+            .topic_schedule
+            .sibling_active_at
+            .lock()
+            .is_some_and(|at| now < at + RecentTopics::ACTIVITY_WINDOW);
+        has_sibling || self.scheduler.quiet_topics.lock().has_other_than(self.id, now)
+    }
+}
+
+impl SubscriptionSchedule {
+    /// Acquires a time slice if the subscription is lagging. Call this before reserving memory for a read.
+    pub(crate) async fn before_read(&mut self, topic: SchedulingContext<'_>) {
+        // After a long suspension, the entries that arrived in the meantime do not show whether it is
+        // catching up.
+        self.lag.take_if(|lag| {
+            lag.suspended_since.take().is_some_and(|since| since.elapsed() >= LAG_OBSERVATION_TIME)
+        });
+        if self.lag.is_some() {
+            self.acquire_time_slice(topic).await;
+        }
+    }
+
+    /// Returns whether the subscription should leave the budget queue and first wait for a time slice.
+    /// Holding memory without a time slice would block others in that queue. Returns true only once per read,
+    /// because it might otherwise never hold both.
+    pub(crate) fn should_leave_budget_queue(&mut self) -> bool {
+        self.lag.is_some() && !std::mem::replace(&mut self.has_left_budget_queue, true)
+    }
+
+    /// Awaits a read, and releases the time slice if the read is slow.
+    pub(crate) async fn read<T>(&mut self, read: impl Future<Output = T>) -> T {
+        let mut read = pin!(read);
+        if self.time_slice.is_some()
+            && let Ok(read) = timeout(SLOW_READ_THRESHOLD, &mut read).await
+        {
+            return read;
+        }
+        self.time_slice = None;
+        read.await
+    }
+
+    /// Records a read of new entries. `is_behind` means that more entries were available than one read
+    /// returns.
+    pub(crate) fn record_read(&mut self, topic: SchedulingContext<'_>, is_behind: bool) {
+        let new =
+            || Lag { since: Instant::now(), appended: topic.appended, evaluated: 0, suspended_since: None };
+        self.lag = is_behind.then(|| self.lag.take().unwrap_or_else(new));
+        self.has_left_budget_queue = false;
+    }
+
+    /// Acquires a time slice for evaluation if the subscription is busy.
+    pub(crate) async fn before_evaluation(&mut self, topic: SchedulingContext<'_>) {
+        if self.lag.is_some() || self.slow_batches > 1 {
+            self.busy_token.get_or_insert_with(|| Arc::clone(&topic.topic_schedule.busy.0));
+            self.acquire_time_slice(topic).await;
+        } else if (self.busy_token.take(), self.last_time_slice.take()) == (None, None) {
+            topic.record_sibling();
+        }
+    }
+
+    /// Records that entries are dispatched without a filter.
+    pub(crate) fn record_unfiltered(&mut self, topic: SchedulingContext<'_>) {
+        *self = Self::default();
+        topic.record_sibling();
+    }
+
+    /// Records that evaluating `entries` entries occupied a filter worker for `elapsed`.
+    pub(crate) fn record_evaluation(&mut self, entries: usize, elapsed: Duration) {
+        self.slow_batches =
+            if elapsed > SLOW_BATCH_THRESHOLD { self.slow_batches.saturating_add(1) } else { 0 };
+        if let Some(lag) = &mut self.lag {
+            lag.evaluated += entries as u64;
+        }
+    }
+
+    /// Returns whether the subscription is currently busy.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.busy_token.is_some()
+    }
+
+    /// Returns whether the subscription may use a second CPU to read ahead. It may not if it would then hold
+    /// those entries while waiting for its next time slice.
+    pub(crate) fn may_read_ahead(&self, scheduler: &FilterScheduler) -> bool {
+        self.time_slice.is_none()
+            || (scheduler.restricted.free.available_permits() > 0
+                && scheduler.contenders.get() <= scheduler.full.n)
+    }
+
+    /// Releases the time slice.
+    pub(crate) fn end_time_slice(&mut self) {
+        if let Some(time_slice) = self.time_slice.take() {
+            self.last_time_slice = Some(time_slice.started.elapsed());
+        }
+    }
+
+    /// Records that the subscription waits for messages. If its batches are slow it still counts as busy, so
+    /// that its topic is not treated as quiet.
+    pub(crate) fn idle(&mut self) {
+        let busy_token = self.busy_token.take().filter(|_| self.slow_batches > 1);
+        self.suspend();
+        self.busy_token = busy_token;
+    }
+
+    /// Records that the subscription has no work or no available consumer.
+    pub(crate) fn suspend(&mut self) {
+        (self.busy_token, self.time_slice) = (None, None);
+        if let Some(lag) = &mut self.lag {
+            lag.suspended_since.get_or_insert_with(Instant::now);
+        }
+    }
+
+    async fn acquire_time_slice(&mut self, topic: SchedulingContext<'_>) {
+        let is_falling_behind = |lag: &Lag| {
+            lag.since.elapsed() >= LAG_OBSERVATION_TIME
+                && lag.evaluated < (topic.appended - lag.appended) * CATCH_UP_FACTOR
+        };
+        if self.time_slice.is_some() {
+            return;
+        }
+        let FilterScheduler { restricted: few, full: plenty, contenders: in_line, .. } = topic.scheduler;
+        let uses_restricted_pool =
+            topic.has_competing_traffic() && !self.lag.as_ref().is_some_and(is_falling_behind);
+        let pool = if uses_restricted_pool { few } else { plenty };
+        let _contender = Arc::clone(&in_line.0);
+        let rounds = SLOT_WAIT_FACTOR * in_line.get() as f64 / pool.n as f64;
+        let slot_timeout = self.last_time_slice.unwrap_or(INITIAL_TIME_SLICE).mul_f64(rounds);
+        let slot = timeout(slot_timeout, Arc::clone(&pool.free).acquire_owned()).await;
+        let slot = slot.ok().map(|slot| slot.expect("the semaphore is never closed"));
+        self.time_slice = Some(TimeSlice { started: Instant::now(), slot, _contender });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LONG: Duration = Duration::from_secs(3600);
+    const QUIET: TopicId = TopicId(2);
+
+    fn hot<'a>(scheduler: &'a FilterScheduler, topic_schedule: &'a TopicSchedule) -> SchedulingContext<'a> {
+        SchedulingContext { scheduler, id: TopicId(1), topic_schedule, appended: 0 }
+    }
+
+    /// Returns a scheduler with one restricted slot, and a quiet topic that stays active for the whole test.
+    fn with_quiet_topic() -> FilterScheduler {
+        let scheduler = FilterScheduler::new(2);
+        scheduler.quiet_topics.lock().record(QUIET, Instant::now() + LONG);
+        scheduler
+    }
+
+    /// Acquires and releases a slot, and returns whether it came from the restricted pool. Returns `None` if
+    /// it would have to wait.
+    async fn uses_restricted_pool(
+        schedule: &mut SubscriptionSchedule,
+        topic: SchedulingContext<'_>,
+        is_behind: bool,
+    ) -> Option<bool> {
+        schedule.record_read(topic, is_behind);
+        timeout(Duration::ZERO, schedule.before_evaluation(topic)).await.ok()?;
+        let slot = schedule.time_slice.take().and_then(|time_slice| time_slice.slot);
+        Some(slot.is_some_and(|slot| Arc::ptr_eq(slot.semaphore(), &topic.scheduler.restricted.free)))
+    }
+
+    #[tokio::test]
+    async fn quiet_topic_with_traffic_restricts_busy_subscriptions() {
+        let (scheduler, [of_hot, of_other]) = (FilterScheduler::new(2), <[TopicSchedule; 2]>::default());
+        let [mut schedule, mut others] = <[SubscriptionSchedule; 2]>::default();
+        let hot = hot(&scheduler, &of_hot);
+        let other = SchedulingContext { id: QUIET, topic_schedule: &of_other, ..hot };
+        uses_restricted_pool(&mut others, other, true).await;
+        hot.record_message();
+        other.record_message();
+        assert_eq!(uses_restricted_pool(&mut schedule, hot, true).await, Some(false));
+        others.suspend();
+        other.record_message();
+        assert_eq!(uses_restricted_pool(&mut schedule, hot, true).await, Some(true));
+    }
+
+    #[tokio::test]
+    async fn sibling_that_keeps_up_restricts_busy_subscriptions() {
+        for is_filtered in [true, false] {
+            let (scheduler, topic_schedule) = (FilterScheduler::new(2), TopicSchedule::default());
+            let (topic, [mut schedule, mut sibling]) =
+                (hot(&scheduler, &topic_schedule), <[SubscriptionSchedule; 2]>::default());
+            for is_behind in [true, true, false] {
+                uses_restricted_pool(&mut sibling, topic, is_behind).await;
+                assert_eq!(uses_restricted_pool(&mut schedule, topic, true).await, Some(false));
+            }
+            if is_filtered {
+                sibling.before_evaluation(topic).await;
+            } else {
+                sibling.record_unfiltered(topic);
+            }
+            assert_eq!(uses_restricted_pool(&mut schedule, topic, true).await, Some(true));
+        }
+    }
+
+    #[tokio::test]
+    async fn without_other_traffic_readers_are_limited_to_the_full_pool() {
+        let (scheduler, topic_schedule) = (FilterScheduler::new(2), TopicSchedule::default());
+        let mut many = [(); 5].map(|()| SubscriptionSchedule {
+            last_time_slice: Some(LONG),
+            ..SubscriptionSchedule::default()
+        });
+        let mut read = Vec::new();
+        for schedule in &mut many {
+            schedule.record_read(hot(&scheduler, &topic_schedule), true);
+            read.push(
+                timeout(Duration::ZERO, schedule.before_read(hot(&scheduler, &topic_schedule))).await.is_ok(),
+            );
+        }
+        assert_eq!(read, [true, true, true, true, false]);
+        assert!(many[0].may_read_ahead(&scheduler));
+        let [first, .., last] = &mut many;
+        let mut waits = pin!(last.before_read(hot(&scheduler, &topic_schedule)));
+        assert!(timeout(Duration::ZERO, &mut waits).await.is_err());
+        assert!(!first.may_read_ahead(&scheduler));
+    }
+
+    #[test]
+    fn lagging_subscription_leaves_the_budget_queue_once_per_read() {
+        let (scheduler, topic_schedule, mut schedule) =
+            (FilterScheduler::new(2), TopicSchedule::default(), SubscriptionSchedule::default());
+        for is_behind in [true, true, false] {
+            schedule.record_read(hot(&scheduler, &topic_schedule), is_behind);
+            assert_eq!(
+                [schedule.should_leave_budget_queue(), schedule.should_leave_budget_queue()],
+                [is_behind, false]
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn slow_read_releases_its_slot() {
+        let (scheduler, topic_schedule, mut schedule) =
+            (with_quiet_topic(), TopicSchedule::default(), SubscriptionSchedule::default());
+        schedule.record_read(hot(&scheduler, &topic_schedule), true);
+        schedule.before_read(hot(&scheduler, &topic_schedule)).await;
+        assert_eq!(schedule.read(async { scheduler.restricted.free.available_permits() }).await, 0);
+        drop(
+            timeout(LAG_OBSERVATION_TIME * 60, schedule.read(scheduler.restricted.free.acquire()))
+                .await
+                .unwrap(),
+        );
+    }
+
+    #[tokio::test]
+    async fn two_slow_batches_make_a_subscription_busy() {
+        let (scheduler, topic_schedule, mut schedule) =
+            (with_quiet_topic(), TopicSchedule::default(), SubscriptionSchedule::default());
+        for (elapsed, expected) in [(LONG, false), (LONG, true), (SLOW_BATCH_THRESHOLD, false)] {
+            schedule.record_evaluation(1, elapsed);
+            assert_eq!(
+                uses_restricted_pool(&mut schedule, hot(&scheduler, &topic_schedule), false).await,
+                Some(expected)
+            );
+            schedule.idle();
+            assert_eq!(topic_schedule.busy.get(), usize::from(expected));
+        }
+    }
+
+    #[tokio::test]
+    async fn subscription_that_cannot_catch_up_uses_the_full_pool() {
+        let (scheduler, topic_schedule, mut schedule) =
+            (with_quiet_topic(), TopicSchedule::default(), SubscriptionSchedule::default());
+        assert_eq!(
+            uses_restricted_pool(&mut schedule, hot(&scheduler, &topic_schedule), true).await,
+            Some(true)
+        );
+        schedule.lag.as_mut().unwrap().since -= LAG_OBSERVATION_TIME;
+        schedule.record_evaluation(100, LONG);
+        for (appended, expected) in [(50, true), (51, false)] {
+            let topic = SchedulingContext { appended, ..hot(&scheduler, &topic_schedule) };
+            assert_eq!(uses_restricted_pool(&mut schedule, topic, true).await, Some(expected));
+        }
+        // Briefly running out of permits does not reset the lag measurement, but a long absence does.
+        let topic = SchedulingContext { appended: 51, ..hot(&scheduler, &topic_schedule) };
+        for (suspended_at, expected) in
+            [(Instant::now() + LONG, false), (Instant::now() - LAG_OBSERVATION_TIME, true)]
+        {
+            schedule.suspend();
+            schedule.lag.as_mut().unwrap().suspended_since = Some(suspended_at);
+            schedule.before_read(topic).await;
+            assert_eq!(uses_restricted_pool(&mut schedule, topic, true).await, Some(expected));
+        }
+    }
+
+    #[tokio::test]
+    async fn slot_wait_is_proportional_to_own_time_slice() {
+        let (scheduler, topic_schedule) = (with_quiet_topic(), TopicSchedule::default());
+        let topic = hot(&scheduler, &topic_schedule);
+        let [mut slow, mut other, mut quick] = [LONG, LONG, SLOW_BATCH_THRESHOLD].map(|elapsed| {
+            SubscriptionSchedule { last_time_slice: Some(elapsed), ..SubscriptionSchedule::default() }
+        });
+        slow.acquire_time_slice(topic).await;
+        assert!(!slow.may_read_ahead(&scheduler));
+        assert_eq!(uses_restricted_pool(&mut other, topic, true).await, None);
+        quick.acquire_time_slice(topic).await;
+        slow.end_time_slice();
+        assert_eq!(uses_restricted_pool(&mut other, topic, true).await, Some(true));
+    }
+}

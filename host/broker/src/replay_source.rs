@@ -1,0 +1,304 @@
+//! Message sources for evaluation outside dispatch: batches for shadow-mode candidates, and replays of stored
+//! messages.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use weir_filter::{Field, MessageLocation, Messages, ShadowBatch, TopicName, Viewable};
+use weir_store::Position;
+
+use crate::decoder::DecodedMessages;
+use crate::error::BrokerError;
+use crate::subscription::{
+    DeliveryTarget, FollowingChunks, Indexes, MAX_READ_BYTES, MAX_READ_ENTRIES, Properties, SeekTo, next,
+    scan_for_chunks,
+};
+use crate::topic::TopicCore;
+
+/// Maximum entries per replay read.
+const REPLAY_ENTRIES: usize = 64;
+
+/// Maximum stored bytes per replay read, except that the first entry is always returned.
+const REPLAY_BYTES: usize = 256 * 1024;
+
+/// Message count at which a replay batch ends.
+const REPLAY_MESSAGES: usize = 1024;
+
+/// Decompressed size at which a replay batch ends.
+const REPLAY_DECOMPRESSED_BYTES: usize = 8 * 1024 * 1024;
+
+/// The subscription for which messages are evaluated, as filters see it.
+#[derive(Clone)]
+pub(crate) struct SubscriptionContext {
+    pub topic: Arc<TopicCore>,
+    /// `None` for a replay that names no subscription.
+    pub subscription: Option<Arc<str>>,
+    pub properties: Arc<Properties>,
+}
+
+impl SubscriptionContext {
+    /// Appends the messages of an entry to a view.
+    pub(crate) fn view<'a>(
+        &'a self,
+        decoded: &'a dyn DecodedMessages,
+        target: &'a DeliveryTarget,
+        messages: &mut Messages<'a>,
+    ) {
+        let first = messages.len();
+        decoded.view(&self.topic.name, messages);
+        self.fill_delivery_context(first..messages.len(), target, messages);
+    }
+
+    /// Fills in the subscription and the target consumer for some rows of a view.
+    pub(crate) fn fill_delivery_context<'a>(
+        &'a self,
+        rows: Range<usize>,
+        target: &'a DeliveryTarget,
+        messages: &mut Messages<'a>,
+    ) {
+        messages.fill_delivery_context(
+            rows,
+            &weir_filter::DeliveryContext {
+                subscription: self.subscription.as_deref(),
+                properties: &self.properties,
+                consumer: target
+                    .consumer
+                    .as_ref()
+                    .map(|(_, identity)| (identity.name.as_str(), &identity.metadata)),
+                redelivery_count: target.redelivery_count,
+            },
+        );
+    }
+}
+
+/// An entry in the form in which it was evaluated.
+pub(crate) struct ShadowEntry {
+    pub position: Position,
+    pub target: DeliveryTarget,
+    /// The following chunks that were evaluated with it.
+    pub chunks: FollowingChunks,
+    /// The entry, reduced to the evaluated messages.
+    pub bytes: Bytes,
+    pub indexes: Indexes,
+    /// The number of messages in `bytes`.
+    pub messages: u32,
+    pub is_batch: bool,
+}
+
+/// An evaluated batch, with the verdicts of those filters that have a shadow-mode candidate.
+pub(crate) struct ShadowSubmission {
+    pub candidates: Vec<ShadowBatch>,
+    pub entries: Vec<ShadowEntry>,
+}
+
+/// The entries of a batch that was evaluated for a subscription.
+struct EvaluatedEntries {
+    context: SubscriptionContext,
+    entries: Vec<ShadowEntry>,
+}
+
+impl ShadowSubmission {
+    /// Submits the batch to the candidates without waiting for them.
+    pub(crate) fn submit(self, context: SubscriptionContext) {
+        let evaluated: Arc<dyn Viewable + Send + Sync> =
+            Arc::new(EvaluatedEntries { context, entries: self.entries });
+        self.candidates.into_iter().for_each(|candidate| candidate.offer(&evaluated));
+    }
+}
+
+impl Viewable for EvaluatedEntries {
+    fn bytes(&self) -> usize {
+        self.entries.iter().map(|entry| entry.bytes.len() + entry.chunks.bytes()).sum()
+    }
+
+    fn view(&self, fields: &Arc<[Field]>, evaluate: &mut dyn FnMut(&Messages<'_>)) -> Result<(), String> {
+        let decoder = &self.context.topic.context.decoder;
+        let decoded: Result<Vec<_>, _> =
+            self.entries.iter().map(|entry| entry.chunks.decode(&**decoder, &entry.bytes)).collect();
+        let decoded = decoded.map_err(|error| error.to_string())?;
+        let missing = decoded.iter().find_map(|decoded| decoded.payload_error());
+        if let Some(error) = missing.filter(|_| fields.contains(&Field::Payload)) {
+            return Err(error.to_string());
+        }
+        let target = self.entries.iter().map(|entry| &entry.target);
+        view(&self.context, decoded.iter().map(|decoded| &**decoded).zip(target), fields, evaluate);
+        Ok(())
+    }
+
+    fn location(&self, row: u32) -> MessageLocation {
+        let found = locate_row(self.entries.iter().map(|entry| entry.messages), row);
+        let at = found.map(|(entry, index)| {
+            let ShadowEntry { position, indexes: shape, is_batch, .. } = &self.entries[entry];
+            (*position, is_batch.then(|| shape.stored_index(index).unwrap_or(index)))
+        });
+        place(&self.context, at)
+    }
+}
+
+/// A read-only pass over the messages that a topic had stored when the replay began.
+pub struct Replay {
+    context: SubscriptionContext,
+    next: Position,
+    last: Option<Position>,
+    unreadable: u64,
+}
+
+/// A batch of decoded messages from a [`Replay`].
+pub struct ReplayBatch {
+    context: SubscriptionContext,
+    entries: Vec<(Position, Box<dyn DecodedMessages>)>,
+    /// The time at which the read started.
+    pub started: Instant,
+}
+
+impl Replay {
+    pub(crate) async fn begin(context: SubscriptionContext, from: SeekTo) -> Result<Self, BrokerError> {
+        let last = *context.topic.last.borrow();
+        let next = context.topic.resolve_seek(from).await?.map_or(Position { ledger: 0, entry: 0 }, next);
+        Ok(Self { context: context, next, last, unreadable: 0 })
+    }
+
+    /// Reads the next batch, or returns `None` at the end. Blocks on disk I/O.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be read.
+    pub fn read(&mut self) -> Result<Option<ReplayBatch>, BrokerError> {
+        let started = Instant::now();
+        let topic = &self.context.topic;
+        let (mut entries, mut messages, mut decompressed) = (Vec::new(), 0, 0);
+        while entries.is_empty() && self.last.is_some_and(|last| self.next <= last) {
+            let read = topic.log.read_shared(topic.id, self.next, REPLAY_ENTRIES, REPLAY_BYTES)?;
+            if read.is_empty() {
+                return Ok(None);
+            }
+            for entry in read {
+                if self.last.is_none_or(|last| entry.position > last)
+                    || messages >= REPLAY_MESSAGES
+                    || decompressed >= REPLAY_DECOMPRESSED_BYTES
+                {
+                    break;
+                }
+                self.next = next(entry.position);
+                let decoder = &*topic.context.decoder;
+                let chunks = match decoder.delivery_metadata(&entry.bytes).chunk {
+                    // This chunk was evaluated with its first chunk, or the first chunk precedes the replay.
+                    Some(chunk) if !chunk.is_first => continue,
+                    Some(chunk) if !chunk.is_last => {
+                        let read = |from| {
+                            Ok(topic.log.read_shared(topic.id, from, MAX_READ_ENTRIES, MAX_READ_BYTES)?)
+                        };
+                        scan_for_chunks(decoder, read, &entry, chunk.message)?
+                    }
+                    _ => FollowingChunks::None,
+                };
+                match chunks.decode(decoder, &entry.bytes) {
+                    Ok(decoded) if decoded.payload_error().is_none() => {
+                        messages += decoded.len();
+                        decompressed += decoded.decompressed_bytes();
+                        entries.push((entry.position, decoded));
+                    }
+                    Ok(_) | Err(_) => self.unreadable += u64::from(entry.messages),
+                }
+            }
+        }
+        Ok((!entries.is_empty()).then(|| ReplayBatch { context: self.context.clone(), entries, started }))
+    }
+
+    /// Returns the number of messages so far that could not be decoded, such as encrypted ones.
+    pub fn unreadable(&self) -> u64 {
+        self.unreadable
+    }
+}
+
+impl ReplayBatch {
+    /// Returns the number of messages.
+    pub fn messages(&self) -> u64 {
+        self.entries.iter().map(|(_, decoded)| decoded.len() as u64).sum()
+    }
+}
+
+impl Viewable for ReplayBatch {
+    fn bytes(&self) -> usize {
+        self.entries.iter().map(|(_, decoded)| decoded.decompressed_bytes()).sum()
+    }
+
+    fn view(&self, fields: &Arc<[Field]>, evaluate: &mut dyn FnMut(&Messages<'_>)) -> Result<(), String> {
+        let target = DeliveryTarget::default();
+        view(&self.context, self.entries.iter().map(|(_, decoded)| (&**decoded, &target)), fields, evaluate);
+        Ok(())
+    }
+
+    fn location(&self, row: u32) -> MessageLocation {
+        let lengths =
+            self.entries.iter().map(|(_, decoded)| u32::try_from(decoded.len()).unwrap_or(u32::MAX));
+        let at = locate_row(lengths, row).map(|(entry, index)| {
+            let (position, decoded) = &self.entries[entry];
+            (*position, decoded.is_batch().then_some(index))
+        });
+        place(&self.context, at)
+    }
+}
+
+fn view<'a>(
+    context: &'a SubscriptionContext,
+    entries: impl Iterator<Item = (&'a dyn DecodedMessages, &'a DeliveryTarget)>,
+    fields: &Arc<[Field]>,
+    evaluate: &mut dyn FnMut(&Messages<'_>),
+) {
+    let mut messages = Messages::new(Arc::clone(fields));
+    entries.for_each(|(entry, target)| context.view(entry, target, &mut messages));
+    evaluate(&messages);
+}
+
+/// Maps a row to the index of its entry and its index within that entry.
+fn locate_row(lengths: impl Iterator<Item = u32>, row: u32) -> Option<(usize, u32)> {
+    let mut remaining = row;
+    for (entry, length) in lengths.enumerate() {
+        match remaining.checked_sub(length) {
+            None => return Some((entry, remaining)),
+            Some(chunks) => remaining = chunks,
+        }
+    }
+    None
+}
+
+/// Returns a message's location, with its id in the format of Pulsar clients: ledger, entry, partition and
+/// batch index.
+fn place(context: &SubscriptionContext, at: Option<(Position, Option<u32>)>) -> MessageLocation {
+    let subscription = context.subscription.as_deref().map(str::to_owned);
+    MessageLocation { topic: context.topic.name.to_string(), subscription, id: id(&context.topic.name, at) }
+}
+
+fn id(topic: &TopicName, at: Option<(Position, Option<u32>)>) -> String {
+    let partition = topic.partition().map_or(-1, i64::from);
+    match at {
+        Some((Position { ledger, entry }, None)) => format!("{ledger}:{entry}:{partition}"),
+        Some((Position { ledger, entry }, Some(index))) => format!("{ledger}:{entry}:{partition}:{index}"),
+        None => "?".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn row_maps_to_its_entry() {
+        let at = |row| locate_row([1, 3, 0, 2].into_iter(), row);
+        let found: Vec<_> = (0..7).map(at).collect();
+        let expected =
+            [Some((0, 0)), Some((1, 0)), Some((1, 1)), Some((1, 2)), Some((3, 0)), Some((3, 1)), None];
+        assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn id_uses_the_client_format() {
+        let position = Position { ledger: 7, entry: 9 };
+        let id = |topic: &str, index| id(&TopicName::new(topic).unwrap(), Some((position, index)));
+        assert_eq!(id("t", None), "7:9:-1");
+        assert_eq!(id("t", Some(3)), "7:9:-1:3");
+        assert_eq!(id("t-partition-2", Some(0)), "7:9:2:0");
+    }
+}

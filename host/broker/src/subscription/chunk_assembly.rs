@@ -1,0 +1,194 @@
+//! Chunk assembly for filters that read payloads. The verdict on the first chunk applies to all chunks of the
+//! message.
+//!
+//! The other chunks are searched for directly after the first, where they may be interleaved with other
+//! producers' entries. The dispatcher waits for chunks that have not arrived yet. On Shared and Key_Shared
+//! subscriptions, other entries overtake in the meantime. On Exclusive and Failover subscriptions they wait
+//! too, because the consumer may acknowledge cumulatively.
+//!
+//! Cost: up to 64 MiB of assembled messages per read, held during evaluation, and a metadata read for each
+//! entry between the chunks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use bytes::Bytes;
+use weir_store::{Position, StoredEntry};
+
+use super::consumer_state::millis;
+use super::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES};
+use super::evaluate::detached;
+use super::{Subscription, next};
+use crate::decoder::{DecodeError, DecodedMessages, EntryDecoder, MessageHash};
+use crate::error::BrokerError;
+
+/// Size limit for an assembled message, and for all assembled messages of one read after the first.
+const MAX_ASSEMBLED_BYTES: usize = 64 << 20;
+
+/// Limits on the entries and bytes scanned after the first chunk.
+const MAX_SCANNED_ENTRIES: usize = 100_000;
+const MAX_SCANNED_BYTES: usize = 256 << 20;
+
+/// Time after which a message with missing chunks is considered abandoned. It equals the timeout of Pulsar's
+/// consumers (`expireTimeOfIncompleteChunkedMessage`).
+const INCOMPLETE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Age in milliseconds at which an incomplete message is considered abandoned without waiting. It is large
+/// enough to cover producer clock skew.
+const ABANDONED_AGE_MILLIS: u64 = 3_600_000;
+
+/// Minimum delay between scans for missing chunks. It is longer after a slow scan.
+const RESCAN_DELAY: Duration = Duration::from_millis(100);
+
+/// The chunks that follow a first chunk, for a filter that reads the whole payload.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum FollowingChunks {
+    /// The entry is not a first chunk, or no filter needs the other chunks.
+    #[default]
+    None,
+    /// All following chunks, in order.
+    Complete(Arc<[Bytes]>),
+    /// Some chunks have not arrived yet.
+    Incomplete,
+    /// The producer has restarted the message, so this first chunk is obsolete.
+    Superseded,
+    /// The chunks cannot be obtained, for the given reason.
+    Missing(&'static str),
+}
+
+impl FollowingChunks {
+    /// Returns the total size of the chunks in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        if let Self::Complete(others) = self { others.iter().map(Bytes::len).sum() } else { 0 }
+    }
+
+    /// Returns a copy that does not borrow from the store's buffers.
+    pub(crate) fn detached(&self) -> Self {
+        match self {
+            Self::Complete(others) => Self::Complete(others.iter().map(detached).collect()),
+            other => other.clone(),
+        }
+    }
+
+    /// Decodes `entry` together with these chunks.
+    pub(crate) fn decode(
+        &self,
+        decoder: &dyn EntryDecoder,
+        entry: &Bytes,
+    ) -> Result<Box<dyn DecodedMessages>, DecodeError> {
+        match self {
+            Self::None => decoder.decode(entry),
+            Self::Complete(others) => decoder.decode_chunked(entry, others),
+            Self::Incomplete => {
+                Err(DecodeError("some chunks of the message have not arrived yet".to_owned()))
+            }
+            Self::Superseded => Err(DecodeError("the producer restarted the chunked message".to_owned())),
+            Self::Missing(reason) => Err(DecodeError((*reason).to_owned())),
+        }
+    }
+}
+
+/// The following chunks for the entries of one read.
+#[derive(Default)]
+pub(crate) struct ChunkLookup {
+    pub by_position: BTreeMap<Position, FollowingChunks>,
+    /// Delay before scanning again for missing chunks.
+    pub retry_delay: Duration,
+}
+
+impl Subscription {
+    /// Collects the following chunks of each first chunk in `entries`. Truncates `entries` where the size
+    /// limit is exceeded and, unless `is_shared`, before the first incomplete message. Blocks on disk I/O.
+    pub(crate) fn collect_chunks(
+        &self,
+        entries: &mut Vec<StoredEntry>,
+        is_shared: bool,
+    ) -> Result<ChunkLookup, BrokerError> {
+        let (started, mut bytes, mut lookup) = (Instant::now(), 0, ChunkLookup::default());
+        for i in 0..entries.len() {
+            let chunks = self.following_chunks(&entries[i])?;
+            bytes += chunks.bytes();
+            if matches!(chunks, FollowingChunks::Incomplete) && !is_shared
+                || bytes > MAX_ASSEMBLED_BYTES && !lookup.by_position.is_empty()
+            {
+                entries.truncate(i);
+                break;
+            }
+            if !matches!(chunks, FollowingChunks::None) {
+                lookup.by_position.insert(entries[i].position, chunks);
+            }
+        }
+        lookup.retry_delay = RESCAN_DELAY.max(started.elapsed() * 10);
+        Ok(lookup)
+    }
+
+    /// Collects the following chunks if `first` is a first chunk, and applies the timeout for missing ones.
+    /// Blocks on disk I/O.
+    pub(crate) fn following_chunks(&self, first: &StoredEntry) -> Result<FollowingChunks, BrokerError> {
+        let metadata = self.topic.context.decoder.delivery_metadata(&first.bytes);
+        let Some(chunk) = metadata.chunk.filter(|chunk| chunk.is_first && !chunk.is_last) else {
+            return Ok(FollowingChunks::None);
+        };
+        let chunks = self.stored_chunks(first, chunk.message)?;
+        let mut incomplete = self.incomplete_chunks.lock();
+        if !matches!(chunks, FollowingChunks::Incomplete) {
+            incomplete.remove(&first.position);
+            return Ok(chunks);
+        }
+        let since = *incomplete.entry(first.position).or_insert_with(Instant::now);
+        let published = self.topic.context.decoder.publish_time(&first.bytes).unwrap_or(0);
+        let is_abandoned = since.elapsed() >= INCOMPLETE_TIMEOUT
+            || published + ABANDONED_AGE_MILLIS < millis(SystemTime::now());
+        Ok(if is_abandoned {
+            FollowingChunks::Missing("the producer did not send all chunks of the message")
+        } else {
+            chunks
+        })
+    }
+
+    /// Collects the following chunks that are stored now, without starting a timeout. Blocks on disk I/O.
+    pub(super) fn stored_chunks(
+        &self,
+        first: &StoredEntry,
+        message: MessageHash,
+    ) -> Result<FollowingChunks, BrokerError> {
+        let read = |from| self.read(from, MAX_READ_ENTRIES, MAX_READ_BYTES);
+        scan_for_chunks(&*self.topic.context.decoder, read, first, message)
+    }
+}
+
+/// Scans the entries returned by `read` for the chunks that follow `first`. Returns
+/// [`FollowingChunks::Incomplete`] if the entries end before the last chunk.
+pub(crate) fn scan_for_chunks(
+    decoder: &dyn EntryDecoder,
+    mut read: impl FnMut(Position) -> Result<Vec<StoredEntry>, BrokerError>,
+    first: &StoredEntry,
+    message: MessageHash,
+) -> Result<FollowingChunks, BrokerError> {
+    let (mut at, mut others) = (next(first.position), Vec::new());
+    let (mut scanned, mut skipped_bytes, mut bytes) = (0, 0, first.bytes.len());
+    while scanned < MAX_SCANNED_ENTRIES && skipped_bytes < MAX_SCANNED_BYTES {
+        let entries = read(at)?;
+        let Some(last) = entries.last() else { return Ok(FollowingChunks::Incomplete) };
+        at = next(last.position);
+        scanned += entries.len();
+        for entry in entries {
+            match decoder.delivery_metadata(&entry.bytes).chunk.filter(|other| other.message == message) {
+                None => skipped_bytes += entry.bytes.len(),
+                Some(other) if other.is_first => return Ok(FollowingChunks::Superseded),
+                Some(other) => {
+                    bytes += entry.bytes.len();
+                    if bytes > MAX_ASSEMBLED_BYTES {
+                        return Ok(FollowingChunks::Missing("the chunked message is larger than 64 MiB"));
+                    }
+                    others.push(entry.bytes);
+                    if other.is_last {
+                        return Ok(FollowingChunks::Complete(others.into()));
+                    }
+                }
+            }
+        }
+    }
+    Ok(FollowingChunks::Missing("the remaining chunks are too far from the first chunk"))
+}

@@ -1,0 +1,165 @@
+//! Consumer state within a subscription: permits, a bounded delivery queue, and the unacknowledged parts.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use tokio::sync::{Notify, watch};
+
+use super::dispatch_state::KeyRanges;
+use super::outbound_entry::PartialBatches;
+use super::part::Part;
+use super::{ConsumerOptions, Delivery};
+use crate::delivery_budget::ConnectionBudget;
+use crate::rate_meter::{OutgoingCounters, OutgoingRates};
+use crate::stats::{ClientOrigin, ConsumerStats};
+
+/// Maximum number of deliveries queued for a consumer's connection. Permits alone are no bound, because a
+/// client can grant any number and then stop reading.
+const MAX_QUEUED_ENTRIES: usize = 256;
+
+/// Size at which a consumer's queue is full. The first delivery is accepted regardless of its size.
+const MAX_QUEUED_BYTES: usize = 4 * 1024 * 1024;
+
+/// Unacknowledged messages at which a consumer of a shared subscription receives no more. Pulsar:
+/// `maxUnackedMessagesPerConsumer`.
+const MAX_UNACKED_MESSAGES: u64 = 50_000;
+
+/// The name and metadata that a consumer supplied.
+#[derive(Debug)]
+pub(crate) struct ConsumerIdentity {
+    pub name: String,
+    pub metadata: BTreeMap<String, String>,
+}
+
+pub(crate) struct ConsumerState {
+    pub identity: Arc<ConsumerIdentity>,
+    pub origin: ClientOrigin,
+    pub batches: PartialBatches,
+    /// See [`ConsumerOptions::never_acks_masked`].
+    pub never_acks_masked: bool,
+    /// Time of the last flow command.
+    pub last_flow: Option<SystemTime>,
+    /// See [`Delivery::consumer_epoch`].
+    pub epoch: Option<u64>,
+    pub connected_at: SystemTime,
+    pub accepts_any_schema: bool,
+    /// Priority level on Failover and Shared subscriptions. Lower values take precedence.
+    pub priority: i32,
+    /// The key hash ranges claimed by a Key_Shared consumer or a reader.
+    pub ranges: Option<KeyRanges>,
+    /// Whether this is the active consumer, or `None` if the subscription is not Failover.
+    pub active: watch::Sender<Option<bool>>,
+    /// The delivery budget of the consumer's connection.
+    pub budget: ConnectionBudget,
+    /// Remaining permits. Negative after a batch that exceeded them.
+    pub permits: i64,
+    /// Whether the consumer has ever granted permits.
+    pub has_granted_permits: bool,
+    pub queue: VecDeque<Delivery>,
+    queued_bytes: usize,
+    /// Parts that are queued or sent, and not acknowledged.
+    pub pending: BTreeSet<Part>,
+    /// Unacknowledged messages in those parts.
+    pub unacked: u64,
+    pub outgoing: OutgoingCounters,
+    /// Notified for each delivery and when the consumer is closed.
+    pub wake: Arc<Notify>,
+}
+
+impl ConsumerState {
+    pub(crate) fn new(options: ConsumerOptions, wake: Arc<Notify>) -> Self {
+        Self {
+            origin: options.origin,
+            batches: options.partial_batches,
+            never_acks_masked: options.never_acks_masked,
+            last_flow: None,
+            identity: Arc::new(ConsumerIdentity { name: options.consumer_name, metadata: options.metadata }),
+            epoch: options.consumer_epoch,
+            connected_at: SystemTime::now(),
+            accepts_any_schema: options.accepts_any_schema,
+            priority: options.priority,
+            ranges: options.key_ranges,
+            active: watch::Sender::new(None),
+            budget: options.budget,
+            permits: 0,
+            has_granted_permits: false,
+            queue: VecDeque::new(),
+            queued_bytes: 0,
+            pending: BTreeSet::new(),
+            unacked: 0,
+            outgoing: OutgoingCounters::default(),
+            wake,
+        }
+    }
+
+    pub(crate) fn is_available(&self, shared: bool) -> bool {
+        self.permits > 0
+            && self.queue.len() < MAX_QUEUED_ENTRIES
+            && self.queued_bytes < MAX_QUEUED_BYTES
+            && !(shared && self.unacked >= MAX_UNACKED_MESSAGES)
+    }
+
+    /// Returns the maximum number of entries that the consumer can accept now.
+    pub(crate) fn entry_capacity(&self) -> u64 {
+        let free = MAX_QUEUED_ENTRIES.saturating_sub(self.queue.len());
+        u64::try_from(self.permits).unwrap_or(0).min(free as u64)
+    }
+
+    pub(crate) fn push(&mut self, delivery: Delivery) {
+        self.permits -= i64::from(delivery.permits);
+        self.queued_bytes += delivery.entry.len();
+        self.pending.insert(delivery.part);
+        self.queue.push_back(delivery);
+        self.wake.notify_one();
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<Delivery> {
+        let delivery = self.queue.pop_front()?;
+        self.queued_bytes -= delivery.entry.len();
+        self.outgoing.record_delivery(delivery.messages, delivery.entry.len(), delivery.redelivery_count > 0);
+        Some(delivery)
+    }
+
+    /// Removes a part with `unacked` unacknowledged messages from this consumer. If it was only queued, its
+    /// permits are refunded.
+    pub(crate) fn release(&mut self, part: Part, unacked: u64, queued: bool) {
+        self.pending.remove(&part);
+        self.unacked = self.unacked.saturating_sub(unacked);
+        if queued && let Some(at) = self.queue.iter().position(|delivery| delivery.part == part) {
+            let delivery = self.queue.remove(at).expect("the index was just found");
+            self.queued_bytes -= delivery.entry.len();
+            self.permits += i64::from(delivery.permits);
+        }
+    }
+
+    pub(crate) fn stats(&self) -> ConsumerStats {
+        let OutgoingRates { messages, bytes, redelivered: again, acknowledged } = self.outgoing.rates();
+        ConsumerStats {
+            msg_rate_out: messages,
+            msg_throughput_out: bytes,
+            msg_rate_redeliver: again,
+            message_ack_rate: acknowledged,
+            consumer_name: self.identity.name.clone(),
+            available_permits: self.permits,
+            unacked_messages: self.unacked,
+            msg_out_counter: self.outgoing.messages,
+            bytes_out_counter: self.outgoing.bytes,
+            connected_since: format_time(self.connected_at),
+            metadata: self.identity.metadata.clone(),
+            origin: self.origin.clone(),
+            last_consumed_flow_timestamp: self.last_flow.map_or(0, millis),
+        }
+    }
+}
+
+/// Converts a time to milliseconds since the Unix epoch.
+pub(crate) fn millis(time: SystemTime) -> u64 {
+    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Formats a time as Pulsar does (RFC 3339).
+pub(crate) fn format_time(time: SystemTime) -> String {
+    humantime::format_rfc3339_millis(time.max(UNIX_EPOCH)).to_string()
+}

@@ -1,0 +1,197 @@
+//! Acknowledgement handling.
+//!
+//! An acknowledgement completes only the messages that it was meant for, however late or often it arrives and
+//! whichever consumer sends it. A cumulative one also completes earlier messages that were delivered. An
+//! ambiguous acknowledgement is ignored, which can cause duplicates but never loss.
+
+use std::sync::Arc;
+
+use weir_store::Position;
+
+use super::super::cursor::{before, next};
+use super::super::part::is_alias;
+use super::super::{Ack, AckKind};
+use super::{ConsumerClosed, DispatchState, Indexes, OpenPart, Part, PartState, Recipient, WaitingMessage};
+
+/// Maximum number of retained acknowledgements for unread entries, which clients send after a broker restart.
+/// Entries beyond the limit are redelivered.
+const MAX_EARLY_ACKS: usize = 10_000;
+
+impl DispatchState {
+    /// Applies a consumer's acknowledgements. Those of a closed consumer are rejected, because its messages
+    /// have gone to other consumers or the cursor has been moved.
+    pub(crate) fn acknowledge(
+        &mut self,
+        consumer_id: u64,
+        kind: AckKind,
+        acks: &[Ack],
+    ) -> Result<(), ConsumerClosed> {
+        let unacked = self.consumers.get(&consumer_id).ok_or(ConsumerClosed)?.unacked;
+        match kind {
+            AckKind::Individual => acks.iter().for_each(|ack| self.acknowledge_one(ack)),
+            AckKind::Cumulative if self.is_shared() => {}
+            AckKind::Cumulative => acks.iter().for_each(|ack| self.acknowledge_up_to(consumer_id, ack)),
+        }
+        if let Some(consumer) = self.consumers.get_mut(&consumer_id) {
+            let acknowledged = unacked.saturating_sub(consumer.unacked);
+            consumer.outgoing.acknowledged += acknowledged;
+            self.outgoing.acknowledged += acknowledged;
+        }
+        Ok(())
+    }
+
+    fn acknowledge_one(&mut self, ack: &Ack) {
+        let (id, is_whole) = (ack.position, is_whole(ack));
+        let Some((part, open)) = self.find(id).and_then(|part| Some((part, self.open.get(&part)?))) else {
+            if is_whole {
+                self.acknowledge_unread(id);
+            }
+            return;
+        };
+        if open.times_sent == 0 && !self.previous_deliveries.may_hold(part.position) {
+            return;
+        }
+        if is_whole {
+            self.finish(part);
+        } else if let Some(remaining) = open.numbering.unacknowledged(ack, open.messages) {
+            self.retain_unacked(part, &remaining);
+        }
+    }
+
+    /// Records the acknowledgement of a part that the previous process sent and this one has not read yet.
+    fn acknowledge_unread(&mut self, id: Position) {
+        if is_alias(id) {
+            self.version += u64::from(self.snapshot.complete_aliased(id));
+        } else if Some(id) > self.frontier
+            && self.previous_deliveries.may_hold(id)
+            && self.early_acks.len() < MAX_EARLY_ACKS
+        {
+            self.early_acks.insert(id);
+        }
+    }
+
+    fn acknowledge_up_to(&mut self, consumer: u64, ack: &Ack) {
+        let (id, Some(consumer)) = (ack.position, self.consumers.get(&consumer)) else { return };
+        let Some(recipient) = self.recipients.record_received(&consumer.identity.name, id) else { return };
+        let named = self.find(id);
+        if is_alias(id) {
+            // An alias is not ordered among the producer's ids. Earlier parts that never waited were sent
+            // before it.
+            if let Some(part) = named {
+                self.finish_before(part, |open| open.deferred.is_none() && open.times_sent > 0);
+            }
+            return self.acknowledge_one(ack);
+        }
+        let received_all = self.previous_deliveries.holds_all_up_to(id);
+        let applies_to_named = match named.and_then(|part| self.open.get(&part)) {
+            Some(open) if open.times_sent > 0 => !self.may_refer_to_next_batch(recipient, id, open),
+            _ => received_all,
+        };
+        self.finish_before(Part::of(id), |open| match open.deferred {
+            None => open.times_sent > 0 || received_all,
+            Some(deferred) => recipient.has_reached(id) && deferred.in_order_at == Some(recipient.number),
+        });
+        if applies_to_named {
+            self.acknowledge_one(ack);
+        }
+        if received_all && Some(id) > self.frontier {
+            self.early_acks_up_to =
+                self.early_acks_up_to.max(if is_whole(ack) { Some(id) } else { before(id) });
+        }
+    }
+
+    /// Returns whether a cumulative acknowledgement may name an entry that the consumer dropped. To
+    /// acknowledge the first messages of a batch, clients without batch index acknowledgement name the
+    /// preceding entry.
+    fn may_refer_to_next_batch(&self, recipient: Recipient, position: Position, open: &OpenPart) -> bool {
+        let is_sent_batch = |open: &OpenPart| open.messages > 1 && open.times_sent > 0;
+        open.deferred.is_some_and(|deferred| deferred.in_order_at != Some(recipient.number))
+            && self.open.get(&Part::of(next(position))).is_some_and(is_sent_batch)
+    }
+
+    /// Completes the parts before `end` that a cumulative acknowledgement covers.
+    fn finish_before(&mut self, end: Part, is_covered: impl Fn(&OpenPart) -> bool) {
+        let covered = self.open.range(..end).filter(|(_, open)| is_covered(open));
+        for part in covered.map(|(part, _)| *part).collect::<Vec<_>>() {
+            self.finish(part);
+        }
+    }
+
+    /// Expires all messages up to and including `up_to`, even if they are dispatched, and returns their
+    /// number. `unread` is the number of those after the frontier.
+    pub(crate) fn expire(&mut self, up_to: Position, unread: u64) -> u64 {
+        let expired = self.finish_up_to(up_to, unread);
+        self.expired += expired;
+        expired
+    }
+
+    /// Like [`expire`](Self::expire), but for an explicit skip, which does not count as expiry.
+    pub(crate) fn finish_up_to(&mut self, up_to: Position, unread: u64) -> u64 {
+        let open = self.open.range(..=Part::upper_bound(up_to)).map(|(part, open)| (*part, open.len()));
+        let mut finished = 0;
+        for (part, messages) in open.collect::<Vec<_>>() {
+            finished += messages;
+            self.finish(part);
+        }
+        if Some(up_to) > self.frontier {
+            finished += unread;
+            self.skip_to(up_to);
+        }
+        finished
+    }
+
+    /// Returns whether the unaliased part of an unread entry has already been acknowledged.
+    pub(super) fn is_acked_early(&self, position: Position) -> bool {
+        (self.early_acks.contains(&position) || Some(position) <= self.early_acks_up_to)
+            && !self.released.contains(&position)
+    }
+
+    /// Completes the messages of a part that are not in `unacked`, which must be ascending.
+    fn retain_unacked(&mut self, part: Part, unacked: &[u32]) {
+        let Some(open) = self.open.get_mut(&part) else { return };
+        let is_unacked = |index: &u32| unacked.binary_search(index).is_ok();
+        let remaining: Arc<[u32]> = open.unacked.iter(open.messages).filter(is_unacked).collect();
+        let completed: Vec<WaitingMessage> =
+            open.waiting.extract_if(.., |waiting| !is_unacked(&waiting.index)).collect();
+        let (acked_count, state) = (open.unacked_count() - remaining.len() as u64, open.state);
+        if acked_count == 0 && completed.is_empty() {
+            return;
+        }
+        open.unacked = Indexes::Only(remaining);
+        let is_done = open.len() == 0;
+        self.count_waiting(&completed, false);
+        self.version += 1;
+        if let PartState::Dispatched { consumer_id: seat, .. } = state
+            && let Some(consumer) = self.consumers.get_mut(&seat)
+        {
+            consumer.unacked = consumer.unacked.saturating_sub(acked_count);
+        }
+        if is_done {
+            self.finish(part);
+        } else if matches!(state, PartState::Prepared | PartState::Dispatched { queued: true, .. }) {
+            // The prepared bytes now include acknowledged messages.
+            self.set_state(part, PartState::Ready);
+        }
+    }
+
+    /// Completes a part.
+    pub(super) fn finish(&mut self, part: Part) {
+        self.leave_state(part);
+        if let Some(keys) = &mut self.keys {
+            keys.finish(part);
+        }
+        self.chunks.finish(part.position);
+        if part.alias.is_some() {
+            self.aliases.remove(&part.id());
+        }
+        if let Some(open) = self.open.remove(&part) {
+            self.count_waiting(&open.waiting, false);
+            self.open_messages -= u64::from(open.messages);
+            self.version += 1;
+        }
+    }
+}
+
+fn is_whole(ack: &Ack) -> bool {
+    ack.unacked.as_ref().is_none_or(Vec::is_empty)
+}

@@ -1,0 +1,185 @@
+//! Per-consumer verdicts, for filters that read the consumer's name or metadata.
+//!
+//! An entry is evaluated for the consumer that would receive it: the only consumer, the owner of its key, or
+//! the next one in round-robin order. If that consumer becomes unavailable and another is available, the
+//! entry is evaluated again for the other.
+//!
+//! On a Shared subscription, rescheduling means "not this consumer". The entry is evaluated for the next
+//! consumer immediately, and waits only after all have been tried. It is never quarantined for this, and is
+//! evaluated for each newly connected consumer. On other subscription types there is no alternative consumer,
+//! so the attempts count towards quarantine.
+//!
+//! Cost: a message that is declined for all consumers is evaluated once per consumer between two backoffs,
+//! and records their ids in the meantime. If any message is rescheduled, connecting a consumer visits all
+//! open entries.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::super::consumer_state::ConsumerState;
+use super::super::evaluate;
+use super::chunks::ChunkAffinity;
+use super::{
+    DispatchLimits, DispatchState, EntryTask, OpenPart, Part, PartState, SubscriptionType, TaskAction,
+    TaskResult, WaitReason, WaitingMessage,
+};
+use crate::delivery_budget::ConnectionBudget;
+
+/// Retry delay for an entry whose eligible consumers are all unavailable. It grows by this amount per
+/// `MESSAGES_PER_DELAY_STEP` waiting messages, because each retry reads them again.
+const NO_CONSUMER_DELAY: Duration = Duration::from_millis(50);
+const MESSAGES_PER_DELAY_STEP: usize = 256;
+
+/// Minimum number of messages assigned to each consumer regardless of its permits, because a filter may
+/// reject most of them.
+const MIN_ASSIGNED_MESSAGES: i64 = 32;
+
+impl DispatchState {
+    /// Assigns a target consumer to each task, and truncates `tasks` when no consumer can accept more.
+    /// Returns the results for entries that have no eligible consumer now. `charged` is the connection budget
+    /// to which the read is already charged.
+    pub(crate) fn assign_consumers(
+        &self,
+        tasks: &mut Vec<EntryTask>,
+        charged: &ConnectionBudget,
+    ) -> Vec<TaskResult> {
+        let has_capacity =
+            |consumer: &ConsumerState| consumer.budget.id() == charged.id() || consumer.budget.has_capacity();
+        let available = self.available_consumers().filter(|(_, consumer)| has_capacity(consumer));
+        let mut available: Vec<(u64, &ConsumerState, i64)> = available
+            .map(|(id, consumer)| (id, consumer, consumer.permits.max(MIN_ASSIGNED_MESSAGES)))
+            .collect();
+        let is_alone = available.len() == 1;
+        let delay = NO_CONSUMER_DELAY
+            * u32::try_from(1 + self.rescheduled / MESSAGES_PER_DELAY_STEP).unwrap_or(u32::MAX);
+        let (mut assigned, mut unassigned) = (Vec::with_capacity(tasks.len()), Vec::new());
+        for mut task in std::mem::take(tasks) {
+            let part = task.part;
+            let target = match (self.affinity(part), &self.keys) {
+                (ChunkAffinity::Consumer(id), _) => self.consumers.get(&id).map(|consumer| (id, consumer)),
+                (_, Some(keys)) => keys.owner_of(part).and_then(|id| Some((id, self.consumers.get(&id)?))),
+                _ if available.is_empty() => break,
+                (_, None) => {
+                    let open = self.open.get(&part).filter(|open| self.has_untried_consumer(open));
+                    let is_eligible = |id: &u64| open.is_none_or(|open| !open.declined.contains(id));
+                    let next = available.iter().enumerate().filter(|(_, (id, ..))| is_eligible(id));
+                    let next = next.min_by_key(|(_, (_, consumer, _))| consumer.priority).map(|(i, _)| i);
+                    next.map(|next| {
+                        let (id, consumer, permits) = available.remove(next);
+                        let permits = permits - i64::from(task.entry.messages);
+                        available.extend((is_alone || permits > 0).then_some((id, consumer, permits)));
+                        (id, consumer)
+                    })
+                }
+            };
+            match target {
+                Some((id, consumer)) => task.target.consumer = Some((id, Arc::clone(&consumer.identity))),
+                None if matches!(task.action, TaskAction::Evaluate(_)) => {
+                    unassigned.push(evaluate::wait(task, &WaitReason::NotEvaluated(delay)));
+                    continue;
+                }
+                None => {}
+            }
+            assigned.push(task);
+        }
+        *tasks = assigned;
+        unassigned
+    }
+
+    /// Returns whether this is a shared subscription with a consumer for which the part has not been
+    /// declined.
+    fn has_untried_consumer(&self, open: &OpenPart) -> bool {
+        self.is_shared() && self.consumers.keys().any(|id| !open.declined.contains(id))
+    }
+
+    /// Schedules parts that were prepared for an unavailable consumer for another evaluation, if a different
+    /// consumer is available.
+    pub(super) fn reassign_prepared(&mut self) {
+        if self.prepared.values().all(|prepared| prepared.only_for_consumer.is_none()) {
+            return;
+        }
+        let available: Vec<(u64, &ConsumerState, bool)> = self
+            .available_consumers()
+            .map(|(id, consumer)| (id, consumer, consumer.budget.has_capacity()))
+            .collect();
+        if !available.iter().any(|(.., has_capacity)| *has_capacity) {
+            return;
+        }
+        let others = self.prepared.iter().filter(|(_, prepared)| {
+            let is_charged =
+                |consumer: &ConsumerState| consumer.budget.id() == prepared.reservation.connection().id();
+            let accepts = |id| {
+                available.iter().any(|(available_id, consumer, fits)| {
+                    *available_id == id && (*fits || is_charged(consumer))
+                })
+            };
+            prepared.only_for_consumer.is_some_and(|id| !accepts(id))
+        });
+        let others: Vec<Part> = others.map(|(part, _)| *part).collect();
+        others.into_iter().for_each(|part| self.set_state(part, PartState::Ready));
+    }
+
+    /// Makes declined parts due immediately, so that they are evaluated for a newly connected consumer.
+    pub(super) fn retry_declined(&mut self) {
+        if self.rescheduled == 0 {
+            return;
+        }
+        let (now, mut waiting) = (Instant::now(), Vec::new());
+        for (part, open) in &mut self.open {
+            if !open.declined.is_empty() && matches!(open.state, PartState::Waiting(_)) {
+                // On Key_Shared subscriptions, withheld messages are included, because nothing can overtake
+                // them.
+                for message in open
+                    .waiting
+                    .iter_mut()
+                    .filter(|message| message.withheld_count == 0 || self.keys.is_some())
+                {
+                    // An early attempt does not count towards quarantine.
+                    message.attempts = message.attempts.saturating_sub(u32::from(message.until > now));
+                    message.until = now;
+                }
+                waiting.push(*part);
+            }
+        }
+        waiting.into_iter().for_each(|part| self.set_state(part, PartState::Ready));
+    }
+}
+
+/// Records the consumer for which a part was rescheduled. Returns whether the part should be evaluated for
+/// another of the connected `consumers` immediately.
+pub(super) fn record_decline(
+    kind: Option<SubscriptionType>,
+    consumers: &BTreeMap<u64, ConsumerState>,
+    open: &mut OpenPart,
+    result: &TaskResult,
+) -> bool {
+    let has = |predicate: fn(&WaitReason) -> bool| result.waits.iter().any(|(_, wait)| predicate(wait));
+    let declined_for =
+        result.only_for_consumer.filter(|_| has(|wait| matches!(wait, WaitReason::Reschedule(..))));
+    let Some(id) = declined_for else {
+        if !has(|wait| matches!(wait, WaitReason::NotEvaluated(_))) {
+            open.declined.clear();
+        }
+        return false;
+    };
+    let has_untried = |open: &OpenPart| consumers.keys().any(|id| !open.declined.contains(id));
+    if !has_untried(open) {
+        // All consumers have been tried and the backoff has passed, so start a new pass.
+        open.declined.clear();
+    }
+    open.declined.insert(id);
+    kind == Some(SubscriptionType::Shared) && has_untried(open)
+}
+
+impl DispatchLimits {
+    /// Keeps the attempt count below the quarantine threshold. A message that was declined for one consumer
+    /// is not at fault, and may wait for another indefinitely.
+    pub(super) fn exempt_from_quarantine(&self, waiting: &mut WaitingMessage) {
+        if self.quarantine_after > 0 {
+            waiting.attempts = waiting.attempts.min(self.quarantine_after - 1);
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! Fault injection points, at which tests simulate a crash between two persisted states.
+
+/// A point at which a test can inject a crash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FaultPoint {
+    /// Quarantine rows and their cursor are about to be written.
+    BeforeRowsWrite,
+    /// Quarantine rows and their cursor have been written, but no caller has been notified.
+    AfterRowsWrite,
+    /// A seek has been written, but the rows of the messages that it reopened still exist.
+    AfterSeekWrite,
+}
+
+/// The hook that runs at each fault point. Production code sets none.
+pub(crate) struct FaultHook(Option<Box<dyn Fn(FaultPoint) + Send + Sync>>);
+
+impl FaultHook {
+    pub(crate) fn none() -> Self {
+        Self(None)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn new(hook: impl Fn(FaultPoint) + Send + Sync + 'static) -> Self {
+        Self(Some(Box::new(hook)))
+    }
+
+    pub(crate) fn trigger(&self, point: FaultPoint) {
+        if let Some(hook) = &self.0 {
+            hook(point);
+        }
+    }
+}

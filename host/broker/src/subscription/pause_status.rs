@@ -1,0 +1,50 @@
+//! Pause status of a subscription, for statistics and diagnosis.
+//!
+//! The dispatcher detects a pause only when it has entries and an available consumer. Extensions can be
+//! loaded and unloaded at other times too, so a status query checks the chain itself.
+
+use std::sync::Arc;
+
+use parking_lot::MutexGuard;
+use tokio::time::Instant;
+use weir_filter::Chain;
+
+use super::Subscription;
+use super::dispatch_state::DispatchState;
+
+/// The subscription's filter chain, cached until its binding changes.
+#[derive(Default)]
+pub(super) struct ChainCache {
+    generation: Option<u64>,
+    chain: Option<Arc<Chain>>,
+}
+
+impl Subscription {
+    /// Returns the subscription's filter chain, if a binding covers it.
+    pub(crate) fn chain(&self) -> Option<Arc<Chain>> {
+        let bindings = &self.topic.context.bindings;
+        let generation = bindings.generation();
+        let mut cache = self.chain_cache.lock();
+        if cache.generation != Some(generation) {
+            let found = bindings.chain(&self.topic.name, &self.name);
+            let chain = match (cache.chain.take(), found) {
+                // Only another binding has changed, so retain this chain and the state of its filters.
+                (Some(cached), Some(found)) if cached.is_same(&found) => Some(cached),
+                (_, found) => found,
+            };
+            *cache = ChainCache { generation: Some(generation), chain };
+        }
+        cache.chain.clone()
+    }
+
+    /// Locks the dispatch state after updating its pause status from the chain. Calls no extension.
+    pub(super) fn lock_refreshed_state(&self) -> MutexGuard<'_, DispatchState> {
+        let status = self.chain().and_then(|chain| chain.pause_reason());
+        let reason = status.map(|reason| reason.to_string());
+        let mut state = self.state.lock();
+        if state.update_chain_status(reason, Instant::now()) {
+            self.wake.notify_one();
+        }
+        state
+    }
+}

@@ -1,0 +1,221 @@
+//! Quarantine state of a subscription: the cause recorded for each message, and the row changes that are not
+//! persisted yet.
+//!
+//! The cursor treats a quarantined message as acknowledged. Its row is written atomically with the cursor
+//! that moves past it, and deleted atomically with the cursor that reopens it. Until such a write succeeds,
+//! the row change stays here and is included in every attempt.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use weir_filter::{Failure, FilterVersion};
+use weir_store::{MessagePosition, Position, QuarantineChanges, QuarantineRow};
+
+use super::cursor::SeekTarget;
+use super::dispatch_state::WaitReason;
+
+/// Maximum number of unpersisted row changes. A row takes about 300 bytes and at most 2.5 KiB. At the limit,
+/// no further message is quarantined until the store accepts writes again.
+const MAX_UNWRITTEN: usize = 8192;
+
+/// The reason why a message is withheld or quarantined.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum WithholdCause {
+    /// A filter failed on the message when it was evaluated alone.
+    FilterFailed(Arc<Failure>),
+    /// The entry cannot be decoded or rewritten.
+    Unreadable(Arc<str>),
+    /// This filter rescheduled the message repeatedly.
+    Rescheduled(FilterVersion),
+    /// The filter was not called, for example because other messages of the batch used up the time.
+    NotEvaluated,
+}
+
+/// Row kind for an entry that cannot be decoded. Other rows hold the kind of filter failure.
+const KIND_UNREADABLE: &str = "unreadable";
+
+/// Row kind for a message that was rescheduled too often.
+const KIND_RESCHEDULED: &str = "rescheduled";
+
+impl WithholdCause {
+    /// Classifies the failure for which a chain withheld a message.
+    pub(crate) fn row_version(failure: &Arc<Failure>) -> Self {
+        match **failure {
+            Failure::Failed { .. } => Self::FilterFailed(Arc::clone(failure)),
+            Failure::NotEvaluated { .. }
+            | Failure::Unavailable(_)
+            | Failure::CircuitOpen { .. }
+            | Failure::Hung { .. } => Self::NotEvaluated,
+        }
+    }
+
+    /// Returns the cause to record if a waiting message is quarantined, or `None` if this kind of wait never
+    /// leads to quarantine.
+    pub(crate) fn for_quarantine(wait: &WaitReason) -> Option<Self> {
+        match wait {
+            WaitReason::Delayed(_) | WaitReason::NotEvaluated(_) | WaitReason::Blocked => None,
+            WaitReason::Reschedule(_, filter) => Some(Self::Rescheduled(filter.clone())),
+            WaitReason::Withhold(cause) | WaitReason::Quarantine(cause) => Some(cause.clone()),
+        }
+    }
+
+    /// Returns whether the message itself failed, so that the attempt counts towards quarantine.
+    pub(crate) fn counts_as_attempt(&self) -> bool {
+        !matches!(self, Self::NotEvaluated)
+    }
+
+    /// Builds the row for a message that is being quarantined. Times are in milliseconds since the Unix
+    /// epoch.
+    pub(crate) fn row(
+        &self,
+        messages: u32,
+        first_withheld_at: u64,
+        quarantined_at: u64,
+        attempts: u32,
+    ) -> QuarantineRow {
+        let mut row = QuarantineRow {
+            messages,
+            first_withheld_at,
+            quarantined_at,
+            attempts,
+            kind: String::new(),
+            class: String::new(),
+            version: String::new(),
+            sha256: String::new(),
+            reason: String::new(),
+        };
+        match self {
+            Self::FilterFailed(failure) => {
+                row.reason = failure.to_string();
+                if let Failure::Failed { class, identity, cause: broke } = &**failure {
+                    row.kind = broke.kind.as_str().to_owned();
+                    row.class = class.to_string();
+                    row.version.clone_from(&identity.version);
+                    row.sha256.clone_from(&identity.sha256);
+                    row.reason.clone_from(&broke.reason);
+                }
+            }
+            Self::Unreadable(reason) => {
+                row.kind = KIND_UNREADABLE.to_owned();
+                row.reason = reason.to_string();
+            }
+            Self::Rescheduled(filter) => {
+                row.kind = KIND_RESCHEDULED.to_owned();
+                row.class = filter.class.to_string();
+                if let Some(identity) = &filter.identity {
+                    row.version.clone_from(&identity.version);
+                    row.sha256.clone_from(&identity.sha256);
+                }
+                row.reason = "the filter rescheduled the message again".to_owned();
+            }
+            Self::NotEvaluated => {}
+        }
+        row
+    }
+}
+
+/// The number of quarantine rows, and their unpersisted changes.
+#[derive(Debug, Default)]
+pub(crate) struct QuarantineState {
+    rows: usize,
+    /// The pending change of each row, with the cursor version that it belongs to.
+    changes: BTreeMap<MessagePosition, (u64, Option<QuarantineRow>)>,
+}
+
+impl QuarantineState {
+    /// Restores the state from the number of valid rows on disk. The `stale` rows are scheduled for deletion.
+    pub(crate) fn resume(
+        rows: usize,
+        stale: impl IntoIterator<Item = MessagePosition>,
+        version: u64,
+    ) -> Self {
+        Self { rows, changes: stale.into_iter().map(|location| (location, (version, None))).collect() }
+    }
+
+    /// Returns the number of quarantined messages.
+    pub(crate) fn rows(&self) -> usize {
+        self.rows
+    }
+
+    /// Returns whether another message can be quarantined.
+    pub(crate) fn has_capacity(&self, limit: usize) -> bool {
+        self.rows < limit && self.changes.len() < MAX_UNWRITTEN
+    }
+
+    pub(crate) fn put(&mut self, location: MessagePosition, row: QuarantineRow, version: u64) {
+        self.rows += 1;
+        self.changes.insert(location, (version, Some(row)));
+    }
+
+    /// Schedules a row for deletion.
+    pub(crate) fn remove(&mut self, location: MessagePosition, version: u64) {
+        self.rows = self.rows.saturating_sub(1);
+        self.changes.insert(location, (version, None));
+    }
+
+    /// Returns the row changes that the next cursor write must include.
+    pub(crate) fn unwritten(&self) -> QuarantineChanges {
+        self.changes.iter().map(|(location, (_, row))| (*location, row.clone())).collect()
+    }
+
+    /// Records that the cursor has been persisted at `version`.
+    pub(crate) fn mark_persisted(&mut self, version: u64) {
+        self.changes.retain(|_, (row_version, _)| *row_version > version);
+    }
+
+    /// Applies the pending changes to a page of at most `limit` rows that was read from disk after `after`.
+    pub(crate) fn overlay(
+        &self,
+        read: Vec<(MessagePosition, QuarantineRow)>,
+        after: Option<MessagePosition>,
+        limit: usize,
+    ) -> Vec<(MessagePosition, QuarantineRow)> {
+        // Rows after the end of a full page were not read, so ignore the changes there.
+        let end = read.last().filter(|_| read.len() >= limit).map(|(last, _)| *last);
+        let mut rows: BTreeMap<MessagePosition, QuarantineRow> = read.into_iter().collect();
+        for (location, (_, row)) in &self.changes {
+            if Some(*location) <= after || end.is_some_and(|end| *location > end) {
+                continue;
+            }
+            match row {
+                Some(row) => rows.insert(*location, row.clone()),
+                None => rows.remove(location),
+            };
+        }
+        rows.into_iter().collect()
+    }
+
+    /// Applies the pending changes to the rows of one entry.
+    pub(crate) fn overlay_entry(
+        &self,
+        read: Vec<(MessagePosition, QuarantineRow)>,
+        position: Position,
+    ) -> Vec<(MessagePosition, QuarantineRow)> {
+        let mut rows: BTreeMap<MessagePosition, QuarantineRow> = read.into_iter().collect();
+        let [first, last] = [0, u32::MAX].map(|index| MessagePosition { position, index });
+        for (location, (_, row)) in self.changes.range(first..=last) {
+            match row {
+                Some(row) => rows.insert(*location, row.clone()),
+                None => rows.remove(location),
+            };
+        }
+        rows.into_iter().collect()
+    }
+
+    /// Handles a seek to `target`: messages from there onwards leave quarantine and are delivered again.
+    /// `on_disk` lists the persisted rows.
+    pub(crate) fn seek(&mut self, target: &SeekTarget, on_disk: BTreeSet<MessagePosition>, version: u64) {
+        let mut all = on_disk;
+        for (location, (_, row)) in &self.changes {
+            match row {
+                Some(_) => all.insert(*location),
+                None => all.remove(location),
+            };
+        }
+        let reopened = |location: &MessagePosition| !target.skips(*location);
+        self.rows = all.iter().filter(|location| !reopened(location)).count();
+        for location in all.into_iter().filter(reopened) {
+            self.changes.insert(location, (version, None));
+        }
+    }
+}

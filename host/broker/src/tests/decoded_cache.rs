@@ -1,0 +1,141 @@
+//! Decoded cache tests: subscriptions of one topic that evaluate the same entries share the work of decoding
+//! them and extracting their fields.
+
+use std::sync::Arc;
+
+use weir_extension::Field;
+use weir_filter::OnFailure;
+
+use super::harness::*;
+use crate::*;
+
+/// Creates a topic with three subscriptions. The filter `class` has evaluated one message for each, and no
+/// consumer has permits left.
+async fn siblings(harness: &Harness, name: &str, class: &str) -> (Arc<Topic>, Vec<Client>) {
+    let topic = harness.topic(name).await;
+    let topic_wide = Binding { subscription: None, ..binding(name, class, OnFailure::Discard) };
+    harness.broker.put_binding(topic_wide).await.unwrap();
+    publish(&topic, [single("first")]).await;
+    let mut clients = Vec::new();
+    for subscription in ["a", "b", "c"].map(str::to_owned) {
+        let options = ConsumerOptions { subscription, ..options(SubscriptionType::Exclusive) };
+        let mut client = Client::with(&topic, options, 1).await;
+        assert_eq!(client.read(1).await, ["first"]);
+        clients.push(client);
+    }
+    (topic, clients)
+}
+
+/// Checks that each client in sequence receives `texts` in `entries` entries.
+async fn assert_each_receives(clients: &mut [Client], entries: usize, texts: &[impl AsRef<str>]) {
+    for client in clients {
+        client.consumer.flow(100_000);
+        assert_eq!(client.read(entries).await, texts.iter().map(AsRef::as_ref).collect::<Vec<_>>());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compressed_entries_and_batches_are_decoded_once() {
+    let harness = Harness::new().await;
+    for name in ["t", "u"] {
+        let (topic, mut clients) = siblings(&harness, name, "test.Words").await;
+        let before = harness.open.times();
+        publish(&topic, [batch(&["no", name]), batch(&["last", "no"]), compressed("alone")]).await;
+        assert_each_receives(&mut clients, 3, &[name, "last", "alone"]).await;
+        assert_eq!((harness.open.times() - before, harness.evaluated.times(name)), (3, 3));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fields_of_a_batch_are_extracted_once() {
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
+    let (position, core) = (publish(&topic, [batch(&["yes"; 50])]).await[0], topic.core());
+    let entry = core.log.read_shared(core.id, position, 1, 0).unwrap().remove(0);
+    for _subscription in &[core.cache_users.clone(), core.cache_users.clone()] {
+        let opened = core.decode(&entry).unwrap();
+        let mut view = Messages::new([Field::Property("region".into()), Field::Topic, Field::Key].into());
+        opened.view(&core.name, &mut view);
+        assert_eq!([1, 2].map(|column| view.text(49, column)), [Some(core.name.as_str()), Some("yes")]);
+    }
+    assert_eq!(*harness.open.1.lock(), 1);
+}
+
+/// Enough messages are filtered out to trigger read-ahead. The two topics have the same positions.
+#[tokio::test(flavor = "multi_thread")]
+async fn unbatched_messages_are_decoded_once() {
+    const N: usize = 10_000;
+    let harness = Harness::new().await;
+    for name in ["t", "u"] {
+        let (topic, mut clients) = siblings(&harness, name, "test.Keys").await;
+        let texts = (1..=N).map(|n| if n % 100 == 0 { format!("{name}{n}") } else { format!("no{n}") });
+        let wanted: Vec<String> = texts.clone().filter(|text| text.starts_with(name)).collect();
+        let before = harness.open.times();
+        // Include batches of one message, as a batching producer sends at a low rate.
+        publish(&topic, texts.map(|text| if text.ends_with("00") { batch(&[&text]) } else { single(&text) }))
+            .await;
+        assert_each_receives(&mut clients, wanted.len(), &wanted).await;
+        // Each subscription may decode the entries at the boundaries of a read separately.
+        let opened = harness.open.times() - before;
+        assert!((N..N * 3 / 2).contains(&opened), "{N} entries were opened {opened} times");
+    }
+}
+
+/// Entries that cannot be part of a run occur at many offsets, which shifts runs across the boundaries of
+/// filter calls.
+#[tokio::test(flavor = "multi_thread")]
+async fn runs_are_split_around_entries_of_other_kinds() {
+    let harness = Harness::new().await;
+    let (topic, mut clients) = siblings(&harness, "t", "test.Keys").await;
+    let (mut entries, mut wanted) = (Vec::new(), Vec::new());
+    for n in 1..=9_000 {
+        let text = if n % 30 == 0 { n.to_string() } else { format!("no{n}") };
+        entries.push(match n {
+            _ if n % 151 == 0 => batch(&[&["no"; 900][..], &[&text]].concat()),
+            _ if n % 450 == 0 => compressed(&text),
+            _ if n % 701 == 0 => single(&format!("no{}", "long".repeat(1000))),
+            _ if n % 997 == 0 => single("bad"),
+            _ => single(&text),
+        });
+        wanted.extend((n % 30 == 0).then_some(text));
+    }
+    publish(&topic, entries).await;
+    assert_each_receives(&mut clients, wanted.len(), &wanted).await;
+    assert_eq!(harness.evaluated.times("no8999"), 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn run_records_its_batches_and_a_failed_run_is_not_retried() {
+    let harness = Harness::new().await;
+    let topic = harness.topic("t").await;
+    let entries = (0..80).map(|n| match n {
+        7 => batch(&["one"]),
+        79 => compressed("packed"),
+        _ => single("plain"),
+    });
+    let (first, core) = (publish(&topic, entries).await[0], topic.core());
+    let entries = core.log.read_shared(core.id, first, 80, usize::MAX).unwrap();
+    let _subscriptions = [core.cache_users.clone(), core.cache_users.clone()];
+    for _ in 0..2 {
+        let run = core.run(&entries[..40].iter(), &[Field::Key]).unwrap();
+        assert!(run.entries().map(|entry| entry.is_batch()).eq((0..40).map(|n| n == 7)));
+        assert!(core.run(&entries[40..].iter(), &[Field::Key]).is_none());
+        assert_eq!(harness.open.times(), 79);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn subscriptions_without_consumers_do_not_count_as_sharers() {
+    let harness = Harness::new().await;
+    let (topic, mut clients) = siblings(&harness, "t", "test.Keys").await;
+    assert!(topic.core().uses_decoded_cache());
+    clients.truncate(1);
+    let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
+    while topic.core().uses_decoded_cache() {
+        assert!(
+            tokio::time::Instant::now() < deadline,
+            "subscriptions without consumers still count as sharers"
+        );
+        tokio::task::yield_now().await;
+    }
+}

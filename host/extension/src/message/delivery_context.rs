@@ -1,0 +1,51 @@
+//! Delivery context: the subscription, consumer and redelivery count that a filter can read.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use weir_plugin_api::native::Slot;
+
+use super::{Field, Messages};
+
+/// The subscription and consumer for which messages are evaluated.
+#[derive(Clone, Copy, Debug)]
+pub struct DeliveryContext<'a> {
+    /// The subscription name, or `None` if there is no subscription.
+    pub subscription: Option<&'a str>,
+    /// The subscription's current properties.
+    pub properties: &'a BTreeMap<String, String>,
+    /// The consumer's name and properties, or `None` if there is no target consumer.
+    pub consumer: Option<(&'a str, &'a BTreeMap<String, String>)>,
+    /// The number of redelivery requests for the messages.
+    pub redelivery_count: u32,
+}
+
+impl<'a> Messages<'a> {
+    /// Sets the delivery context fields of `rows`, which must not have been set before.
+    pub fn fill_delivery_context(&mut self, rows: Range<usize>, context: &DeliveryContext<'a>) {
+        if !self.projection.reads_delivery_context {
+            return;
+        }
+        for field in Arc::clone(self.fields()).iter() {
+            let cell = match field {
+                Field::Subscription => context.subscription.map(Slot::text),
+                Field::SubscriptionProperty(name) => {
+                    context.properties.get(&**name).map(|text| Slot::text(text))
+                }
+                Field::Consumer => context.consumer.map(|(consumer, _)| Slot::text(consumer)),
+                Field::ConsumerProperty(name) => context
+                    .consumer
+                    .and_then(|(_, properties)| properties.get(&**name))
+                    .map(|text| Slot::text(text)),
+                Field::RedeliveryCount => Some(Slot::number(context.redelivery_count.into())),
+                _ => None,
+            };
+            if let Some(cell) = cell
+                && let Some(slots) = self.named(field)
+            {
+                slots[rows.clone()].fill(cell);
+            }
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Cache of a version's results for each configuration. Only one caller at a time tests a given
+//! configuration.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+use serde_json::Value;
+
+use super::schema::ConfigRejection;
+use super::version::ConfiguredExtension;
+
+/// Number of cached configurations at which unused ones are evicted.
+///
+/// Configurations in use are never evicted. Their number is bounded by the bindings that have their own
+/// configuration.
+const EVICTION_THRESHOLD: usize = 64;
+
+/// A failure that took at least this long is cached for a backoff period.
+const SLOW_FAILURE: Duration = Duration::from_secs(1);
+/// The backoff as a multiple of the failure's duration. Subscriptions retry every second and would otherwise
+/// keep a CPU busy.
+const BACKOFF_FACTOR: u32 = 4;
+
+type ConfigResult = Result<Arc<ConfiguredExtension>, ConfigRejection>;
+
+#[derive(Default)]
+pub(super) struct ConfigCache {
+    /// Never locked across a call into the extension.
+    entries: Mutex<HashMap<Value, CacheEntry>>,
+    /// Signalled when an entry leaves [`CacheEntry::Pending`].
+    completed: Condvar,
+}
+
+enum CacheEntry {
+    /// A caller is testing the configuration.
+    Pending,
+    Ready(ConfigResult),
+    /// The call failed and is not retried before this time.
+    Backoff(ConfigRejection, Instant),
+}
+
+impl CacheEntry {
+    /// Returns the cached result, if there is a valid one.
+    fn result(&self) -> Option<ConfigResult> {
+        match self {
+            Self::Ready(result) => Some(result.clone()),
+            Self::Backoff(rejection, until) if Instant::now() < *until => Some(Err(rejection.clone())),
+            Self::Pending | Self::Backoff(..) => None,
+        }
+    }
+
+    fn is_in_use(&self) -> bool {
+        matches!(self, Self::Ready(Ok(configured)) if Arc::strong_count(configured) > 1)
+    }
+
+    /// Returns the entry to cache for a result. A quick failure is not cached, because it may be transient.
+    fn of(result: &ConfigResult, elapsed: Duration) -> Option<Self> {
+        match result {
+            Err(rejection) if rejection.call_failed => {
+                let until = Instant::now().checked_add(elapsed.saturating_mul(BACKOFF_FACTOR))?;
+                (elapsed >= SLOW_FAILURE).then(|| Self::Backoff(rejection.clone(), until))
+            }
+            result => Some(Self::Ready(result.clone())),
+        }
+    }
+}
+
+impl ConfigCache {
+    /// Returns the cached result for `config`, or runs `configure` on this thread. Concurrent callers with
+    /// the same configuration wait for it.
+    pub(super) fn get(&self, config: &Value, configure: impl FnOnce() -> ConfigResult) -> ConfigResult {
+        let mut entries = self.entries.lock();
+        while let Some(cached) = entries.get(config) {
+            match cached {
+                CacheEntry::Pending => self.completed.wait(&mut entries),
+                cached => match cached.result() {
+                    Some(result) => return result,
+                    None => break,
+                },
+            }
+        }
+        if entries.len() >= EVICTION_THRESHOLD {
+            entries.retain(|_, cached| cached.is_in_use() || !matches!(cached, CacheEntry::Ready(_)));
+        }
+        entries.insert(config.clone(), CacheEntry::Pending);
+        drop(entries);
+        let mut guard = PendingGuard { cache: self, config, outcome: None };
+        let start = Instant::now();
+        let result = configure();
+        guard.outcome = CacheEntry::of(&result, start.elapsed());
+        result
+    }
+
+    /// Returns the cached result without calling the extension.
+    pub(super) fn cached(&self, config: &Value) -> Option<ConfigResult> {
+        self.entries.lock().get(config)?.result()
+    }
+}
+
+/// Guard for a pending entry. On drop, even during a panic, it wakes the waiting callers.
+struct PendingGuard<'a> {
+    cache: &'a ConfigCache,
+    config: &'a Value,
+    outcome: Option<CacheEntry>,
+}
+
+impl Drop for PendingGuard<'_> {
+    fn drop(&mut self) {
+        let mut entries = self.cache.entries.lock();
+        match self.outcome.take() {
+            Some(cached) => entries.insert(self.config.clone(), cached),
+            None => entries.remove(self.config),
+        };
+        self.cache.completed.notify_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+    use std::sync::mpsc;
+
+    use serde_json::json;
+
+    use super::*;
+
+    fn rejection(call_failed: bool) -> ConfigResult {
+        Err(ConfigRejection { call_failed, ..ConfigRejection::whole("no".to_owned()) })
+    }
+
+    /// Returns whether a result that took this long is computed again on the next lookup.
+    fn is_retried(result: &ConfigResult, elapsed: Duration) -> bool {
+        let (cache, config) = (ConfigCache::default(), json!({}));
+        drop(PendingGuard { cache: &cache, config: &config, outcome: CacheEntry::of(result, elapsed) });
+        let mut called = false;
+        let again = cache.get(&config, || {
+            called = true;
+            rejection(false)
+        });
+        assert!(again.is_err());
+        called
+    }
+
+    #[test]
+    fn slow_failures_back_off() {
+        let (short, long) = (Duration::from_millis(1), Duration::from_secs(3600));
+        assert!(is_retried(&rejection(true), short), "a quick failure may be transient");
+        assert!(!is_retried(&rejection(true), long));
+        assert!(!is_retried(&rejection(false), short), "a rejection is cached");
+    }
+
+    #[test]
+    fn concurrent_callers_share_one_call() {
+        let (cache, config, calls) = (ConfigCache::default(), json!({}), AtomicU32::new(0));
+        let (release, released) = mpsc::channel();
+        std::thread::scope(|scope| {
+            let (started_tx, started_rx) = mpsc::channel();
+            let configure = |wait: Option<mpsc::Receiver<()>>| {
+                calls.fetch_add(1, Ordering::Relaxed);
+                wait.map_or(Ok(()), |wait| wait.recv()).unwrap();
+                rejection(false)
+            };
+            let (cache, config) = (&cache, &config);
+            scope.spawn(move || {
+                cache.get(config, || {
+                    started_tx.send(()).unwrap();
+                    configure(Some(released))
+                })
+            });
+            started_rx.recv().unwrap();
+            let others: Vec<_> =
+                (0..3).map(|_| scope.spawn(move || cache.get(config, || configure(None)))).collect();
+            release.send(()).unwrap();
+            assert!(others.into_iter().all(|other| other.join().unwrap().is_err()));
+        });
+        assert_eq!(calls.into_inner(), 1);
+    }
+}

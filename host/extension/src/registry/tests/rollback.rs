@@ -1,0 +1,282 @@
+//! Rollback tests. A rollback is persistent, and the rolled-back artifact is accepted again only by force.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use super::super::fixture::{RegistryFixture, artifact, class, component, configurable, native, upload};
+use super::super::{ClassOptions, RegisterError, RegisterOutcome, RollbackError, RollbackOutcome, Source};
+use crate::builtin::Builtin;
+
+/// Returns a registry in which these versions of `demo.F` were registered in order.
+fn with_versions(versions: &[&str]) -> RegistryFixture {
+    let fixture = RegistryFixture::new();
+    for version in versions {
+        fixture.upload("demo.F", &component("demo.F", version)).unwrap();
+    }
+    fixture
+}
+
+fn roll_back(fixture: &RegistryFixture) -> Result<RollbackOutcome, RollbackError> {
+    fixture.extensions.rollback(&class("demo.F"), "a test", false)
+}
+
+fn force_upload(fixture: &RegistryFixture, bytes: &[u8]) -> Result<RegisterOutcome, RegisterError> {
+    let mut source = upload("demo.F", bytes);
+    if let Source::Upload { force, .. } = &mut source {
+        *force = true;
+    }
+    fixture.extensions.register(source)
+}
+
+/// Asserts that the artifact is rejected as rolled back, without being loaded or recording an error.
+#[track_caller]
+fn assert_rejected_as_rolled_back(fixture: &RegistryFixture, bytes: &[u8], version: &str) {
+    let before = (fixture.extensions.generation(), fixture.opener.opened.lock().0);
+    let error = fixture.upload("demo.F", bytes).unwrap_err();
+    assert!(matches!(error, RegisterError::RolledBack { .. }), "{error}");
+    let message = error.to_string();
+    assert!(message.contains(&format!("demo.F: version {version} was rolled back")), "{message}");
+    assert!(message.contains("to force it, run weir extension register FILE --force"), "{message}");
+    assert!(message.contains("(a test)"), "{message}");
+    assert_eq!(
+        (fixture.extensions.generation(), fixture.opener.opened.lock().0),
+        before,
+        "nothing was loaded"
+    );
+    let info = fixture.extensions.info(&class("demo.F")).unwrap();
+    assert_eq!(info.last_error, None, "repeated uploads record no error");
+}
+
+#[test]
+fn rollback_activates_previous_version_and_survives_restart() {
+    let mut fixture = with_versions(&["1", "2", "3"]);
+    let info = fixture.extensions.info(&class("demo.F")).unwrap();
+    let previous: Vec<&str> = info.previous.iter().map(|previous| previous.version.as_str()).collect();
+    assert_eq!((previous, fixture.artifacts().len()), (vec!["2", "1"], 3));
+    assert_eq!(info.previous[0].reason, "replaced by version 3 from PUT from a test");
+    assert!(info.previous[0].until >= Some(info.previous[0].since));
+
+    let rolled_back = roll_back(&fixture).unwrap();
+    assert_eq!((rolled_back.version.as_str(), rolled_back.from_version.as_str()), ("2", "3"));
+    assert!(!rolled_back.config_rolled_back);
+    for _ in 0..2 {
+        assert_eq!(fixture.active_version("demo.F").as_deref(), Some("2"));
+        let info = fixture.extensions.info(&class("demo.F")).unwrap();
+        assert_eq!((info.sha256.clone(), info.previous_count), (rolled_back.sha256.clone(), 1));
+        assert_eq!(info.rolled_back[0].sha256, rolled_back.from_sha256);
+        assert_eq!(info.rolled_back[0].reason, "manually rolled back to version 2 (a test)");
+        assert_eq!(fixture.artifacts().len(), 2, "the rolled-back artifact is deleted");
+        assert_rejected_as_rolled_back(&fixture, &component("demo.F", "3"), "3");
+        fixture.restart();
+    }
+}
+
+#[test]
+fn reason_includes_digest_when_versions_are_equal() {
+    let fixture = with_versions(&["1"]);
+    fixture.upload("demo.F", &configurable("demo.F", "1")).unwrap();
+    let sha256 = roll_back(&fixture).unwrap().sha256;
+    let info = fixture.extensions.info(&class("demo.F")).unwrap();
+    assert_eq!(
+        info.rolled_back[0].reason,
+        format!("manually rolled back to version 1, sha256 {sha256} (a test)")
+    );
+}
+
+#[test]
+fn repeated_rollbacks_stop_at_the_oldest_version() {
+    let fixture = with_versions(&["1", "2", "3"]);
+    roll_back(&fixture).unwrap();
+    roll_back(&fixture).unwrap();
+    assert_eq!(fixture.active_version("demo.F").as_deref(), Some("1"));
+    let error = roll_back(&fixture).unwrap_err();
+    assert!(matches!(error, RollbackError::NoPreviousVersion { .. }));
+    assert!(
+        error.to_string().contains(
+            "no version before 1 is retained; rolled-back versions are not eligible (see \
+                 plugins.keep-versions"
+        ),
+        "{error}"
+    );
+    assert_rejected_as_rolled_back(&fixture, &component("demo.F", "2"), "2");
+    assert_rejected_as_rolled_back(&fixture, &component("demo.F", "3"), "3");
+    fixture.upload("demo.F", &component("demo.F", "4")).unwrap();
+    assert_eq!(fixture.active_version("demo.F").as_deref(), Some("4"), "other artifacts are accepted");
+    assert_rejected_as_rolled_back(&fixture, &component("demo.F", "3"), "3");
+}
+
+#[test]
+fn unregistered_and_built_in_classes_cannot_be_rolled_back() {
+    let fixture = with_versions(&[]);
+    assert!(matches!(roll_back(&fixture).unwrap_err(), RollbackError::Missing { .. }));
+    fixture.extensions.put_builtin(Builtin::filter(class("demo.F"), Vec::new(), |_| unreachable!()));
+    assert!(matches!(roll_back(&fixture).unwrap_err(), RollbackError::BuiltIn { .. }));
+}
+
+#[test]
+fn rolled_back_artifact_is_accepted_after_limits_change() {
+    let mut fixture = RegistryFixture::new();
+    fixture.upload("demo.F", &component("demo.F", "1")).unwrap();
+    fixture.upload("demo.F", &component("demo.F", "2")).unwrap();
+    fixture.extensions.rollback(&class("demo.F"), "a test", false).unwrap();
+    fixture.restart();
+    fixture.upload("demo.F", &component("demo.F", "2")).unwrap_err();
+    fixture.restart_with(|options| options.limits.memory *= 2);
+    fixture.upload("demo.F", &component("demo.F", "2")).unwrap();
+    assert_eq!(fixture.active_version("demo.F").as_deref(), Some("2"));
+}
+
+#[test]
+fn rolled_back_artifact_is_accepted_by_force() {
+    let fixture = with_versions(&["1", "2"]);
+    roll_back(&fixture).unwrap();
+    assert_rejected_as_rolled_back(&fixture, &component("demo.F", "2"), "2");
+    assert!(force_upload(&fixture, &component("demo.F", "2")).unwrap().replaced);
+    assert_eq!(fixture.active_version("demo.F").as_deref(), Some("2"));
+    let info = fixture.extensions.info(&class("demo.F")).unwrap();
+    assert_eq!((info.rolled_back, info.previous_count), (Vec::new(), 1));
+}
+
+#[test]
+fn rolled_back_artifact_is_accepted_with_new_configuration_or_weir_version() {
+    let mut fixture = with_versions(&["1", "2"]);
+    roll_back(&fixture).unwrap();
+    let with_config = fixture.upload_with("demo.F", &component("demo.F", "2"), json!({ "limit": 1 }));
+    assert!(with_config.unwrap().replaced);
+    roll_back(&fixture).unwrap();
+    assert_eq!(fixture.active_version("demo.F").as_deref(), Some("1"));
+    assert_rejected_as_rolled_back(&fixture, &component("demo.F", "2"), "2");
+
+    let directory = fixture.options.directory.join("registrations");
+    let path = fs::read_dir(directory).unwrap().next().unwrap().unwrap().path();
+    let mut stored: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    stored["taken_back"][0]["host"] = json!("0.0.0");
+    fs::write(&path, stored.to_string()).unwrap();
+    fixture.restart();
+    assert!(fixture.upload("demo.F", &component("demo.F", "2")).unwrap().replaced);
+}
+
+#[test]
+fn plugin_directory_does_not_reactivate_a_rolled_back_artifact() {
+    for (name, artifact) in [("f.wasm", component as fn(&str, &str) -> Vec<u8>), ("f.so", native)] {
+        let mut fixture = RegistryFixture::new();
+        let path = fixture.write(name, &artifact("demo.F", "1"));
+        fixture.extensions.register(Source::File(path.clone())).unwrap();
+        fixture.register_file(name, &artifact("demo.F", "2")).unwrap();
+        roll_back(&fixture).unwrap();
+        for _ in 0..2 {
+            let error = fixture.extensions.register(Source::File(path.clone())).unwrap_err();
+            assert!(matches!(error, RegisterError::RolledBack { .. }), "{error}");
+            let rejected = fixture.extensions.rejected_files();
+            assert_eq!((rejected.len(), &rejected[0].path), (1, &path));
+            assert!(rejected[0].reason.contains("version 2 was rolled back"), "{rejected:?}");
+            assert_eq!(fixture.active_version("demo.F").as_deref(), Some("1"));
+            fixture.restart();
+        }
+        // Deleting the bad file must not remove the good version that it contained earlier.
+        fs::remove_file(&path).unwrap();
+        assert_eq!(fixture.extensions.file_deleted(&path), []);
+        fixture.restart();
+        assert_eq!(fixture.active_version("demo.F").as_deref(), Some("1"));
+        let error = fixture.register_file(name, &artifact("demo.F", "2")).unwrap_err();
+        assert!(matches!(error, RegisterError::RolledBack { .. }), "{error}");
+        assert!(!fixture.register_file(name, &artifact("demo.F", "3")).unwrap().unchanged);
+        assert_eq!(fixture.active_version("demo.F").as_deref(), Some("3"));
+    }
+}
+
+#[test]
+fn file_with_the_previous_version_becomes_its_source_again() {
+    let fixture = RegistryFixture::new();
+    let path = fixture.write("f.wasm", &component("demo.F", "1"));
+    fixture.extensions.register(Source::File(path.clone())).unwrap();
+    fixture.upload("demo.F", &component("demo.F", "2")).unwrap();
+    roll_back(&fixture).unwrap();
+    assert_eq!(fixture.extensions.info(&class("demo.F")).unwrap().source, path.display().to_string());
+    assert!(fixture.extensions.rejected_files().is_empty());
+    fs::remove_file(&path).unwrap();
+    assert_eq!(fixture.extensions.file_deleted(&path), [class("demo.F")]);
+}
+
+#[test]
+fn rolled_back_file_is_accepted_after_configuration_change() {
+    let fixture = RegistryFixture::new();
+    fixture.register_file("f.wasm", &component("demo.F", "1")).unwrap();
+    let path = fixture.plugins().join("f.wasm");
+    fixture.register_file("f.wasm", &component("demo.F", "2")).unwrap();
+    roll_back(&fixture).unwrap();
+    assert_eq!(fixture.extensions.waiting_files(), std::slice::from_ref(&path));
+    fixture.extensions.set_config(&class("demo.F"), json!({ "limit": 1 })).unwrap();
+    fixture.extensions.register(Source::File(path)).unwrap();
+    assert_eq!(fixture.active_version("demo.F").as_deref(), Some("2"));
+    assert!(fixture.extensions.rejected_files().is_empty());
+}
+
+/// Returns a fake component that requires `{"hours": <integer>}`.
+fn requiring_hours(version: &str) -> Vec<u8> {
+    let schema = json!({
+        "type": "object", "required": ["hours"], "additionalProperties": false,
+        "properties": { "hours": { "type": "integer" } }
+    });
+    artifact("\0asm", &json!({ "class": "demo.F", "version": version, "schema": schema }))
+}
+
+#[test]
+fn rollback_restores_configuration_if_the_newer_one_is_rejected() {
+    let mut fixture = RegistryFixture::new();
+    fixture.upload_with("demo.F", &configurable("demo.F", "1"), json!({ "minutes": 5 })).unwrap();
+    fixture.upload_with("demo.F", &configurable("demo.F", "2"), json!({ "minutes": 6 })).unwrap();
+    fixture.upload_with("demo.F", &requiring_hours("3"), json!({ "hours": 1 })).unwrap();
+    assert!(roll_back(&fixture).unwrap().config_rolled_back);
+    for _ in 0..2 {
+        assert_eq!(fixture.active_version("demo.F").as_deref(), Some("2"));
+        assert_eq!(fixture.extensions.config(&class("demo.F")).unwrap().config, json!({ "minutes": 6 }));
+        fixture.restart();
+    }
+    assert!(
+        !roll_back(&fixture).unwrap().config_rolled_back,
+        "the current configuration is accepted and retained"
+    );
+    assert_eq!(fixture.extensions.config(&class("demo.F")).unwrap().config, json!({ "minutes": 6 }));
+}
+
+#[test]
+fn failed_rollback_leaves_the_active_version() {
+    let fixture = with_versions(&["1", "2"]);
+    let first = &fixture.extensions.info(&class("demo.F")).unwrap().previous[0].sha256;
+    fs::write(fixture.options.directory.join("artifacts").join(first), b"rot").unwrap();
+    let error = roll_back(&fixture).unwrap_err();
+    assert!(
+        error.to_string().contains("cannot roll back demo.F to version 1: the stored artifact"),
+        "{error}"
+    );
+    assert!(error.to_string().contains("is corrupt"), "{error}");
+    assert_eq!(fixture.active_version("demo.F").as_deref(), Some("2"));
+
+    let fixture = RegistryFixture::with(|options| {
+        let config = Some(json!({ "hours": 1 }));
+        options.classes.insert(class("demo.F"), ClassOptions { limits: options.limits, config });
+    });
+    fixture.upload("demo.F", &component("demo.F", "1")).unwrap();
+    fixture.upload("demo.F", &requiring_hours("2")).unwrap();
+    roll_back(&fixture).unwrap();
+    assert_eq!(fixture.active_version("demo.F").as_deref(), Some("1"));
+}
+
+#[test]
+fn rollback_does_not_change_a_file_configuration() {
+    let mut fixture = RegistryFixture::new();
+    fixture.upload_with("demo.F", &configurable("demo.F", "1"), json!({ "minutes": 5 })).unwrap();
+    fixture.upload_with("demo.F", &requiring_hours("2"), json!({ "hours": 1 })).unwrap();
+    fixture.restart_with(|options| {
+        let config = Some(json!({ "hours": 2 }));
+        options.classes.insert(class("demo.F"), ClassOptions { limits: options.limits, config });
+    });
+    let error = roll_back(&fixture).unwrap_err();
+    assert!(
+        error.to_string().contains("cannot roll back demo.F to version 1: demo.F rejects its"),
+        "{error}"
+    );
+    assert_eq!(fixture.active_version("demo.F").as_deref(), Some("2"));
+}

@@ -1,0 +1,87 @@
+//! Dry-run evaluation, for diagnostics and probe messages. Nothing is delivered, acknowledged or counted, and
+//! failures do not open a circuit breaker.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use weir_extension::{Messages, in_shadow_mode};
+
+use super::{Batch, RowResult};
+use crate::binding::OnFailure;
+use crate::chain::{CallableFilter, Chain, Evaluation, Failure, Paused, Pinned};
+use crate::shadow::ShadowReplay;
+use crate::workers::Worker;
+
+/// Time allowed for evaluating the messages of a failed batch individually.
+const ISOLATION_BUDGET: Duration = Duration::from_secs(2);
+
+impl Chain {
+    /// Returns whether a circuit breaker's backoff has expired, so that a [probe
+    /// message](Worker::evaluate_probe) is due.
+    pub fn needs_probe(self: &Arc<Self>) -> bool {
+        let Some(chain) = self.try_pin() else { return false };
+        chain.filters().any(|(called, breaker)| {
+            let Ok(CallableFilter { filter, .. }) = called else { return false };
+            let Some(state) = breaker.failures(filter.id()) else { return false };
+            state.has_opened(filter.id()) && state.remaining_backoff(filter.id(), Instant::now()).is_none()
+        })
+    }
+}
+
+impl Worker {
+    /// Runs `work` with a dry-run worker that has its own filter instances. Call this on a dedicated thread:
+    /// it lowers the thread's priority, and a call into a native library cannot be interrupted.
+    pub fn with_dry_run<T>(work: impl FnOnce(&mut Self) -> T) -> T {
+        ShadowReplay::lower_priority();
+        in_shadow_mode(|| work(&mut Self::uncounted(ISOLATION_BUDGET)))
+    }
+
+    /// Evaluates the last of `messages`, taken from elsewhere in the topic, with each filter whose circuit
+    /// breaker has opened. A verdict shows that the filter works and that the messages at the cursor are at
+    /// fault, so those are withheld. Without the probe, a run of poison messages would block all later
+    /// messages forever.
+    pub fn evaluate_probe(&mut self, chain: &Pinned, messages: &Messages<'_>) {
+        let Some(last) = (0..).take(messages.len()).last() else { return };
+        chain.log_context().enter();
+        for (called, breaker) in chain.filters() {
+            let Ok(CallableFilter { filter, .. }) = called else { continue };
+            let has_opened = breaker.failures(filter.id()).is_some_and(|state| state.has_opened(filter.id()));
+            if has_opened
+                && !chain.is_disabled(filter)
+                && self.evaluate_uncounted(filter, messages, &[last]).0.iter().any(RowResult::is_verdict)
+            {
+                breaker.lock().record_probe_success(filter.id());
+            }
+        }
+    }
+
+    /// Like [`evaluate`](Self::evaluate), as a dry run: returns what the chain would decide now. A version on
+    /// trial is called without its fallback, and an open circuit breaker is ignored.
+    pub fn evaluate_dry_run(&mut self, chain: &Pinned, messages: &Messages<'_>) -> Evaluation {
+        chain.log_context().enter();
+        let mut batch = Batch::new(messages.len(), chain.on_failure());
+        for (filter_index, (filter, _breaker)) in (0..).zip(chain.filters()) {
+            if batch.rows.is_empty() {
+                break;
+            }
+            let filter = match filter {
+                Ok(called) => &called.filter,
+                Err(unavailable) => match batch.skip_unavailable(unavailable.clone()) {
+                    Some(paused) => return Evaluation::Paused(paused),
+                    None => continue,
+                },
+            };
+            if chain.is_disabled(filter) {
+                if batch.policy != OnFailure::Deliver {
+                    return Evaluation::Paused(Paused::hung(filter));
+                }
+                batch.deliver_all(Failure::Hung { class: filter.class().clone() });
+                continue;
+            }
+            let (results, _took) = self.evaluate_uncounted(filter, messages, &batch.rows);
+            batch.apply(filter, filter_index, batch.policy, results);
+        }
+        self.set_decided_by(batch.decided_by);
+        Evaluation::Completed(batch.outcomes)
+    }
+}

@@ -1,0 +1,174 @@
+//! Parser for the body of a filter upload. The format is detected from the content.
+//!
+//! | Prefix | Content |
+//! | --- | --- |
+//! | `weir:class=` | a [`Reference`] to an installed extension |
+//! | `sql92:` | a condition on properties, for `weir.Sql92` |
+//! | `\0asm` | a binary component |
+//! | `(` | a component in the WebAssembly text format |
+//! | anything else without a brace | a component in base64, with optional line breaks |
+//!
+//! RocketMQ clients were designed to upload Java source, which weir never runs.
+
+use base64::Engine as _;
+use base64::alphabet::STANDARD;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use bytes::Bytes;
+use serde_json::json;
+use weir_extension::{ClassName, Reference};
+
+/// Base64 with optional padding.
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &STANDARD,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
+/// Maximum size of a component in text format, which is parsed in this process.
+const MAX_TEXT_BYTES: usize = 16 << 20;
+
+const SQL92_PREFIX: &str = "sql92:";
+
+/// Reason for rejecting an upload body.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum BodyError {
+    /// The body is Java source.
+    #[error("the upload is Java source, which weir does not run; {}", remedy(class))]
+    Java {
+        /// The class name of the upload.
+        class: ClassName,
+    },
+    /// The body has no recognized format.
+    #[error("the upload is not a filter: {reason}; {}", remedy(class))]
+    Unknown {
+        /// The class name of the upload.
+        class: ClassName,
+        /// The cause.
+        reason: String,
+    },
+}
+
+fn remedy(class: &ClassName) -> String {
+    format!(
+        "send a WebAssembly component in base64 or text format, `weir:class=NAME` for an installed \
+             extension, or `{SQL92_PREFIX}` followed by a condition on properties; or install {class} on this \
+             server"
+    )
+}
+
+/// Converts a body to the bytes that the registry accepts. An empty body refers to the installed extension
+/// with the same class name.
+pub(super) fn artifact(body: &Bytes, class: &ClassName) -> Result<Bytes, BodyError> {
+    let unknown = |reason: String| BodyError::Unknown { class: class.clone(), reason };
+    if body.starts_with(b"\0asm") {
+        return Ok(body.clone());
+    }
+    let text = weir_text::decode(body)
+        .map_err(|error| unknown(format!("it is neither a component nor text: {error}")))?;
+    let text = text.trim();
+    if text.is_empty() || text.starts_with(SQL92_PREFIX) || Reference::is_reference(text.as_bytes()) {
+        return Ok(reference(body, class));
+    }
+    if text.starts_with(['(', ';']) {
+        if text.len() > MAX_TEXT_BYTES {
+            return Err(unknown(format!(
+                "the component text has {} bytes; the limit is {MAX_TEXT_BYTES}",
+                text.len()
+            )));
+        }
+        let component = wat::parse_str(text);
+        return component.map(Into::into).map_err(|error| {
+            let error = error.to_string();
+            unknown(format!("invalid WebAssembly text: {}", error.lines().next().unwrap_or_default()))
+        });
+    }
+    if text.contains('{') {
+        return Err(BodyError::Java { class: class.clone() });
+    }
+    let encoded: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
+    let artifact = BASE64.decode(encoded).map_err(|_error| {
+        unknown(format!("it does not start with {SQL92_PREFIX} or weir:class=, and is not base64"))
+    })?;
+    Ok(artifact.into())
+}
+
+/// Converts a body to a reference, for when artifacts are not accepted. A body that is not a reference refers
+/// to the installed extension with the same class name.
+pub(super) fn reference(body: &Bytes, class: &ClassName) -> Bytes {
+    let text = weir_text::decode(body).unwrap_or_default();
+    let text = text.trim();
+    if let Some(expression) = text.strip_prefix(SQL92_PREFIX) {
+        let class = ClassName::new("weir.Sql92").expect("valid class name");
+        let config = Some(json!({ "expression": expression.trim() }));
+        return Reference { class, config }.to_string().into();
+    }
+    if Reference::is_reference(text.as_bytes()) {
+        return text.to_owned().into();
+    }
+    Reference { class: class.clone(), config: None }.to_string().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn class() -> ClassName {
+        ClassName::new("demo.F").unwrap()
+    }
+
+    #[track_caller]
+    fn check(body: &[u8], expected: &[u8]) {
+        let artifact = artifact(&Bytes::copy_from_slice(body), &class()).unwrap();
+        assert_eq!(String::from_utf8_lossy(&artifact), String::from_utf8_lossy(expected));
+    }
+
+    #[test]
+    fn format_is_detected_from_content() {
+        let component = wat::parse_str("(component)").unwrap();
+        check(&component, &component);
+        check(b"(component)", &component);
+        check(b"  ;; nothing\n(component)\n", &component);
+        let encoded = base64::prelude::BASE64_STANDARD.encode(&component);
+        check(encoded.as_bytes(), &component);
+        check(encoded.trim_end_matches('=').as_bytes(), &component);
+        let lines: Vec<&str> =
+            encoded.as_bytes().chunks(5).map(|c| std::str::from_utf8(c).unwrap()).collect();
+        check(lines.join("\r\n").as_bytes(), &component);
+        check(b"weir:class=demo.G {\"n\": 1}\n", b"weir:class=demo.G {\"n\": 1}");
+        check(b"sql92: n > 5 ", b"weir:class=weir.Sql92 {\"expression\":\"n > 5\"}");
+        check(b"", b"weir:class=demo.F");
+    }
+
+    #[track_caller]
+    fn assert_rejected(body: &[u8], reason: &str) {
+        let error = artifact(&Bytes::copy_from_slice(body), &class()).unwrap_err().to_string();
+        assert!(error.starts_with(reason), "{error}");
+        assert!(error.contains("send a WebAssembly component in base64") && error.contains("install demo.F"));
+    }
+
+    #[test]
+    fn invalid_body_error_lists_supported_formats() {
+        assert_rejected(
+            b"package p;\npublic class F implements MessageFilter {}",
+            "the upload is Java source",
+        );
+        assert_rejected(b"// (comment)\nclass F { }", "the upload is Java source");
+        assert_rejected(b"(component", "the upload is not a filter: invalid WebAssembly text");
+        assert_rejected(
+            b"n > 5",
+            "the upload is not a filter: it does not start with sql92: or weir:class=, and is not \
+                 base64",
+        );
+        assert_rejected(b"\xff\xfd", "the upload is not a filter: it is neither a component nor text");
+    }
+
+    #[test]
+    fn without_uploads_body_refers_to_installed_class() {
+        let reference_for = |body: &'static [u8]| {
+            String::from_utf8(reference(&Bytes::from_static(body), &class()).to_vec()).unwrap()
+        };
+        assert_eq!(reference_for(b"class F {}"), "weir:class=demo.F");
+        assert_eq!(reference_for(b"\0asm"), "weir:class=demo.F");
+        assert_eq!(reference_for(b"weir:class=demo.G"), "weir:class=demo.G");
+    }
+}

@@ -1,0 +1,281 @@
+//! Version tracking for group members that send different filter versions, as during a rolling deployment.
+//!
+//! Each member resends its version every 30 seconds. Of two versions, the one first seen later is the
+//! successor. The older one is not reactivated while a live member sends the successor. This state is not
+//! persisted: for one member timeout after startup, the active version is assumed to have a live member that
+//! has not resent it yet.
+
+use std::collections::{HashMap, HashSet};
+use std::time::{Duration, Instant};
+
+use weir_extension::{GroupRegistration, MAX_GROUPS, Scope};
+
+/// A member that has not resent its version within this time has missed two intervals and no longer counts.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(75);
+
+/// Maximum number of versions tracked per group. The oldest are dropped first.
+const MAX_VERSIONS: usize = 16;
+
+/// Placeholder ID for the members that existed before startup.
+const PRE_START_MEMBER: u64 = u64::MAX;
+
+pub(super) struct Members {
+    started: Instant,
+    /// The versions of each `topic@group`, in order of arrival.
+    groups: HashMap<String, Vec<Version>>,
+    /// All members that have sent a version. Most connections never do.
+    known: HashSet<u64>,
+}
+
+/// A version that members of a group send or have sent.
+struct Version {
+    /// Class and digest.
+    name: String,
+    /// When any member last sent it.
+    last_sent: Instant,
+    /// The members that send it, each with the time of its last upload.
+    senders: HashMap<u64, Instant>,
+}
+
+impl Version {
+    fn new(name: String, now: Instant) -> Self {
+        Self { name, last_sent: now, senders: HashMap::new() }
+    }
+
+    /// Returns whether a live member sends this version.
+    fn has_live_sender(&self, now: Instant) -> bool {
+        self.senders.values().any(|last_sent| now.saturating_duration_since(*last_sent) < MEMBER_TIMEOUT)
+    }
+
+    fn is_expired(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.last_sent) >= MEMBER_TIMEOUT
+    }
+}
+
+impl Members {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { started: now, groups: HashMap::new(), known: HashSet::new() }
+    }
+
+    /// Records that a member sent `version`, which is known to supersede `predecessors`. Returns whether the
+    /// version is active or may be activated.
+    pub(super) fn record_upload(
+        &mut self,
+        group: &Scope,
+        version: &str,
+        predecessors: &[String],
+        active: Option<&GroupRegistration>,
+        member: u64,
+        now: Instant,
+    ) -> bool {
+        let group = group.group().unwrap_or_default();
+        if self.groups.len() >= MAX_GROUPS && !self.groups.contains_key(group) {
+            self.groups.retain(|_, versions| versions.iter().any(|version| !version.is_expired(now)));
+        }
+        let just_started = now.saturating_duration_since(self.started) < MEMBER_TIMEOUT;
+        let versions = self.groups.entry(group.to_owned()).or_insert_with(|| match active {
+            Some(active) if just_started => initial_versions(active, now),
+            _ => Vec::new(),
+        });
+        self.known.insert(member);
+        let current = active.map(|registration| name(registration, &registration.sha256));
+        let is_current = |name: &str| current.as_deref() == Some(name);
+        versions.retain(|known| is_current(&known.name) || !known.is_expired(now));
+        for other in versions.iter_mut().filter(|other| other.name != version) {
+            // The member has switched to this version.
+            other.senders.remove(&member);
+        }
+        for name in predecessors.iter().rev() {
+            if !versions.iter().any(|known| known.name == *name) {
+                versions.insert(0, Version::new(name.clone(), now));
+            }
+        }
+        let known = versions.iter().position(|known| known.name == version);
+        let follows_predecessors =
+            |at: &usize| !versions[at + 1..].iter().any(|later| predecessors.contains(&later.name));
+        let at = known.filter(follows_predecessors).unwrap_or_else(|| {
+            let known = known.map(|at| versions.remove(at));
+            versions.push(known.unwrap_or_else(|| Version::new(version.to_owned(), now)));
+            let surplus = versions.len().saturating_sub(MAX_VERSIONS);
+            versions.drain(..surplus);
+            versions.len() - 1
+        });
+        versions[at].last_sent = now;
+        versions[at].senders.insert(member, now);
+        !is_superseded(versions, version, active, now)
+    }
+
+    /// Returns whether the active version is a successor of `version` and a live member sends it.
+    pub(super) fn is_superseded(
+        &self,
+        group: &Scope,
+        version: &str,
+        active: Option<&GroupRegistration>,
+        now: Instant,
+    ) -> bool {
+        let versions = self.groups.get(group.group().unwrap_or_default());
+        versions.is_some_and(|versions| is_superseded(versions, version, active, now))
+    }
+
+    /// Returns the recently sent versions that the active version superseded.
+    pub(super) fn predecessors(&self, group: &Scope, active: &GroupRegistration) -> Vec<String> {
+        let versions = self.groups.get(group.group().unwrap_or_default());
+        let current = name(active, &active.sha256);
+        let predecessors = versions.into_iter().flatten().map(|known| &known.name);
+        predecessors.take_while(|name| **name != current).cloned().collect()
+    }
+
+    /// Removes a member.
+    pub(super) fn remove(&mut self, member: u64) {
+        if self.known.remove(&member) {
+            for version in self.groups.values_mut().flatten() {
+                version.senders.remove(&member);
+            }
+        }
+    }
+}
+
+fn is_superseded(
+    versions: &[Version],
+    version: &str,
+    active: Option<&GroupRegistration>,
+    now: Instant,
+) -> bool {
+    let current = active.map(|registration| name(registration, &registration.sha256));
+    let mut later = versions.iter().skip_while(|known| known.name != version).skip(1);
+    later.any(|later| current.as_ref() == Some(&later.name) && later.has_live_sender(now))
+}
+
+pub(super) fn name(registration: &GroupRegistration, sha256: &str) -> String {
+    format!("{} {sha256}", registration.key.class)
+}
+
+/// Returns the initial version list of a group after startup.
+fn initial_versions(active: &GroupRegistration, now: Instant) -> Vec<Version> {
+    let predecessors =
+        active.previous_digests.iter().rev().map(|sha256| Version::new(name(active, sha256), now));
+    let mut versions: Vec<Version> = predecessors.collect();
+    let mut current = Version::new(name(active, &active.sha256), now);
+    current.senders.insert(PRE_START_MEMBER, now);
+    versions.push(current);
+    versions
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use weir_extension::{ClassName, Key};
+
+    use super::*;
+
+    const RESEND_INTERVAL: Duration = Duration::from_secs(30);
+
+    /// A simulated group that activates every version that it is allowed to.
+    struct Group {
+        members: Members,
+        active: Option<GroupRegistration>,
+        now: Instant,
+    }
+
+    impl Group {
+        fn new() -> Self {
+            let now = Instant::now();
+            Self { members: Members::new(now), active: None, now: now + MEMBER_TIMEOUT }
+        }
+
+        fn sends(&mut self, member: u64, version: &str) -> &str {
+            self.sends_after(member, version, &[])
+        }
+
+        fn sends_after(&mut self, member: u64, version: &str, predecessors: &[&str]) -> &str {
+            let scope = Scope::of_group("T", "G");
+            let name = format!("a.F {version}");
+            let predecessors: Vec<String> =
+                predecessors.iter().map(|version| format!("a.F {version}")).collect();
+            if self.members.record_upload(
+                &scope,
+                &name,
+                &predecessors,
+                self.active.as_ref(),
+                member,
+                self.now,
+            ) {
+                let predecessors =
+                    self.active.iter().map(|registration| registration.sha256.clone()).collect();
+                self.active = Some(GroupRegistration {
+                    key: Key { scope, class: ClassName::new("a.F").unwrap() },
+                    refers_to: None,
+                    sha256: version.to_owned(),
+                    since: SystemTime::now(),
+                    previous_digests: predecessors,
+                });
+            }
+            &self.active.as_ref().unwrap().sha256
+        }
+    }
+
+    #[test]
+    fn successor_stays_active_while_a_member_sends_it() {
+        let mut group = Group::new();
+        assert_eq!(group.sends(1, "old"), "old");
+        assert_eq!(group.sends(2, "old"), "old");
+        assert_eq!(group.sends(3, "new"), "new");
+        for _ in 0..10 {
+            group.now += RESEND_INTERVAL;
+            assert_eq!(group.sends(1, "old"), "new");
+            assert_eq!(group.sends(3, "new"), "new");
+        }
+        assert_eq!(group.sends(1, "new"), "new");
+        group.members.remove(3);
+        assert_eq!(group.sends(2, "old"), "new", "member 1 now sends the new version");
+    }
+
+    #[test]
+    fn older_version_is_reactivated_when_successor_has_no_sender() {
+        let mut group = Group::new();
+        group.sends(1, "old");
+        group.sends(1, "new");
+        assert_eq!(group.sends(1, "old"), "old", "no member sends the new version any more");
+        assert_eq!(group.sends(2, "new"), "new", "the new version can be activated again");
+        group.members.remove(2);
+        assert_eq!(group.sends(1, "old"), "old");
+        // The member reconnects under a new ID.
+        assert_eq!(group.sends(3, "new"), "new");
+        group.now += MEMBER_TIMEOUT;
+        assert_eq!(group.sends(1, "old"), "old", "the sender of the new version timed out");
+    }
+
+    #[test]
+    fn version_order_from_another_server_is_adopted() {
+        let mut group = Group::new();
+        assert_eq!(group.sends_after(0, "new", &["old"]), "new");
+        assert_eq!(
+            group.sends(1, "old"),
+            "new",
+            "the old version stays superseded although it is new to this server"
+        );
+        let mut group = Group::new();
+        group.sends(1, "new");
+        assert_eq!(group.sends(2, "old"), "old");
+        assert_eq!(group.sends_after(0, "new", &["old"]), "new", "the other server's order applies");
+        assert_eq!(group.sends(2, "old"), "new");
+        let predecessors =
+            group.members.predecessors(&Scope::of_group("T", "G"), group.active.as_ref().unwrap());
+        assert_eq!(predecessors, ["a.F old"]);
+    }
+
+    #[test]
+    fn active_version_has_grace_period_after_startup() {
+        let mut group = Group::new();
+        group.sends(1, "old");
+        group.sends(2, "new");
+        group.members = Members::new(group.now);
+        assert_eq!(group.sends(3, "old"), "new");
+        group.now += RESEND_INTERVAL;
+        assert_eq!(group.sends(4, "newer"), "newer");
+        group.members = Members::new(group.now);
+        group.now += MEMBER_TIMEOUT;
+        assert_eq!(group.sends(3, "new"), "new", "no member resent the active version");
+    }
+}

@@ -1,0 +1,259 @@
+//! Tests of group registrations that use references and SQL92 conditions. Components take the same path and
+//! are tested where they are compiled.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+use weir_extension::{Builtin, Field, Limits, MessageFilter, Messages, Options, Verdict};
+
+use super::*;
+use crate::chain::{Evaluation, Outcome};
+use crate::workers::Worker;
+
+/// Accepts keys that start with the given prefix.
+struct PrefixFilter(String);
+
+impl MessageFilter for PrefixFilter {
+    fn evaluate(
+        &mut self,
+        messages: &Messages<'_>,
+        rows: &[u32],
+        verdicts: &mut Vec<Verdict>,
+    ) -> Result<(), weir_extension::CallFailure> {
+        let key = messages.fields().iter().position(|field| *field == Field::Key).unwrap();
+        verdicts.extend(rows.iter().map(|row| match messages.cell(*row, key) {
+            weir_extension::Cell::Text(key) if key.starts_with(&self.0) => Verdict::Accept,
+            _ => Verdict::Reject,
+        }));
+        Ok(())
+    }
+}
+
+fn letter(class: &str, letter: &'static str) -> Builtin {
+    let new = move |config: &Value| {
+        let letter = config["letter"].as_str().unwrap_or(letter).to_owned();
+        Ok(Box::new(PrefixFilter(letter)) as Box<dyn MessageFilter>)
+    };
+    Builtin::filter(ClassName::new(class).unwrap(), vec![Field::Key], new)
+}
+
+fn open(dir: &Path, uploads: bool) -> Arc<GroupFilters> {
+    let mut builtins = crate::builtins();
+    builtins.extend([letter("demo.A", "a"), letter("demo.B", "b")]);
+    let extensions = Registry::open(Options::new(dir.to_owned(), Limits::default()), builtins).unwrap();
+    GroupFilters::new(Arc::new(Bindings::new(extensions)), uploads)
+}
+
+fn upload(group: &str, class: &str, body: &str) -> Upload {
+    Upload {
+        topic: "T".to_owned(),
+        group: group.to_owned(),
+        class: class.to_owned(),
+        body: Bytes::copy_from_slice(body.as_bytes()),
+        member: 1,
+        from: "a test".to_owned(),
+        predecessors: Vec::new(),
+    }
+}
+
+/// Returns which of the keys `a`, `b` and `ab` a group receives, or the reason that it receives none.
+fn received_keys(filters: &GroupFilters, group: &str, named: Option<&str>) -> String {
+    let named = named.map(|named| ClassName::new(named).unwrap());
+    let chain = match filters.chain("T", group, named.as_ref()) {
+        Ok(chain) => chain.pin(),
+        Err(no_filter) => return no_filter.reason,
+    };
+    let keys = ["a", "b", "ab"];
+    let mut messages = chain.view();
+    for key in keys {
+        let mut row = messages.row();
+        row.text(&Field::Key, key);
+        row.property("key", key);
+    }
+    match Worker::default().evaluate(&chain, &messages) {
+        Evaluation::Completed(outcomes) => {
+            let accepted = keys.iter().zip(outcomes).filter(|(_, outcome)| *outcome == Outcome::Accept);
+            accepted.map(|(key, _)| *key).collect::<Vec<_>>().join(" ")
+        }
+        Evaluation::Paused(paused) => paused.reason.to_string(),
+    }
+}
+
+#[test]
+fn registrations_are_per_group_and_survive_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let filters = open(dir.path(), true);
+    let changes = filters.changes();
+    assert_eq!(received_keys(&filters, "one", None), "its consumers have not uploaded one yet");
+    for (group, body) in
+        [("one", "weir:class=demo.A"), ("two", "weir:class=demo.B"), ("three", "sql92:key = 'ab'")]
+    {
+        let outcome = filters.register(&upload(group, "p.Filter", body)).unwrap();
+        assert!(
+            matches!(outcome, UploadOutcome::Active(registered) if !registered.unchanged && !registered.replaced)
+        );
+        let outcome = filters.register(&upload(group, "p.Filter", body)).unwrap();
+        assert!(matches!(outcome, UploadOutcome::Active(registered) if registered.unchanged));
+    }
+    assert!(changes.has_changed().unwrap());
+    let check = |filters: &GroupFilters| {
+        assert_eq!(received_keys(filters, "one", None), "a ab");
+        assert_eq!(received_keys(filters, "two", None), "b");
+        assert_eq!(
+            received_keys(filters, "three", Some("demo.A")),
+            "ab",
+            "the group's own registration takes precedence"
+        );
+    };
+    check(&filters);
+    let listed = filters.extensions().list();
+    let group_extensions: Vec<_> = listed.iter().filter(|info| info.scope.is_some()).collect();
+    assert_eq!(group_extensions.len(), 3);
+    assert_ne!(group_extensions[0].crc32, group_extensions[1].crc32);
+    drop(filters);
+    let filters = open(dir.path(), true);
+    check(&filters);
+    // A different class from the same group replaces the previous one.
+    filters.register(&upload("one", "p.Other", "weir:class=demo.A {\"letter\": \"b\"}")).unwrap();
+    assert_eq!(received_keys(&filters, "one", None), "b");
+    assert_eq!(received_keys(&filters, "two", None), "b");
+    let listed = filters.extensions().list();
+    assert_eq!(listed.iter().filter(|info| info.scope.as_deref() == Some("T@one")).count(), 1);
+    drop(filters);
+    assert_eq!(received_keys(&open(dir.path(), true), "one", None), "b");
+}
+
+#[test]
+fn rejected_upload_keeps_active_version() {
+    let dir = tempfile::tempdir().unwrap();
+    let filters = open(dir.path(), true);
+    let rejection_for = |body: &str| filters.register(&upload("G", "p.F", body)).unwrap_err().to_string();
+    for (body, reason) in [
+        ("public class F { }", "the upload is Java source, which weir does not run"),
+        ("weir:class=demo.C", "demo.C is not registered"),
+        ("weir:class=weir.Tag", "\"expression\" is a required property"),
+        ("sql92:a >", "expected a name, a literal or `(`"),
+        ("AAAA", "not an extension"),
+    ] {
+        let error = rejection_for(body);
+        assert!(error.contains(reason), "{body}: {error}");
+        let wait_reason = received_keys(&filters, "G", None);
+        assert!(
+            wait_reason.contains("the upload from its consumers was rejected")
+                && wait_reason.contains(reason),
+            "{wait_reason}"
+        );
+    }
+    filters.register(&upload("G", "p.F", "weir:class=demo.A")).unwrap();
+    rejection_for("public class F { }");
+    assert_eq!(received_keys(&filters, "G", None), "a ab");
+    assert!(matches!(filters.register(&upload("G", "p F", "")), Err(GroupError::Class(_))));
+}
+
+/// Invalid bytes never become a valid artifact, whereas a full disk can recover.
+#[test]
+fn only_permanent_errors_are_never_retried() {
+    let now = Instant::now();
+    let (second, error) = (Duration::from_secs(1), |error| GroupError::Register(error));
+    let no_artifact = error(RegisterError::NotAnArtifact("it is a page".to_owned()));
+    assert_eq!(RetryRule::for_error(&no_artifact, second, now), RetryRule::Never);
+    let too_large = error(RegisterError::Rejected("compiling it took longer than 120 s".to_owned()));
+    for (took, backoff) in [(1, 60), (120, 1200)] {
+        let retry = RetryRule::for_error(&too_large, took * second, now);
+        assert!(
+            !retry.is_due(now + (backoff - 1) * second) && retry.is_due(now + backoff * second),
+            "{retry:?}"
+        );
+    }
+}
+
+#[test]
+fn group_without_upload_uses_installed_class_or_binding() {
+    let dir = tempfile::tempdir().unwrap();
+    let filters = open(dir.path(), true);
+    assert_eq!(received_keys(&filters, "G", Some("demo.B")), "b");
+    let reason =
+        "its consumers have not uploaded one yet, and the class they specify, demo.C, is not installed";
+    assert_eq!(received_keys(&filters, "G", Some("demo.C")), reason);
+    let binding = Binding {
+        target: Target::Group("T@G".to_owned()),
+        subscription: None,
+        filters: vec![FilterRef {
+            class: ClassName::new("demo.A").unwrap(),
+            config: Some(json!({ "letter": "ab" })),
+        }],
+        on_failure: OnFailure::Withhold,
+        origin: Origin::Rest,
+    };
+    filters.bindings.put(binding.clone(), []).unwrap();
+    assert_eq!(received_keys(&filters, "G", Some("demo.C")), "ab");
+    let waiting = filters.chain("T", "G", None).unwrap();
+    assert!(filters.bindings.remove(&binding.target, None).unwrap());
+    assert!(!waiting.is_bound(), "queued batches must be able to detect that the filter was unbound");
+    filters.bindings.put(binding, []).unwrap();
+    assert!(filters.chain("T", "G", None).unwrap().is_bound());
+    assert_eq!(received_keys(&filters, "G", Some("demo.B")), "b");
+}
+
+#[test]
+fn without_uploads_class_is_resolved_by_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let filters = open(dir.path(), false);
+    filters.register(&upload("G", "demo.A", "public class A { }")).unwrap();
+    assert_eq!(received_keys(&filters, "G", None), "a ab");
+    let error = filters.register(&upload("G", "demo.C", "AGFzbQ==")).unwrap_err().to_string();
+    assert!(error.contains("demo.C is not registered"), "{error}");
+    assert_eq!(received_keys(&filters, "G", None), "a ab");
+}
+
+#[test]
+fn concurrent_uploads_of_two_versions_swap_at_most_twice() {
+    const MEMBERS: u64 = 16;
+    let dir = tempfile::tempdir().unwrap();
+    let filters = open(dir.path(), true);
+    for group in ["one", "two", "three", "four"] {
+        let (start, before) = (std::sync::Barrier::new(MEMBERS as usize), filters.extensions().generation());
+        std::thread::scope(|scope| {
+            for member in 0..MEMBERS {
+                let body = if member % 2 == 0 { "weir:class=demo.A" } else { "weir:class=demo.B" };
+                let (upload, filters, start) =
+                    (Upload { member, ..upload(group, "p.F", body) }, &filters, &start);
+                scope.spawn(move || {
+                    start.wait();
+                    filters.register(&upload).unwrap();
+                });
+            }
+        });
+        let swaps = filters.extensions().generation() - before;
+        assert!(matches!(swaps, 1 | 2), "{swaps} swaps");
+    }
+}
+
+#[test]
+fn resending_the_active_version_does_not_wait_for_another_upload() {
+    let dir = tempfile::tempdir().unwrap();
+    let filters = open(dir.path(), true);
+    let active = upload("G", "p.F", "weir:class=demo.A");
+    filters.register(&active).unwrap();
+    let _compiling = filters.locks.lock("T@G");
+    assert!(
+        matches!(filters.register(&active), Ok(UploadOutcome::Active(registered)) if registered.unchanged)
+    );
+}
+
+#[test]
+fn upload_without_checksum_never_replaces_registration() {
+    let dir = tempfile::tempdir().unwrap();
+    let filters = open(dir.path(), true);
+    for (class, body, is_active) in [
+        ("p.F", "weir:class=demo.A", true),
+        ("p.F", "weir:class=demo.B", false),
+        ("demo.B", "", false),
+        ("p.F", "public class F { }", false),
+        ("p.F", "weir:class=demo.A", true),
+    ] {
+        let outcome = filters.register_if_absent(&upload("G", class, body)).unwrap();
+        assert_eq!(matches!(outcome, UploadOutcome::Active(_)), is_active, "{class} {body}");
+        assert_eq!(received_keys(&filters, "G", None), "a ab");
+    }
+}

@@ -1,0 +1,122 @@
+//! Candidate evaluation: calls a candidate on its own instances, without updating metrics, and stops it if it
+//! fails too often.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::Value;
+use weir_extension::{CallFailure, CallFailureKind, Candidate, ConfiguredExtension, Messages};
+
+use super::Viewable;
+use crate::evaluate::RowResult;
+use crate::workers::Worker;
+
+/// Time allowed for evaluating the messages of a failed batch individually. The remaining messages are not
+/// evaluated.
+const ISOLATION_BUDGET: Duration = Duration::from_millis(500);
+
+/// Number of messages after which a candidate's failure rate is checked.
+const FAILURE_CHECK_MESSAGES: usize = 100;
+
+/// Evaluates messages with one candidate.
+pub(super) struct CandidateEvaluator {
+    candidate: Arc<Candidate>,
+    worker: Worker,
+    /// Messages since the last check, and how many of them got no verdict.
+    evaluated: usize,
+    failed: usize,
+    /// Set if the candidate must be stopped.
+    stop_reason: Option<String>,
+}
+
+/// A candidate's results, one per row.
+pub(super) struct CandidateResults {
+    pub(super) results: Vec<RowResult>,
+    /// The evaluation time, or `None` if the candidate was not called.
+    pub(super) took: Option<Duration>,
+}
+
+impl CandidateResults {
+    fn not_evaluated(rows: &[u32]) -> Self {
+        Self { results: rows.iter().map(|_| RowResult::NotEvaluated).collect(), took: None }
+    }
+}
+
+impl CandidateEvaluator {
+    pub(super) fn new(candidate: Arc<Candidate>) -> Self {
+        Self {
+            candidate,
+            worker: Worker::uncounted(ISOLATION_BUDGET),
+            evaluated: 0,
+            failed: 0,
+            stop_reason: None,
+        }
+    }
+
+    /// Decodes the messages and evaluates the given rows.
+    pub(super) fn evaluate(
+        &mut self,
+        config: Option<&Value>,
+        messages: &dyn Viewable,
+        rows: &[u32],
+    ) -> CandidateResults {
+        let configured = match self.candidate.configured(config) {
+            Ok(configured) => configured,
+            Err(reason) => {
+                let cause = CallFailure { kind: CallFailureKind::Error, reason };
+                let results: Vec<RowResult> = rows.iter().map(|_| RowResult::Failed(cause.clone())).collect();
+                self.check_failure_rate(&results);
+                return CandidateResults { results, took: None };
+            }
+        };
+        let mut outcome = None;
+        let decoded = messages.view(configured.reads(), &mut |view| {
+            outcome = Some(self.evaluate_view(&configured, view, rows));
+        });
+        match (decoded, outcome) {
+            (Ok(()), Some(outcome)) => outcome,
+            // The messages were decoded before, so a decoding failure now is not the candidate's fault.
+            _ => CandidateResults::not_evaluated(rows),
+        }
+    }
+
+    /// Evaluates rows of a view that contains the fields that the candidate reads.
+    pub(super) fn evaluate_view(
+        &mut self,
+        configured: &Arc<ConfiguredExtension>,
+        view: &Messages<'_>,
+        rows: &[u32],
+    ) -> CandidateResults {
+        if rows.iter().any(|row| *row as usize >= view.len()) {
+            return CandidateResults::not_evaluated(rows);
+        }
+        let (results, took) = self.worker.evaluate_uncounted(configured, view, rows);
+        self.check_failure_rate(&results);
+        CandidateResults { results, took: Some(took) }
+    }
+
+    /// Counts the results, and marks the candidate for stopping if more than half since the last check had no
+    /// verdict.
+    fn check_failure_rate(&mut self, results: &[RowResult]) {
+        self.evaluated += results.len();
+        self.failed += results.iter().filter(|answer| !answer.is_verdict()).count();
+        if self.evaluated < FAILURE_CHECK_MESSAGES {
+            return;
+        }
+        let (evaluated, failed) = (std::mem::take(&mut self.evaluated), std::mem::take(&mut self.failed));
+        if failed * 2 > evaluated {
+            let last = results.iter().rev().find_map(RowResult::failure);
+            let last = last.map_or_else(String::new, |cause| format!("; last failure: {cause}"));
+            self.stop_reason =
+                Some(format!("the candidate returned no verdict for {failed} of {evaluated} messages{last}"));
+        }
+    }
+
+    /// Stops the candidate if it is marked. Call this after adding its results to the comparison, so that the
+    /// comparison shows the failures that stopped it.
+    pub(super) fn stop_if_due(&mut self) {
+        if let Some(reason) = self.stop_reason.take() {
+            self.candidate.stop(reason);
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Tests for filters that hang and for corrupt messages.
+
+use bytes::BytesMut;
+use parking_lot::{Condvar, Mutex};
+use tokio::time::Instant;
+use weir_extension::{Builtin, CallFailure, Cell, ClassName, MessageFilter, Registry, Verdict};
+use weir_filter::{Binding, Bindings, FilterRef, GroupFilters, OnFailure, Origin, Target};
+
+use super::*;
+
+/// Generous timeout that only a failing test reaches.
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Blocks a filter until it is opened.
+#[derive(Default)]
+struct Gate {
+    is_open: Mutex<bool>,
+    opened: Condvar,
+}
+
+/// Filter that accepts every message and blocks on the payload `hang`.
+struct HangingFilter(Arc<Gate>);
+
+impl MessageFilter for HangingFilter {
+    fn evaluate(
+        &mut self,
+        messages: &Messages<'_>,
+        rows: &[u32],
+        verdicts: &mut Vec<Verdict>,
+    ) -> Result<(), CallFailure> {
+        for row in rows {
+            if matches!(messages.cell(*row, 0), Cell::Bytes(b"hang")) {
+                self.0.opened.wait_while(&mut self.0.is_open.lock(), |is_open| !*is_open);
+            }
+            verdicts.push(Verdict::Accept);
+        }
+        Ok(())
+    }
+}
+
+fn stored(body: &str) -> BytesMut {
+    let host = ([127, 0, 0, 1], 1).into();
+    let message = Message {
+        queue_id: 0,
+        flag: 0,
+        queue_offset: 0,
+        physical_offset: 0,
+        sys_flag: 0,
+        born_timestamp: 0,
+        born_host: host,
+        store_timestamp: 0,
+        store_host: host,
+        reconsume_times: 0,
+        prepared_transaction_offset: 0,
+        body: body.as_bytes(),
+        topic: "T",
+        properties: "",
+    };
+    let mut stored = BytesMut::new();
+    message.encode(&mut stored).unwrap();
+    stored
+}
+
+struct Fixture {
+    gate: Arc<Gate>,
+    filters: Arc<GroupFilters>,
+    workers: Workers,
+}
+
+impl Fixture {
+    /// Binds the hanging filter to groups `G` and `H` on topic `T`.
+    fn new(on_failure: OnFailure) -> Self {
+        let class = ClassName::new("test.Hangs").unwrap();
+        let gate = Arc::new(Gate::default());
+        let filter_gate = Arc::clone(&gate);
+        let new =
+            move |_: &_| Ok(Box::new(HangingFilter(Arc::clone(&filter_gate))) as Box<dyn MessageFilter>);
+        let extensions =
+            Registry::with_builtins(vec![Builtin::filter(class.clone(), vec![Field::Payload], new)]);
+        let bindings = Arc::new(Bindings::new(extensions));
+        for group in ["T@G", "T@H"] {
+            let binding = Binding {
+                target: Target::Group(group.to_owned()),
+                subscription: None,
+                filters: vec![FilterRef { class: class.clone(), config: None }],
+                on_failure,
+                origin: Origin::Rest,
+            };
+            bindings.put(binding, []).unwrap();
+        }
+        let workers = Workers::with_hang_timeout(2, Duration::from_secs(2));
+        Self { gate, filters: GroupFilters::new(bindings, true), workers }
+    }
+
+    /// Returns the disposition of a message for a group, or `None` if the filter cannot be called.
+    async fn disposition(&self, group: &str, body: &str) -> Option<Disposition> {
+        self.disposition_of(group, stored(body)).await
+    }
+
+    async fn disposition_of(&self, group: &str, stored: BytesMut) -> Option<Disposition> {
+        let batch = Batch {
+            topic: "T".to_owned(),
+            messages: vec![stored.freeze()],
+            bytes: |message: &Bytes| message,
+            max_decompressed_size: 1 << 20,
+        };
+        let chain = self.filters.chain("T", group, None).unwrap();
+        let evaluated =
+            evaluate_on_worker(&self.workers, Worker::evaluate_slice, chain, batch).await.unwrap();
+        evaluated.ok().and_then(|evaluated| evaluated.dispositions.into_iter().next())
+    }
+
+    fn open_gate(&self) {
+        *self.gate.is_open.lock() = true;
+        self.gate.opened.notify_all();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hung_filter_blocks_one_thread_and_only_its_group() {
+    let fixture = Fixture::new(OnFailure::Withhold);
+    // The consumer pulls repeatedly.
+    for _ in 0..40 {
+        assert!(fixture.disposition("G", "hang").await.is_none());
+    }
+    assert_eq!(fixture.workers.n_blocked(), 1);
+    assert!(matches!(fixture.disposition("H", "fine").await, Some(Disposition::Deliver)));
+    fixture.open_gate();
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while fixture.disposition("G", "hang").await.is_none() {
+        assert!(Instant::now() < deadline, "the filter was not called again after it returned");
+        tokio::task::yield_now().await;
+    }
+}
+
+/// The client would drop a corrupt message together with the rest of the response.
+#[tokio::test(flavor = "multi_thread")]
+async fn corrupt_message_is_skipped_regardless_of_verdict() {
+    let fixture = Fixture::new(OnFailure::Withhold);
+    let mut damaged = stored("fine");
+    let body = damaged.windows(4).position(|bytes| bytes == b"fine").unwrap();
+    damaged[body] = b'F';
+    assert!(matches!(fixture.disposition_of("G", damaged).await, Some(Disposition::FilterOut)));
+    let truncated = BytesMut::from(&stored("fine")[..50]);
+    assert!(matches!(fixture.disposition_of("G", truncated).await, Some(Disposition::FilterOut)));
+    assert!(matches!(fixture.disposition("G", "fine").await, Some(Disposition::Deliver)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deliver_policy_bypasses_hung_filter() {
+    let fixture = Fixture::new(OnFailure::Deliver);
+    assert!(fixture.disposition("G", "hang").await.is_none());
+    assert!(matches!(fixture.disposition("G", "hang").await, Some(Disposition::Deliver)));
+    assert_eq!(fixture.workers.n_blocked(), 1);
+    fixture.open_gate();
+}

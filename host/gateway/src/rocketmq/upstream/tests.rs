@@ -1,0 +1,107 @@
+use std::future::Future;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+use weir_wire::rocketmq::Decoder;
+use weir_wire::rocketmq::frame::encode;
+
+use super::*;
+
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+fn limits() -> Limits {
+    Limits {
+        connections: 1,
+        pulls: 1,
+        frame: 1 << 20,
+        filter: 64 << 10,
+        pending_output: 1 << 20,
+        pending_requests: 1 << 10,
+        pending_deliveries: 1 << 10,
+        total_pending_deliveries: 1 << 20,
+        max_decompressed_size: 1 << 20,
+        idle_timeout: TEST_TIMEOUT,
+    }
+}
+
+fn request(opaque: i32) -> Frame {
+    Frame::request(RequestCode::GetMaxOffset, opaque, Fields::new())
+}
+
+fn bytes(frame: &Frame) -> Bytes {
+    let mut bytes = BytesMut::new();
+    encode(frame, &mut bytes).unwrap();
+    bytes.freeze()
+}
+
+/// Connects to a mock server, which receives the accepted socket.
+async fn connected<S: Future<Output = ()> + Send + 'static>(
+    server: impl FnOnce(TcpStream) -> S + Send + 'static,
+) -> (Arc<Upstream>, UpstreamReader) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move { server(listener.accept().await.unwrap().0).await });
+    Upstream::connect(&address, &limits(), &limits().memory()).await.unwrap()
+}
+
+/// Reads `n` requests from a socket.
+async fn requests(socket: &mut TcpStream, n: usize) -> Vec<Frame> {
+    let (mut buffer, mut found) = (BytesMut::new(), Vec::new());
+    while found.len() < n {
+        match Decoder::default().decode(&mut buffer).unwrap() {
+            Some(frame) => found.push(frame),
+            None => drop(socket.read_buf(&mut buffer).await.unwrap()),
+        }
+    }
+    found
+}
+
+#[tokio::test]
+async fn routes_responses_to_callers_and_forwards_other_frames() {
+    let server_request = request(7);
+    let (upstream, mut upstream_reader) = connected(|mut socket| async move {
+        let received = requests(&mut socket, 2).await;
+        // Send a server-initiated request first, then the responses in reverse order.
+        socket.write_all(&bytes(&request(7))).await.unwrap();
+        for request in received.iter().rev() {
+            let response = request.response(weir_wire::rocketmq::ResponseCode::Success, None);
+            // Each response exceeds the memory budget, so only one is held at a time.
+            let response = Frame { body: vec![0; 64 << 10].into(), ..response };
+            socket.write_all(&bytes(&response)).await.unwrap();
+        }
+        let _open = requests(&mut socket, 1).await;
+    })
+    .await;
+    let forwarded = tokio::spawn(async move {
+        let first = upstream_reader.next().await.unwrap();
+        let _end = upstream_reader.next().await;
+        first
+    });
+    let (first, second) = (request(1), request(2));
+    let call =
+        async |request| upstream.call(request, TEST_TIMEOUT).await.map(|response| response.frame.opaque);
+    let (first, second) = tokio::join!(call(&first), call(&second));
+    assert_eq!((first, second), (Ok(1), Ok(2)));
+    upstream.forward(bytes(&request(3))).await.unwrap();
+    assert_eq!(forwarded.await.unwrap(), Some(bytes(&server_request)));
+}
+
+#[tokio::test]
+async fn pending_requests_fail_when_connection_closes() {
+    let (upstream, mut upstream_reader) =
+        connected(|mut socket| async move { drop(requests(&mut socket, 1).await) }).await;
+    let reads = tokio::spawn(async move { while let Ok(Some(_)) = upstream_reader.next().await {} });
+    assert_eq!(upstream.call(&request(1), TEST_TIMEOUT).await.err(), Some(RequestError::ConnectionClosed));
+    reads.await.unwrap();
+    assert!(upstream.has_ended());
+    assert_eq!(upstream.call(&request(2), TEST_TIMEOUT).await.err(), Some(RequestError::ConnectionClosed));
+}
+
+#[tokio::test]
+async fn request_times_out_without_response() {
+    let (upstream, _reading) =
+        connected(|mut socket| async move { drop(requests(&mut socket, 2).await) }).await;
+    let result = upstream.call(&request(1), Duration::from_millis(10)).await;
+    assert_eq!(result.err(), Some(RequestError::Timeout));
+    assert!(upstream.pending.lock().is_empty(), "the timed-out request is no longer pending");
+}

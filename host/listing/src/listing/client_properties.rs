@@ -1,0 +1,385 @@
+//! Listing properties for clients that cannot send them with a request.
+//!
+//! Clients that send no properties with a listing (C++, Python, Go, Rust) get those of a configured rule. The
+//! watch command has no properties at all, so a watch uses those from the client's listing of the same
+//! namespace and pattern, or those of a rule. After a reconnect, a client watches without listing first. If
+//! its version cannot send properties, it has none. Otherwise they are unknown until it lists, and the watch
+//! is rejected.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use weir_extension::{ListRequest, Mode, NamespaceName, TopicName};
+
+use super::{ListError, Query, WatchRequest};
+
+type Properties = BTreeMap<String, String>;
+
+/// `[[listing.rules]]`: properties for clients that send none. The first matching rule applies.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub struct Rule {
+    /// The requested namespace. If unset, any namespace matches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<NamespaceName>,
+    /// A prefix of the client's version string, such as "Pulsar-CPP". If unset, any client matches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_version: Option<String>,
+    /// Properties that one of the client's subscriptions must have. If empty, any client matches. They are
+    /// known only after the client subscribes, and later rules apply until then.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub subscription_properties: Properties,
+    /// The properties to use as if the client had sent them.
+    pub properties: Properties,
+}
+
+/// The client that makes a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Client {
+    /// The connection ID, unique among open connections.
+    pub connection: u64,
+    /// The client's host. A client may list on one connection and watch on another.
+    pub peer: String,
+    /// The version string that the client reports.
+    pub version: String,
+}
+
+impl Client {
+    /// Returns whether the client library sends properties with listings: Java from 4.2.0 (PIP-452), and
+    /// weir's own client.
+    pub fn can_send_properties(&self) -> bool {
+        if let Some(version) = self.version.strip_prefix("weir-") {
+            return version.starts_with(|first: char| first.is_ascii_digit());
+        }
+        let Some(version) = self.version.strip_prefix("Pulsar-Java-v") else { return false };
+        let mut numbers = version.split('.').map(|number| number.parse::<u32>().unwrap_or(0));
+        (numbers.next(), numbers.next()) >= (Some(4), Some(2))
+    }
+}
+
+/// Maximum number of lists recorded per connection, and maximum total bytes of their properties and patterns.
+const MAX_LISTS: usize = 64;
+const MAX_BYTES: usize = 64 << 10;
+
+/// Maximum number of distinct subscription property sets recorded per connection.
+const MAX_SUBSCRIPTIONS: usize = 16;
+
+/// The recorded requests of open connections.
+#[derive(Default)]
+pub(super) struct ClientRegistry {
+    connections: Mutex<HashMap<u64, ConnectionState>>,
+}
+
+struct ConnectionState {
+    client: Client,
+    lists: HashMap<(NamespaceName, String), ListedProperties>,
+    /// Digests of the topics most recently requested by name. They are not in `lists`, because the Java
+    /// client requests every partitioned topic this way.
+    named: VecDeque<u64>,
+    /// The properties of the connection's subscriptions.
+    subscriptions: BTreeSet<Properties>,
+    /// Total size of `lists` and `subscriptions`.
+    bytes: usize,
+    /// Set if a list was not recorded because of the limits.
+    is_full: bool,
+}
+
+/// The properties sent with the listings of one namespace and pattern.
+enum ListedProperties {
+    /// The client has looked up the pattern on this connection, and would also list on it, but has not yet
+    /// done so.
+    LookupOnly,
+    Consistent(Properties),
+    Conflicting,
+}
+
+impl Rule {
+    /// Returns whether this rule matches whenever `other` does, so that `other` has no effect if it comes
+    /// later.
+    pub fn covers(&self, other: &Self) -> bool {
+        let version = self.client_version.as_deref();
+        self.namespace.as_ref().is_none_or(|own| other.namespace.as_ref() == Some(own))
+            && version.is_none_or(|own| {
+                other.client_version.as_ref().is_some_and(|other_version| other_version.starts_with(own))
+            })
+            && self
+                .subscription_properties
+                .iter()
+                .all(|(key, value)| other.subscription_properties.get(key) == Some(value))
+    }
+
+    fn matches(&self, client: &Client, namespace: &NamespaceName) -> bool {
+        self.namespace.as_ref().is_none_or(|own| own == namespace)
+            && self.client_version.as_deref().is_none_or(|own| client.version.starts_with(own))
+    }
+}
+
+/// Characters that occur in most patterns and rarely in names. The dot is omitted because it occurs in both.
+const PATTERN_CHARS: &[char] = &['*', '+', '?', '[', '(', '{', '|', '\\', '^', '$'];
+
+/// Characters that RE2 escapes with a backslash when quoting.
+const ESCAPED_CHARS: &[char] = &['\\', '.', '+', '*', '?', '(', ')', '|', '[', ']', '{', '}', '^', '$'];
+
+/// Returns the topic name if the query requests the partitions of one topic. The Java client does this for a
+/// topic that a listing returned. The pattern is the quoted name and the request has no properties, even if
+/// the consumer has some, so the result must not be narrowed.
+///
+/// Source: Pulsar `PulsarClientImpl.getPartitionsForTopic`. Version 4.2.4 sends the name quoted by RE2,
+/// `^a\.b$`. Java's own quoting is `^\Qa.b\E$`.
+pub(super) fn named_topic(query: &Query) -> Option<String> {
+    quoted_name(query.pattern.as_deref().filter(|_| query.request.properties.is_empty())?)
+}
+
+/// Returns the name that a pattern quotes, if the pattern is nothing but that name between `^` and `$`.
+pub(super) fn quoted_name(pattern: &str) -> Option<String> {
+    let quoted = pattern.strip_prefix('^')?.strip_suffix('$')?;
+    if let Some(name) = quoted.strip_prefix(r"\Q").and_then(|rest| rest.strip_suffix(r"\E")) {
+        return (!name.contains(r"\E")).then(|| name.to_owned());
+    }
+    let (mut name, mut rest) = (String::with_capacity(quoted.len()), quoted.chars());
+    while let Some(next) = rest.next() {
+        name.push(match next {
+            '\\' => rest.next().filter(|quoted| ESCAPED_CHARS.contains(quoted))?,
+            plain if ESCAPED_CHARS.contains(&plain) => return None,
+            plain => plain,
+        });
+    }
+    Some(name)
+}
+
+fn digest(name: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    name.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Returns the total length of the keys and values.
+fn bytes(properties: &Properties) -> usize {
+    properties.iter().map(|(key, value)| key.len() + value.len()).sum()
+}
+
+impl ConnectionState {
+    fn new(client: &Client) -> Self {
+        Self {
+            client: client.clone(),
+            lists: HashMap::new(),
+            named: VecDeque::new(),
+            subscriptions: BTreeSet::new(),
+            bytes: 0,
+            is_full: false,
+        }
+    }
+
+    /// Reserves `bytes` if they fit within the limit, and returns whether they did.
+    fn reserve(&mut self, bytes: usize) -> bool {
+        let reserve = self.bytes + bytes <= MAX_BYTES;
+        if reserve {
+            self.bytes += bytes;
+        }
+        reserve
+    }
+
+    /// Records a list whose properties have `bytes` bytes, if the limits allow it.
+    fn put(&mut self, list: (NamespaceName, String), sent: ListedProperties, bytes: usize) {
+        let has_slot = self.lists.len() < MAX_LISTS || self.lists.contains_key(&list);
+        if has_slot && self.reserve(list.1.len() + bytes) {
+            self.lists.insert(list, sent);
+        } else {
+            self.is_full = true;
+        }
+    }
+
+    /// Returns whether this connection appears to belong to the same client.
+    fn is_same_client(&self, client: &Client) -> bool {
+        self.client.peer == client.peer && self.client.version == client.version
+    }
+}
+
+impl ClientRegistry {
+    /// Returns the client's own properties or, if it sent none, those of the first matching rule.
+    fn effective_properties(
+        &self,
+        rules: &[Rule],
+        client: &Client,
+        namespace: &NamespaceName,
+        sent: Properties,
+    ) -> Properties {
+        if !sent.is_empty() {
+            return sent;
+        }
+        let is_subscribed =
+            |wanted: &Properties| wanted.is_empty() || self.has_subscription_with(client, wanted);
+        let mut matching = rules.iter().filter(|rule| rule.matches(client, namespace));
+        let rule = matching.find(|rule| is_subscribed(&rule.subscription_properties));
+        rule.map(|rule| rule.properties.clone()).unwrap_or_default()
+    }
+
+    /// Returns whether one of the client's subscriptions has all of these properties.
+    fn has_subscription_with(&self, client: &Client, wanted: &Properties) -> bool {
+        let connections = self.connections.lock();
+        let subscriptions = connections.values().filter(|state| state.is_same_client(client));
+        let mut subscriptions = subscriptions.flat_map(|state| &state.subscriptions);
+        subscriptions
+            .any(|subscription| wanted.iter().all(|(key, value)| subscription.get(key) == Some(value)))
+    }
+
+    /// Records a subscription's properties, if any rule matches on subscription properties.
+    pub(super) fn record_subscription(&self, rules: &[Rule], client: &Client, properties: Properties) {
+        if properties.is_empty() || rules.iter().all(|rule| rule.subscription_properties.is_empty()) {
+            return;
+        }
+        let mut connections = self.connections.lock();
+        let state = connections.entry(client.connection).or_insert_with(|| ConnectionState::new(client));
+        if state.subscriptions.len() < MAX_SUBSCRIPTIONS
+            && !state.subscriptions.contains(&properties)
+            && state.reserve(bytes(&properties))
+        {
+            state.subscriptions.insert(properties);
+        }
+    }
+
+    /// Records a listing request, and fills in a rule's properties if it has none.
+    pub(super) fn record_listing(
+        &self,
+        rules: &[Rule],
+        client: &Client,
+        query: Query,
+        max_pattern_length: usize,
+    ) -> Query {
+        let Query { request, pattern, hash } = query;
+        if let Some(pattern) = &pattern
+            && pattern.len() <= max_pattern_length.saturating_mul(4)
+        {
+            self.record_properties(client, &request, pattern);
+        }
+        let properties = self.effective_properties(rules, client, &request.namespace, request.properties);
+        Query { request: ListRequest { properties, ..request }, pattern, hash }
+    }
+
+    /// Records that a client listed one topic by name, without properties. It may watch the same pattern
+    /// next.
+    pub(super) fn record_listing_by_name(&self, client: &Client, name: &str) {
+        let mut connections = self.connections.lock();
+        let state = connections.entry(client.connection).or_insert_with(|| ConnectionState::new(client));
+        if state.named.len() == MAX_LISTS {
+            state.named.pop_front();
+        }
+        state.named.push_back(digest(name));
+    }
+
+    /// Records a lookup whose name may be a pattern. The Java client does such a lookup before it watches, on
+    /// the connection that it lists on.
+    ///
+    /// Source: Pulsar `TopicsPattern.topicLookupNameForTopicListWatcherPlacement`.
+    pub(super) fn record_lookup(&self, client: &Client, topic: &TopicName, as_sent: &str) {
+        if !as_sent.contains(PATTERN_CHARS) {
+            return;
+        }
+        let mut connections = self.connections.lock();
+        let state = connections.entry(client.connection).or_insert_with(|| ConnectionState::new(client));
+        let list = (topic.namespace(), as_sent.to_owned());
+        if !state.lists.contains_key(&list) {
+            state.put(list, ListedProperties::LookupOnly, 0);
+        }
+    }
+
+    fn record_properties(&self, client: &Client, request: &ListRequest, pattern: &str) {
+        let mut connections = self.connections.lock();
+        let state = connections.entry(client.connection).or_insert_with(|| ConnectionState::new(client));
+        let list = (request.namespace.clone(), pattern.to_owned());
+        match state.lists.get_mut(&list) {
+            Some(ListedProperties::Consistent(properties)) if *properties == request.properties => {}
+            Some(sent @ (ListedProperties::Consistent(_) | ListedProperties::Conflicting)) => {
+                *sent = ListedProperties::Conflicting
+            }
+            Some(ListedProperties::LookupOnly) | None => {
+                let properties = request.properties.clone();
+                let bytes = bytes(&properties);
+                state.put(list, ListedProperties::Consistent(properties), bytes);
+            }
+        }
+    }
+
+    /// Builds the request for a client's watch.
+    ///
+    /// # Errors
+    /// If the client's properties cannot be determined.
+    pub(super) fn watch_request(
+        &self,
+        rules: &[Rule],
+        client: &Client,
+        namespace: NamespaceName,
+        pattern: String,
+    ) -> Result<WatchRequest, ListError> {
+        let list = (namespace, pattern);
+        let name = quoted_name(&list.1);
+        let sent = match self.sent(client, &list, name.as_deref().map(digest)) {
+            Err(ListError::UnlistedWatch { .. }) if !client.can_send_properties() => Properties::new(),
+            sent => sent?,
+        };
+        let (namespace, pattern) = list;
+        // As with a listing by name, rules do not apply.
+        let properties =
+            if name.is_some() { sent } else { self.effective_properties(rules, client, &namespace, sent) };
+        Ok(WatchRequest { request: ListRequest { namespace, mode: Mode::Persistent, properties }, pattern })
+    }
+
+    /// Returns the properties that the client sent when listing this namespace and pattern, on this
+    /// connection or else on others with the same host and version. `name` is the digest of the name that the
+    /// pattern quotes, if any.
+    ///
+    /// # Errors
+    /// If the listings had different properties, or if there was none, as after a reconnect.
+    fn sent(
+        &self,
+        client: &Client,
+        list: &(NamespaceName, String),
+        name: Option<u64>,
+    ) -> Result<Properties, ListError> {
+        let pattern = super::truncate(&list.1);
+        let without_properties = ListedProperties::Consistent(Properties::new());
+        let connections = self.connections.lock();
+        let sent_by = |connection: &u64| {
+            let state = connections.get(connection)?;
+            match state.lists.get(list) {
+                None | Some(ListedProperties::LookupOnly)
+                    if name.is_some_and(|name| state.named.contains(&name)) =>
+                {
+                    Some(&without_properties)
+                }
+                sent => sent,
+            }
+        };
+        if let Some(ListedProperties::Consistent(properties)) = sent_by(&client.connection) {
+            return Ok(properties.clone());
+        }
+        let mut found: Option<&Properties> = None;
+        for state in connections.values().filter(|state| state.is_same_client(client)) {
+            match sent_by(&state.client.connection) {
+                Some(ListedProperties::Consistent(properties))
+                    if found.is_none_or(|state| state == properties) =>
+                {
+                    found = Some(properties);
+                }
+                // This may be the connection on which the client would list.
+                Some(ListedProperties::LookupOnly) => return Err(ListError::UnlistedWatch { pattern }),
+                Some(ListedProperties::Consistent(_) | ListedProperties::Conflicting) => {
+                    return Err(ListError::AmbiguousWatch { pattern });
+                }
+                None if state.is_full => return Err(ListError::AmbiguousWatch { pattern }),
+                None => {}
+            }
+        }
+        found.cloned().ok_or(ListError::UnlistedWatch { pattern })
+    }
+
+    /// Drops the state of a closed connection.
+    pub(super) fn remove_connection(&self, connection: u64) {
+        self.connections.lock().remove(&connection);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,74 @@
+//! `weir object`: inspects and verifies an offloaded ledger.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use clap::Subcommand;
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use serde_json::json;
+use weir_store::object::{ObjectMetadata, VerifiedObject, verify};
+
+use super::output::Table;
+use super::{Format, GlobalOptions, output, stderr_is_terminal};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Object {
+    /// Show which ledger an object contains, and verify all its checksums and counts.
+    #[command(after_help = "Example:\n  weir object inspect 42.ledger")]
+    Inspect {
+        /// Local copy of the object.
+        file: PathBuf,
+    },
+}
+
+impl Object {
+    pub(super) fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        match self {
+            Self::Inspect { file } => print(&inspect(&file)?, global.output),
+        }
+    }
+}
+
+fn inspect(path: &Path) -> anyhow::Result<VerifiedObject> {
+    let display_path = path.display();
+    let file = File::open(path).with_context(|| format!("cannot read {display_path}"))?;
+    let bytes = file.metadata().with_context(|| format!("cannot read {display_path}"))?.len();
+    let target =
+        if stderr_is_terminal() { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
+    let bar = ProgressBar::with_draw_target(Some(bytes), target)
+        .with_style(ProgressStyle::with_template("{bar:40} {bytes} of {total_bytes}")?);
+    let verified = verify(&file, |read| bar.set_position(read));
+    bar.finish_and_clear();
+    verified.with_context(|| display_path.to_string())
+}
+
+fn print(verified: &VerifiedObject, format: Format) -> anyhow::Result<()> {
+    let ObjectMetadata { topic, name, ledger, created_at, closed_at, before, contents: holds } =
+        verified.index.metadata();
+    let (blocks, bytes) = (verified.index.blocks().len(), verified.index.object_bytes());
+    if format == Format::Json {
+        return output::json(&json!({
+            "topic": name, "topicId": topic.map(|topic| topic.0), "ledgerId": ledger,
+            "createdAt": created_at, "closedAt": closed_at,
+            "entries": holds.entries, "messages": holds.messages, "size": holds.bytes,
+            "entriesBefore": before.entries, "messagesBefore": before.messages, "sizeBefore": before.bytes,
+            "blocks": blocks, "objectSize": bytes, "unpackedSize": verified.uncompressed_bytes, "verified": true,
+        }));
+    }
+    let mut table = Table::new(&["", &format!("ledger {ledger}")]);
+    for (name, value) in [
+        ("topic", name.clone()),
+        ("created", output::format_time(*created_at)),
+        ("closed", output::format_time(*closed_at)),
+        ("entries", holds.entries.to_string()),
+        ("messages", holds.messages.to_string()),
+        ("size", format!("{} bytes", holds.bytes)),
+        ("object", format!("{bytes} bytes in {blocks} blocks")),
+        ("verified", "all blocks are intact".to_owned()),
+    ] {
+        table.row([name.to_owned(), value]);
+    }
+    table.print();
+    Ok(())
+}

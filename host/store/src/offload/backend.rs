@@ -1,0 +1,285 @@
+//! Object store addresses, and the blocking interface that all backends implement.
+
+use std::fmt;
+use std::io::Write;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::cloud::CloudBackend;
+use super::filesystem::FileSystemBackend;
+use crate::io_throttle::IoThrottle;
+use crate::store::StoreError;
+
+/// Operations of an object store backend. All methods block.
+pub(crate) trait BackendDriver: Send + Sync {
+    /// Returns the length of an object in bytes.
+    fn length(&self, name: &str) -> Result<u64, ObjectStoreError>;
+
+    /// Reads a byte range of an object.
+    fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, ObjectStoreError>;
+
+    /// Deletes an object. A missing object is not an error.
+    fn delete(&self, name: &str) -> Result<(), ObjectStoreError>;
+
+    /// Calls `visit` with the name of each object, until it returns false.
+    fn list(&self, visit: &mut dyn FnMut(&str) -> Result<bool, StoreError>) -> Result<(), StoreError>;
+
+    /// Starts uploading an object of about `bytes` bytes. The object appears atomically when the upload is
+    /// finished, and does not exist before that.
+    ///
+    /// A backend that uses a multipart upload retains the parts until the upload is
+    /// [aborted](Self::abort_upload). It passes the upload ID to `on_upload_id` before it sends the first
+    /// part.
+    fn begin_upload<'a>(
+        &'a self,
+        name: &str,
+        bytes: u64,
+        on_upload_id: UploadIdCallback<'a>,
+    ) -> Result<Box<dyn ObjectUpload + 'a>, ObjectStoreError>;
+
+    /// Aborts a multipart upload. An upload that has already finished is not an error.
+    fn abort_upload(&self, name: &str, upload: &str) -> Result<(), ObjectStoreError>;
+
+    /// Calls `visit` with the object name and upload ID of each multipart upload that is neither finished nor
+    /// aborted.
+    fn list_incomplete_uploads(
+        &self,
+        visit: &mut dyn FnMut(&str, &str) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError>;
+}
+
+/// Callback that durably stores the ID of a multipart upload.
+pub(crate) type UploadIdCallback<'a> = &'a (dyn Fn(&str) -> Result<(), StoreError> + Sync);
+
+/// An upload in progress.
+pub(crate) trait ObjectUpload: Write + Send {
+    /// Writes the remaining data and makes the object durable.
+    fn finish(self: Box<Self>) -> Result<(), ObjectStoreError>;
+}
+
+/// An object store, restricted to this store's own directory in it.
+pub(crate) struct OffloadBackend {
+    address: OffloadAddress,
+    driver: Box<dyn BackendDriver>,
+}
+
+/// An error returned by an object store.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ObjectStoreError {
+    /// The object does not exist.
+    #[error("object {0} does not exist")]
+    Missing(String),
+    /// Any other failure, with the object store's message.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// An invalid or unusable object store address.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{to:?} cannot be used as an object store: {reason}")]
+pub struct AddressError {
+    /// The address.
+    pub to: String,
+    /// The problem, and what was expected.
+    pub reason: String,
+}
+
+/// Location for offloaded objects: a local directory or a prefix in a bucket. It contains no credentials.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OffloadAddress {
+    text: String,
+    pub(super) kind: AddressKind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum AddressKind {
+    Directory(PathBuf),
+    S3 { prefix: String },
+    Google { prefix: String },
+    Azure { prefix: String },
+}
+
+impl std::str::FromStr for OffloadAddress {
+    type Err = AddressError;
+
+    /// Parses `s3://bucket/prefix`, `gs://bucket/prefix`, `azure://container/prefix` or a directory path.
+    fn from_str(text: &str) -> Result<Self, AddressError> {
+        // The text before an `@` may be a secret.
+        let redacted = text.rsplit_once('@').map_or_else(|| text.to_owned(), |(_, rest)| format!("…@{rest}"));
+        let reject = |reason: String| AddressError { to: redacted.clone(), reason };
+        let address = |kind| Self { text: text.to_owned(), kind };
+        let Some((scheme, rest)) = text.split_once("://").filter(|(scheme, _)| *scheme != "file") else {
+            if ["s3:", "gs:", "azure:"].iter().any(|scheme| text.starts_with(scheme)) {
+                return Err(reject("expected scheme://bucket/prefix".to_owned()));
+            }
+            return Ok(address(AddressKind::Directory(text.strip_prefix("file://").unwrap_or(text).into())));
+        };
+        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        let prefix = prefix.trim_matches('/').to_owned();
+        let kind = match scheme {
+            "s3" => AddressKind::S3 { prefix },
+            "gs" => AddressKind::Google { prefix },
+            "azure" => AddressKind::Azure { prefix },
+            _ => {
+                let expected = "expected s3://, gs://, azure:// or a directory";
+                return Err(reject(format!("unknown scheme {scheme}://; {expected}")));
+            }
+        };
+        if bucket.is_empty() || rest.contains('@') {
+            let expected = "expected scheme://bucket/prefix; credentials are not allowed in the address";
+            return Err(reject(expected.to_owned()));
+        }
+        Ok(address(kind))
+    }
+}
+
+impl OffloadAddress {
+    /// Returns whether objects of the store with this ID can exist at this address. For a local address, the
+    /// store's directory must exist.
+    pub(super) fn has_store(&self, store_id: u64) -> bool {
+        match &self.kind {
+            AddressKind::Directory(path) => path.join(store_dir_name(store_id)).is_dir(),
+            AddressKind::S3 { .. } | AddressKind::Google { .. } | AddressKind::Azure { .. } => true,
+        }
+    }
+}
+
+/// Returns a string that identifies the location, including the endpoint or account from `variables`. A
+/// bucket with the same name can exist on another server or account.
+pub(super) fn name(address: &OffloadAddress, variables: &[(String, String)]) -> String {
+    let endpoint_variables: &[&str] = match address.kind {
+        AddressKind::Directory(_) => &[],
+        AddressKind::S3 { .. } => &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"],
+        AddressKind::Google { .. } => &["GOOGLE_BASE_URL"],
+        AddressKind::Azure { .. } => {
+            &["AZURE_ENDPOINT", "AZURE_STORAGE_ENDPOINT", "AZURE_STORAGE_ACCOUNT_NAME"]
+        }
+    };
+    let value = |name: &&str| variables.iter().rfind(|(known, value)| known == name && !value.is_empty());
+    endpoint_variables
+        .iter()
+        .find_map(value)
+        .map_or_else(|| address.to_string(), |(_, server)| format!("{address} at {server}"))
+}
+
+/// Returns the name of a store's own directory.
+fn store_dir_name(store_id: u64) -> String {
+    format!("{store_id:016x}")
+}
+
+impl fmt::Display for OffloadAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl OffloadBackend {
+    /// Opens the object store at `address` for the store with ID `store_id`, whose objects have their own
+    /// directory there. A local directory is created; a cloud store is not contacted yet.
+    ///
+    /// `variables` are the environment variables of the cloud providers' own tools (`AWS_ACCESS_KEY_ID`,
+    /// `AWS_REGION`, `AWS_ENDPOINT`, `GOOGLE_APPLICATION_CREDENTIALS`, `AZURE_STORAGE_ACCOUNT_NAME`, …).
+    /// Later values take precedence, and unknown variables are ignored. Writes are paced by `throttle`.
+    ///
+    /// # Errors
+    /// Fails if a setting that the object store needs is missing.
+    pub(super) fn open(
+        address: &OffloadAddress,
+        store_id: u64,
+        variables: &[(String, String)],
+        throttle: &Arc<IoThrottle>,
+    ) -> Result<Self, AddressError> {
+        let dir = store_dir_name(store_id);
+        let driver: Result<Box<dyn BackendDriver>, String> = match &address.kind {
+            AddressKind::Directory(path) => FileSystemBackend::open(path.join(dir), Arc::clone(throttle))
+                .map(|dir| Box::new(dir) as _)
+                .map_err(|error| format!("cannot create the directory: {error}")),
+            _ => CloudBackend::open(address, &dir, variables, throttle).map(|cloud| Box::new(cloud) as _),
+        };
+        let reject = |reason| AddressError { to: address.to_string(), reason };
+        Ok(Self { address: address.clone(), driver: driver.map_err(reject)? })
+    }
+
+    #[cfg(test)]
+    pub(crate) fn with_driver(driver: Box<dyn BackendDriver>) -> Self {
+        let address =
+            OffloadAddress { text: "test".to_owned(), kind: AddressKind::Directory(PathBuf::new()) };
+        Self { address, driver }
+    }
+
+    pub(super) fn address(&self) -> &OffloadAddress {
+        &self.address
+    }
+
+    /// Returns whether the object store responds. After a failure for one object, use this to decide whether
+    /// to try others.
+    pub(super) fn is_reachable(&self) -> bool {
+        matches!(self.length("none.ledger"), Ok(_) | Err(ObjectStoreError::Missing(_)))
+    }
+}
+
+impl std::ops::Deref for OffloadBackend {
+    type Target = dyn BackendDriver;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.driver
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn assert_rejected(to: &str, reason: &str) {
+        let error = to.parse::<OffloadAddress>().unwrap_err().to_string();
+        assert!(error.starts_with(&format!("{to:?} cannot be used as an object store: {reason}")), "{error}");
+    }
+
+    #[test]
+    fn invalid_address_reports_the_expected_form() {
+        assert_rejected(
+            "ftp://host/folder",
+            "unknown scheme ftp://; expected s3://, gs://, azure:// or a directory",
+        );
+        assert_rejected("s3://", "expected scheme://bucket/prefix");
+        assert_rejected("s3:/bucket", "expected scheme://bucket/prefix");
+        for secret in ["secret", "sec/ret"] {
+            let error =
+                format!("s3://id:{secret}@bucket/folder").parse::<OffloadAddress>().unwrap_err().to_string();
+            assert!(
+                error.contains("credentials are not allowed in the address") && !error.contains("sec"),
+                "{error}"
+            );
+        }
+    }
+
+    #[test]
+    fn cloud_backends_need_only_their_variables() {
+        for (to, variables) in [
+            ("s3://bucket/folder", &[("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret")][..]),
+            (
+                "azure://container/a/b",
+                &[("AZURE_STORAGE_ACCOUNT_NAME", "name"), ("AZURE_STORAGE_ACCOUNT_KEY", "c2VjcmV0")],
+            ),
+            ("gs://bucket", &[("GOOGLE_SKIP_SIGNATURE", "true")]),
+        ] {
+            let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+            let backend = OffloadBackend::open(
+                &to.parse().unwrap(),
+                7,
+                &variables.collect::<Vec<_>>(),
+                &Arc::default(),
+            )
+            .unwrap();
+            assert_eq!(backend.address().to_string(), to);
+        }
+        let error = OffloadBackend::open(&"azure://container".parse().unwrap(), 7, &[], &Arc::default())
+            .err()
+            .unwrap();
+        assert!(error.to_string().starts_with("\"azure://container\" cannot be used"), "{error}");
+    }
+}
