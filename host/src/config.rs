@@ -9,8 +9,6 @@
 mod document;
 mod env;
 mod load;
-mod retention;
-mod rocketmq;
 mod validate;
 
 #[cfg(test)]
@@ -22,17 +20,18 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
-use weir_broker::Compatibility;
+use weir_admin::token::TokenSource;
+use weir_broker::{Compatibility, Retention};
 use weir_extension::{ClassName, Grant, TopicName};
 use weir_filter::{Binding, FilterRef, OnFailure, Origin, Target};
+use weir_net::Limits;
+use weir_rocketmq::config::RocketmqConfig;
 use weir_store::ReadPriority;
 use weir_store::object::Compression;
 pub(crate) use weir_units::{ByteSize, Percentage};
 
-pub(crate) use document::nearest;
 pub(crate) use env::{foreign as foreign_variables, misspelled_cli_variable};
 pub(crate) use load::{ConfigError, KeyOrigins, LoadedConfig, Sources, is_at_or_below, read};
-pub(crate) use rocketmq::{DelayLevels, UploadPolicy};
 pub(crate) use validate::{MAX_ARTIFACT_SIZE, log_filter};
 
 /// The complete server configuration.
@@ -48,7 +47,7 @@ pub(crate) struct Config {
     /// The embedded Pulsar broker.
     pub(crate) broker: Broker,
     /// The embedded RocketMQ broker.
-    pub(crate) rocketmq: Rocketmq,
+    pub(crate) rocketmq: RocketmqConfig,
     /// Gateway mode for external brokers.
     pub(crate) gateway: Gateway,
     /// The plugin directory and artifact handling.
@@ -113,10 +112,10 @@ pub(crate) struct Storage {
     pub(crate) min_ledger_age: Duration,
     /// Retention size. An acknowledged ledger is deleted if the topic is at least this large without it.
     /// Default: "0B".
-    #[serde(with = "retention::size")]
+    #[serde(with = "weir_units::limit::size")]
     pub(crate) retention_size: Option<ByteSize>,
     /// Retention time. An acknowledged ledger is deleted this long after it was closed. Default: "0s".
-    #[serde(with = "retention::time")]
+    #[serde(with = "weir_units::limit::time")]
     pub(crate) retention_time: Option<Duration>,
     /// Interval between retention checks. Default: "2m".
     #[serde(with = "weir_units::duration")]
@@ -138,13 +137,13 @@ pub(crate) struct Offload {
     /// "".
     pub(crate) credentials_file: PathBuf,
     /// Size above which closed ledgers are offloaded automatically. Default: "unlimited".
-    #[serde(with = "retention::size")]
+    #[serde(with = "weir_units::limit::size")]
     pub(crate) threshold_size: Option<ByteSize>,
     /// Time after closing at which a ledger is offloaded automatically. Default: "unlimited".
-    #[serde(with = "retention::time")]
+    #[serde(with = "weir_units::limit::time")]
     pub(crate) threshold_time: Option<Duration>,
     /// Time after offloading at which the local copy of a ledger is deleted. Default: "4h".
-    #[serde(with = "retention::time")]
+    #[serde(with = "weir_units::limit::time")]
     pub(crate) deletion_lag: Option<Duration>,
     /// Preferred source for a ledger that is both on disk and in the object store. Default: "disk".
     pub(crate) read_first: ReadPriority,
@@ -189,34 +188,8 @@ pub(crate) struct Broker {
     /// Whether messages that a producer resends are deduplicated. Default: false.
     pub(crate) deduplication: bool,
     /// Time after which unacknowledged messages expire. Default: "unlimited".
-    #[serde(with = "retention::time")]
+    #[serde(with = "weir_units::limit::time")]
     pub(crate) message_ttl: Option<Duration>,
-}
-
-/// The `[rocketmq]` section.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-pub(crate) struct Rocketmq {
-    /// Broker name reported in topic routes. Default: "weir".
-    pub(crate) broker_name: String,
-    /// Number of queues of an auto-created topic, unless its producer requests fewer. Default: 8.
-    pub(crate) default_queues: u32,
-    /// Maximum queues per topic. Default: 1024.
-    pub(crate) max_queues: u32,
-    /// Whether consumers may upload their own filters. Otherwise they can only name installed classes.
-    /// Default: "loopback", which allows uploads if RocketMQ is served only on loopback.
-    pub(crate) upload: UploadPolicy,
-    /// Delay of each delay level, starting at level 1, for delayed and retried messages. RocketMQ:
-    /// `messageDelayLevel`. Default: "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h".
-    pub(crate) delay_levels: DelayLevels,
-    /// Time after which messages are deleted, a ledger at a time, whether or not they were consumed.
-    /// RocketMQ: `fileReservedTime`. Default: "3days".
-    #[serde(with = "retention::time")]
-    pub(crate) retention_time: Option<Duration>,
-    /// Retention size. Messages are deleted if their queue is at least this large without them. Default:
-    /// "unlimited".
-    #[serde(with = "retention::size")]
-    pub(crate) retention_size: Option<ByteSize>,
 }
 
 /// The `[gateway]` section.
@@ -263,52 +236,6 @@ pub(crate) struct Plugins {
     /// Maximum duration of a replay. Default: "10m".
     #[serde(with = "weir_units::duration")]
     pub(crate) replay_longest: Duration,
-}
-
-/// The `[limits]` section.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-pub(crate) struct Limits {
-    /// Maximum size of an entry that a producer may send. Default: "5MiB".
-    pub(crate) max_message_size: ByteSize,
-    /// Maximum concurrent Pulsar connections. Further ones receive an error and are closed. Default: 10000.
-    pub(crate) connections: usize,
-    /// Maximum producers plus consumers per connection. Default: 10000.
-    pub(crate) handles_per_connection: usize,
-    /// Time allowed for a new connection to complete its handshake. Default: "10s".
-    #[serde(with = "weir_units::duration")]
-    pub(crate) handshake_timeout: Duration,
-    /// Keep-alive interval. An idle peer is pinged after one interval and disconnected after two, as is a
-    /// peer that reads none of its pending output. Default: "30s".
-    #[serde(with = "weir_units::duration")]
-    pub(crate) keep_alive: Duration,
-    /// Maximum in-flight requests per connection. Reading pauses at the limit. Default: 1000.
-    pub(crate) pending_requests: usize,
-    /// Maximum published bytes per connection that are not yet durable. Reading pauses at the limit. Default:
-    /// "32MiB".
-    pub(crate) pending_publish: ByteSize,
-    /// Maximum bytes queued for writing to a connection. Delivery pauses at the limit. Default: "16MiB".
-    pub(crate) pending_output: ByteSize,
-    /// Maximum bytes of entries held in memory for all consumers of one connection. Reads for them pause at
-    /// the limit. Default: "16MiB".
-    pub(crate) pending_deliveries: ByteSize,
-    /// Maximum bytes of entries held in memory for the consumers of all connections. Default: "256MiB".
-    pub(crate) all_deliveries: ByteSize,
-    /// Maximum body size of an admin request, excluding artifacts. Default: "1MiB".
-    pub(crate) admin_body: ByteSize,
-    /// Maximum concurrent admin connections. Further ones wait. Default: 256.
-    pub(crate) admin_connections: usize,
-    /// Idle timeout of an admin connection. The response to an upload follows compilation, which can take two
-    /// minutes. Default: "3m".
-    #[serde(with = "weir_units::duration")]
-    pub(crate) admin_idle: Duration,
-    /// Number of filter worker threads, or 0 for one per CPU. A spare thread handles other work while
-    /// backlogs occupy all of them. Default: 0.
-    pub(crate) judging_threads: usize,
-    /// Maximum time that shutdown waits for work in flight. Clients that do not read get half of it. Default:
-    /// "20s".
-    #[serde(with = "weir_units::duration")]
-    pub(crate) drain_timeout: Duration,
 }
 
 /// The `[log]` section.
@@ -380,6 +307,12 @@ pub(crate) enum FilterEntry {
     Configured(FilterRef),
 }
 
+impl Listen {
+    pub(crate) fn token_source(&self) -> TokenSource<'_> {
+        TokenSource { token: &self.token, token_file: &self.token_file }
+    }
+}
+
 impl Default for Listen {
     fn default() -> Self {
         Self {
@@ -391,6 +324,17 @@ impl Default for Listen {
             advertised: String::new(),
             token: String::new(),
             token_file: PathBuf::new(),
+        }
+    }
+}
+
+impl Storage {
+    /// Returns the default retention of Pulsar topics.
+    pub(crate) fn retention(&self) -> Retention {
+        Retention {
+            size: self.retention_size.map(|size| size.0),
+            time: self.retention_time,
+            check: self.retention_check,
         }
     }
 }
@@ -448,20 +392,6 @@ impl Default for Broker {
     }
 }
 
-impl Default for Rocketmq {
-    fn default() -> Self {
-        Self {
-            broker_name: "weir".into(),
-            default_queues: 8,
-            max_queues: 1024,
-            upload: UploadPolicy::Loopback,
-            delay_levels: DelayLevels::default(),
-            retention_time: Some(Duration::from_secs(3 * 24 * 3600)),
-            retention_size: None,
-        }
-    }
-}
-
 impl Default for Plugins {
     fn default() -> Self {
         Self {
@@ -477,28 +407,6 @@ impl Default for Plugins {
             shadow_share: Percentage(100_000),
             replay_share: Percentage(250_000),
             replay_longest: Duration::from_secs(600),
-        }
-    }
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self {
-            max_message_size: ByteSize(5 << 20),
-            connections: 10_000,
-            handles_per_connection: 10_000,
-            handshake_timeout: Duration::from_secs(10),
-            keep_alive: Duration::from_secs(30),
-            pending_requests: 1000,
-            pending_publish: ByteSize(32 << 20),
-            pending_output: ByteSize(16 << 20),
-            pending_deliveries: ByteSize(16 << 20),
-            all_deliveries: ByteSize(256 << 20),
-            admin_body: ByteSize(1 << 20),
-            admin_connections: 256,
-            admin_idle: Duration::from_secs(180),
-            judging_threads: 0,
-            drain_timeout: Duration::from_secs(20),
         }
     }
 }

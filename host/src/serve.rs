@@ -21,7 +21,6 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -32,13 +31,14 @@ use weir_filter::{Binding, GroupFilters, Shadows, usage_in};
 use weir_store::RolloverPolicy;
 use weir_wire::pulsar::FRAME_PADDING;
 
-use crate::admin::{self, Admin};
 use crate::config::{self, Config};
-use crate::metrics::Metrics;
-use crate::pulsar::{self, AdvertisedAddress, PulsarEntryDecoder, Service};
-use crate::rocketmq;
-use crate::token::{self, Token};
 use startup_dirs::StartupDir;
+use weir_admin::Admin;
+use weir_admin::token::{self, Token};
+use weir_net::AdvertisedAddress;
+use weir_net::Metrics;
+use weir_pulsar::{PulsarEntryDecoder, Service};
+use weir_rocketmq::server as rocketmq;
 
 /// Signals within this time of the first are duplicates, because a supervisor and a shell may both forward
 /// the same one. A later signal forces an immediate exit.
@@ -87,13 +87,14 @@ pub(crate) async fn run(config: Config, origins: config::KeyOrigins) -> anyhow::
     let admin_address = admin_listener.local_addr()?;
     let loopback = admin_address.ip().is_loopback();
     // Report an invalid token file before creating anything.
-    Token::find(&config.listen, &config.storage.data, loopback)?;
+    Token::find(config.listen.token_source(), &config.storage.data, loopback)?;
     let mut data = StartupDir::create(&config.storage.data)
         .with_context(|| format!("cannot create data directory {}", config.storage.data.display()))?;
 
     let (stop_clients, stop_admin) = (CancellationToken::new(), CancellationToken::new());
-    let gate = admin::StartupGate::new();
-    let serving = admin::serve(admin_listener, config.limits.clone(), Arc::clone(&gate), stop_admin.clone());
+    let gate = weir_admin::StartupGate::new();
+    let serving =
+        weir_admin::serve(admin_listener, config.limits.clone(), Arc::clone(&gate), stop_admin.clone());
     let mut admin_task = tokio::spawn(serving);
     info!(admin = %admin_address, "starting");
     let opening = {
@@ -164,21 +165,19 @@ pub(crate) async fn run(config: Config, origins: config::KeyOrigins) -> anyhow::
         extensions: Arc::clone(&server.extensions),
         listing: Arc::clone(&server.listing),
         bindings: Arc::clone(&server.bindings),
-        config: config.clone(),
+        options: admin_options(&config),
         token: token.clone(),
         advertised,
         pulsar: pulsar_address,
         metrics,
-        uploads: Semaphore::new(admin::MAX_UPLOADS),
-        followers: Arc::new(Semaphore::new(admin::MAX_FOLLOWERS)),
-        replays: Arc::new(Semaphore::new(admin::MAX_REPLAYS)),
+        permits: weir_admin::Permits::default(),
         stop: stop_admin.clone(),
         ready: AtomicBool::new(false),
     });
 
-    let clients = tokio::spawn(pulsar::serve(pulsar_listener, service, stop_clients.clone()));
+    let clients = tokio::spawn(weir_pulsar::serve(pulsar_listener, service, stop_clients.clone()));
     admin.ready.store(true, Ordering::Relaxed);
-    admin::open(&gate, Arc::clone(&admin));
+    weir_admin::open(&gate, Arc::clone(&admin));
     banner::print(&banner::BannerInfo {
         pulsar: pulsar_address,
         admin: admin_address,
@@ -236,7 +235,7 @@ impl Server {
         origins: &config::KeyOrigins,
         loopback: bool,
         data: &mut StartupDir,
-        gate: &admin::StartupGate,
+        gate: &weir_admin::StartupGate,
     ) -> anyhow::Result<(Self, Option<Token>)> {
         let dir = &config.plugins.folder;
         let was_missing = !dir.exists();
@@ -245,7 +244,7 @@ impl Server {
         gate.step("opening the store (storage.data)");
         let store = open_store(config)?;
         let opened = Self::open_with_store(&store, config, origins, gate, was_missing).and_then(|server| {
-            let token = Token::obtain(&config.listen, &config.storage.data, loopback)?;
+            let token = Token::obtain(config.listen.token_source(), &config.storage.data, loopback)?;
             Ok((server, token))
         });
         match opened {
@@ -266,7 +265,7 @@ impl Server {
         store: &Store,
         config: &Config,
         origins: &config::KeyOrigins,
-        gate: &admin::StartupGate,
+        gate: &weir_admin::StartupGate,
         was_missing: bool,
     ) -> anyhow::Result<Self> {
         gate.step("loading registered extensions");
@@ -341,11 +340,7 @@ impl Server {
             max_quarantined: config.broker.max_quarantined,
             pending_deliveries: config.limits.pending_deliveries.bytes(),
             all_deliveries: config.limits.all_deliveries.bytes(),
-            retention: Retention {
-                size: config.storage.retention_size.map(|size| size.0),
-                time: config.storage.retention_time,
-                check: config.storage.retention_check,
-            },
+            retention: config.storage.retention(),
             offload: offload::options(&config.offload),
             rule: TopicRule {
                 schema_compatibility: config.broker.schema_compatibility,
@@ -374,6 +369,21 @@ impl Server {
         opened.store(true, Ordering::Release);
         info!(directory = %config.storage.data.display(), topics = broker.metrics().topics, "store opened");
         Ok(Self { broker, queues, workers, extensions, listing, bindings, _watcher: watcher })
+    }
+}
+
+fn admin_options(config: &Config) -> weir_admin::Options {
+    let config::Offload { to, endpoint, region, .. } = config.offload.clone();
+    weir_admin::Options {
+        limits: config.limits.clone(),
+        cluster: config.broker.cluster.clone(),
+        auto_create_topics: config.broker.auto_create_topics,
+        retention: config.storage.retention(),
+        offload: weir_admin::OffloadLocation { to, endpoint, region },
+        lister_class: config.listing.class.clone(),
+        max_artifact_size: config.plugins.max_artifact_size,
+        replay_share: config.plugins.replay_share,
+        replay_timeout: config.plugins.replay_longest,
     }
 }
 

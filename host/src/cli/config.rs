@@ -9,7 +9,7 @@ use super::{Format, GlobalOptions, env_var, output};
 use crate::config::{self, ConfigError, KeyOrigins, LoadedConfig, Sources, is_at_or_below};
 use crate::serve::offload::check_credentials_file;
 use crate::serve::validate_classes::{DryRunReport, dry_run_startup};
-use crate::token::Token;
+use weir_admin::token::Token;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Config {
@@ -89,7 +89,9 @@ fn check(file: &Path, settings: Vec<String>, file_only: bool, format: Format) ->
         let secrets = [
             (
                 "listen.token-file",
-                Token::find(&config.listen, &config.storage.data, true).map(drop).map_err(Into::into),
+                Token::find(config.listen.token_source(), &config.storage.data, true)
+                    .map(drop)
+                    .map_err(Into::into),
             ),
             ("offload.credentials-file", check_credentials_file(&config.offload)),
         ];

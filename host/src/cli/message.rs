@@ -47,7 +47,7 @@ impl Message {
 }
 
 fn message_id(text: &str) -> Result<String, String> {
-    if crate::rocketmq::is_message_id(text) {
+    if weir_rocketmq::server::is_message_id(text) {
         Ok(text.to_owned())
     } else {
         arguments::message_or_chunks(text)

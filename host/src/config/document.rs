@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use toml::de::{DeTable, DeValue, Error};
 use toml::{Table, Value};
+use weir_text::nearest;
 
 use super::Config;
+
 use super::load::defaults;
 
 /// Line numbers of a file, by dotted key.
@@ -230,14 +232,6 @@ pub(super) fn describe_error(path: &[String], message: &str) -> String {
         }
         _ => format!("has an unknown key `{unknown}`; {suggestion}"),
     }
-}
-
-/// Returns the known name that is closest to a misspelled one.
-pub(crate) fn nearest<'k>(unknown: &str, known: &[&'k str]) -> Option<&'k str> {
-    let distance = |name: &str| strsim::damerau_levenshtein(unknown, name);
-    let best = known.iter().copied().min_by_key(|name| distance(name));
-    // A suggestion that differs in more than half its length is unhelpful.
-    best.filter(|best| distance(best) <= best.len().div_ceil(2))
 }
 
 fn one_line(text: &str) -> String {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use weir_extension::{ExtensionInfo, RejectedFile};
 
 use crate::cli::output;
-use crate::token::Token;
+use weir_admin::token::Token;
 
 /// Maximum number of extensions listed.
 const MAX_LISTED: usize = 8;

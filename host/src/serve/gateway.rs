@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 use weir_filter::GroupFilters;
-use weir_gateway::rocketmq::{Gateway, Limits, Listeners, Options};
+use weir_rocketmq::gateway::{Gateway, Limits, Listeners, Options};
 
 use super::Server;
 use crate::config::Config;
-use crate::metrics::Metrics;
-use crate::pulsar::{AdvertisedAddress, MAX_DECOMPRESSION_RATIO};
+use weir_net::Metrics;
+use weir_net::{AdvertisedAddress, MAX_DECOMPRESSION_RATIO};
 
 /// Bytes that a frame may have beyond the maximum message size, for its header and other messages in the same
 /// response.
@@ -71,8 +71,8 @@ pub(super) fn serve(
         delay_levels: config.rocketmq.delay_levels.0.clone(),
         max_attempts: config.broker.quarantine_after,
         registrations: Some(config.gateway.registrations.clone()).filter(|dir| !dir.as_os_str().is_empty()),
-        on_verdicts: crate::rocketmq::trace_gateway(server.broker.group_decisions()),
-        metrics: metrics.for_gateway(),
+        on_verdicts: weir_rocketmq::server::trace_gateway(server.broker.group_decisions()),
+        metrics: metrics.clone(),
     };
     Gateway::serve(filters, Arc::clone(&server.workers), options, listeners, stop)
 }

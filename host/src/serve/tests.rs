@@ -11,8 +11,13 @@ fn open(home: &Path, change: impl FnOnce(&mut Config)) -> anyhow::Result<Option<
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let _runtime_guard = runtime.enter();
     let mut data = StartupDir::create(&config.storage.data)?;
-    let (_server, token) =
-        Server::open(&config, &config::KeyOrigins::default(), false, &mut data, &admin::StartupGate::new())?;
+    let (_server, token) = Server::open(
+        &config,
+        &config::KeyOrigins::default(),
+        false,
+        &mut data,
+        &weir_admin::StartupGate::new(),
+    )?;
     data.keep();
     Ok(token)
 }
@@ -51,7 +56,7 @@ fn failed_startup_keeps_foreign_files_in_a_new_data_directory() {
     // Simulate a file copied in during startup.
     fs::create_dir(artifact.parent().unwrap()).unwrap();
     fs::write(&artifact, "<html>").unwrap();
-    Server::open(&config, &config::KeyOrigins::default(), true, &mut data, &admin::StartupGate::new())
+    Server::open(&config, &config::KeyOrigins::default(), true, &mut data, &weir_admin::StartupGate::new())
         .err()
         .unwrap();
     drop(data);

@@ -1,6 +1,7 @@
 //! Configuration value types for sizes, durations and percentages: `"64MiB"`, `"50ms"`, `"1%"`.
 
 pub mod duration;
+pub mod limit;
 mod size;
 
 use std::fmt;

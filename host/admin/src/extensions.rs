@@ -1,0 +1,334 @@
+//! Admin routes to list, register, remove and configure extensions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::body::{Body, Bytes, to_bytes};
+use axum::extract::{ConnectInfo, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::sync::SemaphorePermit;
+use tracing::debug;
+use weir_extension::{
+    ClassName, ExtensionInfo, RegisterOutcome, Registry, RejectedFile, RollbackOutcome, Scope, Source,
+};
+
+use super::errors::ApiError;
+use super::extractors::{ClassPath, QueryParams, RequestBody, from_json};
+use super::no_body::NoBody;
+use super::route_builder::{Api, get, post};
+use super::upload_config::UploadConfig;
+use super::{Admin, Shared};
+
+pub(super) fn routes() -> Api {
+    let extension = get(show, "Get an extension")
+        .query(&["scope"])
+        .put(
+            register,
+            "Register a component as the active version of its class, or as a candidate in shadow mode",
+        )
+        .query(&["force", "shadow"])
+        .body("the component")
+        .delete(remove, "Remove an extension, its candidate, or a RocketMQ group's registration")
+        .query(&["force", "shadow", "scope"]);
+    let config = get(config, "Get the configuration of a class")
+        .put(set_config, "Set the configuration of a class, effective immediately")
+        .body("JSON that matches the configuration schema of the class")
+        .delete(clear_config, "Remove the configuration of a class");
+    Api::new()
+        .route("/extensions", get(list, "List extensions"))
+        .route("/extensions/{class}", extension)
+        .route("/extensions/{class}/config", config)
+        .route(
+            "/extensions/{class}/rollback",
+            post(rollback, "Roll back to the previous version").query(&["force"]),
+        )
+        .route("/refused", get(rejected_files, "List inactive files in the plugin directory, with reasons"))
+        .route("/missing", get(missing, "List classes that are referenced but not registered"))
+}
+
+async fn list(State(admin): Shared) -> Json<Vec<ExtensionInfo>> {
+    Json(admin.extensions.list())
+}
+
+/// Lists the files in the plugin directory that are not active, with reasons.
+async fn rejected_files(State(admin): Shared) -> Result<Json<Vec<RejectedFile>>, ApiError> {
+    blocking(&admin, Registry::rejected_files).await.map(Json)
+}
+
+/// A class that is referenced but not registered.
+#[derive(Serialize)]
+struct MissingClass {
+    class: ClassName,
+    reason: String,
+}
+
+/// Lists the unregistered classes that `listing.class` or a binding references, with the consequence of each.
+async fn missing(State(admin): Shared) -> Json<Vec<MissingClass>> {
+    let mut missing = Vec::new();
+    let lister = &admin.options.lister_class;
+    if admin.extensions.info(lister).is_none() {
+        let reason = "referenced by listing.class: topic listing fails until it is registered".to_owned();
+        missing.push(MissingClass { class: lister.clone(), reason });
+    }
+    let mut bindings: BTreeMap<ClassName, usize> = BTreeMap::new();
+    for binding in admin.bindings.list() {
+        let classes: BTreeSet<ClassName> = binding.filters.into_iter().map(|filter| filter.class).collect();
+        classes.into_iter().for_each(|class| *bindings.entry(class).or_default() += 1);
+    }
+    bindings.retain(|class, _| admin.extensions.info(class).is_none());
+    missing.extend(bindings.into_iter().map(|(class, n)| {
+        let name =
+            if n == 1 { "referenced by 1 binding".to_owned() } else { format!("referenced by {n} bindings") };
+        let reason = format!(
+            "{name}: delivery to the bound subscriptions is paused until it is registered, unless \
+                 the failure policy is deliver"
+        );
+        MissingClass { class, reason }
+    }));
+    Json(missing)
+}
+
+/// `?scope=TOPIC@GROUP` selects a RocketMQ group's own registration instead of the installed extension.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ScopeParams {
+    scope: Option<String>,
+}
+
+async fn show(
+    State(admin): Shared,
+    ClassPath(class): ClassPath,
+    QueryParams(ScopeParams { scope }): QueryParams<ScopeParams>,
+) -> Result<Json<ExtensionInfo>, ApiError> {
+    let info = match &scope {
+        None => admin.extensions.info(&class),
+        Some(_) => {
+            admin.extensions.list().into_iter().find(|info| info.class == class && info.scope == scope)
+        }
+    };
+    match info {
+        Some(info) => Ok(Json(info)),
+        None => Err(ApiError::not_found(format!("{class} is not registered"))),
+    }
+}
+
+/// The `?force=true` query parameter.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ForceParams {
+    #[serde(default)]
+    pub(super) force: bool,
+}
+
+/// Query parameters of a registration.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RegisterParams {
+    #[serde(default)]
+    force: bool,
+    /// Registers a candidate instead of the active version.
+    #[serde(default)]
+    shadow: bool,
+}
+
+/// Query parameters of a removal.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RemoveParams {
+    #[serde(default)]
+    force: bool,
+    #[serde(default)]
+    shadow: bool,
+    scope: Option<String>,
+}
+
+/// An uploaded artifact with the metadata from its headers.
+pub(super) struct UploadedArtifact<'a> {
+    pub(super) bytes: Bytes,
+    pub(super) crc32: Option<u32>,
+    pub(super) sha256: Option<String>,
+    pub(super) config: Option<Value>,
+    /// Upload permit, held while the artifact is in memory.
+    pub(super) _permit: SemaphorePermit<'a>,
+}
+
+/// Registers the component in the request body. Returns 201 for a new class, and 200 if a version was
+/// replaced or nothing changed.
+///
+/// - `X-Weir-Config` carries a JSON configuration that is activated atomically with the component. A
+///   configuration too long for a header precedes the component in the body, and `X-Weir-Config-Bytes` gives
+///   its length.
+/// - `?force=true` also accepts an artifact that was rolled back earlier.
+/// - `?shadow=true` registers the component as the candidate of its class, which runs in shadow mode. Returns
+///   201 for the first candidate and 200 for a replacement.
+///
+/// An oversized body is rejected by its declared length before it is buffered. Any bytes that the client
+/// still sends are discarded so that it receives the error (see `drain_body.rs`).
+async fn register(
+    State(admin): Shared,
+    ClassPath(class): ClassPath,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    QueryParams(RegisterParams { force, shadow }): QueryParams<RegisterParams>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<(StatusCode, Json<RegisterOutcome>), ApiError> {
+    if force && shadow {
+        return Err(ApiError::bad_request(
+            "force does not apply to a candidate; use it when promoting the candidate",
+        ));
+    }
+    let UploadedArtifact { bytes, crc32, sha256, config, _permit: _place } =
+        read_artifact(&admin, &headers, body).await?;
+    let from = format!("PUT from {peer}");
+    let source = Source::Upload { class, bytes, crc32, sha256, config, force, from };
+    let registered = blocking(&admin, move |extensions| match shadow {
+        false => extensions.register(source),
+        true => extensions.put_candidate(source),
+    });
+    let registered = registered.await??;
+    // The registry has already logged any change.
+    debug!(class = %registered.class, crc32 = registered.crc32, %peer, candidate = registered.candidate,
+        unchanged = registered.unchanged, configured = registered.configured, "extension registered through the REST API");
+    let status = match registered.unchanged || registered.replaced {
+        true => StatusCode::OK,
+        false => StatusCode::CREATED,
+    };
+    Ok((status, Json(registered)))
+}
+
+/// Reads an artifact and the metadata in its headers.
+///
+/// An oversized body is rejected by its declared length before it is read.
+pub(super) async fn read_artifact<'a>(
+    admin: &'a Admin,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<UploadedArtifact<'a>, ApiError> {
+    let limit = admin.options.max_artifact_size;
+    let declared_len =
+        header_text(headers, header::CONTENT_LENGTH.as_str())?.and_then(|length| length.parse::<u64>().ok());
+    let upload_config = UploadConfig::from_headers(headers, admin.options.limits.admin_body.0)?;
+    let artifact = declared_len.map(|declared_len| declared_len.saturating_sub(upload_config.prefix_len()));
+    if let Some(declared_len) = artifact.filter(|declared_len| *declared_len > limit.0) {
+        return Err(ApiError::too_large("the artifact", declared_len, limit.0, "plugins.max-artifact-size"));
+    }
+    let crc32 = match header_text(headers, "x-weir-crc32")? {
+        None => None,
+        Some(hex) => Some(u32::from_str_radix(hex, 16).map_err(|error| {
+            ApiError::bad_request(format!("X-Weir-Crc32 is {hex:?}, expected up to 8 hex digits: {error}"))
+        })?),
+    };
+    let sha256 = header_text(headers, "x-weir-sha256")?.map(str::to_ascii_lowercase);
+    let _permit = admin.permits.uploads.acquire().await.map_err(|_never_closed| ApiError::unavailable())?;
+    let max_body_len =
+        usize::try_from(limit.0.saturating_add(upload_config.prefix_len())).unwrap_or(usize::MAX);
+    let mut bytes = to_bytes(body, max_body_len).await.map_err(|error| match declared_len {
+        // The request declared no length, so reading may have stopped at the limit.
+        None => ApiError::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            format!("the artifact is unreadable or larger than {limit} (plugins.max-artifact-size): {error}"),
+        ),
+        Some(_) => ApiError::bad_request(format!("cannot read the artifact: {error}")),
+    })?;
+    let config = upload_config.take(&mut bytes)?;
+    if bytes.is_empty() && (config.is_some() || crc32.is_some() || sha256.is_some()) {
+        let reason = "X-Weir-Config, X-Weir-Crc32 and X-Weir-Sha256 require a component in the request body";
+        return Err(ApiError::bad_request(reason));
+    }
+    Ok(UploadedArtifact { bytes, crc32, sha256, config, _permit })
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RollbackParams {
+    #[serde(default)]
+    force: bool,
+}
+
+/// Rolls back to the previous version. Returns 409 if none is retained. `?force=true` rolls back even if that
+/// version rejects a binding's configuration.
+async fn rollback(
+    State(admin): Shared,
+    ClassPath(class): ClassPath,
+    QueryParams(RollbackParams { force }): QueryParams<RollbackParams>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    _: NoBody,
+) -> Result<Json<RollbackOutcome>, ApiError> {
+    let requester = format!("POST from {peer}");
+    let rolled_back =
+        blocking(&admin, move |extensions| extensions.rollback(&class, &requester, force)).await??;
+    Ok(Json(rolled_back))
+}
+
+/// Removes an extension. `?shadow=true` removes only its candidate, and `?scope=TOPIC@GROUP` removes that
+/// group's registration.
+async fn remove(
+    State(admin): Shared,
+    ClassPath(class): ClassPath,
+    QueryParams(RemoveParams { force, shadow, scope }): QueryParams<RemoveParams>,
+    _: NoBody,
+) -> Result<StatusCode, ApiError> {
+    if shadow && scope.is_some() {
+        return Err(ApiError::bad_request(
+            "shadow and scope are mutually exclusive: a RocketMQ group cannot have a candidate",
+        ));
+    }
+    let removed = blocking(&admin, move |extensions| match scope {
+        Some(group) => extensions.remove_from_group(&Scope::Group(group), &class),
+        None if shadow => extensions.remove_candidate(&class),
+        None => extensions.remove(&class, force),
+    });
+    removed.await??;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Returns the configuration set for the class.
+async fn config(State(admin): Shared, ClassPath(class): ClassPath) -> Result<Json<Value>, ApiError> {
+    match admin.extensions.config(&class) {
+        Some(set) => Ok(Json(set.config)),
+        None => Err(ApiError::not_found(format!("no configuration is set for {class}"))),
+    }
+}
+
+async fn set_config(
+    State(admin): Shared,
+    ClassPath(class): ClassPath,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
+    let config: Value = from_json(&body, "a JSON configuration")?;
+    blocking(&admin, move |extensions| extensions.set_config(&class, config)).await??;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn clear_config(
+    State(admin): Shared,
+    ClassPath(class): ClassPath,
+    _: NoBody,
+) -> Result<StatusCode, ApiError> {
+    blocking(&admin, move |extensions| extensions.clear_config(&class)).await??;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Runs a registry operation that compiles, loads or accesses the disk on a blocking thread.
+pub(super) async fn blocking<T: Send + 'static>(
+    admin: &Admin,
+    work: impl FnOnce(&Registry) -> T + Send + 'static,
+) -> Result<T, ApiError> {
+    let extensions = Arc::clone(&admin.extensions);
+    let done = tokio::task::spawn_blocking(move || work(&extensions)).await;
+    done.map_err(|error| {
+        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the operation was aborted: {error}"))
+    })
+}
+
+fn header_text<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h str>, ApiError> {
+    match headers.get(name).map(|value| value.to_str()) {
+        None => Ok(None),
+        Some(Ok(header_text)) => Ok(Some(header_text.trim())),
+        Some(Err(_)) => Err(ApiError::bad_request(format!("the {name} header is not valid text"))),
+    }
+}

@@ -1,0 +1,262 @@
+//! Admin HTTP server. It serves the parts of Pulsar's REST API that the CLI, topic listing and `pulsar-admin`
+//! need, weir's own API under `/weir/v1`, and `/metrics`.
+//!
+//! Each group of routes has its own file. As in Pulsar, every error body is `{"reason": "…"}`. The [`errors`]
+//! module maps errors to status codes.
+
+mod auth;
+mod bindings;
+mod brokers;
+mod candidate;
+mod deduplication;
+mod drain_body;
+mod entry_filters;
+mod errors;
+mod extensions;
+mod extractors;
+mod ledgers;
+mod listener;
+mod logs;
+mod message_diagnosis;
+mod message_ttl;
+mod messages;
+mod metrics;
+mod namespace_operations;
+mod namespace_policies;
+mod namespaces;
+mod no_body;
+mod offload;
+mod paths;
+mod policies;
+mod properties;
+mod quarantine;
+mod query_validation;
+mod replay;
+mod responses;
+mod retention;
+mod rocketmq;
+mod route_builder;
+mod schemas;
+mod startup_gate;
+mod status;
+mod subscriptions;
+pub mod token;
+mod topics;
+mod trace;
+mod unsupported;
+mod upload_config;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{ConnectInfo, DefaultBodyLimit, Request};
+use axum::middleware::{self, Next};
+use axum::response::Response;
+use axum::serve::ListenerExt as _;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+use weir_broker::queues::Queues;
+use weir_broker::{Bindings, Broker, Domain, Listing, Retention};
+use weir_extension::{ClassName, Registry};
+
+use token::Token;
+use weir_net::AdvertisedAddress;
+use weir_net::Limits;
+use weir_net::Metrics;
+use weir_net::memory::Pool;
+use weir_units::{ByteSize, Percentage};
+
+use errors::ApiError;
+use listener::LimitedListener;
+use route_builder::{Api, get};
+pub use startup_gate::StartupGate;
+
+/// The configuration values that the admin API applies or reports.
+pub struct Options {
+    /// `[limits]`.
+    pub limits: Limits,
+    /// `broker.cluster`.
+    pub cluster: String,
+    /// `broker.auto-create-topics`.
+    pub auto_create_topics: bool,
+    /// The default retention, from `[storage]`.
+    pub retention: Retention,
+    /// The object store, from `[offload]`.
+    pub offload: OffloadLocation,
+    /// `listing.class`.
+    pub lister_class: ClassName,
+    /// `plugins.max-artifact-size`.
+    pub max_artifact_size: ByteSize,
+    /// `plugins.replay-share`.
+    pub replay_share: Percentage,
+    /// `plugins.replay-timeout`.
+    pub replay_timeout: Duration,
+}
+
+/// Where ledgers are offloaded. An empty value is not set.
+pub struct OffloadLocation {
+    /// `offload.to`.
+    pub to: String,
+    /// `offload.endpoint`.
+    pub endpoint: String,
+    /// `offload.region`.
+    pub region: String,
+}
+
+/// State shared by all admin request handlers.
+pub struct Admin {
+    /// The embedded Pulsar broker.
+    pub broker: Arc<Broker>,
+    /// The registered extensions.
+    pub extensions: Arc<Registry>,
+    /// The topic listing service.
+    pub listing: Arc<Listing>,
+    /// The filter bindings.
+    pub bindings: Arc<Bindings>,
+    /// Topics used by RocketMQ clients.
+    pub queues: Arc<Queues>,
+    /// The embedded RocketMQ broker, if it runs.
+    pub rocketmq: Option<Arc<weir_rocketmq::server::Service>>,
+    /// Settings from the configuration.
+    pub options: Options,
+    /// Bearer token required for registrations, or `None` if they need no authentication.
+    pub token: Option<Token>,
+    /// The address that lookups return.
+    pub advertised: AdvertisedAddress,
+    /// Local address of the Pulsar listener.
+    pub pulsar: SocketAddr,
+    /// The counters of the listeners.
+    pub metrics: Metrics,
+    /// Limits on concurrent expensive requests.
+    pub permits: Permits,
+    /// Cancelled on shutdown to end long-running responses.
+    pub stop: CancellationToken,
+    /// Readiness flag. Set once all listeners are serving, cleared when shutdown begins.
+    pub ready: AtomicBool,
+}
+
+/// Limits on concurrent expensive requests.
+pub struct Permits {
+    /// Limits concurrent artifact uploads. Further uploads wait before their body is read.
+    uploads: Semaphore,
+    /// Limits the clients that follow extension logs concurrently.
+    followers: Arc<Semaphore>,
+    /// Limits concurrent replays.
+    replays: Arc<Semaphore>,
+}
+
+impl Default for Permits {
+    fn default() -> Self {
+        Self {
+            uploads: Semaphore::new(MAX_UPLOADS),
+            followers: Arc::new(Semaphore::new(MAX_FOLLOWERS)),
+            replays: Arc::new(Semaphore::new(MAX_REPLAYS)),
+        }
+    }
+}
+
+/// Maximum concurrent uploads. Each holds an artifact of up to `plugins.max-artifact-size` in memory.
+const MAX_UPLOADS: usize = 4;
+
+/// Maximum concurrent log followers. Each holds a connection.
+const MAX_FOLLOWERS: usize = 16;
+
+/// Maximum concurrent replays. Each uses a thread.
+const MAX_REPLAYS: usize = 2;
+
+type Shared = axum::extract::State<Arc<Admin>>;
+
+/// Serves requests until `stop` is cancelled, then waits for the requests in flight. Until [`open`] is
+/// called, responses report that weir is starting.
+///
+/// # Errors
+/// Fails if the listener fails.
+pub async fn serve(
+    listener: TcpListener,
+    limits: Limits,
+    start: Arc<StartupGate>,
+    stop: CancellationToken,
+) -> std::io::Result<()> {
+    let listener =
+        LimitedListener::new(listener, limits.admin_connections, limits.admin_idle, start.blocks_others());
+    let service = Router::new()
+        .fallback(startup_gate::handle)
+        .layer(middleware::from_fn(log))
+        .layer(middleware::from_fn(drain_body::drain_unread_body))
+        .with_state(start);
+    let service = service.into_make_service_with_connect_info::<SocketAddr>();
+    // Axum provides the peer address of a custom listener only through its `tap_io` wrapper.
+    axum::serve(listener.tap_io(|_peer| ()), service).with_graceful_shutdown(stop.cancelled_owned()).await
+}
+
+/// Opens the startup gate so that requests reach the admin routes.
+pub fn open(start: &StartupGate, admin: Arc<Admin>) {
+    let (listing, broker) = (Arc::clone(&admin.listing), Arc::clone(&admin.broker));
+    start.serve(router(admin, start.budget()), broker, listing);
+}
+
+/// Builds the router with all routes and middleware.
+fn router(admin: Arc<Admin>, budget: Pool) -> Router {
+    let body_limit = admin.options.limits.admin_body.bytes();
+    let require_token = middleware::from_fn_with_state(Arc::clone(&admin), auth::require_token_for_writes);
+    let api = all_routes(extension_routes().map(|routes| routes.route_layer(require_token)));
+    let operations: Arc<[route_builder::Operation]> = api.operations().into();
+    let response_limits = Arc::new(responses::ResponseLimits::new(&operations, budget));
+    api.with_openapi()
+        .fallback(unsupported::handle)
+        .method_not_allowed_fallback(method_not_allowed)
+        .layer(DefaultBodyLimit::max(body_limit))
+        .layer(middleware::from_fn_with_state(response_limits, responses::limit))
+        .layer(middleware::from_fn_with_state(operations, query_validation::validate_query))
+        .layer(middleware::map_response(errors::to_json_error))
+        .with_state(admin)
+}
+
+/// Returns weir's extension management routes. The mutating ones may require a token.
+fn extension_routes() -> Api {
+    Api::new()
+        .merge(extensions::routes())
+        .merge(candidate::routes())
+        .merge(logs::routes())
+        .merge(bindings::routes())
+        .merge(quarantine::routes())
+        .merge(message_diagnosis::routes())
+        .merge(trace::routes())
+}
+
+/// Returns the complete route table.
+fn all_routes(extension_routes: Api) -> Api {
+    Api::new()
+        .nest(
+            "/weir/v1",
+            extension_routes
+                .merge(status::routes())
+                .merge(rocketmq::routes())
+                .merge(namespaces::all_topics_routes()),
+        )
+        .route("/metrics", get(metrics::scrape, "Get Prometheus metrics"))
+        .nest("/admin/v2", namespaces::routes().merge(brokers::routes()))
+        .nest("/admin/v2/persistent", topics::routes(Domain::Persistent))
+        .nest("/admin/v2/non-persistent", topics::routes(Domain::NonPersistent))
+        .nest("/admin/v2/schemas", schemas::routes())
+        .nest("/lookup/v2", topics::lookup_routes())
+}
+
+async fn method_not_allowed(request: Request) -> ApiError {
+    ApiError::new(
+        axum::http::StatusCode::METHOD_NOT_ALLOWED,
+        format!("{} does not support the method {}", request.uri().path(), request.method()),
+    )
+}
+
+async fn log(ConnectInfo(peer): ConnectInfo<SocketAddr>, request: Request, next: Next) -> Response {
+    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+    let response = next.run(request).await;
+    debug!(%peer, %method, path, status = response.status().as_u16(), "admin request");
+    response
+}

@@ -1,0 +1,155 @@
+//! Admin route for extension logs. It returns recent lines as newline-delimited JSON and can stream new ones.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use futures_util::stream;
+use serde::Deserialize;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+use weir_extension::{ClassName, LogLagged, LogLine, last_lines, lines_after};
+
+use super::errors::ApiError;
+use super::extractors::{ClassPath, QueryParams};
+use super::route_builder::{Api, get};
+use super::{MAX_FOLLOWERS, Shared};
+
+/// Number of lines returned if the request has no `lines` parameter.
+const DEFAULT_LINES: usize = 100;
+
+/// Interval at which a follower polls for new lines.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Maximum time without output. A line of spaces is then sent, because the listener closes idle connections.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Length of a keep-alive line. It exceeds the listener's `listener::MIN_PROGRESS_BYTES`.
+const KEEP_ALIVE_BYTES: usize = 512;
+
+pub(super) fn routes() -> Api {
+    let logs = get(logs, "Get the log of a class as newline-delimited JSON").query(&["lines", "follow"]);
+    Api::new().route("/extensions/{class}/logs", logs)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LogParams {
+    /// Number of recent lines to return first.
+    #[serde(default = "lines")]
+    lines: usize,
+    /// Whether to keep streaming new lines.
+    #[serde(default)]
+    follow: bool,
+}
+
+fn lines() -> usize {
+    DEFAULT_LINES
+}
+
+/// Returns log lines as newline-delimited JSON, oldest first.
+///
+/// With `follow=true` the stream continues until either side closes it, with occasional keep-alive lines of
+/// spaces. A slow follower is disconnected once lines that it has not read are evicted.
+async fn logs(
+    State(admin): Shared,
+    ClassPath(class): ClassPath,
+    QueryParams(params): QueryParams<LogParams>,
+) -> Result<Response, ApiError> {
+    // Lines remain available after a class is removed or its file is rejected.
+    let mut recent = last_lines(&class, params.lines.max(1));
+    if recent.is_empty() && admin.extensions.info(&class).is_none() {
+        return Err(ApiError::not_found(format!("{class} is not registered and has no log lines")));
+    }
+    let last_line_number = recent.last().map_or(0, |line| line.number);
+    if params.lines == 0 {
+        recent.clear();
+    }
+    let body = if params.follow {
+        let permit = Arc::clone(&admin.permits.followers).try_acquire_owned().map_err(|_no_permits| {
+            let reason = format!("too many clients are following logs (the limit is {MAX_FOLLOWERS})");
+            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason)
+        })?;
+        let keep_alive_interval = KEEP_ALIVE_INTERVAL.min(admin.options.limits.admin_idle / 4);
+        Body::from_stream(follow(Follower {
+            class,
+            recent,
+            last_line_number,
+            keep_alive_interval,
+            last_sent_at: Instant::now(),
+            stop: admin.stop.clone(),
+            _permit: permit,
+        }))
+    } else {
+        Body::from(text(&recent))
+    };
+    Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response())
+}
+
+/// A client that follows the log of a class. Its connection polls it when it can write, so nothing is queued.
+struct Follower {
+    class: ClassName,
+    /// Recent lines to send first.
+    recent: Vec<LogLine>,
+    /// Number of the last line sent or held in `recent`.
+    last_line_number: u64,
+    keep_alive_interval: Duration,
+    last_sent_at: Instant,
+    stop: CancellationToken,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Follower {
+    /// Returns the next part of the response, or `None` at the end of the stream.
+    async fn next(&mut self) -> Result<Option<String>, LogLagged> {
+        loop {
+            let stopping = self.stop.is_cancelled();
+            let lines = match std::mem::take(&mut self.recent) {
+                none if none.is_empty() => lines_after(&self.class, self.last_line_number)?,
+                recent => recent,
+            };
+            if let Some(recent) = lines.last() {
+                (self.last_line_number, self.last_sent_at) = (recent.number, Instant::now());
+                return Ok(Some(text(&lines)));
+            }
+            if stopping {
+                return Ok(None);
+            }
+            if self.last_sent_at.elapsed() >= self.keep_alive_interval {
+                self.last_sent_at = Instant::now();
+                return Ok(Some(format!("{}\n", " ".repeat(KEEP_ALIVE_BYTES))));
+            }
+            tokio::select! {
+                () = self.stop.cancelled() => {}
+                () = tokio::time::sleep(POLL_INTERVAL.min(self.keep_alive_interval)) => {}
+            }
+        }
+    }
+}
+
+fn follow(follower: Follower) -> impl stream::Stream<Item = Result<String, LogLagged>> {
+    stream::unfold(Some(follower), |follower| async move {
+        let mut follower: Follower = follower?;
+        match follower.next().await {
+            Ok(text) => text.map(|text| (Ok(text), Some(follower))),
+            Err(lagged) => {
+                info!(class = %follower.class, error = %lagged, "disconnected a log follower that fell behind");
+                Some((Err(lagged), None))
+            }
+        }
+    })
+}
+
+fn text(lines: &[LogLine]) -> String {
+    let mut text = String::new();
+    for line in lines {
+        text.push_str(&serde_json::to_string(line).expect("a log line contains only strings and numbers"));
+        text.push('\n');
+    }
+    text
+}

@@ -1,0 +1,127 @@
+//! Delivery diagnosis: the admin route that explains why a message was not delivered.
+
+use axum::Json;
+use axum::extract::State;
+use serde::Deserialize;
+use weir_broker::{Decision, Reevaluation, TopicName};
+use weir_client::admin::model::{self, JudgedAgain, Said, WhyMessage};
+
+use super::errors::ApiError;
+use super::extractors::QueryParams;
+use super::quarantine::{MessageId, topic_of_message};
+use super::route_builder::{Api, get};
+use super::{Admin, Shared};
+use weir_rocketmq::server::{Diagnosis, is_message_id as is_rocketmq_id};
+
+pub(super) fn routes() -> Api {
+    let methods = get(
+        diagnose,
+        "Get the delivery state of a message on a subscription, and the filter decisions about it",
+    );
+    Api::new().route("/message/why", methods.query(&["topic", "subscription", "message", "again"]))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct DiagnosisParams {
+    topic: TopicName,
+    subscription: String,
+    /// A Pulsar or RocketMQ message ID. With a RocketMQ ID, `subscription` is a consumer group.
+    message: String,
+    /// Whether to re-evaluate the message as a dry run.
+    #[serde(default)]
+    again: bool,
+}
+
+async fn diagnose(
+    State(admin): Shared,
+    QueryParams(params): QueryParams<DiagnosisParams>,
+) -> Result<Json<WhyMessage>, ApiError> {
+    let DiagnosisParams { topic, subscription, message, again } = params;
+    if is_rocketmq_id(&message) {
+        return diagnose_rocketmq(&admin, &topic, subscription, message, again).await.map(Json);
+    }
+    let message: MessageId = message.parse().map_err(ApiError::bad_request)?;
+    let topic = topic_of_message(&admin, &topic, &message).await?;
+    let diagnose = topic.diagnose(&subscription, message.position, message.index).await?;
+    let (position, index) = (diagnose.location.position, message.index);
+    let again = match again {
+        true => Some(topic.reevaluate(&subscription, position, Some(diagnose.location.index)).await?),
+        false => None,
+    };
+    let index = (diagnose.messages > 1).then_some(diagnose.location.index).or(index);
+    Ok(Json(WhyMessage {
+        topic: topic.name().to_string(),
+        subscription,
+        id: MessageId { position, partition: topic.name().partition(), index }.to_string(),
+        state: diagnose.state.as_str().to_owned(),
+        reason: diagnose.state.to_string(),
+        stored: diagnose.entry.is_some(),
+        filters: diagnose.filters.iter().map(ToString::to_string).collect(),
+        decisions: diagnose.decisions.iter().map(decision_model).collect(),
+        remembered_since: diagnose.oldest_decision_at,
+        again: again.map(reevaluation_model),
+    }))
+}
+
+async fn diagnose_rocketmq(
+    admin: &Admin,
+    topic: &TopicName,
+    group: String,
+    id: String,
+    again: bool,
+) -> Result<WhyMessage, ApiError> {
+    let Some(service) = &admin.rocketmq else {
+        return Err(ApiError::not_found(format!(
+            "{id} is a RocketMQ message ID, but this server stores no RocketMQ messages; use `weir \
+                 filter trace` to see the verdicts of a gateway"
+        )));
+    };
+    // A RocketMQ topic has no namespace, so its name arrives with the default one.
+    let topic = topic.as_str().strip_prefix("persistent://public/default/").unwrap_or(topic.as_str());
+    let Diagnosis { state, reason, filters, decisions, log_start: remembered_since, reevaluation: again } =
+        service.diagnose(topic, &group, &id, again).await?;
+    Ok(WhyMessage {
+        topic: topic.to_owned(),
+        subscription: group,
+        id,
+        state: state.to_owned(),
+        reason,
+        stored: true,
+        filters: filters.iter().map(ToString::to_string).collect(),
+        decisions: decisions.iter().map(decision_model).collect(),
+        remembered_since,
+        again: again.map(reevaluation_model),
+    })
+}
+
+/// Converts a decision to its API model.
+pub(super) fn decision_model(decision: &Decision) -> model::Decision {
+    let filters = decision.verdicts().map(|(filter, verdict)| {
+        let identity = filter.identity.as_deref();
+        Said {
+            class: filter.class.to_string(),
+            version: identity.map(|identity| identity.version.clone()).unwrap_or_default(),
+            sha256: identity.map(|identity| identity.sha256.clone()).unwrap_or_default(),
+            said: verdict.to_owned(),
+        }
+    });
+    model::Decision {
+        at: decision.at,
+        outcome: decision.outcome.as_str().to_owned(),
+        filters: filters.collect(),
+        reason: decision.reason.clone(),
+    }
+}
+
+fn reevaluation_model(again: Reevaluation) -> JudgedAgain {
+    let (decision, reason) = match again {
+        Reevaluation::Evaluated(decision) => (Some(decision_model(&decision)), None),
+        Reevaluation::Paused(reason) => (None, Some(reason)),
+        Reevaluation::Unfiltered => {
+            (None, Some("no binding applies to the subscription, so it receives all messages".to_owned()))
+        }
+        Reevaluation::Deleted => (None, Some("the message is no longer stored".to_owned())),
+    };
+    JudgedAgain { decision, reason }
+}

@@ -1,0 +1,357 @@
+//! Admin routes that read stored messages and move subscription cursors.
+//!
+//! Source of paths and formats: Pulsar's `PersistentTopics`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::response::Response;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use weir_broker::{BrokerError, MessagePosition, Position, PositionedEntry, SeekTo, TopicName};
+
+use super::errors::ApiError;
+use super::extractors::{PathParams, QueryParams, RequestBody, TopicPath, from_json};
+use super::route_builder::{Api, get, post, put};
+use super::subscriptions::{combine_results, topics};
+use super::{Admin, Shared};
+
+/// Returns the topic routes, mounted under `/admin/v2/persistent`.
+pub(super) fn routes() -> Api {
+    Api::new()
+        .route("/{tenant}/{namespace}/{topic}/lastMessageId", get(last, "Get the ID of the last message"))
+        .route(
+            "/{tenant}/{namespace}/{topic}/messageid/{timestamp}",
+            get(published_since, "Get the ID of the first message published at or after a timestamp"),
+        )
+        .route(
+            "/{tenant}/{namespace}/{topic}/ledger/{ledger}/entry/{entry}",
+            get(get_entry, "Get a message by ID: the payload in the body and the metadata in headers"),
+        )
+        .route(
+            "/{tenant}/{namespace}/{topic}/examinemessage",
+            get(examine, "Get the nth stored message, counted from the earliest or the latest")
+                .query(&["initialPosition", "messagePosition"]),
+        )
+        .route(
+            "/{tenant}/{namespace}/{topic}/backlogSize",
+            put(backlog_size, "Get the number of bytes stored from a message ID onwards")
+                .body("a message ID"),
+        )
+        .route(
+            "/{tenant}/{namespace}/{topic}/subscription/{subscription}/position/{number}",
+            get(peek, "Peek at the nth unacknowledged message of a subscription without moving its cursor"),
+        )
+        .route(
+            "/{tenant}/{namespace}/{topic}/subscription/{subscription}/resetcursor",
+            post(reset, "Reset a subscription to a message ID")
+                .body("a message ID, and whether that message is excluded"),
+        )
+        .route(
+            "/{tenant}/{namespace}/{topic}/subscription/{subscription}/resetcursor/{timestamp}",
+            post(
+                reset_to_time,
+                "Reset a subscription to a publish time, in milliseconds since the Unix epoch",
+            ),
+        )
+        .route(
+            "/{tenant}/{namespace}/{topic}/subscription/{subscription}/skip_all",
+            post(skip_all, "Clear the backlog of a subscription"),
+        )
+        .route(
+            "/{tenant}/{namespace}/{topic}/subscription/{subscription}/skip/{number}",
+            post(
+                skip,
+                "Skip the next entries of a subscription, including delivered ones; a batch counts \
+                     as one entry",
+            ),
+        )
+        .route(
+            "/{tenant}/{namespace}/{topic}/subscription/{subscription}/expireMessages/{seconds}",
+            post(
+                expire,
+                "Expire the messages of a subscription that are older than the given number of seconds",
+            ),
+        )
+        .route(
+            "/{tenant}/{namespace}/{topic}/all_subscription/expireMessages/{seconds}",
+            post(
+                expire,
+                "Expire the messages of all subscriptions that are older than the given number of seconds",
+            ),
+        )
+}
+
+/// Source: Pulsar's `MessageIdImpl` and `ResetCursorData`.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct MessageIdRequest {
+    ledger_id: i64,
+    entry_id: i64,
+    /// A negative or missing index selects the whole entry.
+    batch_index: Option<i32>,
+    #[serde(default, alias = "isExcluded")]
+    excluded: bool,
+}
+
+impl MessageIdRequest {
+    pub(super) fn read(body: &[u8]) -> Result<Self, ApiError> {
+        from_json(body, "a message ID such as {\"ledgerId\": 5, \"entryId\": 3}")
+    }
+
+    /// Converts the ID to a seek target. −1:−1 is the earliest position, and `i64::MAX` for both parts is the
+    /// latest.
+    pub(super) fn seek_target(&self) -> SeekTo {
+        match (u64::try_from(self.ledger_id), u64::try_from(self.entry_id)) {
+            (Ok(ledger), _) if ledger >= i64::MAX as u64 => SeekTo::Latest,
+            (Ok(ledger), Ok(entry)) => match self.batch_index.and_then(|index| u32::try_from(index).ok()) {
+                Some(index) => SeekTo::Message(MessagePosition {
+                    position: Position { ledger, entry },
+                    index: index + u32::from(self.excluded),
+                }),
+                None => SeekTo::Position(Position { ledger, entry: entry + u64::from(self.excluded) }),
+            },
+            (Ok(ledger), Err(_)) => SeekTo::Position(Position { ledger, entry: 0 }),
+            (Err(_), _) => SeekTo::Earliest,
+        }
+    }
+}
+
+fn id(topic: &TopicName, position: Option<Position>) -> Json<Value> {
+    let partition = topic.partition().map_or(-1, i64::from);
+    Json(match position {
+        Some(Position { ledger, entry }) => {
+            json!({ "ledgerId": ledger, "entryId": entry, "partitionIndex": partition })
+        }
+        None => json!({ "ledgerId": -1, "entryId": -1, "partitionIndex": partition }),
+    })
+}
+
+/// Builds Pulsar's HTTP response for an entry.
+fn entry_response(admin: &Admin, (position, entry): &PositionedEntry) -> Result<Response, ApiError> {
+    let limit = admin.options.limits.max_message_size.bytes();
+    let unreadable = |reason| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, reason);
+    let (headers, payload) = weir_pulsar::as_http(entry, limit).map_err(unreadable)?;
+    let mut response = Response::new(Body::from(payload));
+    let content_type = HeaderValue::from_static("application/octet-stream");
+    response.headers_mut().insert(header::CONTENT_TYPE, content_type);
+    let id_header = ("X-Pulsar-Message-ID", format!("{}:{}", position.ledger, position.entry));
+    for (name, value) in std::iter::once(id_header).chain(headers) {
+        let name =
+            HeaderName::from_bytes(name.as_bytes()).expect("header names contain only letters and dashes");
+        // Omit a value that is invalid in a header, such as a key with a line feed, and still return the
+        // message.
+        if let Ok(value) = HeaderValue::from_str(&value) {
+            response.headers_mut().insert(name, value);
+        }
+    }
+    Ok(response)
+}
+
+async fn last(State(admin): Shared, TopicPath(name): TopicPath) -> Result<Json<Value>, ApiError> {
+    let topic = admin.broker.topic(&name, false).await?;
+    let Some(last) = topic.last() else { return Ok(id(&name, None)) };
+    let mut id = id(&name, Some(last));
+    match topic.entry(last).await {
+        Ok((_, entry)) => {
+            if let Some(index) = weir_pulsar::last_batch_index(&entry) {
+                id["batchIndex"] = index.into();
+            }
+        }
+        // Retention has deleted the entry.
+        Err(BrokerError::MessageNotFound(_)) => {}
+        Err(other) => return Err(other.into()),
+    }
+    Ok(id)
+}
+
+#[derive(Deserialize)]
+struct TimestampPath {
+    timestamp: u64,
+}
+
+async fn published_since(
+    State(admin): Shared,
+    TopicPath(name): TopicPath,
+    PathParams(TimestampPath { timestamp }): PathParams<TimestampPath>,
+) -> Result<Json<Value>, ApiError> {
+    let topic = admin.broker.topic(&name, false).await?;
+    Ok(id(&name, Some(topic.published_since(timestamp).await?)))
+}
+
+async fn get_entry(
+    State(admin): Shared,
+    TopicPath(name): TopicPath,
+    PathParams(position): PathParams<EntryPath>,
+) -> Result<Response, ApiError> {
+    let EntryPath { ledger, entry } = position;
+    let topic = admin.broker.topic(&name, false).await?;
+    entry_response(&admin, &topic.entry(Position { ledger, entry }).await?)
+}
+
+#[derive(Deserialize)]
+struct EntryPath {
+    ledger: u64,
+    entry: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ExamineParams {
+    #[serde(default)]
+    initial_position: Option<String>,
+    #[serde(default = "one_by_default")]
+    message_position: u64,
+}
+
+fn one_by_default() -> u64 {
+    1
+}
+
+async fn examine(
+    State(admin): Shared,
+    TopicPath(name): TopicPath,
+    QueryParams(params): QueryParams<ExamineParams>,
+) -> Result<Response, ApiError> {
+    let from_end = match params.initial_position.as_deref() {
+        None | Some("latest") => true,
+        Some("earliest") => false,
+        Some(other) => {
+            let reason = format!("initialPosition is {other:?}, expected earliest or latest");
+            return Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason));
+        }
+    };
+    let topic = admin.broker.topic(&name, false).await?;
+    entry_response(&admin, &topic.nth_entry(params.message_position.max(1), from_end).await?)
+}
+
+async fn backlog_size(
+    State(admin): Shared,
+    TopicPath(name): TopicPath,
+    RequestBody(body): RequestBody,
+) -> Result<Json<u64>, ApiError> {
+    let topic = admin.broker.topic(&name, false).await?;
+    Ok(Json(match MessageIdRequest::read(&body)?.seek_target() {
+        SeekTo::Position(position) | SeekTo::Message(MessagePosition { position, .. }) => {
+            topic.bytes_from(position).await?
+        }
+        SeekTo::Latest => 0,
+        _ => topic.bytes_from(Position { ledger: 0, entry: 0 }).await?,
+    }))
+}
+
+#[derive(Deserialize)]
+struct PeekPath {
+    subscription: String,
+    number: u64,
+}
+
+async fn peek(
+    State(admin): Shared,
+    TopicPath(name): TopicPath,
+    PathParams(PeekPath { subscription, number }): PathParams<PeekPath>,
+) -> Result<Response, ApiError> {
+    let topic = admin.broker.topic(&name, false).await?;
+    // Pulsar creates a missing subscription here, at the earliest message.
+    if !topic.subscriptions().contains(&subscription) {
+        match topic.create_subscription(&subscription, weir_broker::SubscriptionStart::Earliest).await {
+            Ok(()) | Err(BrokerError::AlreadyExists(_)) => {}
+            Err(other) => return Err(other.into()),
+        }
+    }
+    entry_response(&admin, &topic.peek(&subscription, number.max(1)).await?)
+}
+
+#[derive(Deserialize)]
+struct SubscriptionPath {
+    subscription: String,
+}
+
+async fn reset(
+    State(admin): Shared,
+    TopicPath(name): TopicPath,
+    PathParams(path): PathParams<SubscriptionPath>,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
+    let to = MessageIdRequest::read(&body)?.seek_target();
+    admin.broker.topic(&name, false).await?.seek(&path.subscription, to).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+#[derive(Deserialize)]
+struct ResetTimePath {
+    subscription: String,
+    timestamp: u64,
+}
+
+async fn reset_to_time(
+    State(admin): Shared,
+    TopicPath(name): TopicPath,
+    PathParams(ResetTimePath { subscription, timestamp }): PathParams<ResetTimePath>,
+) -> Result<StatusCode, ApiError> {
+    seek_all(&admin, &name, &subscription, SeekTo::PublishTime(timestamp)).await
+}
+
+async fn skip_all(
+    State(admin): Shared,
+    TopicPath(name): TopicPath,
+    PathParams(path): PathParams<SubscriptionPath>,
+) -> Result<StatusCode, ApiError> {
+    seek_all(&admin, &name, &path.subscription, SeekTo::Latest).await
+}
+
+#[derive(Deserialize)]
+struct SkipPath {
+    subscription: String,
+    number: u64,
+}
+
+async fn skip(
+    State(admin): Shared,
+    TopicPath(name): TopicPath,
+    PathParams(SkipPath { subscription, number }): PathParams<SkipPath>,
+) -> Result<StatusCode, ApiError> {
+    admin.broker.topic(&name, false).await?.skip(&subscription, number).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+#[derive(Deserialize)]
+struct ExpirePath {
+    /// `None` selects all subscriptions.
+    subscription: Option<String>,
+    seconds: u64,
+}
+
+/// Expires messages on each partition that has the subscription.
+async fn expire(
+    State(admin): Shared,
+    TopicPath(name): TopicPath,
+    PathParams(ExpirePath { subscription, seconds }): PathParams<ExpirePath>,
+) -> Result<StatusCode, ApiError> {
+    let mut results = Vec::new();
+    for topic in topics(&admin, &name, false).await? {
+        let all = subscription.clone().map_or_else(|| topic.subscriptions(), |get_entry| vec![get_entry]);
+        for subscription in all {
+            results.push(topic.expire_older(&subscription, Duration::from_secs(seconds)).await);
+        }
+    }
+    combine_results(results, |error| matches!(error, BrokerError::SubscriptionNotFound(_)))
+}
+
+/// Seeks the subscription on each partition that has it.
+async fn seek_all(
+    admin: &Arc<Admin>,
+    name: &TopicName,
+    subscription: &str,
+    to: SeekTo,
+) -> Result<StatusCode, ApiError> {
+    let mut results = Vec::new();
+    for topic in topics(admin, name, false).await? {
+        results.push(topic.seek(subscription, to).await);
+    }
+    combine_results(results, |error| matches!(error, BrokerError::SubscriptionNotFound(_)))
+}

@@ -1,0 +1,405 @@
+//! The `/metrics` endpoint, in the format that the scraper accepts.
+//!
+//! All values are read at scrape time from counters owned by other components. To bound cardinality, no
+//! series has a topic or subscription label, except for a limited number of Pulsar's filter series. Class
+//! labels are safe because operators register few classes.
+
+mod format;
+
+use std::collections::HashMap;
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::exemplar::Exemplar;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::info::Info;
+use prometheus_client::metrics::{MetricType, TypedMetric};
+use prometheus_client::registry::{Registry, Unit};
+use weir_broker::{Broker, BrokerMetrics, FilterStats, SubscriptionFilterStats};
+use weir_extension::{
+    CallStats, ExtensionInfo, LatencyHistogram, LoaderMetrics, LogMetrics, VersionTotals, log_metrics,
+};
+
+use super::errors::ApiError;
+use super::{MAX_FOLLOWERS, Shared, candidate};
+use format::Format;
+pub(super) use format::Label;
+
+/// Labels that identify an extension version.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct VersionLabels {
+    class: Label,
+    version: Label,
+}
+
+/// Labels for an extension version and its artifact form.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct FormLabels {
+    class: Label,
+    version: Label,
+    form: &'static str,
+}
+
+/// Labels for a verdict or failure kind of an extension version.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OutcomeLabels {
+    class: Label,
+    version: Label,
+    outcome: Label,
+}
+
+/// Pulsar's labels for a subscription.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct SubscriptionLabels {
+    cluster: Label,
+    namespace: Label,
+    topic: Label,
+    subscription: Label,
+}
+
+/// Maximum number of filtered subscriptions that get their own series (four each).
+const MAX_FILTERED_SUBSCRIPTIONS: usize = 1000;
+
+/// Labels for the guest log lines of a class, across all its versions.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct LogLabels {
+    class: Label,
+    outcome: &'static str,
+}
+
+/// A counter of seconds.
+type SecondsCounter = Counter<f64, AtomicU64>;
+
+/// Collects and encodes the current values of all metrics.
+pub(super) async fn scrape(State(admin): Shared, headers: HeaderMap) -> Response {
+    let format = Format::negotiate(&headers);
+    // Collection takes several locks. One of them is held during disk I/O while a failed store is reopened.
+    let text = tokio::task::spawn_blocking(move || {
+        let mut registry = Registry::default();
+        let build_info = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
+        registry.register("weir_build", "Build information", build_info);
+        admin.metrics.register(&mut registry);
+        broker(&admin.broker, &mut registry);
+        register_filter_metrics(&admin.broker, &mut registry);
+        extensions(&admin.extensions, &mut registry);
+        candidate::metrics(admin.bindings.shadows(), &mut registry);
+        let followers = MAX_FOLLOWERS - admin.permits.followers.available_permits();
+        let help = "Connections that are following an extension log";
+        registry.register("weir_log_followers", help, gauge(followers as u64));
+        format.encode(&registry)
+    });
+    let failed = |reason: String| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, reason).into_response();
+    match text.await {
+        Ok(Ok(text)) => {
+            ([(header::CONTENT_TYPE, format.content_type()), (header::VARY, "Accept")], text).into_response()
+        }
+        Ok(Err(error)) => failed(format!("cannot encode metrics: {error}")),
+        Err(error) => failed(format!("metrics collection was aborted: {error}")),
+    }
+}
+
+fn broker(broker: &Broker, registry: &mut Registry) {
+    let BrokerMetrics {
+        topics,
+        partitions,
+        loaded,
+        subscriptions,
+        paused_subscriptions,
+        producers,
+        consumers,
+        unacked_messages,
+        withheld_messages,
+        rescheduled_messages,
+        quarantined_messages,
+        blocked_threads: held_threads,
+        pending_delivery_bytes: delivering_bytes,
+        topics_to_remove,
+        store_failing,
+        store_failures,
+        ledgers_offloaded,
+        offload_failures,
+        orphan_objects,
+    } = broker.metrics();
+    let weir = registry.sub_registry_with_prefix("weir");
+    for (name, help, value) in [
+        ("topics", "Topics, counting a partitioned topic once", topics),
+        ("topic_partitions", "Topics, counting each partition separately", partitions),
+        ("topics_loaded", "Loaded topics, counting each partition separately", loaded),
+        ("subscriptions", "Subscriptions of loaded topics", subscriptions),
+        (
+            "subscriptions_paused",
+            "Subscriptions whose delivery is paused at the cursor by a filter",
+            paused_subscriptions,
+        ),
+        ("producers", "Connected producers", producers),
+        ("consumers", "Connected consumers", consumers),
+        ("unacked_messages", "Messages delivered to consumers and not yet acknowledged", unacked_messages),
+        ("withheld_messages", "Messages withheld after a filter failure", withheld_messages),
+        (
+            "rescheduled_messages",
+            "Messages waiting after being rescheduled by a filter",
+            rescheduled_messages,
+        ),
+        ("quarantined_messages", "Quarantined messages of loaded topics", quarantined_messages),
+        ("judging_threads_held", "Filter worker threads blocked by a hung extension", held_threads),
+        ("delivering_bytes", "Bytes of entries held in memory for delivery to consumers", delivering_bytes),
+        (
+            "topics_to_remove",
+            "Deleted topics whose entries have not yet been removed from disk",
+            topics_to_remove,
+        ),
+        ("store_failing", "1 while the store is not writable, 0 otherwise", u64::from(store_failing)),
+    ] {
+        weir.register(name, help, gauge(value));
+    }
+    for (name, help, value) in [
+        ("store_failures", "Failed writes and failed attempts to reopen the store", store_failures),
+        ("ledgers_offloaded", "Ledgers offloaded to the object store", ledgers_offloaded),
+        ("offload_failures", "Failed attempts to offload a ledger", offload_failures),
+        ("orphan_objects", "Orphaned objects deleted from the object store", orphan_objects),
+    ] {
+        weir.register(name, help, counter(value));
+    }
+}
+
+/// Registers the per-subscription filter metrics under Pulsar's names. They are gauges in Pulsar, so the
+/// names have no `_total` suffix.
+fn register_filter_metrics(broker: &Broker, registry: &mut Registry) {
+    let (all, omitted) = broker.filter_stats(MAX_FILTERED_SUBSCRIPTIONS);
+    let counts = |count: fn(&FilterStats) -> u64| {
+        let family = Family::<SubscriptionLabels, Gauge>::default();
+        for SubscriptionFilterStats { topic, subscription, stats } in &all {
+            let labels = SubscriptionLabels {
+                cluster: Label::new(&broker.options().cluster),
+                namespace: Label::new(topic.namespace()),
+                topic: Label::new(topic),
+                subscription: Label::new(subscription),
+            };
+            family.get_or_create(&labels).set(i64::try_from(count(stats)).unwrap_or(i64::MAX));
+        }
+        family
+    };
+    let sub_registry = registry.sub_registry_with_prefix("pulsar_subscription_filter");
+    sub_registry.register(
+        "processed_msg_count",
+        "Messages evaluated by the filters of a subscription",
+        counts(|stats| stats.processed),
+    );
+    sub_registry.register(
+        "accepted_msg_count",
+        "Messages accepted by all filters",
+        counts(|stats| stats.accepted),
+    );
+    sub_registry.register(
+        "rejected_msg_count",
+        "Messages rejected by a filter",
+        counts(|stats| stats.rejected),
+    );
+    sub_registry.register(
+        "rescheduled_msg_count",
+        "Messages rescheduled by a filter",
+        counts(|stats| stats.rescheduled),
+    );
+    let help = "Filtered subscriptions that have no series of their own because the series limit was reached";
+    registry.register("weir_filtered_subscriptions_left_out", help, gauge(omitted as u64));
+}
+
+fn extensions(extensions: &weir_extension::Registry, registry: &mut Registry) {
+    let LoaderMetrics {
+        libraries,
+        max_libraries,
+        compilations,
+        compile_time: compiling,
+        cache_hits: found_compiled,
+        damaged,
+    } = extensions.loader_metrics();
+    let sub_registry = registry.sub_registry_with_prefix("weir_extension");
+    sub_registry.register(
+        "native_libraries",
+        "Native libraries loaded; they stay loaded until restart",
+        gauge(libraries as u64),
+    );
+    let limit = gauge(max_libraries as u64);
+    sub_registry.register(
+        "native_libraries_limit",
+        "Maximum number of loaded native libraries (plugins.max-native-libraries)",
+        limit,
+    );
+    sub_registry.register(
+        "compilations",
+        "Component compilations, by either compiler",
+        counter(compilations),
+    );
+    let compiling = seconds(compiling.as_secs_f64());
+    sub_registry.register_with_unit(
+        "compile",
+        "Wall-clock time spent compiling components",
+        Unit::Seconds,
+        compiling,
+    );
+    sub_registry.register(
+        "found_compiled",
+        "Components loaded from the compilation cache",
+        counter(found_compiled),
+    );
+    let help = "Compilation cache files that were corrupt or incompatible and were recompiled";
+    sub_registry.register("code_damaged", help, counter(damaged));
+    let help = "Versions and configurations rolled back automatically after too many failures on trial";
+    sub_registry.register("versions_taken_back", help, counter(extensions.auto_rollbacks()));
+    let weir = registry.sub_registry_with_prefix("weir");
+    let files = gauge(extensions.rejected_files().len() as u64);
+    weir.register(
+        "drop_folder_files_not_in_force",
+        "Files in the plugin directory that are not active",
+        files,
+    );
+
+    let versions = VersionMetrics::default();
+    // Skip group registrations: clients choose their class names, so cardinality would be unbounded.
+    let installed = extensions.list().into_iter().filter(|extension| extension.scope.is_none());
+    installed.for_each(|extension| versions.add_active(&extension));
+    extensions.totals().into_iter().for_each(|totals| versions.add(totals));
+    let sub_registry = registry.sub_registry_with_prefix("weir_extension");
+    sub_registry.register(
+        "in_force",
+        "1 if the version is active and can be called, 0 otherwise",
+        versions.active,
+    );
+    sub_registry.register(
+        "messages",
+        "Messages evaluated, by verdict (the outcome broke is a failure)",
+        versions.messages,
+    );
+    sub_registry.register("calls", "Calls by outcome: answered, or the kind of failure", versions.calls);
+    let help = "Calls that exceeded their deadline and could not be interrupted";
+    sub_registry.register("late_calls", help, versions.late_calls);
+    sub_registry.register("listings", "Topic listings served", versions.listings);
+    let help = "Duration of a message batch or a topic listing, regardless of the number of calls";
+    sub_registry.register_with_unit("call", help, Unit::Seconds, versions.times);
+    sub_registry.register("instances", "Live instances", versions.instances);
+    let help = "Memory used by the instances of a component";
+    sub_registry.register_with_unit("memory", help, Unit::Bytes, versions.memory);
+    let help = "Wall-clock time to compile a component or load it from the cache";
+    sub_registry.register_with_unit("version_compile", help, Unit::Seconds, versions.compiling);
+    let lines = Family::<LogLabels, Counter>::default();
+    for LogMetrics { class, logged, dropped } in log_metrics() {
+        for (outcome, count) in [("logged", logged), ("dropped", dropped)] {
+            lines.get_or_create(&LogLabels { class: Label::new(&class), outcome }).inc_by(count);
+        }
+    }
+    sub_registry.register(
+        "log_lines",
+        "Guest log lines; dropped lines exceeded the rate limit of the class",
+        lines,
+    );
+}
+
+/// Latency histogram of a version's batches and listings, with the total duration.
+#[derive(Debug, Default)]
+struct CallHistogram(OnceLock<(LatencyHistogram, Duration)>);
+
+impl TypedMetric for CallHistogram {
+    const TYPE: MetricType = MetricType::Histogram;
+}
+
+impl EncodeMetric for CallHistogram {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), std::fmt::Error> {
+        let Some((times, sum)) = self.0.get() else { return Ok(()) };
+        // The encoder represents the `+Inf` bucket as `f64::MAX`.
+        let buckets = times.buckets().map(|(bound, n)| (if bound.is_finite() { bound } else { f64::MAX }, n));
+        let buckets: Vec<(f64, u64)> = buckets.collect();
+        let no_exemplars: Option<&HashMap<usize, Exemplar<VersionLabels, f64>>> = None;
+        encoder.encode_histogram(sum.as_secs_f64(), times.count(), &buckets, no_exemplars)
+    }
+
+    fn metric_type(&self) -> MetricType {
+        Self::TYPE
+    }
+}
+
+/// Per-version metrics: which versions are active, and each version's totals since startup.
+#[derive(Default)]
+struct VersionMetrics {
+    active: Family<FormLabels, Gauge>,
+    messages: Family<OutcomeLabels, Counter>,
+    calls: Family<OutcomeLabels, Counter>,
+    late_calls: Family<VersionLabels, Counter>,
+    listings: Family<VersionLabels, Counter>,
+    times: Family<VersionLabels, CallHistogram>,
+    instances: Family<VersionLabels, Gauge>,
+    memory: Family<VersionLabels, Gauge>,
+    compiling: Family<VersionLabels, SecondsCounter>,
+}
+
+impl VersionMetrics {
+    fn add_active(&self, extension: &ExtensionInfo) {
+        let ExtensionInfo { class, version, form, state, .. } = extension;
+        let labels =
+            FormLabels { class: Label::new(class), version: Label::new(version), form: form.as_str() };
+        self.active.get_or_create(&labels).set(i64::from(state.starts_with("in-force")));
+    }
+
+    fn add(&self, VersionTotals { class, version, counts }: VersionTotals) {
+        let (class, version) = (Label::new(class), Label::new(version));
+        let outcome_labels = |outcome: &str| OutcomeLabels {
+            class: class.clone(),
+            version: version.clone(),
+            outcome: Label::new(outcome),
+        };
+        let CallStats {
+            calls,
+            accepted,
+            rejected,
+            rescheduled,
+            failed: broke,
+            answered,
+            failed_calls: broken_calls,
+            ..
+        } = &counts;
+        for (outcome, count) in
+            [("accepted", accepted), ("rejected", rejected), ("rescheduled", rescheduled), ("broke", broke)]
+        {
+            self.messages.get_or_create(&outcome_labels(outcome)).inc_by(*count);
+        }
+        let failed: u64 = broken_calls.values().sum();
+        self.calls.get_or_create(&outcome_labels("answered")).inc_by(calls.saturating_sub(failed));
+        for (kind, count) in broken_calls {
+            self.calls.get_or_create(&outcome_labels(kind)).inc_by(*count);
+        }
+        let labels = VersionLabels { class, version };
+        self.listings.get_or_create(&labels).inc_by(*answered);
+        self.late_calls.get_or_create(&labels).inc_by(counts.late_calls);
+        for (family, current) in [(&self.instances, counts.instances), (&self.memory, counts.memory)] {
+            family.get_or_create(&labels).set(i64::try_from(current).unwrap_or(i64::MAX));
+        }
+        let compiling = Duration::from_micros(counts.compile_micros);
+        self.compiling.get_or_create(&labels).inc_by(compiling.as_secs_f64());
+        let histogram = (counts.latencies, Duration::from_micros(counts.micros));
+        self.times.get_or_create(&labels).0.get_or_init(|| histogram);
+    }
+}
+
+fn gauge(value: u64) -> Gauge {
+    let gauge = Gauge::default();
+    gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
+    gauge
+}
+
+fn counter(value: u64) -> Counter {
+    let counter = Counter::default();
+    counter.inc_by(value);
+    counter
+}
+
+fn seconds(value: f64) -> SecondsCounter {
+    let seconds = SecondsCounter::default();
+    seconds.inc_by(value);
+    seconds
+}

@@ -1,0 +1,158 @@
+//! Namespace policies as a single object, as sent when a namespace is created and returned when it is read.
+//!
+//! Source: Pulsar's `Policies`.
+
+use std::collections::BTreeMap;
+
+use axum::http::StatusCode;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use weir_broker::{NamespaceName, OffloadPolicy, PolicyScope, TopicPolicy};
+
+use super::errors::ApiError;
+use super::extractors::from_json;
+use super::{Admin, message_ttl, offload, retention, schemas};
+
+/// Fields that distribute a namespace over brokers. They are ignored because there is only one broker.
+const IGNORED_FIELDS: &[&str] = &["bundles"];
+
+/// Fields that list the clusters of a namespace. They may name only the local cluster.
+const CLUSTER_FIELDS: &[&str] = &["replication_clusters", "allowed_clusters"];
+
+/// Default values that clients send for unset policies. Up to Pulsar 2.7, two of them had non-empty defaults.
+const CLIENT_DEFAULTS: &[(&str, &str)] = &[
+    ("deleted", "false"),
+    ("encryption_required", "false"),
+    ("is_allow_auto_update_schema", "true"),
+    ("is_allow_auto_update_schema_with_replicator", "true"),
+    ("migrated", "false"),
+    ("schema_auto_update_compatibility_strategy", "\"Full\""),
+    ("schema_validation_enforced", "false"),
+    ("subscription_auth_mode", "\"None\""),
+];
+
+/// Initial policies of a new namespace, in their stored form.
+#[derive(Default)]
+pub(super) struct NamespacePolicies {
+    topics: TopicPolicy,
+    offload: OffloadPolicy,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Policies {
+    retention_policies: Option<retention::RetentionPolicies>,
+    message_ttl_in_seconds: Option<i64>,
+    #[serde(rename = "deduplicationEnabled")]
+    deduplication: Option<bool>,
+    schema_compatibility_strategy: Option<schemas::StrategyRequest>,
+    offload_policies: Option<offload::OffloadPolicies>,
+    /// -1 means unset. These fields take precedence over the same settings in `offload_policies`.
+    offload_threshold: Option<i64>,
+    offload_threshold_in_seconds: Option<i64>,
+    offload_deletion_lag_ms: Option<i64>,
+    #[serde(flatten)]
+    others: BTreeMap<String, Value>,
+}
+
+impl NamespacePolicies {
+    /// Parses the policies that weir supports. Clients send the complete object, with most fields unset.
+    ///
+    /// # Errors
+    /// Fails if any other policy is set, because the client would rely on it being enforced.
+    pub(super) fn read(admin: &Admin, body: &[u8]) -> Result<Self, ApiError> {
+        let body = body.trim_ascii();
+        if matches!(body, b"" | b"null") {
+            return Ok(Self::default());
+        }
+        let policy: Policies =
+            from_json(body, "a map of policies such as {\"message_ttl_in_seconds\": 3600}")?;
+        for (name, value) in &policy.others {
+            let is_local_only = || names_only_cluster(value, &admin.options.cluster);
+            let is_ignored =
+                IGNORED_FIELDS.contains(&&**name) || (CLUSTER_FIELDS.contains(&&**name) && is_local_only());
+            let is_default = || CLIENT_DEFAULTS.contains(&(&**name, &*value.to_string()));
+            if !is_ignored && !is_empty(value) && !is_default() {
+                let reason = format!(
+                    "cannot create a namespace with {name} = {value}: the policy is either \
+                         unsupported or must be set after creation; see /openapi.json for the supported \
+                         operations"
+                );
+                return Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, reason));
+            }
+        }
+        // Older clients send 0 for an unset TTL.
+        let ttl = policy.message_ttl_in_seconds.filter(|ttl| *ttl != 0);
+        let topics = TopicPolicy {
+            retention: policy.retention_policies.map(retention::check).transpose()?,
+            message_ttl_seconds: ttl.map(message_ttl::check).transpose()?,
+            deduplication: policy.deduplication,
+            schema_compatibility: policy
+                .schema_compatibility_strategy
+                .and_then(schemas::StrategyRequest::strategy),
+        };
+        let offload = policy.offload_policies.unwrap_or_default().read(admin)?;
+        let if_set = |policy: Option<i64>| policy.filter(|policy| *policy != -1);
+        let offload = OffloadPolicy {
+            threshold_bytes: if_set(policy.offload_threshold).or(offload.threshold_bytes),
+            threshold_seconds: if_set(policy.offload_threshold_in_seconds).or(offload.threshold_seconds),
+            deletion_lag_millis: policy.offload_deletion_lag_ms.or(offload.deletion_lag_millis),
+            ..offload
+        };
+        Ok(Self { topics, offload })
+    }
+
+    /// Persists the policies for a namespace.
+    ///
+    /// # Errors
+    /// Fails if the disk write fails.
+    pub(super) async fn persist(self, admin: &Admin, target: PolicyScope) -> Result<(), ApiError> {
+        let Self { topics, offload } = self;
+        if topics != TopicPolicy::default() {
+            admin.broker.change_topic_policy(target.clone(), move |policy| *policy = topics).await?;
+        }
+        if !offload.is_empty() {
+            admin.broker.change_offload_policy(target, move |policy| *policy = offload).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the policies of a namespace in the JSON format that clients expect.
+    ///
+    /// # Errors
+    /// Fails if the namespace does not exist.
+    pub(super) fn show(admin: &Admin, namespace: NamespaceName) -> Result<Value, ApiError> {
+        let target = PolicyScope::Namespace(namespace);
+        let (policy, offload) = (admin.broker.topic_policy(&target)?, admin.broker.offload_policy(&target)?);
+        let mut policies = json!({
+            "replication_clusters": [admin.options.cluster], "deleted": false,
+            "retention_policies": policy.retention.map(retention::RetentionPolicies::from),
+            "message_ttl_in_seconds": policy.message_ttl_seconds,
+            "deduplicationEnabled": policy.deduplication,
+            "schema_compatibility_strategy": policy.schema_compatibility,
+            "offload_threshold": offload.threshold_bytes,
+            "offload_threshold_in_seconds": offload.threshold_seconds,
+            "offload_deletion_lag_ms": offload.deletion_lag_millis,
+            "offload_policies": (!offload.is_empty()).then(|| offload::OffloadPolicies::show(admin, &offload)),
+        });
+        if let Value::Object(policies) = &mut policies {
+            policies.retain(|_, policy| !policy.is_null());
+        }
+        Ok(policies)
+    }
+}
+
+/// Returns whether a value means "unset": null, 0, -1, an empty list, or a map of such values.
+fn is_empty(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Bool(_) | Value::String(_) => false,
+        Value::Number(if_set) => matches!(if_set.as_i64(), Some(0 | -1)),
+        Value::Array(values) => values.is_empty(),
+        Value::Object(values) => values.values().all(is_empty),
+    }
+}
+
+fn names_only_cluster(value: &Value, cluster: &str) -> bool {
+    value.as_array().is_some_and(|names| names.iter().all(|name| name == cluster))
+}

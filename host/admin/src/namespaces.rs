@@ -1,0 +1,300 @@
+//! Admin routes for tenants and namespaces.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use axum::Json;
+use axum::extract::{ConnectInfo, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use weir_broker::{BrokerError, NamespaceName, PolicyScope};
+use weir_extension::{ListRequest, Mode};
+use weir_listing::{Client, ListError, ListResponse, Names, Query};
+
+use super::errors::ApiError;
+use super::extractors::{NamespacePath, QueryParams, RequestBody, SinglePathParam, from_json};
+use super::namespace_policies::NamespacePolicies;
+use super::route_builder::{Api, get, put};
+use super::{
+    Admin, Shared, deduplication, entry_filters, message_ttl, namespace_operations, offload, properties,
+    retention, schemas,
+};
+use weir_net::memory::with_guard;
+
+pub(super) fn routes() -> Api {
+    const TENANT_BODY: &str = "{\"allowedClusters\": [\"…\"]}";
+    let tenant = get(tenant, "Get a tenant")
+        .put(create_tenant, "Create a tenant")
+        .body(TENANT_BODY)
+        .post(update_tenant, "Update the allowed clusters of a tenant (only the local cluster is valid)")
+        .body(TENANT_BODY)
+        .delete(delete_tenant, "Delete a tenant that has no namespaces")
+        .query(&["force"]);
+    let namespace = get(policies, "Get the supported policies of a namespace")
+        .put(create_namespace, "Create a namespace")
+        .body("namespace policies (optional)")
+        .delete(delete_namespace, "Delete a namespace that has no topics")
+        .query(&["force"]);
+    let topics = get(topics, "List the topics of a namespace as a pattern consumer sees them").listing();
+    Api::new()
+        .route("/tenants", get(tenants, "List tenants"))
+        .route("/tenants/{tenant}", tenant)
+        .route("/namespaces/{tenant}", get(namespaces, "List the namespaces of a tenant"))
+        .route("/namespaces/{tenant}/{namespace}", namespace)
+        .route(
+            "/namespaces/{tenant}/{namespace}/topics",
+            topics.query(&["mode", "properties", "includeSystemTopic"]),
+        )
+        .route(
+            "/namespaces/{tenant}/{namespace}/unload",
+            put(unload, "Unload the topics of a namespace; their clients reconnect"),
+        )
+        .merge(namespace_operations::namespace_routes())
+        .merge(offload::namespace_routes())
+        .merge(entry_filters::namespace_routes())
+        .merge(schemas::namespace_routes())
+        .merge(deduplication::namespace_routes())
+        .merge(message_ttl::namespace_routes())
+        .merge(retention::namespace_routes())
+}
+
+/// Returns weir's own route for unfiltered topic listings.
+pub(super) fn all_topics_routes() -> Api {
+    let methods =
+        get(get_all_topics, "List all topics of a namespace, bypassing the active lister").listing();
+    Api::new().route("/topics/{tenant}/{namespace}", methods)
+}
+
+async fn get_all_topics(
+    State(admin): Shared,
+    NamespacePath(namespace): NamespacePath,
+) -> Result<TopicListResponse, ApiError> {
+    require_namespace(&admin, &namespace)?;
+    list_unfiltered(&admin, namespace, Mode::All, &BTreeMap::new()).await
+}
+
+/// Lists all topics, including system topics, without calling the lister. A caller that requests system
+/// topics is an administrator and sees all other topics too.
+pub(super) async fn list_unfiltered(
+    admin: &Admin,
+    namespace: NamespaceName,
+    mode: Mode,
+    properties: &BTreeMap<String, String>,
+) -> Result<TopicListResponse, ApiError> {
+    if !properties.is_empty() {
+        return Err(ApiError::bad_request(
+            "includeSystemTopic lists all topics and cannot be combined with properties",
+        ));
+    }
+    listing_response(admin, admin.listing.all(namespace, mode).await)
+}
+
+async fn tenants(State(admin): Shared) -> Json<Vec<String>> {
+    Json(admin.broker.tenants())
+}
+
+async fn tenant(
+    State(admin): Shared,
+    SinglePathParam(tenant): SinglePathParam,
+) -> Result<Json<Value>, ApiError> {
+    if !admin.broker.tenants().contains(&tenant) {
+        return Err(ApiError::not_found("Tenant does not exist"));
+    }
+    Ok(Json(json!({ "adminRoles": [], "allowedClusters": [admin.options.cluster] })))
+}
+
+async fn create_tenant(
+    State(admin): Shared,
+    SinglePathParam(tenant): SinglePathParam,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
+    check_clusters(&admin, &body)?;
+    admin.broker.create_tenant(&tenant).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn update_tenant(
+    State(admin): Shared,
+    tenant_name: SinglePathParam,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
+    check_clusters(&admin, &body)?;
+    tenant(State(admin), tenant_name).await.map(|_| StatusCode::NO_CONTENT)
+}
+
+async fn delete_tenant(
+    State(admin): Shared,
+    SinglePathParam(tenant): SinglePathParam,
+    QueryParams(params): QueryParams<DeleteParams>,
+) -> Result<StatusCode, ApiError> {
+    admin.broker.delete_tenant(&tenant).await.map_err(|error| deletion_error(error, params.force))?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Validates the clusters in a tenant's request body. Its roles are not supported. An empty body means the
+/// local cluster.
+fn check_clusters(admin: &Admin, body: &[u8]) -> Result<(), ApiError> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct TenantInfo {
+        #[serde(default)]
+        allowed_clusters: Vec<String>,
+    }
+    if body.trim_ascii().is_empty() {
+        return Ok(());
+    }
+    let TenantInfo { allowed_clusters } = from_json(body, "{\"allowedClusters\": [\"…\"]}")?;
+    let reject = |reason| Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason));
+    if allowed_clusters.is_empty() {
+        return reject("Clusters cannot be empty or blank");
+    }
+    match allowed_clusters.iter().all(|cluster| *cluster == admin.options.cluster) {
+        true => Ok(()),
+        false => reject("Clusters do not exist"),
+    }
+}
+
+#[derive(Deserialize)]
+struct DeleteParams {
+    #[serde(default)]
+    force: bool,
+}
+
+/// Maps a failed deletion to a response. Pulsar returns 409 if the resource is not empty and 412 if it is in
+/// use. By default it also rejects `force`.
+fn deletion_error(error: BrokerError, force: bool) -> ApiError {
+    match error {
+        BrokerError::InUse(reason) if force => {
+            ApiError::unsupported(format!("{reason}, and force is not supported; delete its contents first"))
+        }
+        BrokerError::InUse(reason) => ApiError::conflict(reason),
+        other => other.into(),
+    }
+}
+
+async fn namespaces(
+    State(admin): Shared,
+    SinglePathParam(tenant): SinglePathParam,
+) -> Result<Json<Vec<NamespaceName>>, ApiError> {
+    Ok(Json(admin.broker.namespaces(&tenant)?))
+}
+
+async fn policies(
+    State(admin): Shared,
+    NamespacePath(namespace): NamespacePath,
+) -> Result<Json<Value>, ApiError> {
+    Ok(Json(NamespacePolicies::show(&admin, namespace)?))
+}
+
+async fn create_namespace(
+    State(admin): Shared,
+    NamespacePath(namespace): NamespacePath,
+    RequestBody(body): RequestBody,
+) -> Result<StatusCode, ApiError> {
+    let target = PolicyScope::Namespace(namespace.clone());
+    let initial_policies = NamespacePolicies::read(&admin, &body)?;
+    admin.broker.create_namespace(&namespace).await?;
+    initial_policies.persist(&admin, target).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn unload(
+    State(admin): Shared,
+    NamespacePath(namespace): NamespacePath,
+) -> Result<StatusCode, ApiError> {
+    admin.broker.unload_namespace(&namespace).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn delete_namespace(
+    State(admin): Shared,
+    NamespacePath(namespace): NamespacePath,
+    QueryParams(params): QueryParams<DeleteParams>,
+) -> Result<StatusCode, ApiError> {
+    admin.broker.delete_namespace(&namespace).await.map_err(|error| deletion_error(error, params.force))?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct TopicsParams {
+    #[serde(default)]
+    mode: Mode,
+    #[serde(default)]
+    properties: String,
+    #[serde(default)]
+    include_system_topic: bool,
+}
+
+/// Lists topics for a pattern subscription of a client with an HTTP service URL. Listing rules apply, as they
+/// do in the binary protocol. Pulsar has no `properties` parameter on this route, but weir accepts it
+/// ([`properties::parse`]).
+async fn topics(
+    State(admin): Shared,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    headers: HeaderMap,
+    NamespacePath(namespace): NamespacePath,
+    QueryParams(TopicsParams { mode, properties, include_system_topic }): QueryParams<TopicsParams>,
+) -> Result<TopicListResponse, ApiError> {
+    let properties = properties::parse(&properties).map_err(ApiError::bad_request)?;
+    require_namespace(&admin, &namespace)?;
+    if include_system_topic {
+        return list_unfiltered(&admin, namespace, mode, &properties).await;
+    }
+    let version = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
+    let client =
+        Client { connection: NO_CONNECTION, peer: peer.ip().to_string(), version: version.to_owned() };
+    let query = Query { request: ListRequest { namespace, mode, properties }, pattern: None, hash: None };
+    listing_response(&admin, admin.listing.list_for(&client, query).await)
+}
+
+/// Placeholder connection ID. REST listings have no pattern, so no per-connection state is stored.
+const NO_CONNECTION: u64 = u64::MAX;
+
+/// Lists topics through the same code path as the binary protocol. The caller supplies its own properties, so
+/// listing rules do not apply.
+pub(super) async fn list(admin: &Admin, request: ListRequest) -> Result<TopicListResponse, ApiError> {
+    listing_response(admin, admin.listing.list(Query { request, pattern: None, hash: None }).await)
+}
+
+/// A JSON list of topic names. It holds its memory reservation until the response is fully sent.
+pub(super) struct TopicListResponse(Names);
+
+impl IntoResponse for TopicListResponse {
+    fn into_response(self) -> Response {
+        /// Two quotes and one byte that covers the brackets. The comma is counted with the name.
+        const OVERHEAD_PER_NAME: usize = 3;
+        let mut json = Vec::with_capacity(self.0.bytes() + OVERHEAD_PER_NAME * self.0.len() + 2);
+        match serde_json::to_writer(&mut json, &self.0) {
+            Ok(()) => {
+                ([(header::CONTENT_TYPE, "application/json")], with_guard(json, self.0)).into_response()
+            }
+            Err(error) => ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+        }
+    }
+}
+
+fn listing_response(
+    admin: &Admin,
+    result: Result<ListResponse, ListError>,
+) -> Result<TopicListResponse, ApiError> {
+    match result {
+        Ok(result) => {
+            admin.metrics.listings.inc();
+            Ok(TopicListResponse(result.topics))
+        }
+        Err(error) => {
+            admin.metrics.listings_failed.inc();
+            Err(error.into())
+        }
+    }
+}
+
+pub(super) fn require_namespace(admin: &Admin, namespace: &NamespaceName) -> Result<(), ApiError> {
+    match admin.broker.has_namespace(namespace) {
+        true => Ok(()),
+        false => Err(ApiError::not_found("Namespace does not exist")),
+    }
+}

@@ -1,0 +1,255 @@
+//! Admin routes to list, show, release and drop quarantined messages.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use serde::Deserialize;
+use weir_broker::{
+    MAX_QUARANTINE_PAGE, MessagePosition, Position, QuarantineItem, QuarantineSelection, Topic, TopicName,
+};
+use weir_client::admin::model::{self, QuarantineChanged, QuarantinePage, QuarantinedMessage};
+
+use super::errors::ApiError;
+use super::extractors::QueryParams;
+use super::route_builder::{Api, get, post};
+use super::{Admin, Shared};
+
+mod id;
+
+pub(super) use id::MessageId;
+use id::PageCursor;
+
+pub(super) fn routes() -> Api {
+    const SELECTOR_PARAMS: &[&str] = &["topic", "subscription", "message", "all"];
+    let list = get(list, "List quarantined messages").query(&["topic", "subscription", "after", "limit"]);
+    let show =
+        get(show, "Get a quarantined message with its content").query(&["topic", "subscription", "message"]);
+    Api::new()
+        .route("/quarantine", list)
+        .route("/quarantine/message", show)
+        .route(
+            "/quarantine/release",
+            post(release, "Release quarantined messages for re-evaluation").query(SELECTOR_PARAMS),
+        )
+        .route(
+            "/quarantine/drop",
+            post(drop_messages, "Drop quarantined messages by acknowledging them permanently")
+                .query(SELECTOR_PARAMS),
+        )
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct ListParams {
+    topic: TopicName,
+    subscription: Option<String>,
+    /// The `next` cursor of the previous page.
+    after: Option<PageCursor>,
+    limit: Option<usize>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct ShowParams {
+    topic: TopicName,
+    subscription: String,
+    message: MessageId,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+struct SelectParams {
+    topic: TopicName,
+    subscription: String,
+    message: Option<MessageId>,
+    #[serde(default)]
+    all: bool,
+}
+
+/// Lists the quarantined messages of a topic across all partitions, for one subscription or for all.
+async fn list(
+    State(admin): Shared,
+    QueryParams(params): QueryParams<ListParams>,
+) -> Result<Json<QuarantinePage>, ApiError> {
+    let page_size = params.limit.unwrap_or(MAX_QUARANTINE_PAGE).clamp(1, MAX_QUARANTINE_PAGE);
+    let mut page = QuarantinePage::default();
+    let mut subscription_found = false;
+    for (partition_index, topic) in (0..).zip(topics(&admin, &params.topic)?) {
+        if params.after.as_ref().is_some_and(|after| partition_index < after.partition) {
+            subscription_found = true;
+            continue;
+        }
+        let topic = admin.broker.topic(&topic, false).await?;
+        let is_selected =
+            |name: &String| params.subscription.as_ref().is_none_or(|is_selected| is_selected == name);
+        for subscription in topic.subscriptions().into_iter().filter(is_selected) {
+            subscription_found = true;
+            let location = match &params.after {
+                Some(after) if partition_index == after.partition && subscription < after.subscription => {
+                    continue;
+                }
+                Some(after) if partition_index == after.partition && subscription == after.subscription => {
+                    Some(after.location)
+                }
+                _ => None,
+            };
+            let remaining = page_size - page.messages.len();
+            let rows = topic.quarantined(&subscription, location, remaining).await?;
+            let last = rows.last().filter(|_| rows.len() == remaining).map(|record| record.location);
+            page.messages.extend(rows.iter().map(|record| to_model(topic.name(), &subscription, record)));
+            if let Some(location) = last {
+                page.next =
+                    Some(PageCursor { partition: partition_index, location, subscription }.to_string());
+                return Ok(Json(page));
+            }
+        }
+    }
+    match params.subscription {
+        Some(subscription) if !subscription_found => {
+            Err(ApiError::not_found(format!("subscription {subscription} does not exist")))
+        }
+        _ => Ok(Json(page)),
+    }
+}
+
+async fn show(
+    State(admin): Shared,
+    QueryParams(params): QueryParams<ShowParams>,
+) -> Result<Json<QuarantinedMessage>, ApiError> {
+    let ShowParams { topic, subscription, message } = params;
+    let topic = topic_of_message(&admin, &topic, &message).await?;
+    let (rows, entry) = topic.quarantined_in_entry(&subscription, message.position, message.index).await?;
+    let record = match &rows[..] {
+        [record] => record,
+        several => {
+            let ids: Vec<String> =
+                several.iter().map(|record| id_of(topic.name(), record).to_string()).collect();
+            let reason = format!(
+                "{} messages of that entry are quarantined; specify one of: {}",
+                ids.len(),
+                ids.join(", ")
+            );
+            return Err(ApiError::bad_request(reason));
+        }
+    };
+    let limit = admin.options.limits.max_message_size.bytes();
+    let (message, missing) =
+        match entry.map(|entry| weir_pulsar::view_message(&entry, record.location.index, limit)) {
+            Some(Ok(message)) => (Some(message), None),
+            Some(Err(reason)) => (None, Some(reason)),
+            None => (None, Some("its entry is no longer stored".to_owned())),
+        };
+    Ok(Json(QuarantinedMessage {
+        quarantined: to_model(topic.name(), &subscription, record),
+        message,
+        missing,
+    }))
+}
+
+async fn release(
+    State(admin): Shared,
+    QueryParams(params): QueryParams<SelectParams>,
+) -> Result<Json<QuarantineChanged>, ApiError> {
+    let mut messages = 0;
+    for (topic, selection) in resolve_selection(&admin, &params).await? {
+        messages += topic.release(&params.subscription, selection).await?;
+    }
+    Ok(Json(QuarantineChanged { messages }))
+}
+
+async fn drop_messages(
+    State(admin): Shared,
+    QueryParams(params): QueryParams<SelectParams>,
+) -> Result<Json<QuarantineChanged>, ApiError> {
+    let mut messages = 0;
+    for (topic, selection) in resolve_selection(&admin, &params).await? {
+        messages += topic.drop_quarantined(&params.subscription, selection).await?;
+    }
+    Ok(Json(QuarantineChanged { messages }))
+}
+
+/// Resolves the parameters to the topics or partitions involved and the messages selected in each.
+async fn resolve_selection(
+    admin: &Admin,
+    params: &SelectParams,
+) -> Result<Vec<(Arc<Topic>, QuarantineSelection)>, ApiError> {
+    let message = match (&params.message, params.all) {
+        (Some(message), false) => message,
+        (None, true) => {
+            let mut all = Vec::new();
+            for topic in topics(admin, &params.topic)? {
+                let topic = admin.broker.topic(&topic, false).await?;
+                // The subscription may not exist on every partition yet.
+                if topic.subscriptions().contains(&params.subscription) {
+                    all.push((topic, QuarantineSelection::All));
+                }
+            }
+            return match all.is_empty() {
+                true => {
+                    Err(ApiError::not_found(format!("subscription {} does not exist", params.subscription)))
+                }
+                false => Ok(all),
+            };
+        }
+        (Some(_), true) => {
+            return Err(ApiError::bad_request("message and all=true are mutually exclusive"));
+        }
+        (None, false) => return Err(ApiError::bad_request("either message or all=true is required")),
+    };
+    let topic = topic_of_message(admin, &params.topic, message).await?;
+    Ok(vec![(topic, QuarantineSelection::Messages(vec![(message.position, message.index)]))])
+}
+
+/// Returns the topic itself, or its partitions if it is partitioned.
+fn topics(admin: &Admin, topic: &TopicName) -> Result<Vec<TopicName>, ApiError> {
+    Ok(match admin.broker.partitions(topic, false)? {
+        None => vec![topic.clone()],
+        Some(partitions) => (0..partitions).map(|partition| topic.with_partition(partition)).collect(),
+    })
+}
+
+/// Returns the topic or partition that stores a message.
+pub(super) async fn topic_of_message(
+    admin: &Admin,
+    topic: &TopicName,
+    message: &MessageId,
+) -> Result<Arc<Topic>, ApiError> {
+    let name = match (admin.broker.partitions(topic, false)?, message.partition) {
+        (Some(partitions), Some(partition)) if partition < partitions => topic.with_partition(partition),
+        (Some(partitions), _) => {
+            return Err(ApiError::bad_request(format!(
+                "{topic} has {partitions} partitions, but message ID {message} does not name one of \
+                     them; expected ledger:entry:partition"
+            )));
+        }
+        (None, Some(partition)) if topic.partition() != Some(partition) => {
+            return Err(ApiError::bad_request(format!("{topic} has no partition {partition}")));
+        }
+        (None, _) => topic.clone(),
+    };
+    Ok(admin.broker.topic(&name, false).await?)
+}
+
+fn id_of(topic: &TopicName, record: &QuarantineItem) -> MessageId {
+    let MessagePosition { position, index } = record.location;
+    MessageId { position, partition: topic.partition(), index: (record.row.messages > 1).then_some(index) }
+}
+
+fn to_model(topic: &TopicName, subscription: &str, record: &QuarantineItem) -> model::Quarantined {
+    let row = record.row.clone();
+    model::Quarantined {
+        topic: topic.to_string(),
+        subscription: subscription.to_owned(),
+        id: id_of(topic, record).to_string(),
+        times: row.attempts,
+        since: row.first_withheld_at,
+        quarantined_at: row.quarantined_at,
+        kind: row.kind,
+        class: row.class,
+        version: row.version,
+        sha256: row.sha256,
+        reason: row.reason,
+        ..model::Quarantined::default()
+    }
+}

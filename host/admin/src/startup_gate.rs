@@ -1,0 +1,97 @@
+//! Startup gate for the admin server. During startup the readiness endpoint reports the current step, and all
+//! other requests wait briefly for startup to finish.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tower_service::Service as _;
+use weir_broker::{Broker, Listing};
+
+use super::errors::ApiError;
+use super::{paths, status};
+use weir_net::eviction::BlocksOthers;
+use weir_net::memory::Pool;
+
+/// Time that a request waits for startup to finish before it is rejected. Startup usually takes less.
+const STARTUP_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Holds requests until startup has finished.
+pub struct StartupGate {
+    /// Current startup step, as it appears after "weir is starting: ".
+    step: Mutex<&'static str>,
+    /// The router and the broker, once startup has finished.
+    routes: watch::Sender<Option<(Router, Arc<Broker>)>>,
+    /// Memory budget for large responses. The listener needs it before the routes exist.
+    budget: Pool,
+    listing: OnceLock<Arc<Listing>>,
+}
+
+impl StartupGate {
+    /// Creates a gate that reports the first startup step.
+    pub fn new() -> Arc<Self> {
+        Arc::new(Self {
+            step: Mutex::new("initializing"),
+            routes: watch::Sender::new(None),
+            budget: Pool::default(),
+            listing: OnceLock::new(),
+        })
+    }
+
+    pub(super) fn budget(&self) -> Pool {
+        self.budget.clone()
+    }
+
+    /// Returns the condition under which a connection that does not read its response is closed.
+    pub(super) fn blocks_others(self: &Arc<Self>) -> BlocksOthers {
+        let this = Arc::clone(self);
+        Arc::new(move || {
+            this.budget.has_waiters()
+                || this.listing.get().is_some_and(|listing| listing.is_short_of_memory())
+        })
+    }
+
+    /// Records the current startup step.
+    pub fn step(&self, step: &'static str) {
+        *self.step.lock() = step;
+    }
+
+    /// Opens the gate so that requests reach `router`.
+    pub(super) fn serve(&self, router: Router, broker: Arc<Broker>, listing: Arc<Listing>) {
+        self.listing.get_or_init(|| listing);
+        self.routes.send_replace(Some((router, broker)));
+    }
+
+    fn reason(&self) -> String {
+        format!("weir is starting: {}", self.step.lock())
+    }
+}
+
+/// Routes a request, first waiting for startup to finish if necessary.
+pub(super) async fn handle(State(start): State<Arc<StartupGate>>, mut request: Request) -> Response {
+    let routes = start.routes.borrow().clone();
+    let routes = match routes {
+        Some(routes) => Some(routes),
+        None if request.uri().path().trim_end_matches('/') == status::PATH => {
+            return status::not_ready(&start.reason()).into_response();
+        }
+        None => {
+            let mut routes = start.routes.subscribe();
+            let started = tokio::time::timeout(STARTUP_WAIT_TIMEOUT, routes.wait_for(Option::is_some)).await;
+            started.ok().and_then(Result::ok).and_then(|router| router.clone())
+        }
+    };
+    match routes {
+        Some((mut router, broker)) => match paths::normalize(&mut request, &broker).await {
+            // A router is always ready and never fails.
+            Ok(()) => router.call(request).await.into_response(),
+            Err(error) => error.into_response(),
+        },
+        None => ApiError::new(StatusCode::SERVICE_UNAVAILABLE, start.reason()).into_response(),
+    }
+}

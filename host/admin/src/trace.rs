@@ -1,0 +1,109 @@
+//! Admin route that streams filter decisions as newline-delimited JSON until either side disconnects.
+
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use futures_util::stream;
+use serde::Deserialize;
+use tokio_util::sync::CancellationToken;
+use weir_broker::{TopicName, Trace, TraceQuery, TraceRecord};
+use weir_client::admin::model::{self, TraceLine};
+use weir_extension::ClassName;
+
+use super::Shared;
+use super::errors::ApiError;
+use super::extractors::QueryParams;
+use super::message_diagnosis::decision_model;
+use super::quarantine::MessageId;
+use super::route_builder::{Api, get};
+
+/// Maximum time without output. A line of spaces is then sent, because the listener closes idle connections.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Length of a keep-alive line. It exceeds the listener's `listener::MIN_PROGRESS_BYTES`.
+const KEEP_ALIVE_BYTES: usize = 512;
+
+pub(super) fn routes() -> Api {
+    let trace = get(trace, "Stream filter decisions as newline-delimited JSON");
+    Api::new().route("/filter/trace", trace.query(&["topic", "subscription", "class", "sample"]))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TraceParams {
+    topic: Option<TopicName>,
+    subscription: Option<String>,
+    class: Option<ClassName>,
+    /// Reports one in this many decisions.
+    #[serde(default)]
+    sample: u64,
+}
+
+/// Streams newline-delimited JSON. Each line is a `decision`, or the number of decisions `lost` because the
+/// client read too slowly. An initial line of spaces signals that tracing has started.
+async fn trace(
+    State(admin): Shared,
+    QueryParams(params): QueryParams<TraceParams>,
+) -> Result<Response, ApiError> {
+    let TraceParams { topic, subscription, class, sample } = params;
+    let trace = admin.broker.trace(TraceQuery { topic, subscription, class, sample })?;
+    let keep_alive_interval = KEEP_ALIVE_INTERVAL.min(admin.options.limits.admin_idle / 4);
+    let follower = Follower { trace, keep_alive_interval, stop: admin.stop.clone(), started: false };
+    let lines = stream::unfold(follower, |mut follower| async move {
+        let text = follower.next().await?;
+        Some((Ok::<_, std::convert::Infallible>(text), follower))
+    });
+    Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
+}
+
+struct Follower {
+    trace: Trace,
+    keep_alive_interval: Duration,
+    stop: CancellationToken,
+    started: bool,
+}
+
+impl Follower {
+    /// Returns the next line, or `None` at the end of the stream.
+    async fn next(&mut self) -> Option<String> {
+        if !std::mem::replace(&mut self.started, true) {
+            return Some(keep_alive_line());
+        }
+        let lost = self.trace.dropped();
+        if lost > 0 {
+            return Some(line(&TraceLine { lost: Some(lost), decision: None }));
+        }
+        tokio::select! {
+            record = self.trace.next() => {
+                let decision = Some(to_model(&record?));
+                Some(line(&TraceLine { lost: None, decision }))
+            }
+            () = tokio::time::sleep(self.keep_alive_interval) => Some(keep_alive_line()),
+            () = self.stop.cancelled() => None,
+        }
+    }
+}
+
+fn keep_alive_line() -> String {
+    format!("{}\n", " ".repeat(KEEP_ALIVE_BYTES))
+}
+
+fn line(line: &TraceLine) -> String {
+    format!("{}\n", serde_json::to_string(line).expect("a trace line contains only strings and numbers"))
+}
+
+fn to_model(record: &TraceRecord) -> model::Traced {
+    let TraceRecord { topic, subscription, location: place, is_batched, rocketmq_id, decision } = record;
+    let (topic, id) = match rocketmq_id {
+        Some(id) => (topic.local().to_owned(), id.clone()),
+        None => {
+            let index = is_batched.then_some(place.index);
+            let id = MessageId { position: place.position, partition: topic.partition(), index };
+            (topic.to_string(), id.to_string())
+        }
+    };
+    model::Traced { topic, subscription: subscription.clone(), id, decision: decision_model(decision) }
+}

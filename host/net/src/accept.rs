@@ -1,0 +1,78 @@
+//! The accept loop of every client listener.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{debug, warn};
+
+use crate::metrics::{ConnectionMetrics, GaugeGuard};
+
+/// Pause after a failed `accept`, for example when there are too many open files.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Accepts the connections of one or more listeners under a common limit, and runs a task for each.
+pub struct Acceptor {
+    permits: Arc<Semaphore>,
+    tasks: TaskTracker,
+    metrics: ConnectionMetrics,
+    /// Written to a connection that exceeds the limit.
+    rejection: Vec<u8>,
+}
+
+impl Acceptor {
+    /// Creates an acceptor that serves at most `limit` connections at a time and closes further ones.
+    pub fn new(limit: usize, metrics: ConnectionMetrics) -> Self {
+        let permits = Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS)));
+        Self { permits, tasks: TaskTracker::new(), metrics, rejection: Vec::new() }
+    }
+
+    /// Sends `frame` to each connection that exceeds the limit, if that is possible without waiting.
+    #[must_use]
+    pub fn with_rejection(self, frame: &[u8]) -> Self {
+        Self { rejection: frame.to_vec(), ..self }
+    }
+
+    /// Spawns `serve` for each connection to `listener`. Closes the listener when `stop` is cancelled.
+    pub async fn run<F>(
+        &self,
+        listener: TcpListener,
+        stop: &CancellationToken,
+        serve: impl Fn(TcpStream, SocketAddr) -> F,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
+            let (socket, peer) = match accepted {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    warn!(%error, "cannot accept a connection");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    continue;
+                }
+            };
+            let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
+                self.metrics.rejected.inc();
+                let error = socket.try_write(&self.rejection).err().map(tracing::field::display);
+                debug!(%peer, error, "connection limit reached; closing the new connection");
+                continue;
+            };
+            self.metrics.opened.inc();
+            let (open, connection) = (GaugeGuard::new(&self.metrics.open), serve(socket, peer));
+            self.tasks.spawn(async move {
+                connection.await;
+                drop((open, permit));
+            });
+        }
+    }
+
+    /// Waits until all accepted connections have ended. Call it after every [`run`](Self::run) has returned.
+    pub async fn drain(&self) {
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+}

@@ -1,0 +1,64 @@
+//! Encoding of outbound commands as frames.
+
+use bytes::{Bytes, BytesMut};
+use weir_wire::pulsar::command::{Command, CommandError, CommandMessage, CommandSuccess, KeyValue};
+use weir_wire::pulsar::{FRAME_PADDING, ServerError, frame};
+
+use std::collections::BTreeMap;
+
+use super::Service;
+use super::outbox::OutboundFrame;
+use weir_net::memory::with_guard;
+
+/// Returns the maximum frame size that clients accept, including the length field. They close the connection
+/// on a larger frame.
+pub(super) fn max_frame_bytes(service: &Service) -> usize {
+    service.limits.max_message_size.bytes() + FRAME_PADDING
+}
+
+/// Encodes a command without a payload.
+pub(super) fn simple(command: impl Into<Command>) -> OutboundFrame {
+    let mut head = BytesMut::new();
+    frame::encode(&command.into(), &mut head);
+    OutboundFrame::from(head.freeze())
+}
+
+/// Attaches `guard` to a frame, to be dropped once the frame has been written.
+pub(super) fn attach_guard(frame: OutboundFrame, guard: impl Send + 'static) -> OutboundFrame {
+    OutboundFrame { head: with_guard(frame.head, guard), body: frame.body }
+}
+
+/// Encodes a command with `names` in field `tag` of its body, without an intermediate copy. `guard` is
+/// dropped once the frame has been written.
+pub(super) fn with_names<'n>(
+    command: impl Into<Command>,
+    tag: u32,
+    names: impl Iterator<Item = &'n str> + Clone,
+    guard: impl Send + 'static,
+) -> OutboundFrame {
+    let mut head = BytesMut::new();
+    frame::encode_with_strings(&command.into(), tag, names, &mut head);
+    OutboundFrame::from(with_guard(head.freeze(), guard))
+}
+
+/// Encodes a delivery. The entry is shared, not copied.
+pub(super) fn message(command: CommandMessage, entry: Bytes) -> OutboundFrame {
+    let mut head = BytesMut::new();
+    frame::encode_header(&command.into(), entry.len(), &mut head);
+    OutboundFrame { head: head.freeze(), body: entry }
+}
+
+/// Encodes a SUCCESS response.
+pub(super) fn success(request_id: u64) -> OutboundFrame {
+    simple(CommandSuccess { request_id, schema: None })
+}
+
+/// Encodes an ERROR response.
+pub(super) fn error(request_id: u64, error: ServerError, message: String) -> OutboundFrame {
+    simple(CommandError { request_id, error: error as i32, message })
+}
+
+/// Converts protocol properties to a map. The last value of a duplicate name wins, as in Pulsar.
+pub(super) fn properties(pairs: Vec<KeyValue>) -> BTreeMap<String, String> {
+    pairs.into_iter().map(|pair| (pair.key, pair.value)).collect()
+}

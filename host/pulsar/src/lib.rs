@@ -1,0 +1,78 @@
+//! Pulsar protocol listener for unmodified Java, C++, Python, Go and Rust clients.
+//!
+//! `weir-wire` decodes bytes into frames and commands, and a [`Connection`](connection::Connection) processes
+//! them in order. Each family of commands has a module that turns a command into broker calls and their
+//! result into a response. Only [`errors`] maps failures to protocol error codes.
+
+mod ack;
+mod client_kind;
+mod connection;
+mod consumer;
+mod decoder;
+mod errors;
+mod frames;
+mod handshake;
+mod lookup;
+mod memory;
+mod message_view;
+mod outbox;
+mod producer;
+mod reader;
+mod response_queue;
+mod rest_entry;
+mod schema;
+mod seek;
+mod send;
+mod topic_list;
+mod transactions;
+mod watch;
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use tracing::{Instrument, info_span};
+use weir_broker::{Broker, Listing};
+use weir_net::memory::Pool;
+use weir_net::{Acceptor, AdvertisedAddress, Limits, Metrics};
+use weir_wire::pulsar::{NO_REQUEST, ServerError};
+
+pub use decoder::PulsarEntryDecoder;
+pub use lookup::check_listener_name;
+pub use message_view::view_message;
+pub use rest_entry::as_http;
+pub use seek::last_batch_index;
+
+/// State shared by all connections.
+pub struct Service {
+    /// The embedded broker.
+    pub broker: Arc<Broker>,
+    /// Decides which topics a client may see.
+    pub listing: Arc<Listing>,
+    /// Resource limits for peers.
+    pub limits: Limits,
+    /// The address that lookups return.
+    pub advertised: AdvertisedAddress,
+    /// The metrics to update.
+    pub metrics: Metrics,
+}
+
+/// Accepts connections until `stop` is cancelled, then waits for open connections to send their in-flight
+/// responses.
+pub async fn serve(listener: TcpListener, service: Arc<Service>, stop: CancellationToken) {
+    let limit = service.limits.connections;
+    let reason = format!("too many connections; the limit is {limit}");
+    let rejection = frames::error(NO_REQUEST, ServerError::NotAllowedError, reason);
+    let acceptor = Acceptor::new(limit, service.metrics.pulsar.clone()).with_rejection(&rejection.head);
+    let pool = Pool::default();
+    let serve = |socket, peer| {
+        let (service, pool, stop) = (Arc::clone(&service), pool.clone(), stop.clone());
+        async move { connection::run(socket, &service, pool, stop).await }
+            .instrument(info_span!("pulsar", %peer))
+    };
+    acceptor.run(listener, &stop, serve).await;
+    acceptor.drain().await;
+}

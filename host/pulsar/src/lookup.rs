@@ -1,0 +1,95 @@
+//! Handlers for LOOKUP and PARTITIONED_METADATA.
+
+use weir_broker::{BrokerError, TopicName};
+use weir_wire::pulsar::command::{
+    CommandLookupTopic, CommandLookupTopicResponse, CommandPartitionedTopicMetadata,
+    CommandPartitionedTopicMetadataResponse, LookupType, MetadataLookupType,
+};
+
+use super::connection::{Connection, ConnectionError};
+use super::errors::RequestError;
+use super::frames;
+use super::transactions::COORDINATOR_TOPIC;
+
+/// Validates the listener name in a lookup. weir has one advertised address and no named listeners.
+///
+/// # Errors
+/// With an error message, unless `name` is blank, which selects the default listener.
+pub fn check_listener_name(name: &str) -> Result<(), String> {
+    if name.trim().is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "the broker has no listener named {:?}; remove the listener name from the client's configuration",
+        name.chars().take(200).collect::<String>()
+    ))
+}
+
+impl Connection<'_> {
+    /// Handles PARTITIONED_METADATA. Creates the topic if the client requests that and the configuration
+    /// allows it.
+    pub(super) async fn partitions(
+        &self,
+        request: CommandPartitionedTopicMetadata,
+    ) -> Result<(), ConnectionError> {
+        let may_create = request.metadata_auto_creation_enabled();
+        let found = match TopicName::new(&request.topic) {
+            // A client with transactions enabled queries this topic first, and takes zero partitions to mean
+            // that they are unavailable.
+            Ok(topic) if topic.as_str() == COORDINATOR_TOPIC => Ok(None),
+            Ok(topic) => self.service.broker.partitions(&topic, may_create).map_err(RequestError::from),
+            Err(error) => Err(RequestError::for_partition_metadata(error)),
+        };
+        let mut response = CommandPartitionedTopicMetadataResponse {
+            request_id: request.request_id,
+            ..CommandPartitionedTopicMetadataResponse::default()
+        };
+        match found {
+            // Write both fields even when zero: clients treat a missing field as a failure.
+            Ok(partitions) => {
+                response.partitions = Some(partitions.unwrap_or(0));
+                response.response = Some(MetadataLookupType::Success as i32);
+            }
+            Err(error) => {
+                response.response = Some(MetadataLookupType::Failed as i32);
+                response.error = Some(error.code as i32);
+                response.message = Some(error.text);
+            }
+        }
+        Ok(self.responses.push_ready(frames::simple(response)).await?)
+    }
+
+    /// Handles LOOKUP. Returns this broker if the namespace exists. As in Pulsar, PRODUCER and SUBSCRIBE
+    /// check whether the topic exists.
+    pub(super) async fn lookup(&self, request: &CommandLookupTopic) -> Result<(), ConnectionError> {
+        let mut response = CommandLookupTopicResponse {
+            request_id: request.request_id,
+            ..CommandLookupTopicResponse::default()
+        };
+        let name = TopicName::new(&request.topic).map_err(RequestError::from).and_then(|name| {
+            check_listener_name(request.advertised_listener_name()).map_err(RequestError::not_allowed)?;
+            match self.service.broker.has_namespace(&name.namespace()) {
+                true => {
+                    self.service.listing.record_lookup(&self.client, &name, &request.topic);
+                    Ok(())
+                }
+                false => Err(BrokerError::NamespaceNotFound(name.namespace().to_string()).into()),
+            }
+        });
+        match name {
+            Ok(()) => {
+                let address = self.service.advertised.address(self.local);
+                response.broker_service_url = Some(format!("pulsar://{address}"));
+                response.response = Some(LookupType::Connect as i32);
+                response.authoritative = Some(true);
+                response.proxy_through_service_url = Some(false);
+            }
+            Err(error) => {
+                response.response = Some(LookupType::Failed as i32);
+                response.error = Some(error.code as i32);
+                response.message = Some(error.text);
+            }
+        }
+        Ok(self.responses.push_ready(frames::simple(response)).await?)
+    }
+}

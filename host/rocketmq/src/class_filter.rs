@@ -1,0 +1,69 @@
+//! Class filter registration (request 302), used by both weir's own broker and the gateway.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tracing::info;
+use weir_filter::GroupFilters;
+use weir_filter::group_filters::{GroupError, Upload, UploadOutcome};
+use weir_wire::rocketmq::crc31;
+use weir_wire::rocketmq::header::RegisterFilterClass;
+
+/// Maximum number of concurrent filter registrations. Each occupies a blocking thread until the filter is
+/// compiled, and other work needs those threads too.
+pub(crate) const MAX_CONCURRENT_REGISTRATIONS: usize = 32;
+
+/// How long after a consumer starts weir waits for its filter. Consumers start pulling and upload their
+/// filter at the same time, so either request may arrive first.
+const UPLOAD_GRACE_PERIOD: Duration = Duration::from_secs(10);
+
+/// Returns how much longer to wait for the filter of a consumer that started at `started_at`. `version` is
+/// the client version in its frames.
+pub(crate) fn remaining_grace_period(version: i32, started_at: Instant) -> Option<Duration> {
+    /// The first client version that never uploads filters: 5.1.1.
+    const FIRST_VERSION_WITHOUT_UPLOAD: i32 = 435;
+    let remaining = UPLOAD_GRACE_PERIOD.checked_sub(started_at.elapsed())?;
+    (version < FIRST_VERSION_WITHOUT_UPLOAD && !remaining.is_zero()).then_some(remaining)
+}
+
+/// Builds the upload from a consumer's request. `member` is the consumer's connection ID; see
+/// [`Upload::member`].
+pub(crate) fn to_upload(header: RegisterFilterClass, body: Bytes, member: u64, from: SocketAddr) -> Upload {
+    Upload {
+        topic: header.topic,
+        group: header.consumer_group,
+        class: header.class_name,
+        body,
+        member,
+        from: format!("RocketMQ client {from}"),
+        predecessors: Vec::new(),
+    }
+}
+
+/// Registers a consumer's filter, given its declared checksum. Consumers repeat the request every 30 seconds.
+/// Returns whether this filter is active: another member of the group may have uploaded a successor.
+///
+/// Blocks while a component is compiled; do not call it on an async thread.
+///
+/// # Errors
+/// When the filter is rejected. The active filter is then unchanged.
+pub(crate) fn register(filters: &GroupFilters, upload: &Upload, declared: i32) -> Result<bool, GroupError> {
+    let result = if declared == 0 { filters.register_if_absent(upload) } else { filters.register(upload) };
+    let UploadOutcome::Active(registered) = result? else { return Ok(false) };
+    // RocketMQ only compares the checksum with the previous one. 0 means that the client could not compute
+    // it.
+    let (declared, actual) = (declared.cast_unsigned(), crc31(&upload.body));
+    if !registered.unchanged && declared != 0 && declared != actual {
+        let Upload { topic, group, .. } = upload;
+        info!(topic, group, declared, actual, "the declared checksum of a filter does not match its content");
+    }
+    Ok(true)
+}
+
+/// Returns the response remark for a registration, or `None` if the uploaded filter is active.
+pub(crate) fn remark(is_active: bool) -> Option<String> {
+    let superseded = "the registered filter stays active: another member of the group uploaded it as the successor of \
+         this one, or classCRC is 0";
+    (!is_active).then(|| superseded.to_owned())
+}

@@ -1,0 +1,237 @@
+//! Evaluation of stored RocketMQ messages with a group's filter, used by both weir's own broker and the
+//! gateway.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use weir_extension::Field;
+use weir_filter::{
+    Chain, Evaluation, Failure, FilterVersion, Messages, OnFailure, Outcome, Panicked, Paused, Pinned,
+    Worker, Workers,
+};
+use weir_wire::rocketmq::compression::decompress;
+use weir_wire::rocketmq::{Message, properties};
+
+/// A batch ends once its decompressed bodies have this many bytes. Only filter threads decompress, one batch each.
+const MAX_DECOMPRESSED_BYTES: usize = 8 * 1024 * 1024;
+
+/// The action to take on a message after evaluation.
+#[derive(Clone, Debug)]
+pub(crate) enum Disposition {
+    /// Deliver the message to the group.
+    Deliver,
+    /// Filter the message out.
+    FilterOut,
+    /// Evaluate the message again after this delay.
+    Reschedule(Duration),
+    /// The filter failed on the message.
+    Failed(Arc<Failure>),
+    /// The body cannot be decompressed, for the given reason. The message is dead-lettered.
+    Unreadable(Arc<str>),
+    /// Not evaluated: the time slice or the batch ended before this message.
+    NotEvaluated,
+}
+
+/// The verdicts of a chain on a batch, for traces and diagnosis.
+#[derive(Clone, Debug)]
+pub struct Verdicts {
+    /// The filters with their versions.
+    pub filters: Arc<[FilterVersion]>,
+    /// One verdict per message; `None` if the message was not evaluated.
+    pub per_message: Vec<Option<Verdict>>,
+}
+
+/// The result of evaluating one message.
+#[derive(Clone, Debug)]
+pub enum Verdict {
+    /// The outcome, and the index of the filter that decided it.
+    Decided(Outcome, u8),
+    /// A filter reads the body, which cannot be decompressed.
+    Unreadable {
+        /// The decompression error.
+        reason: Arc<str>,
+        /// Whether the failure policy delivers the message anyway.
+        is_delivered: bool,
+    },
+}
+
+/// A batch after its evaluation.
+pub(crate) struct EvaluatedBatch<M> {
+    /// The messages.
+    pub messages: Vec<M>,
+    /// The disposition of each message.
+    pub dispositions: Vec<Disposition>,
+    /// The verdicts that led to the dispositions.
+    pub verdicts: Verdicts,
+}
+
+/// The worker method that evaluates a batch: [`Worker::evaluate_slice`] or [`Worker::evaluate_retry_slice`]. Both are
+/// limited to one time slice, because consumers wait for the pull and other groups wait for the thread.
+pub(crate) type EvaluateFn = fn(&mut Worker, &Pinned, &Messages<'_>, u32) -> Evaluation;
+
+/// An [`EvaluateFn`] that uses the messages as probe messages and returns no verdicts. See
+/// [`Worker::evaluate_probe`].
+pub(crate) fn probe(worker: &mut Worker, chain: &Pinned, messages: &Messages<'_>, _first: u32) -> Evaluation {
+    worker.evaluate_probe(chain, messages);
+    Evaluation::Completed(Vec::new())
+}
+
+/// Stored messages to evaluate.
+pub(crate) struct Batch<M> {
+    /// The topic that the messages were sent to.
+    pub topic: String,
+    /// The messages.
+    pub messages: Vec<M>,
+    /// Returns the encoded bytes of a message.
+    pub bytes: fn(&M) -> &Bytes,
+    /// Maximum decompressed size of a body in bytes, for filters that read it.
+    pub max_decompressed_size: usize,
+}
+
+/// Evaluates a batch on a filter worker thread. Returns the messages with their dispositions, or the reason
+/// why the filter cannot be called now. A filter that hangs gets no further messages of the group until the
+/// call returns.
+///
+/// # Errors
+/// When the worker thread panicked.
+pub(crate) async fn evaluate_on_worker<M: Send + 'static>(
+    workers: &Workers,
+    evaluate_fn: EvaluateFn,
+    chain: Arc<Chain>,
+    batch: Batch<M>,
+) -> Result<Result<EvaluatedBatch<M>, Paused>, Panicked> {
+    // Pinning a new version configures it, which can be slow.
+    let pinned = match chain.try_pin() {
+        Some(pinned) => pinned,
+        None => tokio::task::spawn_blocking(move || chain.pin()).await?,
+    };
+    let pinned = match pinned.check_abandoned() {
+        Ok(pinned) => pinned,
+        Err(paused) => return Ok(Err(paused)),
+    };
+    let worker_chain = pinned.clone();
+    let work = move |worker: &mut Worker| {
+        let messages: Vec<&Bytes> = batch.messages.iter().map(batch.bytes).collect();
+        let (dispositions, verdicts) = evaluate(
+            worker,
+            evaluate_fn,
+            &worker_chain,
+            &batch.topic,
+            &messages,
+            batch.max_decompressed_size,
+        )?;
+        Ok(EvaluatedBatch { messages: batch.messages, dispositions, verdicts })
+    };
+    let mut job = workers.evaluate(&pinned, work).await;
+    let hung = match job.wait().await {
+        Ok(result) => return result,
+        Err(hung) => hung,
+    };
+    let paused = pinned.abandon(hung.filter());
+    tokio::spawn(async move {
+        // The messages will be evaluated again, so discard the late result.
+        drop(job.wait().await);
+        pinned.release_abandoned(hung.filter());
+    });
+    Ok(Err(paused))
+}
+
+/// Evaluates messages on the calling thread. `limit` is the maximum decompressed size of a body in bytes.
+///
+/// # Errors
+/// When the chain cannot be called now.
+pub(crate) fn evaluate(
+    worker: &mut Worker,
+    evaluate_fn: EvaluateFn,
+    chain: &Pinned,
+    topic: &str,
+    stored: &[&Bytes],
+    limit: usize,
+) -> Result<(Vec<Disposition>, Verdicts), Paused> {
+    let mut dispositions = vec![Disposition::NotEvaluated; stored.len()];
+    let mut verdicts = vec![None; stored.len()];
+    let (mut indices, mut texts) = (Vec::with_capacity(stored.len()), Vec::with_capacity(stored.len()));
+    let reads_payload = chain.reads().contains(&Field::Payload);
+    let (mut payloads, mut decompressed) = (Vec::new(), 0);
+    for (index, bytes) in stored.iter().enumerate() {
+        if decompressed >= MAX_DECOMPRESSED_BYTES {
+            break;
+        }
+        let Some(text) = Message::properties_of(bytes) else {
+            is_intact(bytes, topic);
+            dispositions[index] = Disposition::FilterOut;
+            continue;
+        };
+        if reads_payload {
+            let (flags, body) =
+                Message::body_of(bytes).expect("the body precedes the properties, which were found");
+            match decompress(flags, &bytes.slice_ref(body), limit) {
+                Ok(payload) => {
+                    decompressed += payload.len();
+                    payloads.push(payload);
+                }
+                Err(error) => {
+                    // The failed attempt may have cost as much as decompressing the largest allowed body.
+                    decompressed += limit;
+                    let reason = Arc::<str>::from(format!("the filter cannot read the payload: {error}"));
+                    let is_delivered = chain.on_failure() == OnFailure::Deliver;
+                    dispositions[index] = match (is_intact(bytes, topic), is_delivered) {
+                        (false, _) => Disposition::FilterOut,
+                        (true, true) => Disposition::Deliver,
+                        (true, false) => Disposition::Unreadable(Arc::clone(&reason)),
+                    };
+                    verdicts[index] = Some(Verdict::Unreadable { reason, is_delivered });
+                    continue;
+                }
+            }
+        }
+        indices.push(index);
+        texts.push(text);
+    }
+    let messages = || indices.iter().map(|index| stored[*index]);
+    let mut view = worker.view(chain);
+    let first = view.append(indices.len());
+    view.look_up_properties(first, &texts, properties::get);
+    view.fill_text(&Field::Topic, first, topic);
+    view.fill_texts(&Field::Key, first, texts.iter().map(|text| properties::get(text, properties::KEYS)));
+    view.fill_numbers(&Field::PublishTime, first, messages().map(|bytes| Message::born_timestamp_of(bytes)));
+    view.fill_payloads(first, payloads.into_iter());
+    let evaluation = evaluate_fn(worker, chain, &view, 0);
+    worker.recycle(view);
+    let outcomes = match evaluation {
+        Evaluation::Completed(outcomes) => outcomes,
+        Evaluation::Paused(paused) => return Err(paused),
+    };
+    let decided_by = worker.decided_by().into_iter().chain(std::iter::repeat(0));
+    // Messages that the time slice did not reach have no outcome.
+    for ((index, outcome), filter_index) in indices.into_iter().zip(outcomes).zip(decided_by) {
+        if !matches!(outcome, Outcome::Reject) && !is_intact(stored[index], topic) {
+            dispositions[index] = Disposition::FilterOut;
+            continue;
+        }
+        dispositions[index] = match &outcome {
+            Outcome::Accept | Outcome::Deliver(_) => Disposition::Deliver,
+            Outcome::Reject | Outcome::Discard(_) => Disposition::FilterOut,
+            Outcome::Reschedule(delay) => Disposition::Reschedule(*delay),
+            Outcome::Withhold(failure) if matches!(**failure, Failure::NotEvaluated { .. }) => continue,
+            Outcome::Withhold(failure) => Disposition::Failed(Arc::clone(failure)),
+        };
+        verdicts[index] = Some(Verdict::Decided(outcome, filter_index));
+    }
+    Ok((dispositions, Verdicts { filters: Arc::clone(chain.versions()), per_message: verdicts }))
+}
+
+/// Returns whether the whole message can be decoded, and logs an error if not. Corrupt messages are skipped,
+/// because the client would drop them together with the rest of the response.
+fn is_intact(stored: &Bytes, topic: &str) -> bool {
+    let read = Message::decode(&mut &stored[..]);
+    if let Err(error) = &read {
+        let offset = Message::queue_offset_of(stored);
+        tracing::error!(topic, offset, %error, "cannot decode a stored message");
+    }
+    read.is_ok()
+}
+
+#[cfg(test)]
+mod tests;

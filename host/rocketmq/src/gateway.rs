@@ -1,0 +1,248 @@
+//! Filter server and proxy for stock RocketMQ brokers.
+//!
+//! weir queries the cluster's name server for its brokers and opens a *broker proxy* for each: a local
+//! address through which clients reach that broker. Consumers with a class filter connect to it in one of two
+//! modes:
+//!
+//! - *Filter server mode*: weir registers the proxy address with the broker as a filter server (request 301),
+//!   and the name server passes it on to consumers. Brokers support this up to 4.9.5 and 5.1.0.
+//! - *Proxy mode*: clients use weir as their name server. weir forwards their requests and replaces the
+//!   broker addresses in the responses with proxy addresses. This works with all broker versions.
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | `broker_proxies` | Broker discovery and the proxy address of each broker |
+//! | `broker_session` | weir's own connection to a broker: filter server registration and retry processing |
+//! | `relay` | A client connection and its upstream connection |
+//! | `route` | Rewrites name server responses to contain proxy addresses |
+//! | `shared_registrations` | Filter registrations in a directory that several instances share |
+//! | `pull` | Filtered pulls |
+//! | `retry` | Messages that a filter reschedules or fails on |
+//! | `upstream` | Connection to a name server or broker |
+
+mod broker_proxies;
+mod broker_session;
+mod pull;
+mod relay;
+mod retry;
+mod route;
+mod shared_registrations;
+mod upstream;
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{Instrument, debug, error, info_span};
+use weir_filter::{GroupFilters, Workers};
+use weir_net::memory::Memory;
+use weir_net::{Acceptor, Metrics};
+
+use crate::evaluate::Verdicts;
+use crate::{class_filter, oversized_request};
+use broker_proxies::BrokerProxies;
+pub use broker_proxies::Listeners;
+use relay::Target;
+use shared_registrations::SharedRegistrations;
+use upstream::{DedicatedConnection, Upstream, UpstreamReader};
+
+/// Resource limits for peers of the gateway.
+#[derive(Clone, Debug)]
+pub struct Limits {
+    /// Maximum number of client connections. Further connections are closed.
+    pub connections: usize,
+    /// Maximum number of pending pulls and other locally handled requests per connection. Reading pauses at
+    /// the limit.
+    pub pulls: usize,
+    /// Maximum frame size in bytes.
+    pub frame: usize,
+    /// Maximum size in bytes of a filter that a consumer registers.
+    pub filter: usize,
+    /// Maximum bytes queued for writing to one connection. Reading from their source pauses at the limit.
+    pub pending_output: usize,
+    /// Maximum bytes of requests in memory per connection. Reading from the client pauses at the limit.
+    pub pending_requests: usize,
+    /// Maximum bytes of messages in transit to a filter or the client, per connection. Reading from the
+    /// broker pauses at the limit.
+    pub pending_deliveries: usize,
+    /// Maximum bytes of messages in transit, across all connections.
+    pub total_pending_deliveries: usize,
+    /// Maximum decompressed size of a message body in bytes, for filters that read it.
+    pub max_decompressed_size: usize,
+    /// Idle timeout. A connection is closed if the client sends no complete frame, or the peer reads nothing,
+    /// for this long.
+    pub idle_timeout: Duration,
+}
+
+impl Limits {
+    fn memory(&self) -> Memory {
+        Memory::new(self.pending_requests, self.pending_deliveries, self.total_pending_deliveries)
+    }
+}
+
+/// Receives a topic, a group, messages, and the verdicts of the group's filter on them.
+pub type VerdictObserver = Box<dyn Fn(&str, &str, &[Bytes], &Verdicts) + Send + Sync>;
+
+/// Gateway settings.
+pub struct Options {
+    /// The cluster's name servers as `host:port`. The first reachable one is used.
+    pub name_servers: Vec<String>,
+    /// Resource limits for peers.
+    pub limits: Limits,
+    /// Maps a local listen address to the address that is advertised to clients.
+    pub advertise: Box<dyn Fn(SocketAddr) -> String + Send + Sync>,
+    /// The brokers' delay levels, starting with level 1. RocketMQ: `messageDelayLevel`.
+    pub delay_levels: Vec<Duration>,
+    /// Number of filter failures after which a message is dead-lettered; 0 means unlimited.
+    pub max_attempts: u32,
+    /// Directory in which instances share the filters that groups register.
+    pub registrations: Option<PathBuf>,
+    /// Called with the verdicts that took effect. It must not block.
+    pub on_verdicts: VerdictObserver,
+    /// The metrics to update.
+    pub metrics: Metrics,
+}
+
+/// A gateway to one cluster.
+pub struct Gateway {
+    /// The filters that groups have registered.
+    filters: Arc<GroupFilters>,
+    /// The filter worker threads.
+    workers: Arc<Workers>,
+    options: Options,
+    /// Memory budgets for the requests and responses of all clients.
+    memory: Memory,
+    /// Unique ID that identifies this instance to brokers on all its connections.
+    client_id: String,
+    proxies: BrokerProxies,
+    shared: Option<SharedRegistrations>,
+    acceptor: Acceptor,
+    /// One permit per oversized request in memory.
+    oversized_permits: Arc<Semaphore>,
+    /// One permit per concurrent filter registration.
+    registration_permits: Semaphore,
+    tasks: TaskTracker,
+    stop: CancellationToken,
+}
+
+impl Gateway {
+    /// Serves until `stop` is cancelled, then waits for connections to send their in-flight responses.
+    pub async fn serve(
+        filters: Arc<GroupFilters>,
+        workers: Arc<Workers>,
+        options: Options,
+        listeners: Listeners,
+        stop: CancellationToken,
+    ) {
+        let (name_server, proxies) = listeners.split();
+        let acceptor = Acceptor::new(options.limits.connections, options.metrics.rocketmq.clone());
+        let tasks = TaskTracker::new();
+        let shared = options.registrations.as_deref().map(SharedRegistrations::new);
+        let process = std::process::id();
+        // The process ID alone is not unique across containers.
+        let client_id = format!("weir@{process}@{:016x}", RandomState::new().hash_one(process));
+        let gateway = Arc::new(Self {
+            filters,
+            workers,
+            memory: options.limits.memory(),
+            options,
+            client_id,
+            proxies,
+            shared,
+            acceptor,
+            oversized_permits: Arc::new(Semaphore::new(oversized_request::MAX_CONCURRENT_OVERSIZED)),
+            registration_permits: Semaphore::new(class_filter::MAX_CONCURRENT_REGISTRATIONS),
+            tasks,
+            stop: stop.clone(),
+        });
+        // Load shared registrations before the first pull arrives.
+        gateway.load_shared_registrations().await;
+        match name_server.map(TcpListener::from_std).transpose() {
+            Ok(None) => {}
+            Ok(Some(listener)) => {
+                gateway.tasks.spawn(Arc::clone(&gateway).accept(listener, Target::NameServer));
+            }
+            Err(error) => {
+                error!(%error, "cannot start the name server listener; clients cannot use weir as their name server")
+            }
+        }
+        tokio::select! {
+            () = stop.cancelled() => {}
+            () = gateway.discover_brokers() => {}
+            () = gateway.poll_shared_registrations() => {}
+        }
+        gateway.tasks.close();
+        gateway.tasks.wait().await;
+        gateway.acceptor.drain().await;
+    }
+
+    async fn poll_shared_registrations(self: &Arc<Self>) {
+        loop {
+            tokio::time::sleep(shared_registrations::POLL_INTERVAL).await;
+            self.load_shared_registrations().await;
+        }
+    }
+
+    /// Loads the registrations of other instances, if a shared directory is configured.
+    async fn load_shared_registrations(self: &Arc<Self>) {
+        if self.shared.is_none() {
+            return;
+        }
+        let gateway = Arc::clone(self);
+        let loading = tokio::task::spawn_blocking(move || {
+            if let Some(shared) = &gateway.shared {
+                shared.sync(&gateway.filters);
+            }
+        });
+        if let Err(panicked) = loading.await {
+            error!(%panicked, "cannot load the filter registrations of other instances");
+        }
+    }
+
+    async fn accept(self: Arc<Self>, listener: TcpListener, target: Target) {
+        let closed = match &target {
+            Target::NameServer => self.stop.clone(),
+            Target::Broker(proxy) => proxy.closed.clone(),
+        };
+        let serve = |socket, peer| {
+            relay::run(socket, peer, target.clone(), Arc::clone(&self), self.stop.clone())
+                .instrument(info_span!("rocketmq", %peer))
+        };
+        self.acceptor.run(listener, &closed, serve).await;
+    }
+
+    /// Connects to the client's name server or broker. Returns `None` if it is unreachable.
+    async fn connect(&self, target: &Target) -> Option<(Arc<Upstream>, UpstreamReader)> {
+        let addresses = match target {
+            Target::NameServer => self.options.name_servers.clone(),
+            Target::Broker(proxy) => vec![proxy.broker_address()],
+        };
+        for address in addresses {
+            match Upstream::connect(&address, &self.options.limits, &self.memory).await {
+                Ok(connected) => return Some(connected),
+                Err(error) => debug!(address, %error, "cannot connect to the upstream server"),
+            }
+        }
+        None
+    }
+
+    /// Connects to the first reachable name server, for weir's own requests.
+    async fn name_server(&self) -> io::Result<DedicatedConnection> {
+        let mut last_error = io::Error::new(io::ErrorKind::NotFound, "no name server is configured");
+        for address in &self.options.name_servers {
+            match Upstream::connect_dedicated(address, &self.options.limits).await {
+                Ok(connected) => return Ok(connected),
+                Err(error) => last_error = error,
+            }
+        }
+        Err(last_error)
+    }
+}

@@ -1,0 +1,524 @@
+//! Filtered pulls. Like RocketMQ's filter server, weir pulls from the broker and responds with the messages
+//! that the group's class filter accepts, byte for byte.
+//!
+//! A client's pull continues over several broker responses until it has the requested number of messages, has
+//! scanned its limit, or has reached the end of the queue. Filtered-out messages advance the offset in the
+//! response. A pull that has found nothing waits: at the broker for messages, or in weir for a filter. If it
+//! has skipped any messages, it reports the new offset within a few seconds.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use parking_lot::Mutex;
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, sleep_until};
+use tracing::warn;
+use weir_extension::ClassName;
+use weir_filter::{Chain, Worker};
+use weir_wire::rocketmq::header::{Header, PullMessage, PullResult};
+use weir_wire::rocketmq::message::split_messages;
+use weir_wire::rocketmq::{Frame, Message, ResponseCode};
+
+use super::broker_proxies::BrokerProxy;
+use super::relay::{Relay, error_response};
+use super::retry::Subscriber;
+use crate::class_filter::remaining_grace_period;
+use crate::evaluate::{Batch, Disposition, EvaluatedBatch, evaluate_on_worker, probe};
+use crate::retry_properties::GATEWAY_GROUP;
+use weir_net::GaugeGuard;
+use weir_net::memory::with_guard;
+
+/// Maximum number of messages in one pull response.
+const MAX_MESSAGES: usize = 1_024;
+
+/// A pull stops collecting messages at this many bytes. RocketMQ: `maxTransferBytesOnMessageInMemory`.
+const MAX_BYTES: usize = 256 * 1024;
+
+/// Maximum number of messages that one pull scans before it responds.
+const MAX_SCANNED: i64 = 16_000;
+
+/// Maximum number of concurrent broker pulls for one client pull. The broker returns 32 messages per pull,
+/// however many are requested.
+const MAX_PREFETCH_PULLS: i64 = 12;
+
+/// Maximum number of queues in a connection's [`QueueHints`].
+const MAX_QUEUE_HINTS: usize = 1_024;
+
+/// Maximum time that one pull scans before it responds.
+const MAX_SCAN_TIME: Duration = Duration::from_secs(1);
+
+/// Maximum delay before a pull reports that it skipped messages. The client commits the reported offset
+/// within five seconds.
+const MAX_PROGRESS_REPORT_DELAY: Duration = Duration::from_secs(4);
+
+/// Cap on the requested long-poll timeout. Clients time out after 30 seconds, and brokers respond up to five
+/// seconds late.
+const MAX_SUSPEND: Duration = Duration::from_secs(20);
+
+/// Time allowed for a broker response beyond the long-poll timeout.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long speculative responses are awaited after the first one. They may be stuck behind a response that waits for memory.
+const PREFETCH_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Delay before retrying a message that the broker did not store in the retry queue.
+const RESEND_DELAY: Duration = Duration::from_secs(1);
+
+/// The latest state that the broker reported for each queue, by topic and queue ID. It lets the next pull
+/// prefetch immediately.
+#[derive(Default)]
+pub(super) struct QueueHints(Mutex<HashMap<(String, i32), QueueHint>>);
+
+#[derive(Clone, Copy)]
+struct QueueHint {
+    /// The offset that the next stored message will get.
+    end: i64,
+    /// Number of messages per broker response; 0 if unknown.
+    batch_size: i64,
+}
+
+impl QueueHints {
+    fn get(&self, queue: &PullMessage) -> Option<QueueHint> {
+        let key = (queue.topic.clone(), queue.queue_id);
+        self.0.lock().get(&key).copied()
+    }
+
+    fn set(&self, queue: &PullMessage, hint: Option<QueueHint>) {
+        let (key, mut hints) = ((queue.topic.clone(), queue.queue_id), self.0.lock());
+        match hint {
+            None => drop(hints.remove(&key)),
+            Some(hint) => {
+                if hints.len() >= MAX_QUEUE_HINTS {
+                    hints.clear();
+                }
+                hints.insert(key, hint);
+            }
+        }
+    }
+}
+
+/// State of a client's pull.
+struct Pull<'a> {
+    request: &'a Frame,
+    header: PullMessage,
+    /// The filter class that the consumer names, if known.
+    class: Option<ClassName>,
+    /// Number of messages requested.
+    max_messages: usize,
+    /// The size limit of the response, except for its first message.
+    max_bytes: usize,
+    /// The bodies of the broker's last responses. Their memory reservations also cover the copies in `body`.
+    fetched: Vec<Bytes>,
+    start: Instant,
+    /// End of the long poll, if the pull may wait.
+    deadline: Option<Instant>,
+    /// The accepted messages, unmodified.
+    body: BytesMut,
+    messages: usize,
+    /// The offset after the last scanned message.
+    next: i64,
+    /// The queue's minimum and maximum offset, as the broker reported them.
+    offset_range: (i64, i64),
+    /// Number of messages per broker response.
+    batch_size: i64,
+    /// Held by a pull that continues after its first scan, and may therefore buffer messages and prefetch.
+    prefetch_permit: Option<SemaphorePermit<'a>>,
+}
+
+/// Messages that the broker returned for a queue.
+struct FetchedBatch {
+    messages: Vec<Bytes>,
+    /// The offset after the last message.
+    next: i64,
+}
+
+/// The result of one scan step.
+enum ScanResult {
+    /// The pull can continue at the next offset.
+    Continue,
+    /// The pull is complete, with this response.
+    Done(Frame),
+    /// The pull responds with what it has found. If it found nothing, it waits for this long or until the
+    /// group's filter changes.
+    Blocked(Duration),
+}
+
+impl Relay {
+    /// Serves a filtered pull and returns its response.
+    pub(super) async fn pull(&self, proxy: &BrokerProxy, request: &Frame) -> Frame {
+        let mut pull = match Pull::new(request) {
+            Ok(pull) => pull,
+            Err(response) => return *response,
+        };
+        if let Some(hint) = self.queue_hints.get(&pull.header) {
+            (pull.offset_range.1, pull.batch_size) = (hint.end.max(pull.next), hint.batch_size);
+        }
+        let (topic, group) = (pull.header.topic.clone(), pull.header.consumer_group.clone());
+        let named = self.filter_class(&topic, &group);
+        // Consumers in one process may share a connection and start at different times.
+        let started_at = named.as_ref().map_or(self.connected_at, |(_, since)| self.connected_at.max(*since));
+        pull.class = named.map(|(class, _)| class);
+        let mut changes = self.gateway.filters.changes();
+        loop {
+            changes.mark_unchanged();
+            let (filters, named) = (&self.gateway.filters, pull.class.as_ref());
+            let chain = filters.chain_for_pull(
+                &topic,
+                &group,
+                named,
+                remaining_grace_period(request.version, started_at),
+            );
+            let (pause, unfiltered) = match chain {
+                Ok(chain) => match self.scan(&mut pull, chain, proxy).await {
+                    ScanResult::Continue => continue,
+                    ScanResult::Done(response) => return response,
+                    ScanResult::Blocked(pause) => (pause, None),
+                },
+                // A pull without long polling gets the reason as an error.
+                Err(unfiltered) if pull.deadline.is_none() && !pull.has_scanned() => {
+                    return error_response(request, unfiltered.to_string());
+                }
+                Err(unfiltered) => (
+                    unfiltered.retry_after.unwrap_or(MAX_SUSPEND),
+                    Some(GaugeGuard::new(&self.gateway.options.metrics.rocketmq_unfiltered_pulls)),
+                ),
+            };
+            let deadline = pull.deadline.filter(|deadline| !pull.has_scanned() && Instant::now() < *deadline);
+            let Some(deadline) = deadline else { return self.build_response(&mut pull) };
+            // Release the permit for other pulls while waiting. Do not prefetch afterwards, since the next
+            // scan may be blocked too.
+            (pull.prefetch_permit, pull.batch_size) = (None, 0);
+            pull.fetched.clear();
+            tokio::select! {
+                _changed = changes.changed() => {}
+                () = sleep_until(deadline.min(Instant::now() + pause)) => {}
+                // A 4.2.0 client would wait thirty seconds for a response, even on a closed connection.
+                () = self.closed.cancelled() => return error_response(request, "the connection is being closed".to_owned()),
+            }
+            drop(unfiltered);
+        }
+    }
+
+    /// Fetches the next messages from the broker and evaluates them.
+    async fn scan<'a>(&'a self, pull: &mut Pull<'a>, chain: Arc<Chain>, proxy: &BrokerProxy) -> ScanResult {
+        let suspend = match pull.deadline {
+            Some(deadline) if pull.messages == 0 && pull.is_at_end() => {
+                deadline.saturating_duration_since(Instant::now())
+            }
+            _ => Duration::ZERO,
+        };
+        if pull.prefetch_permit.is_none() && pull.batch_size > 0 && !pull.is_at_end() {
+            pull.prefetch_permit = self.prefetch_permits.try_acquire().ok();
+        }
+        let fetched = match self.fetch(pull, chain.messages_needed(pull.max_messages), suspend).await {
+            Ok(fetched) => fetched,
+            Err(response) => return ScanResult::Done(response),
+        };
+        let batch = |messages| Batch {
+            topic: pull.header.topic.clone(),
+            messages,
+            bytes: |message: &Bytes| message,
+            max_decompressed_size: self.gateway.options.limits.max_decompressed_size,
+        };
+        let workers = &self.gateway.workers;
+        if chain.needs_probe()
+            && let Some(probe_messages) = self.fetch_newest(pull).await
+        {
+            // An error here recurs in the evaluation below, which handles it.
+            let _ = evaluate_on_worker(workers, probe, Arc::clone(&chain), batch(probe_messages)).await;
+        }
+        let evaluated =
+            evaluate_on_worker(workers, Worker::evaluate_slice, Arc::clone(&chain), batch(fetched.messages))
+                .await;
+        let EvaluatedBatch { messages, dispositions: fates, verdicts } = match evaluated {
+            Ok(Ok(evaluated)) => evaluated,
+            Ok(Err(paused)) => return ScanResult::Blocked(paused.retry_after),
+            Err(panicked) => {
+                return ScanResult::Done(error_response(
+                    pull.request,
+                    format!("the request was aborted: {panicked}"),
+                ));
+            }
+        };
+        let reached = fates.iter().filter(|disposition| !matches!(disposition, Disposition::NotEvaluated));
+        chain.record_pass_rate(
+            fates.iter().filter(|disposition| matches!(disposition, Disposition::Deliver)).count(),
+            reached.count(),
+        );
+        let had_scanned = pull.has_scanned();
+        let applied = self.apply_dispositions(pull, &messages, fates, proxy).await;
+        let is_handled =
+            |message: &Bytes| Message::queue_offset_of(message).is_some_and(|offset| offset < pull.next);
+        let (topic, group) = (&pull.header.topic, &pull.header.consumer_group);
+        let handled = &messages[..messages.partition_point(is_handled)];
+        (self.gateway.options.on_verdicts)(topic, group, handled, &verdicts);
+        match applied {
+            Ok(true) => pull.next = pull.next.max(fetched.next),
+            Ok(false) => return ScanResult::Done(self.build_response(pull)),
+            Err(pause) => return ScanResult::Blocked(pause),
+        }
+        if !had_scanned && pull.has_scanned() {
+            pull.deadline =
+                pull.deadline.map(|deadline| deadline.min(Instant::now() + MAX_PROGRESS_REPORT_DELAY));
+        }
+        if pull.messages == 0 && pull.is_at_end() {
+            // Release the permit for other pulls while this one waits.
+            pull.prefetch_permit = None;
+        } else if pull.prefetch_permit.is_none() {
+            pull.prefetch_permit = self.prefetch_permits.try_acquire().ok();
+        }
+        if pull.is_complete() { ScanResult::Done(self.build_response(pull)) } else { ScanResult::Continue }
+    }
+
+    /// Fetches the last known message of the queue and any newer ones, as probe messages. Returns `None` if
+    /// the broker does not return them; the next attempt then proceeds without a probe.
+    async fn fetch_newest(&self, pull: &Pull<'_>) -> Option<Vec<Bytes>> {
+        let mut request = pull.upstream_request(Duration::ZERO);
+        request.opaque = self.upstream.next_request_id();
+        request.fields.set(PullMessage::QUEUE_OFFSET, pull.offset_range.1 - 1);
+        let response =
+            self.upstream.send(&request, true).await.ok()?.response(RESPONSE_TIMEOUT).await.ok()?;
+        split_messages(response.frame.body).ok()
+    }
+
+    /// Fetches the next messages from the broker. `enough` is the estimated number of messages to scan. The
+    /// error is the response for the client, if the pull is already complete.
+    async fn fetch(
+        &self,
+        pull: &mut Pull<'_>,
+        enough: usize,
+        suspend: Duration,
+    ) -> Result<FetchedBatch, Frame> {
+        let (offset, batch_size) = (pull.next, pull.batch_size);
+        // The next response may need their memory.
+        pull.fetched.clear();
+        // Brokers may respond late. A pull that has progress to report does not wait for that.
+        let timeout =
+            if pull.has_scanned() && !suspend.is_zero() { suspend } else { suspend + RESPONSE_TIMEOUT };
+        let (mut pending, mut request) = (Vec::new(), pull.upstream_request(suspend));
+        for index in 0..pull.prefetch_count(enough) {
+            request.opaque = self.upstream.next_request_id();
+            request.fields.set(PullMessage::QUEUE_OFFSET, offset + index * batch_size);
+            pending.push(self.upstream.send(&request, index > 0).await);
+        }
+        let reject = |remark: String| error_response(pull.request, remark);
+        let (mut fetched, mut has_large) = (FetchedBatch { messages: Vec::new(), next: offset }, false);
+        let mut deadline = Instant::now() + timeout;
+        for (index, pending) in (0..).zip(pending) {
+            let is_first = index == 0;
+            if !is_first && fetched.next != offset + index * batch_size {
+                // The broker returned a smaller batch, so the prefetched messages are not contiguous with it.
+                break;
+            }
+            let response = match pending {
+                Ok(pending) => pending.response(deadline.saturating_duration_since(Instant::now())).await,
+                Err(error) => Err(error),
+            };
+            deadline = deadline.min(Instant::now() + PREFETCH_TIMEOUT);
+            let response = match response {
+                Ok(response) if response.frame.code == ResponseCode::Success.number() => response,
+                _ if !is_first => break,
+                _ if pull.has_scanned() => return Err(self.build_response(pull)),
+                // End of the queue, an offset out of range, or an error.
+                Ok(response) => {
+                    self.queue_hints.set(&pull.header, None);
+                    return Err(Frame { opaque: pull.request.opaque, ..response.frame });
+                }
+                Err(error) => return Err(reject(format!("the broker request failed: {error}"))),
+            };
+            let result = PullResult::read(&response.frame.fields);
+            let result =
+                result.map_err(|error| reject(format!("invalid response from the broker: {error}")))?;
+            let messages = split_messages(response.frame.body.clone());
+            let messages =
+                messages.map_err(|error| reject(format!("invalid response from the broker: {error}")))?;
+            fetched.messages.extend(messages);
+            pull.batch_size = result.next_begin_offset - fetched.next;
+            pull.offset_range = (result.min_offset, result.max_offset);
+            fetched.next = result.next_begin_offset;
+            has_large |= response.frame.body.len() > MAX_BYTES;
+            pull.fetched.push(response.frame.body);
+        }
+        // The last batch of a queue is smaller, so keep the previous batch size.
+        let mut batch_size = if fetched.next < pull.offset_range.1 { pull.batch_size } else { batch_size };
+        if has_large {
+            // Large messages are not prefetched.
+            (pull.batch_size, batch_size) = (0, 0);
+        }
+        self.queue_hints.set(&pull.header, Some(QueueHint { end: pull.offset_range.1, batch_size }));
+        Ok(fetched)
+    }
+
+    /// Applies the dispositions in order. Returns `true` if all messages were handled, and `false` if the
+    /// response is full. The error is the time to wait when a message must stay in its queue.
+    async fn apply_dispositions(
+        &self,
+        pull: &mut Pull<'_>,
+        messages: &[Bytes],
+        dispositions: Vec<Disposition>,
+        proxy: &BrokerProxy,
+    ) -> Result<bool, Duration> {
+        let (topic, group) = (&pull.header.topic, &pull.header.consumer_group);
+        let is_undecided = |disposition: &Disposition| {
+            matches!(disposition, Disposition::Reschedule(_) | Disposition::Failed(_))
+        };
+        let broadcasts = dispositions.iter().any(is_undecided) && proxy.broadcasts(group).await;
+        let subscriber = Subscriber { topic, group, class: pull.class.as_ref(), broadcasts };
+        for (message, disposition) in messages.iter().zip(dispositions) {
+            if pull.messages >= pull.max_messages {
+                return Ok(false);
+            }
+            let result = match disposition {
+                Disposition::Deliver
+                    if pull.messages > 0 && pull.body.len() + message.len() > pull.max_bytes =>
+                {
+                    return Ok(false);
+                }
+                Disposition::Deliver => {
+                    pull.body.put_slice(message);
+                    pull.messages += 1;
+                    Ok(())
+                }
+                Disposition::FilterOut => Ok(()),
+                Disposition::NotEvaluated => return Err(Duration::ZERO),
+                Disposition::Reschedule(delay) => {
+                    self.gateway.reschedule(proxy, subscriber, message, delay).await
+                }
+                Disposition::Failed(failure) => {
+                    self.gateway.withhold(proxy, subscriber, message, &failure).await
+                }
+                Disposition::Unreadable(reason) => {
+                    self.gateway.dead_letter(proxy, subscriber, message, &reason).await
+                }
+            };
+            if let Err(reason) = result {
+                warn!(topic = subscriber.topic, group = subscriber.group, %reason, "cannot move a message without a verdict to the retry or dead-letter queue; it stays \
+                     in its queue");
+                return Err(RESEND_DELAY);
+            }
+            pull.next = Message::queue_offset_of(message).map_or(pull.next, |offset| offset + 1);
+        }
+        Ok(true)
+    }
+
+    /// Builds the response with the accepted messages or, if there are none, with the offset that the scan
+    /// reached.
+    fn build_response(&self, pull: &mut Pull<'_>) -> Frame {
+        let (code, remark) = match (pull.messages, pull.has_scanned()) {
+            (0, false) => (ResponseCode::PullNotFound, "OFFSET_OVERFLOW_ONE"),
+            (0, true) => (ResponseCode::PullRetryImmediately, "NO_MATCHED_MESSAGE"),
+            _ => (ResponseCode::Success, "FOUND"),
+        };
+        let metrics = &self.gateway.options.metrics;
+        metrics.delivered_messages.inc_by(pull.messages as u64);
+        metrics.delivered_bytes.inc_by(pull.body.len() as u64);
+        let fetched = Some(std::mem::take(&mut pull.fetched)).filter(|_| pull.messages > 0);
+        let result = PullResult {
+            suggest_which_broker_id: 0,
+            next_begin_offset: pull.next,
+            min_offset: pull.offset_range.0,
+            max_offset: pull.offset_range.1,
+        };
+        Frame {
+            fields: result.write(),
+            body: with_guard(pull.body.split().freeze(), fetched),
+            ..pull.request.response(code, Some(remark.to_owned()))
+        }
+    }
+}
+
+impl<'a> Pull<'a> {
+    /// Parses a pull request. The error is the response for the client.
+    fn new(request: &'a Frame) -> Result<Self, Box<Frame>> {
+        let reject = |remark| Box::new(error_response(request, remark));
+        let header = PullMessage::read(&request.fields).map_err(|error| reject(error.to_string()))?;
+        let max_messages = usize::try_from(header.max_msg_nums).ok().filter(|max_messages| *max_messages > 0);
+        let max_messages = max_messages
+            .ok_or_else(|| reject(format!("maxMsgNums is {}, expected at least 1", header.max_msg_nums)))?;
+        let suspend = Duration::from_millis(u64::try_from(header.suspend_timeout_millis).unwrap_or(0));
+        let start = Instant::now();
+        Ok(Self {
+            request,
+            class: None,
+            max_messages: max_messages.min(MAX_MESSAGES),
+            max_bytes: header.max_bytes(MAX_BYTES),
+            fetched: Vec::new(),
+            start,
+            deadline: header.has(PullMessage::SUSPEND).then(|| start + suspend.min(MAX_SUSPEND)),
+            body: BytesMut::new(),
+            messages: 0,
+            next: header.queue_offset,
+            offset_range: (0, header.queue_offset),
+            batch_size: 0,
+            prefetch_permit: None,
+            header,
+        })
+    }
+
+    /// Returns whether the pull has scanned any message.
+    fn has_scanned(&self) -> bool {
+        self.next > self.header.queue_offset
+    }
+
+    /// Returns whether the pull has reached the end of the queue, as last reported by the broker.
+    fn is_at_end(&self) -> bool {
+        self.next >= self.offset_range.1
+    }
+
+    /// Returns whether the pull should respond now.
+    fn is_complete(&self) -> bool {
+        if self.next - self.header.queue_offset >= MAX_SCANNED {
+            return true;
+        }
+        match self.deadline {
+            Some(deadline) if self.messages == 0 => Instant::now() >= deadline,
+            _ => {
+                self.messages >= self.max_messages
+                    || (self.messages > 0 && self.body.len() >= self.max_bytes)
+                    || (self.messages > 0 && self.prefetch_permit.is_none())
+                    || self.is_at_end()
+                    || self.start.elapsed() >= MAX_SCAN_TIME
+            }
+        }
+    }
+
+    /// Returns how many broker pulls to send at once: enough to fill the response at the acceptance rate seen
+    /// so far. Before the first scan, `enough` is the estimated number of messages to scan.
+    fn prefetch_count(&self, enough: usize) -> i64 {
+        if self.batch_size <= 0 || self.prefetch_permit.is_none() {
+            return 1;
+        }
+        let scanned = self.next - self.header.queue_offset;
+        let signed = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
+        let (accepted, wanted) = (signed(self.messages), signed(self.max_messages - self.messages));
+        let enough = match (scanned, accepted) {
+            (0, _) => (signed(enough) + self.batch_size - 1) / self.batch_size,
+            (_, 0) => MAX_PREFETCH_PULLS,
+            _ => wanted * scanned / accepted / self.batch_size,
+        };
+        enough.min((self.offset_range.1 - self.next) / self.batch_size).clamp(1, MAX_PREFETCH_PULLS)
+    }
+
+    /// Builds the pull that a filter server would send: it subscribes to all messages and commits no offset.
+    /// The caller sets the request ID and the start offset.
+    fn upstream_request(&self, suspend: Duration) -> Frame {
+        let suspends = if suspend.is_zero() { 0 } else { PullMessage::SUSPEND };
+        let header = PullMessage {
+            consumer_group: GATEWAY_GROUP.to_owned(),
+            sys_flag: PullMessage::SUBSCRIPTION | suspends,
+            commit_offset: 0,
+            suspend_timeout_millis: i64::try_from(suspend.as_millis()).unwrap_or(i64::MAX),
+            subscription: Some("*".to_owned()),
+            sub_version: 0,
+            expression_type: Some("TAG".to_owned()),
+            max_msg_bytes: self.header.max_msg_bytes.map(|_| i32::try_from(MAX_BYTES).unwrap_or(i32::MAX)),
+            ..self.header.clone()
+        };
+        // Keep the extra fields of newer clients, which newer brokers may need.
+        let mut request = self.request.clone();
+        request.fields.set_all(&header.write());
+        request
+    }
+}

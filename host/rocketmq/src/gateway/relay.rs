@@ -1,0 +1,403 @@
+//! Relay between a client connection and its upstream connection to a name server or broker.
+//!
+//! Frames are forwarded unchanged and in order in both directions, because brokers identify clients by their
+//! connections and send requests over them. Three kinds of request are intercepted: filter registrations,
+//! pulls with a class filter, and route queries, whose responses must contain weir's addresses.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
+use tokio::net::TcpStream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{debug, info};
+use weir_extension::ClassName;
+use weir_filter::group_filters::GroupError;
+use weir_wire::rocketmq::body::Heartbeat;
+use weir_wire::rocketmq::frame::{DecodeError, encode_head};
+use weir_wire::rocketmq::header::{Header, PullMessage, RegisterFilterClass};
+use weir_wire::rocketmq::json::from_body;
+use weir_wire::rocketmq::{Frame, RequestCode, ResponseCode};
+
+use super::Gateway;
+use super::broker_proxies::BrokerProxy;
+use super::pull::QueueHints;
+use super::upstream::{Upstream, UpstreamReader};
+use crate::class_filter::{register, remark, to_upload};
+use crate::frames::{FrameReader, RawFrame};
+use crate::oversized_request::{OversizedRequest, ReadError};
+use weir_net::outbox::{Closed, OutboundFrame, Outbox, outbox};
+
+/// Maximum number of class filter subscriptions tracked per connection. Further ones are ignored.
+const MAX_CLASS_SUBSCRIPTIONS: usize = 10_000;
+
+/// Maximum length in bytes of a topic or group name that brokers accept.
+const MAX_NAME_BYTES: usize = 255;
+
+/// An intercepted request takes one extra permit for each this many bytes that it retains.
+const BYTES_PER_PERMIT: usize = 1024;
+
+/// Maximum number of pulls per connection that may collect messages from more than one broker response.
+const MAX_PREFETCHING_PULLS: usize = 10;
+
+/// Time allowed for writing the last responses when a connection ends.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(1);
+
+/// The server that a client wants to reach.
+#[derive(Clone)]
+pub(super) enum Target {
+    /// Any reachable name server.
+    NameServer,
+    /// A broker.
+    Broker(Arc<BrokerProxy>),
+}
+
+/// A request that the gateway handles instead of forwarding it.
+enum Intercepted {
+    /// A filter registration.
+    Register,
+    /// A route or cluster query.
+    Route(RequestCode),
+    /// A filtered pull from this broker.
+    Pull(Arc<BrokerProxy>),
+}
+
+/// State shared by the requests of one connection.
+pub(super) struct Relay {
+    pub(super) gateway: Arc<Gateway>,
+    /// The proxy that the client connected to; `None` for a name server connection.
+    pub(super) proxy: Option<Arc<BrokerProxy>>,
+    /// The connection to which requests are forwarded.
+    pub(super) upstream: Arc<Upstream>,
+    /// The local address that the client connected to.
+    pub(super) local: SocketAddr,
+    /// One permit per pull that may collect messages from several broker responses.
+    pub(super) prefetch_permits: Semaphore,
+    /// The last known state of the queues that this connection pulls from.
+    pub(super) queue_hints: QueueHints,
+    /// Cancelled when the connection ends, to wake pending requests.
+    pub(super) closed: CancellationToken,
+    /// When the client connected.
+    pub(super) connected_at: Instant,
+    id: u64,
+    client: Outbox,
+    peer: SocketAddr,
+    /// The filter class that the client's heartbeats name, and the time when it first appeared, by topic and
+    /// group. Locked only briefly.
+    filter_classes: Mutex<HashMap<(String, String), (ClassName, Instant)>>,
+    /// Limits the number of intercepted requests in progress.
+    request_permits: Arc<Semaphore>,
+    requests: TaskTracker,
+}
+
+/// Serves a client until its connection or the upstream connection ends.
+pub(super) async fn run(
+    socket: TcpStream,
+    peer: SocketAddr,
+    target: Target,
+    gateway: Arc<Gateway>,
+    stop: CancellationToken,
+) {
+    let local = match socket.set_nodelay(true).and_then(|()| socket.local_addr()) {
+        Ok(local) => local,
+        Err(error) => return debug!(%error, "the connection closed before it could be served"),
+    };
+    let limits = &gateway.options.limits;
+    let (reader, writer_half) = socket.into_split();
+    let sizes = weir_wire::rocketmq::Limits { frame: limits.frame, ..Default::default() };
+    let mut frames = FrameReader::new(reader, sizes, gateway.memory.requests.share());
+    let (client, writer) = outbox(limits.pending_output, limits.idle_timeout);
+    let mut writing = tokio::spawn(writer.with_stall_detection(gateway.memory.clone()).run(writer_half));
+    let connected = tokio::select! {
+        () = stop.cancelled() => None,
+        connected = connect_upstream(&gateway, &target, &mut frames, &client) => connected,
+    };
+    let Some(UpstreamConnection { upstream: remote, upstream_reader: reading, first }) = connected else {
+        return;
+    };
+    let proxy = match &target {
+        Target::NameServer => None,
+        Target::Broker(proxy) => Some(Arc::clone(proxy)),
+    };
+    let relay = Arc::new(Relay {
+        connected_at: Instant::now(),
+        proxy,
+        id: NEXT_CONNECTION.fetch_add(1, Ordering::Relaxed),
+        upstream: remote,
+        local,
+        peer: peer,
+        client,
+        filter_classes: Mutex::default(),
+        request_permits: Arc::new(Semaphore::new(limits.pulls.min(Semaphore::MAX_PERMITS))),
+        prefetch_permits: Semaphore::new(MAX_PREFETCHING_PULLS),
+        queue_hints: QueueHints::default(),
+        closed: CancellationToken::new(),
+        requests: TaskTracker::new(),
+        gateway: Arc::clone(&gateway),
+    });
+    let mut written = false;
+    let ended = tokio::select! {
+        _ended = &mut writing => { written = true; Ok(()) }
+        () = stop.cancelled() => Ok(()),
+        ended = relay.read_client(frames, first) => ended,
+        ended = relay.read_upstream(reading) => ended,
+    };
+    if let Err(reason @ (ReadError::Violation(_) | ReadError::Stalled)) = &ended {
+        gateway.options.metrics.rocketmq.protocol_errors.inc();
+        info!(%reason, "closing the connection");
+    }
+    relay.closed.cancel();
+    gateway.filters.remove_member(relay.id);
+    relay.requests.close();
+    let abort = writing.abort_handle();
+    let finish = async {
+        relay.requests.wait().await;
+        drop(relay);
+        if !written {
+            let _written = writing.await;
+        }
+    };
+    if timeout(DRAIN_TIMEOUT, finish).await.is_err() {
+        abort.abort();
+    }
+}
+
+impl Relay {
+    async fn read_client(
+        self: &Arc<Self>,
+        mut frames: FrameReader,
+        first: Option<Bytes>,
+    ) -> Result<(), ReadError> {
+        let limits = &self.gateway.options.limits;
+        let (mut first, mut has_valid_request) = (first, false);
+        loop {
+            let next = match first.take() {
+                Some(bytes) => Ok(Some(bytes)),
+                None => match timeout(limits.idle_timeout, frames.next()).await {
+                    Ok(next) => next.map(|raw| raw.map(RawFrame::into_bytes)),
+                    Err(_elapsed) => break,
+                },
+            };
+            let bytes = match next {
+                Ok(Some(bytes)) => bytes,
+                Ok(None) => return Ok(()),
+                Err(ReadError::Violation(DecodeError::FrameTooLarge { .. })) if has_valid_request => {
+                    let oversized = timeout(
+                        limits.idle_timeout,
+                        frames.read_oversized(limits.filter, &self.gateway.oversized_permits),
+                    )
+                    .await;
+                    let Ok(oversized) = oversized else { break };
+                    self.handle_oversized(oversized?).await;
+                    continue;
+                }
+                Err(ended) => return Err(ended),
+            };
+            let request = frames.read(&bytes).filter(|frame| !frame.is_response());
+            has_valid_request |= request.is_some();
+            if let Some(mut request) = request
+                && let Some(intercepted) = self.intercept(&request)
+            {
+                let mut retained = bytes.len();
+                if let Intercepted::Pull(_) = intercepted {
+                    // The pull may wait a long time, so drop its body.
+                    retained -= request.body.len();
+                    request.body = Bytes::new();
+                }
+                drop(bytes);
+                let permits =
+                    u32::try_from((1 + retained / BYTES_PER_PERMIT).min(limits.pulls)).unwrap_or(u32::MAX);
+                let permits = Arc::clone(&self.request_permits).acquire_many_owned(permits).await;
+                self.start(intercepted, request, permits.expect("the semaphore is never closed"));
+            } else if self.upstream.forward(bytes).await.is_err() {
+                return Ok(());
+            }
+        }
+        debug!(idle = ?limits.idle_timeout, "closing the idle connection: no complete frame received");
+        Ok(())
+    }
+
+    /// Handles an oversized request. These are never forwarded.
+    async fn handle_oversized(self: &Arc<Self>, oversized: OversizedRequest) {
+        match oversized {
+            OversizedRequest::Filter(request, permit) if self.proxy.is_some() => {
+                self.start(Intercepted::Register, request, permit);
+            }
+            OversizedRequest::Filter(request, _) => {
+                let remark = "filters cannot be registered with a name server".to_owned();
+                let _closed = send(&self.client, &request, error_response(&request, remark)).await;
+            }
+            OversizedRequest::Rejected(request, remark) => {
+                let _closed = send(&self.client, &request, error_response(&request, remark)).await;
+            }
+        }
+    }
+
+    async fn read_upstream(&self, mut upstream_reader: UpstreamReader) -> Result<(), ReadError> {
+        while let Some(frame) = upstream_reader.next().await? {
+            if self.client.send(frame).await.is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns how to handle a request locally, or `None` to forward it. Also records the filter classes
+    /// named in heartbeats.
+    fn intercept(&self, request: &Frame) -> Option<Intercepted> {
+        let code = RequestCode::of(request.code)?;
+        let Some(proxy) = &self.proxy else {
+            let is_route_query =
+                matches!(code, RequestCode::GetRouteInfoByTopic | RequestCode::GetBrokerClusterInfo);
+            return is_route_query.then_some(Intercepted::Route(code));
+        };
+        match code {
+            RequestCode::RegisterMessageFilterClass => Some(Intercepted::Register),
+            RequestCode::PullMessage | RequestCode::LitePullMessage => {
+                let flags = request.fields.read::<i32>("sysFlag");
+                let is_filtered = flags.is_ok_and(|flags| flags & PullMessage::CLASS_FILTER != 0);
+                is_filtered.then(|| Intercepted::Pull(Arc::clone(proxy)))
+            }
+            RequestCode::HeartBeat => {
+                self.record_heartbeat(request);
+                None
+            }
+            _ => None,
+        }
+    }
+
+    /// Records the filter classes named in a heartbeat. Consumers from 5.1.1 on upload no filter, so this is
+    /// the only source of the class name.
+    fn record_heartbeat(&self, request: &Frame) {
+        // The broker reports malformed heartbeats.
+        let Ok(heartbeat) = from_body::<Heartbeat>(&request.body) else { return };
+        let mut previous = self.filter_classes.lock();
+        let mut filter_classes = HashMap::new();
+        for group in heartbeat.consumer_data_set {
+            for subscription in group.subscription_data_set {
+                if subscription.class_filter_mode
+                    && filter_classes.len() < MAX_CLASS_SUBSCRIPTIONS
+                    && subscription.topic.len().max(group.group_name.len()) <= MAX_NAME_BYTES
+                    && let Ok(class) = ClassName::new(&subscription.sub_string)
+                {
+                    let key = (subscription.topic, group.group_name.clone());
+                    let since = previous.get(&key).map_or_else(Instant::now, |(_, since)| *since);
+                    filter_classes.insert(key, (class, since));
+                }
+            }
+        }
+        *previous = filter_classes;
+    }
+
+    /// Returns the filter class that the client's heartbeats name, and the time when it first appeared.
+    pub(super) fn filter_class(&self, topic: &str, group: &str) -> Option<(ClassName, Instant)> {
+        let filter_class = self.filter_classes.lock();
+        if filter_class.is_empty() {
+            return None;
+        }
+        filter_class.get(&(topic.to_owned(), group.to_owned())).cloned()
+    }
+
+    fn start(self: &Arc<Self>, intercepted: Intercepted, request: Frame, permit: OwnedSemaphorePermit) {
+        let relay = Arc::clone(self);
+        self.requests.spawn(async move {
+            let response = match intercepted {
+                Intercepted::Register => relay.register(&request).await,
+                Intercepted::Route(code) => relay.route(code, &request).await,
+                Intercepted::Pull(proxy) => relay.pull(&proxy, &request).await,
+            };
+            // If the client has disconnected, the response is not needed.
+            let _closed = send(&relay.client, &request, response).await;
+            // Held until now, so that a client that does not read cannot pile up responses.
+            drop(permit);
+        });
+    }
+
+    async fn register(&self, request: &Frame) -> Frame {
+        let header = match RegisterFilterClass::read(&request.fields) {
+            Ok(header) => header,
+            Err(error) => return error_response(request, error.to_string()),
+        };
+        let _permit = self.gateway.registration_permits.acquire().await;
+        let (gateway, declared) = (Arc::clone(&self.gateway), header.class_crc);
+        let upload = to_upload(header, request.body.clone(), self.id, self.peer);
+        let registered = tokio::task::spawn_blocking(move || {
+            let is_active = register(&gateway.filters, &upload, declared)?;
+            if let Some(shared) = gateway.shared.as_ref().filter(|_| is_active) {
+                shared.put(&upload, &gateway.filters);
+            }
+            Ok::<_, GroupError>(is_active)
+        });
+        match registered.await {
+            Ok(Ok(is_active)) => request.response(ResponseCode::Success, remark(is_active)),
+            Ok(Err(error)) => error_response(request, error.to_string()),
+            Err(panicked) => error_response(request, format!("the request was aborted: {panicked}")),
+        }
+    }
+}
+
+/// An established upstream connection.
+struct UpstreamConnection {
+    upstream: Arc<Upstream>,
+    upstream_reader: UpstreamReader,
+    /// The client's latest frame, which has not been processed yet.
+    first: Option<Bytes>,
+}
+
+/// Connects to the upstream server. While it is unreachable, the client's requests are rejected, because the
+/// client would otherwise wait 30 seconds. Returns `None` if the client disconnects.
+async fn connect_upstream(
+    gateway: &Gateway,
+    target: &Target,
+    frames: &mut FrameReader,
+    client: &Outbox,
+) -> Option<UpstreamConnection> {
+    let mut first: Option<Bytes> = None;
+    loop {
+        if let Some((upstream, upstream_reader)) = gateway.connect(target).await {
+            return Some(UpstreamConnection { upstream, upstream_reader, first });
+        }
+        let request = first.and_then(|bytes| frames.read(&bytes)).filter(|frame| !frame.is_response());
+        if let Some(request) = request {
+            let response =
+                error_response(&request, "weir cannot reach the upstream name server or broker".to_owned());
+            send(client, &request, response).await.ok()?;
+        }
+        first = timeout(gateway.options.limits.idle_timeout, frames.next())
+            .await
+            .ok()?
+            .ok()?
+            .map(RawFrame::into_bytes);
+        first.as_ref()?;
+    }
+}
+
+/// Sends the response to a request, unless the request is one-way.
+async fn send(client: &Outbox, request: &Frame, response: Frame) -> Result<(), Closed> {
+    if request.is_one_way() {
+        return Ok(());
+    }
+    let mut head = BytesMut::new();
+    if let Err(error) = encode_head(&response, response.body.len(), &mut head) {
+        info!(%error, "the response is too large");
+        // An error message always fits.
+        let _written = encode_head(&error_response(request, error.to_string()), 0, &mut head);
+        return client.send(head.freeze()).await;
+    }
+    client.send(OutboundFrame { head: head.freeze(), body: response.body }).await
+}
+
+/// Builds an error response. All errors use the same code, because clients only check for success.
+pub(super) fn error_response(request: &Frame, remark: String) -> Frame {
+    debug!(request = request.code, remark, "request rejected");
+    request.response(ResponseCode::SystemError, Some(remark))
+}

@@ -1,0 +1,284 @@
+//! Upstream connection to a name server or broker. It carries both forwarded frames and weir's own requests.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
+use tokio::net::TcpStream;
+use tokio::sync::oneshot;
+use tokio::task::AbortHandle;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use weir_wire::rocketmq::frame::{EncodeError, encode_head};
+use weir_wire::rocketmq::{Fields, Frame, MAX_FRAME, RequestCode};
+
+use super::Limits;
+use crate::frames::FrameReader;
+use crate::oversized_request::ReadError;
+use weir_net::memory::{Memory, Share, with_guard};
+use weir_net::outbox::{Closed, OutboundFrame, Outbox, outbox};
+
+/// Connect timeout. RocketMQ: `connectTimeoutMillis`.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Time allowed for writing forwarded frames after the connection ends. Clients commit their offsets last.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Maximum size of a speculative pull response that is retained. A broker response with several messages is
+/// smaller.
+const MAX_PREFETCH_BYTES: usize = 512 * 1024;
+
+/// A response to a pending request. It holds part of the connection's memory budget until it is dropped.
+pub(super) struct Response {
+    pub(super) frame: Frame,
+}
+
+/// The entry of a pending request in the connection's table.
+struct ResponseSlot {
+    sender: oneshot::Sender<Response>,
+    /// The response is dropped if it is large or memory is short.
+    is_speculative: bool,
+}
+
+/// A request that has been sent. Dropping it stops waiting for the response.
+pub(super) struct PendingRequest<'a> {
+    upstream: &'a Upstream,
+    opaque: i32,
+    receiver: oneshot::Receiver<Response>,
+}
+
+impl PendingRequest<'_> {
+    /// Waits up to `response_timeout` for the response.
+    pub(super) async fn response(mut self, response_timeout: Duration) -> Result<Response, RequestError> {
+        let answered = async {
+            tokio::select! {
+                biased;
+                result = &mut self.receiver => result.map_err(|_sender_dropped| RequestError::ConnectionClosed),
+                () = self.upstream.closed.cancelled() => Err(RequestError::ConnectionClosed),
+            }
+        };
+        timeout(response_timeout, answered).await.unwrap_or(Err(RequestError::Timeout))
+    }
+}
+
+impl Drop for PendingRequest<'_> {
+    fn drop(&mut self) {
+        self.upstream.pending.lock().remove(&self.opaque);
+    }
+}
+
+/// The reason why a request got no response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum RequestError {
+    #[error("the connection is closed")]
+    ConnectionClosed,
+    #[error("timed out waiting for a response")]
+    Timeout,
+    #[error("the request is too large")]
+    TooLarge,
+}
+
+impl From<Closed> for RequestError {
+    fn from(_: Closed) -> Self {
+        Self::ConnectionClosed
+    }
+}
+
+impl From<EncodeError> for RequestError {
+    fn from(_: EncodeError) -> Self {
+        Self::TooLarge
+    }
+}
+
+/// The sending half of an upstream connection.
+pub(super) struct Upstream {
+    /// The local address of the connection.
+    pub(super) local: SocketAddr,
+    outbox: Outbox,
+    /// Pending requests by request ID. Locked only briefly.
+    pending: Mutex<HashMap<i32, ResponseSlot>>,
+    /// Counter for the IDs of weir's own requests.
+    next_id: AtomicI32,
+    /// Cancelled when the connection ends.
+    closed: CancellationToken,
+}
+
+/// The receiving half of an upstream connection.
+pub(super) struct UpstreamReader {
+    frames: FrameReader,
+    upstream: Arc<Upstream>,
+    /// Memory budget for responses to speculative requests.
+    prefetch: Share,
+}
+
+impl Drop for UpstreamReader {
+    fn drop(&mut self) {
+        self.upstream.closed.cancel();
+        // Dropping the senders wakes the pending requests.
+        self.upstream.pending.lock().clear();
+    }
+}
+
+impl Upstream {
+    /// Connects to `host:port`.
+    pub(super) async fn connect(
+        address: &str,
+        limits: &Limits,
+        memory: &Memory,
+    ) -> io::Result<(Arc<Self>, UpstreamReader)> {
+        let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "timed out while connecting");
+        let socket = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.map_err(timed_out)??;
+        socket.set_nodelay(true)?;
+        let local = socket.local_addr()?;
+        let (reader, writer_half) = socket.into_split();
+        let (outbox, writer) = outbox(limits.pending_output, limits.idle_timeout);
+        let writer = writer.with_stall_detection(memory.clone());
+        let closed = CancellationToken::new();
+        let upstream = Arc::new(Self {
+            local,
+            outbox,
+            pending: Mutex::default(),
+            next_id: AtomicI32::new(0),
+            closed: closed.clone(),
+        });
+        tokio::spawn(async move {
+            let drain_deadline = async {
+                closed.cancelled().await;
+                tokio::time::sleep(DRAIN_TIMEOUT).await;
+            };
+            tokio::select! {
+                _written = writer.run(writer_half) => closed.cancel(),
+                () = drain_deadline => {}
+            }
+        });
+        // Accept any frame that a client could decode. The message IDs of a batch can make a header several
+        // megabytes long.
+        let frame = limits.frame.max(MAX_FRAME);
+        let sizes = weir_wire::rocketmq::Limits { frame, header: frame, ..Default::default() };
+        let frames = FrameReader::new(reader, sizes, memory.responses.share());
+        let upstream_reader =
+            UpstreamReader { frames, upstream: Arc::clone(&upstream), prefetch: memory.prefetch.share() };
+        Ok((upstream, upstream_reader))
+    }
+
+    /// Opens a connection for weir's own requests only. Any other frame from the server is discarded.
+    pub(super) async fn connect_dedicated(address: &str, limits: &Limits) -> io::Result<DedicatedConnection> {
+        // Use separate budgets, because clients that have exhausted theirs depend on this connection.
+        let (upstream, mut upstream_reader) = Self::connect(address, limits, &limits.memory()).await?;
+        let reader_task =
+            tokio::spawn(async move { while let Ok(Some(_)) = upstream_reader.next().await {} });
+        Ok(DedicatedConnection { upstream, reader_task: reader_task.abort_handle() })
+    }
+
+    /// Forwards a frame unchanged.
+    pub(super) async fn forward(&self, frame: Bytes) -> Result<(), Closed> {
+        self.outbox.send(frame).await
+    }
+
+    /// Sends a request and waits up to `response_timeout` for the response. The request ID must differ from
+    /// that of every pending request.
+    pub(super) async fn call(
+        &self,
+        request: &Frame,
+        response_timeout: Duration,
+    ) -> Result<Response, RequestError> {
+        let sent =
+            timeout(response_timeout, self.send(request, false)).await.unwrap_or(Err(RequestError::Timeout));
+        sent?.response(response_timeout).await
+    }
+
+    /// Sends a request. The response to a speculative request is dropped if it is large or memory is short, so it never
+    /// takes the memory that another response is waiting for.
+    pub(super) async fn send(
+        &self,
+        request: &Frame,
+        is_speculative: bool,
+    ) -> Result<PendingRequest<'_>, RequestError> {
+        let mut head = BytesMut::new();
+        encode_head(request, request.body.len(), &mut head)?;
+        let (sender, receiver) = oneshot::channel();
+        self.pending.lock().insert(request.opaque, ResponseSlot { sender, is_speculative });
+        let pending_request = PendingRequest { upstream: self, opaque: request.opaque, receiver };
+        self.outbox.send(OutboundFrame { head: head.freeze(), body: request.body.clone() }).await?;
+        Ok(pending_request)
+    }
+
+    /// Returns an ID for one of weir's own requests. It is negative, because clients use no negative IDs.
+    pub(super) fn next_request_id(&self) -> i32 {
+        !(self.next_id.fetch_add(1, Ordering::Relaxed) & i32::MAX)
+    }
+
+    /// Builds and sends one of weir's own requests, and waits up to `response_timeout` for the response.
+    pub(super) async fn request(
+        &self,
+        code: RequestCode,
+        fields: Fields,
+        body: Bytes,
+        response_timeout: Duration,
+    ) -> Result<Response, RequestError> {
+        self.call(&Frame { body, ..Frame::request(code, self.next_request_id(), fields) }, response_timeout)
+            .await
+    }
+
+    /// Waits until the connection has ended.
+    pub(super) async fn ended(&self) {
+        self.closed.cancelled().await;
+    }
+
+    /// Returns whether the connection has ended.
+    pub(super) fn has_ended(&self) -> bool {
+        self.closed.is_cancelled()
+    }
+}
+
+/// A connection for weir's own requests, closed on drop.
+pub(super) struct DedicatedConnection {
+    pub(super) upstream: Arc<Upstream>,
+    reader_task: AbortHandle,
+}
+
+impl Drop for DedicatedConnection {
+    fn drop(&mut self) {
+        self.reader_task.abort();
+    }
+}
+
+impl UpstreamReader {
+    /// Returns the next frame to forward to the client, or `None` at the end of the stream. Responses to
+    /// pending requests are routed to their callers.
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, ReadError> {
+        while let Some(raw) = self.frames.next().await? {
+            let Some(mut frame) = self.frames.read(&raw.bytes).filter(Frame::is_response) else {
+                return Ok(Some(raw.into_bytes()));
+            };
+            let Some(slot) = self.upstream.pending.lock().remove(&frame.opaque) else {
+                // A late response to one of weir's own requests must not reach the client.
+                if frame.opaque < 0 {
+                    continue;
+                }
+                return Ok(Some(raw.into_bytes()));
+            };
+            let (size, mut reservation) = (raw.bytes.len(), raw.reservation);
+            if slot.is_speculative && reservation.is_some() {
+                reservation = self.prefetch.try_reserve(size).filter(|_| size <= MAX_PREFETCH_BYTES);
+                if reservation.is_none() {
+                    continue;
+                }
+            }
+            if let Some(reservation) = reservation {
+                frame.body = with_guard(frame.body, reservation);
+            }
+            // The caller may have stopped waiting.
+            let _ = slot.sender.send(Response { frame });
+        }
+        Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,20 @@
+//! RocketMQ's remoting protocol: an embedded broker, and a gateway to a real cluster.
+//!
+//! | Module | Contents |
+//! | --- | --- |
+//! | [`config`] | The `[rocketmq]` section of the configuration |
+//! | `frames`, `oversized_request` | Reading requests within a memory budget |
+//! | `class_filter` | Registration of class filters by consumers |
+//! | `evaluate` | Evaluation of stored messages with a group's filter |
+//! | `retry_properties` | Message properties that hold retry state |
+//! | [`gateway`] | Filter server and proxy for real brokers. It stores no messages |
+//! | [`server`] | The embedded name server and broker |
+
+mod class_filter;
+pub mod config;
+mod evaluate;
+mod frames;
+pub mod gateway;
+mod oversized_request;
+mod retry_properties;
+pub mod server;

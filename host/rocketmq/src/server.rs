@@ -1,0 +1,316 @@
+//! RocketMQ protocol listeners: name server, broker, the broker's VIP port for older clients, and filter
+//! server. All share the same handlers.
+//!
+//! `weir-wire` decodes bytes into frames and headers. A [`connection`] reads them in order and runs each
+//! request's handler in its own task, so requests do not wait for each other and a long-polling pull blocks
+//! nothing. Only [`errors`] maps failures to response codes.
+
+mod class_filter;
+mod connection;
+mod consumer_admin;
+mod delay;
+mod deletion;
+mod diagnosis;
+mod errors;
+mod evaluate;
+mod groups;
+mod heartbeat;
+mod inventory;
+mod locks;
+mod message_selector;
+mod offsets;
+mod producers;
+mod pull;
+mod query_message;
+mod route;
+mod send;
+mod traffic;
+mod verdicts;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tracing::{Instrument, info_span};
+use weir_broker::Workers;
+use weir_broker::decisions::GroupDecisions;
+use weir_broker::queues::Queues;
+use weir_filter::GroupFilters;
+use weir_net::memory::Memory;
+use weir_net::{Acceptor, AdvertisedAddress, Limits, MAX_DECOMPRESSION_RATIO, Metrics};
+
+use crate::config::RocketmqConfig;
+use crate::{class_filter as registration, oversized_request};
+use delay::DelayService;
+pub use diagnosis::{Diagnosis, is_message_id};
+use groups::Groups;
+use locks::Locks;
+use message_selector::ExpressionCache;
+use producers::Producers;
+use traffic::Traffic;
+pub use verdicts::trace_gateway;
+
+/// Maximum number of concurrent body decompressions, not counting those for filters.
+const MAX_DECOMPRESSIONS: usize = 4;
+
+/// State shared by all connections.
+pub struct Service {
+    /// Topics, queues and consumer group offsets.
+    queues: Arc<Queues>,
+    /// Consumer groups with their members and subscriptions.
+    groups: Groups,
+    /// The connected producers.
+    producers: Producers,
+    /// Message counts for admin tools.
+    traffic: Traffic,
+    /// Recent decisions of class filters.
+    decisions: GroupDecisions,
+    /// Memory budgets for the requests and responses of all connections.
+    memory: Memory,
+    /// See [`MAX_DECOMPRESSIONS`].
+    decompression_permits: Semaphore,
+    /// Queue locks of orderly consumers.
+    locks: Locks,
+    /// The filters that groups have registered.
+    filters: Arc<GroupFilters>,
+    /// The filter worker threads.
+    workers: Arc<Workers>,
+    /// Cache of compiled subscription expressions.
+    expression_cache: ExpressionCache,
+    /// One permit per concurrent filter registration.
+    registration_permits: Semaphore,
+    /// One permit per oversized request in memory.
+    oversized_permits: Arc<Semaphore>,
+    /// One permit per concurrent message query.
+    query_permits: Semaphore,
+    /// Delayed and retried messages.
+    delay: DelayService,
+    /// Resource limits for peers.
+    limits: Limits,
+    /// Maximum size in bytes of a filter that a consumer registers.
+    max_filter_size: usize,
+    /// RocketMQ-specific configuration.
+    config: RocketmqConfig,
+    /// Whether topics are auto-created on first use.
+    auto_create_topics: bool,
+    /// The cluster name.
+    cluster: String,
+    /// The broker address in route responses.
+    advertised: AdvertisedAddress,
+    /// The filter server address in route responses; `None` to use the broker's.
+    filter_server: Option<AdvertisedAddress>,
+    /// The broker's port.
+    port: u16,
+    /// Number of filter failures after which a message is dead-lettered; 0 means unlimited.
+    max_attempts: u32,
+    /// The metrics to update.
+    metrics: Metrics,
+}
+
+/// Settings for [`Service::new`].
+pub struct ServiceOptions {
+    /// `[limits]`.
+    pub limits: Limits,
+    /// Maximum size in bytes of a filter that a consumer uploads.
+    pub max_filter_size: usize,
+    /// `[rocketmq]`.
+    pub config: RocketmqConfig,
+    /// Whether a topic is created on first use.
+    pub auto_create_topics: bool,
+    /// The cluster name.
+    pub cluster: String,
+    /// The broker address that routes return.
+    pub advertised: AdvertisedAddress,
+    /// The filter server address that routes return. `None` means the broker.
+    pub filter_server: Option<AdvertisedAddress>,
+    /// The broker's port.
+    pub port: u16,
+    /// Filter failures after which a message is dead-lettered; 0 means unlimited.
+    pub max_attempts: u32,
+    /// The metrics to update.
+    pub metrics: Metrics,
+    /// The log of class filter verdicts.
+    pub decisions: GroupDecisions,
+}
+
+impl Service {
+    /// Creates the service. [`serve`] starts it.
+    pub fn new(
+        queues: Arc<Queues>,
+        filters: Arc<GroupFilters>,
+        workers: Arc<Workers>,
+        options: ServiceOptions,
+    ) -> Self {
+        let ServiceOptions {
+            limits,
+            max_filter_size,
+            config,
+            auto_create_topics,
+            cluster,
+            advertised,
+            filter_server,
+            port,
+            max_attempts,
+            metrics,
+            decisions,
+        } = options;
+        let delay = DelayService::new(&queues, config.delay_levels.0.clone());
+        Self {
+            filters,
+            workers,
+            expression_cache: ExpressionCache::default(),
+            registration_permits: Semaphore::new(registration::MAX_CONCURRENT_REGISTRATIONS),
+            oversized_permits: Arc::new(Semaphore::new(oversized_request::MAX_CONCURRENT_OVERSIZED)),
+            query_permits: Semaphore::new(query_message::MAX_CONCURRENT_QUERIES),
+            delay,
+            filter_server,
+            max_attempts,
+            queues,
+            groups: Groups::default(),
+            producers: Producers::default(),
+            traffic: Traffic::new(delay::now()),
+            decisions,
+            memory: Memory::new(
+                limits.pending_publish.bytes(),
+                limits.pending_deliveries.bytes(),
+                limits.all_deliveries.bytes(),
+            ),
+            decompression_permits: Semaphore::new(MAX_DECOMPRESSIONS),
+            locks: Locks::default(),
+            limits,
+            max_filter_size,
+            config,
+            auto_create_topics,
+            cluster,
+            advertised,
+            port,
+            metrics,
+        }
+    }
+}
+
+impl Service {
+    /// Returns the maximum decompressed size of a message in bytes, for filters that read it.
+    fn max_decompressed_size(&self) -> usize {
+        self.limits.max_message_size.bytes().saturating_mul(MAX_DECOMPRESSION_RATIO)
+    }
+
+    /// Runs `work`, which decompresses bodies one at a time, on a blocking thread.
+    async fn decompress<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, errors::RequestError> {
+        let _permit = self.decompression_permits.acquire().await;
+        offsets::blocking(|| Ok(work())).await
+    }
+}
+
+/// The listening sockets.
+pub struct Listeners {
+    name_server: TcpListener,
+    broker: TcpListener,
+    /// The VIP channel at the broker's port minus two, which clients before 4.5.1 use for latency-sensitive
+    /// requests.
+    vip: TcpListener,
+    /// `None` if the broker listener is also the filter server.
+    filter_server: Option<TcpListener>,
+}
+
+/// Maximum number of attempts to find a free pair of ports.
+const MAX_BIND_ATTEMPTS: usize = 100;
+
+impl Listeners {
+    /// Binds the listeners. If the broker's port is 0, retries until the VIP port is free too.
+    ///
+    /// # Errors
+    /// When an address cannot be bound. The error includes its configuration key.
+    pub async fn bind(
+        name_server: &str,
+        broker: &str,
+        filter_server: &str,
+    ) -> Result<Self, (&'static str, String, io::Error)> {
+        let failed = |key, address: &str| {
+            let address = address.to_owned();
+            move |error| (key, address, error)
+        };
+        let key = "listen.rocketmq-broker";
+        let name_server_listener = TcpListener::bind(name_server)
+            .await
+            .map_err(failed("listen.rocketmq-name-server", name_server))?;
+        let filter_server = match filter_server {
+            "" => None,
+            address => {
+                let bound = TcpListener::bind(address).await;
+                Some(bound.map_err(failed("listen.rocketmq-filter-server", address))?)
+            }
+        };
+        let mut attempts = 0;
+        loop {
+            let listener = TcpListener::bind(broker).await.map_err(failed(key, broker))?;
+            let address = listener.local_addr().map_err(failed(key, broker))?;
+            let vip = SocketAddr::new(address.ip(), address.port().saturating_sub(2));
+            attempts += 1;
+            match TcpListener::bind(vip).await {
+                Ok(vip) => {
+                    return Ok(Self {
+                        name_server: name_server_listener,
+                        broker: listener,
+                        vip,
+                        filter_server,
+                    });
+                }
+                Err(_) if broker.ends_with(":0") && attempts < MAX_BIND_ATTEMPTS => {}
+                Err(error) => return Err((key, vip.to_string(), error)),
+            }
+        }
+    }
+
+    /// Returns the name server's address.
+    pub fn name_server(&self) -> io::Result<SocketAddr> {
+        self.name_server.local_addr()
+    }
+
+    /// Returns the broker's address.
+    pub fn broker(&self) -> io::Result<SocketAddr> {
+        self.broker.local_addr()
+    }
+
+    /// Returns the filter server's address, if it has its own listener.
+    pub fn filter_server(&self) -> io::Result<Option<SocketAddr>> {
+        self.filter_server.as_ref().map(TcpListener::local_addr).transpose()
+    }
+
+    /// Returns whether all listeners are bound to loopback addresses.
+    pub fn are_loopback(&self) -> io::Result<bool> {
+        let addresses = [Some(self.name_server()?), Some(self.broker()?), self.filter_server()?];
+        Ok(addresses.into_iter().flatten().all(|address| address.ip().is_loopback()))
+    }
+}
+
+/// Accepts connections until `stop` is cancelled, then waits for open connections to send their in-flight
+/// responses.
+pub async fn serve(listeners: Listeners, service: Arc<Service>, stop: CancellationToken) {
+    let acceptor = Acceptor::new(service.limits.connections, service.metrics.rocketmq.clone());
+    service.restore_subscriptions().await;
+    service.delay.resume(&service);
+    let serve = |socket, peer| {
+        let (service, stop) = (Arc::clone(&service), stop.clone());
+        async move { connection::run(socket, peer, &service, stop).await }
+            .instrument(info_span!("rocketmq", %peer))
+    };
+    let accept = |listener| acceptor.run(listener, &stop, serve);
+    let accepting = [listeners.name_server, listeners.broker, listeners.vip].map(accept);
+    let [name_server, broker, vip] = accepting;
+    let filter_server = async {
+        if let Some(listener) = listeners.filter_server {
+            accept(listener).await;
+        }
+    };
+    let expiry = stop.run_until_cancelled(service.expire_subscriptions());
+    tokio::join!(name_server, broker, vip, filter_server, expiry);
+    acceptor.drain().await;
+    service.delay.shutdown().await;
+}

@@ -1,0 +1,365 @@
+//! Delayed messages: those sent with a delay level, sent back by a consumer, or rescheduled by a group's
+//! filter.
+//!
+//! Each delay level has its own queue in the delay topic. Messages are stored there in their final form,
+//! ordered by due time. Progress is recorded as a consumer group offset, so messages are delivered twice if a
+//! crash loses the latest offset.
+//!
+//! A message that a filter rescheduled or failed on is evaluated again when it is due. If accepted, it goes
+//! to the group's retry topic, to which no class filter applies. A message that is retried too often is
+//! dead-lettered.
+//!
+//! `scheduler` releases due messages. `timer` handles messages with an arbitrary delivery time instead of a
+//! level.
+
+mod scheduler;
+pub(super) mod timer;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::retry_properties::{self, RETRY_PREFIX};
+use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{error, warn};
+use weir_broker::queues::{QueueTopic, Queues, check_group_name};
+use weir_extension::ClassName;
+use weir_filter::Failure;
+use weir_wire::rocketmq::header::{Header, SendBack};
+use weir_wire::rocketmq::{Frame, Message, MessageId, properties};
+
+use super::Service;
+use super::connection::{Peer, Response};
+use super::errors::RequestError;
+use super::offsets::signed;
+use super::traffic::Event;
+
+/// The delay topic, with one queue per level. RocketMQ: `TopicValidator.RMQ_SYS_SCHEDULE_TOPIC`.
+pub(super) const TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
+
+/// The group whose offsets record which delayed messages have been released.
+pub(super) const GROUP: &str = "SCHEDULE";
+
+/// Prefix of a consumer group's dead-letter topic.
+pub(super) const DLQ_PREFIX: &str = "%DLQ%";
+
+/// Default maximum number of redeliveries of a message that a consumer sends back. RocketMQ: `retryMaxTimes`.
+pub(super) const MAX_RECONSUME_TIMES: i32 = 16;
+
+/// Delay level of a message that a consumer sends back for the first time. RocketMQ: `3 + reconsumeTimes`.
+const FIRST_RETRY_LEVEL: usize = 3;
+
+/// The delay levels and the tasks that release their messages.
+pub(super) struct DelayService {
+    /// The delay of each level; never empty.
+    levels: Vec<Duration>,
+    /// Number of levels whose scheduler task has been started.
+    started_levels: Mutex<usize>,
+    tasks: TaskTracker,
+    stop: CancellationToken,
+}
+
+impl DelayService {
+    pub(super) fn new(queues: &Queues, levels: Vec<Duration>) -> Self {
+        queues.retain_for(TOPIC, GROUP);
+        Self {
+            levels,
+            started_levels: Mutex::new(0),
+            tasks: TaskTracker::new(),
+            stop: CancellationToken::new(),
+        }
+    }
+
+    /// Resumes releasing the messages that were pending at shutdown.
+    pub(super) fn resume(&self, service: &Arc<Service>) {
+        if let Some(topic) = service.queues.topic(TOPIC) {
+            self.start_schedulers(service, &topic);
+        }
+    }
+
+    fn start_schedulers(&self, service: &Arc<Service>, topic: &QueueTopic) {
+        let mut started_levels = self.started_levels.lock();
+        while let Some(queue) = topic.queue(*started_levels) {
+            // A level that is no longer configured is drained with the last configured delay.
+            let last = self.levels.last().copied().unwrap_or_default();
+            let delay = self.levels.get(*started_levels).copied().unwrap_or(last);
+            self.tasks.spawn(scheduler::run_level(Arc::clone(service), Arc::clone(queue), delay));
+            *started_levels += 1;
+        }
+    }
+
+    pub(super) fn levels(&self) -> &[Duration] {
+        &self.levels
+    }
+
+    pub(super) async fn shutdown(&self) {
+        self.stop.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+}
+
+/// A consumer group's subscription to a topic.
+#[derive(Clone, Copy)]
+pub(super) struct Subscriber<'a> {
+    pub(super) group: &'a str,
+    pub(super) topic: &'a str,
+    /// The filter class that the consumers name, if known.
+    pub(super) class: Option<&'a ClassName>,
+}
+
+impl Service {
+    /// Returns the delay topic and the queue number for a level (from 1).
+    pub(super) async fn delay_queue(
+        self: &Arc<Self>,
+        delay_level: usize,
+    ) -> Result<(Arc<QueueTopic>, usize), RequestError> {
+        let levels = self.delay.levels.len();
+        let topic = self.queues.create(TOPIC, u32::try_from(levels).unwrap_or(u32::MAX)).await?;
+        self.delay.start_schedulers(self, &topic);
+        Ok((topic, delay_level.clamp(1, levels) - 1))
+    }
+
+    /// Prepares a message for another evaluation after `delay`, as the group's filter requested.
+    pub(super) fn reschedule(
+        &self,
+        subscriber: Subscriber<'_>,
+        stored: &[u8],
+        delay: Duration,
+    ) -> Result<DivertedMessage, RequestError> {
+        let message = Message::decode(&mut &*stored)?;
+        self.prepare_retry(
+            subscriber,
+            &message,
+            message.properties,
+            retry_properties::delay_level(&self.delay.levels, delay),
+        )
+    }
+
+    /// Prepares a due message that could not be evaluated for another attempt, with backoff.
+    fn postpone(&self, subscriber: Subscriber<'_>, stored: &[u8]) -> Result<DivertedMessage, RequestError> {
+        let message = Message::decode(&mut &*stored)?;
+        let (properties, level) = retry_properties::record_requeue(message.properties, &self.delay.levels);
+        self.prepare_retry(subscriber, &message, &properties, level)
+    }
+
+    /// Handles a filter failure: prepares the message for a retry with backoff, or for the dead-letter queue
+    /// after the last attempt.
+    pub(super) fn withhold(
+        &self,
+        subscriber: Subscriber<'_>,
+        stored: &[u8],
+        failure: &Failure,
+    ) -> Result<DivertedMessage, RequestError> {
+        let Subscriber { group, topic, .. } = subscriber;
+        let message = Message::decode(&mut &*stored)?;
+        let failures = retry_properties::failure_count(message.properties).saturating_add(1);
+        if self.max_attempts > 0 && failures >= self.max_attempts {
+            warn!(topic, group, %failure, "the filter failed repeatedly on a message; dead-lettering it");
+            let properties = retry_properties::for_dead_letter(message.properties, failure);
+            return DivertedMessage::new(
+                Destination::DeadLetter,
+                group,
+                &message,
+                &properties,
+                message.reconsume_times,
+            );
+        }
+        self.prepare_retry(
+            subscriber,
+            &message,
+            &retry_properties::with_failure_count(message.properties, failures),
+            failures as usize,
+        )
+    }
+
+    /// Prepares the dead letter for a message that cannot be evaluated or delivered because of its body.
+    pub(super) fn dead_letter(
+        subscriber: Subscriber<'_>,
+        stored: &[u8],
+        reason: &str,
+    ) -> Result<DivertedMessage, RequestError> {
+        let message = Message::decode(&mut &*stored)?;
+        warn!(topic = subscriber.topic, group = subscriber.group, reason, "dead-lettering a message");
+        let properties = retry_properties::for_dead_letter(message.properties, &reason);
+        DivertedMessage::new(
+            Destination::DeadLetter,
+            subscriber.group,
+            &message,
+            &properties,
+            message.reconsume_times,
+        )
+    }
+
+    fn prepare_retry(
+        &self,
+        subscriber: Subscriber<'_>,
+        message: &Message<'_>,
+        properties: &str,
+        level: usize,
+    ) -> Result<DivertedMessage, RequestError> {
+        let Subscriber { group, topic, class } = subscriber;
+        let properties = retry_properties::with_source(properties, topic, message.physical_offset);
+        let mut properties = retry_properties::with_class(&properties, class.map(ClassName::as_str));
+        if self.queues.topic(&format!("{RETRY_PREFIX}{group}")).is_none() {
+            // A broadcasting group has no retry topic, so the message cannot be redelivered.
+            let properties = retry_properties::strip(&properties);
+            return DivertedMessage::new(
+                Destination::DeadLetter,
+                group,
+                message,
+                &properties,
+                message.reconsume_times,
+            );
+        }
+        if properties::get(&properties, properties::RETRY_TOPIC).is_none() {
+            properties::push(&mut properties, properties::RETRY_TOPIC, topic);
+        }
+        DivertedMessage::new(Destination::Level(level), group, message, &properties, message.reconsume_times)
+    }
+
+    /// Stores a group's messages in their delay or dead-letter queues, concurrently.
+    pub(super) async fn store_diverted(
+        self: &Arc<Self>,
+        group: &str,
+        messages: Vec<DivertedMessage>,
+    ) -> Result<(), RequestError> {
+        let mut by_destination = BTreeMap::<Destination, Vec<Bytes>>::new();
+        for DivertedMessage { destination: place, message } in messages {
+            by_destination.entry(place).or_default().push(message);
+        }
+        let mut appends = Vec::with_capacity(by_destination.len());
+        for (destination, messages) in by_destination {
+            let (topic, number) = match destination {
+                Destination::Level(level) => self.delay_queue(level).await?,
+                Destination::DeadLetter => (self.queues.create(&format!("{DLQ_PREFIX}{group}"), 1).await?, 0),
+            };
+            let queue = topic.queue(number).ok_or_else(|| RequestError::topic_not_found(topic.name()))?;
+            let reservation = self
+                .queues
+                .write_budget()
+                .reserve(messages.len(), messages.iter().map(Bytes::len).sum())
+                .await;
+            appends.push(queue.append_reserved(Some(reservation), messages));
+        }
+        for stored in appends {
+            stored.await?;
+        }
+        Ok(())
+    }
+}
+
+/// An encoded message of a group, with the delay or dead-letter queue to store it in.
+pub(super) struct DivertedMessage {
+    destination: Destination,
+    message: Bytes,
+}
+
+/// The destination of a message that leaves its queue.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Destination {
+    /// The delay queue of this level (from 1).
+    Level(usize),
+    /// The group's dead-letter queue.
+    DeadLetter,
+}
+
+impl DivertedMessage {
+    /// Encodes a message for its destination. A message that is too large with the added properties must not
+    /// block later ones, so it is dead-lettered with its original properties.
+    fn new(
+        destination: Destination,
+        group: &str,
+        message: &Message<'_>,
+        properties: &str,
+        reconsume_times: i32,
+    ) -> Result<Self, RequestError> {
+        let dead_letter_topic = format!("{DLQ_PREFIX}{group}");
+        let stored = match destination {
+            Destination::Level(_) => {
+                encode_copy(message, &format!("{RETRY_PREFIX}{group}"), properties, reconsume_times)
+            }
+            Destination::DeadLetter => encode_copy(message, &dead_letter_topic, properties, reconsume_times),
+        };
+        match stored {
+            Err(error) if error.is_permanent() => {
+                let (topic, reason) = (message.topic, error.remark);
+                error!(topic, group, reason, "cannot schedule a message for redelivery; dead-lettering it");
+                let properties = retry_properties::strip(message.properties);
+                let message = encode_copy(message, &dead_letter_topic, &properties, message.reconsume_times)?;
+                Ok(Self { destination: Destination::DeadLetter, message })
+            }
+            stored => Ok(Self { destination, message: stored? }),
+        }
+    }
+}
+
+impl Peer {
+    /// Handles a message that a consumer sends back: schedules its redelivery or dead-letters it.
+    pub(super) async fn send_back(&self, frame: &Frame) -> Result<Response, RequestError> {
+        let header = SendBack::read(&frame.fields)?;
+        check_group_name(&header.group)?;
+        let service = &self.service;
+        let (entry, _reservation) = self.read_by_locator(header.offset).await?;
+        let message = Message::decode(&mut &entry.bytes[..])?;
+
+        let mut properties = properties::without(message.properties, properties::DELAY);
+        if properties::get(&properties, properties::RETRY_TOPIC).is_none() {
+            properties::push(&mut properties, properties::RETRY_TOPIC, message.topic);
+        }
+        if properties::get(&properties, properties::ORIGIN_MESSAGE_ID).is_none() {
+            let own_id =
+                || MessageId { store_host: self.store_host(), physical_offset: header.offset }.to_string();
+            let id = header.origin_msg_id.clone().filter(|id| !id.is_empty()).unwrap_or_else(own_id);
+            properties::push(&mut properties, properties::ORIGIN_MESSAGE_ID, &id);
+        }
+        let max_times = header.max_reconsume_times.unwrap_or(MAX_RECONSUME_TIMES);
+        let (destination, times) = if header.delay_level < 0 || message.reconsume_times >= max_times {
+            (Destination::DeadLetter, message.reconsume_times)
+        } else {
+            let level = match usize::try_from(header.delay_level) {
+                Ok(0) | Err(_) => FIRST_RETRY_LEVEL + usize::try_from(message.reconsume_times).unwrap_or(0),
+                Ok(level) => level,
+            };
+            properties::push(&mut properties, properties::DELAY, &level.to_string());
+            service.queues.create(&format!("{RETRY_PREFIX}{}", header.group), 1).await?;
+            (Destination::Level(level), message.reconsume_times.saturating_add(1))
+        };
+        let diverted = DivertedMessage::new(destination, &header.group, &message, &properties, times)?;
+        service.store_diverted(&header.group, vec![diverted]).await?;
+        let topic = properties::get(&properties, properties::RETRY_TOPIC).unwrap_or(message.topic);
+        // A producer may have set this property, so it may be long.
+        let key = format!("{topic:.127}@{}", header.group);
+        service.traffic.count(Event::SendBack, key, 1, entry.bytes.len());
+        Ok(Response::success())
+    }
+}
+
+/// Encodes a copy of a message for queue 0 of another topic.
+fn encode_copy(
+    message: &Message<'_>,
+    topic: &str,
+    properties: &str,
+    reconsume_times: i32,
+) -> Result<Bytes, RequestError> {
+    let store_timestamp = now();
+    let message = Message { topic, queue_id: 0, properties, reconsume_times, store_timestamp, ..*message };
+    encode(&message)
+}
+
+/// Encodes a message in the storage format.
+pub(super) fn encode(message: &Message<'_>) -> Result<Bytes, RequestError> {
+    let mut out = BytesMut::with_capacity(message.encoded_len());
+    message.encode(&mut out)?;
+    Ok(out.freeze())
+}
+
+/// Returns the current time in milliseconds since the Unix epoch.
+pub(super) fn now() -> i64 {
+    let since = std::time::SystemTime::now().duration_since(std::time::SystemTime::UNIX_EPOCH);
+    // A clock before 1970 is treated as 0.
+    signed(u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX))
+}

@@ -1,0 +1,271 @@
+//! Delay scheduler: releases the messages of one delay level when they are due.
+//!
+//! Messages are appended to their destination queues in order. Those that need another filter evaluation are
+//! evaluated concurrently, so that a slow one does not delay other messages.
+
+use std::collections::VecDeque;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::evaluate::Disposition;
+use crate::retry_properties::{CLASS, EVALUATED_TOPIC, GATEWAY_RETRY_TOPIC, RETRY_PREFIX, origin, strip};
+use bytes::{Bytes, BytesMut};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use tracing::{error, info, warn};
+use weir_broker::queues::{Queue, QueueEntry};
+use weir_extension::ClassName;
+use weir_filter::Worker;
+use weir_wire::rocketmq::{Message, properties};
+
+use super::super::Service;
+use super::super::errors::RequestError;
+use super::super::groups::Subscription;
+use super::super::offsets::blocking;
+use super::{GROUP, Subscriber, TOPIC, encode, encode_copy, now, timer};
+
+/// Maximum number of messages, and of bytes, per read.
+const READ_MESSAGES: usize = 256;
+const READ_BYTES: usize = 4 * 1024 * 1024;
+
+/// Maximum number of in-flight messages per level, and of their bytes. The last message may exceed the byte
+/// limit.
+const MAX_IN_FLIGHT: usize = 1_024;
+const MAX_IN_FLIGHT_BYTES: usize = 4 * 1024 * 1024;
+
+/// Pause after a storage failure.
+const FAILURE_PAUSE: Duration = Duration::from_secs(1);
+
+/// In-flight messages in order: the offset and size of each, and the task that reports whether it was stored.
+#[derive(Default)]
+struct InFlight {
+    messages: VecDeque<(u64, usize, JoinHandle<bool>)>,
+    bytes: usize,
+}
+
+impl InFlight {
+    fn push(&mut self, offset: u64, size: usize, task: JoinHandle<bool>) {
+        self.messages.push_back((offset, size, task));
+        self.bytes += size;
+    }
+
+    fn is_full(&self) -> bool {
+        self.messages.len() >= MAX_IN_FLIGHT || self.bytes >= MAX_IN_FLIGHT_BYTES
+    }
+
+    /// Waits for the first message and returns whether it is finished, or `false` if shutdown interrupted it.
+    /// Never returns if there is no message.
+    async fn wait_for_first(&mut self) -> bool {
+        let Some((_, size, task)) = self.messages.front_mut() else { return pending().await };
+        let is_finished = task.await.unwrap_or_else(|panicked| {
+            error!(%panicked, "a delayed message was lost because its task panicked");
+            true
+        });
+        if is_finished {
+            self.bytes -= *size;
+            self.messages.pop_front();
+        }
+        is_finished
+    }
+}
+
+/// Runs the scheduler of one level: moves each message to its destination queue when it is due.
+pub(super) async fn run_level(service: Arc<Service>, delay_queue: Arc<Queue>, delay: Duration) {
+    let stop = service.delay.stop.clone();
+    let delay = i64::try_from(delay.as_millis()).unwrap_or(i64::MAX);
+    let due =
+        |entry: &QueueEntry| Message::store_timestamp_of(&entry.bytes).unwrap_or(0).saturating_add(delay);
+    let mut end = delay_queue.watch_end();
+    let mut next = service.queues.offset(GROUP, &delay_queue).unwrap_or(0);
+    let (mut buffered, mut in_flight) = (VecDeque::new(), InFlight::default());
+    let commit = |next: u64, in_flight: &InFlight| {
+        let offset = in_flight.messages.front().map_or(next, |(offset, ..)| *offset);
+        if let Err(error) = service.queues.commit(GROUP, &delay_queue, offset) {
+            warn!(%error, "cannot commit the offset of released delayed messages");
+        }
+    };
+    loop {
+        end.mark_unchanged();
+        let mut failed = false;
+        if buffered.is_empty() {
+            let queue = Arc::clone(&delay_queue);
+            match blocking(move || queue.read(next, READ_MESSAGES, READ_BYTES)).await {
+                Ok(entries) => buffered.extend(entries),
+                Err(_) => failed = true,
+            }
+        }
+        let until =
+            |first| Duration::from_millis(u64::try_from(due(first).saturating_sub(now())).unwrap_or(0));
+        let pause = if failed { Some(FAILURE_PAUSE) } else { buffered.front().map(until) };
+        let full = in_flight.is_full();
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => break,
+            _finished = in_flight.wait_for_first() => {
+                commit(next, &in_flight);
+                continue;
+            }
+            _moved = end.changed(), if pause.is_none() => continue,
+            () = tokio::time::sleep(pause.unwrap_or_default()), if !full && pause.is_some() => {}
+        }
+        let current_time = now();
+        while let Some(entry) = buffered.pop_front_if(|entry| due(entry) <= current_time) {
+            next = entry.offset + 1;
+            in_flight.push(entry.offset, entry.bytes.len(), service.release(entry));
+            if in_flight.is_full() {
+                break;
+            }
+        }
+    }
+    // Commit the finished messages, so that they are not released again after a restart.
+    while !in_flight.messages.is_empty() && in_flight.wait_for_first().await {}
+    commit(next, &in_flight);
+}
+
+impl Service {
+    /// Starts releasing a message. Its position after earlier messages is fixed when this returns.
+    fn release(self: &Arc<Self>, entry: QueueEntry) -> JoinHandle<bool> {
+        let (service, stop) = (Arc::clone(self), self.delay.stop.clone());
+        let message = Message::decode(&mut &entry.bytes[..]).ok();
+        let text = message.map_or("", |message| message.properties);
+        if let (Some(message), Some(next)) = (&message, timer::next_step(text, self.delay.levels(), now())) {
+            return match next {
+                timer::TimerStep::Level(level) => {
+                    // The delay topic may have fewer queues than there are levels now, if nothing has been
+                    // sent since the configuration changed.
+                    let next_queue = move |service: &Self, _: &Bytes| {
+                        let topic = service.queues.topic(TOPIC)?;
+                        topic.queue(level.min(topic.len()) - 1).cloned()
+                    };
+                    tokio::spawn(self.put_into(&entry.bytes, next_queue, &stop))
+                }
+                timer::TimerStep::Deliver(properties) => {
+                    match encode(&Message { properties: &properties, ..*message }) {
+                        Ok(message) => tokio::spawn(self.put(&message, &stop)),
+                        Err(_never_longer_than_before) => tokio::spawn(self.put(&entry.bytes, &stop)),
+                    }
+                }
+            };
+        }
+        let is_for_gateway = message.is_some_and(|message| message.topic == GATEWAY_RETRY_TOPIC);
+        if properties::get(text, EVALUATED_TOPIC).is_some() && !is_for_gateway {
+            return tokio::spawn(async move {
+                loop {
+                    match service.reevaluate(entry.clone()).await {
+                        Ok(None) => return true,
+                        Ok(Some(message)) => return service.put(&message, &stop).await,
+                        Err(rejection) if rejection.is_permanent() => {
+                            error!(
+                                reason = rejection.remark,
+                                "a delayed message was permanently rejected; skipping it"
+                            );
+                            return true;
+                        }
+                        Err(rejection) => {
+                            if !wait_before_retry(&rejection, &stop).await {
+                                return false;
+                            }
+                        }
+                    }
+                }
+            });
+        }
+        let append = self.put(&entry.bytes, &stop);
+        tokio::spawn(append)
+    }
+
+    /// Appends a message to the queue that it names. The future returns `false` if weir shuts down first.
+    fn put(
+        self: &Arc<Self>,
+        message: &Bytes,
+        stop: &CancellationToken,
+    ) -> impl Future<Output = bool> + Send + use<> {
+        self.put_into(message, Self::queue_of, stop)
+    }
+
+    fn put_into<F>(
+        self: &Arc<Self>,
+        message: &Bytes,
+        queue_of: F,
+        stop: &CancellationToken,
+    ) -> impl Future<Output = bool> + Send + use<F>
+    where
+        F: Fn(&Self, &Bytes) -> Option<Arc<Queue>> + Send + 'static,
+    {
+        let mut stamped = BytesMut::from(&message[..]);
+        Message::set_store_timestamp(&mut stamped, now());
+        let message = stamped.freeze();
+        let append = |queue: Arc<Queue>| queue.append(vec![message.clone()]);
+        let mut appending = queue_of(self, &message).map(append);
+        let (service, stop) = (Arc::clone(self), stop.clone());
+        async move {
+            while let Some(appended) = appending {
+                let Err(error) = appended.await else { return true };
+                if !wait_before_retry(&error.into(), &stop).await {
+                    return false;
+                }
+                // The topic may have been deleted.
+                appending = queue_of(&service, &message).map(|queue| queue.append(vec![message.clone()]));
+            }
+            true
+        }
+    }
+
+    fn queue_of(&self, message: &Bytes) -> Option<Arc<Queue>> {
+        let message = Message::decode(&mut &message[..]);
+        let message = message.inspect_err(|error| error!(%error, "cannot decode a delayed message")).ok()?;
+        let topic = self.queues.topic(message.topic);
+        let queue = topic.and_then(|topic| topic.queue(usize::try_from(message.queue_id).ok()?).cloned());
+        if queue.is_none() {
+            info!(
+                topic = message.topic,
+                "the topic of a delayed message no longer exists; dropping the message"
+            );
+        }
+        queue
+    }
+
+    /// Evaluates a message again. If the filter accepts it, returns it encoded for the group's retry topic.
+    async fn reevaluate(self: &Arc<Self>, entry: QueueEntry) -> Result<Option<Bytes>, RequestError> {
+        let bytes = entry.bytes.clone();
+        let message = Message::decode(&mut &bytes[..])?;
+        let topic = properties::get(message.properties, EVALUATED_TOPIC).unwrap_or(message.topic);
+        let group = message.topic.strip_prefix(RETRY_PREFIX).unwrap_or(message.topic);
+        let class = self.groups.subscription(group, topic).ok().and_then(Subscription::class);
+        // If the consumers have disconnected, use the class that was stored with the message.
+        let stored_class = || ClassName::new(properties::get(message.properties, CLASS)?).ok();
+        let class = class.or_else(stored_class);
+        let subscriber = Subscriber { group, topic, class: class.as_ref() };
+        let Ok(chain) = self.filters.chain(topic, group, subscriber.class) else {
+            // Like the group's pulls, the message waits until the group has a filter.
+            return self.store_diverted(group, vec![self.postpone(subscriber, &bytes)?]).await.map(|()| None);
+        };
+        let evaluated = self.evaluate(Worker::evaluate_retry_slice, chain, topic, vec![entry]).await?;
+        if let (Ok(evaluated), Some(origin)) = (&evaluated, origin(message.properties)) {
+            self.record(topic, group, &evaluated.verdicts, message.store_host, [origin]);
+        }
+        let diverted = match evaluated.map(|evaluated| evaluated.dispositions.into_iter().next()) {
+            Ok(Some(Disposition::Deliver)) => {
+                let properties = strip(message.properties);
+                return encode_copy(&message, message.topic, &properties, message.reconsume_times).map(Some);
+            }
+            Ok(Some(Disposition::FilterOut) | None) => return Ok(None),
+            Ok(Some(Disposition::Failed(failure))) => self.withhold(subscriber, &bytes, &failure)?,
+            Ok(Some(Disposition::Reschedule(delay))) => self.reschedule(subscriber, &bytes, delay)?,
+            Ok(Some(Disposition::Unreadable(reason))) => Self::dead_letter(subscriber, &bytes, &reason)?,
+            Ok(Some(Disposition::NotEvaluated)) => self.postpone(subscriber, &bytes)?,
+            Err(paused) => self.reschedule(subscriber, &bytes, paused.retry_after)?,
+        };
+        self.store_diverted(group, vec![diverted]).await.map(|()| None)
+    }
+}
+
+/// Waits before a retry. Returns `false` if weir shuts down.
+async fn wait_before_retry(rejection: &RequestError, stop: &CancellationToken) -> bool {
+    warn!(reason = rejection.remark, "cannot store a delayed message; retrying");
+    tokio::select! {
+        () = stop.cancelled() => false,
+        () = tokio::time::sleep(FAILURE_PAUSE) => true,
+    }
+}

@@ -1,0 +1,76 @@
+//! Deletion of topics and groups. The requests carry no token, so they are accepted from loopback addresses only.
+
+use std::sync::Arc;
+
+use crate::retry_properties::RETRY_PREFIX;
+use tracing::info;
+use weir_broker::BrokerError;
+use weir_broker::queues::check_group_name;
+use weir_wire::rocketmq::Frame;
+use weir_wire::rocketmq::header::{DeleteGroup, Header, Topic};
+
+use super::connection::{Peer, Response};
+use super::delay::{self, DLQ_PREFIX};
+use super::errors::{ErrorKind, RequestError};
+use super::offsets::blocking;
+
+impl Peer {
+    /// Deletes a topic with its messages (request 215).
+    pub(super) async fn delete_topic(&self, frame: &Frame) -> Result<Response, RequestError> {
+        let Topic { topic } = Topic::read(&frame.fields)?;
+        self.check_loopback("topics")?;
+        if topic == delay::TOPIC {
+            let remark = format!("cannot delete {topic}: it holds the delayed messages of all topics");
+            return Err(RequestError::new(ErrorKind::Forbidden, remark));
+        }
+        match self.service.queues.delete(&topic).await {
+            Ok(()) => info!(topic, by = %self.remote, "topic deleted"),
+            // Admin tools delete a group's retry and dead-letter topics with it, and stop at the first error.
+            Err(BrokerError::TopicNotFound(_))
+                if topic.starts_with(RETRY_PREFIX) || topic.starts_with(DLQ_PREFIX) => {}
+            Err(error) => return Err(error.into()),
+        }
+        Ok(Response::success())
+    }
+
+    /// Deletes a group's class filters and subscriptions, and its offsets if requested (request 207).
+    ///
+    /// As in RocketMQ, members that are still connected recreate the group.
+    pub(super) async fn delete_group(&self, frame: &Frame) -> Result<Response, RequestError> {
+        let DeleteGroup { group_name: group, clean_offset, remove_offset } =
+            DeleteGroup::read(&frame.fields)?;
+        self.check_loopback("groups")?;
+        check_group_name(&group)?;
+        let with_offsets = clean_offset == Some(true) || remove_offset == Some(true);
+        let (service, name) = (Arc::clone(&self.service), group.clone());
+        let delete = move || {
+            if with_offsets {
+                service.queues.delete_offsets(&name)?;
+            }
+            Ok(service.filters.unregister_group(&name))
+        };
+        blocking(delete).await?.map_err(|error| {
+            RequestError::new(
+                ErrorKind::Unavailable,
+                format!("cannot remove a class filter of {group}: {error}"),
+            )
+        })?;
+        self.service.decisions.remove_group(&group);
+        self.service.traffic.forget(&group);
+        self.service.groups.delete(&group);
+        self.service.save_subscriptions().await;
+        info!(group, with_offsets, by = %self.remote, "group deleted");
+        Ok(Response::success())
+    }
+
+    fn check_loopback(&self, what: &str) -> Result<(), RequestError> {
+        if self.remote.ip().to_canonical().is_loopback() {
+            return Ok(());
+        }
+        let remark = format!(
+            "{what} can be deleted only from the broker's own machine, because this request carries \
+                 no token"
+        );
+        Err(RequestError::new(ErrorKind::Forbidden, remark))
+    }
+}
