@@ -14,7 +14,6 @@ TOOLS := $(TARGET)/tools
 DENY_VERSION := 0.20.2
 # Only a test build of weir has fault points, which stop it at a given offload step.
 FOR_TESTS := --features weir/fault-points
-WEIR := $(TARGET)/debug/weir
 
 # In milliseconds. A case that fails by timing out would wait again at every shrinking step.
 export PROPTEST_MAX_SHRINK_TIME ?= 60000
@@ -36,10 +35,21 @@ build-for-tests:
 	cargo build --locked -p weir $(FOR_TESTS)
 
 .PHONY: run
-run: build samples ## build weir and the samples, and start it with the embedded store (ARGS="--set …")
-	$(WEIR) serve --data data --plugins plugins $(ARGS)
+run: samples ## build weir and the samples, and start it with the embedded store (ARGS="--set …")
+	cargo build --locked --profile optimized -p weir
+	$(TARGET)/optimized/weir serve --data data --plugins plugins $(ARGS)
 
 # --- checks, the quick ones first -------------------------------------------------------------------
+
+.PHONY: check
+check: fmt clippy guests ## check format, lints and unit tests; needs only Rust
+	cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --lib --bins -- --quiet
+
+# `-p weir` makes Cargo resolve dependency features as for the binary, so that nothing is built twice.
+.PHONY: test-crate
+test-crate: guests ## run the unit tests of one crate (CRATE=broker [FILTER=cursor])
+	$(if $(CRATE),,$(error name a crate, as in: make test-crate CRATE=broker))
+	cargo test --locked -p weir $(FOR_TESTS) $(if $(filter weir,$(CRATE)),--bins,-p weir-$(CRATE:weir-%=%) --lib) -- $(FILTER)
 
 .PHONY: test
 test: fmt lint deny clippy doc guests python java rocketmq go s3 azure promtool pulsar-clients pulsar-broker build-for-tests ## install the test dependencies, then run all checks and tests
@@ -206,6 +216,10 @@ $(TARGET)/pulsar/broker/classpath: tests/pulsar/broker/pom.xml
 
 WRITE := WEIR_TESTS_WRITE=1 cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --test it --
 
+.PHONY: docs
+docs: guests build-for-tests ## regenerate the reference pages for commands, configuration keys and metrics
+	WEIR_TESTS_WRITE=1 cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --bins --test it -- reference_is_current
+
 .PHONY: compatibility
 compatibility: guests pulsar-clients build-for-tests ## regenerate docs/clients.md by running the stock clients
 	$(WRITE) compatibility::
@@ -229,7 +243,7 @@ bench-rocketmq: guests rocketmq ## compare weir with RocketMQ's own filter serve
 
 # Uses the same package selection as `make test`, so that wasmtime is built only once. A missed target fails
 # the run after all results have been printed.
-BENCHES := call chain evaluate register append archive object listing loopback many neighbour siblings start swaps
+BENCHES := register append archive object listing loopback many neighbour siblings start swaps
 
 .PHONY: bench
 bench: bench-guests python s3 ## run the benchmarks, which report ratios measured within one run

@@ -19,6 +19,8 @@ mod offload_object;
 pub(crate) mod output;
 mod produce;
 mod quarantine;
+#[cfg(test)]
+mod reference;
 mod rocketmq;
 mod serve;
 mod topic;

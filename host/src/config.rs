@@ -9,6 +9,7 @@
 mod document;
 mod env;
 mod load;
+mod renamed;
 mod validate;
 
 #[cfg(test)]
@@ -32,6 +33,7 @@ pub(crate) use weir_units::{ByteSize, Percentage};
 
 pub(crate) use env::{foreign as foreign_variables, misspelled_cli_variable};
 pub(crate) use load::{ConfigError, KeyOrigins, LoadedConfig, Sources, is_at_or_below, read};
+pub(crate) use renamed::add_former_names;
 pub(crate) use validate::{MAX_ARTIFACT_SIZE, log_filter};
 
 /// The complete server configuration.
@@ -172,10 +174,10 @@ pub(crate) struct Broker {
     /// Initial backoff before a withheld message is re-evaluated. It doubles after each failure. Default:
     /// "1s".
     #[serde(with = "weir_units::duration")]
-    pub(crate) withhold_first_pause: Duration,
+    pub(crate) withhold_initial_backoff: Duration,
     /// Maximum backoff for a withheld message. Default: "1m".
     #[serde(with = "weir_units::duration")]
-    pub(crate) withhold_longest_pause: Duration,
+    pub(crate) withhold_max_backoff: Duration,
     /// Number of withheld messages at which delivery to a subscription pauses. Default: 1000.
     pub(crate) max_withheld: usize,
     /// Attempts after which a withheld message is quarantined. 0 disables quarantine. Default: 10.
@@ -208,7 +210,7 @@ pub(crate) struct Gateway {
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Plugins {
     /// Plugin directory. Artifacts placed in it are loaded while weir runs. Default: "plugins".
-    pub(crate) folder: PathBuf,
+    pub(crate) directory: PathBuf,
     /// Polling interval for the plugin directory if file change notifications are unavailable. Default: "1s".
     #[serde(with = "weir_units::duration")]
     pub(crate) poll: Duration,
@@ -228,14 +230,14 @@ pub(crate) struct Plugins {
     /// automatically. Default: 100.
     pub(crate) trial_minimum: u64,
     /// Failure rate above which a version on trial is rolled back. Default: "1%".
-    pub(crate) trial_broken: Percentage,
+    pub(crate) trial_max_failure_rate: Percentage,
     /// Share of one CPU that all candidates together may use in shadow mode. Default: "10%".
     pub(crate) shadow_share: Percentage,
     /// Share of one CPU that a replay may use. Default: "25%".
     pub(crate) replay_share: Percentage,
     /// Maximum duration of a replay. Default: "10m".
     #[serde(with = "weir_units::duration")]
-    pub(crate) replay_longest: Duration,
+    pub(crate) replay_timeout: Duration,
 }
 
 /// The `[log]` section.
@@ -380,8 +382,8 @@ impl Default for Broker {
             cluster: "standalone".into(),
             auto_create_topics: true,
             max_partitions: 1000,
-            withhold_first_pause: Duration::from_secs(1),
-            withhold_longest_pause: Duration::from_secs(60),
+            withhold_initial_backoff: Duration::from_secs(1),
+            withhold_max_backoff: Duration::from_secs(60),
             max_withheld: 1000,
             quarantine_after: 10,
             max_quarantined: 100_000,
@@ -395,7 +397,7 @@ impl Default for Broker {
 impl Default for Plugins {
     fn default() -> Self {
         Self {
-            folder: "plugins".into(),
+            directory: "plugins".into(),
             poll: Duration::from_secs(1),
             native_sha256: Vec::new(),
             max_native_libraries: 256,
@@ -403,10 +405,10 @@ impl Default for Plugins {
             keep_versions: 3,
             trial_messages: 1000,
             trial_minimum: 100,
-            trial_broken: Percentage(10_000),
+            trial_max_failure_rate: Percentage(10_000),
             shadow_share: Percentage(100_000),
             replay_share: Percentage(250_000),
-            replay_longest: Duration::from_secs(600),
+            replay_timeout: Duration::from_secs(600),
         }
     }
 }

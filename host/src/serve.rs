@@ -183,7 +183,7 @@ pub(crate) async fn run(config: Config, origins: config::KeyOrigins) -> anyhow::
         admin: admin_address,
         rocketmq: name_server,
         data: absolute(&config.storage.data),
-        plugins: absolute(&config.plugins.folder),
+        plugins: absolute(&config.plugins.directory),
         token: token.as_ref(),
         extensions: &server.extensions.list(),
         rejected: &server.extensions.rejected_files(),
@@ -237,10 +237,10 @@ impl Server {
         data: &mut StartupDir,
         gate: &weir_admin::StartupGate,
     ) -> anyhow::Result<(Self, Option<Token>)> {
-        let dir = &config.plugins.folder;
+        let dir = &config.plugins.directory;
         let was_missing = !dir.exists();
         let plugins = StartupDir::create(dir)
-            .with_context(|| format!("cannot create plugins.folder {}", dir.display()))?;
+            .with_context(|| format!("cannot create plugins.directory {}", dir.display()))?;
         gate.step("opening the store (storage.data)");
         let store = open_store(config)?;
         let opened = Self::open_with_store(&store, config, origins, gate, was_missing).and_then(|server| {
@@ -271,7 +271,7 @@ impl Server {
         gate.step("loading registered extensions");
         let extensions = open_extensions(config)?;
         if was_missing {
-            extensions.directory_was_missing(&config.plugins.folder);
+            extensions.directory_was_missing(&config.plugins.directory);
         }
         let shadows = Shadows::new(Arc::clone(&extensions), config.plugins.shadow_share.0);
         let bindings = Arc::new(Bindings::with_shadows(shadows));
@@ -299,7 +299,7 @@ impl Server {
             }
         });
         // Load the plugin directory first, because the lister and bindings with a configuration depend on it.
-        gate.step("loading the plugin directory (plugins.folder)");
+        gate.step("loading the plugin directory (plugins.directory)");
         let watcher = watch(config, &extensions)?;
         let issues = validate_classes::ClassReport::validate(
             config,
@@ -320,7 +320,7 @@ impl Server {
         })?;
         let listing =
             Arc::new(Listing::new(Arc::clone(&extensions), Arc::clone(&index), config.listing.clone()));
-        let threads = match config.limits.judging_threads {
+        let threads = match config.limits.filter_threads {
             0 => available_parallelism().map_or(1, usize::from),
             threads => threads,
         };
@@ -333,13 +333,13 @@ impl Server {
             auto_create_topics: config.broker.auto_create_topics,
             max_message_size: max_entry,
             max_partitions: config.broker.max_partitions,
-            withhold_first_pause: config.broker.withhold_first_pause,
-            withhold_longest_pause: config.broker.withhold_longest_pause,
+            withhold_first_pause: config.broker.withhold_initial_backoff,
+            withhold_longest_pause: config.broker.withhold_max_backoff,
             max_withheld: config.broker.max_withheld,
             quarantine_after: config.broker.quarantine_after,
             max_quarantined: config.broker.max_quarantined,
             pending_deliveries: config.limits.pending_deliveries.bytes(),
-            all_deliveries: config.limits.all_deliveries.bytes(),
+            all_deliveries: config.limits.total_pending_deliveries.bytes(),
             retention: config.storage.retention(),
             offload: offload::options(&config.offload),
             rule: TopicRule {
@@ -383,7 +383,7 @@ fn admin_options(config: &Config) -> weir_admin::Options {
         lister_class: config.listing.class.clone(),
         max_artifact_size: config.plugins.max_artifact_size,
         replay_share: config.plugins.replay_share,
-        replay_timeout: config.plugins.replay_longest,
+        replay_timeout: config.plugins.replay_timeout,
     }
 }
 
@@ -436,7 +436,7 @@ pub(crate) fn options(config: &Config, dir: PathBuf) -> weir_extension::Options 
         trial: TrialRule {
             messages: config.plugins.trial_messages,
             minimum: config.plugins.trial_minimum,
-            max_failures_per_million: config.plugins.trial_broken.0,
+            max_failures_per_million: config.plugins.trial_max_failure_rate.0,
         },
         max_native_libraries: config.plugins.max_native_libraries,
         classes: config
@@ -452,10 +452,10 @@ pub(crate) fn options(config: &Config, dir: PathBuf) -> weir_extension::Options 
 }
 
 fn watch(config: &Config, extensions: &Arc<Registry>) -> anyhow::Result<Watcher> {
-    let dir = &config.plugins.folder;
+    let dir = &config.plugins.directory;
     let options = WatchOptions { poll: config.plugins.poll, ..WatchOptions::default() };
     let started = Watcher::start(Arc::clone(extensions), dir.clone(), options);
-    started.with_context(|| format!("cannot watch plugins.folder {}", dir.display()))
+    started.with_context(|| format!("cannot watch plugins.directory {}", dir.display()))
 }
 
 async fn bind_rocketmq(config: &Config) -> anyhow::Result<Option<rocketmq::Listeners>> {

@@ -21,7 +21,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::metrics::{MetricType, TypedMetric};
-use prometheus_client::registry::{Registry, Unit};
+use prometheus_client::registry::{Metric, Registry, Unit};
 use weir_broker::{Broker, BrokerMetrics, FilterStats, SubscriptionFilterStats};
 use weir_extension::{
     CallStats, ExtensionInfo, LatencyHistogram, LoaderMetrics, LogMetrics, VersionTotals, log_metrics,
@@ -148,7 +148,6 @@ fn broker(broker: &Broker, registry: &mut Registry) {
             rescheduled_messages,
         ),
         ("quarantined_messages", "Quarantined messages of loaded topics", quarantined_messages),
-        ("judging_threads_held", "Filter worker threads blocked by a hung extension", held_threads),
         ("delivering_bytes", "Bytes of entries held in memory for delivery to consumers", delivering_bytes),
         (
             "topics_to_remove",
@@ -159,6 +158,8 @@ fn broker(broker: &Broker, registry: &mut Registry) {
     ] {
         weir.register(name, help, gauge(value));
     }
+    let help = "Filter worker threads blocked by a hung extension";
+    register_renamed(weir, "filter_threads_blocked", "judging_threads_held", help, gauge(held_threads));
     for (name, help, value) in [
         ("store_failures", "Failed writes and failed attempts to reopen the store", store_failures),
         ("ledgers_offloaded", "Ledgers offloaded to the object store", ledgers_offloaded),
@@ -217,7 +218,7 @@ fn extensions(extensions: &weir_extension::Registry, registry: &mut Registry) {
         max_libraries,
         compilations,
         compile_time: compiling,
-        cache_hits: found_compiled,
+        cache_hits,
         damaged,
     } = extensions.loader_metrics();
     let sub_registry = registry.sub_registry_with_prefix("weir_extension");
@@ -244,18 +245,28 @@ fn extensions(extensions: &weir_extension::Registry, registry: &mut Registry) {
         Unit::Seconds,
         compiling,
     );
-    sub_registry.register(
+    register_renamed(
+        sub_registry,
+        "compile_cache_hits",
         "found_compiled",
         "Components loaded from the compilation cache",
-        counter(found_compiled),
+        counter(cache_hits),
     );
     let help = "Compilation cache files that were corrupt or incompatible and were recompiled";
     sub_registry.register("code_damaged", help, counter(damaged));
     let help = "Versions and configurations rolled back automatically after too many failures on trial";
-    sub_registry.register("versions_taken_back", help, counter(extensions.auto_rollbacks()));
+    register_renamed(
+        sub_registry,
+        "rollbacks",
+        "versions_taken_back",
+        help,
+        counter(extensions.auto_rollbacks()),
+    );
     let weir = registry.sub_registry_with_prefix("weir");
     let files = gauge(extensions.rejected_files().len() as u64);
-    weir.register(
+    register_renamed(
+        weir,
+        "plugin_files_inactive",
         "drop_folder_files_not_in_force",
         "Files in the plugin directory that are not active",
         files,
@@ -267,7 +278,9 @@ fn extensions(extensions: &weir_extension::Registry, registry: &mut Registry) {
     installed.for_each(|extension| versions.add_active(&extension));
     extensions.totals().into_iter().for_each(|totals| versions.add(totals));
     let sub_registry = registry.sub_registry_with_prefix("weir_extension");
-    sub_registry.register(
+    register_renamed(
+        sub_registry,
+        "active",
         "in_force",
         "1 if the version is active and can be called, 0 otherwise",
         versions.active,
@@ -384,6 +397,18 @@ impl VersionMetrics {
         let histogram = (counts.latencies, Duration::from_micros(counts.micros));
         self.times.get_or_create(&labels).0.get_or_init(|| histogram);
     }
+}
+
+/// Registers a metric under its current name, and under the former one that released dashboards use.
+fn register_renamed(
+    registry: &mut Registry,
+    name: &str,
+    former: &str,
+    help: &str,
+    metric: impl Metric + Clone,
+) {
+    registry.register(former, format!("{help} (deprecated name)"), metric.clone());
+    registry.register(name, help, metric);
 }
 
 fn gauge(value: u64) -> Gauge {

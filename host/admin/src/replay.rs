@@ -243,7 +243,7 @@ impl ReplayTask {
     fn evaluate_all(&mut self) -> Result<Option<String>, String> {
         while self.remaining > 0 {
             if Instant::now() >= self.deadline {
-                return Ok(Some("time limit reached (plugins.replay-longest)".to_owned()));
+                return Ok(Some("time limit reached (plugins.replay-timeout)".to_owned()));
             }
             if let Some(reason) = self.evaluator.stopped() {
                 return Ok(Some(format!("the candidate was stopped: {reason}")));

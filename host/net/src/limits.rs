@@ -37,7 +37,7 @@ pub struct Limits {
     /// the limit. Default: "16MiB".
     pub pending_deliveries: ByteSize,
     /// Maximum bytes of entries held in memory for the consumers of all connections. Default: "256MiB".
-    pub all_deliveries: ByteSize,
+    pub total_pending_deliveries: ByteSize,
     /// Maximum body size of an admin request, excluding artifacts. Default: "1MiB".
     pub admin_body: ByteSize,
     /// Maximum concurrent admin connections. Further ones wait. Default: 256.
@@ -48,7 +48,7 @@ pub struct Limits {
     pub admin_idle: Duration,
     /// Number of filter worker threads, or 0 for one per CPU. A spare thread handles other work while
     /// backlogs occupy all of them. Default: 0.
-    pub judging_threads: usize,
+    pub filter_threads: usize,
     /// Maximum time that shutdown waits for work in flight. Clients that do not read get half of it. Default:
     /// "20s".
     #[serde(with = "weir_units::duration")]
@@ -67,11 +67,11 @@ impl Default for Limits {
             pending_publish: ByteSize(32 << 20),
             pending_output: ByteSize(16 << 20),
             pending_deliveries: ByteSize(16 << 20),
-            all_deliveries: ByteSize(256 << 20),
+            total_pending_deliveries: ByteSize(256 << 20),
             admin_body: ByteSize(1 << 20),
             admin_connections: 256,
             admin_idle: Duration::from_secs(180),
-            judging_threads: 0,
+            filter_threads: 0,
             drain_timeout: Duration::from_secs(20),
         }
     }

@@ -176,7 +176,7 @@ impl Service {
             memory: Memory::new(
                 limits.pending_publish.bytes(),
                 limits.pending_deliveries.bytes(),
-                limits.all_deliveries.bytes(),
+                limits.total_pending_deliveries.bytes(),
             ),
             decompression_permits: Semaphore::new(MAX_DECOMPRESSIONS),
             locks: Locks::default(),

@@ -20,7 +20,7 @@ pub(super) enum Config {
     /// at startup, including native libraries, but in a temporary directory. Both directories are only read,
     /// so a server can be running on them.
     #[command(
-        after_help = "Example:\n  weir config check conf/host.toml --set storage.data=data --set plugins.folder=plugins"
+        after_help = "Example:\n  weir config check conf/host.toml --set storage.data=data --set plugins.directory=plugins"
     )]
     Check {
         /// Configuration file to check.
@@ -32,7 +32,8 @@ pub(super) enum Config {
         #[arg(long)]
         file_only: bool,
     },
-    /// Print the effective configuration that `serve` would use, with every key.
+    /// Print the effective configuration that `serve` would use, with every key. Renamed keys appear under both
+    /// names.
     #[command(
         after_help = "Example:\n  weir config print --config conf/host.toml --set limits.connections=50"
     )]
@@ -72,9 +73,11 @@ impl Config {
             Self::Check { file, set, file_only } => check(&file, set, file_only, global.output),
             Self::Print(args) => {
                 let (config, _) = args.load(Vec::new())?;
+                let mut table = toml::Table::try_from(config)?;
+                config::add_former_names(&mut table);
                 match global.output {
-                    Format::Table => output::write(&toml::to_string(&config)?),
-                    Format::Json => output::json(&config)?,
+                    Format::Table => output::write(&toml::to_string(&table)?),
+                    Format::Json => output::json(&table)?,
                 }
                 Ok(())
             }
@@ -84,7 +87,7 @@ impl Config {
 
 fn check(file: &Path, settings: Vec<String>, file_only: bool, format: Format) -> anyhow::Result<()> {
     let sources = Sources { file: Some(file.to_owned()), settings, ..Sources::default() };
-    let LoadedConfig { config, issues: mut wrong, origins: places } = config::read(&sources)?;
+    let LoadedConfig { config, mut issues, origins } = config::read(&sources)?;
     if !file_only {
         let secrets = [
             (
@@ -96,21 +99,22 @@ fn check(file: &Path, settings: Vec<String>, file_only: bool, format: Format) ->
             ("offload.credentials-file", check_credentials_file(&config.offload)),
         ];
         for (key, checked) in secrets {
-            let already_reported = wrong.iter().any(|issue| issue.key == key || issue.key == "offload.to");
+            let already_reported = issues.iter().any(|issue| issue.key == key || issue.key == "offload.to");
             if let (Err(error), false) = (checked, already_reported) {
-                wrong.push(
-                    places.issue(key.to_owned(), format!("cannot be used: {}", output::format_error(&error))),
+                issues.push(
+                    origins
+                        .issue(key.to_owned(), format!("cannot be used: {}", output::format_error(&error))),
                 );
             }
         }
     }
-    let location_invalid = wrong.iter().any(|issue| locates_extensions(&issue.key));
+    let location_invalid = issues.iter().any(|issue| locates_extensions(&issue.key));
     let dry_run = (!file_only && !location_invalid).then(|| dry_run_startup(&config));
     if let Some(dry_run) = &dry_run {
         let class_problems = dry_run.class_report.invalid.iter().cloned();
-        wrong.extend(class_problems.map(|(key, reason)| places.issue(key, reason)));
+        issues.extend(class_problems.map(|(key, reason)| origins.issue(key, reason)));
     }
-    if !wrong.is_empty() {
+    if !issues.is_empty() {
         // JSON output contains only the errors.
         if format == Format::Table {
             if location_invalid && !file_only {
@@ -121,7 +125,7 @@ fn check(file: &Path, settings: Vec<String>, file_only: bool, format: Format) ->
                 .flat_map(|r| &r.not_checked)
                 .for_each(|skipped| output::note(&format!("not checked: {skipped}")));
         }
-        return Err(ConfigError::Invalid(wrong).into());
+        return Err(ConfigError::Invalid(issues).into());
     }
     let display_path = file.display().to_string();
     match format {
@@ -220,7 +224,7 @@ mod tests {
 
     #[test]
     fn storage_and_plugin_keys_locate_extensions() {
-        for key in ["storage", "storage.data", "storage.dta", "plugins", "plugins.folder"] {
+        for key in ["storage", "storage.data", "storage.dta", "plugins", "plugins.directory"] {
             assert!(locates_extensions(key), "{key}");
         }
         for key in ["storage.max-entries-per-ledger", "limits.connections", "storages.data", ""] {

@@ -12,7 +12,7 @@ pub(super) enum Message {
     /// Explain why a subscription did not receive a message: its state, the filters that evaluated it, and
     /// their verdicts.
     #[command(
-        after_help = "Examples:\n  weir message why orders 5:3:-1 -s urgent\n  weir message why orders 5:3:-1:7 -s urgent --again"
+        after_help = "Examples:\n  weir message why orders 5:3:-1 -s urgent\n  weir message why orders 5:3:-1:7 -s urgent --reevaluate"
     )]
     Why {
         /// Topic name.
@@ -26,16 +26,16 @@ pub(super) enum Message {
         #[arg(long, short = 's')]
         subscription: String,
         /// Re-evaluate the message with the current filters, without delivering it.
-        #[arg(long)]
-        again: bool,
+        #[arg(long, visible_alias = "again")]
+        reevaluate: bool,
     },
 }
 
 impl Message {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
-        let Self::Why { topic, message, subscription, again } = self;
+        let Self::Why { topic, message, subscription, reevaluate } = self;
         let topic = TopicName::new(&topic)?.to_string();
-        let diagnosis = global.admin()?.why(&topic, &subscription, &message, again).await?;
+        let diagnosis = global.admin()?.why(&topic, &subscription, &message, reevaluate).await?;
         match global.output {
             Format::Json => output::json(&diagnosis),
             Format::Table => {

@@ -20,7 +20,7 @@ pub(super) struct Serve {
     /// Data directory. Same as --set storage.data=DIR.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Plugin directory. Same as --set plugins.folder=DIR.
+    /// Plugin directory. Same as --set plugins.directory=DIR.
     #[arg(long, value_name = "DIR")]
     plugins: Option<PathBuf>,
 }
@@ -28,7 +28,7 @@ pub(super) struct Serve {
 impl Serve {
     pub(super) fn run(self) -> anyhow::Result<()> {
         let mut settings = Vec::new();
-        for (key, dir) in [("storage.data", &self.data), ("plugins.folder", &self.plugins)] {
+        for (key, dir) in [("storage.data", &self.data), ("plugins.directory", &self.plugins)] {
             if let Some(dir) = dir {
                 let dir = dir.to_str().with_context(|| format!("{} is not valid UTF-8", dir.display()))?;
                 settings.push(format!("{key}={dir}"));

@@ -51,6 +51,11 @@ impl KeyLines {
         ends.rev().find_map(|end| self.0.get(&key[..end]).copied())
     }
 
+    /// Returns whether the file sets exactly this key.
+    pub(super) fn contains(&self, key: &str) -> bool {
+        self.0.contains_key(key)
+    }
+
     fn add_table(&mut self, table: &DeTable<'_>, path: &mut Vec<String>, line_at: &dyn Fn(usize) -> usize) {
         for (key, value) in table {
             path.push(key.get_ref().to_string());

@@ -5,6 +5,7 @@
 //! each service named `weir…`.
 
 use super::load::defaults;
+use super::renamed::RENAMED;
 
 /// Variables that the CLI reads. They are not configuration keys.
 pub(crate) const CLI_VARIABLES: [&str; 4] = ["WEIR_CONFIG", "WEIR_URL", "WEIR_SERVICE_URL", "WEIR_TOKEN"];
@@ -32,7 +33,8 @@ pub(super) fn classify(name: &str) -> VariableKind {
         return VariableKind::Unrelated;
     };
     let keys = keys();
-    if let Some(path) = keys.iter().find(|path| variable_name(path) == name) {
+    let former = RENAMED.map(|(section, former, _)| vec![section.to_owned(), former.to_owned()]);
+    if let Some(path) = keys.iter().chain(&former).find(|path| variable_name(path) == name) {
         return VariableKind::Key(path.clone());
     }
     if is_kubernetes_variable(rest) {

@@ -11,6 +11,7 @@ use toml::{Table, Value};
 use super::Config;
 use super::document::{KeyLines, describe_error, dotted, parse, parse_toml, remove_invalid};
 use super::env::{self, VariableKind};
+use super::renamed;
 use super::validate::problems;
 
 /// Configuration sources, in increasing order of precedence.
@@ -112,13 +113,15 @@ pub(crate) fn read(sources: &Sources) -> Result<LoadedConfig, ConfigError> {
         table = read;
         origins.file = Some((origin, lines));
     }
-    let unreadable = remove_invalid(&mut table);
+    let mut unreadable = renamed::upgrade(&mut table);
+    unreadable.extend(remove_invalid(&mut table));
     let mut issues: Vec<ConfigIssue> =
         unreadable.iter().map(|(key, reason)| origins.issue(key.clone(), reason.clone())).collect();
     issues.sort_by_key(|issue| issue.line);
     let mut unparsed_keys: Vec<String> = unreadable.into_iter().map(|(key, _)| key).collect();
 
     let mut set_one = |origin: String, path: Vec<String>, value: &str| {
+        let (written, path) = (dotted(&path), renamed::current(&path));
         let key = dotted(&path);
         let mut changed = table.clone();
         let result = set(&mut changed, &path, value)
@@ -127,12 +130,12 @@ pub(crate) fn read(sources: &Sources) -> Result<LoadedConfig, ConfigError> {
             Ok(()) => {
                 table = changed;
                 // The override replaces any invalid value in the file.
-                unparsed_keys.retain(|unparsed_keys| *unparsed_keys != key);
-                origins.overrides.push((key, origin));
+                unparsed_keys.retain(|unparsed| *unparsed != key);
+                origins.overrides.push((written, origin));
             }
             Err(reason) => {
-                unparsed_keys.push(key.clone());
-                issues.push(ConfigIssue { origin, line: None, key, reason });
+                unparsed_keys.push(key);
+                issues.push(ConfigIssue { origin, line: None, key: written, reason });
             }
         }
     };
@@ -165,8 +168,7 @@ pub(crate) fn read(sources: &Sources) -> Result<LoadedConfig, ConfigError> {
 
     let config = parse(&table).expect("each value parsed separately, and values are independent");
     // A value that failed to parse has its default, so conflicts with it would be spurious.
-    let is_unparsed =
-        |key: &str| unparsed_keys.iter().any(|unparsed_keys| is_at_or_below(key, unparsed_keys));
+    let is_unparsed = |key: &str| unparsed_keys.iter().any(|unparsed| is_at_or_below(key, unparsed));
     let rest = problems(&config)
         .into_iter()
         .filter(|problem| !is_unparsed(&problem.key) && !keys_in(&problem.reason).any(is_unparsed));
@@ -175,13 +177,19 @@ pub(crate) fn read(sources: &Sources) -> Result<LoadedConfig, ConfigError> {
 }
 
 impl KeyOrigins {
-    /// Creates an error for a key, attributed to the origin that set it.
+    /// Creates an error for a key, attributed to the origin that set it and under the name used there.
     pub(crate) fn issue(&self, key: String, reason: String) -> ConfigIssue {
-        let set = self.overrides.iter().rev().find(|(set, _)| is_at_or_below(&key, set));
-        let (origin, line) = match (set, &self.file) {
-            (Some((_, origin)), _) => (origin.clone(), None),
-            (None, Some((file, lines))) => (file.clone(), lines.line(&key)),
-            (None, None) => ("configuration".to_owned(), None),
+        let former = renamed::former(&key);
+        let sets_key = |set: &String| is_at_or_below(&key, set) || Some(set) == former.as_ref();
+        let (origin, line, key) = match (self.overrides.iter().rfind(|(set, _)| sets_key(set)), &self.file) {
+            (Some((set, origin)), _) => {
+                (origin.clone(), None, former.filter(|former| former == set).unwrap_or(key))
+            }
+            (None, Some((file, lines))) => {
+                let key = former.filter(|former| lines.contains(former)).unwrap_or(key);
+                (file.clone(), lines.line(&key), key)
+            }
+            (None, None) => ("configuration".to_owned(), None, key),
         };
         ConfigIssue { origin, line, key, reason }
     }
@@ -189,8 +197,8 @@ impl KeyOrigins {
 
 impl fmt::Display for ConfigIssue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { origin: place, line, key, reason } = self;
-        f.write_str(place)?;
+        let Self { origin, line, key, reason } = self;
+        f.write_str(origin)?;
         if let Some(line) = line {
             write!(f, ", line {line}")?;
         }

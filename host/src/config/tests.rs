@@ -40,6 +40,42 @@ fn sample_file_lists_every_key_with_its_default() {
 }
 
 #[test]
+fn former_key_names_work_in_every_source() {
+    let expected = load("[limits]\nfilter-threads = 3", &[], &[]).unwrap();
+    assert_eq!(expected.limits.filter_threads, 3);
+    for (file, environment, settings) in [
+        ("[limits]\njudging-threads = 3", &[][..], &[][..]),
+        ("[limits]\njudging-threads = 3\nfilter-threads = 3", &[], &[]),
+        ("[limits]\nfilter-threads = 5", &[("WEIR_LIMITS_JUDGING_THREADS", "3")], &[]),
+        ("[limits]\nfilter-threads = 5", &[], &["limits.judging-threads=3"]),
+        ("[limits]\njudging-threads = 5", &[], &["limits.filter-threads=3"]),
+    ] {
+        assert_eq!(
+            load(file, environment, settings).unwrap(),
+            expected,
+            "{file} {environment:?} {settings:?}"
+        );
+    }
+    let mut printed = toml::Table::try_from(&expected).unwrap();
+    super::add_former_names(&mut printed);
+    for (section, former, name) in super::renamed::RENAMED {
+        assert_eq!(printed[section][former], printed[section][name]);
+    }
+    assert_eq!(load(&printed.to_string(), &[], &[]).unwrap(), expected);
+}
+
+#[test]
+fn errors_name_a_renamed_key_as_it_was_written() {
+    assert_rejected("[plugins]\n\nreplay-longest = 'x'", &[], &["line 3: plugins.replay-longest is invalid"]);
+    assert_rejected("", &["plugins.replay-longest=0s"], &["replay-longest=0s: plugins.replay-longest is 0s"]);
+    assert_rejected(
+        "[plugins]\ndirectory = 'a'\nfolder = 'b'",
+        &[],
+        &["line 3: plugins.folder is the former name of `directory`, which has a different value"],
+    );
+}
+
+#[test]
 fn every_key_in_sample_file_has_a_comment() {
     let lines: Vec<&str> = SAMPLE_FILE.lines().collect();
     for pair in lines.windows(2).filter(|pair| pair[1].contains(" = ") && !pair[1].starts_with('#')) {
@@ -197,8 +233,8 @@ const INVALID_SETTINGS: &[(&str, &str)] = &[
     ("broker.cluster=a/b", "broker.cluster is \"a/b\", expected letters, digits and"),
     ("broker.max-partitions=0", "expected at least 1"),
     ("broker.max-partitions=4000000000", "expected at most 1000000"),
-    ("broker.withhold-first-pause=0s", "broker.withhold-first-pause is 0s, expected at least 1ms"),
-    ("broker.withhold-longest-pause=1000years", "expected at most 1year"),
+    ("broker.withhold-initial-backoff=0s", "broker.withhold-initial-backoff is 0s, expected at least 1ms"),
+    ("broker.withhold-max-backoff=1000years", "expected at most 1year"),
     ("broker.max-withheld=0", "expected at least 1"),
     ("broker.quarantine-after=10000000", "expected at most 1000000"),
     ("broker.schema-compatibility=NONE", "expected one of"),
@@ -219,9 +255,9 @@ const INVALID_SETTINGS: &[(&str, &str)] = &[
         "gateway.rocketmq-name-servers=['nowhere']",
         "contains \"nowhere\", expected host:port, such as \"10.0.0.7:9876\"",
     ),
-    ("plugins.folder=", "plugins.folder is empty, expected a directory"),
+    ("plugins.directory=", "plugins.directory is empty, expected a directory"),
     (
-        "plugins.folder=data/extensions/artifacts",
+        "plugins.directory=data/extensions/artifacts",
         "which is inside data/extensions, a directory reserved for weir",
     ),
     ("plugins.poll=0s", "plugins.poll is 0s, expected at least 10ms"),
@@ -233,13 +269,16 @@ const INVALID_SETTINGS: &[(&str, &str)] = &[
     ("plugins.trial-messages=10000000000", "expected at most 1000000000"),
     ("plugins.trial-minimum=0", "plugins.trial-minimum is 0, expected at least 1"),
     ("plugins.trial-minimum=2000", "is 2000, expected at most plugins.trial-messages, which is 1000"),
-    ("plugins.trial-broken=1", "\"1\" is not a share; expected a number from 0 to 100 and %, as in \"0.5%\""),
-    ("plugins.trial-broken=101%", "\"101%\" is not a share"),
-    ("plugins.trial-broken=-1%", "\"-1%\" is not a share"),
-    ("plugins.trial-broken=1.00001%", "\"1.00001%\" is not a share"),
+    (
+        "plugins.trial-max-failure-rate=1",
+        "\"1\" is not a share; expected a number from 0 to 100 and %, as in \"0.5%\"",
+    ),
+    ("plugins.trial-max-failure-rate=101%", "\"101%\" is not a share"),
+    ("plugins.trial-max-failure-rate=-1%", "\"-1%\" is not a share"),
+    ("plugins.trial-max-failure-rate=1.00001%", "\"1.00001%\" is not a share"),
     ("plugins.shadow-share=10", "\"10\" is not a share"),
     ("plugins.replay-share=0%", "plugins.replay-share is 0%, expected a positive share"),
-    ("plugins.replay-longest=10ms", "plugins.replay-longest is 10ms, expected at least 1s"),
+    ("plugins.replay-timeout=10ms", "plugins.replay-timeout is 10ms, expected at least 1s"),
     ("listing.class=no class", "contains ' '"),
     ("listing.pattern-max-length=1000000000", "expected at most 100000"),
     ("listing.pattern-timeout=0s", "listing.pattern-timeout is 0s, expected at least 1ms"),
@@ -275,11 +314,14 @@ const INVALID_SETTINGS: &[(&str, &str)] = &[
     ("limits.pending-publish=0", "limits.pending-publish is 0B, expected at least 1KiB"),
     ("limits.pending-output=0", "limits.pending-output is 0B, expected at least 1KiB"),
     ("limits.pending-deliveries=0", "limits.pending-deliveries is 0B, expected at least 1KiB"),
-    ("limits.all-deliveries=16MiB", "expected at least four times limits.max-message-size, which is 5MiB"),
+    (
+        "limits.total-pending-deliveries=16MiB",
+        "expected at least four times limits.max-message-size, which is 5MiB",
+    ),
     ("limits.admin-body=100G", "limits.admin-body is 100GiB, expected at most 1GiB"),
     ("limits.admin-connections=0", "expected at least 1"),
     ("limits.admin-idle=0s", "expected at least 1ms"),
-    ("limits.judging-threads=1000000", "expected at most 1024"),
+    ("limits.filter-threads=1000000", "expected at most 1024"),
     ("limits.drain-timeout=1000years", "expected at most 1year"),
     (
         "log.filter=inof",
@@ -311,8 +353,8 @@ fn every_key_is_validated_or_exempt() {
         assert_rejected("", &[setting], &[reason, &format!("--set {setting}")]);
     }
     let longest =
-        "broker.withhold-longest-pause is 1m, expected at least broker.withhold-first-pause, which is 2m";
-    assert_rejected("", &["broker.withhold-first-pause=2m"], &[longest]);
+        "broker.withhold-max-backoff is 1m, expected at least broker.withhold-initial-backoff, which is 2m";
+    assert_rejected("", &["broker.withhold-initial-backoff=2m"], &[longest]);
     let defaults = toml::Table::try_from(Config::default()).unwrap();
     for (section, keys) in defaults.iter().filter_map(|(name, value)| Some((name, value.as_table()?))) {
         for key in keys.keys().map(|key| format!("{section}.{key}")) {
@@ -356,7 +398,7 @@ fn paths_that_need_shell_expansion_are_rejected() {
         "offload.to",
         "offload.credentials-file",
         "gateway.registrations",
-        "plugins.folder",
+        "plugins.directory",
     ] {
         for path in ["~", "~/weir", "~me/weir", "$HOME/weir", "${HOME}/weir", "%APPDATA%/weir"] {
             assert_rejected("", &[&format!("{key}={path}")], &[key, "does not expand ~ or variables"]);
@@ -513,7 +555,7 @@ fn all_errors_are_reported_with_their_origins() {
 
 #[test]
 fn parse_and_validation_errors_are_reported_together() {
-    let text = "[limits]\nkeep-alive = 'soon'\nconections = 5\nmax-message-size = 'x'\nall-deliveries = '8MiB'\n\
+    let text = "[limits]\nkeep-alive = 'soon'\nconections = 5\nmax-message-size = 'x'\ntotal-pending-deliveries = '8MiB'\n\
         [listing]\nclass = 5\n[log]\nfilter = 'inof'\n[extensions.'a b']\ndeadline = '1ms'\nmemory = '1MiB'\n\
         [extensions.'demo.A']\nmemory = '1KiB'\ndeadlin = '1ms'\n\
         [[bindings]]\ntopic = 'x://'\nfilters = ['a b']\n[[bindings]]\ntopic = 'a'\n";
@@ -589,7 +631,7 @@ fn file_and_directory_mixups_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     std::fs::write(&file, "").unwrap();
-    for key in ["storage.data", "plugins.folder"] {
+    for key in ["storage.data", "plugins.directory"] {
         let setting = format!("{key}={}", file.display());
         assert_rejected(
             "",

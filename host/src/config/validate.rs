@@ -77,19 +77,19 @@ pub(super) fn problems(config: &Config) -> Vec<Problem> {
         format!("is {:?}, expected letters, digits and -=:. only", broker.cluster)
     });
     findings.number("broker.max-partitions", broker.max_partitions.into(), 1..=1_000_000);
-    findings.duration("broker.withhold-first-pause", broker.withhold_first_pause, Duration::from_millis(1));
     findings.duration(
-        "broker.withhold-longest-pause",
-        broker.withhold_longest_pause,
+        "broker.withhold-initial-backoff",
+        broker.withhold_initial_backoff,
         Duration::from_millis(1),
     );
+    findings.duration("broker.withhold-max-backoff", broker.withhold_max_backoff, Duration::from_millis(1));
     findings.require(
-        "broker.withhold-longest-pause",
-        broker.withhold_longest_pause >= broker.withhold_first_pause,
+        "broker.withhold-max-backoff",
+        broker.withhold_max_backoff >= broker.withhold_initial_backoff,
         || {
-            let [longest, first] =
-                [broker.withhold_longest_pause, broker.withhold_first_pause].map(humantime::format_duration);
-            format!("is {longest}, expected at least broker.withhold-first-pause, which is {first}")
+            let [longest, first] = [broker.withhold_max_backoff, broker.withhold_initial_backoff]
+                .map(humantime::format_duration);
+            format!("is {longest}, expected at least broker.withhold-initial-backoff, which is {first}")
         },
     );
     findings.count("broker.max-withheld", broker.max_withheld, 1..=1_000_000);
@@ -147,7 +147,7 @@ pub(super) fn problems(config: &Config) -> Vec<Problem> {
     findings.require("plugins.replay-share", plugins.replay_share.0 > 0, || {
         "is 0%, expected a positive share; a replay would never make progress".to_owned()
     });
-    findings.duration("plugins.replay-longest", plugins.replay_longest, Duration::from_secs(1));
+    findings.duration("plugins.replay-timeout", plugins.replay_timeout, Duration::from_secs(1));
 
     let listing = &config.listing;
     findings.config("listing.config", listing.config.as_ref());
@@ -363,7 +363,7 @@ fn paths(config: &Config, findings: &mut Findings) {
         ("offload.to", Path::new(objects)),
         ("offload.credentials-file", &config.offload.credentials_file),
         ("gateway.registrations", &config.gateway.registrations),
-        ("plugins.folder", &config.plugins.folder),
+        ("plugins.directory", &config.plugins.directory),
     ] {
         let path = path.to_string_lossy();
         let reason = if path.starts_with(['~', '$', '%']) {
@@ -381,8 +381,8 @@ fn paths(config: &Config, findings: &mut Findings) {
 }
 
 fn directories(config: &Config, findings: &mut Findings) {
-    let (data, plugins) = (&config.storage.data, &config.plugins.folder);
-    for (key, dir) in [("storage.data", data), ("plugins.folder", plugins)] {
+    let (data, plugins) = (&config.storage.data, &config.plugins.directory);
+    for (key, dir) in [("storage.data", data), ("plugins.directory", plugins)] {
         findings.require(key, !dir.as_os_str().is_empty(), || "is empty, expected a directory".to_owned());
         // A missing directory is created at startup.
         findings.require(key, !dir.exists() || dir.is_dir(), || {
@@ -394,7 +394,7 @@ fn directories(config: &Config, findings: &mut Findings) {
         format!("is {}, which is a directory; expected a file", token_file.display())
     });
     for reserved in ["store", "extensions"] {
-        findings.require("plugins.folder", !plugins.starts_with(data.join(reserved)), || {
+        findings.require("plugins.directory", !plugins.starts_with(data.join(reserved)), || {
             let reserved = data.join(reserved);
             format!(
                 "is {}, which is inside {}, a directory reserved for weir's own files",
@@ -451,18 +451,18 @@ fn limits(limits: &Limits, findings: &mut Findings) {
     findings.size("limits.pending-publish", limits.pending_publish, at_least(1024));
     findings.size("limits.pending-output", limits.pending_output, at_least(1024));
     findings.size("limits.pending-deliveries", limits.pending_deliveries, at_least(1024));
-    findings.size("limits.all-deliveries", limits.all_deliveries, at_least(1024));
+    findings.size("limits.total-pending-deliveries", limits.total_pending_deliveries, at_least(1024));
     // Undeliverable entries are evicted once half of the budget is in use, and a quarter is reserved for
     // connections that hold none. A read of the largest message must fit in the remaining quarter.
-    let (all, message) = (limits.all_deliveries, limits.max_message_size);
-    findings.require("limits.all-deliveries", all.0 / 4 >= message.0, || {
+    let (all, message) = (limits.total_pending_deliveries, limits.max_message_size);
+    findings.require("limits.total-pending-deliveries", all.0 / 4 >= message.0, || {
         format!("is {all}, expected at least four times limits.max-message-size, which is {message}")
     });
     // A body is read into memory in full.
     findings.size("limits.admin-body", limits.admin_body, ByteSize(1024)..=ByteSize(1 << 30));
     findings.count("limits.admin-connections", limits.admin_connections, 1..=10_000_000);
     findings.duration("limits.admin-idle", limits.admin_idle, Duration::from_millis(1));
-    findings.count("limits.judging-threads", limits.judging_threads, 0..=MAX_THREADS);
+    findings.count("limits.filter-threads", limits.filter_threads, 0..=MAX_THREADS);
     findings.duration("limits.drain-timeout", limits.drain_timeout, Duration::ZERO);
 }
 

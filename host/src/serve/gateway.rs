@@ -63,7 +63,7 @@ pub(super) fn serve(
             pending_output: limits.pending_output.bytes(),
             pending_requests: limits.pending_publish.bytes(),
             pending_deliveries: limits.pending_deliveries.bytes(),
-            total_pending_deliveries: limits.all_deliveries.bytes(),
+            total_pending_deliveries: limits.total_pending_deliveries.bytes(),
             max_decompressed_size: max_message_size.saturating_mul(MAX_DECOMPRESSION_RATIO),
             idle_timeout: limits.keep_alive.saturating_mul(IDLE_KEEP_ALIVES),
         },

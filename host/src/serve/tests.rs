@@ -6,7 +6,7 @@ use super::*;
 fn open(home: &Path, change: impl FnOnce(&mut Config)) -> anyhow::Result<Option<Token>> {
     let mut config = Config::default();
     config.storage.data = home.join("data");
-    config.plugins.folder = home.join("data/plugins");
+    config.plugins.directory = home.join("data/plugins");
     change(&mut config);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let _runtime_guard = runtime.enter();
@@ -50,7 +50,7 @@ fn failed_startup_keeps_foreign_files_in_a_new_data_directory() {
     let artifact = home.path().join("data/plugins/page.wasm");
     let mut config = Config::default();
     config.storage.data = home.path().join("data");
-    config.plugins.folder = home.path().join("data/plugins");
+    config.plugins.directory = home.path().join("data/plugins");
     unknown_lister(&mut config);
     let mut data = StartupDir::create(&config.storage.data).unwrap();
     // Simulate a file copied in during startup.

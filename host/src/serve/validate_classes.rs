@@ -158,7 +158,7 @@ fn check_extensions(config: &Config, temp_dir: &Path, extensions: &Arc<Registry>
         true => Some(Kind::Lister.into()),
         false => bound.contains(class).then(|| Kind::Filter.into()),
     });
-    let dir = &config.plugins.folder;
+    let dir = &config.plugins.directory;
     let _watcher = match scan_once(extensions, dir.clone()) {
         Ok(watcher) => {
             checked.push(format!("the files in {}", dir.display()));
@@ -250,7 +250,7 @@ mod tests {
     fn config_in(home: &Path) -> Config {
         let mut config = Config::default();
         config.storage.data = home.join("data");
-        config.plugins.folder = home.join("plugins");
+        config.plugins.directory = home.join("plugins");
         config
     }
 

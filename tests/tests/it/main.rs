@@ -32,6 +32,7 @@ mod logs;
 mod memory;
 mod message_diagnosis;
 mod metrics;
+mod metrics_reference;
 mod native_vs_wasm;
 mod network;
 mod objects;

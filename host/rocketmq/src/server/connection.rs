@@ -471,7 +471,7 @@ impl Peer {
                 let busy = || {
                     let remark = format!(
                         "not enough memory for a response of {size} bytes \
-                             (limits.pending-deliveries, limits.all-deliveries); try again"
+                             (limits.pending-deliveries, limits.total-pending-deliveries); try again"
                     );
                     RequestError::new(ErrorKind::Busy, remark)
                 };
