@@ -244,7 +244,7 @@ pub(crate) struct Plugins {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Log {
-    /// Log filter: a level, or per-target levels (`info,weir_extension=debug`). Default:
+    /// Log filter: a level, or per-target levels (`info,weir_registry=debug`). Default:
     /// "info,fjall=warn,lsm_tree=warn", because the storage engine logs at every startup.
     pub(crate) filter: String,
     /// Log format, `"text"` or `"json"`. Both go to standard error. Default: "text".

@@ -65,6 +65,12 @@ fn former_key_names_work_in_every_source() {
 }
 
 #[test]
+fn former_log_target_selects_the_crates_that_replaced_it() {
+    let filter = super::log_filter("warn,weir_extension=debug").unwrap().to_string();
+    assert!(filter.contains("weir_registry=debug") && filter.contains("weir_runtime=debug"), "{filter}");
+}
+
+#[test]
 fn errors_name_a_renamed_key_as_it_was_written() {
     assert_rejected("[plugins]\n\nreplay-longest = 'x'", &[], &["line 3: plugins.replay-longest is invalid"]);
     assert_rejected("", &["plugins.replay-longest=0s"], &["replay-longest=0s: plugins.replay-longest is 0s"]);

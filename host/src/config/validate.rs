@@ -227,7 +227,12 @@ pub(crate) fn log_filter(text: &str) -> Result<EnvFilter, String> {
         };
         c == ',' && depth == 0
     });
+    let mut filter = text.to_owned();
     for directive in directives.map(str::trim) {
+        // Released configurations name this target. Its code is now in two crates.
+        if let Some(level) = directive.strip_prefix("weir_extension=") {
+            filter.push_str(&format!(",weir_registry={level},weir_runtime={level}"));
+        }
         let level = match directive.rsplit_once('=') {
             // A span directive without a level enables everything in that span.
             _ if directive.ends_with(']') => continue,
@@ -238,7 +243,7 @@ pub(crate) fn log_filter(text: &str) -> Result<EnvFilter, String> {
             return Err(format!("is {text:?}, in which {directive:?} has no valid level; {expected}"));
         }
     }
-    EnvFilter::try_new(text).map_err(|error| format!("is {text:?}: {error}; {expected}"))
+    EnvFilter::try_new(filter).map_err(|error| format!("is {text:?}: {error}; {expected}"))
 }
 
 fn listen(listen: &Listen, is_gateway: bool, findings: &mut Findings) {
