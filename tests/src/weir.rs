@@ -676,7 +676,7 @@ impl Drop for Weir {
 
 /// Returns the binary under test: `WEIR_BIN`, or the one that Cargo built with the same profile (debug for
 /// tests, release for benchmarks).
-fn binary() -> PathBuf {
+pub fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os("WEIR_BIN") {
         return path.into();
     }

@@ -50,12 +50,16 @@ fn every_error_is_json_with_a_reason() {
         (
             "GET",
             format!("{TOPICS}?propertes=env%3Dprod"),
-            "no call has a parameter \"propertes\"; did you mean properties?",
+            "unknown query parameter \"propertes\"; did you mean properties?",
         ),
         ("DELETE", "/weir/v1/extensions/demo.None?shadw=true".to_owned(), "did you mean shadow?"),
-        ("GET", "/weir/v1/extensions?classes=demo".to_owned(), "no call has a parameter \"classes\""),
-        ("GET", format!("{TOPICS}?properties=%FF%3D1"), "\"properties=%FF%3D1\" is not UTF-8"),
-        ("GET", format!("{TOPICS}?properties=a%3"), "\"properties=a%3\" is not UTF-8 in percent-encoding"),
+        ("GET", "/weir/v1/extensions?classes=demo".to_owned(), "unknown query parameter \"classes\""),
+        (
+            "GET",
+            format!("{TOPICS}?properties=%FF%3D1"),
+            "\"properties=%FF%3D1\" is not valid percent-encoded UTF-8",
+        ),
+        ("GET", format!("{TOPICS}?properties=a%3"), "\"properties=a%3\" is not valid percent-encoded UTF-8"),
         ("GET", "/weir/v1/extensions/demo.None/logs?force=true".to_owned(), "unknown field `force`"),
     ] {
         let response = weir.call(method, &path, b"");
@@ -68,5 +72,5 @@ fn every_error_is_json_with_a_reason() {
     let headers = [("X-Weir-Config", "{minutes}")];
     let response = weir.try_call("PUT", "/weir/v1/extensions/demo.None", &headers, b"").unwrap();
     assert_eq!(response.status, 400, "{response}");
-    assert!(response.reason().starts_with("the header X-Weir-Config is not"), "{response}");
+    assert!(response.reason().starts_with("the X-Weir-Config header is not"), "{response}");
 }

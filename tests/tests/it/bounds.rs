@@ -49,9 +49,9 @@ fn client_names_and_properties_are_limited() {
         assert!([kind::PRODUCER_SUCCESS, kind::SUCCESS].contains(&response.kind), "{response:?}");
     }
     let name: &[&str] = &["name", "at most 4096 bytes", "4097"];
-    let subscription: &[&str] = &["subscription's name", "1 to 4096 bytes"];
-    let count: &[&str] = &["1000 properties", "these are 1001"];
-    let size: &[&str] = &["65536 bytes", "these are 800 of "];
+    let subscription: &[&str] = &["subscription name", "1 to 4096 bytes"];
+    let count: &[&str] = &["properties are limited to 1000 entries", "got 1001 entries"];
+    let size: &[&str] = &["65536 bytes", "got 800 entries and "];
     let rejected = [
         (kind::PRODUCER, producer(5, 5).bytes(4, &longer), name),
         (kind::PRODUCER, pairs(producer(6, 6), 6, 1001, ""), count),
@@ -124,7 +124,7 @@ fn batch_size_must_be_between_1_and_100000() {
         let actual = (response.kind, response.body.int(2), response.body.int(3));
         assert_eq!(actual, (kind::SEND_ERROR, Some(n as u64), Some(error::NOT_ALLOWED)), "{response:?}");
         let text = response.body.text(4);
-        assert_eq!(text, format!("a batch says that it has {claimed} messages; it may have 1 to 100000"));
+        assert_eq!(text, format!("the batch declares {claimed} messages; expected 1 to 100000"));
     }
     for (n, claimed) in [(10, 1), (11, 100_000)] {
         assert_eq!(publish_batch(&mut connection, n, claimed).kind, kind::SEND_RECEIPT);

@@ -76,7 +76,10 @@ fn consume_accepts_multiple_topics_and_patterns() {
     check("patterns", ["--pattern=public/default/o.*", "--pattern=public/more/o.*"], ["one", "other"]);
     let mixed =
         ["consume", "-s", "s", "--pattern=public/default/o.*", "--pattern=non-persistent://public/more/o.*"];
-    assert!(text(&run(&weir, &mixed, 1).stderr).contains("expected one kind"));
+    assert!(
+        text(&run(&weir, &mixed, 1).stderr)
+            .contains("cannot mix non-persistent:// patterns with persistent ones")
+    );
 }
 
 #[test]
@@ -130,10 +133,13 @@ fn topic_set_applies_all_changes_or_none() {
     let changed = json!({ "partitions": 3, "deleted": false, "properties": { "region": "east" } });
     assert_eq!(now(), changed);
     for (change, reason) in [
-        (&["-p", "a=1", "--remove", "env"][..], "has no property \"env\"; it has: region"),
-        (&["-p", "a=1", "--remove", "a"], "\"a\" is both set and removed"),
+        (&["-p", "a=1", "--remove", "env"][..], "has no property \"env\"; its properties are: region"),
+        (&["-p", "a=1", "--remove", "a"], "\"a\" cannot be both set and removed"),
         (&["-p", "a=1", "-p", "a=2"], "\"a\" is given twice"),
-        (&["-p", "a=1", "--partitions", "2"], "has 3 partitions and cannot have fewer"),
+        (
+            &["-p", "a=1", "--partitions", "2"],
+            "cannot reduce the partition count of topic persistent://public/default/orders below 3",
+        ),
     ] {
         let output = run(&weir, &[&["topic", "set", "orders"], change].concat(), 1);
         assert!(text(&output.stderr).contains(reason), "{output:?}");
@@ -159,7 +165,7 @@ fn config_check_reports_the_same_errors_as_serve() {
     let weir = Home::new().start();
     let output = run(&weir, &["config", "check", &file], 1);
     let message = text(&output.stderr);
-    for line in ["limits.connections is 0, expected at least 1", "log.filter is \"inof\", of which"] {
+    for line in ["limits.connections is 0, expected at least 1", "log.filter is \"inof\", in which"] {
         assert!(message.lines().any(|message| message.contains(line)), "{line} is not in {message}");
         assert!(refused.log.contains(line), "{line} is not in {}", refused.log);
     }
@@ -206,7 +212,7 @@ fn register_with_config_is_atomic() {
     assert_eq!(minutes(&weir), json!(50));
     let shown = text(&run(&weir, &["extension", "show", class], 0).stdout);
     let rejection =
-        shown.lines().find(|line| line.starts_with("last refusal")).expect("the last rejection is shown");
+        shown.lines().find(|line| line.starts_with("last error")).expect("the last rejection is shown");
     assert!(
         rejection.contains("T") && rejection.contains("Z: ") && rejection.contains("at /minutes"),
         "{rejection}"
@@ -246,13 +252,13 @@ fn register_accepts_large_config() {
     };
     let response = put(&[("X-Weir-Config", &config.to_string().replace('\u{e9}', "e"))], &lister);
     assert_eq!(response.status, 431, "{response}");
-    for part in ["at most 65536 are taken", "X-Weir-Config-Bytes", "weir extension configure"] {
+    for part in ["the limit is 65536", "X-Weir-Config-Bytes", "weir extension configure"] {
         assert!(response.reason().contains(part), "{response}");
     }
     for (length, status, part) in [
         ("many", 400, "expected a number of bytes"),
-        ("99999", 400, "99999 bytes of configuration come first, the body has 4"),
-        ("4", 400, "what X-Weir-Config-Bytes says comes first is not a configuration in JSON"),
+        ("99999", 400, "declares 99999 bytes of configuration, but the body has only 4"),
+        ("4", 400, "the body prefix declared by X-Weir-Config-Bytes is not a JSON configuration"),
         ("99999999", 413, "limits.admin-body"),
     ] {
         let response = put(&[("X-Weir-Config-Bytes", length)], b"{min");
@@ -324,7 +330,7 @@ fn oversized_artifact_reports_server_error() {
         let refused = run(&weir, &["extension", "register", &large, "--class", "demo.Large"], 1);
         let message = text(&refused.stderr);
         let expected_message =
-            "weir: the artifact has 33554432 bytes, at most 65536 are taken (plugins.max-artifact-size)";
+            "weir: the artifact has 33554432 bytes; the limit is 65536 (plugins.max-artifact-size)";
         assert_eq!(message.trim_end(), expected_message);
     }
     let arguments = ["extension", "register", &large, "--class", "demo.Large", "-o", "json"];
@@ -344,14 +350,10 @@ fn errors_support_json_output() {
     for (arguments, code, part) in [
         (&["extension", "show", "demo.None"][..], 1, "demo.None is not registered"),
         (&["topic", "stats", "nowhere"], 1, "not found"),
-        (&down, 1, "weir at http://127.0.0.1:1 cannot be reached"),
-        (
-            &["consume", "t", "-s", "", "-n", "1"],
-            1,
-            "subscribing was refused: a subscription's name has 1 to",
-        ),
+        (&down, 1, "weir at http://127.0.0.1:1 is unreachable"),
+        (&["consume", "t", "-s", "", "-n", "1"], 1, "subscribing failed: a subscription name must be 1 to"),
         (&["produce", "t", "--service-url", "127.0.0.1:1"], 1, "cannot connect to 127.0.0.1:1"),
-        (&["config", "check", "/no/such/file.toml"], 1, "cannot be read"),
+        (&["config", "check", "/no/such/file.toml"], 1, "cannot read"),
         (&["filter", "bind", "demo.A"], 2, "required arguments"),
         (&["nonsense"], 2, "unrecognized subcommand 'nonsense'"),
         (&["topic", "list"], 2, "required arguments"),
@@ -386,13 +388,13 @@ fn errors_use_cli_terms() {
     let folder = folder.display().to_string();
     let admin = format!("http://{}", weir.admin);
     for (arguments, code, expected_message) in [
-        (&["extension", "register", &page][..], 1, "weir: PAGE: not an extension: it is an HTML page"),
+        (&["extension", "register", &page][..], 1, "weir: PAGE: not an extension: found an HTML page"),
         (
             &["extension", "register", &library],
             1,
-            "is a native library; those are taken from the plug-in folder only",
+            "is a native library, which can only be loaded from the plugin directory",
         ),
-        (&["extension", "register", &folder], 1, "is no plain file; expected a component"),
+        (&["extension", "register", &folder], 1, "is not a regular file; expected a component"),
         (
             &["extension", "show", "demo.None"],
             1,
@@ -402,53 +404,49 @@ fn errors_use_cli_terms() {
         (
             &["extension", "configure", "weir.PropertyEquality", "[1"],
             1,
-            "weir: the configuration is not JSON",
+            "weir: the configuration is not valid JSON",
         ),
         (
             &["extension", "configure", "weir.PropertyEquality", "no.json"],
             1,
-            "\"no.json\" is neither JSON, as in",
+            "\"no.json\" is neither JSON, such as",
         ),
-        (&["extension", "remove", "weir.PropertyEquality"], 1, "the lister of [listing] class"),
+        (&["extension", "remove", "weir.PropertyEquality"], 1, "the lister ([listing] class)"),
         (&["topic", "stats", "nowhere"], 1, "not found\nweir topic list public/default shows the topics"),
-        (&["topic", "create", "none/at-all/x"], 1, "PUT /admin/v2/namespaces/TENANT/NAMESPACE makes others"),
         (
-            &["topic", "list", "public/default", "--pattern", "("],
+            &["topic", "create", "none/at-all/x"],
             1,
-            "weir: listing the topics was refused: pattern",
+            "create other namespaces with PUT /admin/v2/namespaces/TENANT/NAMESPACE",
         ),
-        (
-            &["topic", "list", "public/default", "--url", "pulsar://x:6650"],
-            1,
-            "this is where Pulsar clients connect",
-        ),
+        (&["topic", "list", "public/default", "--pattern", "("], 1, "weir: listing topics failed: pattern"),
+        (&["topic", "list", "public/default", "--url", "pulsar://x:6650"], 1, "this is a Pulsar service URL"),
         (
             &["consume", "t", "-s", "s", "--service-url", &admin],
             1,
-            "this is where admin calls go; expected pulsar://",
+            "this is an admin URL; expected pulsar://",
         ),
         (&["consume"], 2, "<TOPIC|--pattern <REGEX>>"),
         (
             &["consume", "none/at-all/x", "-s", "s"],
             1,
-            "weir: namespace none/at-all does not exist\npublic/default is",
+            "weir: namespace none/at-all does not exist\npublic/default exists",
         ),
-        (&["extension", "show", ""], 2, "'<CLASS>': a class name has 1 to 255 characters, this one has 0"),
-        (&["filter", "bind", "--topic", "t", "a b"], 2, "class name \"a b\" holds ' '"),
-        (&["topic", "create", "x://"], 2, "its domain is \"x\", expected persistent or non-persistent"),
+        (&["extension", "show", ""], 2, "'<CLASS>': a class name must have 1 to 255 characters, but has 0"),
+        (&["filter", "bind", "--topic", "t", "a b"], 2, "class name \"a b\" contains ' '"),
+        (&["topic", "create", "x://"], 2, "the domain is \"x\"; expected persistent or non-persistent"),
         (&["topic", "create", "x", "--partitions", "-1"], 2, "expected a whole number, 1 or more"),
         (&["topic", "list", "public"], 2, "expected tenant/namespace"),
         (
             &["topic", "list", "public/default", "--url", "nonsense"],
             1,
-            "it has neither scheme nor port; expected",
+            "it has neither a scheme nor a port; expected",
         ),
         (
             &["filter", "bind"],
             2,
             "weir filter bind <--topic <TOPIC>|--pattern <REGEX>|--group <TOPIC@GROUP>> <CLASS>...",
         ),
-        (&["produce", "t", "--file", &folder], 1, "is a folder, expected a file"),
+        (&["produce", "t", "--file", &folder], 1, "is a directory, expected a file"),
     ] {
         let output = run(&weir, arguments, code);
         assert!(output.stdout.is_empty(), "{output:?}");
@@ -478,7 +476,9 @@ fn binding_unregistered_class_explains_the_effect() {
     };
     let delivered = bind("deliver");
     assert!(
-        delivered.contains("until it is, subscription s of persistent://public/default/t gets"),
+        delivered.contains(
+            "until it is, messages are delivered to subscription s of persistent://public/default/t without"
+        ),
         "{delivered}"
     );
     for policy in ["withhold", "discard"] {
@@ -499,7 +499,7 @@ fn bind_accepts_config_and_configure_clears_it() {
     let bound = weir.get("/weir/v1/bindings")[0]["filters"][0].clone();
     assert_eq!(bound, json!({ "class": "weir.Sql92", "config": config }));
     let two = text(&run(&weir, &[&bind[..], &["weir.Tag"]].concat(), 1).stderr);
-    assert!(two.contains("--config is for one filter, and 2 are named"), "{two}");
+    assert!(two.contains("--config requires a single filter, but 2 were given"), "{two}");
 
     run(&weir, &["extension", "configure", "weir.Tag", r#"{"expression":"A"}"#], 0);
     run(&weir, &["extension", "configure", "weir.Tag", "--clear"], 0);
@@ -517,7 +517,7 @@ fn unregistered_class_does_not_replace_working_binding() {
     };
     bind("demo.F", &[], 0);
     let refused = bind("demo.G", &[], 1);
-    assert!(refused.contains("demo.G is not registered, and would take the place of demo.F"), "{refused}");
+    assert!(refused.contains("demo.G is not registered and would replace demo.F"), "{refused}");
     assert_eq!(weir.get("/weir/v1/bindings")[0]["filters"][0]["class"], "demo.F");
     bind("demo.G", &["--force"], 0);
     assert_eq!(weir.get("/weir/v1/bindings")[0]["filters"][0]["class"], "demo.G");
@@ -573,7 +573,8 @@ fn single_message_is_reported_in_singular() {
     let mut producer = weir.start_command(&["produce", TOPIC, "--json"]);
     producer.write_line(r#"{"paylod": "a"}"#);
     let message = text(&producer.end().stderr);
-    let expected_message = "weir: nothing was sent: line 1: it is not a message in JSON (unknown field `paylod`, expected one of";
+    let expected_message =
+        "weir: nothing was sent: line 1: invalid JSON message (unknown field `paylod`, expected one of";
     assert!(message.starts_with(expected_message) && !message.contains("column"), "{message}");
     let shown = text(&run(&weir, &["extension", "show", "weir.PropertyEquality"], 0).stdout);
     let class = shown.lines().next().unwrap_or_default().split_whitespace().collect::<Vec<_>>().join(" ");

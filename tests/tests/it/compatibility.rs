@@ -64,9 +64,11 @@ fn exceptions(columns: &[Vec<Outcome>]) -> Vec<(String, &FeatureFailure)> {
 /// Renders the page. `pulsar` holds the lines of [`exceptions`] recorded with a real Pulsar.
 fn page(columns: &[Vec<Outcome>], pulsar: &str) -> String {
     let mut page = String::from(
-        "# What stock clients can do\n\n\
-         Unmodified clients, over real sockets. `make test` tries every cell and holds this page against what it has\n\
-         seen; `make compatibility` writes it.\n\n|",
+        "# Client compatibility\n\n\
+         The table shows which features work with each unmodified Pulsar client. `make test` tests every cell\n\
+         over a real connection and fails if this page differs. `make compatibility` regenerates the page.\n\
+         See also [Pulsar support](reference/pulsar.md) and [Limitations](limitations.md).\n\n\
+         | Feature",
     );
     CLIENTS.iter().for_each(|client| page.push_str(&format!(" | {}", client.title())));
     page.push_str(&format!(" |\n| ---{} |\n", " | ---".repeat(CLIENTS.len())));
@@ -79,7 +81,7 @@ fn page(columns: &[Vec<Outcome>], pulsar: &str) -> String {
                 Err(_) if pulsar.lines().any(|line| line == format!("{}: {feature}", client.title())) => {
                     "no*"
                 }
-                Err(Error(_)) => "refused",
+                Err(Error(_)) => "rejected",
                 Err(WrongResult(_) | Unresponsive) => "no",
             };
             page.push_str(&format!(" | {cell}"));
@@ -87,10 +89,10 @@ fn page(columns: &[Vec<Outcome>], pulsar: &str) -> String {
         page.push_str(" |\n");
     }
     page.push_str(
-        "\n- *refused*: the client is told that it cannot have it.\n\
-         - *no*: it is taken, and without effect.\n\
-         - *no\\**: neither with Pulsar 4.2.4 itself, on which the same was tried: it is the client's way.\n\
-         - *–*: the client has no such thing.\n",
+        "\n- *rejected*: the client reports an error.\n\
+         - *no*: the request is accepted but has no effect.\n\
+         - *no\\**: the same test fails against Pulsar 4.2.4, so the limitation is in the client.\n\
+         - *–*: the client does not have this feature.\n",
     );
     page
 }

@@ -41,13 +41,13 @@ fn invalid_extension_config_fails_startup_in_any_section() {
     let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
     let other = Home::new().start();
     let extension =
-        ("line 2: extensions.\"demo.LateFlights\".config is refused: ", extension_section(INVALID_CONFIG));
+        ("line 2: extensions.\"demo.LateFlights\".config is invalid: ", extension_section(INVALID_CONFIG));
     let binding = (
-        "line 3: bindings[0].filters.\"demo.LateFlights\".config is refused: ",
+        "line 3: bindings[0].filters.\"demo.LateFlights\".config is invalid: ",
         binding_section(INVALID_CONFIG),
     );
     let listing = (
-        "line 2: listing.class cannot be used, and no topic could be listed: ",
+        "line 2: listing.class cannot be used, so topic listing would be unavailable: ",
         format!("[listing]\nclass = \"{CLASS}\"\n"),
     );
     for registered in [false, true] {
@@ -151,12 +151,12 @@ fn config_check_reports_its_sources_and_changes_nothing() {
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     let report = text(&output.stdout);
     for line in [
-        "checked.toml is right",
-        "checked against: what is registered in ",
+        "checked.toml is valid",
+        "checked against: the registrations in ",
         "checked against: the files in ",
-        "4 classes would be there after a start",
-        "page.wasm: not an extension: it is an HTML page",
-        "not checked: demo.None is not registered, and no file of the plug-in folder brings it",
+        "4 classes would be available after startup",
+        "page.wasm: not an extension: found an HTML page",
+        "not checked: demo.None is not registered, and no file in the plugin directory provides it",
     ] {
         assert!(report.contains(line), "{line:?} is not in {report}");
     }
@@ -179,7 +179,7 @@ fn config_check_reports_its_sources_and_changes_nothing() {
 
     let report = check(&weir, &Home::new(), &valid, &[]);
     assert_eq!(report.status.code(), Some(0), "before the first start: {report:?}");
-    assert!(text(&report.stdout).contains("it is not there yet, nothing is registered"), "{report:?}");
+    assert!(text(&report.stdout).contains("does not exist yet, so nothing is registered"), "{report:?}");
 }
 
 #[test]
@@ -206,7 +206,7 @@ fn misspelled_environment_variable_gets_a_suggestion() {
     let failure =
         weir.command_with_env(&[("WEIR_ULR", "http://127.0.0.1:1")], &["topic", "list", "public/default"]);
     assert_eq!((failure.status.code(), text(&failure.stdout)), (Some(1), String::new()), "{failure:?}");
-    assert!(text(&failure.stderr).contains("WEIR_ULR is no variable of weir's; did you mean WEIR_URL?"));
+    assert!(text(&failure.stderr).contains("WEIR_ULR is not a known variable; did you mean WEIR_URL?"));
     // Kubernetes sets this variable for a service named weir.
     let fine = weir.command_with_env(&[("WEIR_SERVICE_PORT", "6650")], &["topic", "list", "public/default"]);
     assert_eq!(fine.status.code(), Some(0), "{fine:?}");

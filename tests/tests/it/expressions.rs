@@ -92,9 +92,9 @@ fn invalid_expression_is_rejected_and_binding_is_unchanged() {
     for (filter, reason) in [
         (sql92("amount > 'x'"), "at character 10 of the expression: expected a number or a property"),
         (sql92("amount BETWEEN 1"), "expected AND between the bounds of BETWEEN, found the end"),
-        (sql92(&"(".repeat(10_000)), "parts lie deeper in each other than 100"),
-        (sql92(&"a".repeat(100_000)), "the expression has 100000 bytes; at most 65536 are taken"),
-        (tag("||"), "names no tag"),
+        (sql92(&"(".repeat(10_000)), "nesting is deeper than 100 levels"),
+        (sql92(&"a".repeat(100_000)), "the expression has 100000 bytes; the limit is 65536"),
+        (tag("||"), "contains no tag"),
         (json!({ "class": "weir.Sql92", "config": {} }), "\"expression\" is a required property"),
         (json!("weir.Sql92"), "\"expression\" is a required property"),
     ] {

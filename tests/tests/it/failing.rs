@@ -99,7 +99,7 @@ fn check_policy(policy: &str, offenders_arrive: bool, backlog: u64, counter: &st
     for (number, _) in FAILING_MESSAGES {
         let named = [TOPIC, &format!(" entry={number} index=0 "), policy, CLASS];
         let names = |line: &&String| {
-            line.contains("a message broke a filter") && named.iter().all(|part| line.contains(part))
+            line.contains("filter failed on a message") && named.iter().all(|part| line.contains(part))
         };
         // The harness may not have read the log line yet.
         wait::until(&format!("message {number} to be logged"), || match weir.log() {

@@ -261,7 +261,7 @@ fn check(form: Form) -> Option<()> {
                     }
                     Breaker => {
                         let mut cell = Cell::new(weir, n, CLASS, policy, label);
-                        let reason_parts = [CLASS, "breaks on every message", kind];
+                        let reason_parts = [CLASS, "fails on every message", kind];
                         cell.check_all(&["panic"; 45], &reason_parts, outcome);
                     }
                     CannotLoad => unreachable!("this row is tested separately"),
@@ -284,7 +284,7 @@ fn check(form: Form) -> Option<()> {
         is_late,
         "missed deadlines should be counted: {counts}"
     );
-    let logged = weir.log().iter().any(|line| line.contains("a native filter took longer than its deadline"));
+    let logged = weir.log().iter().any(|line| line.contains("native filter exceeded its deadline"));
     assert_eq!(logged, is_late);
     let kinds: Vec<&str> = counts["broken-calls"].as_object()?.keys().map(String::as_str).collect();
     for (n, (mode, ..)) in TABLE.into_iter().enumerate() {

@@ -88,7 +88,7 @@ fn hung_library_is_reported_and_replacement_resumes_delivery() {
         if paused.is_object() { Ok(paused) } else { Err("not paused") }
     });
     let reason = paused["reason"].as_str().unwrap();
-    assert!(reason.starts_with(CLASS) && reason.contains("does not come back from a call"), "{reason}");
+    assert!(reason.starts_with(CLASS) && reason.contains("hangs in a call"), "{reason}");
     assert!(reason.contains("weir extension rollback"), "the reason should give the remedy: {reason}");
     assert!(
         paused["since"].as_u64() > Some(1_700_000_000_000),
@@ -342,7 +342,7 @@ fn components_cannot_exceed_memory_limit() {
         Home::new().set("plugins.trial-messages=0").set("extensions.\"demo.Greedy\".memory=32MiB").start();
     let rejected = weir.register("demo.Greedy", &artifacts::starting_with_4_gib("demo.Greedy"));
     assert_eq!(rejected.status, 422, "{rejected}");
-    assert!(rejected.reason().contains("it starts with a memory of 4294967296 bytes"), "{rejected}");
+    assert!(rejected.reason().contains("an initial memory of 4294967296 bytes"), "{rejected}");
     let _ = weir.register("demo.Greedy", &artifacts::accepting("demo.Greedy")).ok();
     weir.bind(&name("greedy"), "s", "demo.Greedy", &Value::Null, "deliver");
     let mut client = Client::new(&weir, "greedy");

@@ -89,11 +89,11 @@ fn incompatible_artifact_is_rejected_at_registration() {
     // Bind the class as a filter before it is registered.
     weir.bind("persistent://public/default/t", "s", LISTER, &Value::Null, "withhold");
     for (class, artifact, message) in [
-        (LISTER, &lister, "demo.AnyLister is in use as a filter, the artifact is a lister"),
+        (LISTER, &lister, "demo.AnyLister is in use as a filter, but the artifact is a lister"),
         (
             CLASS,
             &artifacts::with_unknown_import(),
-            "imports \"acme:secrets/vault@1.0.0\", which weir does not offer",
+            "imports \"acme:secrets/vault@1.0.0\", which weir does not provide",
         ),
     ] {
         let rejected = weir.register(class, artifact);

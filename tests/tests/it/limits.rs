@@ -142,7 +142,7 @@ fn unsupported_request_is_rejected_without_changes() {
             "PUT",
             bindings,
             json!({ "topic": "t", "filters": [long] }).to_string(),
-            "a class name has 1 to 255",
+            "a class name must have 1 to 255",
         ),
         ("DELETE", format!("{BINDINGS}?topic=t"), r#"{"subscription": "s"}"#.to_owned(), "body"),
         ("PUT", class_path("?shadow=true&force=true"), none.clone(), "force"),
@@ -251,7 +251,7 @@ fn suspended_time_does_not_count_against_component() {
         json!({ "deadline": 2 }),
         "expected one failure for the batch and one for the single message"
     );
-    assert!(!has_logged("does not come back"));
+    assert!(!has_logged(" hangs"));
 }
 
 #[test]
@@ -273,7 +273,8 @@ fn crashing_library_is_not_loaded_again() {
     let library = fs::read(library).unwrap();
     let changed = [&library[..], b"\0"].concat();
     let weir = home.start();
-    let rejections = || weir.log().iter().filter(|line| line.contains("it crashed as it was opened")).count();
+    let rejections =
+        || weir.log().iter().filter(|line| line.contains("the library crashed while loading")).count();
     for (name, bytes, expected) in
         [("a.so", &library, "x"), ("a.so", &library, "x"), ("b.so", &library, "x"), ("a.so", &changed, "xx")]
     {

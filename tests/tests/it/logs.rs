@@ -166,7 +166,10 @@ fn followers_are_limited_and_do_not_block_shutdown() {
         (0..MAX_FOLLOWERS).map(|_| Follower::new(&weir, "follow=true")).collect();
     let one_more = weir.call("GET", &format!("{path}?follow=true"), b"");
     assert_eq!(one_more.status, 503, "{one_more}");
-    assert!(one_more.reason().contains("16 others"), "{one_more}");
+    assert!(
+        one_more.reason().contains("too many clients are following logs (the limit is 16)"),
+        "{one_more}"
+    );
     assert_eq!(
         weir.call("GET", &path, b"").status,
         200,

@@ -81,11 +81,11 @@ fn each_undelivered_message_has_a_diagnosis() {
     );
 
     let text = run(&weir, &["message", "why", "t", &ids[0], "-s", "s", "--again"], 0);
-    for part in ["was rejected by a filter", "now, for nobody", CLASS, "JUDGED"] {
+    for part in ["was rejected by a filter", "now (dry run)", CLASS, "EVALUATED"] {
         assert!(text.contains(part), "{part} is not in {text}");
     }
     for (id, subscription, expected) in [
-        ("999:0:-1", "s", "has no message 999:0; its last one is"),
+        ("999:0:-1", "s", "has no message 999:0; its last message is"),
         (&ids[0], "nobody", "subscription nobody does not exist"),
     ] {
         let text = run(&weir, &["message", "why", "t", id, "-s", subscription], 1);
@@ -95,7 +95,7 @@ fn each_undelivered_message_has_a_diagnosis() {
     // Decisions are not retained across a restart, and the output suggests `--again`.
     let weir = weir.kill().start();
     let text = run(&weir, &["message", "why", "t", &ids[0], "-s", "s"], 0);
-    assert!(text.contains("nothing is remembered") && text.contains("--again"), "{text}");
+    assert!(text.contains("no decision is recorded") && text.contains("--again"), "{text}");
     assert_eq!(diagnosis(&weir, &ids[0], &["--again"])["again"]["decision"]["outcome"], "rejected");
 }
 

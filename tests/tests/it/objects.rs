@@ -3,11 +3,10 @@
 use std::process::{Command, Output};
 
 use serde_json::{Value, json};
-use weir_tests::{target, workspace};
+use weir_tests::{weir, workspace};
 
 fn inspect(arguments: &[&str]) -> Output {
-    let weir = target().join("debug/weir");
-    Command::new(weir).args(["object", "inspect"]).args(arguments).output().unwrap()
+    Command::new(weir::binary()).args(["object", "inspect"]).args(arguments).output().unwrap()
 }
 
 #[test]
@@ -25,7 +24,7 @@ fn inspect_describes_object() {
     );
     let table = inspect(&[golden]);
     let text = String::from_utf8(table.stdout).unwrap();
-    assert!(text.contains("LEDGER 42") && text.contains("every block is as it was written"), "{text}");
+    assert!(text.contains("LEDGER 42") && text.contains("all blocks are intact"), "{text}");
 }
 
 #[test]
@@ -42,10 +41,10 @@ fn inspect_reports_damage_with_its_offset() {
     let mut changed = golden.clone();
     changed[60] ^= 1;
     let error = inspect_error(&changed);
-    assert!(error.contains("bad.ledger: object is damaged at byte 16: the checksum of a block"), "{error}");
+    assert!(error.contains("bad.ledger: object is damaged at byte 16: block checksum mismatch"), "{error}");
     let error = inspect_error(&golden[..golden.len() - 1]);
     assert!(error.contains("does not end with WEIREND1"), "{error}");
     let missing = inspect(&["/nonexistent/x.ledger"]);
     let error = String::from_utf8(missing.stderr).unwrap();
-    assert!(error.contains("/nonexistent/x.ledger cannot be read"), "{error}");
+    assert!(error.contains("cannot read /nonexistent/x.ledger"), "{error}");
 }

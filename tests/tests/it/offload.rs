@@ -145,10 +145,10 @@ fn nothing_to_offload_is_reported_without_moving_data() {
     for (body, reason) in [
         ("", "messageId is null"),
         ("null", "messageId is null"),
-        ("{}", "the body is not a message id"),
-        ("[1, 2]", "the body is not a message id"),
-        ("{\"ledgerId\": \"x\", \"entryId\": 0}", "the body is not a message id"),
-        ("{\"ledgerId\":", "the body is not a message id"),
+        ("{}", "the body is not a message ID"),
+        ("[1, 2]", "the body is not a message ID"),
+        ("{\"ledgerId\": \"x\", \"entryId\": 0}", "the body is not a message ID"),
+        ("{\"ledgerId\":", "the body is not a message ID"),
     ] {
         let response = weir.call("PUT", &path(TOPIC, "offload"), body.as_bytes());
         assert_eq!(response.status, 400, "{body}: {response}");
@@ -160,7 +160,7 @@ fn nothing_to_offload_is_reported_without_moving_data() {
     let open = last_ledger(&weir, TOPIC);
     let expected = format!(
         "Offload triggered for {TOPIC} for messages before {open}:0:-1\nOffload was a success\n\
-         No ledger was moved: they are offloaded already, or still written to\n"
+         No ledger was offloaded: each is either already offloaded or still open for writing\n"
     );
     assert_eq!(run_cli(&weir, &["topic", "offload", "old", "-s", "0", "-w"]), (true, expected));
     let first = json!({ "ledgerId": open, "entryId": 0, "partitionIndex": -1 });
@@ -189,8 +189,8 @@ fn size_is_parsed_like_pulsar_admin() {
         ("1,5G", "Invalid size '1,5G'. Valid formats are: (4096, 100K, 10M, 16G, 2T)"),
         ("10X", "Invalid size '10X'. Valid formats"),
         ("", "byte string cannot be empty"),
-        ("99999999999999999999G", "The largest is 9223372036854775807 bytes"),
-        ("-1", "How much is to stay cannot be negative"),
+        ("99999999999999999999G", "The maximum is 9223372036854775807 bytes"),
+        ("-1", "The size threshold cannot be negative"),
     ] {
         let output = weir.command(&["topic", "offload", "old", "-s", size]);
         let text = String::from_utf8(output.stderr).unwrap();
@@ -269,7 +269,8 @@ fn filter_evaluates_across_object_store_and_disk() {
 fn until_local_copies_deleted(weir: &Weir, ledgers: usize) {
     wait::until("the local copies to be deleted", || {
         let log = weir.log();
-        match log.iter().filter(|line| line.contains("only the object of a ledger is left")).count() {
+        match log.iter().filter(|line| line.contains("deleted the local copy of an offloaded ledger")).count()
+        {
             dropped if dropped >= ledgers => Ok(()),
             dropped => Err(dropped),
         }
@@ -283,7 +284,7 @@ fn partitioned_topic_is_offloaded_per_partition() {
     assert!(run_cli(&weir, &["topic", "create", "parts", "--partitions", "2"]).0);
     let rejected = trigger(&weir, base, 0);
     assert_eq!(rejected.status, 404, "{rejected}");
-    assert!(rejected.reason().contains("offload its partitions one by one"), "{rejected}");
+    assert!(rejected.reason().contains("offload each partition separately"), "{rejected}");
     let parts = [0, 1].map(|n| format!("{base}-partition-{n}"));
     publish(&weir, &parts[1], 0..25);
     let (ended, output) = run_cli(&weir, &["topic", "offload", "parts", "-s", "0", "-w"]);

@@ -27,7 +27,7 @@ fn documented_operations_are_served() {
             let status = head[0].split(' ').nth(1).unwrap().to_owned();
             if status == "404" || status == "405" {
                 let body = response.next().unwrap_or_default();
-                let unsupported_messages = ["there is nothing at", "does not serve", "has no policy"];
+                let unsupported_messages = ["unknown path", "does not support"];
                 assert!(
                     !unsupported_messages.iter().any(|message| body.contains(message)),
                     "{method} {path}: {body}"

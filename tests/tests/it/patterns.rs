@@ -130,7 +130,7 @@ fn oversized_listing_fails_but_succeeds_with_pattern() {
     let check = |connection: &mut Connection, request: u64| {
         let all = list(connection, request, None);
         assert_eq!((all.kind, all.body.int(1)), (kind::ERROR, Some(request)));
-        assert!(all.body.text(3).contains("ask with a pattern or properties"), "{all:?}");
+        assert!(all.body.text(3).contains("narrow the request with a pattern or properties"), "{all:?}");
         let few = list(connection, request + 1, Some(&full_name("few")));
         assert_eq!((few.body.int(1), few.body.texts(2).len()), (Some(request + 1), 10));
     };

@@ -165,7 +165,8 @@ fn check_slow_copy(form: Form) {
         copy.write_all(chunk).unwrap();
         if n == 3 || n == 4 {
             // Pause twice during the copy, each time until weir has scanned the partial file.
-            let truncated_message = format!("it is cut: it ends at byte {}", (n + 1) * chunk.len());
+            let truncated_message =
+                format!("the file is truncated: it ends at byte {}", (n + 1) * chunk.len());
             wait::until("the partial file to be rejected", || {
                 match weir.get("/weir/v1/refused").as_array() {
                     Some(refused)
@@ -186,9 +187,9 @@ fn check_slow_copy(form: Form) {
     assert_eq!(probe.accepted(), 2);
     let log = weir.log();
     let count_logged = |text| log.iter().filter(|line| line.contains(text)).count();
-    assert_eq!(count_logged("file pending until it is whole"), 1, "{log:#?}");
+    assert_eq!(count_logged("file is incomplete; waiting for the rest"), 1, "{log:#?}");
     assert!(
-        count_logged("file refused") <= 1,
+        count_logged("file rejected") <= 1,
         "only the empty file may have been logged as rejected: {log:#?}"
     );
 }
@@ -220,7 +221,7 @@ fn file_with_new_class_unregisters_previous_class() {
         let refused = weir.get("/weir/v1/refused");
         refused.pointer("/0/reason").and_then(|reason| reason.as_str()).map(str::to_owned).ok_or(refused)
     });
-    assert!(refused.contains("demo.Swap is in force from it, in use as a filter"), "{refused}");
+    assert!(refused.contains("it provides demo.Swap, which is in use as a filter"), "{refused}");
     assert_eq!(weir.active_checksum(CLASS), Some(artifacts::crc32(&odd)));
     let unbound = weir.command(&["filter", "unbind", "--topic", TOPIC, "--subscription", "probe"]);
     assert!(unbound.status.success(), "{unbound:?}");
@@ -277,9 +278,10 @@ fn removed_class_reloads_when_file_is_rewritten() {
     assert_eq!(weir.active_checksum(CLASS), None, "a restart should not revert a removal");
     let listed = weir.command(&["extension", "list"]);
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
-    let line = listed.lines().find(|line| line.starts_with("not in force: ")).expect("the file is listed");
+    let line = listed.lines().find(|line| line.starts_with("not active: ")).expect("the file is listed");
     assert!(
-        line.contains("swap.wasm") && line.contains("demo.Swap was removed; write the file anew"),
+        line.contains("swap.wasm")
+            && line.contains("demo.Swap was removed; to restore it, copy the file in again"),
         "{line}"
     );
     fs::write(weir.home().plugins().join("swap.wasm"), &odd).unwrap();
@@ -297,7 +299,11 @@ fn extension_awaiting_config_is_not_logged_as_error() {
     let state = weir.extension("demo.Needy").unwrap()["state"].as_str().unwrap().to_owned();
     assert_eq!(state, "waits for a configuration: \"minutes\" is a required property");
     let log = weir.log().join("\n");
-    assert!(log.contains("extension opened again") && log.contains("waits for a configuration"), "{log}");
+    assert!(
+        log.contains("extension restored without a class configuration")
+            && log.contains("waits for a configuration"),
+        "{log}"
+    );
     assert!(!log.contains("ERROR"), "no operator action is needed: {log}");
     let listed = weir.command(&["extension", "list"]);
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();

@@ -277,7 +277,7 @@ fn transaction_requests_get_errors_in_matching_responses() {
         assert_eq!((rejected.kind, rejected.body.int(1)), (response, Some(request)));
         let (code, text) = if response == 63 { (2, 3) } else { (4, 5) };
         assert_eq!(rejected.body.int(code), Some(error::NOT_ALLOWED), "{rejected:?}");
-        assert_eq!(rejected.body.text(text), "transactions are not served");
+        assert_eq!(rejected.body.text(text), "transactions are not supported");
     }
     // Transactional producers and sends are rejected; ordinary ones still work.
     let producer = Fields::new().bytes(1, TOPIC).int(2, 1).int(3, 1).int(12, 1);
@@ -305,7 +305,7 @@ fn replicated_subscription_is_rejected_and_connection_stays_open() {
         (rejected.kind, rejected.body.int(1), rejected.body.int(2)),
         (kind::ERROR, Some(7), Some(error::NOT_ALLOWED))
     );
-    assert!(rejected.body.text(3).starts_with("geo-replication is not served"), "{rejected:?}");
+    assert!(rejected.body.text(3).starts_with("geo-replication is not supported"), "{rejected:?}");
     let stats = weir.call("GET", "/admin/v2/persistent/public/default/beside/stats", b"");
     assert_eq!(stats.status, 404, "the topic should not be auto-created: {stats}");
     // Several stock clients always send the field, as false.

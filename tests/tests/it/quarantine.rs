@@ -116,10 +116,9 @@ fn poison_messages_are_quarantined_shown_released_and_dropped() {
     );
     assert_eq!(weir.metric("weir_quarantined_messages"), 3);
     let log = weir.log().join("\n");
-    let quarantines_logged =
-        log.lines().filter(|line| line.contains("a message is set aside in quarantine")).count();
+    let quarantines_logged = log.lines().filter(|line| line.contains("quarantined a message")).count();
     assert_eq!(quarantines_logged, 3, "{log}");
-    let failures_logged = log.lines().filter(|line| line.contains("a message broke a filter")).count();
+    let failures_logged = log.lines().filter(|line| line.contains("filter failed on a message")).count();
     assert_eq!(failures_logged, 3, "each failure should be logged once, regardless of retries: {log}");
     assert!(log.contains("kind=\"error\"") && log.contains("told to return an error"), "{log}");
 
@@ -189,7 +188,7 @@ fn invalid_requests_are_rejected_without_changes() {
         ),
         (
             &["quarantine", "show", "poison", entry, "-s", "s"],
-            "2 messages of that entry are in quarantine; name one",
+            "2 messages of that entry are quarantined; specify one of",
         ),
         (&["quarantine", "show", "poison", "1:2:3", "-s", "s"], "has no partition 3"),
         (&["quarantine", "release", "poison", "1:2:-1", "-s", "s"], "is not in the quarantine"),
@@ -210,9 +209,9 @@ fn invalid_requests_are_rejected_without_changes() {
         run(&weir, wrong, 2);
     }
     for (query, expected) in [
-        ("", "neither message nor all=true is given"),
-        ("&message=1:2&all=true", "one has to go"),
-        ("&all=true&unknown=1", "no call has a parameter \"unknown\""),
+        ("", "either message or all=true is required"),
+        ("&message=1:2&all=true", "message and all=true are mutually exclusive"),
+        ("&all=true&unknown=1", "unknown query parameter \"unknown\""),
         ("&message=nonsense", "is not a message id; expected ledger:entry"),
     ] {
         let path = format!("/weir/v1/quarantine/release?topic=poison&subscription=s{query}");
@@ -251,7 +250,7 @@ fn partitioned_topic_quarantine_is_listed_in_pages() {
     let some = weir.command(&["quarantine", "list", "poison", "-n", "4", "-o", "json"]);
     let listed: Value = serde_json::from_slice(&some.stdout).unwrap();
     assert_eq!(ids(&listed), paged[..4]);
-    assert!(String::from_utf8_lossy(&some.stderr).contains("there may be more than these 4"), "{some:?}");
+    assert!(String::from_utf8_lossy(&some.stderr).contains("showing the first 4 messages"), "{some:?}");
     let partitions: BTreeSet<&str> = paged.iter().map(|id| id.rsplit(':').next().unwrap()).collect();
     assert_eq!(partitions.len(), 3, "{paged:?}");
     // A message can be addressed through its partition or through the partitioned topic.
@@ -260,7 +259,7 @@ fn partitioned_topic_quarantine_is_listed_in_pages() {
     run(&weir, &["quarantine", "drop", "poison-partition-0", &paged[0], "-s", "s"], 0);
     let unnamed = paged[1].rsplit_once(':').unwrap().0;
     let output = run(&weir, &["quarantine", "drop", "poison", unnamed, "-s", "s"], 1);
-    assert!(output.contains("has 3 partitions, and message"), "{output}");
+    assert!(output.contains("has 3 partitions, but message ID"), "{output}");
     let output = run(&weir, &["quarantine", "drop", "poison", "-s", "s", "--all"], 0);
     assert_eq!(output, "23 messages of subscription s dropped\n");
     assert_eq!(payloads(&consumer.rest()).len(), 8);

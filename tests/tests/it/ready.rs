@@ -38,7 +38,7 @@ fn slow_startup_reports_its_phase_and_holds_requests() {
     let starting = home.spawn();
     let admin = starting.admin();
     let call = |path: &str| http::call(admin, "GET", path, &[], b"").unwrap();
-    let reason = "weir is starting: extensions that were registered are opened";
+    let reason = "weir is starting: loading registered extensions";
     wait::until("the startup phase to be reported", || match call("/weir/v1/ready") {
         response if response.status == 503 && response.reason() == reason => Ok(()),
         response => Err(response),
@@ -83,13 +83,13 @@ fn not_ready_while_lister_is_inactive() {
     fs::remove_file(weir.home().plugins().join("lister.wasm")).unwrap();
     let reason =
         wait::until("weir to report the missing lister", || unready_reason(&weir).ok_or("still ready"));
-    assert_eq!(reason, format!("no topic can be listed (listing.class): {LISTER} is not registered"));
+    assert_eq!(reason, format!("topic listing is unavailable (listing.class): {LISTER} is not registered"));
     weir.bind("public/default/t", "s", "demo.Swap", &Value::Null, "withhold");
     let listed = weir.command(&["extension", "list"]);
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
     for missing in [
-        &format!("not registered: {LISTER}: listing.class names it: no topic can be listed"),
-        "not registered: demo.Swap: 1 binding names it: ",
+        &format!("not registered: {LISTER}: referenced by listing.class: topic listing fails"),
+        "not registered: demo.Swap: referenced by 1 binding: ",
     ] {
         assert!(listed.contains(missing), "{missing:?} is not in {listed}");
     }
@@ -105,10 +105,10 @@ fn class_kind_is_known_before_plugin_directory_scan() {
     let home = Home::new().set("listing.class=demo.Swap");
     home.install_plugin("swap.wasm", &filter);
     let failure = home.try_start().err().expect("startup should fail without a lister");
-    let message = "demo.Swap is in use as a lister, the artifact is a filter";
+    let message = "demo.Swap is in use as a lister, but the artifact is a filter";
     assert!(failure.log.contains(message), "{}", failure.log);
     // The artifact was not activated.
-    assert!(!failure.log.contains("extension in force"), "{}", failure.log);
+    assert!(!failure.log.contains("extension activated"), "{}", failure.log);
     let weir = failure.home.without_settings().start();
     weir.wait_until_active("demo.Swap", &filter);
     assert_eq!(weir.get("/weir/v1/refused"), json!([]));

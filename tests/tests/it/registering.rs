@@ -145,13 +145,17 @@ fn rejected_upload_is_explained_and_pulls_wait() {
         (
             "p.F",
             &java[..],
-            "this is Java source, which is not run here; send a WebAssembly component in base64",
+            "the upload is Java source, which weir does not run; send a WebAssembly component in base64",
         ),
-        ("demo.Other", &base64(&odd), "the artifact declares class demo.Swap, and was sent as demo.Other"),
-        ("demo.Swap", &base64(&odd[..odd.len() / 2]), "it is cut"),
-        ("demo.Swap", &base64(&native), "this is a native library"),
+        (
+            "demo.Other",
+            &base64(&odd),
+            "the artifact declares class demo.Swap, but was uploaded as demo.Other",
+        ),
+        ("demo.Swap", &base64(&odd[..odd.len() / 2]), "the file is truncated"),
+        ("demo.Swap", &base64(&native), "the artifact is a native library"),
         ("demo.Swap", b"", "demo.Swap is not registered"),
-        ("demo Swap", b"", "class name \"demo Swap\" holds ' '"),
+        ("demo Swap", b"", "class name \"demo Swap\" contains ' '"),
         ("p.F", b"sql92:n >", "expected a name, a literal or `(`"),
     ] {
         let response = register(&mut connection, "G", class, body);
@@ -167,7 +171,7 @@ fn rejected_upload_is_explained_and_pulls_wait() {
     cannot_wait["sysFlag"] = json!("8");
     let rejected = connection.request(PULL, &cannot_wait, b"");
     assert_eq!(rejected.code, 1);
-    assert!(rejected.remark.contains("no filter judges for T@G"), "{rejected:?}");
+    assert!(rejected.remark.contains("no filter is available for T@G"), "{rejected:?}");
     // A pull that was sent earlier on the same connection completes as soon as a filter is registered.
     let waiting = connection.send(PULL, &pull("G", 0, 60_000), b"");
     assert!(connection.is_silent(waiting, Duration::from_millis(100)));
@@ -239,7 +243,7 @@ fn superseded_version_is_ignored_while_successor_is_uploaded() {
     for _ in 0..3 {
         let ignored = register(&mut old, "G", "demo.Swap", &base64(&odd));
         assert_eq!(ignored.code, 0);
-        assert!(ignored.remark.contains("its successor"), "{ignored:?}");
+        assert!(ignored.remark.contains("as the successor of this one"), "{ignored:?}");
         check_registered(&mut new, "G", "demo.Swap", &base64(&even));
         assert_eq!(pull_bodies(&mut old, "G", 0), "0 2");
     }

@@ -101,11 +101,11 @@ fn invalid_requests_get_errors_and_connection_stays_open() {
             "look message by offset failed, 7",
         ),
         (105, route, b"", 17, "No topic route info in name server for the topic: nowhere"),
-        (105, json!({}), b"", 1, "the header lacks topic, expected a text"),
+        (105, json!({}), b"", 1, "header field topic is missing, expected a string"),
         (17, topic("a/b", "1"), b"", 1, "letters, digits"),
         (17, topic("TBW102", "1"), b"", 1, "reserved words"),
-        (17, topic("T", "0"), b"", 1, "a topic has 1 to 1024 queues"),
-        (34, json!({}), b"{\"clientID\"", 1, "the body cannot be read: at byte 11: expected a colon"),
+        (17, topic("T", "0"), b"", 1, "the queue count must be between 1 and 1024"),
+        (34, json!({}), b"{\"clientID\"", 1, "cannot decode the request body: at byte 11: expected a colon"),
         (34, json!({}), b"{}", 1, "missing field `clientID`"),
         (38, json!({ "consumerGroup": "nobody" }), b"", 1, "no consumer for this group, nobody"),
         (11, pull(0, 0, "TAG", "*"), b"", 17, "topic[T] not exist"),
@@ -116,7 +116,7 @@ fn invalid_requests_get_errors_and_connection_stays_open() {
             1,
             "no queue 0",
         ),
-        (310, json!({ "a": "p" }), b"x", 1, "the header lacks topic"),
+        (310, json!({ "a": "p" }), b"x", 1, "header field topic is missing"),
     ] {
         let response = connection.request(code, &fields, body);
         assert_eq!(response.code, expected, "{code} {fields}: {response:?}");

@@ -112,7 +112,7 @@ fn replay_matches_reference_and_has_no_side_effects() {
         (&json!(MESSAGES), &json!(0), &json!(0))
     );
     assert_eq!(diff["agreements"], json!(MESSAGES - differences.len()));
-    assert_eq!((&end["unreadable"], &end["ended"]), (&json!(0), &json!("at the end of what is stored")));
+    assert_eq!((&end["unreadable"], &end["ended"]), (&json!(0), &json!("end of stored messages reached")));
     assert_eq!(weir.extension(CLASS).unwrap()["candidate"], Value::Null);
 
     // Replay with the candidate, given a start entry, a message count and a subscription.
@@ -121,7 +121,7 @@ fn replay_matches_reference_and_has_no_side_effects() {
     let some = ["--from", entry, "--count", "130", "-s", "s", "--candidate"];
     let (differences, end) = replay(&weir, &some);
     assert_eq!(differences, expected(&ids, 100..230));
-    assert_eq!(end["ended"], "as many messages as were asked for");
+    assert_eq!(end["ended"], "requested message count reached");
     let (differences, end) = replay(&weir, &["--from", "2999-01-01T00:00:00Z"]);
     assert_eq!((differences.len(), &end["diff"]["messages"]), (0, &json!(0)));
     let (differences, _) = replay(&weir, &["--from", "2001-01-01 00:00:00", "--count", "1000000"]);
@@ -134,7 +134,7 @@ fn replay_matches_reference_and_has_no_side_effects() {
     let table = command(&weir, &arguments, 0);
     let first = format!("{TOPIC} {} accept -> reject", ids[2]);
     assert!(table.lines().next() == Some(&first), "{table}");
-    for expected in ["judged by both", "accept -> reschedule", "ended: as many messages as were asked for"] {
+    for expected in ["evaluated by both", "accept -> reschedule", "ended: requested message count reached"] {
         assert!(table.contains(expected), "{table}");
     }
 }
@@ -150,7 +150,7 @@ fn invalid_replay_requests_are_explained() {
         let output = command(&weir, &arguments, 1);
         assert!(output.contains(message), "{arguments:?}: {output}");
     };
-    expect_error(TOPIC, &[], "demo.Misbehaving has no candidate, and no component was sent");
+    expect_error(TOPIC, &[], "demo.Misbehaving has no candidate, and the request contains no component");
     expect_error(TOPIC, &["--file", native.to_str().unwrap()], "is a native library");
     expect_error("nowhere", &component, "nowhere");
     expect_error(
@@ -161,7 +161,7 @@ fn invalid_replay_requests_are_explained() {
     expect_error(
         TOPIC,
         &[&component[..], &["-s", "other"]].concat(),
-        "no binding has demo.Misbehaving between",
+        "demo.Misbehaving is not bound to subscription",
     );
     expect_error(TOPIC, &[&component[..], &["--config", "{\"new\": \"sideways\"}"]].concat(), "at /new");
 }
@@ -190,7 +190,7 @@ fn replay_stops_on_disconnect_and_on_failing_candidate() {
     let another = || weir.try_call("POST", &path(0), &[], &component).unwrap();
     let rejected = another();
     assert_eq!(rejected.status, 503, "{rejected}");
-    assert!(rejected.reason().contains("2 replays are under way, no more may be"), "{rejected}");
+    assert!(rejected.reason().contains("too many replays are running (the limit is 2)"), "{rejected}");
     drop(clients);
     wait::until("a replay slot to become free", || match another() {
         response if response.status == 200 => Ok(()),
@@ -201,7 +201,7 @@ fn replay_stops_on_disconnect_and_on_failing_candidate() {
     let weir = home.without_settings().set("plugins.replay-share=100%").start();
     let (differences, end) = replay(&weir, &["--file", file.to_str().unwrap()]);
     let ended = end["ended"].as_str().unwrap();
-    assert!(ended.starts_with("the candidate was stopped: it gave no verdict on"), "{end}");
+    assert!(ended.starts_with("the candidate was stopped: the candidate returned no verdict for"), "{end}");
     assert!(
         differences
             .iter()

@@ -157,7 +157,7 @@ fn unknown_data_format_fails_startup() {
     let format = home.data().join("store/format");
     std::fs::write(&format, "weir store format 99\n").unwrap();
     let failure = home.try_start().err().expect("startup should fail");
-    assert!(failure.log.contains("holds data of format 99"), "{}", failure.log);
+    assert!(failure.log.contains("has data format 99"), "{}", failure.log);
 }
 
 /// Even a late startup failure occurs before the new directories are used, so they can be removed.
@@ -165,9 +165,10 @@ fn unknown_data_format_fails_startup() {
 fn failed_startup_leaves_no_files() {
     let occupied = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = format!("listen.admin={}", occupied.local_addr().unwrap());
-    for (setting, message) in
-        [(port.as_str(), "cannot be listened on"), ("listing.class=demo.None", "no topic could be listed")]
-    {
+    for (setting, message) in [
+        (port.as_str(), "cannot listen on"),
+        ("listing.class=demo.None", "topic listing would be unavailable"),
+    ] {
         let home = Home::new().set(setting);
         std::fs::remove_dir(home.plugins()).unwrap();
         let failure = home.try_start().err().expect("startup should fail");

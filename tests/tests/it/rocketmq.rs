@@ -272,9 +272,7 @@ fn topic_listing_shows_queues_and_group_lag() {
     let output = String::from_utf8(output.stdout).unwrap();
     assert!(output.ends_with("T           2         5  G           3\n"), "{output:?}");
     let missing = weir.command(&["rocketmq", "topics", "none"]);
-    assert!(
-        String::from_utf8(missing.stderr).unwrap().contains("there is no topic none of RocketMQ clients")
-    );
+    assert!(String::from_utf8(missing.stderr).unwrap().contains("RocketMQ topic none does not exist"));
 }
 
 #[test]

@@ -83,10 +83,10 @@ fn unsupported_field_values_are_rejected() {
         (SEND, send(json!({ "i": "DELAY\u{1}soon\u{2}" })), b"x", "DELAY is \"soon\""),
         (SEND, send(json!({ "i": "TRAN_MSG\u{1}true\u{2}" })), b"x", "transactions"),
         (SEND, send(json!({ "f": 0xc0 })), b"x", "the bits 0xc0"),
-        (SEND, send(json!({ "f": 1 })), b"plain", "the body is not zlib"),
-        (SEND, send(json!({ "f": ZSTD })), &zstd[..20], "the body is not zstd"),
+        (SEND, send(json!({ "f": 1 })), b"plain", "the body is not valid zlib data"),
+        (SEND, send(json!({ "f": ZSTD })), &zstd[..20], "the body is not valid zstd data"),
         (SEND, send(json!({ "f": 0x401 })), b"x", "codec 4"),
-        (320, send(json!({ "m": true, "f": 1 })), &one, "the batch is compressed"),
+        (320, send(json!({ "m": true, "f": 1 })), &one, "marks the batch as compressed"),
         (320, send(json!({ "m": true, "i": "TIMER_DELAY_SEC\u{1}9\u{2}" })), &one, "cannot be delayed"),
         (
             PULL,
@@ -94,7 +94,7 @@ fn unsupported_field_values_are_rejected() {
             b"",
             "commitOffset is -2",
         ),
-        (PULL, with(pull_header("T", 0), &json!({ "consumerGroup": "a@b" })), b"", "a group's name"),
+        (PULL, with(pull_header("T", 0), &json!({ "consumerGroup": "a@b" })), b"", "a group name"),
         (15, commit("SCHEDULE", "SCHEDULE_TOPIC_XXXX", 9), b"", "delayed messages"),
         (
             29,
@@ -109,7 +109,7 @@ fn unsupported_field_values_are_rejected() {
         (222, reset(json!({ "offset": 0, "queueId": 2 })), b"", "has no queue 2"),
         (222, reset(json!({ "offset": 1, "queueId": 0 })), b"", "expected 0 to 0"),
         (34, json!({}), br#"{"clientID":"c","withoutSub":true}"#, "useHeartbeatV2"),
-        (41, json!({}), &lock, "clientId may have 1024 bytes"),
+        (41, json!({}), &lock, "clientId may have at most 1024 bytes"),
     ];
     for (code, fields, body, remark) in cases {
         let response = connection.request(code, &fields, body);
@@ -220,7 +220,8 @@ fn accepted_messages_are_delivered() {
     let dead = ok(&mut connection, PULL, &pull_header("%DLQ%G", 0), b"");
     assert_eq!(flags(&dead), ZSTD);
     assert!(
-        String::from_utf8_lossy(&dead.body).contains("WEIR_REASON\u{1}a client before 5.0 cannot read it")
+        String::from_utf8_lossy(&dead.body)
+            .contains("WEIR_REASON\u{1}cannot convert the message for a client before 5.0")
     );
 
     let large = with(send_header("large", "a", "x"), &json!({ "m": true }));

@@ -140,7 +140,7 @@ fn filter_failures_are_eventually_dead_lettered() {
     numbers.sort();
     assert_eq!(numbers, ["0", "1", "2"]);
     let text = String::from_utf8_lossy(&dead.body).into_owned();
-    assert!(text.contains("WEIR_REASON\u{1}demo.Bad broke"), "{text:?}");
+    assert!(text.contains("WEIR_REASON\u{1}demo.Bad failed"), "{text:?}");
     let retry = connection.request(30, &json!({ "topic": "%RETRY%G", "queueId": "0" }), b"");
     assert_eq!(retry.number("offset"), 0, "messages without a verdict should not be delivered");
 }
@@ -190,7 +190,7 @@ fn timer_message_is_delivered_at_its_due_time() {
     );
     // Request-reply messages are rejected, since the sender would never get a reply.
     let request_reply = code_and_remark(send("REPLY_TO_CLIENT\u{1}c\u{2}"));
-    assert_eq!(request_reply, (3, "requests that wait for a reply are not served".to_owned()));
+    assert_eq!(request_reply, (3, "request-reply messages are not supported".to_owned()));
 }
 
 #[test]

@@ -57,7 +57,7 @@ fn rollback_survives_kill_and_reactivation_needs_force() {
     let _ = weir.register(CLASS, &even).ok();
     assert_eq!(delivered_numbers(&weir, "before", 4), [2, 4]);
     let output = command(&weir, &["extension", "rollback", CLASS], 0);
-    assert!(output.contains("demo.Swap is back to version"), "{output}");
+    assert!(output.contains("rolled back demo.Swap to version"), "{output}");
     assert_eq!(delivered_numbers(&weir, "back", 4), [1, 3]);
 
     let weir = weir.kill().start();
@@ -65,10 +65,7 @@ fn rollback_survives_kill_and_reactivation_needs_force() {
     for _ in 0..3 {
         let again = weir.register(CLASS, &even);
         assert_eq!(again.status, 409, "{again}");
-        assert!(
-            again.reason().contains("was taken back and is not taken again unless it is forced"),
-            "{again}"
-        );
+        assert!(again.reason().contains("was rolled back and is not accepted again (to force it"), "{again}");
     }
     weir.home().install_plugin("swap.wasm", &even);
     let refused = wait::until("the file to be rejected", || {
@@ -78,7 +75,7 @@ fn rollback_survives_kill_and_reactivation_needs_force() {
             None => Err(refused),
         }
     });
-    assert!(refused.contains("was taken back"), "{refused}");
+    assert!(refused.contains("was rolled back"), "{refused}");
     let log = weir.log().join("\n");
     assert!(
         !log.contains("WARN") && !log.contains("ERROR"),
@@ -86,13 +83,15 @@ fn rollback_survives_kill_and_reactivation_needs_force() {
     );
     let shown = command(&weir, &["extension", "show", CLASS], 0);
     assert!(
-        shown.contains("taken back 1 reason") && shown.contains("by hand (POST from 127.0.0.1"),
+        shown.contains("taken back 1 reason")
+            && shown.contains("manually rolled back to version")
+            && shown.contains(" (POST from 127.0.0.1"),
         "{shown}"
     );
 
     let path = artifacts::path("even", Form::Component);
     let register = ["extension", "register", path.to_str().unwrap(), "--class", CLASS];
-    assert!(command(&weir, &register, 1).contains("was taken back"));
+    assert!(command(&weir, &register, 1).contains("was rolled back"));
     command(&weir, &[&register[..], &["--force"]].concat(), 0);
     let weir = weir.kill().start();
     assert_eq!(weir.active_checksum(CLASS), Some(artifacts::crc32(&even)));
@@ -100,10 +99,8 @@ fn rollback_survives_kill_and_reactivation_needs_force() {
     let extension = weir.extension(CLASS).unwrap();
     assert_eq!(extension["taken-back"], json!([]));
     assert_eq!(extension["kept"][0]["sha256"].as_str().unwrap().len(), 64, "{extension}");
-    assert!(
-        extension["kept"][0]["reason"].as_str().unwrap().contains("replaced it, from PUT"),
-        "{extension}"
-    );
+    let reason = extension["kept"][0]["reason"].as_str().unwrap();
+    assert!(reason.starts_with("replaced by version ") && reason.contains(" from PUT"), "{extension}");
 }
 
 /// A stock producer and consumer on a filtered subscription.
@@ -198,11 +195,11 @@ fn failing_version_rolls_back_automatically_without_loss() {
         .lines()
         .find(|line| line.contains("taken back 1 reason"))
         .expect("the rollback reason is shown");
-    assert!(reason.contains("it broke on ") && reason.contains("the last time: trap"), "{reason}");
+    assert!(reason.contains("failed on ") && reason.contains("last failure: trap"), "{reason}");
     wait::until("the rollback to be logged", || {
         let log = weir.log();
         let is_rollback_warning =
-            |line: &String| line.contains("WARN") && line.contains("went back to the version before");
+            |line: &String| line.contains("WARN") && line.contains("rolled back to its previous version");
         if log.iter().any(is_rollback_warning) { Ok(()) } else { Err(log.join("\n")) }
     });
     let metrics = weir.call("GET", "/metrics", b"").ok().to_string();

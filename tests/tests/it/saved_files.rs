@@ -63,8 +63,8 @@ fn produce_preserves_payloads_from_file() {
     let Some(consumer) = python::start("consume.py", &[&weir.service_url(), "lines", "s"]) else { return };
     assert_eq!(consumer.json()["subscribed"], true);
     for (line, cause) in [
-        (r#"{"key": "payload-7"}"#, "line 1: it has no payload"),
-        (r#"[{"payload": "a"}, {"payload": "b"}]"#, "it is an array"),
+        (r#"{"key": "payload-7"}"#, "line 1: the message has no payload"),
+        (r#"[{"payload": "a"}, {"payload": "b"}]"#, "found an array"),
     ] {
         let error = String::from_utf8(with_file(&weir, PRODUCE, line.as_bytes()).stderr).unwrap();
         assert!(error.contains(cause), "{error}");

@@ -183,11 +183,13 @@ fn candidate_has_no_effect_and_differences_are_reported() {
     assert_eq!(extension["candidate"]["crc32"], json!(artifacts::crc32(&even)));
 
     let table = command(&weir, &["extension", "diff", SWAP], 0);
-    for expected in ["judged by both", "accept -> reject", "ns a message, p99", "judging, compared since"] {
+    for expected in
+        ["evaluated by both", "accept -> reject", "ns per message, p99", "state: judging; compared since"]
+    {
         assert!(table.contains(expected), "{table}");
     }
     let list = command(&weir, &["extension", "list"], 0);
-    assert!(list.contains("is judging beside it (weir extension diff demo.Swap)"), "{list}");
+    assert!(list.contains("in shadow mode, state judging (weir extension diff demo.Swap)"), "{list}");
     assert!(command(&weir, &["extension", "show", SWAP], 0).contains("candidate state"), "{list}");
     let metrics = weir.call("GET", "/metrics", b"").ok().to_string();
     let differed = metrics.lines().find(|line| {
@@ -274,9 +276,12 @@ fn always_failing_candidate_is_stopped() {
             }
         });
         let state = stopped["state"].as_str().unwrap();
-        assert!(state.starts_with("stopped: it gave no verdict on "), "{state}");
-        assert!(state.contains(&format!("the last time: {kind}: ")), "{state}");
-        assert!(command(&weir, &["extension", "list"], 0).contains("is stopped: it gave no verdict"));
+        assert!(state.starts_with("stopped: the candidate returned no verdict for "), "{state}");
+        assert!(state.contains(&format!("last failure: {kind}: ")), "{state}");
+        assert!(
+            command(&weir, &["extension", "list"], 0)
+                .contains("state stopped: the candidate returned no verdict")
+        );
         assert!(
             weir.log().iter().any(|line| line.contains("WARN") && line.contains("candidate stopped")),
             "the stop should be logged"
@@ -304,7 +309,7 @@ fn candidate_stays_candidate_after_restart() {
     let path = artifacts::path("even", Form::Component);
     let output =
         command(&weir, &["extension", "register", path.to_str().unwrap(), "--class", SWAP, "--shadow"], 0);
-    assert!(output.contains("the candidate of demo.Swap judges beside the version in force"), "{output}");
+    assert!(output.contains("the candidate of demo.Swap is running in shadow mode"), "{output}");
     let weir = weir.kill().start();
     assert_eq!(weir.active_checksum(SWAP), Some(artifacts::crc32(&odd)));
     let mut traffic = Traffic::start(&weir, "restarted", SWAP, "1");
@@ -344,7 +349,7 @@ fn promotion_under_traffic_evaluates_each_message_once() {
         }
         promote.join().unwrap()
     });
-    assert!(output.contains("the candidate's version of demo.Swap is in force"), "{output}");
+    assert!(output.contains("the candidate's version of demo.Swap is now active"), "{output}");
     let first = traffic.sent;
     traffic.send((first..first + 50).map(number));
     let sent = traffic.sent;
@@ -367,7 +372,7 @@ fn promotion_under_traffic_evaluates_each_message_once() {
     let weir = weir.kill().start();
     assert_eq!(weir.active_checksum(SWAP), Some(artifacts::crc32(&even)));
     let output = command(&weir, &["extension", "rollback", SWAP], 0);
-    assert!(output.contains("demo.Swap is back to version"), "{output}");
+    assert!(output.contains("rolled back demo.Swap to version"), "{output}");
 }
 
 #[test]
@@ -378,13 +383,13 @@ fn invalid_candidates_are_rejected() {
     let without_active = put_candidate(&weir, SWAP, &even);
     assert_eq!(without_active.status, 409);
     assert!(
-        without_active.reason().contains("a candidate judges beside the version in force"),
+        without_active.reason().contains("a candidate is compared with the active version"),
         "{without_active}"
     );
     let _ = weir.register(SWAP, &odd).ok();
     let native = put_candidate(&weir, SWAP, &native);
     assert_eq!(native.status, 415, "{native}");
-    assert!(native.reason().contains("this is a native library"), "{native}");
+    assert!(native.reason().contains("the artifact is a native library"), "{native}");
     let lister = artifacts::read("any-lister", Form::Component).unwrap();
     assert_eq!(put_candidate(&weir, SWAP, &lister).status, 409);
     for (method, path) in [("GET", "diff"), ("POST", "promote"), ("POST", "replay?topic=t")] {

@@ -36,7 +36,7 @@ fn unread_listings_do_not_block_other_clients() {
     let _ = weir.put(&partitions, &json!(500)).ok();
     let list = || Fields::new().int(1, 1).bytes(2, "public/default");
     let _stalled = stalled_clients(&weir, 4, &frame(kind::GET_TOPICS_OF_NAMESPACE, list()).repeat(100));
-    wait_for_eviction(&weir, "does not read its responses");
+    wait_for_eviction(&weir, "is not reading its responses");
     let mut healthy = Connection::open(weir.pulsar);
     for _ in 0..3 {
         healthy.send(kind::GET_TOPICS_OF_NAMESPACE, list());
@@ -66,7 +66,7 @@ fn stalled_clients_hold_bounded_memory() {
     for socket in &mut unfinished {
         socket.write_all(&send[..100_000]).unwrap();
     }
-    wait_for_eviction(&weir, "stalled within a large frame");
+    wait_for_eviction(&weir, "stalled in the middle of a large frame");
     assert_eq!(healthy.publish(1, 1, &large).kind, kind::SEND_RECEIPT);
 
     // Without a limit, these responses would use 1 GB.

@@ -268,7 +268,7 @@ fn admin_client_inspects_messages_and_moves_cursors() {
     assert_eq!(result(&mut admin, "namespaces.getPublishRate\tpublic/default"), Value::Null);
     let terminated = admin.request(&format!("topics.terminateTopic\t{t}"));
     assert!(
-        matches!(&terminated, Err(DriverError::Error(text)) if text.starts_with("405 weir does not serve")),
+        matches!(&terminated, Err(DriverError::Error(text)) if text.starts_with("405 weir does not support")),
         "{terminated:?}"
     );
 }

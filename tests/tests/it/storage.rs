@@ -28,7 +28,7 @@ fn until_ready(weir: &Weir) {
 /// Asserts that `text` reports paused storage, with the cause and the time until the next attempt.
 #[track_caller]
 fn check_paused(text: &str) {
-    let rest = text.strip_prefix("storage is paused: File too large (os error 27), next try in ");
+    let rest = text.strip_prefix("storage is paused: File too large (os error 27); retrying in ");
     let seconds =
         rest.and_then(|rest| rest.strip_suffix(" s")).and_then(|seconds| seconds.parse::<u64>().ok());
     assert!(seconds.is_some_and(|seconds| (1..=10).contains(&seconds)), "{text}");
@@ -95,7 +95,7 @@ fn full_disk_is_reported_and_recovered_from() {
         (kind::SEND_ERROR, Some(error::PERSISTENCE)),
         "{response:?}"
     );
-    assert!(response.body.text(4).contains("the producer has to come again"), "{response:?}");
+    assert!(response.body.text(4).contains("the producer must reconnect"), "{response:?}");
     assert_eq!(connection.producer(TOPIC, 1, 6).kind, kind::PRODUCER_SUCCESS);
     let after = entry("p", 5, &[], b"after");
     connection.write(&frame_with(kind::SEND, Fields::new().int(1, 1).int(2, 5), &after));
@@ -128,7 +128,7 @@ fn missing_data_directory_is_reported_and_sends_fail() {
     // Detection does not depend on a client write.
     let (status, reason) = ready(&weir);
     assert_eq!(status, 503, "{reason}");
-    let gone = format!("{} is gone, or something else is in its place", data.join("store").display());
+    let gone = format!("data directory {} is missing or has been replaced", data.join("store").display());
     assert!(reason.contains(&gone), "{reason}");
     let response = peer.publish(1, 1, &entry("p", 1, &[], b"lost"));
     assert_eq!(
@@ -180,7 +180,7 @@ fn failed_deletion_deletes_nothing() {
     for _ in 0..2 {
         let failed = weir.call("DELETE", PATH, b"");
         assert!(failed.status >= 500 && failed.reason().contains("File too large"), "{failed}");
-        assert!(failed.reason().contains("persistent://public/default/full is not deleted"), "{failed}");
+        assert!(failed.reason().contains("cannot delete persistent://public/default/full:"), "{failed}");
     }
     // Connected consumers are closed, and find everything unchanged when they reconnect.
     consumer.read_kind(kind::CLOSE_CONSUMER);
@@ -277,6 +277,6 @@ fn stock_client_waits_for_disk_space_without_loss() {
     }
     assert_eq!(furthest, Some(199), "{received:?}");
     let log = weir.log();
-    let retries = log.iter().filter(|line| line.contains("the store does not work yet")).count();
+    let retries = log.iter().filter(|line| line.contains("cannot reopen the store")).count();
     assert!(retries < 30, "{retries} retries during a pause of a few seconds");
 }

@@ -15,7 +15,7 @@ use pulsar::{Consumer, ConsumerOptions, Producer, ProducerOptions, Pulsar, Tokio
 use regex::Regex;
 
 type Fields = HashMap<String, String>;
-type Answer = Result<String, Box<dyn Error>>;
+type Response = Result<String, Box<dyn Error>>;
 
 /// Open producers, consumers and readers, by the names that the test assigned.
 struct Client {
@@ -43,12 +43,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let mut words = line.split('\t');
         let verb = words.next().unwrap_or_default();
         let fields = words.filter_map(|word| word.split_once('='));
-        let (properties, given): (Fields, Fields) = fields
+        let (properties, arguments): (Fields, Fields) = fields
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .partition(|(name, _)| name.starts_with('.'));
         let properties = properties.into_iter().map(|(name, value)| (name[1..].to_owned(), value)).collect();
-        match client.answer(verb, &given, properties).await {
-            Ok(answer) => println!("{answer}"),
+        match client.execute(verb, &arguments, properties).await {
+            Ok(response) => println!("{response}"),
             Err(error) => {
                 println!("error\t{}", error.to_string().split_whitespace().collect::<Vec<_>>().join(" "))
             }
@@ -58,18 +58,18 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 impl Client {
-    async fn answer(&mut self, verb: &str, given: &Fields, properties: Fields) -> Answer {
-        let name = given["as"].as_str();
+    async fn execute(&mut self, verb: &str, arguments: &Fields, properties: Fields) -> Response {
+        let name = arguments["as"].as_str();
         match verb {
-            "produce" => return self.produce(given).await,
+            "produce" => return self.produce(arguments).await,
             "send" => {
                 let mut message = producer::Message {
-                    payload: given["payload"].clone().into_bytes(),
+                    payload: arguments["payload"].clone().into_bytes(),
                     properties,
-                    partition_key: given.get("key").cloned(),
+                    partition_key: arguments.get("key").cloned(),
                     ..Default::default()
                 };
-                if let Some(delay) = given.get("delay") {
+                if let Some(delay) = arguments.get("delay") {
                     let due = SystemTime::now() + Duration::from_millis(delay.parse()?);
                     message.deliver_at_time = Some(due.duration_since(UNIX_EPOCH)?.as_millis().try_into()?);
                 }
@@ -85,17 +85,20 @@ impl Client {
                     receipt.await?;
                 }
             }
-            "consume" => return self.consume(given, properties).await,
+            "consume" => return self.consume(arguments, properties).await,
             "read" => {
                 let options = ConsumerOptions::default()
                     .durable(false)
                     .with_initial_position(InitialPosition::Earliest);
-                let reader = self.pulsar.reader().with_topic(&given["topic"]).with_options(options);
+                let reader = self.pulsar.reader().with_topic(&arguments["topic"]).with_options(options);
                 self.readers.insert(name.to_owned(), reader.into_reader().await?);
             }
-            "receive" => return self.receive(name, Duration::from_millis(given["within"].parse()?)).await,
+            "receive" => {
+                return self.receive(name, Duration::from_millis(arguments["within"].parse()?)).await;
+            }
             "acknowledge" | "acknowledge-up-to" | "refuse" => {
-                let message = self.received.get(&given["payload"]).ok_or("the message was not received")?;
+                let message =
+                    self.received.get(&arguments["payload"]).ok_or("the message was not received")?;
                 let consumer = self.consumers.get_mut(name).ok_or("no such consumer")?;
                 match verb {
                     "acknowledge" => consumer.ack(message).await?,
@@ -127,18 +130,18 @@ impl Client {
         self.producers.get_mut(name).ok_or_else(|| "no such producer".into())
     }
 
-    async fn produce(&mut self, given: &Fields) -> Answer {
+    async fn produce(&mut self, arguments: &Fields) -> Response {
         // This client supports neither chunking nor explicit sequence IDs, which tests with a named producer
         // need.
-        if given.contains_key("chunked") || given.contains_key("name") {
+        if arguments.contains_key("chunked") || arguments.contains_key("name") {
             return Ok("unable".to_owned());
         }
-        let access_mode = match given.get("access").map(String::as_str) {
+        let access_mode = match arguments.get("access").map(String::as_str) {
             None => None,
             Some("Exclusive") => Some(1),
             Some(_) => Some(3),
         };
-        let compression = match given.get("compression").map(String::as_str) {
+        let compression = match arguments.get("compression").map(String::as_str) {
             Some("lz4") => Compression::Lz4(Default::default()),
             Some("zlib") => Compression::Zlib(Default::default()),
             Some("zstd") => Compression::Zstd(Default::default()),
@@ -146,7 +149,7 @@ impl Client {
             _ => Compression::None,
         };
         // Both schemas have the same name and differ in the type of their only field.
-        let schema = given.get("schema").map(|kind| Schema {
+        let schema = arguments.get("schema").map(|kind| Schema {
             name: "Order".to_owned(),
             schema_data: format!(
                 r#"{{"type":"record","name":"Order","fields":[{{"name":"amount","type":"{}"}}]}}"#,
@@ -157,23 +160,24 @@ impl Client {
             properties: Vec::new(),
         });
         let options = ProducerOptions {
-            batch_size: given.get("batch").map(|size| size.parse()).transpose()?,
+            batch_size: arguments.get("batch").map(|size| size.parse()).transpose()?,
             compression: Some(compression),
             access_mode,
             schema,
             ..Default::default()
         };
         let producer =
-            self.pulsar.producer().with_topic(&given["topic"]).with_options(options).build().await?;
-        self.producers.insert(given["as"].clone(), producer);
+            self.pulsar.producer().with_topic(&arguments["topic"]).with_options(options).build().await?;
+        self.producers.insert(arguments["as"].clone(), producer);
         Ok("ok".to_owned())
     }
 
-    async fn consume(&mut self, given: &Fields, properties: Fields) -> Answer {
-        if ["batch-index", "hashes", "receipts", "retries"].iter().any(|field| given.contains_key(*field)) {
+    async fn consume(&mut self, arguments: &Fields, properties: Fields) -> Response {
+        if ["batch-index", "hashes", "receipts", "retries"].iter().any(|field| arguments.contains_key(*field))
+        {
             return Ok("unable".to_owned());
         }
-        let kind = match given.get("type").map(String::as_str) {
+        let kind = match arguments.get("type").map(String::as_str) {
             Some("shared") => SubType::Shared,
             Some("failover") => SubType::Failover,
             Some("key-shared") => SubType::KeyShared,
@@ -185,18 +189,18 @@ impl Client {
         let mut consumer = self
             .pulsar
             .consumer()
-            .with_subscription(&given["subscription"])
+            .with_subscription(&arguments["subscription"])
             .with_subscription_type(kind)
             .with_options(options);
-        if let Some(patience) = given.get("patience") {
-            let patience = Duration::from_millis(patience.parse()?);
-            consumer = consumer.with_unacked_message_resend_delay(Some(patience));
+        if let Some(ack_timeout) = arguments.get("patience") {
+            let ack_timeout = Duration::from_millis(ack_timeout.parse()?);
+            consumer = consumer.with_unacked_message_resend_delay(Some(ack_timeout));
         }
-        if let Some(topic) = given.get("dead-letters") {
+        if let Some(topic) = arguments.get("dead-letters") {
             let policy = DeadLetterPolicy { max_redeliver_count: 1, dead_letter_topic: topic.clone() };
             consumer = consumer.with_dead_letter_policy(policy);
         }
-        consumer = match given.get("pattern") {
+        consumer = match arguments.get("pattern") {
             // The client searches a single namespace, which must be set explicitly.
             Some(pattern) => {
                 let name = pattern.split_once("://").map_or(pattern.as_str(), |(_domain, name)| name);
@@ -206,28 +210,28 @@ impl Client {
                     .with_lookup_namespace(namespace)
                     .with_topic_refresh(Duration::from_secs(1))
             }
-            None => consumer.with_topic(&given["topic"]),
+            None => consumer.with_topic(&arguments["topic"]),
         };
-        self.consumers.insert(given["as"].clone(), consumer.build().await?);
+        self.consumers.insert(arguments["as"].clone(), consumer.build().await?);
         Ok("ok".to_owned())
     }
 
-    async fn receive(&mut self, name: &str, within: Duration) -> Answer {
+    async fn receive(&mut self, name: &str, timeout: Duration) -> Response {
         let next = match self.consumers.get_mut(name) {
             Some(consumer) => consumer.try_next().boxed_local(),
             None => self.readers.get_mut(name).ok_or("no such consumer")?.try_next().boxed_local(),
         };
-        let Ok(message) = tokio::time::timeout(within, next).await else { return Ok("nothing".to_owned()) };
+        let Ok(message) = tokio::time::timeout(timeout, next).await else { return Ok("nothing".to_owned()) };
         let message = message?.ok_or("the consumer is closed")?;
         let payload = String::from_utf8(message.deserialize())?;
-        let mut answer = format!("ok\tpayload={payload}\ttopic={}", message.topic);
+        let mut response = format!("ok\tpayload={payload}\ttopic={}", message.topic);
         if let Some(key) = message.key() {
-            answer.push_str(&format!("\tkey={key}"));
+            response.push_str(&format!("\tkey={key}"));
         }
         for property in &message.metadata().properties {
-            answer.push_str(&format!("\t.{}={}", property.key, property.value));
+            response.push_str(&format!("\t.{}={}", property.key, property.value));
         }
         self.received.insert(payload, message);
-        Ok(answer)
+        Ok(response)
     }
 }

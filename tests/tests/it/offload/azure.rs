@@ -30,5 +30,8 @@ fn missing_container_is_named_in_error() {
     publish(&weir, TOPIC, 0..15);
     assert_eq!(trigger(&weir, TOPIC, last_ledger(&weir, TOPIC)).status, 204);
     let error = until_finished(&weir, TOPIC)["lastError"].to_string();
-    assert!(error.contains("there is no such bucket or container") && error.contains("/missing/"), "{error}");
+    assert!(
+        error.contains("the bucket or container does not exist") && error.contains("/missing/"),
+        "{error}"
+    );
 }

@@ -27,7 +27,7 @@ fn crash_at_any_step_loses_nothing_and_leaves_no_orphans() {
             until_offloaded(&weir, deleted_topic, &[true, false]);
             assert_eq!(weir.call("DELETE", &topic_path(deleted_topic), b"").status, 204);
         }
-        until_logged(&weir, "stays at this step of an offload");
+        until_logged(&weir, "blocking at offload fault point");
         if step == "hidden" {
             assert!(
                 !files(&weir.home().data().join("store/ledgers")).is_empty(),

@@ -140,5 +140,8 @@ fn missing_bucket_is_named_in_error() {
         .set("offload.to=s3://missing/weir")
         .start();
     let error = offload_one(&weir)["lastError"].to_string();
-    assert!(error.contains("there is no such bucket") && error.contains("/missing/weir/"), "{error}");
+    assert!(
+        error.contains("the bucket or container does not exist") && error.contains("/missing/weir/"),
+        "{error}"
+    );
 }

@@ -16,9 +16,9 @@ fn orphaned_object_is_deleted_and_logged() {
     until_local_copies_deleted(&weir, 1);
     let object = files(&archive(weir.home())).remove(0);
     assert!(run_cli(&weir, &["topic", "delete", "old"]).0);
-    until_logged(&weir, "objects that no ledger needs any more were deleted");
+    until_logged(&weir, "deleted objects that no ledger references any more");
     fs::write(&object, "late").unwrap();
-    until_logged(&weir, "objects that nothing knew of were deleted");
+    until_logged(&weir, "deleted orphan objects");
     assert!(!object.exists());
 }
 
@@ -39,7 +39,7 @@ fn restored_backup_does_not_delete_newer_objects() {
     let home = weir.kill();
     swap_directories();
     let weir = home.start();
-    until_logged(&weir, "not written from this data folder");
+    until_logged(&weir, "not written from this data directory");
     let home = weir.kill();
     swap_directories();
     assert_eq!(read(&home.start(), TOPIC, 25), (0..25).collect::<Vec<_>>());

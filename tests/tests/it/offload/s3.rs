@@ -91,7 +91,7 @@ fn objects_are_readable_after_s3_restart() {
     publish(&weir, TOPIC, 0..15);
     wait::until("the failure to be logged", || {
         let log = weir.log().join("\n");
-        if log.contains("ledgers not offloaded") { Ok(()) } else { Err(log) }
+        if log.contains("automatic offload failed") { Ok(()) } else { Err(log) }
     });
     let log = weir.log().join("\n");
     assert!(log.contains("SignatureDoesNotMatch") && !log.contains("wrong-and-secret"), "{log}");
@@ -118,12 +118,12 @@ fn noise(bytes: usize) -> Vec<u8> {
 
 #[test]
 fn crash_during_multipart_upload_leaves_no_parts() {
-    check_crash_in_parts("noted", "objects that no ledger needs any more were deleted");
+    check_crash_in_parts("noted", "deleted objects that no ledger references any more");
 }
 
 #[test]
 fn unrecorded_multipart_upload_is_garbage_collected() {
-    check_crash_in_parts("opened", "objects that nothing knew of were deleted");
+    check_crash_in_parts("opened", "deleted orphan objects");
 }
 
 fn check_crash_in_parts(step: &str, expected_log: &str) {
@@ -141,7 +141,7 @@ fn check_crash_in_parts(step: &str, expected_log: &str) {
         let payload = [&large[..], format!("#{n}").as_bytes()].concat();
         assert_eq!(client.publish(1, n, &entry("p", n, &[], &payload)).kind, kind::SEND_RECEIPT);
     }
-    until_logged(&weir, "stays at this step");
+    until_logged(&weir, "blocking at offload fault point");
     let weir = weir.kill().env("OFFLOAD_STOPS_AT", "").start();
     publish(&weir, TOPIC, 4..5);
     until_offloaded(&weir, TOPIC, &[true, true, false]);
