@@ -4,7 +4,7 @@
 //! types ignore them.
 
 mod candidate;
-mod why;
+mod diagnosis;
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 pub use candidate::{Contender, Cost, Diff, Difference, Differing, FailureKind, Replayed};
-pub use why::{Decision, JudgedAgain, Said, TraceLine, Traced, WhyMessage};
+pub use diagnosis::{Decision, JudgedAgain, Said, TraceLine, Traced, WhyMessage};
 
 /// An extension, as returned by `GET /weir/v1/extensions`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
