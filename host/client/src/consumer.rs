@@ -3,12 +3,13 @@
 //! One task per topic or partition subscribes, splits entries into messages and sends them to the consumer
 //! over a shared channel whose capacity is the receiver queue size. Permits are returned as messages enter
 //! that channel, so a server can make the client buffer at most twice the queue size. A consumer of many
-//! topics divides its permits among them (`PermitBudget`).
+//! topics divides its permits among them (`permits`).
 //!
 //! A task subscribes again when its connection closes or the server closes its consumer. A separate task
 //! periodically checks for new partitions (`partitions`).
 
 mod partitions;
+mod permits;
 mod start;
 mod task;
 

@@ -1,15 +1,16 @@
-//! Concurrent subscribing to a consumer's topics, and the permit budget that they share.
+//! Concurrent subscribing to a consumer's topics.
 
 use std::collections::VecDeque;
 use std::panic::resume_unwind;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use weir_wire::pulsar::command::InitialPosition;
 
+use super::permits::{PermitBudget, PermitShare};
 use super::task::{ShutdownSignals, SubscribeSpec, Task};
 use super::{ConsumerOptions, Source};
 use crate::client::Client;
@@ -53,8 +54,7 @@ impl TopicSubscriber {
         options: ConsumerOptions,
         messages: mpsc::WeakSender<Result<ReceivedMessage, Error>>,
     ) -> Self {
-        let (per_topic, total) = (options.queue.max(1), options.total_queue);
-        let budget = Arc::new(PermitBudget { per_topic, total, topics: AtomicU32::new(0) });
+        let budget = Arc::new(PermitBudget::new(options.queue.max(1), options.total_queue));
         Self { client, subscription, options, next_number: Arc::default(), budget, messages }
     }
 
@@ -117,40 +117,6 @@ async fn subscribe(
         task.run().await;
     });
     Ok(SubscribedTopic { number, source: Source { topic, id, connection, close, closing }, attached })
-}
-
-/// The limits on messages in flight for a consumer's topics.
-#[derive(Debug)]
-struct PermitBudget {
-    /// The limit per topic.
-    per_topic: u32,
-    /// The limit across all topics.
-    total: u32,
-    topics: AtomicU32,
-}
-
-/// A topic's share of the permit budget, released on drop.
-#[derive(Debug)]
-pub(super) struct PermitShare(Arc<PermitBudget>);
-
-impl PermitShare {
-    fn new(budget: &Arc<PermitBudget>) -> Self {
-        budget.topics.fetch_add(1, Ordering::Relaxed);
-        Self(Arc::clone(budget))
-    }
-
-    /// Returns the current share in messages, at least 1. It shrinks when topics are added and grows when
-    /// they are removed.
-    pub(super) fn messages(&self) -> u32 {
-        let topics = self.0.topics.load(Ordering::Relaxed).max(1);
-        self.0.per_topic.min(self.0.total / topics).max(1)
-    }
-}
-
-impl Drop for PermitShare {
-    fn drop(&mut self) {
-        self.0.topics.fetch_sub(1, Ordering::Relaxed);
-    }
 }
 
 /// Maximum number of concurrent requests of one kind, so that the server can still respond to other requests.

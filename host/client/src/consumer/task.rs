@@ -14,7 +14,7 @@ use weir_wire::pulsar::command::{
 };
 use weir_wire::pulsar::entry::{Entry, Message, verify_checksum};
 
-use super::start::PermitShare;
+use super::permits::PermitShare;
 use super::{CloseReply, ConsumerOptions};
 use crate::client::{Client, pairs, partition_of};
 use crate::connection::{Connection, DeliveredEntry};
@@ -78,16 +78,7 @@ impl Task {
     ) -> Result<Self, Error> {
         let ActiveSubscription { connection, deliveries, permits } = spec.subscribe(None).await?;
         subscribed.send_replace(Some(connection.clone()));
-        Ok(Self {
-            spec: spec,
-            messages,
-            subscribed,
-            connection,
-            deliveries,
-            shutdown: shutdown,
-            permits,
-            last: None,
-        })
+        Ok(Self { spec, messages, subscribed, connection, deliveries, shutdown, permits, last: None })
     }
 
     /// Runs until the consumer is dropped or closed, or subscribing again fails permanently.
@@ -126,7 +117,7 @@ impl Task {
                 sent = self.messages.send(message) => if sent.is_err() {
                     return Err((&mut self.shutdown.close_rx).await.ok());
                 },
-                order = &mut self.shutdown.close_rx => return Err(order.ok()),
+                close_reply = &mut self.shutdown.close_rx => return Err(close_reply.ok()),
             }
         }
         // A message that a filter withheld or rescheduled arrives late, and may have a negative entry id.
