@@ -42,14 +42,13 @@ impl Admin {
         call.timeout = STREAM_TIMEOUT;
         let (method, path) = (call.method.clone(), call.url.path().to_owned());
         let started = tokio::time::timeout(response_timeout, self.start_request(call)).await;
-        let idle_error = || idle_error(&method, &path);
-        let response = started.map_err(|_elapsed| idle_error())??;
+        let response = started.map_err(|_elapsed| idle_error(&method, &path, response_timeout))??;
         let status = response.status();
         if status.is_success() {
             return Ok(Lines { method, path, response, buffer: Vec::new(), item: PhantomData });
         }
-        let body =
-            tokio::time::timeout(IDLE_TIMEOUT, read(response)).await.map_err(|_elapsed| idle_error())?;
+        let body = tokio::time::timeout(IDLE_TIMEOUT, read(response)).await;
+        let body = body.map_err(|_elapsed| idle_error(&method, &path, IDLE_TIMEOUT))?;
         let body = body.map_err(|error| AdminError::transport(&method, &path, error))?;
         let reason = reason(status, &body.unwrap_or_default());
         Err(AdminError::Refused { reason, method, path, status })
@@ -77,7 +76,7 @@ impl<T: DeserializeOwned> Lines<T> {
                 return Err(self.invalid_response(format!("a line exceeds {MAX_LINE_BYTES} bytes")));
             }
             let chunk = tokio::time::timeout(IDLE_TIMEOUT, self.response.chunk()).await;
-            let chunk = chunk.map_err(|_elapsed| idle_error(&self.method, &self.path))?;
+            let chunk = chunk.map_err(|_elapsed| idle_error(&self.method, &self.path, IDLE_TIMEOUT))?;
             match chunk.map_err(|error| AdminError::transport(&self.method, &self.path, error))? {
                 Some(bytes) => self.buffer.extend_from_slice(&bytes),
                 None if self.buffer.iter().all(u8::is_ascii_whitespace) => return Ok(None),
@@ -93,7 +92,7 @@ impl<T: DeserializeOwned> Lines<T> {
     }
 }
 
-fn idle_error(method: &Method, path: &str) -> AdminError {
-    let reason = format!("the server sent nothing for {} s", IDLE_TIMEOUT.as_secs());
+fn idle_error(method: &Method, path: &str, waited: Duration) -> AdminError {
+    let reason = format!("the server sent nothing for {} s", waited.as_secs());
     AdminError::Answer { method: method.clone(), path: path.to_owned(), reason }
 }

@@ -251,3 +251,12 @@ async fn stream_skips_blank_lines_and_detects_truncation() {
     assert_eq!(error.status().map(|status| status.as_u16()), Some(503));
     assert!(error.to_string().contains("16 others"), "{error}");
 }
+
+#[tokio::test]
+async fn silent_stream_reports_the_timeout_that_elapsed() {
+    let (_silent_server, admin) = MockServer::start().await;
+    let call = admin.call(Method::GET, &["stream"], &[]);
+    let lines = with_timeout(admin.lines_with_timeout::<Value>(call, Duration::from_secs(1))).await;
+    let error = lines.err().unwrap().to_string();
+    assert!(error.ends_with("the server sent nothing for 1 s"), "{error}");
+}
