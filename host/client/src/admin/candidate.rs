@@ -5,7 +5,7 @@ use reqwest::Method;
 use serde_json::Value;
 
 use super::json_lines::Lines;
-use super::model::{Diff, Registered, Replayed};
+use super::model::{Diff, Registered, ReplayEvent};
 use super::weir::{EXTENSIONS, artifact, extension, force_query};
 use super::{Admin, AdminError, REGISTER_TIMEOUT};
 
@@ -81,7 +81,7 @@ impl Admin {
         class: &str,
         options: &ReplayOptions,
         component: Option<(Bytes, Option<&Value>)>,
-    ) -> Result<Lines<Replayed>, AdminError> {
+    ) -> Result<Lines<ReplayEvent>, AdminError> {
         let [a, b, c] = EXTENSIONS;
         let count = options.count.to_string();
         let from = if options.from.is_empty() { "earliest" } else { &options.from };

@@ -3,7 +3,7 @@
 use reqwest::Method;
 
 use super::json_lines::Lines;
-use super::model::{TraceLine, WhyMessage};
+use super::model::{MessageDiagnosis, TraceLine};
 use super::{Admin, AdminError};
 
 /// The decisions that a trace includes. The default includes all of them.
@@ -35,22 +35,34 @@ impl Admin {
     }
 
     /// Diagnoses a message: returns its delivery state in a subscription and the filters' decisions on it.
-    /// With `again`, the server also evaluates the message again as a dry run, which delivers nothing.
+    /// With `reevaluate`, the server also evaluates the message again as a dry run, which delivers nothing.
     ///
     /// # Errors
     /// 404 if the topic, subscription or message does not exist. 422 if the entry is a batch and the id has
     /// no batch index. 504 if a filter times out. See [`AdminError`].
+    pub async fn explain_message(
+        &self,
+        topic: &str,
+        subscription: &str,
+        message: &str,
+        reevaluate: bool,
+    ) -> Result<MessageDiagnosis, AdminError> {
+        let mut query = vec![("topic", topic), ("subscription", subscription), ("message", message)];
+        if reevaluate {
+            query.push(("again", "true"));
+        }
+        self.fetch_json(self.call(Method::GET, &["weir", "v1", "message", "why"], &query)).await
+    }
+
+    /// The former name of [`explain_message`](Self::explain_message).
+    #[doc(hidden)]
     pub async fn why(
         &self,
         topic: &str,
         subscription: &str,
         message: &str,
-        again: bool,
-    ) -> Result<WhyMessage, AdminError> {
-        let mut query = vec![("topic", topic), ("subscription", subscription), ("message", message)];
-        if again {
-            query.push(("again", "true"));
-        }
-        self.fetch_json(self.call(Method::GET, &["weir", "v1", "message", "why"], &query)).await
+        reevaluate: bool,
+    ) -> Result<MessageDiagnosis, AdminError> {
+        self.explain_message(topic, subscription, message, reevaluate).await
     }
 }

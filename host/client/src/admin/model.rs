@@ -11,8 +11,16 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-pub use candidate::{Contender, Cost, Diff, Difference, Differing, FailureKind, Replayed};
-pub use diagnosis::{Decision, JudgedAgain, Said, TraceLine, Traced, WhyMessage};
+pub use candidate::{ComparedVersion, Cost, Diff, Difference, FailureKind, ReplayEvent, VerdictDifference};
+pub use diagnosis::{Decision, FilterVerdict, MessageDiagnosis, Reevaluation, TraceLine, TraceRecord};
+
+// Names from release 2254e70. They are not deprecated, because that would fail builds that deny warnings.
+#[doc(hidden)]
+pub use self::{
+    ComparedVersion as Contender, FilterVerdict as Said, MessageDiagnosis as WhyMessage,
+    MessageView as ShownMessage, Reevaluation as JudgedAgain, ReplayEvent as Replayed, TraceRecord as Traced,
+    VerdictDifference as Differing,
+};
 
 /// An extension, as returned by `GET /weir/v1/extensions`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -281,7 +289,7 @@ pub struct QuarantinedMessage {
     #[serde(flatten)]
     pub quarantined: Quarantined,
     /// The content. `None` if it is unavailable.
-    pub message: Option<ShownMessage>,
+    pub message: Option<MessageView>,
     /// The reason why the content is unavailable.
     pub missing: Option<String>,
 }
@@ -289,7 +297,7 @@ pub struct QuarantinedMessage {
 /// The content of a message, prepared for display.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub struct ShownMessage {
+pub struct MessageView {
     /// The producer name.
     pub producer: String,
     /// The producer's sequence id.

@@ -75,8 +75,14 @@ impl Admin {
     ///
     /// # Errors
     /// See [`AdminError`].
-    pub async fn refused_files(&self) -> Result<Vec<RefusedFile>, AdminError> {
+    pub async fn rejected_files(&self) -> Result<Vec<RefusedFile>, AdminError> {
         self.fetch_json(self.call(Method::GET, &["weir", "v1", "refused"], &[])).await
+    }
+
+    /// The former name of [`rejected_files`](Self::rejected_files).
+    #[doc(hidden)]
+    pub async fn refused_files(&self) -> Result<Vec<RefusedFile>, AdminError> {
+        self.rejected_files().await
     }
 
     /// Lists the classes that the listing configuration or a binding references but that are not registered.

@@ -9,9 +9,9 @@ pub struct Diff {
     /// The class name.
     pub class: String,
     /// The active version.
-    pub in_force: Contender,
+    pub in_force: ComparedVersion,
     /// The candidate.
-    pub candidate: Contender,
+    pub candidate: ComparedVersion,
     /// `judging` while the candidate is evaluating messages. Otherwise, the reason why it is not.
     pub state: String,
     /// The start of the comparison, in milliseconds since the Unix epoch.
@@ -21,7 +21,7 @@ pub struct Diff {
     /// The number of messages on which both returned the same verdict.
     pub agreements: u64,
     /// The number of messages for each pair of differing verdicts.
-    pub differences: Vec<Differing>,
+    pub differences: Vec<VerdictDifference>,
     /// The candidate's failures, by kind.
     pub failures: Vec<FailureKind>,
     /// The number of messages that were not passed to the candidate, because it was behind or had used its
@@ -40,7 +40,7 @@ pub struct Diff {
 /// One of the two compared versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub struct Contender {
+pub struct ComparedVersion {
     /// The version that the extension declares.
     pub version: String,
     /// The SHA-256 of the artifact, in hex.
@@ -50,7 +50,7 @@ pub struct Contender {
 /// A pair of differing verdicts and how often it occurred.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub struct Differing {
+pub struct VerdictDifference {
     /// The active version's verdict: `accept`, `reject`, `reschedule`, or `broke` for a failure.
     pub in_force: String,
     /// The candidate's verdict.
@@ -106,7 +106,7 @@ pub struct Difference {
 /// A line of a replay's output: a difference, a progress count, the final result or an error.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub struct Replayed {
+pub struct ReplayEvent {
     /// A message on which the two versions returned different verdicts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub difference: Option<Difference>,

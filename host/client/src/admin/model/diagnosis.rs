@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// The diagnosis of a message: its delivery state in one subscription, and the filters' decisions on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub struct WhyMessage {
+pub struct MessageDiagnosis {
     /// The topic or partition.
     pub topic: String,
     /// The subscription.
@@ -48,7 +48,7 @@ pub struct WhyMessage {
     pub remembered_since: Option<u64>,
     /// The result of evaluating the message again, if that was requested.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub again: Option<JudgedAgain>,
+    pub again: Option<Reevaluation>,
 }
 
 /// The decision of a filter chain on one evaluation of a message.
@@ -61,7 +61,7 @@ pub struct Decision {
     /// or `discarded`.
     pub outcome: String,
     /// The verdict of each filter in the chain, in evaluation order.
-    pub filters: Vec<Said>,
+    pub filters: Vec<FilterVerdict>,
     /// The reason why the message could not be evaluated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
@@ -70,7 +70,7 @@ pub struct Decision {
 /// The verdict of one filter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub struct Said {
+pub struct FilterVerdict {
     /// The class name.
     pub class: String,
     /// The version that the extension declares. Empty if no version could be called.
@@ -85,7 +85,7 @@ pub struct Said {
 /// A trace record: the decision on one message for one subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub struct Traced {
+pub struct TraceRecord {
     /// The topic or partition.
     pub topic: String,
     /// The subscription.
@@ -103,7 +103,7 @@ pub struct Traced {
 pub struct TraceLine {
     /// A trace record.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub decision: Option<Traced>,
+    pub decision: Option<TraceRecord>,
     /// The number of decisions that were dropped because the client read too slowly.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost: Option<u64>,
@@ -112,7 +112,7 @@ pub struct TraceLine {
 /// The result of evaluating a message again as a dry run, which delivers nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
-pub struct JudgedAgain {
+pub struct Reevaluation {
     /// The filters' decision. `None` if no filter was called.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub decision: Option<Decision>,
