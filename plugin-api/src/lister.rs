@@ -25,7 +25,7 @@ use crate::verdict::Error;
 ///     fn answer<'t>(&mut self, request: &Request, topics: &Topics<'t>) -> Result<Set<'t>, Error> {
 ///         let shared = topics.with_property("team", "all");
 ///         match request.properties.get("team") {
-///             Some(team) => shared.unite(&topics.with_property("team", team)),
+///             Some(team) => shared.union(&topics.with_property("team", team)),
 ///             None => Ok(shared),
 ///         }
 ///     }
@@ -191,7 +191,7 @@ impl Set<'_> {
     ///
     /// # Errors
     /// Same as [`intersect`](Self::intersect).
-    pub fn unite(&self, other: &Self) -> Result<Self, Error> {
+    pub fn union(&self, other: &Self) -> Result<Self, Error> {
         Ok(Self { host: self.host, handle: self.host.unite(self.handle, other.handle)? })
     }
 
@@ -199,8 +199,20 @@ impl Set<'_> {
     ///
     /// # Errors
     /// Same as [`intersect`](Self::intersect).
-    pub fn without(&self, other: &Self) -> Result<Self, Error> {
+    pub fn difference(&self, other: &Self) -> Result<Self, Error> {
         Ok(Self { host: self.host, handle: self.host.without(self.handle, other.handle)? })
+    }
+
+    /// The former name of [`union`](Self::union).
+    #[doc(hidden)]
+    pub fn unite(&self, other: &Self) -> Result<Self, Error> {
+        self.union(other)
+    }
+
+    /// The former name of [`difference`](Self::difference).
+    #[doc(hidden)]
+    pub fn without(&self, other: &Self) -> Result<Self, Error> {
+        self.difference(other)
     }
 
     /// Returns up to `limit` full topic names in order, starting at index `start`. This materializes the

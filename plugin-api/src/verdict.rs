@@ -18,8 +18,8 @@ pub enum Verdict {
 impl Verdict {
     /// Returns [`Accept`](Self::Accept) if the condition is true, and [`Reject`](Self::Reject) otherwise.
     #[inline(always)]
-    pub const fn accept_if(so: bool) -> Self {
-        if so { Self::Accept } else { Self::Reject }
+    pub const fn accept_if(condition: bool) -> Self {
+        if condition { Self::Accept } else { Self::Reject }
     }
 }
 
@@ -33,16 +33,22 @@ pub struct Error(String);
 
 impl Error {
     /// Creates an error with the given message.
-    pub fn new(sentence: impl fmt::Display) -> Self {
-        Self(sentence.to_string())
+    pub fn new(message: impl fmt::Display) -> Self {
+        Self(message.to_string())
     }
 
     /// Returns the error message.
-    pub fn sentence(&self) -> &str {
+    pub fn message(&self) -> &str {
         &self.0
     }
 
-    pub(crate) fn into_sentence(self) -> String {
+    /// The former name of [`message`](Self::message).
+    #[doc(hidden)]
+    pub fn sentence(&self) -> &str {
+        self.message()
+    }
+
+    pub(crate) fn into_message(self) -> String {
         self.0
     }
 }
@@ -75,7 +81,7 @@ pub(crate) fn encode(verdict: Result<Verdict, Error>) -> (u8, u32) {
         // Cap the delay at `u32::MAX` milliseconds, about 49 days. A broker would not keep a longer one.
         Ok(Verdict::Reschedule(delay)) => (2, u32::try_from(delay.as_millis()).unwrap_or(u32::MAX)),
         Err(error) => {
-            crate::log::warn(error.sentence());
+            crate::log::warn(error.message());
             (3, 0)
         }
     }

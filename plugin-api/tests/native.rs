@@ -201,7 +201,7 @@ impl TopicLister for Seen {
         }
         let own = topics.named(&["persistent://a/b/x", "persistent://a/b/y"])?;
         assert_eq!(own.names(0, 10), ["persistent://a/b/x", "persistent://a/b/y"]);
-        topics.with_property(key, "value").without(&own)
+        topics.with_property(key, "value").difference(&own)
     }
 }
 

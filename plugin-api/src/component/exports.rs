@@ -70,7 +70,7 @@ impl<F: MessageFilter> Filter<F> {
                 unsafe { *self.0.get() = Some((ready, batch)) };
                 result(OK, fields.into_bytes())
             }
-            Err(error) => result(ERR, error.into_sentence().into_bytes()),
+            Err(error) => result(ERR, error.into_message().into_bytes()),
         }
     }
 
@@ -86,7 +86,7 @@ impl<F: MessageFilter> Filter<F> {
         };
         // SAFETY: the batch stays in the arena until this export returns.
         if let Err(error) = unsafe { batch.read(bytes, len) } {
-            return result(ERR, error.into_sentence().into_bytes());
+            return result(ERR, error.into_message().into_bytes());
         }
         // SAFETY: nothing else uses `ANSWER` during this call.
         let answer = unsafe { ANSWER.get() };
@@ -168,7 +168,7 @@ impl<L: TopicLister> Lister<L> {
                 unsafe { *self.0.get() = Some(lister) };
                 result(OK, b"[]".to_vec())
             }
-            Err(error) => result(ERR, error.into_sentence().into_bytes()),
+            Err(error) => result(ERR, error.into_message().into_bytes()),
         }
     }
 
@@ -194,7 +194,7 @@ impl<L: TopicLister> Lister<L> {
                 *words = [OK, handle, 0];
                 words.as_ptr()
             }
-            Err(error) => result(ERR, error.into_sentence().into_bytes()),
+            Err(error) => result(ERR, error.into_message().into_bytes()),
         }
     }
 }

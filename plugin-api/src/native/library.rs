@@ -172,7 +172,7 @@ impl crate::lister::Host for Sets<'_> {
 fn catch_failure<T>(code: impl FnOnce() -> Result<T, Error>) -> Result<T, Failure> {
     match catch_unwind(AssertUnwindSafe(code)) {
         Ok(Ok(value)) => Ok(value),
-        Ok(Err(error)) => Err(Failure::Error(error.into_sentence().into())),
+        Ok(Err(error)) => Err(Failure::Error(error.into_message().into())),
         Err(payload) => Err(Failure::Panic(panic_text(payload).into())),
     }
 }

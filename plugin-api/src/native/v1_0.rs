@@ -147,7 +147,7 @@ impl super::row::Ask for Batch<'_> {
     fn payload(&self, row: u32) -> Result<&[u8], Error> {
         match self.payloads.payload(row) {
             RResult::ROk(bytes) => Ok(bytes.as_slice()),
-            RResult::RErr(sentence) => Err(Error::new(sentence)),
+            RResult::RErr(message) => Err(Error::new(message)),
         }
     }
 }

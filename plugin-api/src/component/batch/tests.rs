@@ -237,5 +237,5 @@ fn unknown_layout_version_is_rejected() {
     let mut batch = Batch::new(&properties(0));
     // SAFETY: only the header is read.
     let error = unsafe { batch.read(bytes.as_ptr(), bytes.len()) }.unwrap_err();
-    assert!(error.sentence().contains("layout"), "{error}");
+    assert!(error.message().contains("layout"), "{error}");
 }

@@ -28,12 +28,12 @@ impl TopicLister for AnyLister {
             "none" => topics.named::<&str>(&[]),
             "with-property" => Ok(topics.with_property(property("key")?, property("value")?)),
             "matching" => topics.matching(property("pattern")?),
-            "not-matching" => topics.all().without(&topics.matching(property("pattern")?)?),
+            "not-matching" => topics.all().difference(&topics.matching(property("pattern")?)?),
             // The names are separated by spaces.
             "named" => topics.named(&property("names")?.split(' ').collect::<Vec<_>>()),
             "named-or-matching" => {
                 let named = topics.named(&property("names")?.split(' ').collect::<Vec<_>>())?;
-                named.unite(&topics.matching(property("pattern")?)?)
+                named.union(&topics.matching(property("pattern")?)?)
             }
             // Reads the names in pages of three and selects every other one.
             "every-other" => {
@@ -70,7 +70,7 @@ impl TopicLister for AnyLister {
             "hoard" => {
                 let mut sets = vec![topics.all()];
                 for _ in 0..1_000_000 {
-                    sets.push(sets[0].unite(&sets[0])?);
+                    sets.push(sets[0].union(&sets[0])?);
                 }
                 Ok(sets.swap_remove(0))
             }
