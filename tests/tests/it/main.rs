@@ -52,6 +52,7 @@ mod ready;
 mod reference;
 mod registering;
 mod released;
+mod released_api;
 mod remoting;
 mod replay;
 mod restart;
