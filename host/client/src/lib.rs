@@ -14,16 +14,22 @@
 //!
 //! Every request has a timeout, and errors name the request and the cause. TLS is not supported.
 
-pub mod admin;
-pub mod blocking;
-pub mod client;
-mod connection;
-pub mod consumer;
-pub mod discovery;
+// The modules are listed bottom-up: each group uses only the groups before it.
 pub mod error;
 mod message;
-pub mod pattern;
+
+pub mod admin;
+mod connection;
+
+pub mod blocking;
+pub mod client;
+
+pub mod consumer;
+pub mod discovery;
 pub mod producer;
+
+pub mod pattern;
+
 #[cfg(test)]
 mod testing;
 
