@@ -53,6 +53,7 @@ mod ready;
 mod reference;
 mod registering;
 mod released;
+mod released_api;
 mod remoting;
 mod replay;
 mod restart;
