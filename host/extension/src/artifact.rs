@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use sha2::{Digest, Sha256};
 
 use crate::compiled::{CodeCache, Compiler, TierUpWorker};
 use crate::component::{self, Runtime, Tier};
@@ -354,37 +353,6 @@ impl Loader {
             damaged: counters.damaged.load(Ordering::Relaxed),
         }
     }
-}
-
-/// A filter instance and the fields that it reads.
-#[doc(hidden)]
-pub type FilterAndFields = (Box<dyn MessageFilter>, Arc<[Field]>);
-
-/// Creates a filter instance from a file without the registry, for benchmarks. Compiled code is cached in
-/// `directory`, and the current executable is used as the child process.
-///
-/// # Errors
-/// Returns a message if the file is not a valid artifact or rejects `config`.
-#[doc(hidden)]
-pub fn open_filter(path: &Path, config: &str, directory: &Path) -> Result<FilterAndFields, String> {
-    let bytes = std::fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    // Skip Winch: benchmarks measure the code that runs in steady state.
-    let options = LoaderOptions { winch_from: usize::MAX, ..LoaderOptions::new(directory.to_owned()) };
-    let loader =
-        Loader::new(options).map_err(|error| format!("cannot use {}: {error}", directory.display()))?;
-    let digest: String = Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect();
-    // On a busy machine a thread may wait longer than the default deadline.
-    let limits = Limits { deadline: Duration::from_secs(60), ..Limits::default() };
-    let open = || {
-        Ok::<_, OpenError>(match Loader::sniff(&bytes)? {
-            Form::Component => loader.component(&bytes, &digest, limits)?,
-            _ => loader.native(&bytes, &digest, path, limits)?,
-        })
-    };
-    let loaded = open().map_err(|error| error.to_string())?;
-    let fields: Arc<[Field]> = loaded.configure(config).map_err(|failure| failure.to_string())?.into();
-    let filter = loaded.filter(config, &fields).map_err(|failure| failure.to_string())?;
-    Ok((filter, fields))
 }
 
 #[cfg(test)]

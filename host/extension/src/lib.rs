@@ -27,8 +27,6 @@ mod subprocess;
 mod testing;
 pub mod watch;
 
-#[doc(hidden)]
-pub use artifact::{FilterAndFields, open_filter};
 pub use artifact::{Grant, Grants, Limits, LoaderMetrics, LoaderOptions};
 pub use builtin::Builtin;
 pub use cpu_yield::{CpuYielder, yield_cpu};

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 
-use crate::artifact::{FilterAndFields, Limits, LoadedArtifact, Loader, LoaderOptions, OpenError};
+use crate::artifact::{Limits, LoadedArtifact, Loader, LoaderOptions, OpenError};
 use crate::filter::{CallFailure, MessageFilter, Verdict};
 use crate::message::{Field, Messages};
 use crate::subprocess::tests::this_program;
@@ -88,6 +88,8 @@ pub(crate) fn wait_until(what: &str, condition: impl Fn() -> bool) {
 pub(crate) fn wat_component(name: &str) -> Vec<u8> {
     wat::parse_file(format!("{}/../../tests/wat/{name}.wat", env!("CARGO_MANIFEST_DIR"))).unwrap()
 }
+
+type FilterAndFields = (Box<dyn MessageFilter>, Arc<[Field]>);
 
 /// Creates a filter instance and returns it with the fields that it reads.
 pub(crate) fn filter(loaded: &dyn LoadedArtifact, config: &str) -> Result<FilterAndFields, CallFailure> {
