@@ -1,0 +1,113 @@
+//! Built-in extensions: closures behind the same trait as loaded artifacts, so callers need no special case
+//! for them.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use weir_runtime::{Description, LoadedArtifact};
+use weir_types::{CallFailure, CallFailureKind, ClassName, Field, Kind, MessageFilter, TopicLister};
+
+type NewFilter = dyn Fn(&Value) -> Result<Box<dyn MessageFilter>, CallFailure> + Send + Sync;
+type NewLister = dyn Fn(&Value) -> Result<Box<dyn TopicLister>, CallFailure> + Send + Sync;
+type FieldsFn = dyn Fn(&Value) -> Result<Vec<Field>, CallFailure> + Send + Sync;
+
+/// A built-in extension for the [`Registry`](crate::Registry).
+pub struct Builtin {
+    description: Description,
+    reads: Box<FieldsFn>,
+    factory: Factory,
+}
+
+enum Factory {
+    Filter(Box<NewFilter>),
+    Lister(Box<NewLister>),
+}
+
+impl Builtin {
+    /// Creates a filter that reads `fields`. `new` creates an instance from a configuration.
+    pub fn filter(
+        class: ClassName,
+        fields: Vec<Field>,
+        new: impl Fn(&Value) -> Result<Box<dyn MessageFilter>, CallFailure> + Send + Sync + 'static,
+    ) -> Self {
+        let reads = Box::new(move |_: &Value| Ok(fields.clone()));
+        Self { description: describe(class, Kind::Filter), reads, factory: Factory::Filter(Box::new(new)) }
+    }
+
+    /// Creates a lister. `new` creates an instance from a configuration.
+    pub fn lister(
+        class: ClassName,
+        new: impl Fn(&Value) -> Result<Box<dyn TopicLister>, CallFailure> + Send + Sync + 'static,
+    ) -> Self {
+        let reads = Box::new(|_: &Value| Ok(Vec::new()));
+        Self { description: describe(class, Kind::Lister), reads, factory: Factory::Lister(Box::new(new)) }
+    }
+
+    /// Sets the JSON Schema of the configuration. By default any object is accepted.
+    #[must_use]
+    pub fn with_schema(mut self, schema: Value) -> Self {
+        self.description.schema = schema;
+        self
+    }
+
+    /// Sets the version. The default is weir's version.
+    #[must_use]
+    pub fn with_version(mut self, version: &str) -> Self {
+        version.clone_into(&mut self.description.version);
+        self
+    }
+
+    /// Sets a function that derives the fields to read from the configuration. An error rejects the
+    /// configuration.
+    #[must_use]
+    pub fn with_reads(
+        mut self,
+        reads: impl Fn(&Value) -> Result<Vec<Field>, CallFailure> + Send + Sync + 'static,
+    ) -> Self {
+        self.reads = Box::new(reads);
+        self
+    }
+}
+
+impl LoadedArtifact for Builtin {
+    fn description(&self) -> &Description {
+        &self.description
+    }
+
+    fn configure(&self, config: &str) -> Result<Vec<Field>, CallFailure> {
+        (self.reads)(&parse(config)?)
+    }
+
+    fn filter(&self, config: &str, _: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, CallFailure> {
+        match &self.factory {
+            Factory::Filter(new) => new(&parse(config)?),
+            Factory::Lister(_) => Err(error(format!("{} is not a filter", self.description.class))),
+        }
+    }
+
+    fn lister(&self, config: &str) -> Result<Box<dyn TopicLister>, CallFailure> {
+        match &self.factory {
+            Factory::Lister(new) => new(&parse(config)?),
+            Factory::Filter(_) => Err(error(format!("{} is not a lister", self.description.class))),
+        }
+    }
+}
+
+fn describe(class: ClassName, kind: Kind) -> Description {
+    Description {
+        class,
+        kinds: vec![kind],
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        contract: "1.0".to_owned(),
+        schema: json!({ "type": "object" }),
+    }
+}
+
+fn parse(config: &str) -> Result<Value, CallFailure> {
+    serde_json::from_str(config)
+        .map_err(|cause| error(format!("the configuration is not valid JSON: {cause}")))
+}
+
+fn error(reason: String) -> CallFailure {
+    CallFailure { kind: CallFailureKind::Error, reason }
+}

@@ -1,0 +1,174 @@
+//! Candidates: versions that evaluate messages in shadow mode, without affecting delivery.
+//!
+//! A candidate passes the same validation as a version to be activated, so that its promotion is predictable.
+//! It is stored with the registration of its class. A class has at most one: a new candidate replaces it, and
+//! removing the class removes it. `weir-filter` looks it up with [`candidate`](super::Registry::candidate)
+//! and compares its verdicts.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use weir_types::ClassName;
+
+use super::empty_config;
+use super::info::CandidateInfo;
+use super::table::{Entry, VersionRecord};
+use super::version::{ConfiguredExtension, Version};
+
+/// Maximum number of candidates across all classes. Each has its own thread and instances.
+pub const MAX_CANDIDATES: usize = 16;
+
+static NEXT_ID: AtomicU64 = AtomicU64::new(1);
+
+/// The persisted form of a candidate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredCandidate {
+    pub record: VersionRecord,
+    /// The configuration uploaded with the candidate. It becomes the class configuration on promotion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub config: Option<Value>,
+}
+
+/// A candidate paired with one active version and one class configuration. When either changes, a new
+/// `Candidate` replaces this one and the comparison restarts.
+pub struct Candidate {
+    id: u64,
+    class: ClassName,
+    stored: StoredCandidate,
+    /// The loaded version, or the reason why it failed to load at startup.
+    opened: Result<Arc<Version>, String>,
+    /// The configuration used if a binding has none: the candidate's own, or else the class configuration.
+    config: Option<Arc<Value>>,
+    since: SystemTime,
+    stopped: OnceLock<String>,
+}
+
+impl Candidate {
+    pub(super) fn new(
+        class: ClassName,
+        stored: StoredCandidate,
+        opened: Result<Arc<Version>, String>,
+        class_config: Option<&Arc<Value>>,
+    ) -> Arc<Self> {
+        let config = stored.config.clone().map(Arc::new).or_else(|| class_config.cloned());
+        Arc::new(Self {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
+            class,
+            stored,
+            opened,
+            config,
+            since: SystemTime::now(),
+            stopped: OnceLock::new(),
+        })
+    }
+
+    /// Returns a new candidate for the same version, after the active version or class configuration changed.
+    pub(super) fn restarted(&self, class_config: Option<&Arc<Value>>) -> Arc<Self> {
+        Self::new(self.class.clone(), self.stored.clone(), self.opened.clone(), class_config)
+    }
+
+    /// Returns an independent copy. Stopping the copy does not affect the registered candidate.
+    pub fn detached(&self) -> Arc<Self> {
+        self.restarted(self.config.as_ref())
+    }
+
+    pub(super) fn stored(&self) -> &StoredCandidate {
+        &self.stored
+    }
+
+    /// Returns a unique id. It changes when the candidate is compared with another active version.
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Returns the class name.
+    pub fn class(&self) -> &ClassName {
+        &self.class
+    }
+
+    /// Returns the version that the artifact declares.
+    pub fn version(&self) -> &str {
+        &self.stored.record.version
+    }
+
+    /// Returns the SHA-256 of the artifact, in lower-case hex.
+    pub fn sha256(&self) -> &str {
+        &self.stored.record.checksums.sha256
+    }
+
+    /// Returns when the comparison with the currently active version started.
+    pub fn since(&self) -> SystemTime {
+        self.since
+    }
+
+    /// Returns the candidate with a binding's `config`, or with the configuration that it would have if
+    /// promoted. The first call runs extension code, so do not call this on the delivery path.
+    ///
+    /// # Errors
+    /// Returns a message if the candidate failed to load or rejects the configuration.
+    pub fn configured(&self, config: Option<&Value>) -> Result<Arc<ConfiguredExtension>, String> {
+        let version = self.opened.as_ref().map_err(Clone::clone)?;
+        let empty = empty_config();
+        let config = config.or(self.config.as_deref()).unwrap_or(&empty);
+        version
+            .configured(config)
+            .map_err(|rejection| format!("the candidate rejects its configuration: {rejection}"))
+    }
+
+    /// Stops the candidate so that it is not called again. Only the first reason is recorded.
+    pub fn stop(&self, reason: String) {
+        // An error means that it was already stopped.
+        drop(self.stopped.set(reason));
+    }
+
+    /// Returns the reason why the candidate was stopped or failed to load.
+    pub fn stopped(&self) -> Option<&str> {
+        let not_loaded = self.opened.as_ref().err();
+        self.stopped.get().or(not_loaded).map(String::as_str)
+    }
+
+    /// Returns `judging` if the candidate is running, or else its state and the reason.
+    pub fn state(&self) -> String {
+        match (&self.opened, self.stopped.get()) {
+            (Err(reason), _) => format!("not loaded: {reason}"),
+            (Ok(_), Some(reason)) => format!("stopped: {reason}"),
+            (Ok(_), None) => "judging".to_owned(),
+        }
+    }
+
+    pub(super) fn info(&self) -> CandidateInfo {
+        let StoredCandidate { record, config } = &self.stored;
+        CandidateInfo {
+            version: record.version.clone(),
+            crc32: format!("{:08x}", record.checksums.crc32),
+            sha256: record.checksums.sha256.clone(),
+            form: record.form,
+            size: record.checksums.size,
+            source: record.origin.to_string(),
+            since: record.since,
+            state: self.state(),
+            config: config.clone(),
+        }
+    }
+
+    /// Returns whether the candidate has this digest and configuration and is running.
+    pub(super) fn matches(&self, sha256: &str, config: Option<&Value>) -> bool {
+        self.sha256() == sha256 && self.stored.config.as_ref() == config && self.stopped().is_none()
+    }
+}
+
+impl Entry {
+    /// Returns the candidate to keep when the version with this digest is activated. Returns `None` if that
+    /// version is the candidate itself.
+    pub(super) fn candidate_after_swap(
+        &self,
+        sha256: &str,
+        config: Option<&Arc<Value>>,
+    ) -> Option<Arc<Candidate>> {
+        let candidate = self.candidate.as_ref().filter(|candidate| candidate.sha256() != sha256)?;
+        Some(candidate.restarted(config))
+    }
+}

@@ -1,0 +1,39 @@
+//! Artifact checksums.
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use weir_types::yielding_chunks;
+
+/// Checksums of an artifact. The CRC32 shows whether a registration has changed, and the SHA-256 is the
+/// artifact's identity.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Checksums {
+    /// CRC32, as computed by zip and Java.
+    pub crc32: u32,
+    /// SHA-256, in lower-case hex.
+    pub sha256: String,
+    /// Size in bytes.
+    pub size: u64,
+}
+
+impl Checksums {
+    /// Computes the checksums of `bytes`.
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        let (mut crc32, mut sha256) = (crc32fast::Hasher::new(), Sha256::new());
+        for chunk in yielding_chunks(bytes) {
+            crc32.update(chunk);
+            sha256.update(chunk);
+        }
+        Self { crc32: crc32.finalize(), sha256: hex(&sha256.finalize()), size: bytes.len() as u64 }
+    }
+}
+
+/// Encodes bytes as lower-case hex.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    use std::fmt::Write as _;
+    let mut text = String::with_capacity(bytes.len() * 2);
+    for byte in bytes {
+        write!(text, "{byte:02x}").expect("writing to a String cannot fail");
+    }
+    text
+}

@@ -1,0 +1,381 @@
+//! Errors from registration, configuration, rollback, removal and lookup.
+
+use std::io;
+use std::path::PathBuf;
+
+use weir_types::{ClassName, Kind};
+
+/// The reason why an artifact was not registered. The active version, if any, is unchanged.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RegisterError {
+    /// The artifact exceeds the size limit.
+    #[error("the artifact has {size} bytes; the limit is {limit} (plugins.max-artifact-size)")]
+    TooLarge {
+        /// The announced or measured size, in bytes.
+        size: u64,
+        /// The size limit, in bytes.
+        limit: u64,
+    },
+    /// The bytes are truncated, or are neither a WebAssembly component nor a shared library.
+    #[error("not an extension: {0}")]
+    NotAnArtifact(String),
+    /// A native library was uploaded. That is not allowed, because it would run with weir's permissions.
+    #[error(
+        "the artifact is a native library, which can be loaded only from the plugin directory; \
+             upload a WebAssembly component instead"
+    )]
+    NativeOverSocket,
+    /// The native library is not on the configured allow list.
+    #[error("native library with sha256 {sha256} is not listed in plugins.native-sha256")]
+    NativeNotAllowed {
+        /// The library's digest, in lower-case hex.
+        sha256: String,
+    },
+    /// The artifact cannot be loaded or violates the contract.
+    #[error("{0}")]
+    Rejected(String),
+    /// The class is built in and cannot be replaced.
+    #[error("{class} is built into weir and cannot be replaced; use a different class name")]
+    BuiltIn {
+        /// The class.
+        class: ClassName,
+    },
+    /// A different artifact with the same CRC32 is registered. Clients that compare checksums would confuse
+    /// the two.
+    #[error(
+        "{class}: another artifact with the same crc32 {crc32:08x} is registered (registered sha256 \
+             {registered}, new sha256 {found}); modify the artifact, for example its version number"
+    )]
+    ChecksumConflict {
+        /// The class.
+        class: ClassName,
+        /// The CRC32 of both artifacts.
+        crc32: u32,
+        /// SHA-256 of the registered artifact.
+        registered: String,
+        /// SHA-256 of the new artifact.
+        found: String,
+    },
+    /// The checksum declared in the request does not match the artifact.
+    #[error("the artifact has {which} {actual}, but the request declared {declared}")]
+    ChecksumMismatch {
+        /// `crc32` or `sha256`.
+        which: &'static str,
+        /// The checksum in the request.
+        declared: String,
+        /// The computed checksum.
+        actual: String,
+    },
+    /// The artifact declares a different class than the request.
+    #[error("the artifact declares class {found}, but was uploaded as {declared}")]
+    ClassMismatch {
+        /// The class in the request.
+        declared: ClassName,
+        /// The class that the artifact declares.
+        found: ClassName,
+    },
+    /// Another file in the plugin directory already provides this class.
+    #[error("class {class} is already provided by {}; remove one of the two files", first.display())]
+    SourceConflict {
+        /// The class.
+        class: ClassName,
+        /// The file that already provides the class.
+        first: PathBuf,
+    },
+    /// The file previously provided a different class, which is still in use.
+    #[error(
+        "the file now declares {class}, but it provides {previous}, which is in use as a {kind}; put \
+             {class} in a separate file, or stop using {previous} first"
+    )]
+    ClassChanged {
+        /// The class that the file now declares.
+        class: ClassName,
+        /// The active class that the file provides.
+        previous: ClassName,
+        /// How the active class is used.
+        kind: Kind,
+    },
+    /// The class is in use as a kind that this artifact does not implement.
+    #[error("{class} is in use as a {expected}, but the artifact is a {}", format_kinds(found))]
+    WrongKind {
+        /// The class.
+        class: ClassName,
+        /// How the class is used.
+        expected: Kind,
+        /// The kinds that the artifact declares.
+        found: Vec<Kind>,
+    },
+    /// The artifact rejects the class configuration.
+    #[error("{class} rejects its configuration: {}{reason}", path_prefix(path))]
+    ConfigRejected {
+        /// The class.
+        class: ClassName,
+        /// JSON pointer to the invalid value. Empty for the whole configuration.
+        path: String,
+        /// The reason for the rejection.
+        reason: String,
+    },
+    /// The artifact rejects the configuration of a binding.
+    #[error(
+        "{class}: this version rejects the configuration of a binding, {config}: {}{reason} (weir \
+             filter list shows the bindings)",
+        path_prefix(path)
+    )]
+    BindingConfigRejected {
+        /// The class.
+        class: ClassName,
+        /// The binding's configuration.
+        config: Box<serde_json::Value>,
+        /// JSON pointer to the invalid value. Empty for the whole configuration.
+        path: String,
+        /// The reason for the rejection.
+        reason: String,
+    },
+    /// The file cannot be read.
+    #[error("cannot read the file: {0}")]
+    Read(#[source] io::Error),
+    /// The upload includes a configuration, but the configuration file already sets one.
+    #[error("{key} is set in the configuration file and cannot be changed at run time")]
+    ConfigSetByFile {
+        /// The configuration file key, such as `extensions."demo.LateFlights".config`.
+        key: String,
+    },
+    /// This artifact was active before and was rolled back.
+    #[error("{class}: version {version} was rolled back and is not accepted again ({remedy}): {reason}")]
+    RolledBack {
+        /// The class.
+        class: ClassName,
+        /// The version that the artifact declares.
+        version: String,
+        /// The reason for the rollback.
+        reason: String,
+        /// The remedy to show to the user.
+        remedy: &'static str,
+    },
+    /// The class has no active version to compare a candidate with.
+    #[error(
+        "{class} is not registered; a candidate is compared with the active version, so register one \
+             first"
+    )]
+    NoActiveVersion {
+        /// The class.
+        class: ClassName,
+    },
+    /// The candidate is identical to the active version.
+    #[error(
+        "{class}: this artifact is already active with the same configuration; a candidate must \
+             differ in its artifact or configuration"
+    )]
+    AlreadyActive {
+        /// The class.
+        class: ClassName,
+    },
+    /// The limit on candidates has been reached.
+    #[error(
+        "the limit of {} candidates has been reached; promote or remove one (weir extension remove \
+             CLASS --shadow)",
+        super::MAX_CANDIDATES
+    )]
+    TooManyCandidates,
+    /// The class has no candidate to promote.
+    #[error("{class} has no candidate; upload one with weir extension register FILE --shadow")]
+    NoCandidate {
+        /// The class.
+        class: ClassName,
+    },
+    /// The limit on registrations by RocketMQ groups has been reached.
+    #[error(
+        "registrations by RocketMQ groups have reached the limit of {} groups or {} MiB of \
+             artifacts; remove one (weir extension remove CLASS --scope TOPIC@GROUP)",
+        super::MAX_GROUPS,
+        super::MAX_GROUP_BYTES >> 20
+    )]
+    GroupLimitReached,
+    /// The registration could not be persisted.
+    #[error("cannot persist the registration: {0}")]
+    Store(#[source] io::Error),
+}
+
+impl RegisterError {
+    /// Returns whether a retry with the same bytes may succeed, because the cause may be a lack of time,
+    /// memory or disk space.
+    pub fn may_be_transient(&self) -> bool {
+        matches!(self, Self::Rejected(_) | Self::Read(_) | Self::Store(_))
+    }
+
+    /// Returns whether the artifact is truncated. It may still be being written.
+    pub(super) fn is_truncated(&self) -> bool {
+        matches!(self, Self::NotAnArtifact(message) if message.starts_with(weir_runtime::TRUNCATED_PREFIX))
+    }
+}
+
+/// The reason why a configuration was not applied. The active configuration is unchanged.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConfigError {
+    /// The class is not registered.
+    #[error("{class} is not registered")]
+    Missing {
+        /// The class.
+        class: ClassName,
+    },
+    /// The configuration file sets the class configuration.
+    #[error("{key} is set in the configuration file and cannot be changed at run time")]
+    SetByFile {
+        /// The configuration file key, such as `extensions."demo.LateFlights".config`.
+        key: String,
+    },
+    /// The extension rejects the configuration.
+    #[error("{class} rejects this configuration: {}{reason}", path_prefix(path))]
+    Rejected {
+        /// The class.
+        class: ClassName,
+        /// JSON pointer to the invalid value. Empty for the whole configuration.
+        path: String,
+        /// The reason for the rejection.
+        reason: String,
+    },
+    /// The configuration could not be persisted.
+    #[error("cannot persist the configuration: {0}")]
+    Store(#[source] io::Error),
+}
+
+/// The reason why a class was not rolled back. The active version is unchanged.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RollbackError {
+    /// The class is not registered.
+    #[error("{class} is not registered")]
+    Missing {
+        /// The class.
+        class: ClassName,
+    },
+    /// The class is built in.
+    #[error("cannot roll back {class}: it is built into weir and has only one version")]
+    BuiltIn {
+        /// The class.
+        class: ClassName,
+    },
+    /// No previous version is retained.
+    #[error(
+        "cannot roll back {class}: no version before {version} is retained; rolled-back versions are \
+             not eligible (see plugins.keep-versions)"
+    )]
+    NoPreviousVersion {
+        /// The class.
+        class: ClassName,
+        /// The version that the active artifact declares.
+        version: String,
+    },
+    /// The previous version is no longer usable.
+    #[error("cannot roll back {class} to version {version}: {reason}")]
+    Rejected {
+        /// The class.
+        class: ClassName,
+        /// The version that the previous artifact declares.
+        version: String,
+        /// The reason why it is unusable.
+        reason: String,
+    },
+    /// The rollback could not be persisted.
+    #[error("cannot persist the rollback: {0}")]
+    Store(#[source] io::Error),
+}
+
+/// The reason why an extension was not removed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RemoveError {
+    /// The class is not registered.
+    #[error("{class} is not registered")]
+    Missing {
+        /// The class.
+        class: ClassName,
+    },
+    /// The class is built in.
+    #[error("{class} is built into weir and cannot be removed")]
+    BuiltIn {
+        /// The class.
+        class: ClassName,
+    },
+    /// A binding or the listing configuration uses the class.
+    #[error("{class} is in use as {}, or force the removal", describe_usage(*kind))]
+    InUse {
+        /// The class.
+        class: ClassName,
+        /// How the class is used.
+        kind: Kind,
+    },
+    /// The class has no candidate.
+    #[error("{class} has no candidate")]
+    NoCandidate {
+        /// The class.
+        class: ClassName,
+    },
+    /// The removal could not be persisted, and nothing was removed.
+    #[error("cannot persist the removal: {0}")]
+    Store(#[source] io::Error),
+}
+
+/// The reason why an extension cannot be called at all. A call that fails is a
+/// [`CallFailure`](weir_types::CallFailure) instead.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unavailable {
+    /// The class is not registered.
+    #[error("{class} is not registered")]
+    Missing {
+        /// The requested class.
+        class: ClassName,
+    },
+    /// The class does not implement the requested kind.
+    #[error("{class} is not a {expected}")]
+    WrongKind {
+        /// The requested class.
+        class: ClassName,
+        /// The requested kind.
+        expected: Kind,
+    },
+    /// The extension failed to load, rejected its configuration, or could not be instantiated.
+    #[error("{class} cannot be used: {reason}")]
+    Rejected {
+        /// The requested class.
+        class: ClassName,
+        /// The cause.
+        reason: String,
+    },
+}
+
+impl Unavailable {
+    /// Returns the requested class.
+    pub fn class(&self) -> &ClassName {
+        match self {
+            Self::Missing { class } | Self::WrongKind { class, .. } | Self::Rejected { class, .. } => class,
+        }
+    }
+}
+
+/// Describes how a class is used, the effect of removing it, and how to stop using it.
+fn describe_usage(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Filter => {
+            "a filter, and removing it would pause its subscriptions; remove it from its bindings \
+                 (weir filter list, weir filter unbind) and remove group references to it (weir \
+                 extension list)"
+        }
+        Kind::Lister => {
+            "the lister ([listing] class), and without it topics cannot be listed; configure a \
+                 different class"
+        }
+    }
+}
+
+/// Formats a JSON pointer as a message prefix.
+pub(super) fn path_prefix(path: &str) -> String {
+    if path.is_empty() { String::new() } else { format!("at {path}: ") }
+}
+
+/// Formats kinds for a message: `filter and lister`.
+pub(crate) fn format_kinds(kinds: &[Kind]) -> String {
+    kinds.iter().map(|kind| kind.as_str()).collect::<Vec<_>>().join(" and ")
+}

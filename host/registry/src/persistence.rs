@@ -1,0 +1,333 @@
+//! On-disk storage of the registry.
+//!
+//! ```text
+//! artifacts/<sha256>         the artifact, unmodified
+//! registrations/<name>.json  one per key: the active and previous versions, and briefly also
+//!                            the configuration uploaded with the artifact
+//! configs/<name>.json        one per class whose configuration was set through the REST API
+//! files.json                 for each file in the plugin directory, the digest last loaded from it
+//! ```
+//!
+//! Each file is written to a temporary file, synced and renamed into place, and then the directory is synced.
+//! A crash therefore leaves either the old or the new file. A change writes one registration, however many
+//! exist. `files.json` grows with the plugin directory, which operators fill manually.
+
+use std::collections::{BTreeMap, HashSet};
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+use tempfile::NamedTempFile;
+use tracing::{error, warn};
+use weir_types::{ClassName, Key, yielding_chunks};
+
+use super::checksums::hex;
+use super::table::Registration;
+
+/// Version of this layout. A higher number means that a newer weir wrote the directory.
+const FORMAT_VERSION: u32 = 1;
+
+const FILES_JSON: &str = "files.json";
+
+/// The open storage directory.
+pub(super) struct RegistryStore {
+    artifacts: PathBuf,
+    registrations: PathBuf,
+    configs: PathBuf,
+    directory: PathBuf,
+}
+
+/// Everything that was on disk at startup.
+pub(super) struct StoredState {
+    pub registrations: Vec<Registration>,
+    pub configs: Vec<(ClassName, Value)>,
+    pub files: FileRecords,
+    /// Digest and class of files that were rejected because of a conflict.
+    pub conflicting: FileRecords,
+}
+
+/// The artifact last loaded from each path in the plugin directory.
+pub(super) type FileRecords = BTreeMap<PathBuf, FileRecord>;
+
+/// The digest and class of the artifact in a file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FileRecord {
+    pub sha256: String,
+    pub class: ClassName,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Versioned<T> {
+    format: u32,
+    #[serde(flatten)]
+    value: T,
+}
+
+/// A registration, with its uploaded configuration until that has its own file. After a crash between the two
+/// writes, the next startup completes them.
+#[derive(Serialize, Deserialize)]
+struct StoredRegistration {
+    #[serde(flatten)]
+    registration: Registration,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    config: Option<Value>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredConfig {
+    class: ClassName,
+    config: Value,
+}
+
+#[derive(Serialize, Deserialize, Default)]
+struct StoredFiles {
+    files: FileRecords,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    conflicting: FileRecords,
+}
+
+/// An artifact in a temporary file, which is deleted on drop.
+pub(super) struct StagedArtifact {
+    file: NamedTempFile,
+    destination: PathBuf,
+}
+
+impl RegistryStore {
+    /// Opens the directory, creates missing subdirectories and reads the stored state. Deletes partial files
+    /// left by a crash, and artifacts that no registration references.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be read or written, or contains data that weir did not write. The
+    /// operator must resolve that, because ignoring the data would lose a registration.
+    pub(super) fn open(directory: &Path) -> io::Result<(Self, StoredState)> {
+        let store = Self {
+            artifacts: directory.join("artifacts"),
+            registrations: directory.join("registrations"),
+            configs: directory.join("configs"),
+            directory: directory.to_owned(),
+        };
+        for directory in [&store.artifacts, &store.registrations, &store.configs] {
+            fs::create_dir_all(directory)?;
+        }
+        let registrations: Vec<StoredRegistration> = read_all(&store.registrations)?;
+        let registrations: Vec<Registration> = registrations
+            .into_iter()
+            .map(|stored| store.extract_config(stored))
+            .collect::<io::Result<_>>()?;
+        let configs: Vec<StoredConfig> = read_all(&store.configs)?;
+        let StoredFiles { files, conflicting } = match read(&store.files_path()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => StoredFiles::default(),
+            other => other?,
+        };
+        let referenced: HashSet<&str> = registrations
+            .iter()
+            .flat_map(Registration::records)
+            .map(|record| record.checksums.sha256.as_str())
+            .collect();
+        for entry in fs::read_dir(&store.artifacts)? {
+            let entry = entry?;
+            if !entry.file_name().to_str().is_some_and(|name| referenced.contains(name)) {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        let configs = configs.into_iter().map(|stored| (stored.class, stored.config)).collect();
+        Ok((store, StoredState { registrations, configs, files, conflicting }))
+    }
+
+    /// Copies `original` to `directory` for [`open`](Self::open). Small files are copied and artifacts are
+    /// symlinked. `original` is only read and may be in use, since each of its files is either complete or
+    /// absent.
+    ///
+    /// # Errors
+    /// Fails if `original` cannot be read or `directory` cannot be written. A missing `original` is not an
+    /// error: it means that nothing was registered yet.
+    pub(super) fn copy(original: &Path, directory: &Path) -> io::Result<()> {
+        let ignore_not_found = |done: io::Result<()>| match done {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            other => other,
+        };
+        let list = |name: &str| match fs::read_dir(original.join(name)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            entries => entries?.collect::<io::Result<Vec<_>>>(),
+        };
+        for name in ["registrations", "configs"] {
+            fs::create_dir_all(directory.join(name))?;
+            for entry in list(name)? {
+                if entry.path().extension().is_some_and(|extension| extension == "json") {
+                    let to = directory.join(name).join(entry.file_name());
+                    ignore_not_found(fs::copy(entry.path(), to).map(drop))?;
+                }
+            }
+        }
+        ignore_not_found(fs::copy(original.join(FILES_JSON), directory.join(FILES_JSON)).map(drop))?;
+        fs::create_dir_all(directory.join("artifacts"))?;
+        for entry in list("artifacts")? {
+            let to = directory.join("artifacts").join(entry.file_name());
+            std::os::unix::fs::symlink(std::path::absolute(entry.path())?, to)?;
+        }
+        Ok(())
+    }
+
+    /// Writes an artifact to a temporary file. This is the slow step, so it runs before the writer lock is
+    /// taken.
+    pub(super) fn stage(&self, sha256: &str, bytes: &[u8]) -> io::Result<StagedArtifact> {
+        let mut file = NamedTempFile::new_in(&self.artifacts)?;
+        yielding_chunks(bytes).try_for_each(|piece| file.write_all(piece))?;
+        file.as_file().sync_all()?;
+        Ok(StagedArtifact { file, destination: self.artifacts.join(sha256) })
+    }
+
+    /// Renames a staged artifact into place, replacing an identical file if there is one.
+    pub(super) fn commit_artifact(&self, staged: StagedArtifact) -> io::Result<()> {
+        staged.file.persist(&staged.destination).map_err(|error| error.error)?;
+        sync_directory(&self.artifacts)
+    }
+
+    /// Reads a stored artifact.
+    pub(super) fn artifact(&self, sha256: &str) -> io::Result<Vec<u8>> {
+        fs::read(self.artifacts.join(sha256))
+    }
+
+    /// Deletes a stored artifact. If that fails, the next startup deletes it.
+    pub(super) fn delete_artifact(&self, sha256: &str) {
+        if let Err(error) = fs::remove_file(self.artifacts.join(sha256)) {
+            warn!(sha256, %error, "failed to delete the artifact");
+        }
+    }
+
+    pub(super) fn write_registration(&self, registration: &Registration) -> io::Result<()> {
+        self.write(&self.registration_path(&registration.key), registration)
+    }
+
+    /// Writes a registration and its uploaded configuration atomically.
+    pub(super) fn write_configured(
+        &self,
+        previous: Option<&Registration>,
+        previous_config: Option<&Value>,
+        registration: &Registration,
+        config: &Value,
+    ) -> io::Result<()> {
+        let (registration, config) = (registration.clone(), Some(config.clone()));
+        let (key, class) = (registration.key.clone(), registration.key.class.clone());
+        let stored = StoredRegistration { registration, config };
+        let written = self.write(&self.registration_path(&key), &stored);
+        let Err(error) = written.and_then(|()| self.extract_config(stored)) else { return Ok(()) };
+        let restored = match previous {
+            Some(previous) => self.write_registration(previous),
+            None => self.remove_registration(&key),
+        };
+        let restored = restored.and_then(|()| match previous_config {
+            Some(config) => self.write_config(&class, config),
+            None => self.remove_config(&class),
+        });
+        if let Err(error) = restored {
+            error!(%class, %error, "failed to undo a partial write; the current registration remains active, but the next \
+                 startup will load the rejected one");
+        }
+        Err(error)
+    }
+
+    /// Moves a configuration embedded in a registration to its own file.
+    fn extract_config(
+        &self,
+        StoredRegistration { registration, config }: StoredRegistration,
+    ) -> io::Result<Registration> {
+        if let Some(config) = config {
+            self.write_config(&registration.key.class, &config)?;
+            self.write_registration(&registration)?;
+        }
+        Ok(registration)
+    }
+
+    pub(super) fn remove_registration(&self, key: &Key) -> io::Result<()> {
+        remove(&self.registrations, &self.registration_path(key))
+    }
+
+    pub(super) fn write_config(&self, class: &ClassName, config: &Value) -> io::Result<()> {
+        let stored = StoredConfig { class: class.clone(), config: config.clone() };
+        self.write(&self.config_path(class), &stored)
+    }
+
+    pub(super) fn remove_config(&self, class: &ClassName) -> io::Result<()> {
+        remove(&self.configs, &self.config_path(class))
+    }
+
+    pub(super) fn write_files(&self, files: &FileRecords, conflicting: &FileRecords) -> io::Result<()> {
+        let stored = StoredFiles { files: files.clone(), conflicting: conflicting.clone() };
+        self.write(&self.files_path(), &stored)
+    }
+
+    fn write<T: Serialize>(&self, path: &Path, value: &T) -> io::Result<()> {
+        let directory = path.parent().unwrap_or(&self.directory);
+        let mut file = NamedTempFile::with_suffix_in(".tmp", directory)?;
+        file.write_all(&serde_json::to_vec_pretty(&Versioned { format: FORMAT_VERSION, value })?)?;
+        file.as_file().sync_all()?;
+        file.persist(path).map_err(|error| error.error)?;
+        sync_directory(directory)
+    }
+
+    fn files_path(&self) -> PathBuf {
+        self.directory.join(FILES_JSON)
+    }
+
+    fn registration_path(&self, key: &Key) -> PathBuf {
+        self.registrations.join(file_name(&key.class, &format!("{:?}", key.scope)))
+    }
+
+    fn config_path(&self, class: &ClassName) -> PathBuf {
+        self.configs.join(file_name(class, ""))
+    }
+}
+
+/// Returns a readable file name that is unique to the class, even on case-insensitive file systems.
+fn file_name(class: &ClassName, scope: &str) -> String {
+    const READABLE: usize = 80;
+    let digest = Sha256::digest(format!("{scope}\n{class}"));
+    let readable = class.as_str().get(..READABLE).unwrap_or(class.as_str()).trim_start_matches('.');
+    format!("{readable}-{}.json", hex(&digest[..8]))
+}
+
+fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
+    let unreadable =
+        |reason: String| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {reason}", path.display()));
+    let bytes = fs::read(path)?;
+    let Versioned { format, value } =
+        weir_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?;
+    if format != FORMAT_VERSION {
+        return Err(unreadable(format!(
+            "unsupported format version {format}; this weir reads version {FORMAT_VERSION}"
+        )));
+    }
+    Ok(value)
+}
+
+/// Reads all records in a directory in file name order, and deletes temporary files left by a crash.
+fn read_all<T: DeserializeOwned>(directory: &Path) -> io::Result<Vec<T>> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        match path.extension().and_then(|extension| extension.to_str()) {
+            Some("json") => paths.push(path),
+            Some("tmp") => fs::remove_file(path)?,
+            _ => warn!(path = %path.display(), "ignoring an unknown file"),
+        }
+    }
+    paths.sort();
+    paths.iter().map(|path| read(path)).collect()
+}
+
+fn remove(directory: &Path, path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other.and_then(|()| sync_directory(directory)),
+    }
+}
+
+/// Makes a rename or removal in `directory` durable.
+fn sync_directory(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
+}

@@ -1,0 +1,133 @@
+//! Artifact validation before activation: size, checksums, form and declared metadata.
+
+use std::fs::{File, Metadata, OpenOptions};
+use std::io::{self, Read as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::path::Path;
+
+use rustix::fs::OFlags;
+use weir_types::{ClassName, Form, Scope};
+
+use super::ArtifactLoader;
+use super::checksums::Checksums;
+use super::errors::RegisterError;
+use super::reference::Reference;
+use super::table::Origin;
+use super::version::Version;
+
+impl ArtifactLoader {
+    /// Computes the checksums of an upload and verifies them and its size against the request and the limit.
+    pub(super) fn verify_upload(
+        &self,
+        bytes: &[u8],
+        crc32: Option<u32>,
+        sha256: Option<&str>,
+    ) -> Result<Checksums, RegisterError> {
+        let limit = self.options.max_artifact_size;
+        if bytes.len() as u64 > limit {
+            return Err(RegisterError::TooLarge { size: bytes.len() as u64, limit });
+        }
+        let checksums = Checksums::of(bytes);
+        let mismatch = |which, declared: String, actual: String| {
+            Err(RegisterError::ChecksumMismatch { which, declared, actual })
+        };
+        if let Some(declared) = crc32
+            && declared != checksums.crc32
+        {
+            return mismatch("crc32", format!("{declared:08x}"), format!("{:08x}", checksums.crc32));
+        }
+        match sha256 {
+            Some(declared) if !declared.eq_ignore_ascii_case(&checksums.sha256) => {
+                mismatch("sha256", declared.chars().take(64).collect(), checksums.sha256)
+            }
+            _ => Ok(checksums),
+        }
+    }
+
+    /// Detects the artifact form and checks that it is allowed from this origin.
+    pub(super) fn form(&self, bytes: &[u8], origin: &Origin, scope: &Scope) -> Result<Form, RegisterError> {
+        const ELF: &[u8] = b"\x7fELF";
+        // Report an uploaded native library as such, even if it is also malformed.
+        if matches!(origin, Origin::Upload(_)) && bytes.starts_with(ELF) {
+            return Err(RegisterError::NativeOverSocket);
+        }
+        if *scope != Scope::Installed && Reference::is_reference(bytes) {
+            return Ok(Form::Reference);
+        }
+        self.opener.sniff(bytes).map_err(|error| RegisterError::NotAnArtifact(error.to_string()))
+    }
+
+    /// Loads an artifact with the limits of its class and validates its description.
+    pub(super) fn open(
+        &self,
+        bytes: &[u8],
+        checksums: &Checksums,
+        form: Form,
+        origin: &Origin,
+        expected: Option<&ClassName>,
+    ) -> Result<Version, RegisterError> {
+        let sha256 = &checksums.sha256;
+        let rejected = |error: weir_runtime::OpenError| RegisterError::Rejected(error.to_string());
+        let limits = self.options.limits_of(expected);
+        let mut advisory_limits = None;
+        let loaded = match form {
+            Form::Reference => {
+                let text = std::str::from_utf8(bytes)
+                    .map_err(|error| format!("the reference is not valid UTF-8: {error}"));
+                let reference = text.and_then(Reference::parse).map_err(RegisterError::Rejected)?;
+                let class = expected.expect("a reference is always registered with a class name").clone();
+                return Version::of_reference(class, reference, sha256).map_err(RegisterError::Rejected);
+            }
+            Form::Component => {
+                let loaded = self.opener.component(bytes, sha256, limits).map_err(rejected)?;
+                let class_limits = self.options.limits_of(Some(&loaded.description().class));
+                // The class is known only now. Reloading with its limits is cheap, because the code is
+                // cached.
+                if class_limits == limits {
+                    loaded
+                } else {
+                    let reloaded = self.opener.component(bytes, sha256, class_limits).map_err(rejected)?;
+                    reloaded.cost().add_compile_time_of(&loaded.cost());
+                    reloaded
+                }
+            }
+            Form::Native | Form::BuiltIn => {
+                if self.options.native_sha256.as_ref().is_some_and(|allowed| !allowed.contains(sha256)) {
+                    return Err(RegisterError::NativeNotAllowed { sha256: sha256.clone() });
+                }
+                let (Origin::File(from) | Origin::Detached(from)) = origin else {
+                    return Err(RegisterError::NativeOverSocket);
+                };
+                let loaded = self.opener.native(bytes, sha256, from, limits).map_err(rejected)?;
+                advisory_limits = Some(self.options.limits_of(Some(&loaded.description().class)));
+                loaded
+            }
+        };
+        Version::new(loaded, sha256, advisory_limits).map_err(RegisterError::Rejected)
+    }
+}
+
+/// Reads a whole file after checking its size. It must be a regular file or a link to one, because reading a
+/// pipe would block.
+pub(super) fn read_artifact(path: &Path, limit: u64) -> Result<Vec<u8>, RegisterError> {
+    let unreadable = RegisterError::Read;
+    let nonblocking = i32::try_from(OFlags::NONBLOCK.bits()).expect("open flags fit in an i32");
+    let file: File =
+        OpenOptions::new().read(true).custom_flags(nonblocking).open(path).map_err(unreadable)?;
+    let metadata = file.metadata().map_err(unreadable)?;
+    if !metadata.is_file() {
+        return Err(unreadable(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file")));
+    }
+    if metadata.len() > limit {
+        return Err(RegisterError::TooLarge { size: metadata.len(), limit });
+    }
+    let mut bytes = Vec::with_capacity(usize::try_from(metadata.len()).unwrap_or(0));
+    // The file may grow during the read, so bound the read too.
+    (&file).take(limit + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    let after = file.metadata().map_err(unreadable)?;
+    let times = |metadata: &Metadata| (metadata.ctime(), metadata.ctime_nsec());
+    if bytes.len() as u64 != metadata.len() || times(&after) != times(&metadata) {
+        return Err(unreadable(io::Error::other("the file changed while it was being read")));
+    }
+    Ok(bytes)
+}

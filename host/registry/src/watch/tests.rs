@@ -1,0 +1,384 @@
+//! Tests of the plugin directory as operators and mounted volumes change it. Each test waits for a registry
+//! change or requests a rescan.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::{WatchOptions, Watcher};
+use crate::fixture::{ChangeWaiter, RegistryFixture, active_version, class, component, native};
+
+/// Runs a test with file system events only, and then with polling only.
+fn with_events_and_polling(test: impl Fn(WatchOptions)) {
+    let quiet = Duration::from_millis(20);
+    let options = WatchOptions { quiet, ..WatchOptions::default() };
+    test(WatchOptions { poll: Duration::from_secs(3600), ..options });
+    test(WatchOptions { poll: Duration::from_millis(10), events: false, ..options });
+}
+
+struct WatcherFixture {
+    fixture: RegistryFixture,
+    changes: ChangeWaiter,
+    watcher: Watcher,
+}
+
+impl WatcherFixture {
+    fn new(options: WatchOptions) -> Self {
+        Self::over(RegistryFixture::new(), options)
+    }
+
+    fn over(fixture: RegistryFixture, options: WatchOptions) -> Self {
+        let changes = ChangeWaiter::of(&fixture.extensions);
+        let watcher = Watcher::start(Arc::clone(&fixture.extensions), fixture.plugins(), options).unwrap();
+        Self { fixture, changes, watcher }
+    }
+
+    /// Waits until this version of `demo.F` is active.
+    #[track_caller]
+    fn wait_for_version(&self, version: Option<&str>) {
+        let extensions = &self.fixture.extensions;
+        self.changes.until(&format!("version {version:?}"), || {
+            active_version(extensions, "demo.F").as_deref() == version
+        });
+    }
+
+    fn load_count(&self) -> usize {
+        self.fixture.opener.opened.lock().0
+    }
+}
+
+fn rename_over(directory: &Path, name: &str, bytes: &[u8]) {
+    let temporary = directory.join(format!("{name}.tmp"));
+    fs::write(&temporary, bytes).unwrap();
+    fs::rename(temporary, directory.join(name)).unwrap();
+}
+
+#[test]
+fn existing_files_are_active_when_start_returns() {
+    with_events_and_polling(|options| {
+        let fixture = RegistryFixture::new();
+        fixture.write("f.wasm", &component("demo.F", "1"));
+        fixture.write("bad.wasm", b"<html>");
+        let watched = WatcherFixture::over(fixture, options);
+        assert_eq!(watched.fixture.active_version("demo.F").as_deref(), Some("1"));
+        assert_eq!(watched.fixture.extensions.rejected_files().len(), 1);
+    });
+}
+
+#[test]
+fn each_replacement_method_causes_one_reload() {
+    with_events_and_polling(|options| {
+        let watched = WatcherFixture::new(options);
+        let directory = watched.fixture.plugins();
+        rename_over(&directory, "f.wasm", &component("demo.F", "1"));
+        watched.wait_for_version(Some("1"));
+        rename_over(&directory, "f.wasm", &component("demo.F", "2"));
+        watched.wait_for_version(Some("2"));
+        watched.fixture.write("f.wasm", &component("demo.F", "3"));
+        watched.wait_for_version(Some("3"));
+        fs::remove_file(directory.join("f.wasm")).unwrap();
+        watched.wait_for_version(None);
+        watched.fixture.write("f.wasm", &component("demo.F", "3"));
+        watched.wait_for_version(Some("3"));
+        watched.watcher.rescan();
+        assert_eq!((watched.load_count(), watched.fixture.extensions.generation()), (4, 5));
+    });
+}
+
+/// A move between file systems removes the destination and then copies the file.
+#[test]
+fn move_from_another_file_system_causes_one_reload() {
+    with_events_and_polling(|options| {
+        let (watched, elsewhere) = (WatcherFixture::new(options), tempfile::tempdir_in("/dev/shm").unwrap());
+        for version in ["1", "2"] {
+            let file = elsewhere.path().join("f.wasm");
+            fs::write(&file, component("demo.F", version)).unwrap();
+            let moved = std::process::Command::new("mv").arg(file).arg(watched.fixture.plugins()).status();
+            assert!(moved.unwrap().success());
+            watched.wait_for_version(Some(version));
+        }
+        watched.watcher.rescan();
+        assert_eq!(watched.load_count(), 2);
+    });
+}
+
+/// Copying a file in again restores a removed class, but a restart does not.
+#[test]
+fn rewriting_a_file_restores_its_removed_class() {
+    with_events_and_polling(|options| {
+        let mut watched = WatcherFixture::new(options);
+        let bytes = component("demo.F", "1");
+        watched.fixture.write("f.wasm", &bytes);
+        watched.wait_for_version(Some("1"));
+        for rename in [true, false] {
+            watched.fixture.extensions.remove(&class("demo.F"), false).unwrap();
+            watched.watcher.rescan();
+            assert_eq!(watched.fixture.active_version("demo.F"), None);
+            let rejected = watched.fixture.extensions.rejected_files();
+            assert!(rejected[0].reason.contains("copy the file in again or touch it"), "{rejected:?}");
+
+            let WatcherFixture { fixture: mut bench, watcher, .. } = watched;
+            watcher.stop();
+            bench.restart();
+            watched = WatcherFixture::over(bench, options);
+            watched.watcher.rescan();
+            assert_eq!(watched.fixture.active_version("demo.F"), None, "a restart does not undo a removal");
+            assert_eq!(watched.fixture.extensions.rejected_files().len(), 1);
+
+            if rename {
+                rename_over(&watched.fixture.plugins(), "f.wasm", &bytes);
+            } else {
+                watched.fixture.write("f.wasm", &bytes);
+            }
+            watched.wait_for_version(Some("1"));
+            assert!(watched.fixture.extensions.rejected_files().is_empty());
+        }
+    });
+}
+
+/// Size and modification time are not enough to detect a change.
+#[test]
+fn content_change_with_same_size_and_mtime_is_detected() {
+    with_events_and_polling(|options| {
+        let watched = WatcherFixture::new(options);
+        let path = watched.fixture.write("f.so", &native("demo.F", "1"));
+        let modified = fs::metadata(&path).unwrap().modified().unwrap();
+        watched.wait_for_version(Some("1"));
+        for (version, rename) in [("2", true), ("3", false), ("1", true), ("2", false)] {
+            let bytes = native("demo.F", version);
+            let temporary = watched.fixture.write("f.so.new", &bytes);
+            let target = if rename { &temporary } else { &path };
+            fs::write(target, &bytes).unwrap();
+            fs::File::options().write(true).open(target).unwrap().set_modified(modified).unwrap();
+            if rename {
+                fs::rename(&temporary, &path).unwrap();
+            }
+            watched.wait_for_version(Some(version));
+            assert_eq!(fs::metadata(&path).unwrap().modified().unwrap(), modified);
+        }
+    });
+}
+
+#[test]
+fn leftovers_and_temporary_names_are_never_loaded() {
+    let watched = WatcherFixture::new(WatchOptions::default());
+    let bytes = component("demo.F", "1");
+    for name in ["f.wasm~", ".f.wasm.swp", "f.wasm.tmp", ".f.wasm", "f.swp", "f", "4913"] {
+        watched.fixture.write(name, &bytes);
+    }
+    fs::create_dir(watched.fixture.plugins().join("folder.wasm")).unwrap();
+    watched.watcher.rescan();
+    assert_eq!((watched.load_count(), watched.fixture.extensions.rejected_files().len()), (0, 0));
+}
+
+#[test]
+fn file_extensions_are_case_insensitive() {
+    let watched = WatcherFixture::new(WatchOptions::default());
+    watched.fixture.write("F.WASM", &component("demo.F", "1"));
+    watched.watcher.rescan();
+    assert_eq!(watched.fixture.active_version("demo.F").as_deref(), Some("1"));
+}
+
+/// In a mounted volume, the file is a link through another link that gets swapped.
+#[test]
+fn swapped_volume_link_is_followed() {
+    with_events_and_polling(|options| {
+        let fixture = RegistryFixture::new();
+        let directory = fixture.plugins();
+        let fill = |name: &str, version| {
+            fs::create_dir(directory.join(name)).unwrap();
+            fs::write(directory.join(name).join("f.wasm"), component("demo.F", version)).unwrap();
+        };
+        fill("..2026_1", "1");
+        std::os::unix::fs::symlink("..2026_1", directory.join("..data")).unwrap();
+        std::os::unix::fs::symlink("..data/f.wasm", directory.join("f.wasm")).unwrap();
+        let watched = WatcherFixture::over(fixture, options);
+        assert_eq!(watched.fixture.active_version("demo.F").as_deref(), Some("1"));
+        fill("..2026_2", "2");
+        std::os::unix::fs::symlink("..2026_2", directory.join("..data_tmp")).unwrap();
+        fs::rename(directory.join("..data_tmp"), directory.join("..data")).unwrap();
+        fs::remove_dir_all(directory.join("..2026_1")).unwrap();
+        watched.wait_for_version(Some("2"));
+        assert_eq!(watched.load_count(), 2);
+    });
+}
+
+/// The old version serves until the new file is complete, and the partial file is tried only once.
+#[test]
+fn partial_file_is_never_activated() {
+    with_events_and_polling(|options| {
+        let watched = WatcherFixture::new(options);
+        watched.fixture.write("f.wasm", &component("demo.F", "1"));
+        watched.wait_for_version(Some("1"));
+        let whole = component("demo.F", "2");
+        watched.fixture.write("f.wasm", &whole[..whole.len() - 1]);
+        watched.watcher.rescan();
+        let rejected = watched.fixture.extensions.rejected_files();
+        assert!(rejected[0].reason.contains("is truncated"), "{}", rejected[0].reason);
+        for _ in 0..10 {
+            watched.watcher.rescan();
+        }
+        assert_eq!(
+            watched.fixture.extensions.rejected_files()[0].since,
+            rejected[0].since,
+            "the file is not retried"
+        );
+        assert_eq!(watched.fixture.active_version("demo.F").as_deref(), Some("1"));
+        watched.fixture.write("f.wasm", &whole);
+        watched.wait_for_version(Some("2"));
+        assert!(watched.fixture.extensions.rejected_files().is_empty());
+    });
+}
+
+#[test]
+fn conflicting_file_takes_over_when_the_first_is_deleted() {
+    with_events_and_polling(|options| {
+        let watched = WatcherFixture::new(options);
+        let first = watched.fixture.write("f.wasm", &component("demo.F", "1"));
+        watched.wait_for_version(Some("1"));
+        watched.fixture.write("g.wasm", &component("demo.F", "2"));
+        watched.watcher.rescan();
+        assert_eq!(watched.fixture.extensions.rejected_files().len(), 1);
+        fs::remove_file(first).unwrap();
+        watched.wait_for_version(Some("2"));
+    });
+}
+
+#[test]
+fn conflicting_file_takes_over_when_the_first_is_rejected() {
+    with_events_and_polling(|options| {
+        let watched = WatcherFixture::new(options);
+        watched.fixture.write("g.wasm", &component("demo.F", "1"));
+        watched.wait_for_version(Some("1"));
+        watched.fixture.write("f.wasm", &component("demo.F", "2"));
+        watched.watcher.rescan();
+        watched.fixture.write("g.wasm", b"<html>");
+        watched.wait_for_version(Some("2"));
+    });
+}
+
+/// A library whose initializer hangs delays only itself.
+#[test]
+fn slow_load_does_not_block_other_files() {
+    with_events_and_polling(|options| {
+        let watched = WatcherFixture::new(options);
+        let blocked = watched.fixture.opener.block_loads("demo.Slow");
+        watched.fixture.write("a.wasm", &component("demo.Slow", "1"));
+        blocked.wait_for_load();
+        for version in ["1", "2"] {
+            watched.fixture.write("f.wasm", &component("demo.F", version));
+            watched.wait_for_version(Some(version));
+        }
+        assert_eq!(watched.fixture.active_version("demo.Slow"), None);
+        drop(blocked);
+        watched.watcher.rescan();
+        assert_eq!(watched.fixture.active_version("demo.Slow").as_deref(), Some("1"));
+    });
+}
+
+#[test]
+fn renamed_file_stays_active() {
+    with_events_and_polling(|options| {
+        let watched = WatcherFixture::new(options);
+        let from = watched.fixture.write("f.wasm", &component("demo.F", "1"));
+        watched.wait_for_version(Some("1"));
+        let to = watched.fixture.plugins().join("g.wasm");
+        fs::rename(from, &to).unwrap();
+        watched.watcher.rescan();
+        assert_eq!(watched.fixture.extensions.generation(), 1, "the class was never unregistered");
+        fs::remove_file(to).unwrap();
+        watched.wait_for_version(None);
+    });
+}
+
+#[test]
+fn changes_made_while_stopped_are_detected_at_startup() {
+    let mut fixture = RegistryFixture::new();
+    fixture.register_file("f.wasm", &component("demo.F", "1")).unwrap();
+    fixture.register_file("g.wasm", &component("demo.G", "1")).unwrap();
+    fixture.upload("demo.G", &component("demo.G", "5")).unwrap();
+    fs::remove_file(fixture.plugins().join("f.wasm")).unwrap();
+    fixture.restart();
+    assert_eq!(fixture.active_version("demo.F").as_deref(), Some("1"));
+    let watched = WatcherFixture::over(fixture, WatchOptions::default());
+    assert_eq!(watched.fixture.active_version("demo.F"), None);
+    assert_eq!(watched.fixture.active_version("demo.G").as_deref(), Some("5"), "the upload is not undone");
+}
+
+/// After a failure such as a full disk, the operator does not have to touch the file.
+#[test]
+fn transient_failure_is_retried() {
+    let fixture = RegistryFixture::new();
+    fixture.opener.configure_fails.store(true, Ordering::Relaxed);
+    fixture.write("f.wasm", &component("demo.F", "1"));
+    fixture.write("g.wasm", b"<html>");
+    let (quiet, soon) = (Duration::ZERO, Duration::from_millis(1));
+    let watched = WatcherFixture::over(
+        fixture,
+        WatchOptions { quiet, poll: soon, retry_delay: soon, ..WatchOptions::default() },
+    );
+    let rejected = watched.fixture.extensions.rejected_files();
+    assert!(rejected[0].reason.ends_with("the machine is busy"), "{}", rejected[0].reason);
+    watched.fixture.opener.configure_fails.store(false, Ordering::Relaxed);
+    watched.wait_for_version(Some("1"));
+    assert_eq!(watched.fixture.extensions.rejected_files().len(), 1, "the invalid file stays rejected");
+}
+
+#[test]
+fn retried_file_does_not_revert_a_later_upload() {
+    let fixture = RegistryFixture::new();
+    fixture.opener.configure_fails.store(true, Ordering::Relaxed);
+    fixture.write("f.wasm", &component("demo.F", "1"));
+    let (quiet, soon) = (Duration::ZERO, Duration::from_millis(1));
+    let options = WatchOptions { quiet, poll: soon, retry_delay: soon, ..WatchOptions::default() };
+    let watched =
+        WatcherFixture::over(fixture, WatchOptions { retry_delay: Duration::from_secs(3600), ..options });
+    watched.fixture.opener.configure_fails.store(false, Ordering::Relaxed);
+    watched.fixture.upload("demo.F", &component("demo.F", "2")).unwrap();
+    let load_count = watched.load_count();
+    let WatcherFixture { fixture: bench, watcher, .. } = watched;
+    watcher.stop();
+    let watched = WatcherFixture::over(bench, options);
+    assert!(watched.load_count() > load_count, "the file is retried");
+    assert_eq!(watched.fixture.active_version("demo.F").as_deref(), Some("2"));
+    let rejected = watched.fixture.extensions.rejected_files();
+    assert!(rejected[0].reason.contains("was replaced by an upload"), "{}", rejected[0].reason);
+}
+
+/// An unavailable mount must not be treated as a directory whose files were deleted.
+#[test]
+fn missing_directory_unregisters_nothing() {
+    let watched = WatcherFixture::new(WatchOptions::default());
+    let directory = watched.fixture.plugins();
+    watched.fixture.write("f.wasm", &component("demo.F", "1"));
+    watched.watcher.rescan();
+    let moved = directory.with_extension("away");
+    fs::rename(&directory, &moved).unwrap();
+    watched.watcher.rescan();
+    assert_eq!(watched.fixture.active_version("demo.F").as_deref(), Some("1"));
+    fs::rename(&moved, &directory).unwrap();
+    watched.watcher.rescan();
+    assert_eq!((watched.load_count(), watched.fixture.active_version("demo.F").as_deref()), (1, Some("1")));
+}
+
+#[test]
+fn stopped_watcher_does_not_scan() {
+    let fixture = RegistryFixture::new();
+    let options = WatchOptions { quiet: Duration::ZERO, ..WatchOptions::default() };
+    let WatcherFixture { fixture: bench, watcher, .. } = WatcherFixture::over(fixture, options);
+    let probe = Arc::downgrade(&bench.extensions);
+    watcher.stop();
+    assert_eq!(probe.strong_count(), 1, "the watcher thread has exited");
+    bench.write("f.wasm", &component("demo.F", "1"));
+    assert!(bench.extensions.info(&class("demo.F")).is_none());
+}
+
+#[test]
+fn starting_on_a_missing_directory_fails() {
+    let fixture = RegistryFixture::new();
+    let missing = fixture.plugins().join("missing");
+    let result = Watcher::start(Arc::clone(&fixture.extensions), missing, WatchOptions::default());
+    assert_eq!(result.err().unwrap().kind(), std::io::ErrorKind::NotFound);
+}

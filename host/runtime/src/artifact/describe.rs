@@ -1,0 +1,216 @@
+//! Parsing and validation of the untrusted JSON in which artifacts of both forms describe themselves.
+
+use serde::Deserialize;
+use serde_json::Value;
+use weir_types::{CallFailure, CallFailureKind, ClassName, Field, Kind};
+
+use crate::artifact::{Description, OpenError};
+
+/// Maximum size of a description. A schema with a thousand properties takes a tenth of this.
+const MAX_DESCRIPTION_BYTES: usize = 1 << 20;
+
+/// Maximum number of fields that a filter may read. A batch has one column per field.
+const MAX_FIELDS: usize = 256;
+
+/// Major contract version that this host supports, for both artifact forms.
+pub(crate) const CONTRACT_MAJOR: &str = "1";
+
+#[derive(Deserialize)]
+struct RawDescription {
+    class: String,
+    kinds: Vec<Kind>,
+    #[serde(default)]
+    version: String,
+    contract: String,
+    #[serde(default = "any_schema")]
+    schema: Value,
+}
+
+/// Returns the schema that accepts every configuration.
+fn any_schema() -> Value {
+    Value::Bool(true)
+}
+
+impl Description {
+    /// Parses the result of `describe`. Unknown keys are ignored, because a later minor version may add some.
+    ///
+    /// # Errors
+    /// Fails if the JSON does not follow the contract or names an unsupported contract version.
+    pub(crate) fn parse(json: &str) -> Result<Self, OpenError> {
+        let reject = |reason: String| Err(OpenError(reason));
+        if json.len() > MAX_DESCRIPTION_BYTES {
+            return reject(format!(
+                "the artifact's description has {} bytes; the limit is {MAX_DESCRIPTION_BYTES}",
+                json.len()
+            ));
+        }
+        let raw: RawDescription = match serde_json::from_str(json) {
+            Ok(raw) => raw,
+            Err(error) => {
+                return reject(format!(
+                    "the artifact's description is invalid ({error}): {}",
+                    truncate(json)
+                ));
+            }
+        };
+        let class = ClassName::new(&raw.class)
+            .map_err(|error| OpenError(format!("the artifact declares an invalid class: {error}")))?;
+        if raw.contract.split('.').next() != Some(CONTRACT_MAJOR) {
+            return reject(format!(
+                "{class} was built for contract version {}, but this host supports {CONTRACT_MAJOR}.x",
+                truncate(&raw.contract)
+            ));
+        }
+        let mut kinds = raw.kinds;
+        kinds.sort_unstable();
+        kinds.dedup();
+        if kinds.is_empty() {
+            return reject(format!("{class} declares neither a filter nor a lister"));
+        }
+        Ok(Self {
+            class,
+            kinds,
+            version: truncate(&raw.version),
+            contract: truncate(&raw.contract),
+            schema: raw.schema,
+        })
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum RawField {
+    Property {
+        property: String,
+        #[serde(default, rename = "as")]
+        read_as: Option<String>,
+    },
+    SubscriptionProperty {
+        #[serde(rename = "subscription-property")]
+        name: String,
+    },
+    ConsumerProperty {
+        #[serde(rename = "consumer-property")]
+        name: String,
+    },
+    Named {
+        field: String,
+    },
+}
+
+/// Types that a property can be read as.
+const PROPERTY_TYPES: [&str; 2] = ["text", "i64"];
+
+/// Parses the fields that an extension declares it will read. An invalid list is a
+/// [`CallFailureKind::InvalidResponse`].
+pub(crate) fn parse_fields(json: &str) -> Result<Vec<Field>, CallFailure> {
+    fields(json).map_err(|reason| CallFailure { kind: CallFailureKind::InvalidResponse, reason })
+}
+
+/// Parses a field list. Each item is `{"property": name}`, `{"property": name, "as": type}`,
+/// `{"subscription-property": name}`, `{"consumer-property": name}` or `{"field": name}`. The types are in
+/// [`PROPERTY_TYPES`], the field names in [`Field::NAMED`].
+fn fields(json: &str) -> Result<Vec<Field>, String> {
+    let invalid = |reason: String| format!("the extension declares an invalid field list: {reason}");
+    if json.len() > MAX_DESCRIPTION_BYTES {
+        return Err(invalid(format!("{} bytes exceed the size limit", json.len())));
+    }
+    let raw_fields: Vec<RawField> =
+        serde_json::from_str(json).map_err(|error| invalid(format!("{error}: {}", truncate(json))))?;
+    if raw_fields.len() > MAX_FIELDS {
+        return Err(invalid(format!("{} fields; the limit is {MAX_FIELDS}", raw_fields.len())));
+    }
+    raw_fields
+        .into_iter()
+        .map(|raw| match raw {
+            RawField::Property { property, read_as } => match read_as.as_deref() {
+                None | Some("text") => Ok(Field::Property(property.into())),
+                Some("i64") => Ok(Field::Number(property.into())),
+                Some(other) => Err(invalid(format!(
+                    "property {:?} has the unknown type {:?}; expected one of {}",
+                    truncate(&property),
+                    truncate(other),
+                    PROPERTY_TYPES.join(", ")
+                ))),
+            },
+            RawField::SubscriptionProperty { name } => Ok(Field::SubscriptionProperty(name.into())),
+            RawField::ConsumerProperty { name } => Ok(Field::ConsumerProperty(name.into())),
+            RawField::Named { field } => {
+                let known = Field::NAMED.iter().find(|(name, _)| *name == field);
+                known.map(|(_, field)| field.clone()).ok_or_else(|| {
+                    let names = Field::NAMED.map(|(name, _)| name).join(", ");
+                    invalid(format!("unknown field {:?}; expected one of {names}", truncate(&field)))
+                })
+            }
+        })
+        .collect()
+}
+
+/// Truncates untrusted text for use in an error message.
+fn truncate(text: &str) -> String {
+    text.chars().take(200).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_valid_description() {
+        let json = r#"{"class":"demo.A","kinds":["filter"],"version":"2","contract":"1.7","new":[]}"#;
+        let found = Description::parse(json).unwrap();
+        assert_eq!(
+            (found.class.as_str(), &found.kinds[..], &*found.version),
+            ("demo.A", &[Kind::Filter][..], "2")
+        );
+        assert_eq!(found.schema, Value::Bool(true));
+    }
+
+    #[track_caller]
+    fn assert_rejected(json: &str, expected: &str) {
+        let error = Description::parse(json).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+
+    #[test]
+    fn invalid_description_reports_cause() {
+        assert_rejected("{", "description is invalid");
+        assert_rejected(r#"{"class":"a","kinds":["sorter"],"contract":"1.0"}"#, "sorter");
+        assert_rejected(r#"{"class":"a b","kinds":["filter"],"contract":"1.0"}"#, "contains ' '");
+        assert_rejected(r#"{"class":"a","kinds":[],"contract":"1.0"}"#, "neither a filter nor a lister");
+        assert_rejected(
+            r#"{"class":"a","kinds":["filter"],"contract":"2.0"}"#,
+            "contract version 2.0, but this host supports 1.x",
+        );
+        assert_rejected(&" ".repeat(MAX_DESCRIPTION_BYTES + 1), "the limit is 1048576");
+    }
+
+    #[test]
+    fn parses_field_lists() {
+        let found = fields(
+            r#"[{"property":"a"},{"field":"event-time"},{"property":"b","as":"i64"},{"property":"c","as":"text"}]"#,
+        );
+        let expected = [
+            Field::Property("a".into()),
+            Field::EventTime,
+            Field::Number("b".into()),
+            Field::Property("c".into()),
+        ];
+        assert_eq!(found.unwrap(), expected);
+        let offer =
+            r#"[{"consumer-property":"a"},{"subscription-property":"b"},{"field":"redelivery-count"}]"#;
+        let expected = [
+            Field::ConsumerProperty("a".into()),
+            Field::SubscriptionProperty("b".into()),
+            Field::RedeliveryCount,
+        ];
+        assert_eq!(fields(offer).unwrap(), expected);
+        let error = fields(r#"[{"property":"a","as":"f64"}]"#).unwrap_err();
+        assert!(error.contains(r#""a" has the unknown type "f64"; expected one of text, i64"#), "{error}");
+        let error = fields(r#"[{"field":"colour"}]"#).unwrap_err();
+        assert!(error.contains("unknown field \"colour\"; expected one of key, ordering-key"), "{error}");
+        assert!(fields("7").is_err());
+        let many = format!("[{}]", vec![r#"{"field":"key"}"#; 257].join(","));
+        assert!(fields(&many).unwrap_err().contains("the limit is 256"));
+    }
+}

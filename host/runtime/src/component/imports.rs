@@ -1,0 +1,389 @@
+//! Host functions available to components: logging, payloads, topic sets and a subset of WASI.
+//!
+//! Standard output and error go to the guest log, the environment is empty, hash table seeds are provided,
+//! and clocks are readable if granted. All other WASI functions can be imported but trap when called.
+
+use std::collections::hash_map::RandomState;
+use std::hash::{BuildHasher, Hasher};
+use std::sync::LazyLock;
+use std::time::{Instant, SystemTime};
+
+use bytes::Bytes;
+use wasmtime::component::types::{ComponentInstance, ComponentItem};
+use wasmtime::component::{
+    Component, ComponentType, InstancePre, Linker, LinkerInstance, Lower, Resource, ResourceTable,
+    ResourceType,
+};
+use wasmtime::{Engine, StoreContextMut};
+
+use super::deadline::{CHECK_INTERVAL_BYTES, TimeBudget};
+use super::limits::{Limiter, MAX_HANDLES};
+use super::lister;
+use crate::artifact::OpenError;
+use crate::guest_log::{self, LogSource, MAX_LINE_BYTES, one_line};
+use crate::limits::{Grant, Grants};
+
+/// The interfaces of the contract. Imports and exports are both matched by semantic version.
+pub(super) const META: &str = "weir:extension/meta@1.0.0";
+pub(super) const FILTER: &str = "weir:extension/filter@1.0.0";
+pub(super) const LISTER: &str = "weir:extension/lister@1.0.0";
+const HOST: &str = "weir:extension/host@1.0.0";
+const TOPICS: &str = "weir:extension/topics@1.0.0";
+const TEXT_FILTER: &str = "weir:extension/filter-text";
+
+/// Name prefix of the WASI clock interfaces, and the hint shown when a component calls one without the grant.
+pub(super) const CLOCKS: &str = "wasi:clocks/";
+pub(super) const CLOCK_GRANT_HINT: &str = "to let the component read the time, add `grants = [\"clock\"]` to its section of the configuration \
+     file";
+/// Name prefix of the clock functions that sleep.
+pub(super) const SLEEP_PREFIX: &str = "subscribe-";
+pub(super) const NO_SLEEP_HINT: &str = "components cannot sleep, regardless of their grants";
+
+/// Origin of the monotonic clock.
+static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+/// Write size reported by WASI's `check-write`.
+const WRITE_PERMIT_BYTES: u64 = 4096;
+
+/// Host-side state of one instance.
+pub(super) struct InstanceState {
+    pub(super) limiter: Limiter,
+    pub(super) time_budget: TimeBudget,
+    log: InstanceLog,
+    /// Payloads of the batch being evaluated, if the filter reads payloads.
+    pub(super) payloads: Vec<Option<Bytes>>,
+    pub(super) sets: lister::ListingState,
+    pub(super) table: ResourceTable,
+}
+
+impl InstanceState {
+    pub(super) fn new(log_source: LogSource, limiter: Limiter) -> Self {
+        let mut table = ResourceTable::new();
+        table.set_max_capacity(MAX_HANDLES);
+        Self {
+            limiter,
+            time_budget: TimeBudget::default(),
+            log: InstanceLog::new(log_source),
+            payloads: Vec::new(),
+            sets: lister::ListingState::default(),
+            table,
+        }
+    }
+
+    /// Flushes partial log lines, and forgets the last error and denied growth of the previous call.
+    #[inline]
+    pub(super) fn end_of_call(&mut self) {
+        if self.log.used {
+            self.log.end_of_call();
+        } else {
+            self.log.last_error = None;
+        }
+        self.limiter.end_of_call();
+    }
+
+    /// Takes the last error-level line of the call that just ended. A panic hook writes such a line.
+    pub(super) fn take_last_error(&mut self) -> Option<String> {
+        self.log.last_error.take()
+    }
+}
+
+/// Log state of one instance.
+struct InstanceLog {
+    log_source: LogSource,
+    /// Whether the guest has written anything since the last call ended.
+    used: bool,
+    last_error: Option<String>,
+    /// Unterminated lines on standard output and standard error.
+    partial: [Vec<u8>; 2],
+}
+
+impl InstanceLog {
+    fn new(log_source: LogSource) -> Self {
+        Self { log_source, used: false, last_error: None, partial: [Vec::new(), Vec::new()] }
+    }
+
+    /// Marks the log as used. The first write of a call clears the previous call's last error.
+    fn begin(&mut self) {
+        if !std::mem::replace(&mut self.used, true) {
+            self.last_error = None;
+        }
+    }
+
+    fn line(&mut self, level: u8, text: &str) {
+        self.begin();
+        // Skip the note at the end of a Rust panic: it refers to environment variables, which a guest does
+        // not have.
+        if level >= 4 && !text.starts_with("note: ") {
+            self.last_error = Some(one_line(text));
+        }
+        guest_log::log(&self.log_source, level, text);
+    }
+
+    fn write(&mut self, stream: Stream, bytes: &[u8]) {
+        self.begin();
+        let (level, at) = match stream {
+            Stream::Output => (2, 0),
+            Stream::Error => (4, 1),
+        };
+        let mut partial = std::mem::take(&mut self.partial[at]);
+        for chunk in bytes.split_inclusive(|byte| *byte == b'\n') {
+            partial.extend_from_slice(&chunk[..chunk.len().min(MAX_LINE_BYTES)]);
+            if chunk.ends_with(b"\n") || partial.len() >= MAX_LINE_BYTES {
+                self.line(level, String::from_utf8_lossy(&partial).trim_end());
+                partial.clear();
+            }
+        }
+        self.partial[at] = partial;
+    }
+
+    fn end_of_call(&mut self) {
+        for stream in [Stream::Output, Stream::Error] {
+            self.write(stream, b"");
+            let at = usize::from(matches!(stream, Stream::Error));
+            if !self.partial[at].is_empty() {
+                self.write(stream, b"\n");
+            }
+        }
+        self.used = false;
+    }
+}
+
+/// Resolves all imports of a component.
+///
+/// # Errors
+/// Fails if an import belongs to neither the contract nor WASI, or has the wrong type.
+pub(super) fn link(
+    engine: &Engine,
+    component: &Component,
+    grants: Grants,
+) -> Result<InstancePre<InstanceState>, OpenError> {
+    let mut linker = Linker::<InstanceState>::new(engine);
+    for (name, import) in component.component_type().imports(engine) {
+        let ComponentItem::ComponentInstance(interface) = &import.ty else {
+            return Err(unknown_import(name));
+        };
+        define(&mut linker, engine, name, interface, grants)?;
+    }
+    let type_mismatch = |error: wasmtime::Error| {
+        let error = super::truncate_reason(&format!("{error:#}"));
+        OpenError(format!("an import of the component does not match the type that weir provides: {error}"))
+    };
+    linker.define_unknown_imports_as_traps(component).map_err(type_mismatch)?;
+    linker.instantiate_pre(component).map_err(type_mismatch)
+}
+
+/// Defines an imported interface under the exact name that the component uses. Once an exact name is defined,
+/// the linker does not look for other versions.
+pub(super) fn define(
+    linker: &mut Linker<InstanceState>,
+    engine: &Engine,
+    name: &str,
+    interface: &ComponentInstance,
+    grants: Grants,
+) -> Result<(), OpenError> {
+    let (path, version) = name.split_once('@').unwrap_or((name, ""));
+    let contract_interface = [HOST, TOPICS]
+        .into_iter()
+        .find(|contract_interface| contract_interface.split('@').next() == Some(path));
+    if contract_interface.is_none() && !path.starts_with("wasi:") {
+        return Err(unknown_import(name));
+    }
+    if let Some(contract_interface) = contract_interface
+        && !version.starts_with("1.")
+    {
+        let (version, name) = (super::truncate_reason(version), super::truncate_reason(name));
+        return Err(OpenError(format!(
+            "the component was built for contract version {version}, but this host supports 1.x: it \
+                 imports {name}; expected {contract_interface}"
+        )));
+    }
+    let defined = linker.instance(name).and_then(|mut instance| match contract_interface {
+        Some(HOST) => host(&mut instance),
+        Some(_) => lister::topics(&mut instance),
+        None => wasi(&mut instance, engine, path, interface, grants),
+    });
+    defined.map_err(|error| {
+        let (name, error) = (super::truncate_reason(name), super::truncate_reason(&format!("{error:#}")));
+        OpenError(format!("cannot link the import {name}: {error}"))
+    })
+}
+
+fn unknown_import(name: &str) -> OpenError {
+    let name = super::truncate_reason(name);
+    OpenError(format!(
+        "the component imports {name:?}, which weir does not provide; expected {HOST}, {TOPICS} or wasi:*"
+    ))
+}
+
+type Context<'a> = StoreContextMut<'a, InstanceState>;
+
+fn host(instance: &mut LinkerInstance<'_, InstanceState>) -> wasmtime::Result<()> {
+    instance.func_wrap("log", |mut context: Context<'_>, (level, text): (u8, String)| {
+        context.data_mut().log.line(level, &text);
+        context.data_mut().time_budget.charge(text.len())
+    })?;
+    instance.func_wrap("payload", |mut context: Context<'_>, (index,): (u32,)| {
+        let payloads = &context.data().payloads;
+        let payload = match payloads.get(index as usize) {
+            Some(Some(payload)) => Ok(payload.to_vec()),
+            Some(None) => Err(format!("message {index} has no payload")),
+            None if payloads.is_empty() => Err("the filter did not declare the payload field".into()),
+            None => Err(format!("there is no message {index} in this batch")),
+        };
+        context.data_mut().time_budget.charge(payload.as_ref().map_or(0, Vec::len))?;
+        Ok((payload,))
+    })
+}
+
+/// The WASI `datetime` record.
+#[derive(ComponentType, Lower)]
+#[component(record)]
+struct DateTime {
+    #[component(name = "seconds")]
+    seconds: u64,
+    #[component(name = "nanoseconds")]
+    nanoseconds: u32,
+}
+
+#[derive(Clone, Copy)]
+enum Stream {
+    Output,
+    Error,
+}
+
+/// The WASI I/O error resource. It is never constructed.
+struct IoError;
+
+/// The WASI resource for polling a stream's readiness.
+struct Pollable;
+
+#[derive(ComponentType, Lower)]
+#[component(variant)]
+#[expect(dead_code, reason = "WASI defines error cases that cannot occur when writing to the log")]
+enum StreamError {
+    #[component(name = "last-operation-failed")]
+    LastOperationFailed(Resource<IoError>),
+    #[component(name = "closed")]
+    Closed,
+}
+
+/// Handles of standard output and standard error. They live as long as the instance.
+const OUTPUT: u32 = 1;
+const ERROR: u32 = 2;
+
+fn stream(handle: &Resource<Stream>) -> Stream {
+    if handle.rep() == ERROR { Stream::Error } else { Stream::Output }
+}
+
+/// Defines the supported WASI functions. A resource shared by several interfaces must have the same type in
+/// all of them, so it is defined in every interface that names it.
+fn wasi(
+    instance: &mut LinkerInstance<'_, InstanceState>,
+    engine: &Engine,
+    path: &str,
+    interface: &ComponentInstance,
+    grants: Grants,
+) -> wasmtime::Result<()> {
+    let shared = [
+        ("output-stream", ResourceType::host::<Stream>()),
+        ("pollable", ResourceType::host::<Pollable>()),
+        ("error", ResourceType::host::<IoError>()),
+    ];
+    for (name, resource) in shared {
+        let item = interface.get_export(engine, name).map(|item| item.ty);
+        if matches!(item, Some(ComponentItem::Resource(_))) {
+            instance.resource(name, resource, |_, _| Ok(()))?;
+        }
+    }
+    match path {
+        "wasi:io/streams" => {
+            type WriteResult = Result<(), StreamError>;
+            instance.func_wrap(
+                "[method]output-stream.check-write",
+                |_: Context<'_>, (_,): (Resource<Stream>,)| Ok((Ok::<u64, StreamError>(WRITE_PERMIT_BYTES),)),
+            )?;
+            for name in ["[method]output-stream.write", "[method]output-stream.blocking-write-and-flush"] {
+                instance.func_wrap(
+                    name,
+                    |mut context: Context<'_>, (to, bytes): (Resource<Stream>, Vec<u8>)| {
+                        let InstanceState { time_budget: allowance, log, .. } = context.data_mut();
+                        for chunk in bytes.chunks(CHECK_INTERVAL_BYTES) {
+                            allowance.charge(chunk.len())?;
+                            log.write(stream(&to), chunk);
+                        }
+                        Ok((WriteResult::Ok(()),))
+                    },
+                )?;
+            }
+            for name in ["[method]output-stream.flush", "[method]output-stream.blocking-flush"] {
+                instance.func_wrap(name, |_: Context<'_>, (_,): (Resource<Stream>,)| {
+                    Ok((WriteResult::Ok(()),))
+                })?;
+            }
+            instance
+                .func_wrap("[method]output-stream.subscribe", |_: Context<'_>, (_,): (Resource<Stream>,)| {
+                    Ok((Resource::<Pollable>::new_own(0),))
+                })
+        }
+        // The log is always ready. Creating a clock pollable traps.
+        "wasi:io/poll" => {
+            instance
+                .func_wrap("[method]pollable.block", |_: Context<'_>, (_,): (Resource<Pollable>,)| Ok(()))?;
+            instance.func_wrap("[method]pollable.ready", |_: Context<'_>, (_,): (Resource<Pollable>,)| {
+                Ok((true,))
+            })
+        }
+        "wasi:cli/stdout" => instance
+            .func_wrap("get-stdout", |_: Context<'_>, (): ()| Ok((Resource::<Stream>::new_own(OUTPUT),))),
+        "wasi:cli/stderr" => instance
+            .func_wrap("get-stderr", |_: Context<'_>, (): ()| Ok((Resource::<Stream>::new_own(ERROR),))),
+        // A Rust panic reads RUST_BACKTRACE. Trapping here would lose the panic message.
+        "wasi:cli/environment" => instance
+            .func_wrap("get-environment", |_: Context<'_>, (): ()| Ok((Vec::<(String, String)>::new(),))),
+        // Both clocks are read-only: the functions that sleep are not defined.
+        "wasi:clocks/wall-clock" if grants.has(Grant::Clock) => {
+            instance.func_wrap("now", |_: Context<'_>, (): ()| {
+                let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+                Ok((DateTime { seconds: now.as_secs(), nanoseconds: now.subsec_nanos() },))
+            })
+        }
+        "wasi:clocks/monotonic-clock" if grants.has(Grant::Clock) => instance
+            .func_wrap("now", |_: Context<'_>, (): ()| {
+                Ok((u64::try_from(START.elapsed().as_nanos()).unwrap_or(u64::MAX),))
+            }),
+        // Every Rust `HashMap` requests a seed, so that key collisions are unpredictable.
+        "wasi:random/insecure-seed" => instance.func_wrap("insecure-seed", |_: Context<'_>, (): ()| {
+            let random = || RandomState::new().build_hasher().finish();
+            Ok(((random(), random()),))
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// Explains why a component's exports do not match the contract.
+pub(super) fn wrong_world(engine: &Engine, component: &Component) -> String {
+    let ty = component.component_type();
+    let exports: Vec<&str> = ty.exports(engine).map(|(name, _)| name).collect();
+    let is_contract = |name: &&&str| name.starts_with("weir:extension/");
+    if let Some(other) = exports.iter().filter(is_contract).find(|name| !name.contains("@1.")) {
+        let version = other.split_once('@').map_or("(none)", |(_, version)| version);
+        let (version, other) = (super::truncate_reason(version), super::truncate_reason(other));
+        return format!(
+            "the component was built for contract version {version}, but this host supports 1.x: it \
+             exports {other}"
+        );
+    }
+    if exports.iter().any(|name| name.starts_with(TEXT_FILTER)) {
+        return format!(
+            "the component exports {TEXT_FILTER}, which this host does not support yet; expected {FILTER}"
+        );
+    }
+    let found = match &exports[..] {
+        [] => "nothing".to_owned(),
+        names => super::truncate_reason(&names.join(", ")),
+    };
+    format!(
+        "the component implements a different WIT world: it exports {found}; expected {META} and \
+             {FILTER} or {LISTER}, with all their functions"
+    )
+}

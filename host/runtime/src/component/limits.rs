@@ -1,0 +1,178 @@
+//! Resource limits of a component instance: total memory, tables, handles and bytes per host call.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use wasmtime::ResourceLimiter;
+use wasmtime::component::Component;
+
+use crate::artifact::{ComponentCost, OpenError};
+use crate::limits::Limits;
+
+/// Maximum number of core instances per component. Guests in scripting languages have about ten.
+const MAX_INSTANCES: usize = 64;
+
+/// Maximum number of memories per component. Even a small one reserves address space.
+const MAX_MEMORIES: usize = 16;
+
+/// Maximum number of tables per component.
+const MAX_TABLES: usize = 64;
+
+/// Maximum number of elements in all tables, at 8 to 16 bytes each. Large Rust guests have a few thousand.
+const MAX_TABLE_ELEMENTS: usize = 100_000;
+
+/// Maximum number of live resource handles (topic sets and streams).
+pub(super) const MAX_HANDLES: usize = 10_000;
+
+/// Maximum bytes that the host allocates for one call from the guest, such as a log line, a pattern or topic
+/// names. Also bounds a response, which has one byte per message plus delays.
+pub(super) const MAX_HOST_CALL_BYTES: usize = 16 << 20;
+
+/// Prefix of the error for a lister whose topic sets use more host memory than its own memory limit.
+pub(super) const TOO_MANY_SETS: &str = "the lister's topic sets use";
+
+const PAGE_BYTES: u64 = 64 << 10;
+
+/// Enforces limits on an instance's total resource use. wasmtime's built-in limits apply to each memory
+/// separately.
+pub(super) struct Limiter {
+    /// Totals for all instances of the component.
+    cost: Arc<ComponentCost>,
+    memory: Budget,
+    tables: Budget,
+    /// Whether a growth request was denied since the last call ended.
+    growth_denied: bool,
+    /// Whether a growth request was denied during the last call.
+    denied_in_last_call: bool,
+}
+
+/// Usage never decreases, because wasmtime also reports failed growths that it never asked the limiter about.
+struct Budget {
+    limit: usize,
+    used: usize,
+}
+
+impl Budget {
+    fn new(limit: usize) -> Self {
+        Self { limit, used: 0 }
+    }
+
+    fn grow(&mut self, current: usize, desired: usize) -> bool {
+        let more = desired.saturating_sub(current);
+        let fits = self.limit - self.used >= more;
+        if fits {
+            self.used += more;
+        }
+        fits
+    }
+}
+
+impl Limiter {
+    pub(super) fn new(memory: usize, cost: Arc<ComponentCost>) -> Self {
+        let (memory, tables) = (Budget::new(memory), Budget::new(MAX_TABLE_ELEMENTS));
+        Self { cost, memory, tables, growth_denied: false, denied_in_last_call: false }
+    }
+
+    /// Returns whether a growth request was denied in the call that just ended. The guest may have recovered;
+    /// if the call failed, this is the cause.
+    pub(super) fn growth_denied(&self) -> bool {
+        self.growth_denied || self.denied_in_last_call
+    }
+
+    /// Resets the flag, so that a denial that the guest recovered from is not blamed for a later failure.
+    #[inline]
+    pub(super) fn end_of_call(&mut self) {
+        self.denied_in_last_call = std::mem::take(&mut self.growth_denied);
+    }
+
+    pub(super) fn limit(&self) -> usize {
+        self.memory.limit
+    }
+}
+
+impl Drop for Limiter {
+    fn drop(&mut self) {
+        self.cost.memory.fetch_sub(self.memory.used as u64, Ordering::Relaxed);
+    }
+}
+
+impl ResourceLimiter for Limiter {
+    fn memory_growing(
+        &mut self,
+        current: usize,
+        desired: usize,
+        own_maximum: Option<usize>,
+    ) -> wasmtime::Result<bool> {
+        // This is the guest's own maximum, so do not report it as weir's limit.
+        if own_maximum.is_some_and(|max| desired > max) {
+            return Ok(false);
+        }
+        let before = self.memory.used;
+        let fits = self.memory.grow(current, desired);
+        self.cost.memory.fetch_add((self.memory.used - before) as u64, Ordering::Relaxed);
+        self.growth_denied |= !fits;
+        Ok(fits)
+    }
+
+    fn table_growing(
+        &mut self,
+        current: usize,
+        desired: usize,
+        own_maximum: Option<usize>,
+    ) -> wasmtime::Result<bool> {
+        if own_maximum.is_some_and(|max| desired > max) {
+            return Ok(false);
+        }
+        let fits = self.tables.grow(current, desired);
+        self.growth_denied |= !fits;
+        Ok(fits)
+    }
+
+    fn instances(&self) -> usize {
+        MAX_INSTANCES
+    }
+
+    fn tables(&self) -> usize {
+        MAX_TABLES
+    }
+
+    fn memories(&self) -> usize {
+        MAX_MEMORIES
+    }
+}
+
+/// Rejects a component whose initial resource requirements exceed its limits.
+pub(super) fn check(component: &Component, limits: &Limits) -> Result<(), OpenError> {
+    let Some(needs) = component.resources_required() else {
+        return Err(OpenError("the component imports core modules, which weir does not provide".into()));
+    };
+    let reject =
+        |detail: String| Err(OpenError(format!("the component exceeds its resource limits: {detail}")));
+    if needs.num_memories as usize > MAX_MEMORIES {
+        return reject(format!("{} memories; the limit is {MAX_MEMORIES}", needs.num_memories));
+    }
+    if needs.num_tables as usize > MAX_TABLES {
+        return reject(format!("{} tables; the limit is {MAX_TABLES}", needs.num_tables));
+    }
+    let memory = needs.max_initial_memory_size.unwrap_or(0).saturating_mul(PAGE_BYTES);
+    if memory > limits.memory as u64 {
+        return reject(format!("an initial memory of {memory} bytes; the limit is {}", limits.memory));
+    }
+    Ok(())
+}
+
+/// Returns whether a wasmtime error reports one of these limits. Such errors have no type of their own, so
+/// the text is matched.
+pub(super) fn is_limit(reason: &str) -> bool {
+    [
+        "fuel allocated for hostcalls",
+        "handle limit",
+        "handle table",
+        "resource limit exceeded",
+        "exceeds memory limits",
+        "exceeds table limits",
+        TOO_MANY_SETS,
+    ]
+    .iter()
+    .any(|word| reason.contains(word))
+}

@@ -1,0 +1,187 @@
+//! Guest log: the log output of extensions. Each message becomes exactly one line, whatever it contains.
+//!
+//! `guest_log/buffer.rs` rate-limits and retains the lines of each class. `guest_log/context.rs` tracks the
+//! topic and subscription that a thread is working on.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::time::Instant;
+
+use tracing::{debug, error, info, trace, warn};
+
+mod buffer;
+mod context;
+
+use buffer::LOG_BUFFER;
+pub use buffer::{Level, LogLagged, LogLine, LogMetrics, last_lines, lines_after, log_metrics};
+pub use context::LogContext;
+
+/// Maximum length of a logged message, in bytes. Longer text is truncated.
+pub(crate) const MAX_LINE_BYTES: usize = 4 << 10;
+
+/// Maximum length of the text returned by [`take_last_warning`], in bytes.
+const MAX_WARNING_BYTES: usize = 512;
+
+thread_local! {
+    static LAST_WARNING: RefCell<Option<String>> = const { RefCell::new(None) };
+    static IN_SHADOW_MODE: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The class and declared version that a log line comes from.
+#[derive(Clone, Debug)]
+pub(crate) struct LogSource {
+    pub(crate) class: Arc<str>,
+    version: Arc<str>,
+}
+
+impl LogSource {
+    /// Escapes control characters in `version`, because the extension supplies that text.
+    pub(crate) fn new(class: &str, version: &str) -> Self {
+        Self { class: class.into(), version: one_line(version).into() }
+    }
+
+    /// Returns the source for the class's candidate, which has a separate rate limit.
+    fn for_candidate(&self) -> Self {
+        Self { class: format!("{}$candidate", self.class).into(), version: self.version.clone() }
+    }
+
+    /// Returns the source for an extension that has not described itself yet.
+    pub(crate) fn unknown() -> Self {
+        Self::new("?", "?")
+    }
+}
+
+/// Takes the last message that an extension logged on this thread at level `warn` or above since the previous
+/// call. It is one line of at most 512 bytes.
+///
+/// The contract cannot attach text to a verdict, so the SDK logs the reason when it returns an error for a
+/// message.
+pub fn take_last_warning() -> Option<String> {
+    LAST_WARNING.take()
+}
+
+/// Runs `work` in shadow mode: messages that extensions log on this thread are attributed to the separate
+/// class `CLASS$candidate`.
+pub fn in_shadow_mode<T>(work: impl FnOnce() -> T) -> T {
+    struct RestoreGuard(bool);
+    impl Drop for RestoreGuard {
+        fn drop(&mut self) {
+            IN_SHADOW_MODE.set(self.0);
+        }
+    }
+    let _guard = RestoreGuard(IN_SHADOW_MODE.replace(true));
+    work()
+}
+
+/// Retains a message for [`take_last_warning`], even if it is not logged.
+fn retain_warning(level: u8, text: &str) {
+    if level >= 3 {
+        LAST_WARNING.set(Some(one_line(&text[..text.floor_char_boundary(MAX_WARNING_BYTES)])));
+    }
+}
+
+/// Logs and retains a message from an extension. The levels are those of `wit/weir.wit`, with 4 and above
+/// meaning error. Lines beyond [`buffer::MAX_LINES_PER_SECOND`] for a class are only counted.
+///
+/// Control characters are escaped, because a line feed would let an extension forge weir's own log lines.
+pub(crate) fn log(source: &LogSource, level: u8, text: &str) {
+    retain_warning(level, text);
+    let candidate = IN_SHADOW_MODE.get().then(|| source.for_candidate());
+    let source = candidate.as_ref().unwrap_or(source);
+    let Some(line) = LOG_BUFFER.append(source, level, text, Instant::now()) else { return };
+    let (class, version, about, text) = (&*line.class, &*line.version, line.about.as_deref(), &line.text);
+    match level {
+        0 => trace!(class, version, about, "{text}"),
+        1 => debug!(class, version, about, "{text}"),
+        2 => info!(class, version, about, "{text}"),
+        3 => warn!(class, version, about, "{text}"),
+        _ => error!(class, version, about, "{text}"),
+    }
+}
+
+/// Closes expired rate-limit windows and reports their dropped lines. Call this about once a second, because
+/// a class that hit its limit may never log again.
+pub(crate) fn close_windows() {
+    LOG_BUFFER.close_windows(Instant::now());
+}
+
+/// Truncates and escapes an extension's error or description text for status output and the log.
+pub(crate) fn truncate_reason(text: &str) -> String {
+    const MAX_REASON_BYTES: usize = 400;
+    one_line(&text[..text.floor_char_boundary(MAX_REASON_BYTES)])
+}
+
+/// Truncates text to [`MAX_LINE_BYTES`] and escapes control characters.
+pub(crate) fn one_line(text: &str) -> String {
+    let text = text[..text.floor_char_boundary(MAX_LINE_BYTES)].trim_end();
+    let mut line = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c.is_control() && c != '\t' {
+            true => line.extend(c.escape_default()),
+            false => line.push(c),
+        }
+    }
+    line
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn check(text: &str, logged: &str) {
+        assert_eq!(one_line(text), logged);
+    }
+
+    #[test]
+    fn text_is_escaped_to_one_line() {
+        check("plain, with ünïcode and\ttabs", "plain, with ünïcode and\ttabs");
+        check("ends with a line feed\n", "ends with a line feed");
+        check("one\n2026-11-30T00:00:00Z ERROR forged", "one\\n2026-11-30T00:00:00Z ERROR forged");
+        check("\u{1b}[31mred\r\0", "\\u{1b}[31mred\\r\\u{0}");
+        check("\u{9b}31mred", "\\u{9b}31mred");
+    }
+
+    #[test]
+    fn last_warning_is_returned_once() {
+        let source = LogSource::new("test.LastWords", "1");
+        log(&source, 3, "why");
+        log(&source, 2, "by the way");
+        assert_eq!(take_last_warning().as_deref(), Some("why"));
+        assert_eq!(take_last_warning(), None);
+        retain_warning(4, &"ü".repeat(MAX_LINE_BYTES));
+        assert_eq!(take_last_warning().map(|words| words.len()), Some(MAX_WARNING_BYTES));
+    }
+
+    #[test]
+    fn lines_carry_the_context_of_their_thread() {
+        let source = LogSource::new("test.About", "1");
+        let class = weir_types::ClassName::new("test.About").unwrap();
+        log(&source, 2, "of nothing in particular");
+        LogContext::new("demo\n, subscription s").enter();
+        log(&source, 2, "of a batch");
+        let elsewhere = source.clone();
+        std::thread::spawn(move || log(&elsewhere, 2, "of a thread of its own")).join().unwrap();
+        let about: Vec<_> = last_lines(&class, 3).into_iter().map(|line| line.about).collect();
+        assert_eq!(about, [None, Some("demo\\n, subscription s".into()), None]);
+    }
+
+    #[test]
+    fn shadow_mode_does_not_use_the_rate_limit_of_the_class() {
+        let source = LogSource::new("test.Aside", "1");
+        let logged = |class: &str| {
+            let lines = last_lines(&weir_types::ClassName::new(class).unwrap(), 1000);
+            lines.into_iter().map(|line| line.text).collect::<Vec<_>>()
+        };
+        in_shadow_mode(|| (0..1000).for_each(|n| log(&source, 2, &n.to_string())));
+        log(&source, 2, "heard");
+        assert_eq!(logged("test.Aside"), ["heard"]);
+        assert!(logged("test.Aside$candidate").len() >= 100);
+    }
+
+    #[test]
+    fn long_text_is_truncated_at_a_character_boundary() {
+        let logged = one_line(&"ü".repeat(MAX_LINE_BYTES));
+        assert_eq!(logged.len(), MAX_LINE_BYTES);
+    }
+}

@@ -1,0 +1,338 @@
+//! Guest log buffer, which rate-limits each class and retains its most recent lines.
+//!
+//! A follower polls for the lines after the last one it has seen. Writers never wait: a follower that falls
+//! behind gets an error with the number of missed lines.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+use weir_types::{ClassName, millis};
+
+use super::{LogContext, LogSource, one_line};
+
+/// Maximum number of lines logged per class and second. Further lines are only counted. An extension is
+/// called thousands of times per second and may log on every call.
+pub(super) const MAX_LINES_PER_SECOND: u32 = 100;
+
+/// Length of a rate-limit window.
+const WINDOW: Duration = Duration::from_secs(1);
+
+/// Maximum number of retained lines per class: ten seconds at the rate limit.
+const MAX_RETAINED_LINES: usize = 1000;
+
+/// Maximum retained text per class, in bytes. A line has at most 4 KiB.
+const MAX_RETAINED_BYTES: usize = 128 << 10;
+
+/// Maximum number of classes with retained lines. The class that has been silent longest is evicted first.
+const MAX_CLASSES: usize = 1024;
+
+pub(super) static LOG_BUFFER: LazyLock<LogBuffer> = LazyLock::new(LogBuffer::default);
+
+/// A line logged by an extension.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct LogLine {
+    /// Sequence number among the logged lines of the class, starting at 1.
+    pub number: u64,
+    /// Timestamp, in milliseconds since the Unix epoch.
+    #[serde(with = "millis")]
+    pub at: SystemTime,
+    /// The class that logged the line.
+    pub class: Arc<str>,
+    /// The declared version that logged the line.
+    pub version: Arc<str>,
+    /// `trace`, `debug`, `info`, `warn` or `error`.
+    pub level: Level,
+    /// The topic and subscription whose messages were being evaluated, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub about: Option<Arc<str>>,
+    /// One line without control characters, at most 4 KiB.
+    pub text: String,
+}
+
+impl LogLine {
+    /// Returns the size that counts towards the retention limit.
+    fn bytes(&self) -> usize {
+        self.text.len() + self.about.as_ref().map_or(0, |about| about.len())
+    }
+}
+
+/// The severity that an extension assigned to a line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Level {
+    /// Level 0 of the contract.
+    Trace,
+    /// Level 1.
+    Debug,
+    /// Level 2, and standard output.
+    Info,
+    /// Level 3.
+    Warn,
+    /// Level 4 and above, and standard error.
+    Error,
+}
+
+/// A follower fell behind, and lines were evicted before it read them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the reader fell behind the log; lines missed: {lines}")]
+pub struct LogLagged {
+    /// Number of missed lines.
+    pub lines: u64,
+}
+
+/// Log counters of one class since startup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogMetrics {
+    /// The class.
+    pub class: Arc<str>,
+    /// Lines logged.
+    pub logged: u64,
+    /// Lines dropped by the rate limit.
+    pub dropped: u64,
+}
+
+/// Returns the last `n` lines of a class, oldest first. At most a thousand are retained.
+pub fn last_lines(class: &ClassName, n: usize) -> Vec<LogLine> {
+    LOG_BUFFER.last(class.as_str(), n)
+}
+
+/// Returns the lines of a class after line `number`, oldest first.
+///
+/// # Errors
+/// Fails if some of those lines have already been evicted.
+pub fn lines_after(class: &ClassName, number: u64) -> Result<Vec<LogLine>, LogLagged> {
+    LOG_BUFFER.after(class.as_str(), number)
+}
+
+/// Returns the log counters of all classes, in no particular order.
+pub fn log_metrics() -> Vec<LogMetrics> {
+    LOG_BUFFER.metrics()
+}
+
+/// The log buffers of all classes.
+#[derive(Default)]
+pub(super) struct LogBuffer {
+    /// Held for a lookup and the copy of a line, never across an extension call or an await.
+    classes: Mutex<HashMap<Arc<str>, ClassLog>>,
+}
+
+/// The rate-limit state and retained lines of one class.
+struct ClassLog {
+    /// Start of the current window, and the lines logged and dropped in it.
+    window_start: Instant,
+    lines: u32,
+    dropped_in_window: u64,
+    /// Lines dropped since startup.
+    dropped: u64,
+    /// Sequence number of the last line.
+    last: u64,
+    retained: VecDeque<LogLine>,
+    bytes: usize,
+}
+
+impl LogBuffer {
+    /// Appends a line and returns it for logging. Returns `None` if the class has reached its rate limit.
+    pub(super) fn append(&self, source: &LogSource, level: u8, text: &str, now: Instant) -> Option<LogLine> {
+        let mut classes = self.classes.lock();
+        if !classes.contains_key(&source.class) {
+            evict_if_full(&mut classes);
+            classes.insert(source.class.clone(), ClassLog::new(now));
+        }
+        let log = classes.get_mut(&source.class).expect("the class was inserted above");
+        log.close_window(&source.class, now);
+        if log.lines >= MAX_LINES_PER_SECOND {
+            log.dropped_in_window += 1;
+            log.dropped += 1;
+            return None;
+        }
+        log.lines += 1;
+        Some(log.push(source, Level::of(level), LogContext::current(), one_line(text)).clone())
+    }
+
+    /// Closes expired windows and reports their dropped lines.
+    pub(super) fn close_windows(&self, now: Instant) {
+        self.classes.lock().iter_mut().for_each(|(class, log)| log.close_window(class, now));
+    }
+
+    fn last(&self, class: &str, n: usize) -> Vec<LogLine> {
+        let classes = self.classes.lock();
+        let Some(log) = classes.get(class) else { return Vec::new() };
+        log.retained.iter().skip(log.retained.len().saturating_sub(n)).cloned().collect()
+    }
+
+    fn after(&self, class: &str, number: u64) -> Result<Vec<LogLine>, LogLagged> {
+        let classes = self.classes.lock();
+        let Some(log) = classes.get(class) else { return Ok(Vec::new()) };
+        // A number beyond the end means that the class was evicted and recreated, so read from the start.
+        let number = if number > log.last { 0 } else { number };
+        let first = log.last + 1 - log.retained.len() as u64;
+        match first.checked_sub(number + 1) {
+            None | Some(0) => {
+                Ok(log.retained.iter().skip_while(|line| line.number <= number).cloned().collect())
+            }
+            Some(lines) => Err(LogLagged { lines }),
+        }
+    }
+
+    fn metrics(&self) -> Vec<LogMetrics> {
+        let classes = self.classes.lock();
+        let of = |(class, log): (&Arc<str>, &ClassLog)| LogMetrics {
+            class: class.clone(),
+            logged: log.last,
+            dropped: log.dropped,
+        };
+        classes.iter().map(of).collect()
+    }
+}
+
+fn evict_if_full(classes: &mut HashMap<Arc<str>, ClassLog>) {
+    if classes.len() >= MAX_CLASSES {
+        let silent = classes.iter().min_by_key(|(_, log)| log.window_start).map(|(class, _)| class.clone());
+        silent.and_then(|class| classes.remove(&class));
+    }
+}
+
+impl ClassLog {
+    fn new(now: Instant) -> Self {
+        Self {
+            window_start: now,
+            lines: 0,
+            dropped_in_window: 0,
+            dropped: 0,
+            last: 0,
+            retained: VecDeque::new(),
+            bytes: 0,
+        }
+    }
+
+    /// Starts a new window if the current one has expired, and reports its dropped lines.
+    fn close_window(&mut self, class: &Arc<str>, now: Instant) {
+        if self.lines == 0 || now.saturating_duration_since(self.window_start) < WINDOW {
+            return;
+        }
+        let dropped = std::mem::take(&mut self.dropped_in_window);
+        (self.window_start, self.lines) = (now, 0);
+        if dropped > 0 {
+            let lines = if dropped == 1 { "line was" } else { "lines were" };
+            let text = format!(
+                "{dropped} {lines} not logged: the limit is {MAX_LINES_PER_SECOND} lines per second for \
+                     each class"
+            );
+            warn!(%class, lines = dropped, "extension exceeded its log rate limit; lines were dropped");
+            let host_source = LogSource { class: class.clone(), version: "-".into() };
+            self.push(&host_source, Level::Warn, None, text);
+        }
+    }
+
+    fn push(&mut self, source: &LogSource, level: Level, about: Option<Arc<str>>, text: String) -> &LogLine {
+        self.last += 1;
+        let line = LogLine {
+            number: self.last,
+            at: SystemTime::now(),
+            class: source.class.clone(),
+            version: source.version.clone(),
+            level,
+            about,
+            text,
+        };
+        self.bytes += line.bytes();
+        self.retained.push_back(line);
+        // A single line is smaller than the retention limit, so the new line is never evicted.
+        while self.retained.len() > MAX_RETAINED_LINES || self.bytes > MAX_RETAINED_BYTES {
+            self.bytes -= self.retained.pop_front().map_or(0, |evicted| evicted.bytes());
+        }
+        self.retained.back().expect("a line was just pushed")
+    }
+}
+
+impl Level {
+    fn of(level: u8) -> Self {
+        match level {
+            0 => Self::Trace,
+            1 => Self::Debug,
+            2 => Self::Info,
+            3 => Self::Warn,
+            _ => Self::Error,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::guest_log::MAX_LINE_BYTES;
+
+    const A: &str = "demo.A";
+
+    fn source() -> LogSource {
+        LogSource::new(A, "1.2")
+    }
+
+    #[test]
+    fn rate_limit_drops_lines_and_reports_the_count() {
+        let (buffer, now) = (LogBuffer::default(), Instant::now());
+        let other = LogSource::new("demo.B", "1");
+        let logged = (0..250).filter(|n| buffer.append(&source(), 2, &n.to_string(), now).is_some()).count();
+        assert_eq!(logged, MAX_LINES_PER_SECOND as usize);
+        assert!(buffer.append(&other, 2, "another one may", now).is_some());
+        buffer.close_windows(now + WINDOW / 2);
+        assert_eq!(buffer.last(A, 1)[0].text, "99");
+        buffer.close_windows(now + WINDOW);
+        buffer.close_windows(now + WINDOW * 2);
+        let summary = &buffer.last(A, 1)[0];
+        assert_eq!((summary.number, summary.level), (101, Level::Warn));
+        assert!(summary.text.starts_with("150 lines were not logged"), "{summary:?}");
+        let again = buffer.append(&source(), 4, "again", now + WINDOW * 2).unwrap();
+        assert_eq!((again.number, again.level, &*again.version), (102, Level::Error, "1.2"));
+        let mut metrics = buffer.metrics();
+        metrics.sort_by(|a, b| a.class.cmp(&b.class));
+        let metrics: Vec<_> = metrics.iter().map(|one| (&*one.class, one.logged, one.dropped)).collect();
+        assert_eq!(metrics, [(A, 102, 150), ("demo.B", 1, 0)]);
+    }
+
+    #[test]
+    fn lagging_follower_gets_the_number_of_missed_lines() {
+        let (buffer, mut now) = (LogBuffer::default(), Instant::now());
+        let numbers = |after| buffer.after(A, after).map(|lines| lines.iter().map(|l| l.number).collect());
+        assert_eq!(numbers(0), Ok(vec![]));
+        for n in 1..=MAX_RETAINED_LINES as u64 {
+            now += WINDOW;
+            buffer.append(&source(), 2, "x", now).unwrap();
+            if n == 3 {
+                assert_eq!(numbers(0), Ok(vec![1, 2, 3]));
+                assert_eq!(numbers(2), Ok(vec![3]));
+                assert_eq!(numbers(3), Ok(vec![]));
+                // A sequence number from before the class was evicted.
+                assert_eq!(numbers(70), Ok(vec![1, 2, 3]));
+            }
+        }
+        assert_eq!(numbers(0).map(|lines: Vec<u64>| lines.len()), Ok(MAX_RETAINED_LINES));
+        for _ in 0..2 {
+            now += WINDOW;
+            buffer.append(&source(), 2, "x", now).unwrap();
+        }
+        assert_eq!(numbers(0), Err(LogLagged { lines: 2 }));
+        assert_eq!(numbers(2).map(|lines: Vec<u64>| lines.len()), Ok(MAX_RETAINED_LINES));
+    }
+
+    #[test]
+    fn retention_is_bounded() {
+        let (buffer, mut now) = (LogBuffer::default(), Instant::now());
+        for _ in 0..100 {
+            now += WINDOW;
+            buffer.append(&source(), 2, &"x".repeat(MAX_LINE_BYTES * 2), now).unwrap();
+        }
+        assert_eq!(buffer.last(A, usize::MAX).len(), MAX_RETAINED_BYTES / MAX_LINE_BYTES);
+        for n in 0..MAX_CLASSES {
+            now += WINDOW;
+            buffer.append(&LogSource::new(&format!("demo.C{n}"), "1"), 2, "x", now).unwrap();
+        }
+        assert_eq!(buffer.metrics().len(), MAX_CLASSES);
+        assert!(buffer.last(A, 1).is_empty(), "the class that was silent longest is evicted");
+    }
+}

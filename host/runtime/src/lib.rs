@@ -1,0 +1,40 @@
+//! Extension runtime. It loads WebAssembly components and native libraries, and calls them.
+//!
+//! No other crate of the host names wasmtime or `abi_stable`. The runtime has no notion of an active version;
+//! that is the job of `weir-registry`.
+//!
+//! Reading order, bottom-up:
+//!
+//! 1. `limits`, `artifact` and `guest_log`: what all forms of extension have in common.
+//! 2. `checksummed_frame` and `subprocess`: child processes for risky work.
+//! 3. `component` runs components, and `compiled` compiles and caches them.
+//! 4. `native` loads and calls libraries.
+//! 5. The entry points: `loader` in weir, and `child` in a child process.
+
+mod artifact;
+mod checksummed_frame;
+mod child;
+mod compiled;
+mod component;
+mod guest_log;
+mod limits;
+mod loader;
+mod native;
+mod subprocess;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;
+
+pub use artifact::{
+    CompilerInfo, ComponentCost, Description, LoadedArtifact, OpenError, TRUNCATED_PREFIX, sniff,
+};
+pub use child::child_main;
+pub use guest_log::{
+    Level, LogContext, LogLagged, LogLine, LogMetrics, in_shadow_mode, last_lines, lines_after, log_metrics,
+    take_last_warning,
+};
+pub use limits::{Grant, Grants, Limits};
+pub use loader::{Loader, LoaderMetrics, LoaderOptions};
+pub use native::is_crash;
+pub use subprocess::{CHILD_TASK_ENV, ChildCommand};

@@ -1,0 +1,106 @@
+//! Resource limits and capabilities of an extension.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// A capability that a component has only if the configuration file grants it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Grant {
+    /// Permission to read the time. The component still cannot sleep, because its deadline counts CPU time.
+    Clock,
+}
+
+/// The set of capabilities granted to a component.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Grants {
+    clock: bool,
+}
+
+impl Grants {
+    /// The empty set.
+    pub const NONE: Self = Self { clock: false };
+
+    /// Returns whether the set contains `grant`.
+    pub fn has(self, grant: Grant) -> bool {
+        match grant {
+            Grant::Clock => self.clock,
+        }
+    }
+
+    /// Returns the grants in the set.
+    pub fn list(self) -> Vec<Grant> {
+        [Grant::Clock].into_iter().filter(|grant| self.has(*grant)).collect()
+    }
+}
+
+impl FromIterator<Grant> for Grants {
+    fn from_iter<T: IntoIterator<Item = Grant>>(grants: T) -> Self {
+        let mut all = Self::NONE;
+        for grant in grants {
+            match grant {
+                Grant::Clock => all.clock = true,
+            }
+        }
+        all
+    }
+}
+
+/// Resource limits of one extension, from `[extensions."…"]`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// Time limit for one message or listing. A batch gets this limit per message, up to this limit plus 500
+    /// ms.
+    pub deadline: Duration,
+    /// Limit on the total memory of one instance, in bytes.
+    pub memory: usize,
+    /// Granted capabilities. A native library needs none, because it runs with weir's permissions.
+    pub grants: Grants,
+}
+
+impl Limits {
+    /// Maximum extra time for a batch over a single message. Bounds the dispatcher's wait for any batch size.
+    const BATCH_ALLOWANCE: Duration = Duration::from_millis(500);
+
+    /// Returns the time limit for a call with `n` messages.
+    pub fn batch_deadline(&self, n: usize) -> Duration {
+        let all = self.deadline.saturating_mul(u32::try_from(n).unwrap_or(u32::MAX));
+        all.min(self.deadline.saturating_add(Self::BATCH_ALLOWANCE))
+    }
+}
+
+impl std::fmt::Display for Limits {
+    /// Formats the limits with their configuration key names. Rollback records store this text and compare
+    /// it.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { deadline, memory, grants } = self;
+        write!(f, "deadline {deadline:?}, memory {memory}, grants {:?}", grants.list())
+    }
+}
+
+impl Default for Limits {
+    /// Returns a 50 ms deadline, 64 MiB of memory and no grants.
+    fn default() -> Self {
+        Self { deadline: Duration::from_millis(50), memory: 64 << 20, grants: Grants::NONE }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batch_deadline_exceeds_message_deadline_by_at_most_500_ms() {
+        for (message_ms, n, batch_ms) in
+            [(50, 1, 50), (50, 10, 500), (50, 12, 550), (50, usize::MAX, 550), (10_000, 2, 10_500)]
+        {
+            let limits = Limits { deadline: Duration::from_millis(message_ms), ..Limits::default() };
+            assert_eq!(
+                limits.batch_deadline(n),
+                Duration::from_millis(batch_ms),
+                "{n} messages at {message_ms} ms each"
+            );
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! The loader, which turns the bytes of a component or native library into a [`LoadedArtifact`].
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use weir_types::Form;
+
+use crate::artifact::{LoadedArtifact, OpenError, sniff};
+use crate::compiled::{CodeCache, Compiler, TierUpWorker};
+use crate::component::{self, Runtime, Tier};
+use crate::limits::Limits;
+use crate::native::LibraryLoader;
+use crate::subprocess::ChildCommand;
+
+/// Options for compiling and loading artifacts.
+#[derive(Clone, Debug)]
+pub struct LoaderOptions {
+    /// Directory for compiled code and copies of native libraries. Created if missing, with access for this
+    /// user only.
+    pub directory: PathBuf,
+    /// Command for the child processes that compile components and probe libraries.
+    pub child: ChildCommand,
+    /// Components of at least this many bytes run Winch code until the Cranelift code is ready.
+    pub winch_from: usize,
+    /// Maximum number of loaded native libraries.
+    pub max_libraries: usize,
+}
+
+impl LoaderOptions {
+    /// Default for [`winch_from`](Self::winch_from). On a busy core, a 115 KB component takes 220 ms with
+    /// Cranelift and 42 ms with Winch. A 20 KB component compiles without noticeable delay in either, so it
+    /// is compiled only once.
+    pub const WINCH_FROM: usize = 48 << 10;
+
+    /// Returns the default options for `directory`.
+    pub fn new(directory: PathBuf) -> Self {
+        Self {
+            directory,
+            child: ChildCommand::this_program(),
+            winch_from: Self::WINCH_FROM,
+            max_libraries: 256,
+        }
+    }
+}
+
+/// Artifact loading metrics since startup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LoaderMetrics {
+    /// Number of loaded native libraries. They are never unloaded, because their code may still be running.
+    pub libraries: usize,
+    /// Maximum number of loaded native libraries.
+    pub max_libraries: usize,
+    /// Number of compilations by either compiler.
+    pub compilations: u64,
+    /// Total wall-clock time of those compilations.
+    pub compile_time: Duration,
+    /// Number of components loaded from the compilation cache.
+    pub cache_hits: u64,
+    /// Number of cache files that were corrupt or incompatible and had to be recompiled.
+    pub damaged: u64,
+}
+
+/// Compiles and loads artifacts. There is one per process. It owns the engines, the compilation cache and the
+/// directory in which each native library gets a unique path.
+pub struct Loader {
+    runtime: Arc<Runtime>,
+    compiler: Arc<Compiler>,
+    tier_up: TierUpWorker,
+    libraries: LibraryLoader,
+}
+
+impl Loader {
+    /// Starts the engines and creates the directories.
+    ///
+    /// # Errors
+    /// Fails if a directory cannot be created or belongs to another user.
+    pub fn new(options: LoaderOptions) -> std::io::Result<Self> {
+        let runtime = Arc::new(Runtime::new());
+        let LoaderOptions { directory, child, winch_from, max_libraries } = options;
+        let cache = CodeCache::open(&directory.join("compiled"))?;
+        let compiler = Arc::new(Compiler::new(child.clone(), cache, winch_from));
+        let tier_up = TierUpWorker::start(runtime.clone(), compiler.clone())?;
+        let libraries = LibraryLoader::open(&directory.join("native"), child, max_libraries)?;
+        Ok(Self { runtime, compiler, tier_up, libraries })
+    }
+
+    /// Compiles a component and reads its description. Compilation runs in a resource-limited child process
+    /// and is cached by digest.
+    ///
+    /// # Errors
+    /// Fails if the bytes are not a component, or the component has the wrong world, an unknown import or an
+    /// unsupported contract version, exceeds its limits, or fails in `describe`.
+    pub fn component(
+        &self,
+        bytes: &[u8],
+        sha256: &str,
+        limits: Limits,
+    ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
+        match sniff(bytes)? {
+            Form::Component => {}
+            Form::Native | Form::BuiltIn | Form::Reference => {
+                return Err(OpenError(
+                    "found a native library; only WebAssembly components are accepted here".into(),
+                ));
+            }
+        }
+        let start = Instant::now();
+        let (component, tier) = self.compiler.initial_code(&self.runtime, bytes, sha256)?;
+        let extension = component::LoadedComponent::open(&self.runtime, &component, tier, limits)?;
+        extension.code().cost().add_compile_time_since(start);
+        if tier == Tier::Winch {
+            self.tier_up.enqueue(bytes, sha256, extension.code());
+        }
+        Ok(Arc::new(extension))
+    }
+
+    /// Loads a native library from a private copy of `bytes` at a unique path.
+    ///
+    /// # Errors
+    /// Fails if the library is for another architecture, lacks weir's root module, uses an unsupported
+    /// contract version, or panics.
+    pub fn native(
+        &self,
+        bytes: &[u8],
+        sha256: &str,
+        from: &Path,
+        limits: Limits,
+    ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
+        match sniff(bytes)? {
+            Form::Native => {}
+            Form::Component | Form::BuiltIn | Form::Reference => {
+                return Err(OpenError("found a WebAssembly component, not a native library".into()));
+            }
+        }
+        // Limits cannot be enforced on native code, which can use all resources of the process.
+        let _ = limits;
+        let extension = self.libraries.extension(bytes, sha256, from)?;
+        Ok(extension)
+    }
+
+    /// Returns the loading metrics since startup.
+    pub fn metrics(&self) -> LoaderMetrics {
+        let counters = &self.compiler.counters;
+        LoaderMetrics {
+            libraries: self.libraries.count(),
+            max_libraries: self.libraries.limit(),
+            compilations: counters.compilations.load(Ordering::Relaxed),
+            compile_time: Duration::from_micros(counters.micros.load(Ordering::Relaxed)),
+            cache_hits: counters.cache_hits.load(Ordering::Relaxed),
+            damaged: counters.damaged.load(Ordering::Relaxed),
+        }
+    }
+}

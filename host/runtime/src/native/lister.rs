@@ -1,0 +1,140 @@
+//! Topic lister backed by a native library, and the host side of its topic sets.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use abi_stable::sabi_trait::TD_Opaque;
+use abi_stable::std_types::{RErr, ROk, RResult, RStr, RString, RVec};
+use weir_plugin_api::native::v1_0::TopicSets_TO;
+use weir_plugin_api::native::{Failure, ListerBox, TopicSets};
+use weir_types::{CallFailure, CallFailureKind, ListRequest, TopicLister, TopicSet, Topics};
+
+use super::to_call_failure;
+
+/// Maximum number of sets in one listing call.
+const MAX_SETS: usize = 10_000;
+
+/// Maximum number of names per call, whatever the lister requests. A lister that needs more calls again.
+const MAX_NAMES_PER_CALL: u32 = 4096;
+
+/// An invalid handle. Using it is an error.
+const NO_SET: u32 = u32::MAX;
+
+pub(super) struct NativeLister {
+    lister: ListerBox,
+    /// Set after a panic, which may have left the instance in an inconsistent state.
+    first_failure: Option<CallFailure>,
+}
+
+impl NativeLister {
+    pub(super) fn new(lister: ListerBox) -> Self {
+        Self { lister, first_failure: None }
+    }
+}
+
+impl TopicLister for NativeLister {
+    fn answer(&mut self, request: &ListRequest, topics: &Arc<dyn Topics>) -> Result<TopicSet, CallFailure> {
+        if let Some(CallFailure { kind, reason }) = &self.first_failure {
+            let reason = format!("this instance failed earlier and must be discarded: {reason}");
+            return Err(CallFailure { kind: *kind, reason });
+        }
+        let request = serde_json::to_string(request).map_err(|error| CallFailure {
+            kind: CallFailureKind::Error,
+            reason: format!("cannot serialize the listing request: {error}"),
+        })?;
+        let sets = SetTable { topics: topics.clone(), slots: RefCell::default() };
+        let borrowed = TopicSets_TO::from_ptr(&sets, TD_Opaque);
+        match self.lister.answer(request.as_str().into(), borrowed) {
+            ROk(handle) => sets.get(handle).map_err(|error| CallFailure {
+                kind: CallFailureKind::InvalidResponse,
+                reason: format!("the lister returned an invalid topic set: {error}"),
+            }),
+            RErr(failure) => {
+                let panicked = matches!(failure, Failure::Panic(_));
+                let call_failure = to_call_failure(failure);
+                self.first_failure = panicked.then(|| call_failure.clone());
+                Err(call_failure)
+            }
+        }
+    }
+}
+
+/// The sets of one listing call, indexed by handle.
+struct SetTable {
+    topics: Arc<dyn Topics>,
+    slots: RefCell<Vec<Option<TopicSet>>>,
+}
+
+impl SetTable {
+    fn get(&self, handle: u32) -> Result<TopicSet, RString> {
+        let slots = self.slots.borrow();
+        let set = slots.get(handle as usize).cloned().flatten();
+        set.ok_or_else(|| {
+            format!("topic set {handle} does not exist, or the limit of {MAX_SETS} sets was exceeded").into()
+        })
+    }
+
+    fn push(&self, set: TopicSet) -> Result<u32, RString> {
+        let mut slots = self.slots.borrow_mut();
+        // Reuse released slots at the end, because temporary sets are usually released in stack order.
+        while slots.pop_if(|last| last.is_none()).is_some() {}
+        if slots.len() >= MAX_SETS {
+            return Err(format!("the lister holds more than {MAX_SETS} topic sets").into());
+        }
+        slots.push(Some(set));
+        Ok(u32::try_from(slots.len() - 1).unwrap_or(NO_SET))
+    }
+
+    fn combine(
+        &self,
+        one: u32,
+        other: u32,
+        operation: fn(&TopicSet, &TopicSet) -> TopicSet,
+    ) -> RResult<u32, RString> {
+        let pair = self.get(one).and_then(|one| Ok((one, self.get(other)?)));
+        pair.and_then(|(one, other)| self.push(operation(&one, &other))).into()
+    }
+}
+
+impl TopicSets for SetTable {
+    fn all(&self) -> u32 {
+        self.push(self.topics.all()).unwrap_or(NO_SET)
+    }
+
+    fn with_property(&self, key: RStr<'_>, value: RStr<'_>) -> u32 {
+        self.push(self.topics.with_property(key.as_str(), value.as_str())).unwrap_or(NO_SET)
+    }
+
+    fn matching(&self, pattern: RStr<'_>) -> RResult<u32, RString> {
+        self.topics.matching(pattern.as_str()).map_err(RString::from).and_then(|set| self.push(set)).into()
+    }
+
+    fn named(&self, names: RStr<'_>) -> RResult<u32, RString> {
+        let names: Vec<&str> = names.as_str().split('\n').filter(|name| !name.is_empty()).collect();
+        self.topics.named(&names).map_err(RString::from).and_then(|set| self.push(set)).into()
+    }
+
+    fn names(&self, of: u32, start: u32, limit: u32) -> RVec<u8> {
+        let set = self.get(of).unwrap_or_default();
+        let limit = limit.min(MAX_NAMES_PER_CALL) as usize;
+        self.topics.names(&set, start as usize, limit).join("\n").into_bytes().into()
+    }
+
+    fn intersect(&self, one: u32, other: u32) -> RResult<u32, RString> {
+        self.combine(one, other, TopicSet::intersect)
+    }
+
+    fn unite(&self, one: u32, other: u32) -> RResult<u32, RString> {
+        self.combine(one, other, TopicSet::unite)
+    }
+
+    fn without(&self, one: u32, other: u32) -> RResult<u32, RString> {
+        self.combine(one, other, TopicSet::without)
+    }
+
+    fn forget(&self, set: u32) {
+        if let Some(set) = self.slots.borrow_mut().get_mut(set as usize) {
+            *set = None;
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! Probing of native libraries in a child process. A library's constructors and initializer run
+//! unconditionally and can crash, hang or exit, which then affects only the child.
+//!
+//! Each configuration is also tested in a child. weir itself creates an instance only for the first batch, on
+//! a thread that a watchdog monitors.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rustix::process::{Resource, Signal, getpid, kill_process};
+use weir_types::{CallFailure, CallFailureKind, ClassName, Field};
+
+use super::LoadedLibrary;
+use super::library::{Library, LibraryRejection};
+use crate::artifact::parse_fields;
+use crate::checksummed_frame;
+use crate::subprocess::{
+    self, ChildCanceller, ChildCommand, ChildRequest, ChildTask, EXIT_REJECTED, ExitCause, FinishedChild,
+    signal_of, summarize,
+};
+
+/// Maximum output retained from the child. If a library prints more than this, the reply is lost.
+const MAX_OUTPUT_BYTES: u64 = 1 << 20;
+
+/// Runs in the child: loads the library whose path is on standard input, starts it, reads its description and
+/// reports the result.
+///
+/// # Errors
+/// Fails if the input cannot be read or the reply cannot be written.
+pub(crate) fn probe_library() -> Result<(), String> {
+    let path = read_input()?;
+    let reply = match open(&path) {
+        Ok(_) => String::new(),
+        Err(LibraryRejection { message: sentence, report }) => {
+            format!("{sentence}\0{}", report.unwrap_or_default())
+        }
+    };
+    reply_and_exit(ChildTask::Library, &reply)
+}
+
+/// Runs in the child: reads a library path and a configuration from standard input, creates an instance and
+/// reports the fields that it reads.
+///
+/// # Errors
+/// Fails if the input cannot be read or the reply cannot be written.
+pub(crate) fn probe_configuration() -> Result<(), String> {
+    let input = read_input()?;
+    let mut parts = input.splitn(2, |byte| *byte == 0);
+    let (path, config) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    let config =
+        str::from_utf8(config).map_err(|error| format!("the configuration is not valid UTF-8: {error}"))?;
+    let reply = match open(path) {
+        Ok(extension) => match extension.reads(config) {
+            Ok(reads) => format!("{READS}\0{reads}"),
+            Err(CallFailure { kind, reason }) => format!("{kind}\0{reason}"),
+        },
+        Err(LibraryRejection { message: sentence, .. }) => {
+            format!("{}\0cannot reload the library: {sentence}", CallFailureKind::Panic)
+        }
+    };
+    reply_and_exit(ChildTask::Configuration, &reply)
+}
+
+/// The reply tag for success, sent in place of a failure kind.
+const READS: &str = "reads";
+
+fn read_input() -> Result<Vec<u8>, String> {
+    subprocess::limit_self(&[(Resource::Core, 0)])?;
+    let mut input = Vec::new();
+    io::stdin()
+        .lock()
+        .read_to_end(&mut input)
+        .map_err(|error| format!("cannot read the library path: {error}"))?;
+    Ok(input)
+}
+
+fn open(path: &[u8]) -> Result<LoadedLibrary, LibraryRejection> {
+    let library = Library::open(Path::new(OsStr::from_bytes(path)))?;
+    LoadedLibrary::open(library).map_err(|error| LibraryRejection::from(error.0))
+}
+
+fn reply_and_exit(task: ChildTask, reply: &str) -> Result<(), String> {
+    subprocess::write_reply(task, reply.as_bytes())?;
+    // Kill the process so that the library's exit handlers do not run.
+    kill_process(getpid(), Signal::KILL)
+        .map_err(|error| format!("cannot terminate the child process: {error}"))
+}
+
+/// Tests a library's configurations in child processes.
+#[derive(Clone)]
+pub(super) struct ConfigProbe {
+    pub(super) command: ChildCommand,
+    /// Directory for each child's temporary copy of the library.
+    pub(super) directory: PathBuf,
+    /// The unlinked library file. Locked while it is copied.
+    pub(super) file: Arc<Mutex<File>>,
+    pub(super) timeout: Duration,
+}
+
+impl ConfigProbe {
+    /// Returns the fields that an instance with `config` reads.
+    ///
+    /// # Errors
+    /// Fails if the library rejects the configuration, fails or times out, or the child cannot be started.
+    pub(super) fn configure(&self, class: &ClassName, config: &str) -> Result<Vec<Field>, CallFailure> {
+        let spawn_error = |error: io::Error| CallFailure {
+            kind: CallFailureKind::Panic,
+            reason: format!("cannot run the child process that tests the configuration: {error}"),
+        };
+        let copy = self.copy().map_err(spawn_error)?;
+        let input = [copy.as_os_str().as_bytes(), b"\0", config.as_bytes()].concat();
+        let request = ChildRequest {
+            task: ChildTask::Configuration,
+            input: &input,
+            cache_path: None,
+            timeout: self.timeout,
+            starved_after: None,
+            max_output: MAX_OUTPUT_BYTES,
+        };
+        let finished =
+            subprocess::run(&self.command, &request, &ChildCanceller::default()).map_err(spawn_error)?;
+        let reply = checksummed_frame::content(ChildTask::Configuration.as_str(), &finished.output)
+            .map(String::from_utf8_lossy);
+        match reply.as_deref().and_then(|reply| reply.split_once('\0')) {
+            Some((READS, reads)) => parse_fields(reads),
+            Some((kind_name, reason)) => {
+                let kind = CallFailureKind::ALL.into_iter().find(|kind| kind.as_str() == kind_name);
+                Err(CallFailure {
+                    kind: kind.unwrap_or(CallFailureKind::InvalidResponse),
+                    reason: reason.to_owned(),
+                })
+            }
+            None => {
+                let kind = if finished.cause == ExitCause::TimedOut {
+                    CallFailureKind::Deadline
+                } else {
+                    CallFailureKind::Panic
+                };
+                let phrases = TaskPhrases {
+                    action: format!("creating an instance of {class}"),
+                    when: "while creating an instance",
+                    hint: "its constructor blocks or loops; move slow work to a separate thread, or use a \
+                         different configuration",
+                };
+                Err(CallFailure { kind, reason: describe_exit(&finished, self.timeout, &phrases) })
+            }
+        }
+    }
+
+    fn copy(&self) -> io::Result<tempfile::TempPath> {
+        let mut copy = tempfile::Builder::new().suffix(".so").tempfile_in(&self.directory)?;
+        let mut file = self.file.lock();
+        file.rewind()?;
+        io::copy(&mut *file, copy.as_file_mut())?;
+        Ok(copy.into_temp_path())
+    }
+}
+
+/// Loads the library in a child process.
+///
+/// # Errors
+/// Fails if the library is rejected or the child ends without a reply.
+pub(super) fn probe_in_child(
+    command: &ChildCommand,
+    path: &Path,
+    timeout: Duration,
+) -> Result<(), LibraryRejection> {
+    let input = path.as_os_str().as_bytes();
+    let request = ChildRequest {
+        task: ChildTask::Library,
+        input,
+        cache_path: None,
+        timeout,
+        starved_after: None,
+        max_output: MAX_OUTPUT_BYTES,
+    };
+    let finished = subprocess::run(command, &request, &ChildCanceller::default())
+        .map_err(|error| format!("cannot run the child process that probes the library: {error}"))?;
+    match checksummed_frame::content(ChildTask::Library.as_str(), &finished.output) {
+        Some([]) => Ok(()),
+        Some(rejection) => {
+            let rejection = String::from_utf8_lossy(rejection);
+            let (message, report) = rejection.split_once('\0').unwrap_or((&rejection, ""));
+            let report = (!report.is_empty()).then(|| report.to_owned());
+            Err(LibraryRejection { message: message.to_owned(), report })
+        }
+        None => {
+            let phrases = TaskPhrases {
+                action: "loading the library".to_owned(),
+                when: "while loading",
+                hint: "one of its initializers blocks or loops",
+            };
+            Err(describe_exit(&finished, timeout, &phrases).into())
+        }
+    }
+}
+
+/// Phrases that describe a child's task in error messages.
+struct TaskPhrases {
+    action: String,
+    when: &'static str,
+    /// The likely cause of a timeout.
+    hint: &'static str,
+}
+
+/// Part of every message about a library that terminated its child process, and of no other message.
+const CRASH_MARKER: &str = "; only a child process of weir was affected";
+
+/// Returns whether an error message reports that a library crashed or exited its child process.
+pub fn is_crash(message: &str) -> bool {
+    message.contains(CRASH_MARKER)
+}
+
+/// Describes a child that ended without a reply.
+fn describe_exit(
+    finished: &FinishedChild,
+    timeout: Duration,
+    TaskPhrases { action: doing, when, hint }: &TaskPhrases,
+) -> String {
+    let stderr = match summarize(&finished.stderr) {
+        stderr if stderr.is_empty() => String::new(),
+        stderr => format!("; stderr: {stderr}"),
+    };
+    match (finished.cause, signal_of(finished.status), finished.status.code()) {
+        (ExitCause::TimedOut | ExitCause::Starved, ..) => {
+            format!("{doing} did not finish within {timeout:?}: {hint}{stderr}")
+        }
+        (ExitCause::Cancelled, ..) => format!("{doing} was cancelled because weir is shutting down"),
+        (ExitCause::Exited, Some(signal), _) if finished.status.signal() == Some(Signal::KILL.as_raw()) => {
+            format!(
+                "the child process was killed {when}, with {signal}; the system may be out of \
+                     memory{stderr}"
+            )
+        }
+        (ExitCause::Exited, Some(signal), _) => {
+            format!("the library crashed {when}, with {signal}{CRASH_MARKER}{stderr}")
+        }
+        (ExitCause::Exited, None, Some(code)) if code == i32::from(EXIT_REJECTED) && !stderr.is_empty() => {
+            format!("the child process could not load the library{stderr}")
+        }
+        (ExitCause::Exited, None, code) => format!(
+            "the library exited the process {when}, with exit code {}{CRASH_MARKER}{stderr}",
+            code.unwrap_or_default()
+        ),
+    }
+}

@@ -1,0 +1,105 @@
+//! The message filter trait, verdicts and call failures.
+
+use std::time::Duration;
+
+use crate::message::Messages;
+
+/// A filter's decision about one message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// Deliver the message.
+    Accept,
+    /// Filter the message out: it is permanently acknowledged for this subscription.
+    Reject,
+    /// Evaluate the message again after this delay.
+    Reschedule(Delay),
+    /// The filter returned an error for this message. This is a failure, not a reject.
+    Failed,
+}
+
+/// A delay in whole milliseconds, as in the contract, of at most 49 days. It keeps the per-message
+/// [`Verdict`] at eight bytes, where a `Duration` would need sixteen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Delay(u32);
+
+impl Delay {
+    /// Creates a delay of `millis` milliseconds.
+    pub const fn from_millis(millis: u32) -> Self {
+        Self(millis)
+    }
+}
+
+impl From<Delay> for Duration {
+    fn from(delay: Delay) -> Self {
+        Self::from_millis(delay.0.into())
+    }
+}
+
+/// Evaluates batches of messages. An instance belongs to one worker and is never called concurrently.
+///
+/// Implemented by native libraries, components and built-in filters.
+pub trait MessageFilter: Send {
+    /// Evaluates `rows` (ascending indices into `messages`) and appends one verdict per row to `verdicts`, in
+    /// order.
+    ///
+    /// # Errors
+    /// Fails if the whole call failed. No message then has a verdict, `verdicts` is unchanged, and the
+    /// instance must be discarded.
+    fn evaluate(
+        &mut self,
+        messages: &Messages<'_>,
+        rows: &[u32],
+        verdicts: &mut Vec<Verdict>,
+    ) -> Result<(), CallFailure>;
+}
+
+/// A failed call into an extension. It must never be treated as a reject or as an empty listing.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{kind}: {reason}")]
+pub struct CallFailure {
+    /// The kind of failure.
+    pub kind: CallFailureKind,
+    /// A one-line message for the operator.
+    pub reason: String,
+}
+
+/// The kind of a call failure. Each kind is counted separately.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum CallFailureKind {
+    /// The extension returned an error.
+    Error,
+    /// A component trapped because of a panic, `unreachable`, or a forbidden import.
+    Trap,
+    /// A native library panicked.
+    Panic,
+    /// The call exceeded its deadline.
+    Deadline,
+    /// The extension exceeded its limit on memory, tables or handles.
+    Memory,
+    /// The response was malformed or too large.
+    InvalidResponse,
+}
+
+impl CallFailureKind {
+    /// All kinds, in discriminant order.
+    pub const ALL: [Self; 6] =
+        [Self::Error, Self::Trap, Self::Panic, Self::Deadline, Self::Memory, Self::InvalidResponse];
+
+    /// Returns the label used in metrics and statistics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Error => "error",
+            Self::Trap => "trap",
+            Self::Panic => "panic",
+            Self::Deadline => "deadline",
+            Self::Memory => "memory",
+            Self::InvalidResponse => "bad-answer",
+        }
+    }
+}
+
+impl std::fmt::Display for CallFailureKind {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
