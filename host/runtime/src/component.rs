@@ -1,8 +1,8 @@
 //! WebAssembly component runtime, with resource limits and call deadlines.
 //!
-//! `code.rs` creates instances, `limits.rs` accounts for their resources, and `imports.rs` defines the host
-//! functions. `columns.rs` encodes a batch and `verdicts.rs` decodes the response. `compiled.rs` turns bytes
-//! into a [`Component`]. No wasmtime type is used outside this directory and that file.
+//! Bottom-up: `limits` and `deadline` bound an instance, and `instance_state` holds its host-side state.
+//! `topic_sets` and `imports` define the host functions, and `code` creates instances. `columns` encodes a
+//! batch and `verdicts` decodes the response. `filter` and `lister` implement the two traits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,8 +22,10 @@ mod columns;
 mod deadline;
 mod filter;
 mod imports;
+mod instance_state;
 mod limits;
 mod lister;
+mod topic_sets;
 mod verdicts;
 
 #[cfg(test)]
@@ -33,8 +35,8 @@ mod tests;
 
 pub(crate) use code::ComponentCode;
 use code::LinkedComponent;
-use deadline::{Ticker, TimeBudget};
-use imports::InstanceState;
+use deadline::Ticker;
+use instance_state::InstanceState;
 
 /// Time limit for `describe`, which only returns a constant.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -257,7 +259,7 @@ impl Guest {
             let reason = format!("this instance failed earlier and must be discarded: {reason}");
             return Err(CallFailure { kind: *kind, reason });
         }
-        TimeBudget::begin(&mut self.store, deadline);
+        InstanceState::begin_call(&mut self.store, deadline);
         let result = function.call(&mut self.store, params);
         self.store.data_mut().end_of_call();
         result.map_err(|error| {

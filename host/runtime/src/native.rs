@@ -5,8 +5,8 @@
 //! loop in it cannot be interrupted. The boundary is still guarded: `abi_stable` compares the types of both
 //! sides before any call, and the SDK catches panics inside the library.
 //!
-//! `library.rs` loads libraries. `probe.rs` tests each library and each configuration in a child process
-//! first. No `abi_stable` type is used outside this module.
+//! `library` opens a library, `probe` tests it and each configuration in a child process first, and `loader`
+//! loads each digest once. No `abi_stable` type is used outside this module.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -25,13 +25,14 @@ use crate::guest_log::{self, LogSource};
 
 mod library;
 mod lister;
+mod loader;
 mod probe;
 
 #[cfg(test)]
 mod tests;
 
 use library::Library;
-pub(crate) use library::LibraryLoader;
+pub(crate) use loader::LibraryLoader;
 use probe::ConfigProbe;
 pub use probe::is_crash;
 pub(crate) use probe::{probe_configuration, probe_library};

@@ -11,8 +11,9 @@ use wasmtime::component::{Component, InstancePre};
 use wasmtime::{Engine, Store};
 use weir_types::{CallFailure, CallFailureKind, Field};
 
-use super::deadline::{Ticker, TimeBudget};
-use super::imports::{self, InstanceState};
+use super::deadline::Ticker;
+use super::imports;
+use super::instance_state::InstanceState;
 use super::limits::Limiter;
 use super::{CONFIGURE_TIMEOUT, DESCRIBE_TIMEOUT, Exports, Guest, Tier, classify_failure, limits};
 use crate::artifact::{CompilerInfo, ComponentCost, Description, OpenError, parse_fields};
@@ -197,8 +198,8 @@ impl LinkedComponent {
         store.set_hostcall_fuel(limits::MAX_HOST_CALL_BYTES);
         store.set_max_component_handles(limits::MAX_HANDLES);
         // Instantiation runs the guest's start functions.
-        TimeBudget::install(&mut store);
-        TimeBudget::begin(&mut store, CONFIGURE_TIMEOUT.max(limits.deadline));
+        store.epoch_deadline_callback(|mut store| Ok(store.data_mut().time_budget.poll()));
+        InstanceState::begin_call(&mut store, CONFIGURE_TIMEOUT.max(limits.deadline));
         match self.pre.instantiate(&mut store) {
             Ok(instance) => {
                 store.data_mut().end_of_call();

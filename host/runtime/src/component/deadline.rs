@@ -8,11 +8,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use wasmtime::{Engine, Store, Trap, UpdateDeadline};
+use wasmtime::{Engine, Trap, UpdateDeadline};
 use weir_types::clock::thread_cpu_time;
 use weir_types::{YIELD_INTERVAL, yield_cpu};
 
-use super::imports::InstanceState;
 use crate::guest_log;
 
 /// Epoch interval. A call ends at most this long after its deadline. Two hundred wake-ups per second cost 0.7
@@ -94,17 +93,11 @@ pub(super) struct TimeBudget {
 }
 
 impl TimeBudget {
-    /// Starts a budget that interrupts the guest after it has run for `deadline`, or up to three ticks
+    /// Creates a budget that interrupts the guest after it has run for `deadline`, or up to three ticks
     /// longer.
     #[inline]
-    pub(super) fn begin(store: &mut Store<InstanceState>, deadline: Duration) {
-        store.data_mut().time_budget = Self { deadline, ..Self::default() };
-        store.set_epoch_deadline(1);
-    }
-
-    /// Makes the store call [`poll`](Self::poll) at each epoch deadline.
-    pub(super) fn install(store: &mut Store<InstanceState>) {
-        store.epoch_deadline_callback(|mut store| Ok(store.data_mut().time_budget.poll()));
+    pub(super) fn new(deadline: Duration) -> Self {
+        Self { deadline, ..Self::default() }
     }
 
     /// Checks the deadline before an import does slow work. Epochs are checked only in guest loops and
@@ -128,7 +121,8 @@ impl TimeBudget {
         if self.charged_bytes < CHECK_INTERVAL_BYTES { Ok(()) } else { self.check() }
     }
 
-    fn poll(&mut self) -> UpdateDeadline {
+    /// Checks the deadline. The store calls this at each epoch.
+    pub(super) fn poll(&mut self) -> UpdateDeadline {
         let now = thread_cpu_time();
         let cpu_used = now.saturating_sub(*self.first_check.get_or_insert(now));
         if cpu_used >= self.deadline {
@@ -172,7 +166,7 @@ mod tests {
     #[test]
     fn long_call_is_signalled_before_its_deadline() {
         let before = LONG_CALL_CHECKS.load(Ordering::Relaxed);
-        let mut budget = TimeBudget { deadline: Duration::from_millis(50), ..TimeBudget::default() };
+        let mut budget = TimeBudget::new(Duration::from_millis(50));
         while budget.check().is_ok() {}
         assert!(LONG_CALL_CHECKS.load(Ordering::Relaxed) > before);
     }

@@ -8,19 +8,17 @@ use std::hash::{BuildHasher, Hasher};
 use std::sync::LazyLock;
 use std::time::{Instant, SystemTime};
 
-use bytes::Bytes;
 use wasmtime::component::types::{ComponentInstance, ComponentItem};
 use wasmtime::component::{
-    Component, ComponentType, InstancePre, Linker, LinkerInstance, Lower, Resource, ResourceTable,
-    ResourceType,
+    Component, ComponentType, InstancePre, Linker, LinkerInstance, Lower, Resource, ResourceType,
 };
 use wasmtime::{Engine, StoreContextMut};
 
-use super::deadline::{CHECK_INTERVAL_BYTES, TimeBudget};
-use super::limits::{Limiter, MAX_HANDLES};
-use super::lister;
+use super::deadline::CHECK_INTERVAL_BYTES;
+use super::instance_state::{InstanceState, Stream};
+use super::topic_sets;
 use crate::artifact::OpenError;
-use crate::guest_log::{self, LogSource, MAX_LINE_BYTES, one_line};
+
 use crate::limits::{Grant, Grants};
 
 /// The interfaces of the contract. Imports and exports are both matched by semantic version.
@@ -44,109 +42,6 @@ static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Write size reported by WASI's `check-write`.
 const WRITE_PERMIT_BYTES: u64 = 4096;
-
-/// Host-side state of one instance.
-pub(super) struct InstanceState {
-    pub(super) limiter: Limiter,
-    pub(super) time_budget: TimeBudget,
-    log: InstanceLog,
-    /// Payloads of the batch being evaluated, if the filter reads payloads.
-    pub(super) payloads: Vec<Option<Bytes>>,
-    pub(super) sets: lister::ListingState,
-    pub(super) table: ResourceTable,
-}
-
-impl InstanceState {
-    pub(super) fn new(log_source: LogSource, limiter: Limiter) -> Self {
-        let mut table = ResourceTable::new();
-        table.set_max_capacity(MAX_HANDLES);
-        Self {
-            limiter,
-            time_budget: TimeBudget::default(),
-            log: InstanceLog::new(log_source),
-            payloads: Vec::new(),
-            sets: lister::ListingState::default(),
-            table,
-        }
-    }
-
-    /// Flushes partial log lines, and forgets the last error and denied growth of the previous call.
-    #[inline]
-    pub(super) fn end_of_call(&mut self) {
-        if self.log.used {
-            self.log.end_of_call();
-        } else {
-            self.log.last_error = None;
-        }
-        self.limiter.end_of_call();
-    }
-
-    /// Takes the last error-level line of the call that just ended. A panic hook writes such a line.
-    pub(super) fn take_last_error(&mut self) -> Option<String> {
-        self.log.last_error.take()
-    }
-}
-
-/// Log state of one instance.
-struct InstanceLog {
-    log_source: LogSource,
-    /// Whether the guest has written anything since the last call ended.
-    used: bool,
-    last_error: Option<String>,
-    /// Unterminated lines on standard output and standard error.
-    partial: [Vec<u8>; 2],
-}
-
-impl InstanceLog {
-    fn new(log_source: LogSource) -> Self {
-        Self { log_source, used: false, last_error: None, partial: [Vec::new(), Vec::new()] }
-    }
-
-    /// Marks the log as used. The first write of a call clears the previous call's last error.
-    fn begin(&mut self) {
-        if !std::mem::replace(&mut self.used, true) {
-            self.last_error = None;
-        }
-    }
-
-    fn line(&mut self, level: u8, text: &str) {
-        self.begin();
-        // Skip the note at the end of a Rust panic: it refers to environment variables, which a guest does
-        // not have.
-        if level >= 4 && !text.starts_with("note: ") {
-            self.last_error = Some(one_line(text));
-        }
-        guest_log::log(&self.log_source, level, text);
-    }
-
-    fn write(&mut self, stream: Stream, bytes: &[u8]) {
-        self.begin();
-        let (level, at) = match stream {
-            Stream::Output => (2, 0),
-            Stream::Error => (4, 1),
-        };
-        let mut partial = std::mem::take(&mut self.partial[at]);
-        for chunk in bytes.split_inclusive(|byte| *byte == b'\n') {
-            partial.extend_from_slice(&chunk[..chunk.len().min(MAX_LINE_BYTES)]);
-            if chunk.ends_with(b"\n") || partial.len() >= MAX_LINE_BYTES {
-                self.line(level, String::from_utf8_lossy(&partial).trim_end());
-                partial.clear();
-            }
-        }
-        self.partial[at] = partial;
-    }
-
-    fn end_of_call(&mut self) {
-        for stream in [Stream::Output, Stream::Error] {
-            self.write(stream, b"");
-            let at = usize::from(matches!(stream, Stream::Error));
-            if !self.partial[at].is_empty() {
-                self.write(stream, b"\n");
-            }
-        }
-        self.used = false;
-    }
-}
 
 /// Resolves all imports of a component.
 ///
@@ -199,7 +94,7 @@ pub(super) fn define(
     }
     let defined = linker.instance(name).and_then(|mut instance| match contract_interface {
         Some(HOST) => host(&mut instance),
-        Some(_) => lister::topics(&mut instance),
+        Some(_) => topic_sets::define(&mut instance),
         None => wasi(&mut instance, engine, path, interface, grants),
     });
     defined.map_err(|error| {
@@ -243,12 +138,6 @@ struct DateTime {
     seconds: u64,
     #[component(name = "nanoseconds")]
     nanoseconds: u32,
-}
-
-#[derive(Clone, Copy)]
-enum Stream {
-    Output,
-    Error,
 }
 
 /// The WASI I/O error resource. It is never constructed.

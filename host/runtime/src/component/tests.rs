@@ -12,7 +12,8 @@ use wasmtime::component::{Component, Linker};
 use weir_types::testing::evaluate;
 use weir_types::{CallFailureKind, Delay, Messages, Verdict};
 
-use super::imports::{self, InstanceState};
+use super::imports;
+use super::instance_state::InstanceState;
 use super::{ComponentCode, Exports, LinkedComponent, LoadedComponent, Runtime, Tier};
 use crate::artifact::LoadedArtifact;
 use crate::limits::{Grant, Grants, Limits};

@@ -38,8 +38,8 @@ pub(crate) fn probe_library() -> Result<(), String> {
     let path = read_input()?;
     let reply = match open(&path) {
         Ok(_) => String::new(),
-        Err(LibraryRejection { message: sentence, report }) => {
-            format!("{sentence}\0{}", report.unwrap_or_default())
+        Err(LibraryRejection { message, report }) => {
+            format!("{message}\0{}", report.unwrap_or_default())
         }
     };
     reply_and_exit(ChildTask::Library, &reply)
@@ -61,8 +61,8 @@ pub(crate) fn probe_configuration() -> Result<(), String> {
             Ok(reads) => format!("{READS}\0{reads}"),
             Err(CallFailure { kind, reason }) => format!("{kind}\0{reason}"),
         },
-        Err(LibraryRejection { message: sentence, .. }) => {
-            format!("{}\0cannot reload the library: {sentence}", CallFailureKind::Panic)
+        Err(LibraryRejection { message, .. }) => {
+            format!("{}\0cannot reload the library: {message}", CallFailureKind::Panic)
         }
     };
     reply_and_exit(ChildTask::Configuration, &reply)
@@ -222,7 +222,7 @@ pub fn is_crash(message: &str) -> bool {
 fn describe_exit(
     finished: &FinishedChild,
     timeout: Duration,
-    TaskPhrases { action: doing, when, hint }: &TaskPhrases,
+    TaskPhrases { action, when, hint }: &TaskPhrases,
 ) -> String {
     let stderr = match summarize(&finished.stderr) {
         stderr if stderr.is_empty() => String::new(),
@@ -230,9 +230,9 @@ fn describe_exit(
     };
     match (finished.cause, signal_of(finished.status), finished.status.code()) {
         (ExitCause::TimedOut | ExitCause::Starved, ..) => {
-            format!("{doing} did not finish within {timeout:?}: {hint}{stderr}")
+            format!("{action} did not finish within {timeout:?}: {hint}{stderr}")
         }
-        (ExitCause::Cancelled, ..) => format!("{doing} was cancelled because weir is shutting down"),
+        (ExitCause::Cancelled, ..) => format!("{action} was cancelled because weir is shutting down"),
         (ExitCause::Exited, Some(signal), _) if finished.status.signal() == Some(Signal::KILL.as_raw()) => {
             format!(
                 "the child process was killed {when}, with {signal}; the system may be out of \

@@ -250,13 +250,13 @@ fn type_mismatch_has_a_short_message() {
         .err()
         .unwrap();
     assert!(error.to_string().lines().count() > 10, "the raw error should be long: {error}");
-    let LibraryRejection { message: sentence, report } = describe_error(&error);
+    let LibraryRejection { message, report } = describe_error(&error);
     assert!(report.is_some(), "the report is retained for the log");
     assert!(
-        sentence.contains("the library's types do not match the contract version that it declares"),
-        "{sentence}"
+        message.contains("the library's types do not match the contract version that it declares"),
+        "{message}"
     );
-    assert!(sentence.len() < 300 && !sentence.contains('\n'), "{sentence}");
+    assert!(message.len() < 300 && !message.contains('\n'), "{message}");
 }
 
 /// Builds a C library whose constructor runs `body`.
