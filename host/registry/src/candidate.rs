@@ -2,35 +2,23 @@
 //!
 //! A candidate passes the same validation as a version to be activated, so that its promotion is predictable.
 //! It is stored with the registration of its class. A class has at most one: a new candidate replaces it, and
-//! removing the class removes it. `weir-filter` looks it up with [`candidate`](super::Registry::candidate)
+//! removing the class removes it. `weir-filter` looks it up with [`candidate`](crate::Registry::candidate)
 //! and compares its verdicts.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use weir_types::ClassName;
 
-use super::empty_config;
-use super::info::CandidateInfo;
-use super::table::{Entry, VersionRecord};
-use super::version::{ConfiguredExtension, Version};
-
-/// Maximum number of candidates across all classes. Each has its own thread and instances.
-pub const MAX_CANDIDATES: usize = 16;
+use crate::configured::ConfiguredExtension;
+use crate::info::CandidateInfo;
+use crate::records::StoredCandidate;
+use crate::schema::empty_config;
+use crate::version::Version;
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
-
-/// The persisted form of a candidate.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StoredCandidate {
-    pub record: VersionRecord,
-    /// The configuration uploaded with the candidate. It becomes the class configuration on promotion.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub config: Option<Value>,
-}
 
 /// A candidate paired with one active version and one class configuration. When either changes, a new
 /// `Candidate` replaces this one and the comparison restarts.
@@ -47,7 +35,7 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    pub(super) fn new(
+    pub(crate) fn new(
         class: ClassName,
         stored: StoredCandidate,
         opened: Result<Arc<Version>, String>,
@@ -66,7 +54,7 @@ impl Candidate {
     }
 
     /// Returns a new candidate for the same version, after the active version or class configuration changed.
-    pub(super) fn restarted(&self, class_config: Option<&Arc<Value>>) -> Arc<Self> {
+    pub(crate) fn restarted(&self, class_config: Option<&Arc<Value>>) -> Arc<Self> {
         Self::new(self.class.clone(), self.stored.clone(), self.opened.clone(), class_config)
     }
 
@@ -75,7 +63,7 @@ impl Candidate {
         self.restarted(self.config.as_ref())
     }
 
-    pub(super) fn stored(&self) -> &StoredCandidate {
+    pub(crate) fn stored(&self) -> &StoredCandidate {
         &self.stored
     }
 
@@ -139,7 +127,7 @@ impl Candidate {
         }
     }
 
-    pub(super) fn info(&self) -> CandidateInfo {
+    pub(crate) fn info(&self) -> CandidateInfo {
         let StoredCandidate { record, config } = &self.stored;
         CandidateInfo {
             version: record.version.clone(),
@@ -155,20 +143,7 @@ impl Candidate {
     }
 
     /// Returns whether the candidate has this digest and configuration and is running.
-    pub(super) fn matches(&self, sha256: &str, config: Option<&Value>) -> bool {
+    pub(crate) fn matches(&self, sha256: &str, config: Option<&Value>) -> bool {
         self.sha256() == sha256 && self.stored.config.as_ref() == config && self.stopped().is_none()
-    }
-}
-
-impl Entry {
-    /// Returns the candidate to keep when the version with this digest is activated. Returns `None` if that
-    /// version is the candidate itself.
-    pub(super) fn candidate_after_swap(
-        &self,
-        sha256: &str,
-        config: Option<&Arc<Value>>,
-    ) -> Option<Arc<Candidate>> {
-        let candidate = self.candidate.as_ref().filter(|candidate| candidate.sha256() != sha256)?;
-        Some(candidate.restarted(config))
     }
 }

@@ -2,11 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use weir_types::yielding_chunks;
+use weir_types::{ClassName, yielding_chunks};
+
+use crate::info::RegisterOutcome;
 
 /// Checksums of an artifact. The CRC32 shows whether a registration has changed, and the SHA-256 is the
 /// artifact's identity.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Checksums {
     /// CRC32, as computed by zip and Java.
     pub crc32: u32,
@@ -26,6 +28,19 @@ impl Checksums {
         }
         Self { crc32: crc32.finalize(), sha256: hex(&sha256.finalize()), size: bytes.len() as u64 }
     }
+
+    /// Returns the outcome of registering this artifact as `class`.
+    pub(crate) fn outcome(&self, class: ClassName, unchanged: bool, replaced: bool) -> RegisterOutcome {
+        RegisterOutcome {
+            class,
+            crc32: format!("{:08x}", self.crc32),
+            sha256: self.sha256.clone(),
+            unchanged,
+            replaced,
+            configured: false,
+            candidate: false,
+        }
+    }
 }
 
 /// Encodes bytes as lower-case hex.
@@ -36,4 +51,9 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
         write!(text, "{byte:02x}").expect("writing to a String cannot fail");
     }
     text
+}
+
+/// Returns the digest that identifies an artifact: its SHA-256 in lower-case hex.
+pub fn digest_of(artifact: &[u8]) -> String {
+    Checksums::of(artifact).sha256
 }

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use serde_json::Value;
 
-use super::schema::ConfigRejection;
-use super::version::ConfiguredExtension;
+use crate::configured::ConfiguredExtension;
+use crate::schema::ConfigRejection;
 
 /// Number of cached configurations at which unused ones are evicted.
 ///
@@ -26,7 +26,7 @@ const BACKOFF_FACTOR: u32 = 4;
 type ConfigResult = Result<Arc<ConfiguredExtension>, ConfigRejection>;
 
 #[derive(Default)]
-pub(super) struct ConfigCache {
+pub(crate) struct ConfigCache {
     /// Never locked across a call into the extension.
     entries: Mutex<HashMap<Value, CacheEntry>>,
     /// Signalled when an entry leaves [`CacheEntry::Pending`].
@@ -70,7 +70,7 @@ impl CacheEntry {
 impl ConfigCache {
     /// Returns the cached result for `config`, or runs `configure` on this thread. Concurrent callers with
     /// the same configuration wait for it.
-    pub(super) fn get(&self, config: &Value, configure: impl FnOnce() -> ConfigResult) -> ConfigResult {
+    pub(crate) fn get(&self, config: &Value, configure: impl FnOnce() -> ConfigResult) -> ConfigResult {
         let mut entries = self.entries.lock();
         while let Some(cached) = entries.get(config) {
             match cached {
@@ -94,7 +94,7 @@ impl ConfigCache {
     }
 
     /// Returns the cached result without calling the extension.
-    pub(super) fn cached(&self, config: &Value) -> Option<ConfigResult> {
+    pub(crate) fn cached(&self, config: &Value) -> Option<ConfigResult> {
         self.entries.lock().get(config)?.result()
     }
 }

@@ -10,15 +10,14 @@ use serde_json::Value;
 use weir_runtime::is_crash;
 use weir_types::ClassName;
 
-use super::WriterState;
-use super::errors::RegisterError;
-use super::register::RegisterFailure;
+use crate::errors::{RegisterError, RegisterFailure};
+use crate::schema::ClassConfigs;
 
 /// Maximum number of recorded crashes. The oldest is evicted first.
 const MAX_CRASHES: usize = 1024;
 
 #[derive(Default)]
-pub(super) struct Crashes(VecDeque<Crash>);
+pub(crate) struct Crashes(VecDeque<Crash>);
 
 struct Crash {
     sha256: String,
@@ -28,9 +27,9 @@ struct Crash {
     reason: String,
 }
 
-impl WriterState {
+impl Crashes {
     /// Records the failure if it was a crash.
-    pub(super) fn record_crash(&mut self, failure: &mut RegisterFailure) {
+    pub(crate) fn record(&mut self, failure: &mut RegisterFailure, configs: &ClassConfigs) {
         let RegisterFailure { class, sha256: Some(sha256), error: RegisterError::Rejected(reason) } = failure
         else {
             return;
@@ -39,8 +38,8 @@ impl WriterState {
             return;
         }
         reason.push_str("; this artifact will not be loaded again until weir restarts");
-        let config = class.as_ref().and_then(|class| self.configs.get(class)).cloned();
-        let Crashes(crashes) = &mut self.crashes;
+        let config = class.as_ref().and_then(|class| configs.get(class)).cloned();
+        let Self(crashes) = self;
         crashes.retain(|crash| crash.sha256 != *sha256);
         if crashes.len() == MAX_CRASHES {
             crashes.pop_front();
@@ -54,15 +53,12 @@ impl WriterState {
     }
 
     /// Returns the earlier failure if this artifact crashed with the current configuration.
-    pub(super) fn earlier_crash(&self, sha256: &str) -> Option<RegisterFailure> {
-        let Crash { class, config, reason, .. } =
-            self.crashes.0.iter().find(|crash| crash.sha256 == sha256)?;
-        (class.as_ref().and_then(|class| self.configs.get(class)) == config.as_ref()).then(|| {
-            RegisterFailure {
-                class: class.clone(),
-                sha256: Some(sha256.to_owned()),
-                error: RegisterError::Rejected(reason.clone()),
-            }
+    pub(crate) fn earlier(&self, sha256: &str, configs: &ClassConfigs) -> Option<RegisterFailure> {
+        let Crash { class, config, reason, .. } = self.0.iter().find(|crash| crash.sha256 == sha256)?;
+        (class.as_ref().and_then(|class| configs.get(class)) == config.as_ref()).then(|| RegisterFailure {
+            class: class.clone(),
+            sha256: Some(sha256.to_owned()),
+            error: RegisterError::Rejected(reason.clone()),
         })
     }
 }

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use weir_types::{ClassName, Kind};
 
+use crate::options::{MAX_CANDIDATES, MAX_GROUP_BYTES, MAX_GROUPS};
+
 /// The reason why an artifact was not registered. The active version, if any, is unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -175,7 +177,7 @@ pub enum RegisterError {
     #[error(
         "the limit of {} candidates has been reached; promote or remove one (weir extension remove \
              CLASS --shadow)",
-        super::MAX_CANDIDATES
+        MAX_CANDIDATES
     )]
     TooManyCandidates,
     /// The class has no candidate to promote.
@@ -188,8 +190,8 @@ pub enum RegisterError {
     #[error(
         "registrations by RocketMQ groups have reached the limit of {} groups or {} MiB of \
              artifacts; remove one (weir extension remove CLASS --scope TOPIC@GROUP)",
-        super::MAX_GROUPS,
-        super::MAX_GROUP_BYTES >> 20
+        MAX_GROUPS,
+        MAX_GROUP_BYTES >> 20
     )]
     GroupLimitReached,
     /// The registration could not be persisted.
@@ -205,7 +207,7 @@ impl RegisterError {
     }
 
     /// Returns whether the artifact is truncated. It may still be being written.
-    pub(super) fn is_truncated(&self) -> bool {
+    pub(crate) fn is_truncated(&self) -> bool {
         matches!(self, Self::NotAnArtifact(message) if message.starts_with(weir_runtime::TRUNCATED_PREFIX))
     }
 }
@@ -371,11 +373,19 @@ fn describe_usage(kind: Kind) -> &'static str {
 }
 
 /// Formats a JSON pointer as a message prefix.
-pub(super) fn path_prefix(path: &str) -> String {
+pub(crate) fn path_prefix(path: &str) -> String {
     if path.is_empty() { String::new() } else { format!("at {path}: ") }
 }
 
 /// Formats kinds for a message: `filter and lister`.
 pub(crate) fn format_kinds(kinds: &[Kind]) -> String {
     kinds.iter().map(|kind| kind.as_str()).collect::<Vec<_>>().join(" and ")
+}
+
+/// A registration error, with the affected class if it is known.
+pub(crate) struct RegisterFailure {
+    pub class: Option<ClassName>,
+    /// Digest of the file, if it could be read.
+    pub sha256: Option<String>,
+    pub error: RegisterError,
 }

@@ -15,8 +15,12 @@ use weir_types::{
     CallFailure, CallFailureKind, ClassName, Field, Form, Kind, MessageFilter, Messages, TopicLister, Verdict,
 };
 
-use super::loader::Opener;
-use super::{Options, RegisterError, RegisterOutcome, Registry, Source};
+use crate::errors::RegisterError;
+use crate::info::RegisterOutcome;
+use crate::opener::Opener;
+use crate::options::Options;
+use crate::registry::Registry;
+use crate::source::Source;
 
 /// How long a test waits for an expected change.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -6,11 +6,12 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use weir_runtime::Grant;
-use weir_types::{ClassName, Form, Kind, millis};
+use weir_types::{ClassName, Form, Key, Kind, millis};
 
-use super::version::CallStats;
+use crate::reference::Reference;
+use crate::stats::CallStats;
 
-/// The result of [`Registry::register`](super::Registry::register).
+/// The result of [`Registry::register`](crate::Registry::register).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RegisterOutcome {
     /// The registered class.
@@ -197,7 +198,7 @@ pub struct RolledBackVersion {
     pub at: SystemTime,
 }
 
-/// The result of [`Registry::rollback`](super::Registry::rollback).
+/// The result of [`Registry::rollback`](crate::Registry::rollback).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct RollbackOutcome {
@@ -260,4 +261,29 @@ pub struct Inspection {
     /// The extension's error message if it requires a configuration.
     #[serde(default)]
     pub reads_note: Option<String>,
+}
+
+/// The active registration of a group on a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupRegistration {
+    /// The registry key.
+    pub key: Key,
+    /// The target, if the registration is a reference.
+    pub refers_to: Option<Reference>,
+    /// SHA-256 of the artifact, in lower-case hex.
+    pub sha256: String,
+    /// Activation time.
+    pub since: SystemTime,
+    /// Digests of the retained previous versions, newest first.
+    pub previous_digests: Vec<String>,
+}
+
+/// The configuration of a class.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ClassConfig {
+    /// The configuration value.
+    pub config: Value,
+    /// Whether the configuration file sets it. If so, it cannot be changed at run time.
+    pub set_by_file: bool,
 }

@@ -12,7 +12,7 @@ const BUCKET_BOUNDS_MICROS: [u64; 19] = [
 
 /// A concurrent histogram of relaxed atomics, updated once per batch.
 #[derive(Default)]
-pub(super) struct AtomicHistogram {
+pub(crate) struct AtomicHistogram {
     buckets: [AtomicU64; BUCKET_BOUNDS_MICROS.len() + 1],
 }
 
@@ -24,11 +24,11 @@ pub struct LatencyHistogram {
 }
 
 impl AtomicHistogram {
-    pub(super) fn add(&self, time: Duration) {
+    pub(crate) fn add(&self, time: Duration) {
         self.buckets[bucket(time)].fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn read(&self) -> LatencyHistogram {
+    pub(crate) fn read(&self) -> LatencyHistogram {
         LatencyHistogram { buckets: std::array::from_fn(|index| self.buckets[index].load(Ordering::Relaxed)) }
     }
 }
@@ -40,7 +40,7 @@ fn bucket(time: Duration) -> usize {
 }
 
 impl LatencyHistogram {
-    pub(super) fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         self.buckets.iter_mut().zip(other.buckets).for_each(|(bucket, more)| *bucket += more);
     }
 

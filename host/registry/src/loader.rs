@@ -1,64 +1,183 @@
-//! The interface through which the registry opens artifacts.
+//! The artifact loader, which checks the size, checksums and form of an artifact and loads it as a version.
 
+use std::fs::{File, Metadata, OpenOptions};
+use std::io;
+use std::io::Read as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use weir_runtime::{Limits, LoadedArtifact, Loader, LoaderMetrics, OpenError};
-use weir_types::Form;
+use rustix::fs::OFlags;
+use weir_runtime::{LoaderMetrics, OpenError};
+use weir_types::{ClassName, Form, Scope};
 
-/// Opens artifacts. [`Loader`] implements it; the trait lets tests exercise the registry without a compiler.
-pub(crate) trait Opener: Send + Sync {
-    /// Detects the artifact form, or reports what else the bytes are.
-    fn sniff(&self, bytes: &[u8]) -> Result<Form, OpenError>;
+use crate::checksums::Checksums;
+use crate::errors::RegisterError;
+use crate::load_permits::{LoadPermits, Permit};
+use crate::opener::Opener;
+use crate::options::Options;
+use crate::persistence::RegistryStore;
+use crate::records::{Origin, VersionRecord};
+use crate::reference::Reference;
+use crate::version::Version;
 
-    /// Opens a component.
-    fn component(
+/// Validates, loads and stores artifacts for the registry.
+pub(crate) struct ArtifactLoader {
+    pub options: Arc<Options>,
+    pub store: RegistryStore,
+    opener: Arc<dyn Opener>,
+    permits: LoadPermits,
+}
+
+impl ArtifactLoader {
+    pub(crate) fn new(options: Options, store: RegistryStore, opener: Arc<dyn Opener>) -> Self {
+        let permits = LoadPermits::new(options.concurrent_loads);
+        Self { options: Arc::new(options), store, opener, permits }
+    }
+
+    /// Waits until another load may start.
+    pub(crate) fn permit(&self) -> Permit<'_> {
+        self.permits.acquire()
+    }
+
+    pub(crate) fn metrics(&self) -> LoaderMetrics {
+        self.opener.metrics()
+    }
+
+    /// Loads a stored version from disk.
+    pub(crate) fn reopen(&self, class: &ClassName, record: &VersionRecord) -> Result<Version, String> {
+        let VersionRecord { checksums, form, origin, .. } = record;
+        let bytes = self
+            .store
+            .artifact(&checksums.sha256)
+            .map_err(|error| format!("cannot read the stored artifact {}: {error}", checksums.sha256))?;
+        if Checksums::of(&bytes) != *checksums {
+            return Err(format!(
+                "the stored artifact {} is corrupt: its digest does not match",
+                checksums.sha256
+            ));
+        }
+        let version =
+            self.open(&bytes, checksums, *form, origin, Some(class)).map_err(|error| error.to_string())?;
+        if version.description().class == *class {
+            Ok(version)
+        } else {
+            Err(format!("the stored artifact now declares class {}", version.description().class))
+        }
+    }
+
+    /// Computes the checksums of an upload and verifies them and its size against the request and the limit.
+    pub(crate) fn verify_upload(
         &self,
         bytes: &[u8],
-        sha256: &str,
-        limits: Limits,
-    ) -> Result<Arc<dyn LoadedArtifact>, OpenError>;
+        crc32: Option<u32>,
+        sha256: Option<&str>,
+    ) -> Result<Checksums, RegisterError> {
+        let limit = self.options.max_artifact_size;
+        if bytes.len() as u64 > limit {
+            return Err(RegisterError::TooLarge { size: bytes.len() as u64, limit });
+        }
+        let checksums = Checksums::of(bytes);
+        let mismatch = |which, declared: String, actual: String| {
+            Err(RegisterError::ChecksumMismatch { which, declared, actual })
+        };
+        if let Some(declared) = crc32
+            && declared != checksums.crc32
+        {
+            return mismatch("crc32", format!("{declared:08x}"), format!("{:08x}", checksums.crc32));
+        }
+        match sha256 {
+            Some(declared) if !declared.eq_ignore_ascii_case(&checksums.sha256) => {
+                mismatch("sha256", declared.chars().take(64).collect(), checksums.sha256)
+            }
+            _ => Ok(checksums),
+        }
+    }
 
-    /// Opens a native library.
-    fn native(
+    /// Detects the artifact form and checks that it is allowed from this origin.
+    pub(crate) fn form(&self, bytes: &[u8], origin: &Origin, scope: &Scope) -> Result<Form, RegisterError> {
+        const ELF: &[u8] = b"\x7fELF";
+        // Report an uploaded native library as such, even if it is also malformed.
+        if matches!(origin, Origin::Upload(_)) && bytes.starts_with(ELF) {
+            return Err(RegisterError::NativeOverSocket);
+        }
+        if *scope != Scope::Installed && Reference::is_reference(bytes) {
+            return Ok(Form::Reference);
+        }
+        self.opener.sniff(bytes).map_err(|error| RegisterError::NotAnArtifact(error.to_string()))
+    }
+
+    /// Loads an artifact with the limits of its class and validates its description.
+    pub(crate) fn open(
         &self,
         bytes: &[u8],
-        sha256: &str,
-        from: &Path,
-        limits: Limits,
-    ) -> Result<Arc<dyn LoadedArtifact>, OpenError>;
-
-    /// Returns the loading metrics.
-    fn metrics(&self) -> LoaderMetrics {
-        LoaderMetrics::default()
+        checksums: &Checksums,
+        form: Form,
+        origin: &Origin,
+        expected: Option<&ClassName>,
+    ) -> Result<Version, RegisterError> {
+        let sha256 = &checksums.sha256;
+        let rejected = |error: OpenError| RegisterError::Rejected(error.to_string());
+        let limits = self.options.limits_of(expected);
+        let mut advisory_limits = None;
+        let loaded = match form {
+            Form::Reference => {
+                let text = std::str::from_utf8(bytes)
+                    .map_err(|error| format!("the reference is not valid UTF-8: {error}"));
+                let reference = text.and_then(Reference::parse).map_err(RegisterError::Rejected)?;
+                let class = expected.expect("a reference is always registered with a class name").clone();
+                return Version::of_reference(class, reference, sha256).map_err(RegisterError::Rejected);
+            }
+            Form::Component => {
+                let loaded = self.opener.component(bytes, sha256, limits).map_err(rejected)?;
+                let class_limits = self.options.limits_of(Some(&loaded.description().class));
+                // The class is known only now. Reloading with its limits is cheap, because the code is
+                // cached.
+                if class_limits == limits {
+                    loaded
+                } else {
+                    let reloaded = self.opener.component(bytes, sha256, class_limits).map_err(rejected)?;
+                    reloaded.cost().add_compile_time_of(&loaded.cost());
+                    reloaded
+                }
+            }
+            Form::Native | Form::BuiltIn => {
+                if self.options.native_sha256.as_ref().is_some_and(|allowed| !allowed.contains(sha256)) {
+                    return Err(RegisterError::NativeNotAllowed { sha256: sha256.clone() });
+                }
+                let (Origin::File(from) | Origin::Detached(from)) = origin else {
+                    return Err(RegisterError::NativeOverSocket);
+                };
+                let loaded = self.opener.native(bytes, sha256, from, limits).map_err(rejected)?;
+                advisory_limits = Some(self.options.limits_of(Some(&loaded.description().class)));
+                loaded
+            }
+        };
+        Version::new(loaded, sha256, advisory_limits).map_err(RegisterError::Rejected)
     }
 }
 
-impl Opener for Loader {
-    fn sniff(&self, bytes: &[u8]) -> Result<Form, OpenError> {
-        weir_runtime::sniff(bytes)
+/// Reads a whole file after checking its size. It must be a regular file or a link to one, because reading a
+/// pipe would block.
+pub(crate) fn read_artifact(path: &Path, limit: u64) -> Result<Vec<u8>, RegisterError> {
+    let unreadable = RegisterError::Read;
+    let nonblocking = i32::try_from(OFlags::NONBLOCK.bits()).expect("open flags fit in an i32");
+    let file: File =
+        OpenOptions::new().read(true).custom_flags(nonblocking).open(path).map_err(unreadable)?;
+    let metadata = file.metadata().map_err(unreadable)?;
+    if !metadata.is_file() {
+        return Err(unreadable(io::Error::new(io::ErrorKind::InvalidInput, "not a regular file")));
     }
-
-    fn component(
-        &self,
-        bytes: &[u8],
-        sha256: &str,
-        limits: Limits,
-    ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
-        self.component(bytes, sha256, limits)
+    if metadata.len() > limit {
+        return Err(RegisterError::TooLarge { size: metadata.len(), limit });
     }
-
-    fn native(
-        &self,
-        bytes: &[u8],
-        sha256: &str,
-        from: &Path,
-        limits: Limits,
-    ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
-        self.native(bytes, sha256, from, limits)
+    let mut bytes = Vec::with_capacity(usize::try_from(metadata.len()).unwrap_or(0));
+    // The file may grow during the read, so bound the read too.
+    (&file).take(limit + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    let after = file.metadata().map_err(unreadable)?;
+    let times = |metadata: &Metadata| (metadata.ctime(), metadata.ctime_nsec());
+    if bytes.len() as u64 != metadata.len() || times(&after) != times(&metadata) {
+        return Err(unreadable(io::Error::other("the file changed while it was being read")));
     }
-
-    fn metrics(&self) -> LoaderMetrics {
-        self.metrics()
-    }
+    Ok(bytes)
 }

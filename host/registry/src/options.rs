@@ -1,18 +1,26 @@
-//! Registry options, from `[plugins]` and `[extensions."…"]` in the configuration file, and the limiter for
-//! concurrent loads.
+//! Registry options, from `[plugins]` and `[extensions."…"]` in the configuration file, and the fixed limits.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
-use parking_lot::{Condvar, Mutex};
 use serde_json::Value;
 use weir_runtime::{ChildCommand, Limits, LoaderOptions};
-use weir_types::ClassName;
+use weir_types::{ClassName, Kind};
 
-use super::trial::TrialRule;
+/// Maximum number of candidates across all classes. Each has its own thread and instances.
+pub const MAX_CANDIDATES: usize = 16;
 
-/// Options for [`Registry::open`](super::Registry::open).
+/// Maximum number of topic and group pairs with a registration. Each costs a file and a few kilobytes of
+/// memory.
+pub const MAX_GROUPS: usize = 10_000;
+
+/// Maximum total size of all group artifacts, including previous versions. Identical artifacts count once.
+pub const MAX_GROUP_BYTES: u64 = 1 << 30;
+
+/// Number of previous versions retained for a group: only the last good version, for the trial.
+pub(crate) const GROUP_PREVIOUS_VERSIONS: usize = 1;
+
+/// Options for [`Registry::open`](crate::Registry::open).
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Directory for registrations, artifacts, compiled code and copies of native libraries. Created if
@@ -71,7 +79,7 @@ impl Options {
         }
     }
 
-    pub(super) fn loader_options(&self) -> LoaderOptions {
+    pub(crate) fn loader_options(&self) -> LoaderOptions {
         LoaderOptions {
             directory: self.directory.clone(),
             child: self.child.clone(),
@@ -80,7 +88,7 @@ impl Options {
         }
     }
 
-    pub(super) fn limits_of(&self, class: Option<&ClassName>) -> Limits {
+    pub(crate) fn limits_of(&self, class: Option<&ClassName>) -> Limits {
         match class {
             Some(class) => self.classes.get(class).map_or(self.limits, |options| options.limits),
             // The class is not known yet and may need a grant, so use the union of all grants.
@@ -91,131 +99,43 @@ impl Options {
         }
     }
 
-    pub(super) fn config_of(&self, class: &ClassName) -> Option<&Value> {
+    pub(crate) fn config_of(&self, class: &ClassName) -> Option<&Value> {
         self.classes.get(class)?.config.as_ref()
     }
 }
 
-/// A load that takes longer than this gives its permit to a waiting load. Most loads take a fraction of this.
-const SLOW_LOAD_THRESHOLD: Duration = Duration::from_secs(5);
-
-/// Maximum number of slow loads that continue without a permit. Each is a low-priority child process with at
-/// most 1 GiB of memory.
-const MAX_SLOW_LOADS: usize = 6;
-
-/// Semaphore for concurrent loads. A slow load does not block others: it gives its permit to the next waiter
-/// and continues without one.
-pub(super) struct LoadPermits {
-    state: Mutex<PermitState>,
-    /// Signalled when a permit is released or a slow load ends.
-    changed: Condvar,
-    slow_after: Duration,
+/// The thresholds for passing a trial and for rolling back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TrialRule {
+    /// Number of messages after which the trial is passed. A lister needs a tenth as many listings. Zero
+    /// disables trials.
+    pub messages: u64,
+    /// Number of messages before which there is no rollback. For a lister, a tenth as many listings.
+    pub minimum: u64,
+    /// Failure rate, in parts per million, above which the version is rolled back.
+    pub max_failures_per_million: u32,
 }
 
-struct PermitState {
-    free: usize,
-    /// Id and acquisition time of each permit holder, oldest first.
-    holders: VecDeque<(u64, Instant)>,
-    slow: usize,
-    next_id: u64,
-}
-
-/// A permit, released on drop.
-pub(super) struct Permit<'a> {
-    permits: &'a LoadPermits,
-    id: u64,
-}
-
-impl LoadPermits {
-    pub(super) fn new(n: usize) -> Self {
-        Self::with_slow_threshold(n, SLOW_LOAD_THRESHOLD)
+impl Default for TrialRule {
+    /// Returns 1000 messages, a minimum of 100, and a maximum failure rate of 1 %.
+    fn default() -> Self {
+        Self { messages: 1000, minimum: 100, max_failures_per_million: 10_000 }
     }
+}
 
-    fn with_slow_threshold(n: usize, slow_after: Duration) -> Self {
-        let state = PermitState { free: n.max(1), holders: VecDeque::new(), slow: 0, next_id: 0 };
-        Self { state: Mutex::new(state), changed: Condvar::new(), slow_after }
-    }
-
-    /// Waits for a permit.
-    pub(super) fn acquire(&self) -> Permit<'_> {
-        let mut state = self.state.lock();
-        while state.free == 0 {
-            match state.holders.front().map(|(_, since)| *since + self.slow_after) {
-                Some(until) if state.slow < MAX_SLOW_LOADS => {
-                    if self.changed.wait_until(&mut state, until).timed_out() {
-                        state.reclaim_slow_permit(self.slow_after);
-                    }
-                }
-                _ => self.changed.wait(&mut state),
+impl TrialRule {
+    /// Scales the rule for `kind`. Listings are rarer than messages, and each one affects a client.
+    pub(crate) fn for_kind(self, kind: Kind) -> Self {
+        match kind {
+            Kind::Filter => self,
+            Kind::Lister => {
+                Self { messages: self.messages.div_ceil(10), minimum: self.minimum.div_ceil(10), ..self }
             }
         }
-        let id = state.next_id;
-        (state.next_id, state.free) = (id + 1, state.free - 1);
-        state.holders.push_back((id, Instant::now()));
-        Permit { permits: self, id }
     }
 }
 
-impl PermitState {
-    /// Reclaims the oldest holder's permit if that load is slow and no permit is free.
-    fn reclaim_slow_permit(&mut self, slow_after: Duration) {
-        let is_slow = self.holders.front().is_some_and(|(_, since)| since.elapsed() >= slow_after);
-        if self.free == 0 && self.slow < MAX_SLOW_LOADS && is_slow {
-            self.holders.pop_front();
-            (self.free, self.slow) = (1, self.slow + 1);
-        }
-    }
-}
-
-impl Drop for Permit<'_> {
-    fn drop(&mut self) {
-        let mut state = self.permits.state.lock();
-        match state.holders.iter().position(|(id, _)| *id == self.id) {
-            Some(index) => {
-                state.holders.remove(index);
-                state.free += 1;
-            }
-            None => state.slow -= 1,
-        }
-        self.permits.changed.notify_all();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
-
-    use super::*;
-
-    /// Asserts that acquiring another permit blocks until `release` is called.
-    fn assert_waits(permits: &LoadPermits, release: impl FnOnce()) {
-        let released = AtomicBool::new(false);
-        std::thread::scope(|scope| {
-            let next_id = scope.spawn(|| {
-                let _permit = permits.acquire();
-                assert!(released.load(Ordering::SeqCst), "the permit was acquired too early");
-            });
-            released.store(true, Ordering::SeqCst);
-            release();
-            next_id.join().unwrap();
-        });
-    }
-
-    #[test]
-    fn waits_for_fast_loads() {
-        let permits = LoadPermits::with_slow_threshold(2, Duration::from_secs(3600));
-        let (one, _other) = (permits.acquire(), permits.acquire());
-        assert_waits(&permits, || drop(one));
-    }
-
-    #[test]
-    fn limited_number_of_slow_loads_give_up_their_permits() {
-        let permits = LoadPermits::with_slow_threshold(2, Duration::ZERO);
-        let mut slow: Vec<_> = (0..2 + MAX_SLOW_LOADS).map(|_| permits.acquire()).collect();
-        assert_waits(&permits, || drop(slow.pop()));
-        assert_waits(&permits, || drop(slow.remove(0)));
-        drop(slow);
-        let state = permits.state.lock();
-        assert_eq!((state.free, state.slow, state.holders.len()), (2, 0, 0));
-    }
+/// Returns the configuration file key that configures a class.
+pub(crate) fn config_key(class: &ClassName) -> String {
+    format!("extensions.{:?}.config", class.as_str())
 }

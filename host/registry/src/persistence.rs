@@ -25,8 +25,8 @@ use tempfile::NamedTempFile;
 use tracing::{error, warn};
 use weir_types::{ClassName, Key, yielding_chunks};
 
-use super::checksums::hex;
-use super::table::Registration;
+use crate::checksums::hex;
+use crate::records::Registration;
 
 /// Version of this layout. A higher number means that a newer weir wrote the directory.
 const FORMAT_VERSION: u32 = 1;
@@ -34,7 +34,7 @@ const FORMAT_VERSION: u32 = 1;
 const FILES_JSON: &str = "files.json";
 
 /// The open storage directory.
-pub(super) struct RegistryStore {
+pub(crate) struct RegistryStore {
     artifacts: PathBuf,
     registrations: PathBuf,
     configs: PathBuf,
@@ -42,7 +42,7 @@ pub(super) struct RegistryStore {
 }
 
 /// Everything that was on disk at startup.
-pub(super) struct StoredState {
+pub(crate) struct StoredState {
     pub registrations: Vec<Registration>,
     pub configs: Vec<(ClassName, Value)>,
     pub files: FileRecords,
@@ -51,11 +51,11 @@ pub(super) struct StoredState {
 }
 
 /// The artifact last loaded from each path in the plugin directory.
-pub(super) type FileRecords = BTreeMap<PathBuf, FileRecord>;
+pub(crate) type FileRecords = BTreeMap<PathBuf, FileRecord>;
 
 /// The digest and class of the artifact in a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct FileRecord {
+pub(crate) struct FileRecord {
     pub sha256: String,
     pub class: ClassName,
 }
@@ -91,7 +91,7 @@ struct StoredFiles {
 }
 
 /// An artifact in a temporary file, which is deleted on drop.
-pub(super) struct StagedArtifact {
+pub(crate) struct StagedArtifact {
     file: NamedTempFile,
     destination: PathBuf,
 }
@@ -103,7 +103,7 @@ impl RegistryStore {
     /// # Errors
     /// Fails if the directory cannot be read or written, or contains data that weir did not write. The
     /// operator must resolve that, because ignoring the data would lose a registration.
-    pub(super) fn open(directory: &Path) -> io::Result<(Self, StoredState)> {
+    pub(crate) fn open(directory: &Path) -> io::Result<(Self, StoredState)> {
         let store = Self {
             artifacts: directory.join("artifacts"),
             registrations: directory.join("registrations"),
@@ -145,7 +145,7 @@ impl RegistryStore {
     /// # Errors
     /// Fails if `original` cannot be read or `directory` cannot be written. A missing `original` is not an
     /// error: it means that nothing was registered yet.
-    pub(super) fn copy(original: &Path, directory: &Path) -> io::Result<()> {
+    pub(crate) fn copy(original: &Path, directory: &Path) -> io::Result<()> {
         let ignore_not_found = |done: io::Result<()>| match done {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other,
@@ -174,7 +174,7 @@ impl RegistryStore {
 
     /// Writes an artifact to a temporary file. This is the slow step, so it runs before the writer lock is
     /// taken.
-    pub(super) fn stage(&self, sha256: &str, bytes: &[u8]) -> io::Result<StagedArtifact> {
+    pub(crate) fn stage(&self, sha256: &str, bytes: &[u8]) -> io::Result<StagedArtifact> {
         let mut file = NamedTempFile::new_in(&self.artifacts)?;
         yielding_chunks(bytes).try_for_each(|piece| file.write_all(piece))?;
         file.as_file().sync_all()?;
@@ -182,29 +182,29 @@ impl RegistryStore {
     }
 
     /// Renames a staged artifact into place, replacing an identical file if there is one.
-    pub(super) fn commit_artifact(&self, staged: StagedArtifact) -> io::Result<()> {
+    pub(crate) fn commit_artifact(&self, staged: StagedArtifact) -> io::Result<()> {
         staged.file.persist(&staged.destination).map_err(|error| error.error)?;
         sync_directory(&self.artifacts)
     }
 
     /// Reads a stored artifact.
-    pub(super) fn artifact(&self, sha256: &str) -> io::Result<Vec<u8>> {
+    pub(crate) fn artifact(&self, sha256: &str) -> io::Result<Vec<u8>> {
         fs::read(self.artifacts.join(sha256))
     }
 
     /// Deletes a stored artifact. If that fails, the next startup deletes it.
-    pub(super) fn delete_artifact(&self, sha256: &str) {
+    pub(crate) fn delete_artifact(&self, sha256: &str) {
         if let Err(error) = fs::remove_file(self.artifacts.join(sha256)) {
             warn!(sha256, %error, "failed to delete the artifact");
         }
     }
 
-    pub(super) fn write_registration(&self, registration: &Registration) -> io::Result<()> {
+    pub(crate) fn write_registration(&self, registration: &Registration) -> io::Result<()> {
         self.write(&self.registration_path(&registration.key), registration)
     }
 
     /// Writes a registration and its uploaded configuration atomically.
-    pub(super) fn write_configured(
+    pub(crate) fn write_configured(
         &self,
         previous: Option<&Registration>,
         previous_config: Option<&Value>,
@@ -243,20 +243,20 @@ impl RegistryStore {
         Ok(registration)
     }
 
-    pub(super) fn remove_registration(&self, key: &Key) -> io::Result<()> {
+    pub(crate) fn remove_registration(&self, key: &Key) -> io::Result<()> {
         remove(&self.registrations, &self.registration_path(key))
     }
 
-    pub(super) fn write_config(&self, class: &ClassName, config: &Value) -> io::Result<()> {
+    pub(crate) fn write_config(&self, class: &ClassName, config: &Value) -> io::Result<()> {
         let stored = StoredConfig { class: class.clone(), config: config.clone() };
         self.write(&self.config_path(class), &stored)
     }
 
-    pub(super) fn remove_config(&self, class: &ClassName) -> io::Result<()> {
+    pub(crate) fn remove_config(&self, class: &ClassName) -> io::Result<()> {
         remove(&self.configs, &self.config_path(class))
     }
 
-    pub(super) fn write_files(&self, files: &FileRecords, conflicting: &FileRecords) -> io::Result<()> {
+    pub(crate) fn write_files(&self, files: &FileRecords, conflicting: &FileRecords) -> io::Result<()> {
         let stored = StoredFiles { files: files.clone(), conflicting: conflicting.clone() };
         self.write(&self.files_path(), &stored)
     }

@@ -55,13 +55,13 @@ impl std::fmt::Display for Reference {
 }
 
 /// A reference in the registry, under the class name that its group chose. It is never instantiated.
-pub(super) struct LoadedReference {
+pub(crate) struct LoadedReference {
     description: Description,
     target: ClassName,
 }
 
 impl LoadedReference {
-    pub(super) fn new(class: ClassName, target: ClassName) -> Self {
+    pub(crate) fn new(class: ClassName, target: ClassName) -> Self {
         let description = Description {
             class,
             kinds: vec![Kind::Filter],

@@ -7,10 +7,12 @@
 
 use std::collections::HashMap;
 use std::ptr;
+use std::sync::Arc;
 
-use serde_json::Value;
+use serde_json::{Value, json};
+use weir_types::ClassName;
 
-use super::errors::path_prefix;
+use crate::errors::path_prefix;
 
 /// Maximum size of a schema, in bytes of JSON. The sample extensions' schemas have a few hundred.
 pub const MAX_SCHEMA_BYTES: usize = 256 * 1024;
@@ -229,6 +231,14 @@ fn one_line(text: &str) -> String {
         None => line.to_owned(),
     }
 }
+
+/// Returns the configuration of an unconfigured extension.
+pub(crate) fn empty_config() -> Value {
+    json!({})
+}
+
+/// Class configurations from the configuration file or the REST API, whether or not the class is registered.
+pub(crate) type ClassConfigs = HashMap<ClassName, Arc<Value>>;
 
 #[cfg(test)]
 mod tests {

@@ -6,10 +6,12 @@ use std::sync::{Arc, Barrier};
 use serde_json::json;
 use weir_types::Kind;
 
-use super::fixture::{
+use crate::errors::{RegisterError, RemoveError, Unavailable};
+use crate::fixture::{
     RegistryFixture, artifact, class, component, configurable, native, upload, with_crc_of,
 };
-use super::{BatchStats, RegisterError, RemoveError, Source, Unavailable};
+use crate::source::Source;
+use crate::stats::BatchStats;
 
 mod candidate;
 mod config;
@@ -164,7 +166,7 @@ fn declared_checksums_are_verified() {
             "{error}"
         );
     }
-    let sums = super::Checksums::of(&bytes);
+    let sums = crate::checksums::Checksums::of(&bytes);
     let upper = sums.sha256.to_uppercase();
     assert!(register(Some(sums.crc32), Some(&upper)).unwrap().replaced);
 }
@@ -214,7 +216,7 @@ fn invalid_schema_is_rejected() {
         &with_schema(json!({ "$ref": "file:///etc/passwd" })),
         "not a valid JSON Schema",
     );
-    let large = "x".repeat(super::MAX_SCHEMA_BYTES);
+    let large = "x".repeat(crate::MAX_SCHEMA_BYTES);
     assert_rejected(&fixture, &with_schema(json!({ "title": large })), "the limit is 262144");
     let no_kind = artifact("\0asm", &json!({ "class": "demo.F", "version": "2", "kinds": [] }));
     assert_rejected(&fixture, &no_kind, "declares no kind");
@@ -257,7 +259,7 @@ fn concurrent_registrations_leave_one_consistent_winner() {
     });
     let winner = fixture.active_version("demo.F").unwrap();
     let info = fixture.extensions.info(&class("demo.F")).unwrap();
-    assert_eq!(info.sha256, super::Checksums::of(&component("demo.F", &winner)).sha256);
+    assert_eq!(info.sha256, crate::checksums::Checksums::of(&component("demo.F", &winner)).sha256);
     assert_eq!(info.previous_count, 2);
     let (all, _, max_concurrent) = *fixture.opener.opened.lock();
     assert!(all == 64 && max_concurrent <= 4, "{all} loads, {max_concurrent} concurrent");

@@ -11,7 +11,8 @@ use std::sync::atomic::Ordering;
 use parking_lot::Mutex;
 use weir_types::ClassName;
 
-use super::version::{CallStats, Version, VersionCounters};
+use crate::stats::{CallStats, VersionCounters};
+use crate::version::Version;
 
 /// Number of most recent versions retained per class, in addition to those still in use. An evicted version
 /// restarts at zero.
@@ -37,7 +38,7 @@ pub struct VersionTotals {
 
 /// Statistics of all versions that were active or loaded as a fallback since startup.
 #[derive(Default)]
-pub(super) struct VersionMetrics {
+pub(crate) struct VersionMetrics {
     /// Held briefly during registration and reads.
     classes: Mutex<HashMap<ClassName, Vec<VersionTotal>>>,
 }
@@ -53,13 +54,13 @@ struct VersionTotal {
 
 impl VersionMetrics {
     /// Includes an artifact's counters in the totals. Call this before the artifact can be called.
-    pub(super) fn enroll(&self, version: &Version) {
+    pub(crate) fn enroll(&self, version: &Version) {
         let description = version.description();
         self.enroll_as(&description.class, &description.version, version.counters());
     }
 
     /// As [`enroll`](Self::enroll), for an artifact that a RocketMQ group uploaded.
-    pub(super) fn enroll_upload(&self, version: &Version) {
+    pub(crate) fn enroll_upload(&self, version: &Version) {
         let (class, label) = GROUP_UPLOADS;
         self.enroll_as(&ClassName::new(class).expect("the class name is valid"), label, version.counters());
     }
@@ -96,14 +97,14 @@ impl VersionMetrics {
     }
 
     /// Returns the statistics of one version.
-    pub(super) fn of(&self, class: &ClassName, version: &str) -> CallStats {
+    pub(crate) fn of(&self, class: &ClassName, version: &str) -> CallStats {
         let mut classes = self.classes.lock();
         let totals = classes.get_mut(class).into_iter().flatten();
         totals.filter(|total| total.version == version).map(VersionTotal::read).next().unwrap_or_default()
     }
 
     /// Returns the statistics of all versions, sorted by class and then by registration order.
-    pub(super) fn all(&self) -> Vec<VersionTotals> {
+    pub(crate) fn all(&self) -> Vec<VersionTotals> {
         let mut classes = self.classes.lock();
         let mut all = Vec::new();
         for (class, totals) in classes.iter_mut() {
@@ -151,9 +152,9 @@ mod tests {
     use serde_json::json;
     use weir_types::{CallFailure, CallFailureKind};
 
-    use super::super::version::BatchStats;
     use super::*;
     use crate::builtin::Builtin;
+    use crate::stats::BatchStats;
 
     fn class() -> ClassName {
         ClassName::new("test.F").unwrap()

@@ -19,7 +19,7 @@ use notify::event::{EventKind, ModifyKind, RenameMode};
 use notify::{RecommendedWatcher, RecursiveMode, Watcher as _};
 use tracing::{debug, error, info, warn};
 
-use crate::Registry;
+use crate::registry::Registry;
 use load_tasks::{LoadOutcome, LoadResult, LoadTasks};
 
 mod load_tasks;
@@ -80,7 +80,7 @@ enum Command {
 
 /// State of the watcher thread.
 struct DirectoryScanner {
-    extensions: Arc<Registry>,
+    registry: Arc<Registry>,
     path: PathBuf,
     options: WatchOptions,
     files: HashMap<PathBuf, FileState>,
@@ -126,14 +126,14 @@ impl Watcher {
     /// # Errors
     /// Fails if the directory cannot be read or the thread cannot be spawned. If file system events are
     /// unavailable, the watcher falls back to polling.
-    pub fn start(extensions: Arc<Registry>, directory: PathBuf, options: WatchOptions) -> io::Result<Self> {
+    pub fn start(registry: Arc<Registry>, directory: PathBuf, options: WatchOptions) -> io::Result<Self> {
         // Canonicalize, so that a file has the same path regardless of the working directory.
         let path = fs::canonicalize(directory)?;
         fs::read_dir(&path)?;
         let (commands, inbox) = mpsc::channel();
         let events = if options.events { subscribe_to_events(&path, commands.clone()) } else { None };
         let mut scanner = DirectoryScanner {
-            extensions,
+            registry,
             path,
             options,
             files: HashMap::new(),
@@ -215,7 +215,7 @@ impl DirectoryScanner {
             match inbox.recv_timeout(wait) {
                 Ok(Command::Event(removed)) => {
                     for path in removed.iter().filter(|path| is_artifact(path)) {
-                        self.extensions.forget_digest(path);
+                        self.registry.forget_digest(path);
                     }
                     // A large copy causes thousands of events, so coalesce them into one scan.
                     next_scan = next_scan.min(Instant::now() + self.options.quiet / 4);
@@ -281,11 +281,11 @@ impl DirectoryScanner {
     /// Marks files that were blocked by another file, a binding or a configuration for retry if the registry
     /// has changed.
     fn retry_blocked(&mut self) {
-        let generation = self.extensions.generation();
+        let generation = self.registry.generation();
         if std::mem::replace(&mut self.generation, generation) == generation {
             return;
         }
-        for path in self.extensions.waiting_files() {
+        for path in self.registry.waiting_files() {
             if let Some(state) = self.files.get_mut(&path) {
                 state.tried = false;
             }
@@ -297,7 +297,7 @@ impl DirectoryScanner {
         let fresh = || FileState { stamp, since: now, tried: false, retry_at: None, rejections: 0 };
         let before = self.files.get(path).map(|state| state.stamp);
         if before.map_or(self.started, |before| before != stamp) {
-            self.extensions.file_rewritten(path);
+            self.registry.file_rewritten(path);
         }
         let state = self.files.entry(path.to_owned()).or_insert_with(fresh);
         if state.stamp != stamp {
@@ -313,7 +313,7 @@ impl DirectoryScanner {
             return;
         }
         (state.tried, state.retry_at) = (true, None);
-        match self.loads.spawn(&self.extensions, path) {
+        match self.loads.spawn(&self.registry, path) {
             Ok(oldest) => {
                 oldest.into_iter().for_each(|result| self.handle_result(result));
                 self.collect_results(Instant::now() + LOAD_WAIT_TIMEOUT);
@@ -330,23 +330,23 @@ impl DirectoryScanner {
         self.loads.wait_until(until).into_iter().for_each(|result| self.handle_result(result));
     }
 
-    fn handle_result(&mut self, LoadResult { path, outcome: said }: LoadResult) {
+    fn handle_result(&mut self, LoadResult { path, outcome }: LoadResult) {
         let Some(state) = self.files.get_mut(&path) else { return };
-        if said == LoadOutcome::Loaded {
+        if outcome == LoadOutcome::Loaded {
             state.rejections = 0;
             return;
         }
         // The registry has logged the reason. If the file is incomplete, writing the rest counts as a change.
         let delay = self.options.retry_delay * 2u32.pow(state.rejections.min(MAX_RETRY_DOUBLINGS));
-        state.retry_at = (said == LoadOutcome::TransientFailure).then(|| Instant::now() + delay);
+        state.retry_at = (outcome == LoadOutcome::TransientFailure).then(|| Instant::now() + delay);
         state.rejections += 1;
-        debug!(path = %path.display(), refusals = state.rejections, ?said, "file is pending; it will be retried when it changes");
+        debug!(path = %path.display(), refusals = state.rejections, said = ?outcome, "file is pending; it will be retried when it changes");
     }
 
     fn handle_missing(&mut self, found: &BTreeMap<PathBuf, FileStamp>, quiet: Duration) {
         let now = Instant::now();
         let mut missing = HashMap::new();
-        for path in self.extensions.known_files() {
+        for path in self.registry.known_files() {
             let is_gone = || fs::metadata(&path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
             if found.contains_key(&path) || !is_gone() {
                 continue;
@@ -355,7 +355,7 @@ impl DirectoryScanner {
             if now.duration_since(since) < quiet {
                 missing.insert(path, since);
             } else {
-                self.extensions.file_deleted(&path);
+                self.registry.file_deleted(&path);
             }
         }
         self.missing = missing;

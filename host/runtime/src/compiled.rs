@@ -230,7 +230,7 @@ impl Compiler {
                 Err(error @ CompileError::TooLarge(_)) => return Err(error.into()),
                 // Winch lacks some Cranelift features: garbage collection, tail calls and exceptions.
                 Err(error) => {
-                    debug!(sha256, %error, "compilation with Winch failed; falling back to Cranelift")
+                    debug!(sha256, %error, "compilation with Winch failed; falling back to Cranelift");
                 }
             }
         }

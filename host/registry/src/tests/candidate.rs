@@ -5,12 +5,13 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use weir_types::{Kind, Messages, Verdict};
 
-use super::super::fixture::{
+use crate::errors::{RegisterError, RemoveError, Unavailable};
+use crate::fixture::{
     RegistryFixture, artifact, class, component, configurable, native, upload, with_crc_of,
 };
-use super::super::{
-    CandidateInfo, MAX_CANDIDATES, RegisterError, RegisterOutcome, RemoveError, Source, Unavailable,
-};
+use crate::info::{CandidateInfo, RegisterOutcome};
+use crate::options::MAX_CANDIDATES;
+use crate::source::Source;
 
 /// Returns a registry with version 1 active.
 fn with_version_1() -> RegistryFixture {

@@ -6,8 +6,11 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use weir_types::Kind;
 
-use super::super::fixture::{RegistryFixture, artifact, class, component, configurable};
-use super::super::{ClassOptions, ClassUsage, ConfigError, MAX_CONFIG_BYTES, RegisterError};
+use crate::errors::{ConfigError, RegisterError};
+use crate::fixture::{RegistryFixture, artifact, class, component, configurable};
+use crate::options::ClassOptions;
+use crate::schema::MAX_CONFIG_BYTES;
+use crate::state::ClassUsage;
 
 fn minutes(n: i64) -> Value {
     json!({ "minutes": n })

@@ -3,8 +3,9 @@
 
 use weir_types::{Form, Kind};
 
-use super::super::fixture::{RegistryFixture, class, component, native, with_crc_of};
-use super::super::{RegisterError, Source};
+use crate::errors::RegisterError;
+use crate::fixture::{RegistryFixture, class, component, native, with_crc_of};
+use crate::source::Source;
 
 /// Returns a registry with version 1 of `demo.F` loaded from `f.wasm`.
 fn with_file() -> RegistryFixture {
@@ -334,7 +335,7 @@ fn file_error_is_cleared_when_the_file_is_fixed_or_deleted() {
 
 #[test]
 fn native_allow_list_is_enforced() {
-    let known = super::super::Checksums::of(&native("demo.F", "1")).sha256;
+    let known = crate::checksums::Checksums::of(&native("demo.F", "1")).sha256;
     let fixture = RegistryFixture::with(|options| options.native_sha256 = Some([known].into()));
     fixture.register_file("f.so", &native("demo.F", "1")).unwrap();
     let error = fixture.register_file("f.so", &native("demo.F", "2")).unwrap_err();

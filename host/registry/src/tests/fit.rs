@@ -3,8 +3,9 @@
 use serde_json::{Value, json};
 use weir_types::Kind;
 
-use super::super::fixture::{RegistryFixture, artifact, class, configurable};
-use super::super::{ClassOptions, ConfigCheck};
+use crate::fixture::{RegistryFixture, artifact, class, configurable};
+use crate::operations::config_check::ConfigCheck;
+use crate::options::ClassOptions;
 
 fn check(fixture: &RegistryFixture, kind: Option<Kind>, config: Option<&Value>) -> ConfigCheck {
     fixture.extensions.check_config(&class("demo.F"), kind, config)

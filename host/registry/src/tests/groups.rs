@@ -2,8 +2,11 @@
 
 use weir_types::{Kind, Scope};
 
-use super::super::fixture::{RegistryFixture, class, component, configurable};
-use super::super::{RegisterError, RegisterOutcome, Registry, Source};
+use crate::errors::RegisterError;
+use crate::fixture::{RegistryFixture, class, component, configurable};
+use crate::info::RegisterOutcome;
+use crate::registry::Registry;
+use crate::source::Source;
 
 fn register(
     extensions: &Registry,

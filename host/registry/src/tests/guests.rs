@@ -11,9 +11,12 @@ use weir_runtime::{ChildCommand, Limits};
 use weir_types::testing::evaluate;
 use weir_types::{Kind, Messages, Verdict};
 
-use super::super::fixture::{class, upload};
-use super::super::{Options, RegisterError, Registry, Source};
-use crate::{WatchOptions, Watcher};
+use crate::errors::RegisterError;
+use crate::fixture::{class, upload};
+use crate::options::Options;
+use crate::registry::Registry;
+use crate::source::Source;
+use crate::watch::{WatchOptions, Watcher};
 
 /// Entry point for the child processes of these tests. It is not a test itself.
 #[test]

@@ -5,8 +5,11 @@ use std::sync::atomic::Ordering;
 
 use weir_types::Kind;
 
-use super::super::fixture::{FakeOpener, RegistryFixture, class, component, configurable, native};
-use super::super::{Checksums, Registry, RemoveError, Source, Unavailable};
+use crate::checksums::Checksums;
+use crate::errors::{RemoveError, Unavailable};
+use crate::fixture::{FakeOpener, RegistryFixture, class, component, configurable, native};
+use crate::registry::Registry;
+use crate::source::Source;
 
 #[test]
 fn registrations_survive_restart() {

@@ -4,9 +4,12 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::super::fixture::{RegistryFixture, artifact, class, component, configurable, native, upload};
-use super::super::{ClassOptions, RegisterError, RegisterOutcome, RollbackError, RollbackOutcome, Source};
 use crate::builtin::Builtin;
+use crate::errors::{RegisterError, RollbackError};
+use crate::fixture::{RegistryFixture, artifact, class, component, configurable, native, upload};
+use crate::info::{RegisterOutcome, RollbackOutcome};
+use crate::options::ClassOptions;
+use crate::source::Source;
 
 /// Returns a registry in which these versions of `demo.F` were registered in order.
 fn with_versions(versions: &[&str]) -> RegistryFixture {

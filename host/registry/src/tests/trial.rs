@@ -3,11 +3,12 @@
 use serde_json::json;
 use weir_types::{CallFailure, CallFailureKind, Kind};
 
-use super::super::fixture::{
-    ChangeWaiter, RegistryFixture, artifact, class, component, configurable, upload,
-};
-use super::super::trial::reject_rate_change;
-use super::super::{CallStats, ExtensionInfo, RegisterError, Source, Trial};
+use crate::errors::RegisterError;
+use crate::fixture::{ChangeWaiter, RegistryFixture, artifact, class, component, configurable, upload};
+use crate::info::ExtensionInfo;
+use crate::source::Source;
+use crate::stats::CallStats;
+use crate::trial::{Trial, reject_rate_change};
 
 /// Returns a registry in which version 2 has replaced version 1 and is on trial.
 fn with_version_2_on_trial() -> RegistryFixture {
@@ -309,7 +310,7 @@ fn ends_with_configuration(
 fn configuration_trial_outlives_the_version_it_came_with() {
     let minutes = |n: u32| json!({ "minutes": n });
     let set = |fixture: &RegistryFixture, n: u32| {
-        fixture.extensions.set_config(&class("demo.F"), minutes(n)).unwrap()
+        fixture.extensions.set_config(&class("demo.F"), minutes(n)).unwrap();
     };
     // The last good version is registered again while the configuration is still unproven.
     let fixture = RegistryFixture::new();

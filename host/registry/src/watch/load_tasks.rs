@@ -8,7 +8,8 @@ use std::time::Instant;
 
 use tracing::error;
 
-use crate::{Registry, Source};
+use crate::registry::Registry;
+use crate::source::Source;
 
 /// Maximum number of concurrent loads. Beyond this, the watcher waits for the oldest.
 const MAX_CONCURRENT_LOADS: usize = 8;
@@ -52,13 +53,13 @@ impl LoadTasks {
     /// Fails if the thread cannot be spawned.
     pub(super) fn spawn(
         &mut self,
-        extensions: &Arc<Registry>,
+        registry: &Arc<Registry>,
         path: &Path,
     ) -> std::io::Result<Option<LoadResult>> {
         let (sender, outcome) = mpsc::channel();
-        let (extensions, source) = (Arc::clone(extensions), Source::File(path.to_owned()));
+        let (registry, source) = (Arc::clone(registry), Source::File(path.to_owned()));
         let work = move || {
-            let outcome = match extensions.register(source) {
+            let outcome = match registry.register(source) {
                 Ok(_) => LoadOutcome::Loaded,
                 Err(error) if error.may_be_transient() => LoadOutcome::TransientFailure,
                 Err(_) => LoadOutcome::Rejected,

@@ -89,7 +89,7 @@ impl Shared {
             match replaced {
                 Ok(()) => info!(sha256, class = code.class(), "activated Cranelift code"),
                 Err(CompileError::Cancelled) => {
-                    debug!(sha256, "compilation with Cranelift cancelled: weir is shutting down")
+                    debug!(sha256, "compilation with Cranelift cancelled: weir is shutting down");
                 }
                 Err(error) => {
                     info!(sha256, class = code.class(), %error, "compilation with Cranelift failed; Winch code remains active");

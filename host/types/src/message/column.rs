@@ -179,7 +179,7 @@ impl<'a> Column<'a> {
                 texts.ends.extend(ends.iter().map(|own| end(before + u32::from_le_bytes(*own) as usize)));
             }
             (Self::Numbers(numbers), FrozenColumn::Numbers(more)) => {
-                numbers.data.extend_from_slice(&more.data)
+                numbers.data.extend_from_slice(&more.data);
             }
             (Self::Texts(_) | Self::Numbers(_), _) => unreachable!("all cells of a field have the same kind"),
         }
@@ -188,7 +188,7 @@ impl<'a> Column<'a> {
             match self {
                 Self::Slots(slots) => slots[row] = Slot::MISSING,
                 Self::Texts(TextColumn { absent, .. }) | Self::Numbers(NumberColumn { absent, .. }) => {
-                    absent.add(row)
+                    absent.add(row);
                 }
             }
         }

@@ -1,0 +1,242 @@
+//! A version with one configuration applied, and the instances created from it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use weir_runtime::{Limits, LoadedArtifact};
+use weir_types::clock::Stopwatch;
+use weir_types::{
+    CallFailure, ClassName, Field, ListRequest, MessageFilter, Messages, TopicLister, TopicSet, Topics,
+    Verdict,
+};
+
+use crate::stats::{BatchStats, VersionCounters};
+
+static NEXT_ID: AtomicU64 = AtomicU64::new(1);
+
+/// What all configurations of a version share.
+#[derive(Clone)]
+pub(crate) struct VersionCode {
+    pub loaded: Arc<dyn LoadedArtifact>,
+    pub identity: Arc<VersionIdentity>,
+    /// Limits for native code, whose calls cannot be interrupted. Overruns are only counted.
+    pub advisory_limits: Option<Limits>,
+    pub counters: Arc<VersionCounters>,
+}
+
+/// The identity of a version within its class.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VersionIdentity {
+    /// The version that the artifact declares.
+    pub version: String,
+    /// SHA-256 of the artifact, in hex. Empty for a built-in.
+    pub sha256: String,
+}
+
+/// A version with one configuration applied, from which instances are created.
+pub struct ConfiguredExtension {
+    id: u64,
+    class: ClassName,
+    code: VersionCode,
+    config: String,
+    fields: Arc<[Field]>,
+    /// Number of hung calls with this configuration.
+    hung_calls: AtomicU64,
+    /// Number of running calls that are so slow that their worker threads were replaced.
+    slow_calls: AtomicU64,
+    /// Whether this configuration has produced a verdict.
+    has_verdict: AtomicBool,
+    /// Whether this configuration has failed on a message.
+    has_failed: AtomicBool,
+}
+
+/// An instance that is included in the live instance count until it is dropped.
+struct CountedInstance<T: ?Sized> {
+    /// Declared first, so that its resources are released before the counters are dropped.
+    instance: Box<T>,
+    counters: Arc<VersionCounters>,
+    /// The class and advisory limits of a native instance.
+    advisory_limits: Option<(ClassName, Limits)>,
+}
+
+impl<T: ?Sized> CountedInstance<T> {
+    fn new(extension: &ConfiguredExtension, instance: Box<T>) -> Box<Self> {
+        extension.code.counters.instances.fetch_add(1, Ordering::Relaxed);
+        let advisory_limits = extension.code.advisory_limits.map(|limits| (extension.class.clone(), limits));
+        Box::new(Self { counters: Arc::clone(&extension.code.counters), advisory_limits, instance })
+    }
+}
+
+impl<T: ?Sized> Drop for CountedInstance<T> {
+    fn drop(&mut self) {
+        self.counters.instances.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl MessageFilter for CountedInstance<dyn MessageFilter> {
+    fn evaluate(
+        &mut self,
+        messages: &Messages<'_>,
+        rows: &[u32],
+        verdicts: &mut Vec<Verdict>,
+    ) -> Result<(), CallFailure> {
+        let Some((class, limits)) = &self.advisory_limits else {
+            return self.instance.evaluate(messages, rows, verdicts);
+        };
+        let (mut stopwatch, deadline) = (Stopwatch::start(true), limits.batch_deadline(rows.len()));
+        let result = self.instance.evaluate(messages, rows, verdicts);
+        let elapsed = stopwatch.lap();
+        if elapsed > deadline {
+            let late = self.counters.late_calls.fetch_add(1, Ordering::Relaxed) + 1;
+            // Log only at powers of two, because every call may be late.
+            if late.is_power_of_two() {
+                tracing::warn!(%class, ?elapsed, ?deadline, rows = rows.len(), late, "native filter exceeded its deadline");
+            }
+        }
+        result
+    }
+}
+
+impl TopicLister for CountedInstance<dyn TopicLister> {
+    fn answer(&mut self, request: &ListRequest, topics: &Arc<dyn Topics>) -> Result<TopicSet, CallFailure> {
+        self.instance.answer(request, topics)
+    }
+}
+
+impl ConfiguredExtension {
+    pub(crate) fn new(code: VersionCode, config: String, fields: Arc<[Field]>) -> Self {
+        Self {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
+            class: code.loaded.description().class.clone(),
+            code,
+            config,
+            fields,
+            hung_calls: AtomicU64::new(0),
+            slow_calls: AtomicU64::new(0),
+            has_verdict: AtomicBool::new(false),
+            has_failed: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns an id that is unique to this version and configuration. Workers key their instances by it.
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Returns the class name.
+    pub fn class(&self) -> &ClassName {
+        &self.class
+    }
+
+    /// Returns the version and digest.
+    pub fn identity(&self) -> &Arc<VersionIdentity> {
+        &self.code.identity
+    }
+
+    /// Returns the fields that the extension reads.
+    pub fn reads(&self) -> &Arc<[Field]> {
+        &self.fields
+    }
+
+    /// Returns whether this is a component. Use [`Messages::for_components`] for a view that only components
+    /// evaluate.
+    pub fn is_component(&self) -> bool {
+        self.code.loaded.is_component()
+    }
+
+    /// Returns the number of messages on which this version has failed, across all topics, if it has never
+    /// produced a verdict. Otherwise returns 0.
+    pub fn failures_without_verdict(&self) -> u64 {
+        let VersionCounters { has_verdict, failed, .. } = &*self.code.counters;
+        if has_verdict.load(Ordering::Relaxed) { 0 } else { failed.load(Ordering::Relaxed) }
+    }
+
+    /// Returns whether this configuration has produced a verdict on any topic.
+    pub fn has_verdict(&self) -> bool {
+        self.has_verdict.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether this configuration has failed on a message.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether a call is currently slow or hung.
+    pub fn is_blocked(&self) -> bool {
+        self.slow_calls.load(Ordering::Relaxed) > 0 || self.hung_calls() > 0
+    }
+
+    /// Records that a call is slow and its worker thread was replaced.
+    pub fn begin_slow_call(&self) {
+        self.slow_calls.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Records the end of a [slow call](Self::begin_slow_call).
+    pub fn end_slow_call(&self) {
+        self.slow_calls.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Creates a filter instance for the calling worker.
+    ///
+    /// # Errors
+    /// Fails if the instance cannot be created.
+    pub fn filter(self: &Arc<Self>) -> Result<Box<dyn MessageFilter>, CallFailure> {
+        let instance = self.code.loaded.filter(&self.config, &self.fields)?;
+        Ok(CountedInstance::new(self, instance))
+    }
+
+    /// Creates a lister instance for the calling worker.
+    ///
+    /// # Errors
+    /// Fails if the instance cannot be created.
+    pub fn lister(self: &Arc<Self>) -> Result<Box<dyn TopicLister>, CallFailure> {
+        let instance = self.code.loaded.lister(&self.config)?;
+        Ok(CountedInstance::new(self, instance))
+    }
+
+    /// Records the most recent failure for status queries. Call at most once per batch.
+    pub fn record_failure(&self, failure: &CallFailure) {
+        *self.code.counters.last_failure.lock() = Some(failure.to_string());
+    }
+
+    /// Records that a call hangs. It occupies its thread until it returns.
+    pub fn begin_hung_call(&self) {
+        self.hung_calls.fetch_add(1, Ordering::Relaxed);
+        self.code.counters.hung_calls.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Records that a [hung call](Self::begin_hung_call) has returned.
+    pub fn end_hung_call(&self) {
+        self.hung_calls.fetch_sub(1, Ordering::Relaxed);
+        self.code.counters.hung_calls.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Returns the number of hung calls with this configuration only.
+    pub fn hung_calls(&self) -> u64 {
+        self.hung_calls.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether this extension must no longer be called because its version has at least `limit` hung
+    /// calls. A configuration with no hung calls of its own is allowed four times the limit, because it may
+    /// be a rollback target.
+    pub fn exceeds_hung_limit(&self, limit: u64) -> bool {
+        let version_hung_calls = self.code.counters.hung_calls.load(Ordering::Relaxed);
+        version_hung_calls >= limit
+            && (self.hung_calls() > 0 || version_hung_calls >= limit.saturating_mul(4))
+    }
+
+    /// Adds a batch to the version's counters. Each non-zero value costs an atomic addition.
+    pub fn count(&self, stats: &BatchStats) {
+        self.code.counters.add(stats);
+        // Read before writing, because all threads share this cache line.
+        let set_if = |flag: &AtomicBool, condition: bool| {
+            if condition && !flag.load(Ordering::Relaxed) {
+                flag.store(true, Ordering::Relaxed);
+            }
+        };
+        let has_verdict = stats.accepted + stats.rejected + stats.rescheduled > 0;
+        set_if(&self.code.counters.has_verdict, has_verdict);
+        set_if(&self.has_verdict, has_verdict);
+        set_if(&self.has_failed, stats.failed > 0);
+    }
+}

@@ -1,0 +1,64 @@
+//! The interface through which the registry opens artifacts.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use weir_runtime::{Limits, LoadedArtifact, Loader, LoaderMetrics, OpenError};
+use weir_types::Form;
+
+/// Opens artifacts. [`Loader`] implements it; the trait lets tests exercise the registry without a compiler.
+pub(crate) trait Opener: Send + Sync {
+    /// Detects the artifact form, or reports what else the bytes are.
+    fn sniff(&self, bytes: &[u8]) -> Result<Form, OpenError>;
+
+    /// Opens a component.
+    fn component(
+        &self,
+        bytes: &[u8],
+        sha256: &str,
+        limits: Limits,
+    ) -> Result<Arc<dyn LoadedArtifact>, OpenError>;
+
+    /// Opens a native library.
+    fn native(
+        &self,
+        bytes: &[u8],
+        sha256: &str,
+        from: &Path,
+        limits: Limits,
+    ) -> Result<Arc<dyn LoadedArtifact>, OpenError>;
+
+    /// Returns the loading metrics.
+    fn metrics(&self) -> LoaderMetrics {
+        LoaderMetrics::default()
+    }
+}
+
+impl Opener for Loader {
+    fn sniff(&self, bytes: &[u8]) -> Result<Form, OpenError> {
+        weir_runtime::sniff(bytes)
+    }
+
+    fn component(
+        &self,
+        bytes: &[u8],
+        sha256: &str,
+        limits: Limits,
+    ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
+        self.component(bytes, sha256, limits)
+    }
+
+    fn native(
+        &self,
+        bytes: &[u8],
+        sha256: &str,
+        from: &Path,
+        limits: Limits,
+    ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
+        self.native(bytes, sha256, from, limits)
+    }
+
+    fn metrics(&self) -> LoaderMetrics {
+        self.metrics()
+    }
+}

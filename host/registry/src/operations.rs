@@ -1,0 +1,22 @@
+//! The operations of the registry. Each is a transaction over the shared [`State`](crate::state::State).
+//!
+//! An operation loads and configures an artifact without a lock, then takes the writer lock to persist the
+//! change and swap the table. Concurrent changes to one key are both applied, and the later swap wins. If the
+//! state that a change was validated against has changed by then, it is validated again.
+//!
+//! Reading order, bottom-up: `checks`, `config`, `rollback` and `end_trial`; then `commit`, `register`, `files`
+//! and `candidates`. The other modules depend on none of these.
+
+pub(crate) mod builtins;
+pub(crate) mod candidates;
+pub(crate) mod checks;
+mod commit;
+pub(crate) mod config;
+pub(crate) mod config_check;
+pub(crate) mod end_trial;
+pub(crate) mod files;
+pub(crate) mod register;
+pub(crate) mod remove;
+pub(crate) mod restore;
+pub(crate) mod rollback;
+pub(crate) mod status;

@@ -1,0 +1,223 @@
+//! Commit phase of a registration: checks against the rest of the registry, persistence and the swap.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use tracing::{info, warn};
+use weir_types::{Form, Kind};
+
+use super::checks::{
+    check_all_configs, check_class_config, check_not_rolled_back, check_reference, check_source, unchanged,
+};
+use super::config::change_config;
+use crate::entry::Entry;
+use crate::errors::{ConfigError, RegisterError};
+use crate::info::RegisterOutcome;
+use crate::loader::ArtifactLoader;
+use crate::options::GROUP_PREVIOUS_VERSIONS;
+use crate::persistence::{FileRecord, StagedArtifact};
+use crate::records::{Deactivation, Origin, Registration, VersionRecord};
+use crate::source::IncomingArtifact;
+use crate::state::{State, Writer};
+use crate::trial::RunningTrial;
+use crate::version::Version;
+
+/// Maximum number of validation attempts if the class configuration keeps changing.
+const MAX_ATTEMPTS: usize = 16;
+
+/// Validates a version against the current registry state, persists it and activates it. Retries if that
+/// state changes in the meantime.
+pub(crate) fn commit(
+    state: &State,
+    loader: &ArtifactLoader,
+    incoming: &IncomingArtifact,
+    form: Form,
+    version: &Arc<Version>,
+    staged: Option<StagedArtifact>,
+) -> Result<RegisterOutcome, RegisterError> {
+    let IncomingArtifact { bytes, checksums, origin, .. } = incoming;
+    let description = version.description();
+    let class = &description.class;
+    let key = incoming.key(class);
+    let expected = if key.is_installed() { state.used_as(class) } else { Some(Kind::Filter) };
+    if let Some(expected) = expected.filter(|expected| !version.implements(*expected)) {
+        let found = description.kinds.clone();
+        return Err(RegisterError::WrongKind { class: class.clone(), expected, found });
+    }
+    check_reference(state, version)?;
+    state.table.load().check_group_limits(&key, checksums)?;
+    for _ in 0..MAX_ATTEMPTS {
+        let class_config = state.lock().class_config(&key);
+        let config = incoming.config.clone().or_else(|| class_config.clone());
+        let (default, forced_rejection) = match check_all_configs(state, &key, version, config.as_deref()) {
+            Err(RegisterError::BindingConfigRejected { reason, .. }) if incoming.force => {
+                (check_class_config(class, version, config.as_deref())?, Some(reason))
+            }
+            checked => (checked?, None),
+        };
+        if let (Err(rejection), false) = (&default, key.is_installed()) {
+            // A group's registration cannot be configured later.
+            let (class, path, reason) = (class.clone(), rejection.path.clone(), rejection.reason.clone());
+            return Err(RegisterError::ConfigRejected { class, path, reason });
+        }
+
+        let mut writer = state.lock();
+        if writer.class_config(&key) != class_config {
+            continue;
+        }
+        check_not_rolled_back(state, class, incoming, config.as_deref())?;
+        check_source(state, &writer, &key, origin)?;
+        let old_entry = state.table.get(&key);
+        let old_entry = old_entry.as_ref();
+        if let Some(registered) = unchanged(state, &key, checksums)? {
+            record_loaded_file(loader, &mut writer, &registered, origin);
+            record_moved_file(loader, &writer, old_entry, origin)?;
+            drop(writer);
+            match configure_unchanged(state, registered, incoming.config.as_ref())? {
+                Some(registered) => return Ok(registered),
+                None => continue,
+            }
+        }
+        if old_entry.is_some_and(|old_entry| writer.files.was_rejected_before(old_entry, incoming)) {
+            let registered = checksums.outcome(class.clone(), true, false);
+            record_loaded_file(loader, &mut writer, &registered, origin);
+            return Ok(registered);
+        }
+        let trial = old_entry.filter(|_| !incoming.force).and_then(|old_entry| {
+            state.trials.version_trial(old_entry, version, &checksums.sha256, config.as_ref())
+        });
+        let record = VersionRecord::new(description, checksums.clone(), form, origin.clone());
+        let previous = old_entry.map_or_else(Vec::new, |old_entry| {
+            let reason = format!("replaced by version {} from {origin}", record.version);
+            let config = old_entry.good_config().as_deref().cloned();
+            let deactivation = Deactivation { at: record.since, reason, config };
+            let last_good = trial.as_deref().and_then(RunningTrial::last_good_digest);
+            let max_previous = if key.is_installed() { usize::MAX } else { GROUP_PREVIOUS_VERSIONS };
+            let n = loader.options.keep_versions.min(max_previous);
+            old_entry.registration.previous_after_swap(&checksums.sha256, n, deactivation, last_good)
+        });
+        let mut rolled_back =
+            old_entry.map_or_else(Vec::new, |old_entry| old_entry.registration.rolled_back.clone());
+        rolled_back.retain(|version| version.checksums.sha256 != checksums.sha256);
+        let last_good = trial.as_deref().and_then(RunningTrial::last_good_digest).map(str::to_owned);
+        let candidate = old_entry
+            .and_then(|old_entry| old_entry.candidate_after_swap(&checksums.sha256, config.as_ref()));
+        let registration = Registration {
+            key: key.clone(),
+            active: record,
+            previous,
+            rolled_back,
+            last_good,
+            previous_config: trial.as_deref().and_then(RunningTrial::stored_previous_config),
+            candidate: candidate.as_deref().map(|candidate| candidate.stored().clone()),
+        };
+        match staged {
+            Some(staged) => loader.store.commit_artifact(staged),
+            None if state.table.load().references_artifact(&checksums.sha256) => Ok(()),
+            // The shared artifact was deleted in the meantime.
+            None => loader
+                .store
+                .stage(&checksums.sha256, bytes)
+                .and_then(|staged| loader.store.commit_artifact(staged)),
+        }
+        .map_err(RegisterError::Store)?;
+        if let Some(config) = &incoming.config {
+            let old_entry = old_entry.map(|old_entry| &old_entry.registration);
+            let written =
+                loader.store.write_configured(old_entry, class_config.as_deref(), &registration, config);
+            written.map_err(RegisterError::Store)?;
+            writer.configs.insert(class.clone(), Arc::clone(config));
+        } else {
+            loader.store.write_registration(&registration).map_err(RegisterError::Store)?;
+        }
+        if key.is_installed() {
+            writer.files.class_registered(class);
+        }
+        let configured = incoming.config.is_some();
+        let registered =
+            RegisterOutcome { configured, ..checksums.outcome(class.clone(), false, old_entry.is_some()) };
+        record_loaded_file(loader, &mut writer, &registered, origin);
+        let mut stale = old_entry.map(|old_entry| old_entry.registration.artifacts()).unwrap_or_default();
+        let other = state.table.load().replaced_group_key(&key).and_then(|other| state.table.get(&other));
+        if let Some(other) = &other {
+            stale.extend(other.registration.artifacts());
+            if let Err(error) = loader.store.remove_registration(&other.registration.key) {
+                // The newer registration also takes precedence after a restart.
+                warn!(class = %other.registration.key, %error, "failed to delete the group's previous registration");
+            }
+        }
+        let opened = Ok(Arc::clone(version));
+        let entry = Entry { registration, opened, default, config, last_error: None, trial, candidate };
+        state.enroll(&key, version);
+        writer.swap_and_sweep(loader, &stale, |table| {
+            if let Some(other) = &other {
+                table.remove(&other.registration.key);
+            }
+            table.put(entry);
+        });
+        info!(class = %key, version = description.version, sha256 = checksums.sha256, %origin, "extension activated");
+        if let Some(reason) = forced_rejection {
+            warn!(class = %key, reason, "extension was activated by force but rejects the configuration of a binding");
+        }
+        return Ok(registered);
+    }
+    Err(RegisterError::Rejected(format!(
+        "the configuration of {class} changed repeatedly during validation; retry the registration"
+    )))
+}
+
+/// Applies the uploaded configuration to an artifact that is already active. Returns `None` if the class
+/// was removed in the meantime, in which case the artifact must be registered as new.
+pub(crate) fn configure_unchanged(
+    state: &State,
+    registered: RegisterOutcome,
+    config: Option<&Arc<Value>>,
+) -> Result<Option<RegisterOutcome>, RegisterError> {
+    let Some(config) = config else { return Ok(Some(registered)) };
+    match change_config(state, &registered.class, Some(Arc::clone(config))) {
+        Ok(()) => Ok(Some(RegisterOutcome { configured: true, ..registered })),
+        Err(ConfigError::Missing { .. }) => Ok(None),
+        Err(ConfigError::Rejected { class, path, reason }) => {
+            Err(RegisterError::ConfigRejected { class, path, reason })
+        }
+        Err(ConfigError::SetByFile { key }) => Err(RegisterError::ConfigSetByFile { key }),
+        Err(ConfigError::Store(error)) => Err(RegisterError::Store(error)),
+    }
+}
+
+/// Records the artifact last loaded from a file.
+fn record_loaded_file(
+    loader: &ArtifactLoader,
+    writer: &mut Writer<'_>,
+    registered: &RegisterOutcome,
+    origin: &Origin,
+) {
+    let Origin::File(path) = origin else { return };
+    let record = FileRecord { sha256: registered.sha256.clone(), class: registered.class.clone() };
+    writer.files.record_loaded(path, record);
+    writer.clear_file_rejection(path);
+    // This is harmless: after a restart, the file is read again and found to be active.
+    if let Err(error) = writer.files.save(&loader.store) {
+        warn!(path = %path.display(), %error, "failed to persist the file's digest");
+    }
+}
+
+/// Records that the active version's file was renamed or has reappeared.
+fn record_moved_file(
+    loader: &ArtifactLoader,
+    writer: &Writer<'_>,
+    entry: Option<&Arc<Entry>>,
+    origin: &Origin,
+) -> Result<(), RegisterError> {
+    let Some(entry) = entry else { return Ok(()) };
+    let from = &entry.registration.active.origin;
+    if let (Origin::File(_) | Origin::Detached(_), Origin::File(_)) = (from, origin)
+        && from != origin
+    {
+        let mut entry = Entry::clone(entry);
+        entry.registration.active.origin = origin.clone();
+        loader.store.write_registration(&entry.registration).map_err(RegisterError::Store)?;
+        writer.edit(|table| table.put(entry));
+    }
+    Ok(())
+}

@@ -1,0 +1,143 @@
+//! Class configuration, which an extension receives if its binding has no configuration of its own.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use serde_json::Value;
+use tracing::{info, warn};
+use weir_types::{ClassName, Key};
+
+use crate::entry::{Entry, LastError};
+use crate::errors::ConfigError;
+use crate::options::config_key;
+use crate::records::Registration;
+use crate::schema::{ConfigRejection, check_config_limits, empty_config};
+use crate::state::State;
+use crate::trial::RunningTrial;
+
+/// Implements [`Registry::set_config`](crate::Registry::set_config).
+pub(crate) fn set_config(state: &State, class: &ClassName, config: Value) -> Result<(), ConfigError> {
+    check_config_limits(&config)
+        .map_err(|reason| reject_config(state, class, ConfigRejection::whole(reason)))?;
+    change_config(state, class, Some(Arc::new(config)))
+}
+
+pub(crate) fn change_config(
+    state: &State,
+    class: &ClassName,
+    config: Option<Arc<Value>>,
+) -> Result<(), ConfigError> {
+    apply_config(state, class, config, None).map(drop)
+}
+
+/// Rolls back the configuration that `entry` has on trial. Returns `false` if the entry has changed in
+/// the meantime.
+pub(crate) fn roll_back_config(state: &State, entry: &Entry, reason: &str) -> Result<bool, ConfigError> {
+    let Some(previous) = entry.trial.as_deref().and_then(RunningTrial::previous_config) else {
+        return Ok(false);
+    };
+    let class = &entry.registration.key.class;
+    let reason = format!("the configuration was rolled back: {reason}");
+    let done = apply_config(state, class, previous.clone(), Some((entry, &reason)))?;
+    if done {
+        warn!(%class, reason, "extension rolled back to its previous configuration");
+    }
+    Ok(done)
+}
+
+/// Changes the configuration of a class. For a rollback, `rollback` holds the expected entry and the
+/// reason; if the entry has changed, nothing is done and the result is `false`.
+fn apply_config(
+    state: &State,
+    class: &ClassName,
+    config: Option<Arc<Value>>,
+    rollback: Option<(&Entry, &str)>,
+) -> Result<bool, ConfigError> {
+    if state.set_by_file(class) {
+        return Err(ConfigError::SetByFile { key: config_key(class) });
+    }
+    loop {
+        let entry =
+            state.table.installed(class).ok_or_else(|| ConfigError::Missing { class: class.clone() })?;
+        let version = entry.opened.as_ref().map_err(|reason| {
+            reject_config(
+                state,
+                class,
+                ConfigRejection::whole(format!("the extension is not loaded: {reason}")),
+            )
+        })?;
+        let default = version.configured(config.as_deref().unwrap_or(&empty_config()));
+        if let Err(rejection) = &default
+            && (config.is_some() || state.used_as(class).is_some())
+        {
+            return Err(reject_config(state, class, rejection.clone()));
+        }
+
+        let mut writer = state.lock();
+        let current = state.table.installed(class);
+        let same = current.as_ref().and_then(|current| current.opened.as_ref().ok());
+        // Retry if another version was activated, because it has not validated this configuration.
+        let (Some(current), true) = (&current, same.is_some_and(|same| Arc::ptr_eq(same, version))) else {
+            continue;
+        };
+        if rollback.is_some_and(|(entry, _)| !current.is_same_as(entry)) {
+            return Ok(false);
+        }
+        let trial = match &current.trial {
+            // Setting the same configuration again does not restart the trial.
+            Some(trial) if current.config == config => Some(Arc::clone(trial)),
+            Some(trial) if trial.previous_config().is_none() => Some(trial.restarted()),
+            _ => {
+                let sha256 = &current.registration.active.checksums.sha256;
+                state.trials.config_trial(current, sha256, config.as_ref())
+            }
+        };
+        let previous_config = trial.as_deref().and_then(RunningTrial::stored_previous_config);
+        let registration = Registration { previous_config, ..current.registration.clone() };
+        if let Some(loader) = &state.loader {
+            // Persist the rollback target before the configuration on trial, and remove it only
+            // afterwards.
+            let changed = registration != current.registration;
+            if changed && registration.previous_config.is_some() {
+                loader.store.write_registration(&registration).map_err(ConfigError::Store)?;
+            }
+            match &config {
+                Some(config) => loader.store.write_config(class, config),
+                None => loader.store.remove_config(class),
+            }
+            .map_err(ConfigError::Store)?;
+            if changed
+                && registration.previous_config.is_none()
+                && let Err(error) = loader.store.write_registration(&registration)
+            {
+                warn!(%class, %error, "failed to persist the end of the trial; the configuration will be on trial \
+                     again after a restart");
+            }
+        }
+        match &config {
+            Some(config) => writer.configs.insert(class.clone(), Arc::clone(config)),
+            None => writer.configs.remove(class),
+        };
+        let candidate = current.candidate.as_ref().map(|candidate| candidate.restarted(config.as_ref()));
+        let last_error = rollback.map(|(_, reason)| LastError {
+            reason: reason.to_owned(),
+            at: SystemTime::now(),
+            file: None,
+        });
+        let entry =
+            Entry { registration, default, config, last_error, trial, candidate, ..Entry::clone(current) };
+        if rollback.is_some() {
+            state.trials.count_rollback();
+        }
+        writer.swap(|table| table.put(entry));
+        info!(%class, "extension configured");
+        return Ok(true);
+    }
+}
+
+fn reject_config(state: &State, class: &ClassName, rejection: ConfigRejection) -> ConfigError {
+    let ConfigRejection { path, reason, .. } = rejection;
+    let error = ConfigError::Rejected { class: class.clone(), path, reason };
+    state.lock().record_error(&Key::installed(class.clone()), &error.to_string(), None);
+    error
+}

@@ -1,0 +1,79 @@
+//! The end of a trial: a pass is persisted, and a failure is rolled back.
+
+use std::sync::Arc;
+
+use tracing::info;
+
+use super::config::roll_back_config;
+use super::rollback::{RollbackCause, roll_back_to};
+use crate::entry::Entry;
+use crate::state::State;
+use crate::trial::{LastGood, RunningTrial, TrialOutcome};
+
+/// Applies the outcome of a trial, unless another change has already ended it.
+pub(crate) fn end_trial(state: &State, trial: &RunningTrial, end: &TrialOutcome) -> Result<(), String> {
+    let mut done = false;
+    while !done {
+        let entry = state.table.get(trial.key());
+        let on_trial =
+            |entry: &Arc<Entry>| entry.trial.as_ref().is_some_and(|running| std::ptr::eq(&**running, trial));
+        // Another version or a rollback may already have ended this trial.
+        let Some(entry) = entry.filter(on_trial) else { return Ok(()) };
+        done = match end.failed {
+            true => fail_trial(state, &entry, trial, end)?,
+            false => pass_trial(state, &entry, trial, end)?,
+        };
+    }
+    Ok(())
+}
+
+/// Rolls back after a failed trial. Returns `false` if the entry has changed in the meantime.
+fn fail_trial(
+    state: &State,
+    entry: &Arc<Entry>,
+    trial: &RunningTrial,
+    end: &TrialOutcome,
+) -> Result<bool, String> {
+    if trial.is_config_trial() {
+        return roll_back_config(state, entry, &trial.describe_failure(end, "the previous configuration"))
+            .map_err(|error| error.to_string());
+    }
+    let LastGood { sha256, version, .. } = trial.last_good();
+    let record = entry.registration.previous.iter().find(|record| record.checksums.sha256 == *sha256);
+    let record = record.ok_or_else(|| format!("the artifact {sha256} is no longer retained"))?;
+    let reason =
+        RollbackCause::TrialFailed(trial.describe_failure(end, &format!("version {}", record.version)));
+    let done = roll_back_to(state, entry, record, version, &reason);
+    Ok(done.map_err(|error| error.to_string())?.is_some())
+}
+
+/// Records a passed trial. Returns `false` if the entry has changed in the meantime.
+fn pass_trial(
+    state: &State,
+    entry: &Entry,
+    trial: &RunningTrial,
+    end: &TrialOutcome,
+) -> Result<bool, String> {
+    let key = trial.key();
+    let writer = state.lock();
+    let Some(now) = state.table.get(key).filter(|now| now.is_same_as(entry)) else { return Ok(false) };
+    let mut passed = Entry { trial: None, ..Entry::clone(&now) };
+    match trial.is_config_trial() {
+        true => passed.registration.previous_config = None,
+        false => passed.registration.last_good = None,
+    }
+    let loader = state.loader().map_err(|error| error.to_string())?;
+    loader.store.write_registration(&passed.registration).map_err(|error| error.to_string())?;
+    writer.swap(|table| table.put(passed));
+    let TrialOutcome { evaluated, failures, .. } = end;
+    if trial.is_config_trial() {
+        info!(class = %key, evaluated, failures, "configuration passed its trial");
+        return Ok(true);
+    }
+    let version = &entry.registration.active.version;
+    info!(class = %key, version, judged = evaluated, broke = failures, "extension passed its trial");
+    if let Ok(version) = &entry.opened {
+        trial.warn_on_reject_rate_change(&version.counts());
+    }
+    Ok(true)
+}

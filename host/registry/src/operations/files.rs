@@ -1,0 +1,310 @@
+//! Files in the plugin directory: loading them, tracking rejections, and handling their deletion.
+
+use std::path::Path;
+use std::time::SystemTime;
+
+use tracing::{debug, info, warn};
+use weir_types::{ClassName, Key, Scope};
+
+use super::checks::check_source;
+use super::register::{admit, still_active_suffix};
+use crate::checksums::Checksums;
+use crate::entry::Entry;
+use crate::errors::{RegisterError, RegisterFailure};
+use crate::info::{RegisterOutcome, RejectedFile};
+use crate::loader::{ArtifactLoader, read_artifact};
+use crate::persistence::FileRecord;
+use crate::plugin_files::{FileRejection, Mismatch};
+use crate::records::{Origin, Registration};
+use crate::source::IncomingArtifact;
+use crate::state::{State, Writer, WriterState};
+
+pub(crate) fn register_file(state: &State, path: &Path) -> Result<RegisterOutcome, RegisterError> {
+    let loader = state.loader()?;
+    let result = load_file(state, loader, path);
+    let mut writer = state.lock();
+    match result {
+        Ok(registered) => {
+            writer.clear_file_rejection(path);
+            writer.clear_last_error(&Key::installed(registered.class.clone()), &registered.sha256);
+            unregister_file_classes(state, loader, writer, path, Some(&registered.class));
+            Ok(registered)
+        }
+        Err(RegisterFailure { class, sha256, error }) => {
+            let reason = error.to_string();
+            // Assume that the file still holds the class that it provided before.
+            let class = class.or_else(|| writer.files.loaded(path).map(|record| record.class.clone()));
+            let key = class.clone().map(Key::installed);
+            let is_blocked = is_blocked(&error);
+            // A blocked file is retried after every registry change, and a transient failure
+            // periodically.
+            let is_same = |known: &&FileRejection| known.sha256 == sha256 && known.file.reason == reason;
+            let known = writer
+                .files
+                .rejection(path)
+                .filter(|_| is_blocked || error.may_be_transient())
+                .filter(is_same);
+            let rejected_since = known.map(|known| known.file.since);
+            let is_rolled_back = matches!(error, RegisterError::RolledBack { .. });
+            let still_truncated =
+                error.is_truncated() && writer.files.rejection(path).is_some_and(|known| known.is_truncated);
+            if is_rolled_back || rejected_since.is_some() || still_truncated {
+                debug!(path = %path.display(), %reason, "file not loaded");
+            } else if error.is_truncated() {
+                warn!(path = %path.display(), %reason, "file is incomplete; waiting for the rest{}", still_active_suffix(state, key.as_ref()));
+            } else {
+                warn!(path = %path.display(), %reason, "file rejected{}", still_active_suffix(state, key.as_ref()));
+            }
+            // The file may have been rejected earlier under a different class.
+            if rejected_since.is_none() {
+                writer.clear_file_rejection(path);
+            }
+            if let Some(key) = key.filter(|_| !is_rolled_back && rejected_since.is_none()) {
+                let message = format!("{}: {reason}", path.display());
+                writer.record_error(&key, &message, Some(path.to_owned()));
+            }
+            let since = rejected_since.unwrap_or_else(SystemTime::now);
+            record_conflict(loader, &mut writer, path, class.as_ref(), sha256.as_deref(), &error);
+            let file = RejectedFile { path: path.to_owned(), class, reason, since };
+            let mismatch = match &error {
+                RegisterError::WrongKind { .. } => Some(Mismatch::Kind),
+                RegisterError::ConfigRejected { .. } => Some(Mismatch::Configuration),
+                _ => None,
+            };
+            writer.files.reject(FileRejection {
+                file,
+                sha256,
+                is_blocked,
+                mismatch,
+                is_truncated: error.is_truncated(),
+            });
+            // The file no longer provides its class, so retry the files that conflicted with it.
+            let others_blocked = writer.files.blocked().any(|other| other != path);
+            if rejected_since.is_none() && others_blocked && writer.files.loaded(path).is_some() {
+                writer.notify();
+            }
+            Err(error)
+        }
+    }
+}
+
+fn load_file(
+    state: &State,
+    loader: &ArtifactLoader,
+    path: &Path,
+) -> Result<RegisterOutcome, RegisterFailure> {
+    let without_class = |error| RegisterFailure { class: None, sha256: None, error };
+    if path.to_str().is_none() {
+        return Err(without_class(RegisterError::Rejected("the path is not valid UTF-8".to_owned())));
+    }
+    let bytes = read_artifact(path, loader.options.max_artifact_size).map_err(without_class)?;
+    let checksums = Checksums::of(&bytes);
+    if let Some(record) = state.lock().files.loaded(path)
+        && record.sha256 == checksums.sha256
+        && !is_active_but_unloaded(state, &record.class, &checksums)
+    {
+        if state.table.installed(&record.class).is_none() {
+            info!(path = %path.display(), class = %record.class, "file not loaded: its class was removed");
+        }
+        return Ok(checksums.outcome(record.class.clone(), true, false));
+    }
+    let origin = Origin::File(path.to_owned());
+    {
+        let writer = state.lock();
+        if let Some(failure) = writer.crashes.earlier(&checksums.sha256, &writer.configs) {
+            return Err(failure);
+        }
+        // The file's class is known, so a persisting conflict can be detected without loading it.
+        let known = writer.files.conflict(path).filter(|known| known.sha256 == checksums.sha256);
+        if let Some(FileRecord { class, sha256 }) = known {
+            check_source(state, &writer, &Key::installed(class.clone()), &origin).map_err(|error| {
+                RegisterFailure { class: Some(class.clone()), sha256: Some(sha256.clone()), error }
+            })?;
+        }
+    }
+    let (declared, config) = (None, None);
+    let bytes = bytes.into();
+    let scope = Scope::Installed;
+    let incoming = IncomingArtifact { scope, bytes, checksums, origin, declared, config, force: false };
+    admit(state, loader, &incoming).map_err(|failure| {
+        let sha256 = Some(incoming.checksums.sha256.clone());
+        let mut failure = RegisterFailure { sha256, ..failure };
+        // The active version has been loaded before, so its crash at this start has an outside cause.
+        if !failure
+            .class
+            .as_ref()
+            .is_some_and(|class| is_active_but_unloaded(state, class, &incoming.checksums))
+        {
+            let WriterState { crashes, configs, .. } = &mut *state.lock();
+            crashes.record(&mut failure, configs);
+        }
+        failure
+    })
+}
+
+/// Returns whether this artifact is the active one but failed to load at startup, for example because its
+/// stored copy is corrupt.
+fn is_active_but_unloaded(state: &State, class: &ClassName, checksums: &Checksums) -> bool {
+    state.table.installed(class).is_some_and(|entry| {
+        entry.opened.is_err() && entry.registration.active.checksums.sha256 == checksums.sha256
+    })
+}
+
+/// Records or clears the digest and class of a file that conflicts with another file, or with users of
+/// its previous class.
+fn record_conflict(
+    loader: &ArtifactLoader,
+    writer: &mut Writer<'_>,
+    path: &Path,
+    class: Option<&ClassName>,
+    sha256: Option<&str>,
+    error: &RegisterError,
+) {
+    let is_conflict =
+        matches!(error, RegisterError::SourceConflict { .. } | RegisterError::ClassChanged { .. });
+    let conflict = class.zip(sha256).filter(|_| is_conflict);
+    let conflict =
+        conflict.map(|(class, sha256)| FileRecord { sha256: sha256.to_owned(), class: class.clone() });
+    if !writer.files.set_conflict(path, conflict.as_ref()) {
+        return;
+    }
+    if let Err(error) = writer.files.save(&loader.store) {
+        warn!(path = %path.display(), %error, "failed to persist the file's conflict; the next startup will load it again");
+    }
+}
+
+/// Returns whether the cause of an error is outside the artifact, so that the same bytes may be accepted
+/// later.
+fn is_blocked(error: &RegisterError) -> bool {
+    matches!(
+        error,
+        RegisterError::SourceConflict { .. }
+            | RegisterError::ClassChanged { .. }
+            | RegisterError::WrongKind { .. }
+            | RegisterError::ConfigRejected { .. }
+            | RegisterError::BindingConfigRejected { .. }
+            | RegisterError::RolledBack { .. }
+            | RegisterError::ChecksumConflict { .. }
+            | RegisterError::Read(_)
+            | RegisterError::Store(_)
+    )
+}
+
+/// Implements [`Registry::file_deleted`](crate::Registry::file_deleted).
+pub(crate) fn file_deleted(state: &State, path: &Path) -> Vec<ClassName> {
+    let Some(loader) = &state.loader else { return Vec::new() };
+    let mut writer = state.lock();
+    let was_rejected = writer.files.rejection(path).is_some();
+    let conflicted = writer.files.set_conflict(path, None);
+    let (with_successor, without_successor): (Vec<_>, Vec<_>) = state
+        .table
+        .load()
+        .classes_provided_by(path)
+        .into_iter()
+        .partition(|class| writer.files.has_successor(class));
+    let retained = with_successor.iter().chain(without_successor.iter().filter(|_| was_rejected));
+    retained.for_each(|class| detach_from_file(state, loader, &writer, class));
+    writer.clear_file_rejection(path);
+    if (writer.files.forget_loaded(path) || conflicted)
+        && let Err(error) = writer.files.save(&loader.store)
+    {
+        // This is harmless: the deletion is detected again after a restart.
+        warn!(path = %path.display(), %error, "failed to persist the file's deletion");
+    }
+    let unregistered = unregister_file_classes(state, loader, writer, path, None);
+    if !with_successor.is_empty() {
+        // Trigger a retry of the conflicting files.
+        state.lock().notify();
+    }
+    unregistered
+}
+
+/// Implements [`Registry::directory_was_missing`](crate::Registry::directory_was_missing).
+pub(crate) fn directory_was_missing(state: &State, directory: &Path) {
+    let Some(loader) = &state.loader else { return };
+    let mut writer = state.lock();
+    let paths = writer.files.forget_directory(directory);
+    let classes: Vec<ClassName> =
+        paths.iter().flat_map(|path| state.table.load().classes_provided_by(path)).collect();
+    classes.iter().for_each(|class| detach_from_file(state, loader, &writer, class));
+
+    if let Err(error) = writer.files.save(&loader.store) {
+        warn!(folder = %directory.display(), %error, "failed to persist that the plugin directory was missing");
+    }
+}
+
+/// Detaches a class from its file, so that it remains active without it.
+fn detach_from_file(state: &State, loader: &ArtifactLoader, writer: &Writer<'_>, class: &ClassName) {
+    let Some(entry) = state.table.installed(class) else { return };
+    let Origin::File(path) = entry.registration.active.origin.clone() else { return };
+    let mut entry = Entry::clone(&entry);
+    entry.registration.active.origin = Origin::Detached(path.clone());
+    if let Err(error) = loader.store.write_registration(&entry.registration) {
+        warn!(%class, %error, "failed to persist the loss of the extension's file; it remains active only until the \
+             next startup");
+    }
+    info!(%class, path = %path.display(), "extension remains active although its file is missing");
+    writer.edit(|table| table.put(entry));
+}
+
+/// Unregisters the classes that are active from a file, except the one that it now provides, and returns
+/// them.
+fn unregister_file_classes(
+    state: &State,
+    loader: &ArtifactLoader,
+    writer: Writer<'_>,
+    path: &Path,
+    current: Option<&ClassName>,
+) -> Vec<ClassName> {
+    let table = state.table.load();
+    let removed =
+        state.table.load().classes_provided_by(path).into_iter().filter(|class| Some(class) != current);
+    let removed = removed.filter_map(|class| table.get(&Key::installed(class)));
+    let removed: Vec<_> = removed.map(|entry| entry.registration.clone()).collect();
+    if removed.is_empty() {
+        return Vec::new();
+    }
+    for registration in &removed {
+        let class = &registration.key.class;
+        if let Err(error) = loader.store.remove_registration(&registration.key) {
+            warn!(%class, %error, "failed to persist the unregistration; it lasts only until the next startup");
+        }
+        let cause =
+            current.map_or_else(|| "was deleted".to_owned(), |current| format!("now provides {current}"));
+        match state.used_as(class) {
+            None => info!(%class, path = %path.display(), "extension unregistered: its file {cause}"),
+            Some(kind) => warn!(
+                %class, path = %path.display(),
+                "extension unregistered: its file {cause}; it is in use as a {kind}, and its users \
+                     wait until it is registered again"
+            ),
+        }
+    }
+    let artifacts: Vec<String> = removed.iter().flat_map(Registration::artifacts).collect();
+    writer.swap_and_sweep(loader, &artifacts, |table| {
+        for registration in &removed {
+            table.remove(&registration.key);
+        }
+    });
+    removed.into_iter().map(|registration| registration.key.class).collect()
+}
+
+/// Records that a file was deleted. A new file at this path is loaded whatever its content.
+pub(crate) fn forget_digest(state: &State, path: &Path) {
+    let mut writer = state.lock();
+    writer.clear_file_rejection(path);
+    writer.files.forget_digest(path);
+}
+
+/// Implements [`Registry::rejected_files`](crate::Registry::rejected_files).
+pub(crate) fn rejected_files(state: &State) -> Vec<RejectedFile> {
+    let writer = state.lock();
+    let mut files: Vec<_> = writer.files.rejections().map(|rejection| rejection.file.clone()).collect();
+    let superseded = writer.files.superseded(&state.table.load());
+    drop(writer);
+    // The watcher will soon notice a deleted file. Check without the lock, so that a stalled disk blocks
+    // only this caller.
+    files.extend(superseded.into_iter().filter(|file| file.path.exists()));
+    files.sort_by(|a, b| a.path.cmp(&b.path));
+    files
+}

@@ -1,0 +1,184 @@
+//! Registration, from raw bytes to an active version.
+//!
+//! An artifact is read within the size limit and checksummed. Unless it is already active, its form is
+//! detected and it is loaded and described. Its class, kinds, schema and configurations are then validated,
+//! it is persisted, and the table is swapped. An error before the swap leaves the registry unchanged.
+
+use std::panic::resume_unwind;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+
+use tracing::{debug, warn};
+use weir_types::{Field, Key, Scope};
+
+use super::checks::{check_not_rolled_back, unchanged};
+use super::commit::{commit, configure_unchanged};
+use crate::checksums::Checksums;
+use crate::errors::{RegisterError, RegisterFailure};
+use crate::info::{Inspection, RegisterOutcome};
+use crate::loader::{ArtifactLoader, read_artifact};
+use crate::options::config_key;
+use crate::records::Origin;
+use crate::schema::{check_config_limits, empty_config};
+use crate::source::{IncomingArtifact, Source};
+use crate::state::State;
+
+/// Registers an upload under `key`, and records a rejection as its last error.
+pub(crate) fn register_upload(
+    state: &State,
+    key: &Key,
+    source: Source,
+) -> Result<RegisterOutcome, RegisterError> {
+    state.loader()?;
+    let result = prepare_upload(state, source)
+        .and_then(|(loader, incoming)| admit(state, loader, &incoming).map_err(|failure| failure.error));
+    let writer = state.lock();
+    match &result {
+        Ok(outcome) => writer.clear_last_error(key, &outcome.sha256),
+        // The rollback was already logged, and clients resend the artifact repeatedly.
+        Err(error @ RegisterError::RolledBack { .. }) => {
+            debug!(class = %key, %error, "upload of a rolled-back version rejected");
+        }
+        Err(error) => {
+            warn!(class = %key, %error, "upload rejected{}", still_active_suffix(state, Some(key)));
+            writer.record_error(key, &error.to_string(), None);
+        }
+    }
+    result
+}
+
+/// Validates the size, declared checksums and configuration limits of an upload.
+pub(crate) fn prepare_upload(
+    state: &State,
+    source: Source,
+) -> Result<(&ArtifactLoader, IncomingArtifact), RegisterError> {
+    let loader = state.loader()?;
+    let (class, bytes, crc32, sha256, config, force, from) = match source {
+        Source::Upload { class, bytes, crc32, sha256, config, force, from } => {
+            (class, bytes, crc32, sha256, config, force, from)
+        }
+        Source::Group { group, class, bytes, from } => {
+            let (checksums, origin) = (loader.verify_upload(&bytes, None, None)?, Origin::Upload(from));
+            let (declared, config) = (Some(class), None);
+            let incoming =
+                IncomingArtifact { scope: group, bytes, checksums, origin, declared, config, force: false };
+            return Ok((loader, incoming));
+        }
+        Source::File(_) => {
+            return Err(RegisterError::Rejected("expected an upload, but the source is a file".to_owned()));
+        }
+    };
+    let checksums = loader.verify_upload(&bytes, crc32, sha256.as_deref())?;
+    if let Some(Err(reason)) = config.as_ref().map(check_config_limits) {
+        return Err(RegisterError::ConfigRejected { class, path: String::new(), reason });
+    }
+    let (origin, config) = (Origin::Upload(from), config.map(Arc::new));
+    if config.is_some() && state.set_by_file(&class) {
+        return Err(RegisterError::ConfigSetByFile { key: config_key(&class) });
+    }
+    let scope = Scope::Installed;
+    Ok((loader, IncomingArtifact { scope, bytes, checksums, origin, declared: Some(class), config, force }))
+}
+
+/// Implements [`Registry::inspect`](crate::Registry::inspect).
+pub(crate) fn inspect(state: &State, path: &Path) -> Result<Inspection, RegisterError> {
+    let loader = state.loader()?;
+    let bytes = read_artifact(path, loader.options.max_artifact_size)?;
+    let checksums = Checksums::of(&bytes);
+    let origin = Origin::File(path.to_owned());
+    let form = loader.form(&bytes, &origin, &Scope::Installed)?;
+    let version = loader.open(&bytes, &checksums, form, &origin, None)?;
+    let description = version.description();
+    let (reads, reads_note) = match version.configured(&empty_config()) {
+        Ok(configured) => (Some(Field::names(configured.reads())), None),
+        Err(rejection) => (None, Some(rejection.to_string())),
+    };
+    Ok(Inspection {
+        reads,
+        reads_note,
+        class: description.class.clone(),
+        kinds: description.kinds.clone(),
+        form,
+        version: description.version.clone(),
+        contract: description.contract.clone(),
+        crc32: format!("{:08x}", checksums.crc32),
+        sha256: checksums.sha256,
+        size: checksums.size,
+        schema: description.schema.clone(),
+    })
+}
+
+/// Returns a log message suffix that names the version that remains active, or an empty string if there
+/// is none.
+pub(crate) fn still_active_suffix(state: &State, key: Option<&Key>) -> String {
+    let entry = key.and_then(|key| state.table.get(key)).filter(|entry| entry.opened.is_ok());
+    entry.map_or_else(String::new, |entry| {
+        format!("; version {} remains active", entry.registration.active.version)
+    })
+}
+
+/// Loads, validates and activates a checksummed artifact.
+pub(crate) fn admit(
+    state: &State,
+    loader: &ArtifactLoader,
+    incoming: &IncomingArtifact,
+) -> Result<RegisterOutcome, RegisterFailure> {
+    let IncomingArtifact { scope, bytes, checksums, origin, declared, config, .. } = incoming;
+    let expected = declared.clone().or_else(|| match origin {
+        Origin::File(path) => state.lock().files.loaded(path).map(|record| record.class.clone()),
+        Origin::Detached(_) | Origin::Upload(_) | Origin::BuiltIn => None,
+    });
+    let failed = |error| RegisterFailure { class: expected.clone(), sha256: None, error };
+    let form = loader.form(bytes, origin, scope).map_err(failed)?;
+    if let Some(class) = declared
+        && let Some(outcome) = unchanged(state, &incoming.key(class), checksums).map_err(failed)?
+        && let Some(outcome) = configure_unchanged(state, outcome, config.as_ref()).map_err(failed)?
+    {
+        return Ok(outcome);
+    }
+    if let Some(class) = &expected {
+        // Check before loading, so that a rolled-back artifact is not compiled each time it is sent.
+        let key = incoming.key(class);
+        let class_config = config.clone().or_else(|| state.lock().class_config(&key));
+        check_not_rolled_back(state, class, incoming, class_config.as_deref()).map_err(failed)?;
+    }
+    let permit = loader.permit();
+    // An identical artifact may have been activated while this thread waited for the permit.
+    if let Some(class) = declared
+        && let Some(outcome) = unchanged(state, &incoming.key(class), checksums).map_err(failed)?
+        && let Some(outcome) = configure_unchanged(state, outcome, config.as_ref()).map_err(failed)?
+    {
+        return Ok(outcome);
+    }
+    let already_loaded = expected
+        .as_ref()
+        .and_then(|class| state.table.load().already_loaded(&incoming.key(class), &checksums.sha256));
+    // An artifact that is already loaded for another group is also already on disk.
+    let (version, staged) = match already_loaded {
+        Some(version) => (version, None),
+        None => thread::scope(|scope| {
+            // Write and load concurrently: the write takes about as long as loading cached code.
+            let stage = || loader.store.stage(&checksums.sha256, bytes);
+            let staging = thread::Builder::new().spawn_scoped(scope, stage);
+            let version = loader.open(bytes, checksums, form, origin, expected.as_ref())?;
+            let staged =
+                staging.and_then(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
+            Ok((Arc::new(version), Some(staged.map_err(RegisterError::Store)?)))
+        })
+        .map_err(failed)?,
+    };
+    drop(permit);
+    let class = version.description().class.clone();
+    if let Some(declared) = declared
+        && *declared != class
+    {
+        let (declared, found) = (declared.clone(), class);
+        return Err(failed(RegisterError::ClassMismatch { declared, found }));
+    }
+    commit(state, loader, incoming, form, &version, staged).map_err(|error| RegisterFailure {
+        class: Some(class),
+        sha256: None,
+        error,
+    })
+}

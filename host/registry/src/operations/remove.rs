@@ -1,0 +1,68 @@
+//! Explicit removal of extensions.
+
+use std::io;
+
+use tracing::{error, info};
+use weir_types::{ClassName, Key};
+
+use crate::errors::RemoveError;
+use crate::loader::ArtifactLoader;
+use crate::records::Registration;
+use crate::state::{State, WriterState};
+
+/// Implements [`Registry::remove`](crate::Registry::remove).
+pub(crate) fn remove(state: &State, class: &ClassName, force: bool) -> Result<(), RemoveError> {
+    if !force && let Some(kind) = state.used_as(class) {
+        return Err(RemoveError::InUse { class: class.clone(), kind });
+    }
+    remove_key(state, &Key::installed(class.clone()))
+}
+
+pub(crate) fn remove_key(state: &State, key: &Key) -> Result<(), RemoveError> {
+    let class = &key.class;
+    let mut writer = state.lock();
+    let entry = state.table.get(key).ok_or_else(|| RemoveError::Missing { class: class.clone() })?;
+    let Some(loader) = state.loader.as_ref().filter(|_| !entry.is_built_in()) else {
+        return Err(RemoveError::BuiltIn { class: class.clone() });
+    };
+    delete_stored(loader, &mut writer, &entry.registration).map_err(RemoveError::Store)?;
+    if key.is_installed() {
+        writer.files.class_removed(class);
+    }
+    writer.swap_and_sweep(loader, &entry.registration.artifacts(), |table| {
+        table.remove(key);
+    });
+    info!(class = %key, "extension removed");
+    Ok(())
+}
+
+/// Deletes a stored registration and the class configuration set through the REST API. Either both are
+/// deleted or neither.
+fn delete_stored(
+    loader: &ArtifactLoader,
+    writer: &mut WriterState,
+    registration: &Registration,
+) -> io::Result<()> {
+    let class = &registration.key.class;
+    let by_rest = registration.key.is_installed() && loader.options.config_of(class).is_none();
+    let removed = loader.store.remove_registration(&registration.key).and_then(|()| match by_rest {
+        true => loader.store.remove_config(class),
+        false => Ok(()),
+    });
+    let Err(removal_error) = removed else {
+        if by_rest {
+            writer.configs.remove(class);
+        }
+        return Ok(());
+    };
+    let restored =
+        loader.store.write_registration(registration).and_then(|()| match writer.configs.get(class) {
+            Some(config) if by_rest => loader.store.write_config(class, config),
+            _ => Ok(()),
+        });
+    if let Err(error) = restored {
+        error!(%class, %error, "failed to undo a partial removal; the extension remains active, but will be incomplete at \
+             the next startup");
+    }
+    Err(removal_error)
+}

@@ -1,0 +1,127 @@
+//! Restoration of the stored registrations at startup, with their trials and candidates.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use tracing::{error, info, warn};
+use weir_types::Key;
+
+use crate::candidate::Candidate;
+use crate::entry::{Entry, EntryState};
+use crate::records::{Registration, StoredCandidate, VersionRecord};
+use crate::schema::{ConfigRejection, empty_config};
+use crate::state::State;
+use crate::trial::{LastGood, RunningTrial};
+use crate::trial_policy::trial_kind;
+use crate::version::Version;
+
+/// Restores a registration that was active when weir last ran.
+pub(crate) fn restore(state: &State, registration: Registration) {
+    let key = registration.key.clone();
+    let class = key.class.clone();
+    let config = state.lock().class_config(&key);
+    let shared = state.table.load().already_loaded(&key, &registration.active.checksums.sha256);
+    let opened = shared.map_or_else(|| state.reopen(&key, &registration.active), Ok);
+    let default = match &opened {
+        Ok(version) => version.configured(config.as_deref().unwrap_or(&empty_config())),
+        Err(reason) => Err(ConfigRejection::whole(reason.clone())),
+    };
+    let trial = registration.last_good.as_deref().filter(|_| opened.is_ok());
+    let trial = trial.and_then(|last_good| {
+        restore_version_trial(state, &key, &registration.previous, last_good, config.as_ref())
+    });
+    let trial = trial.or_else(|| {
+        let version = opened.as_ref().ok().filter(|_| default.is_ok())?;
+        restore_config_trial(state, &registration, version, config.as_ref())
+    });
+    let candidate = registration.candidate.clone();
+    let candidate = candidate.map(|stored| restore_candidate(state, &key, stored, config.as_ref()));
+    let entry = Entry { registration, opened, default, config, last_error: None, trial, candidate };
+    let VersionRecord { checksums, version, .. } = &entry.registration.active;
+    match entry.state() {
+        EntryState::Active => {
+            info!(class = %key, version, sha256 = checksums.sha256, "extension restored and active");
+        }
+        // This was also the state before shutdown. Bindings may supply their own configurations.
+        entry_state @ (EntryState::Unconfigured(_) | EntryState::PerBinding(_)) => {
+            info!(class = %key, version, state = %entry_state, "extension restored without a class configuration");
+        }
+        entry_state => {
+            error!(class = %key, version, state = %entry_state, "extension is inactive after startup");
+        }
+    }
+    let writer = state.lock();
+    if state.table.get(&key).is_some_and(|entry| entry.is_built_in()) {
+        error!(%class, "a built-in extension now has this class name; ignoring the registered extension");
+        return;
+    }
+    writer.swap(|table| table.put(entry));
+}
+
+/// Restores a candidate that existed when weir stopped.
+fn restore_candidate(
+    state: &State,
+    key: &Key,
+    stored: StoredCandidate,
+    class_config: Option<&Arc<Value>>,
+) -> Arc<Candidate> {
+    let class = &key.class;
+    let opened = state.reopen(key, &stored.record);
+    let candidate = Candidate::new(class.clone(), stored, opened, class_config);
+    let (version, candidate_state) = (candidate.version(), candidate.state());
+    match candidate.stopped() {
+        None => info!(%class, version, "candidate restored"),
+        Some(_) => warn!(%class, version, state = candidate_state, "failed to restore the candidate"),
+    }
+    candidate
+}
+
+/// Restarts a version trial that was running at shutdown. Calls into the extension.
+fn restore_version_trial(
+    state: &State,
+    key: &Key,
+    previous: &[VersionRecord],
+    sha256: &str,
+    config: Option<&Arc<Value>>,
+) -> Option<Arc<RunningTrial>> {
+    let record = previous.iter().find(|record| record.checksums.sha256 == sha256)?;
+    let opened = state.reopen(key, record);
+    let version = opened.inspect_err(|reason| {
+        warn!(class = %key, version = record.version, reason, "cannot load the last good version for the trial");
+    });
+    let config = match &record.deactivation {
+        Some(deactivation) => deactivation.config.clone().map(Arc::new),
+        None => config.cloned(),
+    };
+    let (sha256, version) = (sha256.to_owned(), version.ok()?);
+    let configured = version.configured(config.as_deref().unwrap_or(&empty_config())).ok();
+    let last_good = LastGood { sha256, version, config, configured };
+    let kind = trial_kind(|kind| last_good.version.implements(kind))?;
+    state.trials.start(key, kind, false, last_good)
+}
+
+/// Restarts a configuration trial that was running at shutdown.
+fn restore_config_trial(
+    state: &State,
+    registration: &Registration,
+    version: &Arc<Version>,
+    config: Option<&Arc<Value>>,
+) -> Option<Arc<RunningTrial>> {
+    let before = registration.previous_config.clone()?.config.map(Arc::new);
+    let class = &registration.key.class;
+    if before.as_ref() == config || state.set_by_file(class) {
+        return None;
+    }
+    let configured = version.configured(before.as_deref().unwrap_or(&empty_config()));
+    let configured = configured.inspect_err(|rejection| {
+        warn!(%class, reason = rejection.reason, "the extension no longer accepts its previous configuration");
+    });
+    let last_good = LastGood {
+        sha256: registration.active.checksums.sha256.clone(),
+        version: Arc::clone(version),
+        config: before,
+        configured: Some(configured.ok()?),
+    };
+    let kind = trial_kind(|kind| version.implements(kind))?;
+    state.trials.start(&registration.key, kind, true, last_good)
+}

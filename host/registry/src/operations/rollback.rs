@@ -1,0 +1,229 @@
+//! Rollback to a previous version, either manually or after a failed trial.
+//!
+//! The rolled-back artifact is recorded with the configuration and weir version that it ran with. Neither the
+//! plugin directory nor another upload activates it again unless it is forced.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use serde_json::Value;
+use tracing::warn;
+use weir_types::ClassName;
+
+use super::checks::{check_all_configs, check_class_config};
+use crate::configured::ConfiguredExtension;
+use crate::entry::Entry;
+use crate::errors::{RegisterError, RollbackError};
+use crate::info::RollbackOutcome;
+use crate::persistence::FileRecord;
+use crate::records::{HOST_VERSION, Origin, Registration, RollbackRecord, VersionRecord};
+use crate::schema::{ConfigRejection, empty_config};
+use crate::state::State;
+use crate::trial::RunningTrial;
+use crate::version::Version;
+
+/// Maximum number of rolled-back versions recorded per class. The most recent are retained.
+const MAX_ROLLED_BACK: usize = 64;
+
+/// The cause of a rollback, with a description.
+pub(crate) enum RollbackCause {
+    Manual(String),
+    /// A manual rollback that ignores the configurations of bindings.
+    Forced(String),
+    /// The version failed its trial.
+    TrialFailed(String),
+}
+
+impl RollbackCause {
+    fn text(&self) -> &str {
+        match self {
+            Self::Manual(text) | Self::Forced(text) | Self::TrialFailed(text) => text,
+        }
+    }
+}
+
+/// The configuration with which a previous version is reactivated.
+struct RollbackConfig {
+    default: Result<Arc<ConfiguredExtension>, ConfigRejection>,
+    config: Option<Arc<Value>>,
+    /// Set if `config` differs from the current class configuration.
+    restored: Option<Value>,
+}
+
+/// Implements [`Registry::rollback`](crate::Registry::rollback).
+pub(crate) fn rollback(
+    state: &State,
+    class: &ClassName,
+    by: &str,
+    force: bool,
+) -> Result<RollbackOutcome, RollbackError> {
+    loop {
+        let entry =
+            state.table.installed(class).ok_or_else(|| RollbackError::Missing { class: class.clone() })?;
+        if entry.is_built_in() || state.loader.is_none() {
+            return Err(RollbackError::BuiltIn { class: class.clone() });
+        }
+        let Some(record) = entry.registration.previous.first() else {
+            let version = entry.registration.active.version.clone();
+            return Err(RollbackError::NoPreviousVersion { class: class.clone(), version });
+        };
+        let version = state.reopen(&entry.registration.key, record).map_err(|reason| {
+            RollbackError::Rejected { class: class.clone(), version: record.version.clone(), reason }
+        })?;
+        // Two builds can declare the same version.
+        let build = match record.version == entry.registration.active.version {
+            true => format!(", sha256 {}", record.checksums.sha256),
+            false => String::new(),
+        };
+        let text = format!("manually rolled back to version {}{build} ({by})", record.version);
+        let reason = if force { RollbackCause::Forced(text) } else { RollbackCause::Manual(text) };
+        if let Some(outcome) = roll_back_to(state, &entry, record, &version, &reason)? {
+            return Ok(outcome);
+        }
+    }
+}
+
+/// Activates `record`, a previous version of `entry`. Returns `None` if the entry has changed in the
+/// meantime.
+pub(crate) fn roll_back_to(
+    state: &State,
+    entry: &Arc<Entry>,
+    record: &VersionRecord,
+    version: &Arc<Version>,
+    cause: &RollbackCause,
+) -> Result<Option<RollbackOutcome>, RollbackError> {
+    let reason = cause.text();
+    let loader = state.loader.as_ref().expect("a registry with previous versions has a loader");
+    let Registration { key, active, previous, rolled_back, .. } = &entry.registration;
+    let class = &key.class;
+    let RollbackConfig { default, config, restored } = rollback_config(state, entry, record, version, cause)?;
+
+    let mut writer = state.lock();
+    if !state.table.get(key).is_some_and(|now| now.is_same_as(entry)) {
+        return Ok(None);
+    }
+    let now = SystemTime::now();
+    let mut restored_record = VersionRecord { since: now, deactivation: None, ..record.clone() };
+    if let Origin::File(path) = &record.origin
+        && writer.files.loaded(path).is_none_or(|file_record| file_record.sha256 != record.checksums.sha256)
+    {
+        restored_record.origin = Origin::Detached(path.clone());
+    }
+    let rolled_back_record = RollbackRecord {
+        checksums: active.checksums.clone(),
+        version: active.version.clone(),
+        config: entry.config.as_deref().cloned(),
+        limits: loader.options.limits_of(Some(class)).to_string(),
+        host: HOST_VERSION.to_owned(),
+        reason: reason.to_owned(),
+        at: now,
+    };
+    let outcome = RollbackOutcome {
+        class: class.clone(),
+        sha256: restored_record.checksums.sha256.clone(),
+        version: restored_record.version.clone(),
+        from_sha256: rolled_back_record.checksums.sha256.clone(),
+        from_version: rolled_back_record.version.clone(),
+        config_rolled_back: restored.is_some(),
+    };
+    let older = previous.iter().filter(|previous| previous.checksums.sha256 != outcome.sha256);
+    let others = rolled_back.iter().filter(|known| known.checksums.sha256 != outcome.from_sha256);
+    let candidate = entry.candidate_after_swap(&outcome.sha256, config.as_ref());
+    // A configuration that was set for the rolled-back version still has to pass its own trial.
+    let trial = state.trials.config_trial(entry, &outcome.sha256, config.as_ref());
+    let registration = Registration {
+        key: key.clone(),
+        previous: older.cloned().collect(),
+        rolled_back: std::iter::once(rolled_back_record)
+            .chain(others.cloned())
+            .take(MAX_ROLLED_BACK)
+            .collect(),
+        active: restored_record,
+        last_good: None,
+        previous_config: trial.as_deref().and_then(RunningTrial::stored_previous_config),
+        candidate: candidate.as_deref().map(|candidate| candidate.stored().clone()),
+    };
+    let written = match &restored {
+        Some(config) => {
+            let current_config = entry.config.as_deref();
+            loader.store.write_configured(Some(&entry.registration), current_config, &registration, config)
+        }
+        None => loader.store.write_registration(&registration),
+    };
+    written.map_err(RollbackError::Store)?;
+    if let Some(config) = config.as_ref().filter(|_| key.is_installed()) {
+        writer.configs.insert(class.clone(), Arc::clone(config));
+    }
+    if key.is_installed() {
+        let artifact = FileRecord { sha256: outcome.from_sha256.clone(), class: class.clone() };
+        let reason = format!("version {} was rolled back: {reason}", outcome.from_version);
+        writer.files.reject_rolled_back(&artifact, &reason, now);
+    }
+    if let Err(error) = writer.files.save(&loader.store) {
+        // After a restart the file is still not activated, but is not listed until it changes.
+        warn!(%class, %error, "failed to persist the list of rejected files");
+    }
+    warn!(
+        class = %key, version = outcome.version, from = outcome.from_version, from_sha256 = outcome.from_sha256,
+        reason, "extension rolled back to its previous version"
+    );
+    let stale = entry.registration.artifacts();
+    let opened = Ok(Arc::clone(version));
+    let entry = Entry { registration, opened, default, config, last_error: None, trial, candidate };
+    if let RollbackCause::TrialFailed(_) = cause {
+        state.trials.count_rollback();
+    }
+    writer.swap_and_sweep(loader, &stale, |table| table.put(entry));
+    Ok(Some(outcome))
+}
+
+/// Chooses the configuration for a previous version: the current one (or its predecessor, if it is on
+/// trial), or else the one that the version last had.
+///
+/// Binding configurations are checked only for a manual rollback. Pausing some bindings is better than
+/// keeping a failing version for all.
+fn rollback_config(
+    state: &State,
+    entry: &Entry,
+    record: &VersionRecord,
+    version: &Arc<Version>,
+    cause: &RollbackCause,
+) -> Result<RollbackConfig, RollbackError> {
+    let key = &entry.registration.key;
+    let class = &key.class;
+    let rejected = |reason: String| RollbackError::Rejected {
+        class: class.clone(),
+        version: record.version.clone(),
+        reason,
+    };
+    let check = |config: Option<&Value>| match cause {
+        RollbackCause::Manual(_) => check_all_configs(state, key, version, config),
+        RollbackCause::Forced(_) | RollbackCause::TrialFailed(_) => {
+            check_class_config(class, version, config)
+        }
+    };
+    let good_config = entry.good_config();
+    let error = match check(good_config.as_deref()) {
+        Ok(default) => {
+            let differs = *good_config != entry.config;
+            let restored = differs.then(|| good_config.as_deref().cloned().unwrap_or_else(empty_config));
+            let config = restored.clone().map(Arc::new).or_else(|| good_config.clone());
+            return Ok(RollbackConfig { default, config, restored });
+        }
+        Err(error) => error,
+    };
+    let old_config = record
+        .deactivation
+        .as_ref()
+        .map(|deactivation| deactivation.config.clone().unwrap_or_else(empty_config));
+    let may_be_set = key.is_installed() && !state.set_by_file(class);
+    let old_config =
+        old_config.filter(|old_config| may_be_set && Some(old_config) != entry.config.as_deref());
+    let Some(old_config) = old_config.filter(|_| matches!(error, RegisterError::ConfigRejected { .. }))
+    else {
+        return Err(rejected(error.to_string()));
+    };
+    // Report the rejection of the current configuration, which is the more relevant one.
+    let default = check(Some(&old_config)).map_err(|_same_kind| rejected(error.to_string()))?;
+    Ok(RollbackConfig { default, config: Some(Arc::new(old_config.clone())), restored: Some(old_config) })
+}

@@ -1,0 +1,241 @@
+//! What the registry knows about each file in the plugin directory.
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use weir_types::{ClassName, Key};
+
+use crate::entry::Entry;
+use crate::info::RejectedFile;
+use crate::persistence::{FileRecord, FileRecords, RegistryStore};
+use crate::records::Origin;
+use crate::source::IncomingArtifact;
+use crate::table::Table;
+
+/// The rejection of a file.
+pub(crate) struct FileRejection {
+    pub file: RejectedFile,
+    /// Digest of the file, if it could be read.
+    pub sha256: Option<String>,
+    /// Whether the cause is outside the file, so that the file may be accepted after another change.
+    pub is_blocked: bool,
+    /// The requirement that the artifact did not meet, if any.
+    pub mismatch: Option<Mismatch>,
+    /// Whether the file is truncated.
+    pub is_truncated: bool,
+}
+
+/// A requirement that an otherwise valid artifact does not meet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mismatch {
+    /// It does not implement the kind that its class is used as.
+    Kind,
+    /// It rejects the class configuration.
+    Configuration,
+}
+
+/// The loaded, conflicting and rejected files.
+pub(crate) struct PluginFiles {
+    loaded: FileRecords,
+    /// Digest and class of files that were rejected because of a conflict, so that they need not be loaded to
+    /// be rejected again.
+    conflicting: FileRecords,
+    /// Rejected files, until they change or are deleted.
+    rejected: BTreeMap<PathBuf, FileRejection>,
+    /// The time at which the class of a loaded file was explicitly removed.
+    removed: HashMap<ClassName, SystemTime>,
+    opened_at: SystemTime,
+}
+
+impl PluginFiles {
+    pub(crate) fn new(loaded: FileRecords, conflicting: FileRecords) -> Self {
+        Self {
+            loaded,
+            conflicting,
+            rejected: BTreeMap::new(),
+            removed: HashMap::new(),
+            opened_at: SystemTime::now(),
+        }
+    }
+
+    /// Persists the loaded and conflicting files.
+    pub(crate) fn save(&self, store: &RegistryStore) -> io::Result<()> {
+        store.write_files(&self.loaded, &self.conflicting)
+    }
+
+    /// Returns the artifact last loaded from a file.
+    pub(crate) fn loaded(&self, path: &Path) -> Option<&FileRecord> {
+        self.loaded.get(path)
+    }
+
+    pub(crate) fn conflict(&self, path: &Path) -> Option<&FileRecord> {
+        self.conflicting.get(path)
+    }
+
+    pub(crate) fn rejection(&self, path: &Path) -> Option<&FileRejection> {
+        self.rejected.get(path)
+    }
+
+    pub(crate) fn rejections(&self) -> impl Iterator<Item = &FileRejection> {
+        self.rejected.values()
+    }
+
+    /// Returns the rejected files that may be accepted after another change.
+    pub(crate) fn blocked(&self) -> impl Iterator<Item = &Path> {
+        self.rejections().filter(|rejection| rejection.is_blocked).map(|rejection| &*rejection.file.path)
+    }
+
+    /// Returns the files that were loaded or rejected.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.loaded.keys().chain(self.rejected.keys()).map(PathBuf::as_path)
+    }
+
+    /// Returns the file other than `path` that provides `class`. A file that no longer exists was renamed, and
+    /// the new name takes over without a gap.
+    pub(crate) fn other_provider(&self, class: &ClassName, path: &Path) -> Option<&PathBuf> {
+        let provides = |other: &PathBuf| {
+            !self.rejected.contains_key(other) && !self.conflicting.contains_key(other) && other.exists()
+        };
+        self.loaded.iter().find_map(|(other, record)| {
+            (other != path && record.class == *class && provides(other)).then_some(other)
+        })
+    }
+
+    /// Returns whether a conflicting file is waiting to provide `class`.
+    pub(crate) fn has_successor(&self, class: &ClassName) -> bool {
+        self.conflicting.iter().any(|(path, conflict)| conflict.class == *class && path.exists())
+    }
+
+    /// Returns whether a retried file was first rejected before the active version was registered. The active
+    /// version is then the newer change, and the file must not replace it. A file that was only waiting for a
+    /// conflicting file may replace that file's version, but not an upload.
+    pub(crate) fn was_rejected_before(&self, current: &Entry, incoming: &IncomingArtifact) -> bool {
+        let Origin::File(path) = &incoming.origin else { return false };
+        let is_upload = matches!(current.registration.active.origin, Origin::Upload(_));
+        let waited_for_a_file = self.conflicting.contains_key(path);
+        self.rejected.get(path).is_some_and(|rejection| {
+            (!rejection.is_blocked || (is_upload && waited_for_a_file))
+                && rejection.sha256.as_ref() == Some(&incoming.checksums.sha256)
+                && rejection.file.since < current.registration.active.since
+        })
+    }
+
+    /// Returns the files that were loaded but whose class has since been removed or replaced.
+    pub(crate) fn superseded(&self, table: &Table) -> Vec<RejectedFile> {
+        let loaded = self.loaded.iter().filter(|(path, _)| !self.rejected.contains_key(*path));
+        loaded.filter_map(|(path, record)| self.superseded_file(path, record, table)).collect()
+    }
+
+    /// Describes a file that was loaded but whose artifact is no longer active.
+    fn superseded_file(&self, path: &Path, record: &FileRecord, table: &Table) -> Option<RejectedFile> {
+        let class = &record.class;
+        let (reason, since) = match table.get(&Key::installed(class.clone())) {
+            // The file is about to be reloaded; see `forget_digest`.
+            _ if record.sha256.is_empty() => return None,
+            None => {
+                let reason =
+                    format!("{class} was removed; to restore it, copy the file in again or touch it");
+                (reason, self.removed.get(class).copied().unwrap_or(self.opened_at))
+            }
+            Some(entry) => {
+                let active = &entry.registration.active;
+                let Origin::Upload(from) = &active.origin else { return None };
+                if active.checksums.sha256 == record.sha256 {
+                    return None;
+                }
+                let reason = format!(
+                    "{class} was replaced by an upload ({from}); to restore this version, delete the \
+                         file and copy it in again"
+                );
+                (reason, active.since)
+            }
+        };
+        Some(RejectedFile { path: path.to_owned(), class: Some(class.clone()), reason, since })
+    }
+
+    pub(crate) fn record_loaded(&mut self, path: &Path, record: FileRecord) {
+        // Forget a rejected file that provided this class until now, so that any new content at its path is
+        // loaded.
+        self.loaded.retain(|other, known| known.class != record.class || !self.rejected.contains_key(other));
+        self.loaded.insert(path.to_owned(), record);
+        self.conflicting.remove(path);
+    }
+
+    /// Records or clears the conflict of a file, and returns whether that changed anything.
+    pub(crate) fn set_conflict(&mut self, path: &Path, conflict: Option<&FileRecord>) -> bool {
+        let before = match conflict {
+            Some(conflict) => self.conflicting.insert(path.to_owned(), conflict.clone()),
+            None => self.conflicting.remove(path),
+        };
+        before.as_ref() != conflict
+    }
+
+    pub(crate) fn reject(&mut self, rejection: FileRejection) {
+        self.rejected.insert(rejection.file.path.clone(), rejection);
+    }
+
+    /// Lists the files that contain a rolled-back artifact as rejected. They are retried after another change,
+    /// such as a new configuration.
+    pub(crate) fn reject_rolled_back(&mut self, artifact: &FileRecord, reason: &str, since: SystemTime) {
+        for (path, record) in self.loaded.iter_mut().filter(|(_, record)| **record == *artifact) {
+            let sha256 = Some(std::mem::take(&mut record.sha256));
+            let class = Some(record.class.clone());
+            let file = RejectedFile { path: path.clone(), class, reason: reason.to_owned(), since };
+            let rejection =
+                FileRejection { file, sha256, is_blocked: true, mismatch: None, is_truncated: false };
+            self.rejected.insert(path.clone(), rejection);
+        }
+    }
+
+    /// Clears the rejection of a file, and returns whether there was one.
+    pub(crate) fn clear_rejection(&mut self, path: &Path) -> bool {
+        self.rejected.remove(path).is_some()
+    }
+
+    /// Records that a file was rewritten while weir was watching.
+    ///
+    /// If its class was removed, the file is reloaded even with the same content, because copying it in shows
+    /// that the operator wants it active. A rewrite does not revert an upload, because a mounted volume is
+    /// rewritten entirely when any of its files changes. If the file is rejected, the rejection is logged
+    /// again.
+    pub(crate) fn record_rewrite(&mut self, path: &Path, table: &Table) {
+        if let Some(rejection) = self.rejected.get_mut(path) {
+            rejection.sha256 = None;
+        }
+        if self.loaded(path).is_some_and(|record| table.get(&Key::installed(record.class.clone())).is_none())
+        {
+            self.forget_digest(path);
+        }
+    }
+
+    /// Ensures that the next content of a file is loaded, whatever it is.
+    pub(crate) fn forget_digest(&mut self, path: &Path) {
+        if let Some(record) = self.loaded.get_mut(path) {
+            record.sha256.clear();
+        }
+    }
+
+    /// Forgets what was loaded from a file, and returns whether anything was.
+    pub(crate) fn forget_loaded(&mut self, path: &Path) -> bool {
+        let Some(record) = self.loaded.remove(path) else { return false };
+        self.removed.remove(&record.class);
+        true
+    }
+
+    /// Forgets the files that were loaded from a directory, and returns them.
+    pub(crate) fn forget_directory(&mut self, directory: &Path) -> Vec<PathBuf> {
+        self.loaded.extract_if(.., |path, _| path.starts_with(directory)).map(|(path, _)| path).collect()
+    }
+
+    pub(crate) fn class_removed(&mut self, class: &ClassName) {
+        if self.loaded.values().any(|record| record.class == *class) {
+            self.removed.insert(class.clone(), SystemTime::now());
+        }
+    }
+
+    pub(crate) fn class_registered(&mut self, class: &ClassName) {
+        self.removed.remove(class);
+    }
+}

@@ -1,0 +1,246 @@
+//! The persisted records of a registration. Their serde names are the stored format.
+
+use std::collections::HashSet;
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use weir_runtime::{Description, Limits};
+use weir_types::{Form, Key, Kind, millis};
+
+use crate::checksums::Checksums;
+use crate::info::{PreviousVersion, RolledBackVersion};
+
+/// The weir version stored in rollback records.
+pub(crate) const HOST_VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The origin of a version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Origin {
+    /// A file in the plugin directory.
+    File(PathBuf),
+    /// Originally this file in the plugin directory. The version now runs from its stored copy, and deleting
+    /// the file does not affect it.
+    #[serde(rename = "kept")]
+    Detached(PathBuf),
+    /// A request, described by its type and sender.
+    Upload(String),
+    /// Built into weir.
+    BuiltIn,
+}
+
+/// The persisted metadata of a version: enough to load it again, and to list it if that fails.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct VersionRecord {
+    #[serde(flatten)]
+    pub checksums: Checksums,
+    pub form: Form,
+    pub origin: Origin,
+    #[serde(with = "millis")]
+    pub since: SystemTime,
+    /// The version, kinds and contract that the artifact declared.
+    pub version: String,
+    pub kinds: Vec<Kind>,
+    pub contract: String,
+    /// Set for a previous version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "left")]
+    pub deactivation: Option<Deactivation>,
+}
+
+/// When and why a version was deactivated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Deactivation {
+    #[serde(with = "millis")]
+    pub at: SystemTime,
+    pub reason: String,
+    /// The class configuration at that time, if any.
+    #[serde(default)]
+    pub config: Option<Value>,
+}
+
+/// A rolled-back version. Its artifact is accepted again only by force.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RollbackRecord {
+    #[serde(flatten)]
+    pub checksums: Checksums,
+    /// The version that the artifact declared.
+    pub version: String,
+    /// The class configuration at the time. The artifact is accepted again with a different one.
+    #[serde(default)]
+    pub config: Option<Value>,
+    /// The resource limits at the time. The artifact may work with different ones. Empty in records that
+    /// predate this field.
+    #[serde(default)]
+    pub limits: String,
+    /// The weir version at the time. The artifact may work on a different one.
+    pub host: String,
+    pub reason: String,
+    #[serde(with = "millis")]
+    pub at: SystemTime,
+}
+
+/// The rollback target of a configuration trial. `config` is `None` if the class had no configuration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PreviousConfig {
+    pub config: Option<Value>,
+}
+
+/// The persisted registration of a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Registration {
+    pub key: Key,
+    #[serde(rename = "in_force")]
+    pub active: VersionRecord,
+    /// Previous versions, newest first.
+    #[serde(rename = "kept")]
+    pub previous: Vec<VersionRecord>,
+    /// Rolled-back versions, most recent first.
+    #[serde(default)]
+    #[serde(rename = "taken_back")]
+    pub rolled_back: Vec<RollbackRecord>,
+    /// While the active version is on trial, the digest of the last good version in `previous`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_good: Option<String>,
+    /// While the class configuration is on trial, the previous configuration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "config_before")]
+    pub previous_config: Option<PreviousConfig>,
+    /// The candidate in shadow mode.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub candidate: Option<StoredCandidate>,
+}
+
+/// The persisted form of a candidate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredCandidate {
+    pub record: VersionRecord,
+    /// The configuration uploaded with the candidate. It becomes the class configuration on promotion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub config: Option<Value>,
+}
+
+impl Registration {
+    /// Creates a registration without previous versions.
+    pub(crate) fn first(key: Key, active: VersionRecord) -> Self {
+        Self {
+            key,
+            active,
+            previous: Vec::new(),
+            rolled_back: Vec::new(),
+            last_good: None,
+            previous_config: None,
+            candidate: None,
+        }
+    }
+
+    /// Returns all records with a stored artifact: the active version, the previous versions and the
+    /// candidate.
+    pub(crate) fn records(&self) -> impl Iterator<Item = &VersionRecord> {
+        let candidate = self.candidate.iter().map(|candidate| &candidate.record);
+        std::iter::once(&self.active).chain(&self.previous).chain(candidate)
+    }
+
+    /// Returns the digests of all stored artifacts.
+    pub(crate) fn artifacts(&self) -> Vec<String> {
+        self.records().map(|record| record.checksums.sha256.clone()).collect()
+    }
+
+    /// Returns the rollback record if this artifact was rolled back with the same configuration, limits and
+    /// weir version.
+    pub(crate) fn rollback_record(
+        &self,
+        sha256: &str,
+        config: Option<&Value>,
+        limits: Limits,
+    ) -> Option<&RollbackRecord> {
+        let limits = limits.to_string();
+        self.rolled_back.iter().find(|version| {
+            let same_limits = version.limits.is_empty() || version.limits == limits;
+            let is_same = version.checksums.sha256 == sha256 && version.config.as_ref() == config;
+            is_same && same_limits && version.host == HOST_VERSION
+        })
+    }
+
+    /// Returns the previous versions to retain when the artifact `sha256` is activated: the newest `n`
+    /// distinct ones, always including the last good version. `deactivation` is recorded for the currently
+    /// active version.
+    pub(crate) fn previous_after_swap(
+        &self,
+        sha256: &str,
+        n: usize,
+        deactivation: Deactivation,
+        last_good: Option<&str>,
+    ) -> Vec<VersionRecord> {
+        let mut seen = HashSet::from([sha256]);
+        let outgoing = VersionRecord { deactivation: Some(deactivation), ..self.active.clone() };
+        let all = std::iter::once(&outgoing).chain(&self.previous);
+        let older = all.filter(|record| seen.insert(&record.checksums.sha256));
+        let mut previous: Vec<VersionRecord> = older.cloned().collect();
+        let evicted = previous.split_off(n.min(previous.len()));
+        let is_last_good = |record: &VersionRecord| Some(record.checksums.sha256.as_str()) == last_good;
+        if let (Some(good), Some(oldest)) = (evicted.into_iter().find(is_last_good), previous.last_mut()) {
+            *oldest = good;
+        }
+        previous
+    }
+}
+
+impl VersionRecord {
+    /// Creates the record of a version that is registered now.
+    pub(crate) fn new(description: &Description, checksums: Checksums, form: Form, origin: Origin) -> Self {
+        Self {
+            checksums,
+            form,
+            origin,
+            since: SystemTime::now(),
+            version: description.version.clone(),
+            kinds: description.kinds.clone(),
+            contract: description.contract.clone(),
+            deactivation: None,
+        }
+    }
+
+    pub(crate) fn built_in(description: &Description) -> Self {
+        Self::new(description, Checksums::default(), Form::BuiltIn, Origin::BuiltIn)
+    }
+
+    pub(crate) fn info(&self) -> PreviousVersion {
+        PreviousVersion {
+            sha256: self.checksums.sha256.clone(),
+            version: self.version.clone(),
+            source: self.origin.to_string(),
+            since: self.since,
+            until: self.deactivation.as_ref().map(|deactivation| deactivation.at),
+            // Older records have no deactivation reason.
+            reason: self
+                .deactivation
+                .as_ref()
+                .map_or_else(|| "replaced".to_owned(), |deactivation| deactivation.reason.clone()),
+        }
+    }
+}
+
+impl RollbackRecord {
+    pub(crate) fn info(&self) -> RolledBackVersion {
+        RolledBackVersion {
+            sha256: self.checksums.sha256.clone(),
+            version: self.version.clone(),
+            reason: self.reason.clone(),
+            at: self.at,
+        }
+    }
+}
+
+impl std::fmt::Display for Origin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::File(path) => path.display().fmt(f),
+            Self::Detached(path) => write!(f, "stored copy of {}", path.display()),
+            Self::Upload(from) => f.write_str(from),
+            Self::BuiltIn => f.write_str("built in"),
+        }
+    }
+}

@@ -1,0 +1,498 @@
+//! The entry point of the registry. Lookups read the table, and each change is delegated to an operation.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+use serde_json::Value;
+use weir_runtime::{Loader, LoaderMetrics};
+use weir_types::{ClassName, Key, Kind, Scope};
+
+use crate::builtin::Builtin;
+use crate::candidate::Candidate;
+use crate::checksums::Checksums;
+use crate::configured::ConfiguredExtension;
+use crate::errors::{ConfigError, RegisterError, RemoveError, RollbackError, Unavailable};
+use crate::info::{
+    ClassConfig, ExtensionInfo, GroupRegistration, Inspection, RegisterOutcome, RejectedFile, RollbackOutcome,
+};
+use crate::loader::ArtifactLoader;
+use crate::opener::Opener;
+use crate::operations::config_check::ConfigCheck;
+use crate::operations::{
+    builtins, candidates, checks, config, config_check, end_trial, files, register, remove, restore,
+    rollback, status,
+};
+use crate::options::{Options, TrialRule};
+use crate::persistence::{FileRecords, RegistryStore, StoredState};
+use crate::plugin_files::PluginFiles;
+use crate::schema::ClassConfigs;
+use crate::source::Source;
+use crate::state::{ClassUsage, State};
+use crate::trial::{RunningTrial, Trial, TrialOutcome};
+use crate::version_metrics::VersionTotals;
+
+/// The registry of extensions. Artifacts enter through [`register`](Self::register), and callers look up the
+/// active version with [`configured`](Self::configured).
+pub struct Registry {
+    state: State,
+}
+
+impl Registry {
+    /// Creates an in-memory registry that holds only built-ins and accepts no registrations.
+    pub fn with_builtins(builtins: Vec<Builtin>) -> Arc<Self> {
+        let files = PluginFiles::new(FileRecords::new(), FileRecords::new());
+        Self::new(None, ClassConfigs::new(), files, builtins)
+    }
+
+    /// Opens the registry and restores the extensions that were active when weir last ran. An extension that
+    /// fails to load or now rejects its configuration is listed with the reason and cannot be called. See
+    /// [`Watcher`](crate::Watcher) for the plugin directory.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be read or written, or contains data that weir did not write.
+    pub fn open(options: Options, builtins: Vec<Builtin>) -> io::Result<Arc<Self>> {
+        let opener = Arc::new(Loader::new(options.loader_options())?);
+        Self::open_with(options, builtins, opener)
+    }
+
+    /// Like [`open`](Self::open), but on a copy of `original`, to find out what a startup would load.
+    /// `original` is only read and may belong to a running weir. The copy is made in the directory of
+    /// `options`, which must be empty and which the caller removes afterwards.
+    ///
+    /// # Errors
+    /// Fails if `original` cannot be read or the copy cannot be written.
+    pub fn open_copy(options: Options, builtins: Vec<Builtin>, original: &Path) -> io::Result<Arc<Self>> {
+        RegistryStore::copy(original, &options.directory)?;
+        Self::open(options, builtins)
+    }
+
+    pub(crate) fn open_with(
+        options: Options,
+        builtins: Vec<Builtin>,
+        opener: Arc<dyn Opener>,
+    ) -> io::Result<Arc<Self>> {
+        let (store, StoredState { registrations, configs, files, conflicting }) =
+            RegistryStore::open(&options.directory)?;
+        // The configuration file overrides the REST API.
+        let in_file = options
+            .classes
+            .iter()
+            .filter_map(|(class, options)| Some((class.clone(), options.config.clone()?)));
+        let configs =
+            configs.into_iter().chain(in_file).map(|(class, config)| (class, Arc::new(config))).collect();
+        let loader = ArtifactLoader::new(options, store, opener);
+        let registry = Self::new(Some(loader), configs, PluginFiles::new(files, conflicting), builtins);
+        for registration in registrations {
+            restore::restore(&registry.state, registration);
+        }
+        Ok(registry)
+    }
+
+    fn new(
+        loader: Option<ArtifactLoader>,
+        configs: ClassConfigs,
+        files: PluginFiles,
+        builtins: Vec<Builtin>,
+    ) -> Arc<Self> {
+        let registry = Arc::new_cyclic(|this: &Weak<Self>| {
+            let this = Weak::clone(this);
+            // A trial ends on its own thread, which can outlive the registry.
+            let end = move |trial: &RunningTrial, outcome: &TrialOutcome| {
+                this.upgrade().map_or(Ok(()), |this| end_trial::end_trial(&this.state, trial, outcome))
+            };
+            Self { state: State::new(loader, configs, files, Arc::new(end)) }
+        });
+        for builtin in builtins {
+            registry.put_builtin(builtin);
+        }
+        registry
+    }
+
+    // Lookups
+
+    /// Returns the active version of `class` with `config`, or with the class configuration if `config` is
+    /// `None`. After the first call this costs one atomic load and a map lookup.
+    ///
+    /// # Errors
+    /// Fails if the extension cannot be called. Delivery then pauses, unless the failure policy specifies
+    /// otherwise.
+    pub fn configured(
+        &self,
+        class: &ClassName,
+        kind: Kind,
+        config: Option<&Value>,
+    ) -> Result<Arc<ConfiguredExtension>, Unavailable> {
+        let entry =
+            self.state.table.installed(class).ok_or_else(|| Unavailable::Missing { class: class.clone() })?;
+        entry.configured(kind, config)
+    }
+
+    /// Like [`configured`](Self::configured), but also returns the trial if one is running.
+    ///
+    /// # Errors
+    /// Fails if the extension cannot be called.
+    pub fn configured_with_trial(
+        &self,
+        class: &ClassName,
+        kind: Kind,
+        config: Option<&Value>,
+    ) -> Result<(Arc<ConfiguredExtension>, Option<Trial>), Unavailable> {
+        self.configured_with_trial_by_key(&Key::installed(class.clone()), kind, config)
+    }
+
+    /// Like [`configured_with_trial`](Self::configured_with_trial), for a key that may belong to a group.
+    ///
+    /// # Errors
+    /// Fails if the extension cannot be called.
+    pub fn configured_with_trial_by_key(
+        &self,
+        key: &Key,
+        kind: Kind,
+        config: Option<&Value>,
+    ) -> Result<(Arc<ConfiguredExtension>, Option<Trial>), Unavailable> {
+        let entry =
+            self.state.table.get(key).ok_or_else(|| Unavailable::Missing { class: key.class.clone() })?;
+        Ok((entry.configured(kind, config)?, entry.trial(kind, config)))
+    }
+
+    /// Checks whether [`configured`](Self::configured) would fail, as far as is known without calling the
+    /// extension. Intended for status queries.
+    ///
+    /// # Errors
+    /// Fails if the extension cannot be called.
+    pub fn check_available(
+        &self,
+        class: &ClassName,
+        kind: Kind,
+        config: Option<&Value>,
+    ) -> Result<(), Unavailable> {
+        status::check_key_available(&self.state, &Key::installed(class.clone()), kind, config)
+    }
+
+    /// Like [`check_available`](Self::check_available), for a key that may belong to a group.
+    ///
+    /// # Errors
+    /// Fails if the extension cannot be called.
+    pub fn check_key_available(
+        &self,
+        key: &Key,
+        kind: Kind,
+        config: Option<&Value>,
+    ) -> Result<(), Unavailable> {
+        status::check_key_available(&self.state, key, kind, config)
+    }
+
+    /// Returns a counter that increases whenever the result of [`configured`](Self::configured) may have
+    /// changed. It costs one atomic load. Read it before a lookup, and repeat the lookup when it has
+    /// increased.
+    pub fn generation(&self) -> u64 {
+        self.state.table.generation()
+    }
+
+    /// Registers a listener for changes of [`generation`](Self::generation). It runs on the thread that made
+    /// the change, so it should only wake another task.
+    pub fn on_change(&self, listener: impl Fn() + Send + Sync + 'static) {
+        self.state.table.on_change(Arc::new(listener));
+    }
+
+    // Changes
+
+    /// Sets the callback that reports how a class is used. Registrations and removals call it, so set it once
+    /// before any of them. A second callback is ignored.
+    pub fn set_usage(&self, usage: impl Fn(&ClassName) -> Option<ClassUsage> + Send + Sync + 'static) {
+        self.state.set_usage(Box::new(usage));
+    }
+
+    /// Reads, validates, loads and activates an artifact. If registrations for one class run concurrently,
+    /// the last to swap wins.
+    ///
+    /// Blocks while a component is compiled, so do not call it on an async thread.
+    ///
+    /// # Errors
+    /// On any error, the active version is unchanged. The error is shown in [`list`](Self::list), or for a
+    /// file in [`rejected_files`](Self::rejected_files).
+    pub fn register(&self, source: Source) -> Result<RegisterOutcome, RegisterError> {
+        match source {
+            Source::File(path) => files::register_file(&self.state, &path),
+            Source::Upload { ref class, .. } => {
+                register::register_upload(&self.state, &Key::installed(class.clone()), source)
+            }
+            Source::Group { ref group, ref class, .. } => {
+                let key = Key { scope: group.clone(), class: class.clone() };
+                register::register_upload(&self.state, &key, source)
+            }
+        }
+    }
+
+    /// Rolls back to the newest previous version and persists the change. The rolled-back artifact is
+    /// accepted again only by force.
+    ///
+    /// The class keeps its configuration, unless the previous version rejects it; in that case its earlier
+    /// configuration is restored too. With `force`, the rollback proceeds even if the previous version
+    /// rejects a binding's configuration, and delivery pauses for that binding.
+    ///
+    /// Blocks while the version is loaded, usually from cached code, so do not call it on an async thread.
+    ///
+    /// # Errors
+    /// On any error, the active version is unchanged.
+    pub fn rollback(
+        &self,
+        class: &ClassName,
+        by: &str,
+        force: bool,
+    ) -> Result<RollbackOutcome, RollbackError> {
+        rollback::rollback(&self.state, class, by, force)
+    }
+
+    /// Removes an extension, its previous versions, and any configuration set through the REST API. Calls in
+    /// flight finish on it. Its source file, if any, is left in place and listed in
+    /// [`rejected_files`](Self::rejected_files); rewriting the file restores the class.
+    ///
+    /// # Errors
+    /// Fails if the class is not registered, is built in, or is in use and `force` is not set.
+    pub fn remove(&self, class: &ClassName, force: bool) -> Result<(), RemoveError> {
+        remove::remove(&self.state, class, force)
+    }
+
+    // Class configurations
+
+    /// Returns the configuration of a class, whether or not the class is registered.
+    pub fn config(&self, class: &ClassName) -> Option<ClassConfig> {
+        let config = self.state.lock().configs.get(class).cloned()?;
+        Some(ClassConfig { config: Value::clone(&config), set_by_file: self.state.set_by_file(class) })
+    }
+
+    /// Sets the configuration of a class. It is validated by the active version's schema and then by the
+    /// extension, persisted, and swapped in. Batches in flight finish with the old configuration. The new one
+    /// is put on trial like a new version and is rolled back if it fails too often.
+    ///
+    /// # Errors
+    /// On any error, the old configuration remains active.
+    pub fn set_config(&self, class: &ClassName, config: Value) -> Result<(), ConfigError> {
+        config::set_config(&self.state, class, config)
+    }
+
+    /// Clears the configuration of a class. Callers without their own configuration then use `{}`.
+    ///
+    /// # Errors
+    /// Fails if the configuration file sets it, or the class is in use and requires a configuration.
+    pub fn clear_config(&self, class: &ClassName) -> Result<(), ConfigError> {
+        config::change_config(&self.state, class, None)
+    }
+
+    /// Checks that a class implements `kind`, if given, and accepts `config` or else the class configuration.
+    /// If a file in the plugin directory was rejected because of the configuration file's settings for its
+    /// class, the result is `Invalid` and not `Unknown`.
+    ///
+    /// Calls into the extension the first time that it is given this configuration.
+    pub fn check_config(&self, class: &ClassName, kind: Option<Kind>, config: Option<&Value>) -> ConfigCheck {
+        config_check::check_config(&self.state, class, kind, config)
+    }
+
+    // Candidates
+
+    /// Returns the candidate of a class.
+    pub fn candidate(&self, class: &ClassName) -> Option<Arc<Candidate>> {
+        self.state.table.installed(class)?.candidate.clone()
+    }
+
+    /// Stores an upload as the candidate of its class, replacing any previous candidate. The active version
+    /// is not affected. An artifact that was rolled back can be a candidate.
+    ///
+    /// Blocks while a component is compiled, so do not call it on an async thread.
+    ///
+    /// # Errors
+    /// Fails like [`register`](Self::register). Also fails if the class has no active version, the upload
+    /// equals the active version, or there are too many candidates.
+    pub fn put_candidate(&self, source: Source) -> Result<RegisterOutcome, RegisterError> {
+        candidates::put_candidate(&self.state, source)
+    }
+
+    /// Loads an upload as a temporary candidate for a replay. It is neither stored nor registered.
+    ///
+    /// # Errors
+    /// Fails like [`put_candidate`](Self::put_candidate).
+    pub fn load_for_replay(&self, source: Source) -> Result<Arc<Candidate>, RegisterError> {
+        candidates::load_for_replay(&self.state, source)
+    }
+
+    /// Activates the candidate of a class, with the configuration uploaded with it. This is a normal
+    /// registration: the artifact is validated again and put on trial, and the previous version is retained.
+    ///
+    /// # Errors
+    /// Returns [`RegisterError::NoCandidate`], or fails like [`register`](Self::register). The candidate and
+    /// the active version are then unchanged.
+    pub fn promote(
+        &self,
+        class: &ClassName,
+        by: &str,
+        force: bool,
+    ) -> Result<RegisterOutcome, RegisterError> {
+        candidates::promote(&self.state, class, by, force)
+    }
+
+    /// Removes the candidate of a class.
+    ///
+    /// # Errors
+    /// Fails if there is no candidate or the removal cannot be persisted.
+    pub fn remove_candidate(&self, class: &ClassName) -> Result<(), RemoveError> {
+        candidates::remove_candidate(&self.state, class)
+    }
+
+    // RocketMQ groups
+
+    /// Resolves a class name in a scope to a key and a configuration. A group's own registration takes
+    /// precedence over an installed class, and a reference resolves to its target.
+    pub fn locate(&self, scope: &Scope, class: &ClassName, config: Option<&Value>) -> (Key, Option<Value>) {
+        self.state.table.load().locate(scope, class, config)
+    }
+
+    /// Returns the latest registration of a group on a topic, if any.
+    pub fn group_registration(&self, group: &Scope) -> Option<GroupRegistration> {
+        self.state.table.load().group_registration(group)
+    }
+
+    /// Returns the result of registering these bytes if they are already active for the group. Changes
+    /// nothing.
+    pub fn already_registered(
+        &self,
+        group: &Scope,
+        class: &ClassName,
+        bytes: &[u8],
+    ) -> Option<RegisterOutcome> {
+        let key = Key { scope: group.clone(), class: class.clone() };
+        // The registration that follows reports any error.
+        checks::unchanged(&self.state, &key, &Checksums::of(bytes)).ok().flatten()
+    }
+
+    /// Removes a group's registration. The group's consumers send it again for as long as they run.
+    ///
+    /// # Errors
+    /// Fails if there is no such registration.
+    pub fn remove_from_group(&self, group: &Scope, class: &ClassName) -> Result<(), RemoveError> {
+        remove::remove_key(&self.state, &Key { scope: group.clone(), class: class.clone() })
+    }
+
+    // Built-ins
+
+    /// Adds a built-in, replacing any extension of the same class.
+    ///
+    /// # Panics
+    /// Panics if its schema is not a valid JSON Schema, which is a bug in weir.
+    pub fn put_builtin(&self, builtin: Builtin) {
+        builtins::put_builtin(&self.state, builtin);
+    }
+
+    /// Removes a built-in and returns whether it was present. Calls in flight finish on it.
+    pub fn remove_builtin(&self, class: &ClassName) -> bool {
+        builtins::remove_builtin(&self.state, class)
+    }
+
+    /// Sets a built-in as the candidate of its class, for tests in other crates.
+    ///
+    /// # Panics
+    /// Panics if the class is not registered or the schema is not a valid JSON Schema.
+    #[doc(hidden)]
+    pub fn put_built_in_candidate(&self, builtin: Builtin) {
+        builtins::put_built_in_candidate(&self.state, builtin);
+    }
+
+    /// Replaces a class with a built-in and puts it on trial, for tests in other crates. It is never rolled
+    /// back, because built-ins are not retained.
+    ///
+    /// # Panics
+    /// Panics if the class is not registered or the schema is not a valid JSON Schema.
+    #[doc(hidden)]
+    pub fn put_on_trial(&self, builtin: Builtin, rule: TrialRule) {
+        builtins::put_on_trial(&self.state, builtin, rule);
+    }
+
+    // The plugin directory
+
+    /// Returns the inactive files in the plugin directory, with the reason: files that were rejected, and
+    /// files whose class has since been removed or replaced. Checks on disk that the latter still exist.
+    pub fn rejected_files(&self) -> Vec<RejectedFile> {
+        files::rejected_files(&self.state)
+    }
+
+    /// Handles the deletion of a file from the plugin directory: forgets its digest and unregisters the
+    /// classes that are active from it. Returns those classes. There can be several if the file's class has
+    /// changed.
+    ///
+    /// If the file's last content was rejected, its earlier version remains active, because the operator
+    /// meant to delete only the bad content. A class that a conflicting file is waiting to provide also
+    /// remains active until that file replaces it.
+    pub fn file_deleted(&self, path: &Path) -> Vec<ClassName> {
+        files::file_deleted(&self.state, path)
+    }
+
+    /// Records that the plugin directory was missing at startup, for example because a volume is not mounted
+    /// yet. Extensions from its files remain active, as they do if the directory disappears at run time.
+    pub fn directory_was_missing(&self, directory: &Path) {
+        files::directory_was_missing(&self.state, directory);
+    }
+
+    /// Records that a file was rewritten while weir was watching.
+    pub(crate) fn file_rewritten(&self, path: &Path) {
+        self.state.lock().files.record_rewrite(path, &self.state.table.load());
+    }
+
+    /// Records that a file was deleted. A new file at this path is loaded whatever its content.
+    pub(crate) fn forget_digest(&self, path: &Path) {
+        files::forget_digest(&self.state, path);
+    }
+
+    /// Returns the rejected files that may be accepted after another change.
+    pub(crate) fn waiting_files(&self) -> Vec<PathBuf> {
+        self.state.lock().files.blocked().map(Path::to_owned).collect()
+    }
+
+    /// Returns the files that were loaded or rejected, or that provide an active version.
+    pub(crate) fn known_files(&self) -> BTreeSet<PathBuf> {
+        let (writer, table) = (self.state.lock(), self.state.table.load());
+        let origins = table.entries().filter_map(|entry| entry.origin_file());
+        writer.files.paths().chain(origins).map(Path::to_owned).collect()
+    }
+
+    // Status
+
+    /// Returns all registered extensions, sorted by class name. See [`rejected_files`](Self::rejected_files)
+    /// for rejected files.
+    pub fn list(&self) -> Vec<ExtensionInfo> {
+        let table = self.state.table.load();
+        let mut list: Vec<_> = table.entries().map(|entry| status::info_of(&self.state, entry)).collect();
+        list.sort_by(|a, b| (&a.class, &a.scope).cmp(&(&b.class, &b.scope)));
+        list
+    }
+
+    /// Returns the [`list`](Self::list) entry of an installed class.
+    pub fn info(&self, class: &ClassName) -> Option<ExtensionInfo> {
+        self.state.table.installed(class).map(|entry| status::info_of(&self.state, &entry))
+    }
+
+    /// Loads an artifact and returns its metadata without registering it.
+    ///
+    /// # Errors
+    /// Fails like [`register`](Self::register), for causes that concern only the artifact.
+    pub fn inspect(&self, path: &Path) -> Result<Inspection, RegisterError> {
+        register::inspect(&self.state, path)
+    }
+
+    /// Returns monotonic counters since startup for each version, summed over its artifacts, whether or not
+    /// it is still active. The last 32 versions of each class are retained.
+    pub fn totals(&self) -> Vec<VersionTotals> {
+        self.state.totals.all()
+    }
+
+    /// Returns the artifact loading metrics since startup, including the number of loaded native libraries.
+    pub fn loader_metrics(&self) -> LoaderMetrics {
+        self.state.loader.as_ref().map(ArtifactLoader::metrics).unwrap_or_default()
+    }
+
+    /// Returns the number of versions and configurations rolled back automatically since startup.
+    pub fn auto_rollbacks(&self) -> u64 {
+        self.state.trials.rollbacks()
+    }
+}

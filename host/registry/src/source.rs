@@ -1,0 +1,71 @@
+//! Sources of artifacts, and an artifact on its way into the registry.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde_json::Value;
+use weir_types::{ClassName, Key, Scope};
+
+use crate::checksums::Checksums;
+use crate::records::Origin;
+
+/// The source of an artifact.
+#[derive(Clone, Debug)]
+pub enum Source {
+    /// A file in the plugin directory that has stopped changing. It can be a native library or a component.
+    File(PathBuf),
+    /// An artifact uploaded through the REST API. Only components are accepted.
+    Upload {
+        /// The class named in the request. The artifact must declare the same class.
+        class: ClassName,
+        /// The artifact.
+        bytes: Bytes,
+        /// The CRC32 declared in the request (`X-Weir-Crc32`). Verified if present.
+        crc32: Option<u32>,
+        /// The SHA-256 declared in the request (`X-Weir-Sha256`), in hex. Verified if present.
+        sha256: Option<String>,
+        /// New configuration for the class. It is validated with the artifact, and both are activated or
+        /// neither. `None` keeps the current configuration.
+        config: Option<Value>,
+        /// Whether to accept the artifact even if it was rolled back before.
+        force: bool,
+        /// The sender, as shown in the extension list: `PUT from 127.0.0.1:41000`.
+        from: String,
+    },
+    /// A component or [`Reference`] that a RocketMQ group registers for itself (request 302).
+    Group {
+        /// The topic and group.
+        group: Scope,
+        /// The class named in the request. A component must declare the same class; a reference declares
+        /// none.
+        class: ClassName,
+        /// The artifact, or the text of the reference.
+        bytes: Bytes,
+        /// The sender.
+        from: String,
+    },
+}
+
+/// An artifact that has been read and checksummed and is waiting to be registered.
+pub(crate) struct IncomingArtifact {
+    /// The scope to register in.
+    pub scope: Scope,
+    pub bytes: Bytes,
+    pub checksums: Checksums,
+    pub origin: Origin,
+    /// The class named in the request.
+    pub declared: Option<ClassName>,
+    /// The configuration uploaded with the artifact.
+    pub config: Option<Arc<Value>>,
+    /// Whether to activate without a trial, even if the artifact was rolled back or rejects a binding's
+    /// configuration.
+    pub force: bool,
+}
+
+impl IncomingArtifact {
+    /// Returns the registry key for this artifact as `class`.
+    pub(crate) fn key(&self, class: &ClassName) -> Key {
+        Key { scope: self.scope.clone(), class: class.clone() }
+    }
+}

@@ -1,0 +1,269 @@
+//! The state that all operations share, and the writer lock under which they change it.
+
+use std::ops::{Deref, DerefMut};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
+
+use arc_swap::{ArcSwap, Guard};
+use parking_lot::{Mutex, MutexGuard};
+use serde_json::Value;
+use tracing::error;
+use weir_types::{ClassName, Key, Kind, Scope};
+
+use crate::crashes::Crashes;
+use crate::entry::{Entry, LastError};
+use crate::errors::RegisterError;
+use crate::loader::ArtifactLoader;
+use crate::plugin_files::PluginFiles;
+use crate::records::VersionRecord;
+use crate::schema::ClassConfigs;
+use crate::table::Table;
+use crate::trial::EndTrial;
+use crate::trial_policy::TrialPolicy;
+use crate::version::Version;
+use crate::version_metrics::VersionMetrics;
+
+/// How a class is currently used.
+#[derive(Clone, Debug)]
+pub struct ClassUsage {
+    /// The kind of extension that the class is used as.
+    pub kind: Kind,
+    /// The configurations that its bindings specify.
+    pub configs: Vec<Value>,
+}
+
+impl From<Kind> for ClassUsage {
+    /// Creates a usage that relies on the class configuration.
+    fn from(kind: Kind) -> Self {
+        Self { kind, configs: Vec::new() }
+    }
+}
+
+pub(crate) type UsageFn = dyn Fn(&ClassName) -> Option<ClassUsage> + Send + Sync;
+
+/// The parts of a registry.
+pub(crate) struct State {
+    pub table: SharedTable,
+    /// `None` if the registry holds only built-ins.
+    pub loader: Option<ArtifactLoader>,
+    pub trials: TrialPolicy,
+    pub totals: VersionMetrics,
+    /// Never held across a call into an extension.
+    writer: Mutex<WriterState>,
+    usage: OnceLock<Box<UsageFn>>,
+}
+
+/// The current table. A reader needs one atomic load and never blocks. Only a [`Writer`] can replace it.
+#[derive(Default)]
+pub(crate) struct SharedTable {
+    current: ArcSwap<Table>,
+    /// Incremented after each swap that can change the result of a lookup.
+    generation: AtomicU64,
+    listeners: Mutex<Vec<Arc<dyn Fn() + Send + Sync>>>,
+}
+
+/// The parts that only the holder of the writer lock accesses.
+pub(crate) struct WriterState {
+    pub configs: ClassConfigs,
+    pub files: PluginFiles,
+    pub crashes: Crashes,
+}
+
+/// The held writer lock.
+pub(crate) struct Writer<'a> {
+    state: &'a State,
+    guard: MutexGuard<'a, WriterState>,
+}
+
+impl SharedTable {
+    pub(crate) fn load(&self) -> Guard<Arc<Table>> {
+        self.current.load()
+    }
+
+    pub(crate) fn get(&self, key: &Key) -> Option<Arc<Entry>> {
+        self.load().get(key).cloned()
+    }
+
+    pub(crate) fn installed(&self, class: &ClassName) -> Option<Arc<Entry>> {
+        self.get(&Key::installed(class.clone()))
+    }
+
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn on_change(&self, listener: Arc<dyn Fn() + Send + Sync>) {
+        self.listeners.lock().push(listener);
+    }
+}
+
+impl State {
+    pub(crate) fn new(
+        loader: Option<ArtifactLoader>,
+        configs: ClassConfigs,
+        files: PluginFiles,
+        end_trial: Arc<EndTrial>,
+    ) -> Self {
+        let options = loader.as_ref().map(|loader| Arc::clone(&loader.options));
+        Self {
+            table: SharedTable::default(),
+            loader,
+            trials: TrialPolicy::new(options, end_trial),
+            totals: VersionMetrics::default(),
+            writer: Mutex::new(WriterState { configs, files, crashes: Crashes::default() }),
+            usage: OnceLock::new(),
+        }
+    }
+
+    pub(crate) fn lock(&self) -> Writer<'_> {
+        Writer { state: self, guard: self.writer.lock() }
+    }
+
+    /// Returns the loader, or the error for a registry that accepts no artifacts.
+    pub(crate) fn loader(&self) -> Result<&ArtifactLoader, RegisterError> {
+        self.loader
+            .as_ref()
+            .ok_or_else(|| RegisterError::Rejected("this registry holds only built-in extensions".to_owned()))
+    }
+
+    pub(crate) fn set_usage(&self, usage: Box<UsageFn>) {
+        if self.usage.set(usage).is_err() {
+            error!("the class usage callback was set twice; keeping the first");
+        }
+    }
+
+    pub(crate) fn used_as(&self, class: &ClassName) -> Option<Kind> {
+        let referred_to = || self.table.load().is_referred_to(class).then_some(Kind::Filter);
+        self.usage.get().and_then(|usage| usage(class)).map(|usage| usage.kind).or_else(referred_to)
+    }
+
+    /// Returns the configurations that the bindings of a class specify.
+    pub(crate) fn configs_in_use(&self, class: &ClassName) -> Vec<Value> {
+        self.usage.get().and_then(|usage| usage(class)).map_or_else(Vec::new, |usage| usage.configs)
+    }
+
+    pub(crate) fn set_by_file(&self, class: &ClassName) -> bool {
+        self.loader.as_ref().is_some_and(|loader| loader.options.config_of(class).is_some())
+    }
+
+    /// Adds a version's counters to the totals. A reference has no counts of its own.
+    pub(crate) fn enroll(&self, key: &Key, version: &Version) {
+        if key.is_installed() {
+            self.totals.enroll(version);
+        } else if version.refers_to().is_none() {
+            self.totals.enroll_upload(version);
+        }
+    }
+
+    /// Loads a stored version from disk and adds its counters to the totals.
+    pub(crate) fn reopen(&self, key: &Key, record: &VersionRecord) -> Result<Arc<Version>, String> {
+        let loader = self.loader.as_ref().expect("a registry with stored registrations has a loader");
+        let version = loader.reopen(&key.class, record)?;
+        self.enroll(key, &version);
+        Ok(Arc::new(version))
+    }
+}
+
+impl Writer<'_> {
+    /// Swaps in a modified copy of the table without notification. The change must not affect any lookup.
+    pub(crate) fn edit(&self, change: impl FnOnce(&mut Table)) {
+        let mut table = Table::clone(&self.state.table.load());
+        change(&mut table);
+        self.state.table.current.store(Arc::new(table));
+    }
+
+    /// Swaps in a modified copy of the table, releases the lock and notifies the listeners.
+    pub(crate) fn swap(self, change: impl FnOnce(&mut Table)) {
+        self.edit(change);
+        self.notify();
+    }
+
+    /// Like [`swap`](Self::swap), and also deletes those `artifacts` that no registration references any
+    /// more.
+    pub(crate) fn swap_and_sweep(
+        self,
+        loader: &ArtifactLoader,
+        artifacts: &[String],
+        change: impl FnOnce(&mut Table),
+    ) {
+        self.edit(change);
+        let table = self.state.table.load();
+        for sha256 in artifacts.iter().filter(|sha256| !table.references_artifact(sha256)) {
+            loader.store.delete_artifact(sha256);
+        }
+        self.notify();
+    }
+
+    /// Starts a new generation, releases the lock and notifies the listeners.
+    pub(crate) fn notify(self) {
+        let Self { state, guard } = self;
+        state.table.generation.fetch_add(1, Ordering::Release);
+        drop(guard);
+        let listeners = state.table.listeners.lock().clone();
+        listeners.iter().for_each(|listener| listener());
+    }
+
+    /// Records a rejection as the last error of the entry for `key`, if there is one. `file` is the rejected
+    /// file, if any.
+    pub(crate) fn record_error(&self, key: &Key, reason: &str, file: Option<PathBuf>) {
+        if let Some(entry) = self.state.table.get(key) {
+            let mut entry = Entry::clone(&entry);
+            entry.last_error = Some(LastError { reason: reason.to_owned(), at: SystemTime::now(), file });
+            self.edit(|table| table.put(entry));
+        }
+    }
+
+    /// Clears the entry's last error when the active artifact is registered again.
+    pub(crate) fn clear_last_error(&self, key: &Key, sha256: &str) {
+        if let Some(entry) = self.state.table.get(key)
+            && entry.last_error.is_some()
+            && entry.registration.active.checksums.sha256 == sha256
+        {
+            let entry = Entry { last_error: None, ..Entry::clone(&entry) };
+            self.edit(|table| table.put(entry));
+        }
+    }
+
+    /// Clears a file's rejection, because the file is now valid, deleted, or rejected for another reason.
+    pub(crate) fn clear_file_rejection(&mut self, path: &Path) {
+        if !self.files.clear_rejection(path) {
+            return;
+        }
+        let has_file_error = |entry: &&Arc<Entry>| {
+            entry.last_error.as_ref().is_some_and(|last| last.file.as_deref() == Some(path))
+        };
+        let table = self.state.table.load();
+        for entry in table.entries().filter(has_file_error) {
+            let entry = Entry { last_error: None, ..Entry::clone(entry) };
+            self.edit(|table| table.put(entry));
+        }
+    }
+
+    /// Returns the class configuration for a key. A group's registration uses only the configuration file,
+    /// because the REST API configures installed classes.
+    pub(crate) fn class_config(&self, key: &Key) -> Option<Arc<Value>> {
+        match key.scope {
+            Scope::Installed => self.configs.get(&key.class).cloned(),
+            Scope::Group(_) => {
+                let by_file = self.state.loader.as_ref()?.options.config_of(&key.class)?;
+                Some(Arc::new(by_file.clone()))
+            }
+        }
+    }
+}
+
+impl Deref for Writer<'_> {
+    type Target = WriterState;
+
+    fn deref(&self) -> &WriterState {
+        &self.guard
+    }
+}
+
+impl DerefMut for Writer<'_> {
+    fn deref_mut(&mut self) -> &mut WriterState {
+        &mut self.guard
+    }
+}
