@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use abi_stable::library::{LibHeader, LibraryError, lib_header_from_path};
+use abi_stable::library::{AbiHeaderRef, LibHeader, LibraryError, ROOT_MODULE_LOADER_NAME_WITH_NUL};
 use abi_stable::std_types::{RResult, RStr, RString};
+use libloading::os::unix::{self, RTLD_LOCAL, RTLD_NOW};
 use tracing::debug;
 use weir_plugin_api::native::{Failure, FilterBox, Host, ListerBox, v1_0};
 
@@ -81,21 +82,37 @@ impl Library {
     }
 }
 
+/// Maps a library permanently, which runs its constructors, and returns its header. A library without a
+/// valid header is unloaded again.
+///
+/// All symbols are bound now. With lazy binding, a missing one would end the process at its first use.
+#[expect(unsafe_code, reason = "loads a trusted native library")]
 pub(super) fn header(path: &Path) -> Result<&'static LibHeader, LibraryRejection> {
-    lib_header_from_path(path).map_err(|error| describe_error(&error))
+    // SAFETY: This runs the library's constructors. Native libraries are trusted: they come only from the
+    // plugin directory, and weir loads one only after a child process has survived doing so.
+    let library = unsafe { unix::Library::open(Some(path), RTLD_NOW | RTLD_LOCAL) }.map_err(|error| {
+        // The path of the private copy means nothing to the user, and could push the cause past the limit.
+        let cause = error.to_string().replace(&format!("{}: ", path.display()), "");
+        format!("the system cannot load the library: {}", first_line(&cause))
+    })?;
+    // SAFETY: `abi_stable` exports a static that starts with an `AbiHeader` under this name, and an
+    // `AbiHeaderRef` is a pointer to that. `upgrade` checks its magic string and version before reading more.
+    // The reference outlives this function only if the library is never closed.
+    let symbol = unsafe { library.get::<AbiHeaderRef>(ROOT_MODULE_LOADER_NAME_WITH_NUL.as_bytes()) };
+    let Ok(symbol) = symbol else {
+        let message = "the native library does not export weir's root module; add the SDK's export! macro to \
+             its crate";
+        return Err(message.to_owned().into());
+    };
+    let header = symbol.upgrade().map_err(|error| describe_error(&error))?;
+    // Give up the handle without closing it.
+    library.into_raw();
+    Ok(header)
 }
 
 /// Converts an `abi_stable` error into a short message.
 pub(super) fn describe_error(error: &LibraryError) -> LibraryRejection {
     let message = match error {
-        LibraryError::OpenError { err, .. } => {
-            format!("the system cannot load the library: {}", first_line(err))
-        }
-        LibraryError::GetSymbolError { .. } => {
-            "the native library does not export weir's root module; add the SDK's export! macro to \
-                 its crate"
-                .into()
-        }
         LibraryError::IncompatibleVersionNumber { expected_version, actual_version, .. } => {
             format!(
                 "the library was built for contract version {actual_version}, but this host supports \

@@ -143,7 +143,7 @@ impl LibraryLoader {
             )));
         }
         header(&copy.0).map(|header| MappedLibrary { header, file }).map_err(|rejection| {
-            // The system did not map the library, or `abi_stable` has unloaded it again.
+            // The system did not map the library, or it was unloaded again.
             self.opened.fetch_sub(1, Ordering::Relaxed);
             debug!(from = %from.display(), "a library loaded in the child process but failed to load in weir");
             rejection.into()

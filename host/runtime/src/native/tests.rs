@@ -270,7 +270,7 @@ fn with_constructor(directory: &Path, name: &str, body: &str) -> Vec<u8> {
     fs::write(&source, text).unwrap();
     // Use the compiler that Rust links with.
     let mut cc = std::process::Command::new("cc");
-    let built = cc.args(["-shared", "-fPIC", "-o"]).args([&library, &source]).output();
+    let built = cc.args(["-shared", "-fPIC", "-Wl,-z,lazy", "-o"]).args([&library, &source]).output();
     let built = built.expect("Rust links with cc");
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     fs::read(library).unwrap()
@@ -313,6 +313,17 @@ fn load_failures_affect_only_the_child_process() {
     // A valid library still loads afterwards.
     let even = libraries.extension(&guest("even.so"), "even", "even.so".as_ref()).unwrap();
     assert_eq!(even.description().class.as_str(), "demo.Swap");
+}
+
+/// The symbol is in a function that is never called, so lazy binding would not notice it.
+#[test]
+fn unresolved_symbol_is_rejected_and_named() {
+    let fixture = LoaderFixture::new();
+    let body =
+        "extern void weir_no_such_symbol(void); volatile int never = 0; if (never) weir_no_such_symbol();";
+    let library = with_constructor(fixture.directory.path(), "unresolved", body);
+    let error = fixture.native(&library).err().unwrap().to_string();
+    assert!(error.contains("cannot load the library") && error.contains("weir_no_such_symbol"), "{error}");
 }
 
 #[test]
