@@ -178,14 +178,8 @@ impl Opener for FakeOpener {
         self.open(bytes, limits)
     }
 
-    fn native(
-        &self,
-        bytes: &[u8],
-        _: &str,
-        _: &Path,
-        limits: Limits,
-    ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
-        self.open(bytes, limits)
+    fn native(&self, bytes: &[u8], _: &str, _: &Path) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
+        self.open(bytes, Limits::default())
     }
 }
 

@@ -148,7 +148,7 @@ impl ArtifactLoader {
                 let (Origin::File(from) | Origin::Detached(from)) = origin else {
                     return Err(RegisterError::NativeOverSocket);
                 };
-                let loaded = self.opener.native(bytes, sha256, from, limits).map_err(rejected)?;
+                let loaded = self.opener.native(bytes, sha256, from).map_err(rejected)?;
                 advisory_limits = Some(self.options.limits_of(Some(&loaded.description().class)));
                 loaded
             }

@@ -20,13 +20,7 @@ pub(crate) trait Opener: Send + Sync {
     ) -> Result<Arc<dyn LoadedArtifact>, OpenError>;
 
     /// Opens a native library.
-    fn native(
-        &self,
-        bytes: &[u8],
-        sha256: &str,
-        from: &Path,
-        limits: Limits,
-    ) -> Result<Arc<dyn LoadedArtifact>, OpenError>;
+    fn native(&self, bytes: &[u8], sha256: &str, from: &Path) -> Result<Arc<dyn LoadedArtifact>, OpenError>;
 
     /// Returns the loading metrics.
     fn metrics(&self) -> LoaderMetrics {
@@ -48,14 +42,8 @@ impl Opener for Loader {
         self.component(bytes, sha256, limits)
     }
 
-    fn native(
-        &self,
-        bytes: &[u8],
-        sha256: &str,
-        from: &Path,
-        limits: Limits,
-    ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
-        self.native(bytes, sha256, from, limits)
+    fn native(&self, bytes: &[u8], sha256: &str, from: &Path) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
+        self.native(bytes, sha256, from)
     }
 
     fn metrics(&self) -> LoaderMetrics {

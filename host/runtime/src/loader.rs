@@ -116,7 +116,8 @@ impl Loader {
         Ok(Arc::new(extension))
     }
 
-    /// Loads a native library from a private copy of `bytes` at a unique path.
+    /// Loads a native library from a private copy of `bytes` at a unique path. It has no limits, because
+    /// they cannot be enforced on native code.
     ///
     /// # Errors
     /// Fails if the library is for another architecture, lacks weir's root module, uses an unsupported
@@ -126,7 +127,6 @@ impl Loader {
         bytes: &[u8],
         sha256: &str,
         from: &Path,
-        limits: Limits,
     ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
         match sniff(bytes)? {
             Form::Native => {}
@@ -134,10 +134,7 @@ impl Loader {
                 return Err(OpenError("found a WebAssembly component, not a native library".into()));
             }
         }
-        // Limits cannot be enforced on native code, which can use all resources of the process.
-        let _ = limits;
-        let extension = self.libraries.extension(bytes, sha256, from)?;
-        Ok(extension)
+        Ok(self.libraries.extension(bytes, sha256, from)?)
     }
 
     /// Returns the loading metrics since startup.
