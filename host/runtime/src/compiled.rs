@@ -9,10 +9,7 @@
 //! Compiled code is megabytes in size, and copying it inside weir would delay messages by milliseconds. The
 //! child therefore writes both the file that weir maps and the cache file.
 
-#![expect(
-    unsafe_code,
-    reason = "deserializes code from weir's own compiler process, and installs a timer in that process"
-)]
+#![expect(unsafe_code, reason = "deserializes code from weir's own compiler process")]
 
 use std::collections::hash_map::DefaultHasher;
 use std::fs::File;
@@ -31,7 +28,6 @@ use rustix::process::{Resource, setpriority_process};
 use tracing::{debug, warn};
 use wasmtime::Engine;
 use wasmtime::component::Component;
-use weir_types::{YIELD_INTERVAL, yield_cpu};
 
 use crate::artifact::OpenError;
 use crate::checksummed_frame;
@@ -88,7 +84,7 @@ const MAX_REPLY_BYTES: u64 = 16 << 10;
 /// Returns a message if the component is invalid or this compiler does not support it.
 pub(crate) fn compile(task: ChildTask) -> Result<(), String> {
     subprocess::limit_self(&limits(CHILD_CPU_SECONDS))?;
-    start_yield_timer();
+
     let mut bytes = Vec::new();
     let file = io::stdin().as_fd().try_clone_to_owned().map(File::from);
     let file = file
@@ -105,32 +101,9 @@ pub(crate) fn compile(task: ChildTask) -> Result<(), String> {
     subprocess::write_reply(task, cache_error.map(|error| error.to_string()).unwrap_or_default().as_bytes())
 }
 
-/// Installs a timer that calls [`yield_cpu`] every [`YIELD_INTERVAL`] until the process exits, because the
-/// compiler has no yield points. Without it, a quarter of the messages were delayed by milliseconds while a
-/// compilation was starting.
-fn start_yield_timer() {
-    extern "C" fn on_alarm(_: libc::c_int) {
-        yield_cpu();
-    }
-    let interval = libc::timeval { tv_sec: 0, tv_usec: YIELD_INTERVAL.subsec_micros().into() };
-    let timer = libc::itimerval { it_interval: interval, it_value: interval };
-    // SAFETY: `yield_cpu` is async-signal-safe, and nothing else in the compiler process calls it or uses
-    // SIGALRM. Interrupted system calls are restarted. `timer` outlives the call, and the previous timer
-    // value is not requested. Neither call can fail with these arguments.
-    unsafe {
-        libc::signal(libc::SIGALRM, on_alarm as *const () as libc::sighandler_t);
-        libc::setitimer(libc::ITIMER_REAL, &raw const timer, std::ptr::null_mut());
-    }
-}
-
-/// Writes in chunks, because the timer signal is not delivered during a write.
-fn write_code(file: &mut impl Write, code: &[u8]) -> io::Result<()> {
-    code.chunks(64 << 10).try_for_each(|chunk| file.write_all(chunk))
-}
-
 fn overwrite(mut file: File, code: &[u8]) -> io::Result<()> {
     file.rewind()?;
-    write_code(&mut file, code)?;
+    file.write_all(code)?;
     file.set_len(code.len() as u64)
 }
 

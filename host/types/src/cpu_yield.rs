@@ -2,7 +2,7 @@
 //!
 //! A message passes through about six threads. The scheduler can make each of them wait behind a busy thread,
 //! whatever its niceness, until the next tick several milliseconds later. Code that processes a backlog, an
-//! artifact, a compilation or a long component call therefore yields several times per millisecond. It stops
+//! artifact or a long component call therefore yields several times per millisecond. It stops
 //! yielding to threads that are equally busy.
 
 use std::cell::Cell;
@@ -56,7 +56,7 @@ pub fn yielding_chunks(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Yields the CPU to any waiting thread. A signal handler calls this, so it must not allocate, lock or fail.
+/// Yields the CPU to any waiting thread.
 pub fn yield_cpu() {
     maybe_yield(Instant::now(), || {
         thread::yield_now();

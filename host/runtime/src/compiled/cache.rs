@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::OFlags;
 use tracing::{debug, warn};
 
-use super::{MAX_COMPILED_BYTES, write_code};
+use super::MAX_COMPILED_BYTES;
 use crate::checksummed_frame;
 use crate::subprocess::memory_file;
 
@@ -130,7 +130,7 @@ pub(super) fn put(path: &Path, code: &[u8]) -> io::Result<()> {
     let (directory, name) = path.parent().zip(path.file_stem()).ok_or(io::ErrorKind::InvalidFilename)?;
     let mut file = tempfile::NamedTempFile::with_prefix_in(TEMP_PREFIX, directory)?;
     file.write_all(&checksummed_frame::header(&name.to_string_lossy(), code))?;
-    write_code(&mut file, code)?;
+    file.write_all(code)?;
     file.persist(path).map(drop).map_err(|error| error.error)
 }
 
