@@ -29,6 +29,9 @@ pub struct Options {
     /// Command for the child processes that compile components and probe libraries. It is always the current
     /// executable with the argument `child`.
     pub child: ChildCommand,
+    /// Whether large components are compiled with Winch first, and with Cranelift in the background. It has
+    /// an effect on x86-64 only. Default: true.
+    pub tiered_compilation: bool,
     /// Components of at least this many bytes run Winch code until the Cranelift code is ready. Default:
     /// [`LoaderOptions::WINCH_FROM`].
     pub winch_from: usize,
@@ -66,6 +69,7 @@ impl Options {
         let defaults = LoaderOptions::new(directory);
         Self {
             child: defaults.child,
+            tiered_compilation: defaults.tiered_compilation,
             winch_from: defaults.winch_from,
             max_native_libraries: defaults.max_libraries,
             directory: defaults.directory,
@@ -83,6 +87,7 @@ impl Options {
         LoaderOptions {
             directory: self.directory.clone(),
             child: self.child.clone(),
+            tiered_compilation: self.tiered_compilation,
             winch_from: self.winch_from,
             max_libraries: self.max_native_libraries,
         }

@@ -65,16 +65,17 @@ impl Tier {
 
 /// The wasmtime engines of this process and the ticker that enforces call deadlines.
 pub(crate) struct Runtime {
-    /// `None` on an architecture that Winch does not support.
+    /// `None` unless tiered compilation is on.
     winch: Option<Engine>,
     cranelift: Engine,
     ticker: Arc<Ticker>,
 }
 
 impl Runtime {
-    /// Starts the engines and the ticker.
-    pub(crate) fn new() -> Self {
-        let winch = Self::compiling_engine(Tier::Winch).ok();
+    /// Starts the engines and the ticker. Winch is used only on x86-64, where wasmtime supports it fully.
+    pub(crate) fn new(tiered_compilation: bool) -> Self {
+        let use_winch = tiered_compilation && cfg!(target_arch = "x86_64");
+        let winch = use_winch.then(|| Self::compiling_engine(Tier::Winch).ok()).flatten();
         let cranelift = Self::compiling_engine(Tier::Cranelift)
             .expect("the engine settings are valid on every supported platform");
         // Each engine has its own epoch.
@@ -105,7 +106,7 @@ impl Runtime {
         Engine::new(&config)
     }
 
-    /// Returns the engine for `tier`, if that compiler supports this machine.
+    /// Returns the engine for `tier`, if that compiler is in use.
     pub(crate) fn engine(&self, tier: Tier) -> Option<&Engine> {
         match tier {
             Tier::Winch => self.winch.as_ref(),

@@ -22,6 +22,8 @@ pub struct LoaderOptions {
     pub directory: PathBuf,
     /// Command for the child processes that compile components and probe libraries.
     pub child: ChildCommand,
+    /// Whether large components are compiled with Winch first. It has an effect on x86-64 only.
+    pub tiered_compilation: bool,
     /// Components of at least this many bytes run Winch code until the Cranelift code is ready.
     pub winch_from: usize,
     /// Maximum number of loaded native libraries.
@@ -39,6 +41,7 @@ impl LoaderOptions {
         Self {
             directory,
             child: ChildCommand::this_program(),
+            tiered_compilation: true,
             winch_from: Self::WINCH_FROM,
             max_libraries: 256,
         }
@@ -77,8 +80,8 @@ impl Loader {
     /// # Errors
     /// Fails if a directory cannot be created or belongs to another user.
     pub fn new(options: LoaderOptions) -> std::io::Result<Self> {
-        let runtime = Arc::new(Runtime::new());
-        let LoaderOptions { directory, child, winch_from, max_libraries } = options;
+        let LoaderOptions { directory, child, tiered_compilation, winch_from, max_libraries } = options;
+        let runtime = Arc::new(Runtime::new(tiered_compilation));
         let cache = CodeCache::open(&directory.join("compiled"))?;
         let compiler = Arc::new(Compiler::new(child.clone(), cache, winch_from));
         let tier_up = TierUpWorker::start(runtime.clone(), compiler.clone())?;

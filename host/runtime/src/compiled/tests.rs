@@ -88,7 +88,7 @@ fn background_child_has_lowest_priority_and_parent_is_unaffected() {
 fn compiler(winch_from: usize) -> (Compiler, Runtime, tempfile::TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let cache = CodeCache::open(&directory.path().join("compiled")).unwrap();
-    (Compiler::new(this_program(), cache, winch_from), Runtime::new(), directory)
+    (Compiler::new(this_program(), cache, winch_from), Runtime::new(true), directory)
 }
 
 impl Compiler {
@@ -108,6 +108,7 @@ fn files(directory: &tempfile::TempDir) -> Vec<PathBuf> {
 }
 
 /// The guest accepts only the first message of each instance.
+#[cfg(target_arch = "x86_64")]
 #[test]
 fn instance_tiers_up_between_batches() {
     let (compiler, runtime, directory) = compiler(0);
@@ -152,6 +153,7 @@ fn tier_up_runs_automatically() {
 }
 
 /// The background compilation in this test never finishes.
+#[cfg(target_arch = "x86_64")]
 #[test]
 fn dropping_the_loader_cancels_tier_up() {
     let fixture = LoaderFixture::with(|options| {
@@ -168,6 +170,15 @@ fn dropping_the_loader_cancels_tier_up() {
     let mut messages = Messages::new(fields);
     messages.row().property("n", "2");
     assert_eq!(evaluate(&mut *filter, &messages).unwrap(), [Verdict::Accept]);
+}
+
+#[test]
+fn only_cranelift_runs_without_tiered_compilation() {
+    let fixture =
+        LoaderFixture::with(|options| (options.winch_from, options.tiered_compilation) = (0, false));
+    let loaded = fixture.component(&wat_component("accepts-everything"), RELAXED_LIMITS).unwrap();
+    assert_eq!(loaded.compiled_by().unwrap().compiler, "cranelift");
+    assert_eq!(fixture.loader.metrics().compilations, 1);
 }
 
 /// Winch supports neither tail calls nor garbage collection.
@@ -250,14 +261,15 @@ fn corrupt_or_mismatched_cache_files_are_recompiled() {
     assert_eq!(compiler.counts(), [4, 1, 2]);
 }
 
+#[cfg(target_arch = "x86_64")]
 #[test]
 fn cache_key_depends_on_engine_and_cpu_features() {
-    let runtime = Runtime::new();
+    let runtime = Runtime::new(true);
     let keys = [Tier::Winch, Tier::Cranelift].map(|tier| engine_key(runtime.engine(tier).unwrap()));
     assert_ne!(keys[0], keys[1]);
     assert_eq!(
         keys,
-        [Tier::Winch, Tier::Cranelift].map(|tier| engine_key(Runtime::new().engine(tier).unwrap()))
+        [Tier::Winch, Tier::Cranelift].map(|tier| engine_key(Runtime::new(true).engine(tier).unwrap()))
     );
     let mut config = wasmtime::Config::new();
     config.concurrency_support(false).epoch_interruption(true).wasm_backtrace_max_frames(None);

@@ -38,7 +38,7 @@ pub(crate) struct RawGuest {
 
 impl RawGuest {
     pub(crate) fn new(bytes: &[u8]) -> Self {
-        let runtime = Runtime::new();
+        let runtime = Runtime::new(true);
         let component = Component::new(runtime.cranelift(), bytes).unwrap();
         let ticker = runtime.ticker.clone();
         let linked = LinkedComponent::new(

@@ -311,7 +311,7 @@ fn load_as_next_minor(runtime: &Runtime, file: &str) -> LoadedComponent {
 
 #[test]
 fn next_minor_host_loads_components_of_both_minors() {
-    let runtime = Runtime::new();
+    let runtime = Runtime::new(true);
     let first = load_as_next_minor(&runtime, "misbehaving.wasm");
     assert_eq!(first.description.contract, "1.0");
     // `log` is a function that the guest imports at version 1.0.
