@@ -41,7 +41,7 @@ pub struct Options {
     pub max_artifact_size: u64,
     /// Allow list of native library digests, in lower-case hex. `None` allows all libraries.
     pub native_sha256: Option<BTreeSet<String>>,
-    /// Number of previous versions to retain. Default: 2.
+    /// Number of previous versions to retain. Default: 3.
     pub keep_versions: usize,
     /// The rule for automatic rollback of a new version. Requires a retained previous version.
     pub trial: TrialRule,
@@ -63,10 +63,10 @@ pub struct ClassOptions {
     pub config: Option<Value>,
 }
 
-impl Options {
-    /// Returns the default options with the given directory and limits.
-    pub fn new(directory: PathBuf, limits: Limits) -> Self {
-        let defaults = LoaderOptions::new(directory);
+impl Default for Options {
+    /// Returns the defaults of the configuration file, and an empty directory path.
+    fn default() -> Self {
+        let defaults = LoaderOptions::new(PathBuf::new());
         Self {
             child: defaults.child,
             tiered_compilation: defaults.tiered_compilation,
@@ -75,12 +75,19 @@ impl Options {
             directory: defaults.directory,
             max_artifact_size: 64 << 20,
             native_sha256: None,
-            keep_versions: 2,
+            keep_versions: 3,
             trial: TrialRule::default(),
             concurrent_loads: 2,
-            limits,
+            limits: Limits::default(),
             classes: BTreeMap::new(),
         }
+    }
+}
+
+impl Options {
+    /// Returns the default options with the given directory and limits.
+    pub fn new(directory: PathBuf, limits: Limits) -> Self {
+        Self { directory, limits, ..Self::default() }
     }
 
     pub(crate) fn loader_options(&self) -> LoaderOptions {

@@ -245,7 +245,10 @@ fn batch_in_flight_finishes_on_the_old_version() {
 /// Whichever registration wins, the table, the running code, the disk and the next startup agree.
 #[test]
 fn concurrent_registrations_leave_one_consistent_winner() {
-    let mut fixture = RegistryFixture::with(|options| options.concurrent_loads = 4);
+    let mut fixture = RegistryFixture::with(|options| {
+        options.keep_versions = 2;
+        options.concurrent_loads = 4;
+    });
     let start = Barrier::new(64);
     std::thread::scope(|scope| {
         for n in 1..=64 {

@@ -43,7 +43,7 @@ const LOAD_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct WatchOptions {
     /// How long a file's size, timestamps and inode must stay unchanged before it is read. Default: 300 ms.
     pub quiet: Duration,
-    /// Interval between scans when there are no events. Default: 2 s.
+    /// Interval between scans when there are no events. Default: 1 s.
     pub poll: Duration,
     /// Whether to use file system events. Default: true.
     pub events: bool,
@@ -56,7 +56,7 @@ impl Default for WatchOptions {
     fn default() -> Self {
         Self {
             quiet: Duration::from_millis(300),
-            poll: Duration::from_secs(2),
+            poll: Duration::from_secs(1),
             events: true,
             retry_delay: Duration::from_secs(60),
         }
