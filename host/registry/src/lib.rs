@@ -23,7 +23,7 @@ mod errors;
 #[cfg(test)]
 mod fixture;
 mod info;
-mod latency_histogram;
+
 mod load_permits;
 mod loader;
 mod opener;
@@ -56,7 +56,7 @@ pub use info::{
     CandidateInfo, ClassConfig, ExtensionInfo, GroupRegistration, Inspection, PreviousVersion,
     RegisterOutcome, RejectedFile, RollbackOutcome, RolledBackVersion, TrialInfo,
 };
-pub use latency_histogram::LatencyHistogram;
+
 pub use operations::config_check::ConfigCheck;
 pub use options::{ClassOptions, MAX_CANDIDATES, MAX_GROUP_BYTES, MAX_GROUPS, Options, TrialRule};
 pub use reference::Reference;

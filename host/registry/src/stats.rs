@@ -8,9 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use weir_runtime::ComponentCost;
-use weir_types::CallFailureKind;
-
-use crate::latency_histogram::{AtomicHistogram, LatencyHistogram};
+use weir_types::{AtomicHistogram, CallFailureKind, LatencyHistogram};
 
 /// Statistics of one batch, which the caller adds to the version's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -111,7 +109,7 @@ struct Stripe {
     rejected: AtomicU64,
     rescheduled: AtomicU64,
     answered: AtomicU64,
-    nanos: AtomicU64,
+
     latencies: AtomicHistogram,
 }
 
@@ -157,8 +155,9 @@ impl CallStats {
         if other.last_failure.is_some() {
             self.last_failure.clone_from(&other.last_failure);
         }
-        self.latencies.add(&other.latencies);
-        (self.p50_micros, self.p99_micros) = (self.latencies.percentile(50), self.latencies.percentile(99));
+        self.latencies.merge(&other.latencies);
+        (self.p50_micros, self.p99_micros) =
+            (self.latencies.percentile_micros(50), self.latencies.percentile_micros(99));
     }
 }
 
@@ -172,7 +171,7 @@ impl VersionCounters {
         thread_local!(static STRIPE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % STRIPES);
         let own = STRIPE.with(|stripe| &self.stripes[*stripe]);
         if stats.calls > 0 {
-            own.latencies.add(stats.elapsed);
+            own.latencies.record(stats.elapsed);
         }
         let pairs = [
             (&own.calls, stats.calls),
@@ -182,7 +181,6 @@ impl VersionCounters {
             (&self.failed, stats.failed),
             (&self.passed_on_retry, stats.passed_on_retry),
             (&own.answered, stats.answered),
-            (&own.nanos, u64::try_from(stats.elapsed.as_nanos()).unwrap_or(u64::MAX)),
         ];
         for (counter, n) in pairs.into_iter().chain(self.failed_calls.iter().zip(stats.failed_calls)) {
             if n > 0 {
@@ -198,7 +196,7 @@ impl VersionCounters {
         let (accepted, rejected) = (sum(|stripe| &stripe.accepted), sum(|stripe| &stripe.rejected));
         let (rescheduled, failed) = (sum(|stripe| &stripe.rescheduled), read(&self.failed));
         let mut latencies = LatencyHistogram::default();
-        self.stripes.iter().for_each(|stripe| latencies.add(&stripe.latencies.read()));
+        self.stripes.iter().for_each(|stripe| latencies.merge(&stripe.latencies.read()));
         CallStats {
             calls: sum(|stripe| &stripe.calls),
             messages: accepted + rejected + rescheduled + failed,
@@ -213,9 +211,9 @@ impl VersionCounters {
                 .map(|(kind, counter)| (kind.as_str().to_owned(), read(counter)))
                 .filter(|(_, n)| *n > 0)
                 .collect(),
-            micros: sum(|stripe| &stripe.nanos) / 1000,
-            p50_micros: latencies.percentile(50),
-            p99_micros: latencies.percentile(99),
+            micros: u64::try_from(latencies.total().as_micros()).unwrap_or(u64::MAX),
+            p50_micros: latencies.percentile_micros(50),
+            p99_micros: latencies.percentile_micros(99),
             instances: read(&self.instances),
             hung_calls: read(&self.hung_calls),
             memory: read(&self.cost.memory),
