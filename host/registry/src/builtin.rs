@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use weir_runtime::{Description, LoadedArtifact};
+use weir_runtime::{ConfigureError, Description, LoadedArtifact};
 use weir_types::{CallFailure, CallFailureKind, ClassName, Field, Kind, MessageFilter, TopicLister};
 
 type NewFilter = dyn Fn(&Value) -> Result<Box<dyn MessageFilter>, CallFailure> + Send + Sync;
@@ -74,8 +74,8 @@ impl LoadedArtifact for Builtin {
         &self.description
     }
 
-    fn configure(&self, config: &str) -> Result<Vec<Field>, CallFailure> {
-        (self.reads)(&parse(config)?)
+    fn configure(&self, config: &str) -> Result<Vec<Field>, ConfigureError> {
+        Ok((self.reads)(&parse(config)?)?)
     }
 
     fn filter(&self, config: &str, _: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, CallFailure> {

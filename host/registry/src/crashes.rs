@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use serde_json::Value;
-use weir_runtime::is_crash;
+
 use weir_types::ClassName;
 
 use crate::errors::{RegisterError, RegisterFailure};
@@ -30,13 +30,11 @@ struct Crash {
 impl Crashes {
     /// Records the failure if it was a crash.
     pub(crate) fn record(&mut self, failure: &mut RegisterFailure, configs: &ClassConfigs) {
-        let RegisterFailure { class, sha256: Some(sha256), error: RegisterError::Rejected(reason) } = failure
+        let RegisterFailure { class, sha256: Some(sha256), error: RegisterError::Crashed(reason) } = failure
         else {
             return;
         };
-        if !is_crash(reason) {
-            return;
-        }
+
         reason.push_str("; this artifact will not be loaded again until weir restarts");
         let config = class.as_ref().and_then(|class| configs.get(class)).cloned();
         let Self(crashes) = self;
@@ -58,7 +56,7 @@ impl Crashes {
         (class.as_ref().and_then(|class| configs.get(class)) == config.as_ref()).then(|| RegisterFailure {
             class: class.clone(),
             sha256: Some(sha256.to_owned()),
-            error: RegisterError::Rejected(reason.clone()),
+            error: RegisterError::Crashed(reason.clone()),
         })
     }
 }

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use weir_runtime::OpenError;
 use weir_types::{ClassName, Kind};
 
 use crate::options::{MAX_CANDIDATES, MAX_GROUP_BYTES, MAX_GROUPS};
@@ -37,6 +38,9 @@ pub enum RegisterError {
     /// The artifact cannot be loaded or violates the contract.
     #[error("{0}")]
     Rejected(String),
+    /// A native library crashed or exited the child process that loaded or configured it.
+    #[error("{0}")]
+    Crashed(String),
     /// The class is built in and cannot be replaced.
     #[error("{class} is built into weir and cannot be replaced; use a different class name")]
     BuiltIn {
@@ -199,11 +203,20 @@ pub enum RegisterError {
     Store(#[source] io::Error),
 }
 
+impl From<OpenError> for RegisterError {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Crashed(reason) => Self::Crashed(reason),
+            OpenError::Rejected(reason) => Self::Rejected(reason),
+        }
+    }
+}
+
 impl RegisterError {
     /// Returns whether a retry with the same bytes may succeed, because the cause may be a lack of time,
     /// memory or disk space.
     pub fn may_be_transient(&self) -> bool {
-        matches!(self, Self::Rejected(_) | Self::Read(_) | Self::Store(_))
+        matches!(self, Self::Rejected(_) | Self::Crashed(_) | Self::Read(_) | Self::Store(_))
     }
 
     /// Returns whether the artifact is truncated. It may still be being written.

@@ -10,7 +10,7 @@ use parking_lot::{Condvar, Mutex};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use weir_runtime::{Description, Limits, LoadedArtifact, OpenError};
+use weir_runtime::{ConfigureError, Description, Limits, LoadedArtifact, OpenError};
 use weir_types::{
     CallFailure, CallFailureKind, ClassName, Field, Form, Kind, MessageFilter, Messages, TopicLister, Verdict,
 };
@@ -140,12 +140,12 @@ impl FakeOpener {
         }
         std::thread::yield_now();
         let line = bytes[4..].split(|b| *b == b'\n').next().unwrap();
-        let declared =
-            serde_json::from_slice::<Declaration>(line).map_err(|error| OpenError(error.to_string()));
+        let declared = serde_json::from_slice::<Declaration>(line)
+            .map_err(|error| OpenError::Rejected(error.to_string()));
         self.opened.lock().1 -= 1;
         let Declaration { class, version, kinds, schema, configure, open } = declared?;
         if let Some(reason) = open {
-            return Err(OpenError(reason));
+            return Err(OpenError::Rejected(reason));
         }
         let mut blocked = self.gate.class.lock();
         if blocked.0.as_ref() == Some(&class) {
@@ -155,7 +155,7 @@ impl FakeOpener {
         }
         drop(blocked);
         let schema = if schema.is_null() { json!({ "type": "object" }) } else { schema };
-        let class = ClassName::new(&class).map_err(OpenError)?;
+        let class = ClassName::new(&class).map_err(OpenError::Rejected)?;
         let description = Description { class, kinds, version, contract: "1.0".into(), schema };
         let configure_fails = Arc::clone(&self.configure_fails);
         Ok(Arc::new(FakeArtifact { description, configure, limits, configure_fails }))
@@ -166,11 +166,13 @@ impl Opener for FakeOpener {
     fn sniff(&self, bytes: &[u8]) -> Result<Form, OpenError> {
         match bytes {
             [0, b'a', b's', b'm', ..] if bytes.ends_with(b"}") => {
-                Err(OpenError("the file is truncated".into()))
+                Err(OpenError::Rejected("the file is truncated".into()))
             }
             [0, b'a', b's', b'm', ..] => Ok(Form::Component),
             [0x7f, b'E', b'L', b'F', ..] => Ok(Form::Native),
-            _ => Err(OpenError(format!("the first bytes are {:02x?}", &bytes[..bytes.len().min(4)]))),
+            _ => {
+                Err(OpenError::Rejected(format!("the first bytes are {:02x?}", &bytes[..bytes.len().min(4)])))
+            }
         }
     }
 
@@ -188,8 +190,8 @@ impl LoadedArtifact for FakeArtifact {
         &self.description
     }
 
-    fn configure(&self, _: &str) -> Result<Vec<Field>, CallFailure> {
-        let fail = |kind, reason: &str| Err(CallFailure { kind, reason: reason.into() });
+    fn configure(&self, _: &str) -> Result<Vec<Field>, ConfigureError> {
+        let fail = |kind, reason: &str| Err(CallFailure { kind, reason: reason.into() }.into());
         if self.configure_fails.load(Ordering::Relaxed) {
             return fail(CallFailureKind::Deadline, "the machine is busy");
         }

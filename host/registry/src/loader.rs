@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustix::fs::OFlags;
-use weir_runtime::{LoaderMetrics, OpenError};
+use weir_runtime::LoaderMetrics;
 use weir_types::{ClassName, Form, Scope};
 
 use crate::checksums::Checksums;
@@ -117,7 +117,7 @@ impl ArtifactLoader {
         expected: Option<&ClassName>,
     ) -> Result<Version, RegisterError> {
         let sha256 = &checksums.sha256;
-        let rejected = |error: OpenError| RegisterError::Rejected(error.to_string());
+
         let limits = self.options.limits_of(expected);
         let mut advisory_limits = None;
         let loaded = match form {
@@ -129,14 +129,14 @@ impl ArtifactLoader {
                 return Version::of_reference(class, reference, sha256).map_err(RegisterError::Rejected);
             }
             Form::Component => {
-                let loaded = self.opener.component(bytes, sha256, limits).map_err(rejected)?;
+                let loaded = self.opener.component(bytes, sha256, limits)?;
                 let class_limits = self.options.limits_of(Some(&loaded.description().class));
                 // The class is known only now. Reloading with its limits is cheap, because the code is
                 // cached.
                 if class_limits == limits {
                     loaded
                 } else {
-                    let reloaded = self.opener.component(bytes, sha256, class_limits).map_err(rejected)?;
+                    let reloaded = self.opener.component(bytes, sha256, class_limits)?;
                     reloaded.cost().add_compile_time_of(&loaded.cost());
                     reloaded
                 }
@@ -148,7 +148,7 @@ impl ArtifactLoader {
                 let (Origin::File(from) | Origin::Detached(from)) = origin else {
                     return Err(RegisterError::NativeOverSocket);
                 };
-                let loaded = self.opener.native(bytes, sha256, from).map_err(rejected)?;
+                let loaded = self.opener.native(bytes, sha256, from)?;
                 advisory_limits = Some(self.options.limits_of(Some(&loaded.description().class)));
                 loaded
             }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use weir_runtime::{Description, LoadedArtifact};
+use weir_runtime::{ConfigureError, Description, LoadedArtifact};
 use weir_types::{CallFailure, CallFailureKind, ClassName, Field, Kind, MessageFilter, TopicLister};
 
 /// Prefix of every reference.
@@ -83,7 +83,7 @@ impl LoadedArtifact for LoadedReference {
         &self.description
     }
 
-    fn configure(&self, _: &str) -> Result<Vec<Field>, CallFailure> {
+    fn configure(&self, _: &str) -> Result<Vec<Field>, ConfigureError> {
         Ok(Vec::new())
     }
 

@@ -72,12 +72,14 @@ pub(crate) struct ConfigRejection {
     pub reason: String,
     /// Whether the call into the extension failed instead of returning an error.
     pub call_failed: bool,
+    /// Whether that failure was the crash of a native library.
+    pub crashed: bool,
 }
 
 impl ConfigRejection {
     /// Creates a rejection of the whole configuration.
     pub(crate) fn whole(reason: String) -> Self {
-        Self { path: String::new(), reason, call_failed: false }
+        Self { path: String::new(), reason, call_failed: false, crashed: false }
     }
 }
 
@@ -136,7 +138,7 @@ impl Schema {
         for (path, message) in messages {
             reason.push_str(&format!("; {}{message}", path_prefix(&path)));
         }
-        Err(ConfigRejection { path, reason, call_failed: false })
+        Err(ConfigRejection { path, reason, call_failed: false, crashed: false })
     }
 }
 

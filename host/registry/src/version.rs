@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use weir_runtime::{CompilerInfo, Description, Limits, LoadedArtifact};
+use weir_runtime::{CompilerInfo, ConfigureError, Description, Limits, LoadedArtifact};
 use weir_types::{CallFailureKind, ClassName, Kind};
 
 use crate::config_cache::ConfigCache;
@@ -103,17 +103,20 @@ impl Version {
             return Err(ConfigRejection::whole(reason));
         }
         self.schema.check(config)?;
-        let fields = self.code.loaded.configure(&text).map_err(|failure| match failure.kind {
-            CallFailureKind::Error => ConfigRejection::whole(failure.reason),
-            CallFailureKind::Trap
-            | CallFailureKind::Panic
-            | CallFailureKind::Deadline
-            | CallFailureKind::Memory
-            | CallFailureKind::InvalidResponse => {
-                let reason = format!("the extension failed while applying its configuration: {failure}");
-                ConfigRejection { call_failed: true, ..ConfigRejection::whole(reason) }
-            }
-        })?;
+        let fields =
+            self.code.loaded.configure(&text).map_err(|ConfigureError { failure, crashed }| match failure
+                .kind
+            {
+                CallFailureKind::Error => ConfigRejection::whole(failure.reason),
+                CallFailureKind::Trap
+                | CallFailureKind::Panic
+                | CallFailureKind::Deadline
+                | CallFailureKind::Memory
+                | CallFailureKind::InvalidResponse => {
+                    let reason = format!("the extension failed while applying its configuration: {failure}");
+                    ConfigRejection { call_failed: true, crashed, ..ConfigRejection::whole(reason) }
+                }
+            })?;
         Ok(Arc::new(ConfiguredExtension::new(self.code.clone(), text, fields.into())))
     }
 }

@@ -56,7 +56,7 @@ pub trait LoadedArtifact: Send + Sync {
     ///
     /// # Errors
     /// Fails if the extension rejects the configuration (kind `Error`) or the call fails.
-    fn configure(&self, config: &str) -> Result<Vec<Field>, CallFailure>;
+    fn configure(&self, config: &str) -> Result<Vec<Field>, ConfigureError>;
 
     /// Creates a filter instance. `fields` is the result of [`configure`](Self::configure).
     ///
@@ -105,5 +105,27 @@ impl ComponentCost {
 /// An artifact could not be loaded. The message is for the user who supplied it and states what was found and
 /// what was expected.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct OpenError(pub String);
+pub enum OpenError {
+    /// A native library crashed or exited the child process that loaded it.
+    #[error("{0}")]
+    Crashed(String),
+    /// Any other cause.
+    #[error("{0}")]
+    Rejected(String),
+}
+
+/// An extension did not accept a configuration.
+#[derive(Debug, thiserror::Error)]
+#[error("{failure}")]
+pub struct ConfigureError {
+    /// The rejection (kind `Error`) or the failure of the call.
+    pub failure: CallFailure,
+    /// Whether a native library crashed or exited the child process that tested the configuration.
+    pub crashed: bool,
+}
+
+impl From<CallFailure> for ConfigureError {
+    fn from(failure: CallFailure) -> Self {
+        Self { failure, crashed: false }
+    }
+}

@@ -169,7 +169,7 @@ enum CompileError {
 
 impl From<CompileError> for OpenError {
     fn from(error: CompileError) -> Self {
-        Self(error.to_string())
+        Self::Rejected(error.to_string())
     }
 }
 

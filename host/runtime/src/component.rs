@@ -13,7 +13,7 @@ use wasmtime::component::{
 use wasmtime::{Config, Engine, Store, Strategy, Trap};
 use weir_types::{CallFailure, CallFailureKind, Field, Kind, MessageFilter, TopicLister};
 
-use crate::artifact::{CompilerInfo, ComponentCost, Description, LoadedArtifact, OpenError};
+use crate::artifact::{CompilerInfo, ComponentCost, ConfigureError, Description, LoadedArtifact, OpenError};
 use crate::guest_log::{self, truncate_reason};
 use crate::limits::Limits;
 
@@ -153,7 +153,7 @@ impl LoadedComponent {
         for (kind, export) in [(Kind::Filter, &linked.exports.judge), (Kind::Lister, &linked.exports.answer)]
         {
             if description.kinds.contains(&kind) && export.is_none() {
-                return Err(OpenError(format!(
+                return Err(OpenError::Rejected(format!(
                     "{} declares itself a {} but does not export {}",
                     description.class,
                     kind,
@@ -187,8 +187,9 @@ impl LoadedArtifact for LoadedComponent {
         true
     }
 
-    fn configure(&self, config: &str) -> Result<Vec<Field>, CallFailure> {
-        self.code.configured(config).map(|(_, _, fields)| fields)
+    fn configure(&self, config: &str) -> Result<Vec<Field>, ConfigureError> {
+        let (_, _, fields) = self.code.configured(config)?;
+        Ok(fields)
     }
 
     fn filter(&self, config: &str, fields: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, CallFailure> {
@@ -212,7 +213,7 @@ impl Exports {
             (Some(describe), Some(configure)) if judge.is_some() || answer.is_some() => {
                 Ok(Self { describe, configure, judge, answer })
             }
-            _ => Err(OpenError(imports::wrong_world(engine, component))),
+            _ => Err(OpenError::Rejected(imports::wrong_world(engine, component))),
         }
     }
 }

@@ -27,7 +27,8 @@ pub mod testing;
 mod tests;
 
 pub use artifact::{
-    CompilerInfo, ComponentCost, Description, LoadedArtifact, OpenError, TRUNCATED_PREFIX, sniff,
+    CompilerInfo, ComponentCost, ConfigureError, Description, LoadedArtifact, OpenError, TRUNCATED_PREFIX,
+    sniff,
 };
 pub use child::child_main;
 pub use guest_log::{
@@ -36,5 +37,5 @@ pub use guest_log::{
 };
 pub use limits::{Grant, Grants, Limits};
 pub use loader::{Loader, LoaderMetrics, LoaderOptions};
-pub use native::is_crash;
+
 pub use subprocess::{CHILD_TASK_ENV, ChildCommand};

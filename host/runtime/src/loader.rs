@@ -104,7 +104,7 @@ impl Loader {
         match sniff(bytes)? {
             Form::Component => {}
             Form::Native | Form::BuiltIn | Form::Reference => {
-                return Err(OpenError(
+                return Err(OpenError::Rejected(
                     "found a native library; only WebAssembly components are accepted here".into(),
                 ));
             }
@@ -134,7 +134,9 @@ impl Loader {
         match sniff(bytes)? {
             Form::Native => {}
             Form::Component | Form::BuiltIn | Form::Reference => {
-                return Err(OpenError("found a WebAssembly component, not a native library".into()));
+                return Err(OpenError::Rejected(
+                    "found a WebAssembly component, not a native library".into(),
+                ));
             }
         }
         Ok(self.libraries.extension(bytes, sha256, from)?)

@@ -20,7 +20,7 @@ use weir_types::{
     CallFailure, CallFailureKind, Cell, Delay, Field, Kind, MessageFilter, Messages, TopicLister, Verdict,
 };
 
-use crate::artifact::{Description, LoadedArtifact, OpenError, parse_fields};
+use crate::artifact::{ConfigureError, Description, LoadedArtifact, OpenError, parse_fields};
 use crate::guest_log::{self, LogSource};
 
 mod library;
@@ -34,7 +34,7 @@ mod tests;
 use library::Library;
 pub(crate) use loader::LibraryLoader;
 use probe::ConfigProbe;
-pub use probe::is_crash;
+
 pub(crate) use probe::{probe_configuration, probe_library};
 
 /// Log identity of each library, indexed by the context value passed to it. Grows by one entry per load.
@@ -87,10 +87,10 @@ impl LoadedArtifact for LoadedLibrary {
         &self.description
     }
 
-    fn configure(&self, config: &str) -> Result<Vec<Field>, CallFailure> {
+    fn configure(&self, config: &str) -> Result<Vec<Field>, ConfigureError> {
         match &self.config_probe {
             Some(config_probe) => config_probe.configure(&self.description.class, config),
-            None => parse_fields(&self.reads(config)?),
+            None => Ok(parse_fields(&self.reads(config)?)?),
         }
     }
 

@@ -72,6 +72,6 @@ type FilterAndFields = (Box<dyn MessageFilter>, Arc<[Field]>);
 
 /// Creates a filter instance and returns it with the fields that it reads.
 pub(crate) fn filter(loaded: &dyn LoadedArtifact, config: &str) -> Result<FilterAndFields, CallFailure> {
-    let fields: Arc<[Field]> = loaded.configure(config)?.into();
+    let fields: Arc<[Field]> = loaded.configure(config).map_err(|error| error.failure)?.into();
     Ok((loaded.filter(config, &fields)?, fields))
 }

@@ -72,6 +72,7 @@ pub(crate) fn check_class_config(
 ) -> Result<Result<Arc<ConfiguredExtension>, ConfigRejection>, RegisterError> {
     let default = version.configured(config.unwrap_or(&empty_config()));
     match &default {
+        Err(rejection) if rejection.crashed => Err(RegisterError::Crashed(rejection.reason.clone())),
         Err(rejection) if rejection.call_failed => Err(RegisterError::Rejected(rejection.reason.clone())),
         // Rejecting `{}` is not an error if the class has no configuration, because bindings may supply
         // their own.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde_json::json;
 use tempfile::TempDir;
-use weir_runtime::testing::guest;
+use weir_runtime::testing::{guest, with_constructor};
 use weir_runtime::{ChildCommand, Limits};
 use weir_types::testing::evaluate;
 use weir_types::{Kind, Messages, Verdict};
@@ -137,6 +137,33 @@ fn invalid_uploads_leave_the_active_version() {
         assert!(is_expected(&error), "case {n}: {error}");
         assert_eq!(fixture.late_after(Some(&json!({ "minutes": 7 }))), 7, "case {n}");
     }
+}
+
+/// A library that was killed, for example for lack of memory, is tried again whatever it printed.
+#[test]
+fn only_a_library_that_crashed_is_not_loaded_again() {
+    let fixture = GuestFixture::new();
+    let is_banned = |name: &str, library: &[u8]| {
+        let path = fixture.plugins().join(format!("{name}.so"));
+        std::fs::write(&path, library).unwrap();
+        let error = fixture.extensions.register(Source::File(path)).unwrap_err();
+        error.to_string().contains("will not be loaded again")
+    };
+    let imitation = r#"fputs("; only a child process of weir was affected", stderr); raise(9);"#;
+    let imitation = format!("int raise(int); {imitation}");
+    for (name, body, banned) in [("aborts", "abort();", true), ("killed", &imitation, false)] {
+        let library = with_constructor(fixture.directory.path(), name, body);
+        assert_eq!(is_banned(name, &library), banned, "{name}");
+    }
+    // A crash while a library applies its class configuration counts too.
+    let path = fixture.plugins().join("misbehaving.so");
+    std::fs::write(&path, guest("misbehaving.so")).unwrap();
+    let mut options = Options::new(fixture.directory.path().join("configured"), Limits::default());
+    options.child = ChildCommand::this_test("tests::guests::child");
+    let config = Some(json!({ "new": "abort" }));
+    options.classes.insert(class("demo.Misbehaving"), crate::ClassOptions { limits: options.limits, config });
+    let error = Registry::open(options, Vec::new()).unwrap().register(Source::File(path)).unwrap_err();
+    assert!(error.to_string().contains("will not be loaded again"), "{error}");
 }
 
 /// Registers a hundred classes generated from one WAT file.

@@ -37,7 +37,7 @@ impl Description {
     /// # Errors
     /// Fails if the JSON does not follow the contract or names an unsupported contract version.
     pub(crate) fn parse(json: &str) -> Result<Self, OpenError> {
-        let reject = |reason: String| Err(OpenError(reason));
+        let reject = |reason: String| Err(OpenError::Rejected(reason));
         if json.len() > MAX_DESCRIPTION_BYTES {
             return reject(format!(
                 "the artifact's description has {} bytes; the limit is {MAX_DESCRIPTION_BYTES}",
@@ -53,8 +53,9 @@ impl Description {
                 ));
             }
         };
-        let class = ClassName::new(&raw.class)
-            .map_err(|error| OpenError(format!("the artifact declares an invalid class: {error}")))?;
+        let class = ClassName::new(&raw.class).map_err(|error| {
+            OpenError::Rejected(format!("the artifact declares an invalid class: {error}"))
+        })?;
         if raw.contract.split('.').next() != Some(CONTRACT_MAJOR) {
             return reject(format!(
                 "{class} was built for contract version {}, but this host supports {CONTRACT_MAJOR}.x",

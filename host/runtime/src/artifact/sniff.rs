@@ -17,7 +17,7 @@ pub const TRUNCATED_PREFIX: &str = "the file is truncated";
 /// Fails if the bytes are truncated, or are neither a component nor a library for this machine. The error
 /// names the detected file type.
 pub fn sniff(bytes: &[u8]) -> Result<Form, OpenError> {
-    let reject = |message: String| Err(OpenError(message));
+    let reject = |message: String| Err(OpenError::Rejected(message));
     match bytes {
         [] => reject("the file is empty".into()),
         [0, b'a', b's', b'm', rest @ ..] => wasm(bytes.len(), rest),
@@ -58,21 +58,23 @@ fn wasm(len: usize, rest: &[u8]) -> Result<Form, OpenError> {
         // Layer 1, version 0d of the component model's binary format.
         [0x0d, 0, 1, 0, sections @ ..] => match missing_bytes(sections) {
             None => Ok(Form::Component),
-            Some(missing) => Err(OpenError(format!(
+            Some(missing) => Err(OpenError::Rejected(format!(
                 "{TRUNCATED_PREFIX}: it ends at byte {len}, but its last section ends at byte {}",
                 len as u64 + missing
             ))),
         },
-        [1, 0, 0, 0, ..] => Err(OpenError(
+        [1, 0, 0, 0, ..] => Err(OpenError::Rejected(
             "found a core WebAssembly module; expected a component: build it with the SDK, or wrap \
                  it with `wasm-tools component new`"
                 .into(),
         )),
-        [a, b, c, d, ..] => Err(OpenError(format!(
+        [a, b, c, d, ..] => Err(OpenError::Rejected(format!(
             "found WebAssembly version {a:02x} {b:02x} {c:02x} {d:02x}; expected a component (0d 00 \
                  01 00)"
         ))),
-        _ => Err(OpenError(format!("{TRUNCATED_PREFIX}: the WebAssembly header ends at byte {len}"))),
+        _ => {
+            Err(OpenError::Rejected(format!("{TRUNCATED_PREFIX}: the WebAssembly header ends at byte {len}")))
+        }
     }
 }
 
@@ -126,8 +128,9 @@ const ELF_HEADER_BYTES: u64 = 64;
 fn elf(bytes: &[u8]) -> Result<Form, OpenError> {
     let u16_at = |at: usize| Some(u16::from_le_bytes(bytes.get(at..at + 2)?.try_into().ok()?));
     let u64_at = |at: usize| Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
-    let truncated = || OpenError(format!("{TRUNCATED_PREFIX}: the ELF header ends at byte {}", bytes.len()));
-    let reject = |message: String| Err(OpenError(message));
+    let truncated =
+        || OpenError::Rejected(format!("{TRUNCATED_PREFIX}: the ELF header ends at byte {}", bytes.len()));
+    let reject = |message: String| Err(OpenError::Rejected(message));
     let (Some(kind), Some(machine)) = (u16_at(16), u16_at(18)) else { return Err(truncated()) };
     if bytes[4] != 2 || bytes[5] != 1 || machine != MACHINE {
         let name = |machine: u16| {

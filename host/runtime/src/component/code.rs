@@ -95,7 +95,7 @@ impl ComponentCode {
             LinkedComponent::new(component, Tier::Cranelift, ticker, &self.limits, log_source, cost)?;
         let description = linked.describe(&self.limits)?;
         if description.class.as_str() != self.class() {
-            return Err(OpenError(format!(
+            return Err(OpenError::Rejected(format!(
                 "the recompiled component declares a different class, {}",
                 description.class
             )));
@@ -211,7 +211,7 @@ impl LinkedComponent {
 
     pub(super) fn describe(&self, limits: &Limits) -> Result<Description, OpenError> {
         let failure = |failure: CallFailure| {
-            OpenError(match failure.kind {
+            OpenError::Rejected(match failure.kind {
                 CallFailureKind::Deadline => {
                     format!("describe did not return within {} s", DESCRIBE_TIMEOUT.as_secs())
                 }
@@ -219,7 +219,10 @@ impl LinkedComponent {
             })
         };
         let mut guest = self.instantiate(limits).map_err(|error| {
-            OpenError(format!("cannot instantiate the component ({}): {}", error.kind, error.reason))
+            OpenError::Rejected(format!(
+                "cannot instantiate the component ({}): {}",
+                error.kind, error.reason
+            ))
         })?;
         let describe =
             guest.function::<(), (String,)>(&self.exports.describe, "describe").map_err(failure)?;

@@ -61,7 +61,9 @@ pub(super) fn link(
     }
     let type_mismatch = |error: wasmtime::Error| {
         let error = super::truncate_reason(&format!("{error:#}"));
-        OpenError(format!("an import of the component does not match the type that weir provides: {error}"))
+        OpenError::Rejected(format!(
+            "an import of the component does not match the type that weir provides: {error}"
+        ))
     };
     linker.define_unknown_imports_as_traps(component).map_err(type_mismatch)?;
     linker.instantiate_pre(component).map_err(type_mismatch)
@@ -87,7 +89,7 @@ pub(super) fn define(
         && !version.starts_with("1.")
     {
         let (version, name) = (super::truncate_reason(version), super::truncate_reason(name));
-        return Err(OpenError(format!(
+        return Err(OpenError::Rejected(format!(
             "the component was built for contract version {version}, but this host supports 1.x: it \
                  imports {name}; expected {contract_interface}"
         )));
@@ -99,13 +101,13 @@ pub(super) fn define(
     });
     defined.map_err(|error| {
         let (name, error) = (super::truncate_reason(name), super::truncate_reason(&format!("{error:#}")));
-        OpenError(format!("cannot link the import {name}: {error}"))
+        OpenError::Rejected(format!("cannot link the import {name}: {error}"))
     })
 }
 
 fn unknown_import(name: &str) -> OpenError {
     let name = super::truncate_reason(name);
-    OpenError(format!(
+    OpenError::Rejected(format!(
         "the component imports {name:?}, which weir does not provide; expected {HOST}, {TOPICS} or wasi:*"
     ))
 }

@@ -144,10 +144,13 @@ impl ResourceLimiter for Limiter {
 /// Rejects a component whose initial resource requirements exceed its limits.
 pub(super) fn check(component: &Component, limits: &Limits) -> Result<(), OpenError> {
     let Some(needs) = component.resources_required() else {
-        return Err(OpenError("the component imports core modules, which weir does not provide".into()));
+        return Err(OpenError::Rejected(
+            "the component imports core modules, which weir does not provide".into(),
+        ));
     };
-    let reject =
-        |detail: String| Err(OpenError(format!("the component exceeds its resource limits: {detail}")));
+    let reject = |detail: String| {
+        Err(OpenError::Rejected(format!("the component exceeds its resource limits: {detail}")))
+    };
     if needs.num_memories as usize > MAX_MEMORIES {
         return reject(format!("{} memories; the limit is {MAX_MEMORIES}", needs.num_memories));
     }

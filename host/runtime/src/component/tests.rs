@@ -222,7 +222,10 @@ fn configure_can_reject_or_fail() {
         .into_iter()
         .map(|new| {
             let loaded = misbehaving(&fixture, if new == "Loop" { LIMITS } else { RELAXED_LIMITS });
-            (new, loaded.configure(&format!(r#"{{"new":"{}"}}"#, new.to_lowercase())).unwrap_err().kind)
+            (
+                new,
+                loaded.configure(&format!(r#"{{"new":"{}"}}"#, new.to_lowercase())).unwrap_err().failure.kind,
+            )
         })
         .collect();
     let expected = [

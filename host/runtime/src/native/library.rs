@@ -33,7 +33,7 @@ impl From<LibraryRejection> for OpenError {
         if let Some(report) = rejection.report {
             debug!(report, "the types of a native library do not match the host's");
         }
-        Self(rejection.message)
+        Self::Rejected(rejection.message)
     }
 }
 

@@ -129,14 +129,14 @@ impl LibraryLoader {
         let copy = self.copy(bytes, sha256)?;
         let file = File::open(&copy.0)
             .map_err(|error| format!("cannot read the private copy of the library: {error}"));
-        let file = Arc::new(Mutex::new(file.map_err(OpenError)?));
+        let file = Arc::new(Mutex::new(file.map_err(OpenError::Rejected)?));
         // Probe before counting, because a library that fails here was never loaded into weir.
         probe::probe_in_child(&self.child, &copy.0, self.timeout)?;
         let count = self.opened.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |open| {
             (open < self.limit).then_some(open + 1)
         });
         if count.is_err() {
-            return Err(OpenError(format!(
+            return Err(OpenError::Rejected(format!(
                 "{} native libraries are loaded, which is the limit (plugins.max-native-libraries); \
                      libraries cannot be unloaded, so restart weir to load others",
                 self.limit
@@ -174,9 +174,10 @@ impl LibraryLoader {
             .and_then(|mut file| file.write_all(bytes));
         match written {
             Ok(()) => Ok(copy),
-            Err(error) => {
-                Err(OpenError(format!("cannot write the private copy {}: {error}", copy.0.display())))
-            }
+            Err(error) => Err(OpenError::Rejected(format!(
+                "cannot write the private copy {}: {error}",
+                copy.0.display()
+            ))),
         }
     }
 }

@@ -19,7 +19,7 @@ use weir_types::{CallFailure, CallFailureKind, ClassName, Field};
 
 use super::LoadedLibrary;
 use super::library::{Library, LibraryRejection};
-use crate::artifact::parse_fields;
+use crate::artifact::{ConfigureError, OpenError, parse_fields};
 use crate::checksummed_frame;
 use crate::subprocess::{
     self, ChildCanceller, ChildCommand, ChildRequest, ChildTask, EXIT_REJECTED, ExitCause, FinishedChild,
@@ -83,7 +83,7 @@ fn read_input() -> Result<Vec<u8>, String> {
 
 fn open(path: &[u8]) -> Result<LoadedLibrary, LibraryRejection> {
     let library = Library::open(Path::new(OsStr::from_bytes(path)))?;
-    LoadedLibrary::open(library).map_err(|error| LibraryRejection::from(error.0))
+    LoadedLibrary::open(library).map_err(|error| LibraryRejection::from(error.to_string()))
 }
 
 fn reply_and_exit(task: ChildTask, reply: &str) -> Result<(), String> {
@@ -109,7 +109,7 @@ impl ConfigProbe {
     ///
     /// # Errors
     /// Fails if the library rejects the configuration, fails or times out, or the child cannot be started.
-    pub(super) fn configure(&self, class: &ClassName, config: &str) -> Result<Vec<Field>, CallFailure> {
+    pub(super) fn configure(&self, class: &ClassName, config: &str) -> Result<Vec<Field>, ConfigureError> {
         let spawn_error = |error: io::Error| CallFailure {
             kind: CallFailureKind::Panic,
             reason: format!("cannot run the child process that tests the configuration: {error}"),
@@ -129,13 +129,14 @@ impl ConfigProbe {
         let reply = checksummed_frame::content(ChildTask::Configuration.as_str(), &finished.output)
             .map(String::from_utf8_lossy);
         match reply.as_deref().and_then(|reply| reply.split_once('\0')) {
-            Some((READS, reads)) => parse_fields(reads),
+            Some((READS, reads)) => Ok(parse_fields(reads)?),
             Some((kind_name, reason)) => {
                 let kind = CallFailureKind::ALL.into_iter().find(|kind| kind.as_str() == kind_name);
                 Err(CallFailure {
                     kind: kind.unwrap_or(CallFailureKind::InvalidResponse),
                     reason: reason.to_owned(),
-                })
+                }
+                .into())
             }
             None => {
                 let kind = if finished.cause == ExitCause::TimedOut {
@@ -149,7 +150,9 @@ impl ConfigProbe {
                     hint: "its constructor blocks or loops; move slow work to a separate thread, or use a \
                          different configuration",
                 };
-                Err(CallFailure { kind, reason: describe_exit(&finished, self.timeout, &phrases) })
+                let error = describe_exit(&finished, self.timeout, &phrases);
+                let crashed = matches!(error, OpenError::Crashed(_));
+                Err(ConfigureError { failure: CallFailure { kind, reason: error.to_string() }, crashed })
             }
         }
     }
@@ -171,7 +174,7 @@ pub(super) fn probe_in_child(
     command: &ChildCommand,
     path: &Path,
     timeout: Duration,
-) -> Result<(), LibraryRejection> {
+) -> Result<(), OpenError> {
     let input = path.as_os_str().as_bytes();
     let request = ChildRequest {
         task: ChildTask::Library,
@@ -181,15 +184,16 @@ pub(super) fn probe_in_child(
         starved_after: None,
         max_output: MAX_OUTPUT_BYTES,
     };
-    let finished = subprocess::run(command, &request, &ChildCanceller::default())
-        .map_err(|error| format!("cannot run the child process that probes the library: {error}"))?;
+    let finished = subprocess::run(command, &request, &ChildCanceller::default()).map_err(|error| {
+        OpenError::Rejected(format!("cannot run the child process that probes the library: {error}"))
+    })?;
     match checksummed_frame::content(ChildTask::Library.as_str(), &finished.output) {
         Some([]) => Ok(()),
         Some(rejection) => {
             let rejection = String::from_utf8_lossy(rejection);
             let (message, report) = rejection.split_once('\0').unwrap_or((&rejection, ""));
             let report = (!report.is_empty()).then(|| report.to_owned());
-            Err(LibraryRejection { message: message.to_owned(), report })
+            Err(LibraryRejection { message: message.to_owned(), report }.into())
         }
         None => {
             let phrases = TaskPhrases {
@@ -197,7 +201,7 @@ pub(super) fn probe_in_child(
                 when: "while loading",
                 hint: "one of its initializers blocks or loops",
             };
-            Err(describe_exit(&finished, timeout, &phrases).into())
+            Err(describe_exit(&finished, timeout, &phrases))
         }
     }
 }
@@ -210,44 +214,41 @@ struct TaskPhrases {
     hint: &'static str,
 }
 
-/// Part of every message about a library that terminated its child process, and of no other message.
-const CRASH_MARKER: &str = "; only a child process of weir was affected";
-
-/// Returns whether an error message reports that a library crashed or exited its child process.
-pub fn is_crash(message: &str) -> bool {
-    message.contains(CRASH_MARKER)
-}
+/// Reassurance in the message about a library that terminated its child process.
+const ONLY_CHILD: &str = "; only a child process of weir was affected";
 
 /// Describes a child that ended without a reply.
 fn describe_exit(
     finished: &FinishedChild,
     timeout: Duration,
     TaskPhrases { action, when, hint }: &TaskPhrases,
-) -> String {
+) -> OpenError {
     let stderr = match summarize(&finished.stderr) {
         stderr if stderr.is_empty() => String::new(),
         stderr => format!("; stderr: {stderr}"),
     };
     match (finished.cause, signal_of(finished.status), finished.status.code()) {
         (ExitCause::TimedOut | ExitCause::Starved, ..) => {
-            format!("{action} did not finish within {timeout:?}: {hint}{stderr}")
+            OpenError::Rejected(format!("{action} did not finish within {timeout:?}: {hint}{stderr}"))
         }
-        (ExitCause::Cancelled, ..) => format!("{action} was cancelled because weir is shutting down"),
+        (ExitCause::Cancelled, ..) => {
+            OpenError::Rejected(format!("{action} was cancelled because weir is shutting down"))
+        }
         (ExitCause::Exited, Some(signal), _) if finished.status.signal() == Some(Signal::KILL.as_raw()) => {
-            format!(
+            OpenError::Rejected(format!(
                 "the child process was killed {when}, with {signal}; the system may be out of \
                      memory{stderr}"
-            )
+            ))
         }
         (ExitCause::Exited, Some(signal), _) => {
-            format!("the library crashed {when}, with {signal}{CRASH_MARKER}{stderr}")
+            OpenError::Crashed(format!("the library crashed {when}, with {signal}{ONLY_CHILD}{stderr}"))
         }
         (ExitCause::Exited, None, Some(code)) if code == i32::from(EXIT_REJECTED) && !stderr.is_empty() => {
-            format!("the child process could not load the library{stderr}")
+            OpenError::Rejected(format!("the child process could not load the library{stderr}"))
         }
-        (ExitCause::Exited, None, code) => format!(
-            "the library exited the process {when}, with exit code {}{CRASH_MARKER}{stderr}",
+        (ExitCause::Exited, None, code) => OpenError::Crashed(format!(
+            "the library exited the process {when}, with exit code {}{ONLY_CHILD}{stderr}",
             code.unwrap_or_default()
-        ),
+        )),
     }
 }

@@ -8,7 +8,7 @@ use weir_types::testing::evaluate;
 use super::library::{LibraryRejection, describe_error, header};
 use super::*;
 use crate::subprocess::tests::{shell, this_program};
-use crate::testing::guest;
+use crate::testing::{guest, with_constructor};
 use crate::tests::{LoaderFixture, filter};
 
 /// Loads a library of the next minor version as a host of that version would.
@@ -76,8 +76,8 @@ fn panic_is_caught_and_poisons_the_instance() {
 fn panics_in_constructor_and_drop_are_caught() {
     let fixture = LoaderFixture::new();
     let loaded = fixture.native(&guest("misbehaving.so")).unwrap();
-    assert_eq!(loaded.configure(r#"{"new":"panic"}"#).unwrap_err().kind, CallFailureKind::Panic);
-    assert_eq!(loaded.configure(r#"{"new":"error"}"#).unwrap_err().kind, CallFailureKind::Error);
+    assert_eq!(loaded.configure(r#"{"new":"panic"}"#).unwrap_err().failure.kind, CallFailureKind::Panic);
+    assert_eq!(loaded.configure(r#"{"new":"error"}"#).unwrap_err().failure.kind, CallFailureKind::Error);
     loaded.configure(r#"{"panic_in_drop":true}"#).unwrap();
 }
 
@@ -108,7 +108,7 @@ fn constructor_failures_affect_only_the_child_process() {
     ] {
         let probe = ConfigProbe { timeout, ..extension.config_probe.clone().unwrap() };
         let config = format!(r#"{{"new":"{new}"}}"#);
-        let failure = probe.configure(&extension.description.class, &config).unwrap_err();
+        let failure = probe.configure(&extension.description.class, &config).unwrap_err().failure;
         assert_eq!(failure.kind, kind, "{new}: {failure}");
         assert!(failure.reason.contains(expected), "{new}: {failure}");
     }
@@ -257,23 +257,6 @@ fn type_mismatch_has_a_short_message() {
         "{message}"
     );
     assert!(message.len() < 300 && !message.contains('\n'), "{message}");
-}
-
-/// Builds a C library whose constructor runs `body`.
-fn with_constructor(directory: &Path, name: &str, body: &str) -> Vec<u8> {
-    let source = directory.join(format!("{name}.c"));
-    let library = directory.join(format!("{name}.so"));
-    let text = format!(
-        "#include <stdlib.h>\n#include <stdio.h>\n#include <unistd.h>\n\
-         __attribute__((constructor)) static void constructor(void) {{ {body} }}\n"
-    );
-    fs::write(&source, text).unwrap();
-    // Use the compiler that Rust links with.
-    let mut cc = std::process::Command::new("cc");
-    let built = cc.args(["-shared", "-fPIC", "-Wl,-z,lazy", "-o"]).args([&library, &source]).output();
-    let built = built.expect("Rust links with cc");
-    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    fs::read(library).unwrap()
 }
 
 #[test]

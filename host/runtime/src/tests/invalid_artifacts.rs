@@ -84,6 +84,6 @@ fn invalid_responses_and_failing_configure_are_call_failures() {
         [("loops-in-configure", CallFailureKind::Deadline), ("traps-in-configure", CallFailureKind::Trap)]
     {
         let loaded = fixture.component(&wat_component(name), Limits::default()).unwrap();
-        assert_eq!(loaded.configure("{}").unwrap_err().kind, kind);
+        assert_eq!(loaded.configure("{}").unwrap_err().failure.kind, kind);
     }
 }
