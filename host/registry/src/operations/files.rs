@@ -290,8 +290,16 @@ fn unregister_file_classes(
 }
 
 /// Records that a file was deleted. A new file at this path is loaded whatever its content.
+///
+/// This precedes [`file_deleted`] and clears the rejection that it looks for, so the last valid version of a
+/// rejected file is detached here.
 pub(crate) fn forget_digest(state: &State, path: &Path) {
     let mut writer = state.lock();
+    if let Some(loader) = state.loader.as_ref().filter(|_| writer.files.rejection(path).is_some()) {
+        for class in state.table.load().classes_provided_by(path) {
+            detach_from_file(state, loader, &writer, &class);
+        }
+    }
     writer.clear_file_rejection(path);
     writer.files.forget_digest(path);
 }

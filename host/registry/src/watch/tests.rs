@@ -294,6 +294,23 @@ fn renamed_file_stays_active() {
 }
 
 #[test]
+fn deleting_a_rejected_file_keeps_its_last_valid_version() {
+    with_events_and_polling(|options| {
+        let watched = WatcherFixture::new(options);
+        let registry = &watched.fixture.extensions;
+        let path = watched.fixture.write("f.wasm", &component("demo.F", "1"));
+        watched.wait_for_version(Some("1"));
+        watched.fixture.write("f.wasm", b"<html>");
+        watched.watcher.rescan();
+        assert_eq!(registry.rejected_files().len(), 1);
+        fs::remove_file(path).unwrap();
+        // A rescan could overtake the file system event.
+        weir_types::testing::wait_until("the deletion", || registry.known_files().is_empty());
+        assert_eq!(watched.fixture.active_version("demo.F").as_deref(), Some("1"), "{options:?}");
+    });
+}
+
+#[test]
 fn changes_made_while_stopped_are_detected_at_startup() {
     let mut fixture = RegistryFixture::new();
     fixture.register_file("f.wasm", &component("demo.F", "1")).unwrap();
