@@ -81,14 +81,20 @@ impl LoadedArtifact for Builtin {
     fn filter(&self, config: &str, _: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, CallFailure> {
         match &self.factory {
             Factory::Filter(new) => new(&parse(config)?),
-            Factory::Lister(_) => Err(error(format!("{} is not a filter", self.description.class))),
+            Factory::Lister(_) => Err(CallFailure::new(
+                CallFailureKind::Error,
+                format!("{} is not a filter", self.description.class),
+            )),
         }
     }
 
     fn lister(&self, config: &str) -> Result<Box<dyn TopicLister>, CallFailure> {
         match &self.factory {
             Factory::Lister(new) => new(&parse(config)?),
-            Factory::Filter(_) => Err(error(format!("{} is not a lister", self.description.class))),
+            Factory::Filter(_) => Err(CallFailure::new(
+                CallFailureKind::Error,
+                format!("{} is not a lister", self.description.class),
+            )),
         }
     }
 }
@@ -104,10 +110,7 @@ fn describe(class: ClassName, kind: Kind) -> Description {
 }
 
 fn parse(config: &str) -> Result<Value, CallFailure> {
-    serde_json::from_str(config)
-        .map_err(|cause| error(format!("the configuration is not valid JSON: {cause}")))
-}
-
-fn error(reason: String) -> CallFailure {
-    CallFailure { kind: CallFailureKind::Error, reason }
+    serde_json::from_str(config).map_err(|cause| {
+        CallFailure::new(CallFailureKind::Error, format!("the configuration is not valid JSON: {cause}"))
+    })
 }

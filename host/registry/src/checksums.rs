@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use weir_types::{ClassName, yielding_chunks};
 
+use crate::errors::RegisterError;
 use crate::info::RegisterOutcome;
 
 /// Checksums of an artifact. The CRC32 shows whether a registration has changed, and the SHA-256 is the
@@ -27,6 +28,15 @@ impl Checksums {
             sha256.update(chunk);
         }
         Self { crc32: crc32.finalize(), sha256: hex(&sha256.finalize()), size: bytes.len() as u64 }
+    }
+
+    /// Checks that a different artifact for `class` does not have the CRC32 of this registered one.
+    pub(crate) fn check_distinct(&self, new: &Self, class: &ClassName) -> Result<(), RegisterError> {
+        if self.crc32 != new.crc32 {
+            return Ok(());
+        }
+        let (registered, found) = (self.sha256.clone(), new.sha256.clone());
+        Err(RegisterError::ChecksumConflict { class: class.clone(), crc32: new.crc32, registered, found })
     }
 
     /// Returns the outcome of registering this artifact as `class`.

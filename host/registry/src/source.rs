@@ -33,7 +33,7 @@ pub enum Source {
         /// The sender, as shown in the extension list: `PUT from 127.0.0.1:41000`.
         from: String,
     },
-    /// A component or [`Reference`] that a RocketMQ group registers for itself (request 302).
+    /// A component or [`Reference`](crate::Reference) that a RocketMQ group registers for itself (request 302).
     Group {
         /// The topic and group.
         group: Scope,

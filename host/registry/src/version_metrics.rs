@@ -162,10 +162,7 @@ mod tests {
 
     fn version(version: &str) -> Version {
         let builtin = Builtin::filter(class(), Vec::new(), |_| {
-            Err(CallFailure {
-                kind: CallFailureKind::Error,
-                reason: "this filter is never instantiated".to_owned(),
-            })
+            Err(CallFailure::new(CallFailureKind::Error, "this filter is never instantiated".to_owned()))
         });
         Version::new(Arc::new(builtin.with_version(version)), "", None).unwrap()
     }

@@ -237,11 +237,13 @@ impl Guest {
         P: ComponentNamedList + Lower,
         R: ComponentNamedList + Lift,
     {
-        self.instance.get_typed_func(&mut self.store, export).map_err(|error| CallFailure {
-            kind: CallFailureKind::InvalidResponse,
-            reason: truncate_reason(&format!(
-                "the type of the exported function {name} does not match the contract: {error:#}"
-            )),
+        self.instance.get_typed_func(&mut self.store, export).map_err(|error| {
+            CallFailure::new(
+                CallFailureKind::InvalidResponse,
+                truncate_reason(&format!(
+                    "the type of the exported function {name} does not match the contract: {error:#}"
+                )),
+            )
         })
     }
 
@@ -257,9 +259,8 @@ impl Guest {
         P: ComponentNamedList + Lower,
         R: ComponentNamedList + Lift,
     {
-        if let Some(CallFailure { kind, reason }) = &self.first_failure {
-            let reason = format!("this instance failed earlier and must be discarded: {reason}");
-            return Err(CallFailure { kind: *kind, reason });
+        if let Some(failure) = &self.first_failure {
+            return Err(failure.repeated());
         }
         InstanceState::begin_call(&mut self.store, deadline);
         let result = function.call(&mut self.store, params);
@@ -281,25 +282,25 @@ fn classify_failure(error: &wasmtime::Error, state: &mut InstanceState) -> CallF
     };
     if state.limiter.growth_denied() {
         let limit = state.limiter.limit();
-        return CallFailure {
-            kind: CallFailureKind::Memory,
-            reason: with_last_error(format!("the component exceeded its memory limit of {limit} bytes")),
-        };
+        return CallFailure::new(
+            CallFailureKind::Memory,
+            with_last_error(format!("the component exceeded its memory limit of {limit} bytes")),
+        );
     }
     match error.downcast_ref::<Trap>() {
         Some(Trap::Interrupt) => {
-            CallFailure { kind: CallFailureKind::Deadline, reason: "the call exceeded its deadline".into() }
+            CallFailure::new(CallFailureKind::Deadline, "the call exceeded its deadline")
         }
-        Some(Trap::UnreachableCodeReached) => CallFailure {
-            kind: CallFailureKind::Trap,
-            reason: with_last_error("the component panicked or aborted".into()),
-        },
+        Some(Trap::UnreachableCodeReached) => CallFailure::new(
+            CallFailureKind::Trap,
+            with_last_error("the component panicked or aborted".into()),
+        ),
         // Rust and C keep their stack in linear memory, and it overflows past the lower bound.
-        Some(trap @ Trap::MemoryOutOfBounds) => CallFailure {
-            kind: CallFailureKind::Trap,
-            reason: with_last_error(format!("{trap}; this may be a stack overflow from deep recursion")),
-        },
-        Some(trap) => CallFailure { kind: CallFailureKind::Trap, reason: with_last_error(trap.to_string()) },
+        Some(trap @ Trap::MemoryOutOfBounds) => CallFailure::new(
+            CallFailureKind::Trap,
+            with_last_error(format!("{trap}; this may be a stack overflow from deep recursion")),
+        ),
+        Some(trap) => CallFailure::new(CallFailureKind::Trap, with_last_error(trap.to_string())),
         None => {
             let reason = truncate_reason(&format!("{error:#}"));
             let reason = match reason.contains(imports::CLOCKS) {

@@ -97,11 +97,10 @@ impl LoadedArtifact for LoadedLibrary {
     fn filter(&self, config: &str, fields: &Arc<[Field]>) -> Result<Box<dyn MessageFilter>, CallFailure> {
         let filter = (self.library.filter)(config.into()).into_result().map_err(to_call_failure)?;
         if parse_fields(filter.reads().as_str())? != **fields {
-            return Err(CallFailure {
-                kind: CallFailureKind::InvalidResponse,
-                reason: "the filter declared different fields than it did earlier for the same configuration"
-                    .into(),
-            });
+            return Err(CallFailure::new(
+                CallFailureKind::InvalidResponse,
+                "the filter declared different fields than it did earlier for the same configuration",
+            ));
         }
         Ok(Box::new(NativeFilter {
             filter,
@@ -122,10 +121,10 @@ impl LoadedArtifact for LoadedLibrary {
 fn to_call_failure(failure: Failure) -> CallFailure {
     match failure {
         Failure::Error(reason) => {
-            CallFailure { kind: CallFailureKind::Error, reason: guest_log::truncate_reason(&reason) }
+            CallFailure::new(CallFailureKind::Error, guest_log::truncate_reason(&reason))
         }
         Failure::Panic(reason) => {
-            CallFailure { kind: CallFailureKind::Panic, reason: guest_log::truncate_reason(&reason) }
+            CallFailure::new(CallFailureKind::Panic, guest_log::truncate_reason(&reason))
         }
     }
 }
@@ -149,9 +148,8 @@ impl MessageFilter for NativeFilter {
         rows: &[u32],
         verdicts: &mut Vec<Verdict>,
     ) -> Result<(), CallFailure> {
-        if let Some(CallFailure { kind, reason }) = &self.first_failure {
-            let reason = format!("this instance failed earlier and must be discarded: {reason}");
-            return Err(CallFailure { kind: *kind, reason });
+        if let Some(failure) = &self.first_failure {
+            return Err(failure.repeated());
         }
         if rows.is_empty() {
             return Ok(());
@@ -177,8 +175,7 @@ impl MessageFilter for NativeFilter {
         };
         self.columns = reused(columns);
         if let RSome(reason) = panicked {
-            let failure =
-                CallFailure { kind: CallFailureKind::Panic, reason: guest_log::truncate_reason(&reason) };
+            let failure = CallFailure::new(CallFailureKind::Panic, guest_log::truncate_reason(&reason));
             self.first_failure = Some(failure.clone());
             return Err(failure);
         }

@@ -63,6 +63,19 @@ pub struct CallFailure {
     pub reason: String,
 }
 
+impl CallFailure {
+    /// Creates a failure.
+    pub fn new(kind: CallFailureKind, reason: impl Into<String>) -> Self {
+        Self { kind, reason: reason.into() }
+    }
+
+    /// Returns the failure of a later call to the instance that failed with this one.
+    #[cold]
+    pub fn repeated(&self) -> Self {
+        Self::new(self.kind, format!("this instance failed earlier and must be discarded: {}", self.reason))
+    }
+}
+
 /// The kind of a call failure. Each kind is counted separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum CallFailureKind {

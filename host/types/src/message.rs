@@ -1,8 +1,8 @@
 //! Batch view of messages for filters: a row per message and a column per field that some filter reads.
 //!
 //! A view is built once per batch and shared by all filters of a chain. Its cells borrow from the stored
-//! entries, in the layout that native libraries use (`native.rs`). If all filters are components, properties
-//! are copied directly into the component layout instead (`component/columns.rs`).
+//! entries, in the layout that native libraries use. If all filters are components, properties
+//! are copied directly into the component layout instead. `weir-runtime` reads both.
 //!
 //! `projection.rs` extracts properties, `delivery_context.rs` adds subscription and consumer fields, and
 //! `column.rs` stores cells. `mapping.rs` locates a filter's columns, and `shared.rs` shares extracted

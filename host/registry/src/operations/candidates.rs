@@ -235,21 +235,13 @@ fn delete_candidate(
 
 /// Checks that a candidate differs from the active version and could be activated.
 fn check_differs(entry: &Entry, checksums: &Checksums, config: Option<&Value>) -> Result<(), RegisterError> {
-    let class = || entry.registration.key.class.clone();
+    let class = &entry.registration.key.class;
     let active = &entry.registration.active.checksums;
     if active.sha256 == checksums.sha256 {
         let same = config.is_none_or(|config| entry.config.as_deref().unwrap_or(&empty_config()) == config);
-        return if same { Err(RegisterError::AlreadyActive { class: class() }) } else { Ok(()) };
+        return if same { Err(RegisterError::AlreadyActive { class: class.clone() }) } else { Ok(()) };
     }
-    if active.crc32 == checksums.crc32 {
-        return Err(RegisterError::ChecksumConflict {
-            class: class(),
-            crc32: checksums.crc32,
-            registered: active.sha256.clone(),
-            found: checksums.sha256.clone(),
-        });
-    }
-    Ok(())
+    active.check_distinct(checksums, class)
 }
 
 fn stored(incoming: &IncomingArtifact, version: &Version) -> StoredCandidate {

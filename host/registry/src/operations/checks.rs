@@ -133,14 +133,7 @@ pub(crate) fn unchanged(
         let unchanged = entry.opened.is_ok() && entry.is_configured();
         return Ok(unchanged.then(|| checksums.outcome(class.clone(), true, false)));
     }
-    if registered.crc32 == checksums.crc32 {
-        return Err(RegisterError::ChecksumConflict {
-            class: class.clone(),
-            crc32: checksums.crc32,
-            registered: registered.sha256.clone(),
-            found: checksums.sha256.clone(),
-        });
-    }
+    registered.check_distinct(checksums, class)?;
     Ok(None)
 }
 

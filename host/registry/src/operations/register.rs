@@ -54,17 +54,11 @@ pub(crate) fn prepare_upload(
     source: Source,
 ) -> Result<(&ArtifactLoader, IncomingArtifact), RegisterError> {
     let loader = state.loader()?;
-    let (class, bytes, crc32, sha256, config, force, from) = match source {
+    let (scope, class, bytes, crc32, sha256, config, force, from) = match source {
         Source::Upload { class, bytes, crc32, sha256, config, force, from } => {
-            (class, bytes, crc32, sha256, config, force, from)
+            (Scope::Installed, class, bytes, crc32, sha256, config, force, from)
         }
-        Source::Group { group, class, bytes, from } => {
-            let (checksums, origin) = (loader.verify_upload(&bytes, None, None)?, Origin::Upload(from));
-            let (declared, config) = (Some(class), None);
-            let incoming =
-                IncomingArtifact { scope: group, bytes, checksums, origin, declared, config, force: false };
-            return Ok((loader, incoming));
-        }
+        Source::Group { group, class, bytes, from } => (group, class, bytes, None, None, None, false, from),
         Source::File(_) => {
             return Err(RegisterError::Rejected("expected an upload, but the source is a file".to_owned()));
         }
@@ -77,7 +71,6 @@ pub(crate) fn prepare_upload(
     if config.is_some() && state.set_by_file(&class) {
         return Err(RegisterError::ConfigSetByFile { key: config_key(&class) });
     }
-    let scope = Scope::Installed;
     Ok((loader, IncomingArtifact { scope, bytes, checksums, origin, declared: Some(class), config, force }))
 }
 
@@ -130,11 +123,13 @@ pub(crate) fn admit(
         Origin::Detached(_) | Origin::Upload(_) | Origin::BuiltIn => None,
     });
     let failed = |error| RegisterFailure { class: expected.clone(), sha256: None, error };
+    let already_active = || {
+        let Some(class) = declared else { return Ok(None) };
+        let outcome = unchanged(state, &incoming.key(class), checksums)?;
+        outcome.map_or(Ok(None), |outcome| configure_unchanged(state, outcome, config.as_ref()))
+    };
     let form = loader.form(bytes, origin, scope).map_err(failed)?;
-    if let Some(class) = declared
-        && let Some(outcome) = unchanged(state, &incoming.key(class), checksums).map_err(failed)?
-        && let Some(outcome) = configure_unchanged(state, outcome, config.as_ref()).map_err(failed)?
-    {
+    if let Some(outcome) = already_active().map_err(failed)? {
         return Ok(outcome);
     }
     if let Some(class) = &expected {
@@ -145,10 +140,7 @@ pub(crate) fn admit(
     }
     let permit = loader.permit();
     // An identical artifact may have been activated while this thread waited for the permit.
-    if let Some(class) = declared
-        && let Some(outcome) = unchanged(state, &incoming.key(class), checksums).map_err(failed)?
-        && let Some(outcome) = configure_unchanged(state, outcome, config.as_ref()).map_err(failed)?
-    {
+    if let Some(outcome) = already_active().map_err(failed)? {
         return Ok(outcome);
     }
     let already_loaded = expected

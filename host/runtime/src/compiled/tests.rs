@@ -93,8 +93,8 @@ fn compiler(winch_from: usize) -> (Compiler, Runtime, tempfile::TempDir) {
 
 impl Compiler {
     fn counts(&self) -> [u64; 3] {
-        let CompileCounters { compilations, cache_hits: found, damaged, .. } = &self.counters;
-        [compilations, found, damaged].map(|counter| counter.load(Ordering::Relaxed))
+        let CompileCounters { compilations, cache_hits, damaged, .. } = &self.counters;
+        [compilations, cache_hits, damaged].map(|counter| counter.load(Ordering::Relaxed))
     }
 
     fn open(&self, runtime: &Runtime, bytes: &[u8]) -> (LoadedComponent, Tier) {

@@ -140,9 +140,7 @@ impl ComponentCode {
                 };
                 Ok((guest, source, parse_fields(&json)?))
             }
-            Err(reason) => {
-                Err(CallFailure { kind: CallFailureKind::Error, reason: super::truncate_reason(&reason) })
-            }
+            Err(reason) => Err(CallFailure::new(CallFailureKind::Error, super::truncate_reason(&reason))),
         }
     }
 }

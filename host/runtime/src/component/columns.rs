@@ -140,12 +140,12 @@ fn padded(length: usize) -> usize {
 }
 
 fn too_large(n: usize) -> CallFailure {
-    CallFailure {
-        kind: CallFailureKind::Memory,
-        reason: format!(
+    CallFailure::new(
+        CallFailureKind::Memory,
+        format!(
             "the fields that the filter reads from {n} messages exceed the limit of {MAX_BATCH_BYTES} bytes"
         ),
-    }
+    )
 }
 
 impl Column {

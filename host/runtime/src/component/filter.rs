@@ -34,17 +34,16 @@ impl FilterInstance {
     fn new(code: &Arc<ComponentCode>, config: &str, fields: &[Field]) -> Result<Self, CallFailure> {
         let (mut guest, source, found) = code.configured(config)?;
         if found != fields {
-            return Err(CallFailure {
-                kind: CallFailureKind::InvalidResponse,
-                reason: "the filter declared different fields than it did earlier for the same configuration"
-                    .into(),
-            });
+            return Err(CallFailure::new(
+                CallFailureKind::InvalidResponse,
+                "the filter declared different fields than it did earlier for the same configuration",
+            ));
         }
         let Some(judge) = &source.linked.exports.judge else {
-            return Err(CallFailure {
-                kind: CallFailureKind::Error,
-                reason: format!("{} is not a filter", code.class()),
-            });
+            return Err(CallFailure::new(
+                CallFailureKind::Error,
+                format!("{} is not a filter", code.class()),
+            ));
         };
         let judge = guest.function(judge, "judge")?;
         Ok(Self { guest, judge, source })
@@ -97,9 +96,7 @@ impl MessageFilter for ComponentFilter {
         guest.store.data_mut().payloads.clear();
         match response?.0 {
             Ok(response) => verdicts::read(&response, rows.len(), verdicts),
-            Err(reason) => {
-                Err(CallFailure { kind: CallFailureKind::Error, reason: truncate_reason(&reason) })
-            }
+            Err(reason) => Err(CallFailure::new(CallFailureKind::Error, truncate_reason(&reason))),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Entry points into this module for the fuzz targets in `testing/fuzz.rs`.
+//! Entry points into this module for the fuzz targets in `tests/fuzz.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -22,10 +22,10 @@ impl ComponentLister {
     pub(super) fn new(code: &Arc<ComponentCode>, config: &str) -> Result<Self, CallFailure> {
         let (mut guest, source, _) = code.configured(config)?;
         let Some(answer) = &source.linked.exports.answer else {
-            return Err(CallFailure {
-                kind: CallFailureKind::Error,
-                reason: format!("{} is not a lister", code.class()),
-            });
+            return Err(CallFailure::new(
+                CallFailureKind::Error,
+                format!("{} is not a lister", code.class()),
+            ));
         };
         let answer = guest.function(answer, "answer")?;
         Ok(Self { guest, answer, source })
@@ -39,9 +39,9 @@ impl TopicLister for ComponentLister {
         {
             *self = optimized;
         }
-        let failure = |kind: CallFailureKind, reason: String| CallFailure { kind, reason };
+
         let request = serde_json::to_string(request).map_err(|error| {
-            failure(CallFailureKind::Error, format!("cannot serialize the listing request: {error}"))
+            CallFailure::new(CallFailureKind::Error, format!("cannot serialize the listing request: {error}"))
         })?;
         let sets = &mut self.guest.store.data_mut().sets;
         sets.topics = Some(topics.clone());
@@ -49,17 +49,18 @@ impl TopicLister for ComponentLister {
         let answer = self.guest.call(&self.answer, (request,), self.source.code.limits().deadline);
         let state = self.guest.store.data_mut();
         state.sets.topics = None;
-        let set = answer?.0.map_err(|reason| failure(CallFailureKind::Error, truncate_reason(&reason)))?;
+        let set =
+            answer?.0.map_err(|reason| CallFailure::new(CallFailureKind::Error, truncate_reason(&reason)))?;
         let set = state.drop_set(set).map_err(|error| {
-            failure(
+            CallFailure::new(
                 CallFailureKind::InvalidResponse,
                 format!("the lister returned an invalid topic set: {error}"),
             )
         })?;
         if set.call_id != state.sets.call_id {
-            return Err(failure(
+            return Err(CallFailure::new(
                 CallFailureKind::InvalidResponse,
-                "the lister returned a topic set from an earlier call".into(),
+                "the lister returned a topic set from an earlier call",
             ));
         }
         Ok(set.topics)

@@ -45,10 +45,7 @@ pub(super) fn read(response: &[u8], n: usize, verdicts: &mut Vec<Verdict>) -> Re
 }
 
 fn invalid_response(detail: &str) -> Result<(), CallFailure> {
-    Err(CallFailure {
-        kind: CallFailureKind::InvalidResponse,
-        reason: format!("the filter returned {detail}"),
-    })
+    Err(CallFailure::new(CallFailureKind::InvalidResponse, format!("the filter returned {detail}")))
 }
 
 #[cfg(test)]

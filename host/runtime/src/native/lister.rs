@@ -34,20 +34,20 @@ impl NativeLister {
 
 impl TopicLister for NativeLister {
     fn answer(&mut self, request: &ListRequest, topics: &Arc<dyn Topics>) -> Result<TopicSet, CallFailure> {
-        if let Some(CallFailure { kind, reason }) = &self.first_failure {
-            let reason = format!("this instance failed earlier and must be discarded: {reason}");
-            return Err(CallFailure { kind: *kind, reason });
+        if let Some(failure) = &self.first_failure {
+            return Err(failure.repeated());
         }
-        let request = serde_json::to_string(request).map_err(|error| CallFailure {
-            kind: CallFailureKind::Error,
-            reason: format!("cannot serialize the listing request: {error}"),
+        let request = serde_json::to_string(request).map_err(|error| {
+            CallFailure::new(CallFailureKind::Error, format!("cannot serialize the listing request: {error}"))
         })?;
         let sets = SetTable { topics: topics.clone(), slots: RefCell::default() };
         let borrowed = TopicSets_TO::from_ptr(&sets, TD_Opaque);
         match self.lister.answer(request.as_str().into(), borrowed) {
-            ROk(handle) => sets.get(handle).map_err(|error| CallFailure {
-                kind: CallFailureKind::InvalidResponse,
-                reason: format!("the lister returned an invalid topic set: {error}"),
+            ROk(handle) => sets.get(handle).map_err(|error| {
+                CallFailure::new(
+                    CallFailureKind::InvalidResponse,
+                    format!("the lister returned an invalid topic set: {error}"),
+                )
             }),
             RErr(failure) => {
                 let panicked = matches!(failure, Failure::Panic(_));

@@ -110,9 +110,11 @@ impl ConfigProbe {
     /// # Errors
     /// Fails if the library rejects the configuration, fails or times out, or the child cannot be started.
     pub(super) fn configure(&self, class: &ClassName, config: &str) -> Result<Vec<Field>, ConfigureError> {
-        let spawn_error = |error: io::Error| CallFailure {
-            kind: CallFailureKind::Panic,
-            reason: format!("cannot run the child process that tests the configuration: {error}"),
+        let spawn_error = |error: io::Error| {
+            CallFailure::new(
+                CallFailureKind::Panic,
+                format!("cannot run the child process that tests the configuration: {error}"),
+            )
         };
         let copy = self.copy().map_err(spawn_error)?;
         let input = [copy.as_os_str().as_bytes(), b"\0", config.as_bytes()].concat();

@@ -232,7 +232,7 @@ fn large_value_does_not_inflate_later_batches() {
     assert!(columns.columns.iter().all(|column| column.row_estimate <= MAX_INLINE_PAYLOAD_BYTES));
 }
 
-/// Arbitrary messages and row subsets round-trip; see `testing/fuzz.rs`.
+/// Arbitrary messages and row subsets round-trip; see `tests/fuzz.rs`.
 #[test]
 fn fuzz_batches_round_trip() {
     let filter = [
