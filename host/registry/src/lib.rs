@@ -1,0 +1,70 @@
+//! Extension registry: the active version of each class, with trials, candidates and rollback, persisted on
+//! disk and fed by uploads and the plugin directory. `weir-runtime` loads and calls the artifacts.
+//!
+//! Reading order, bottom-up:
+//!
+//! 1. Vocabulary: `options`, `errors`, `schema`, `reference`, `stats`, `info` and `checksums`.
+//! 2. Stored data: `records` and `persistence`; `source` for what arrives.
+//! 3. A loaded version: `configured`, `config_cache` and `version`; `builtin` for those built into weir.
+//! 4. What lookups read: `candidate`, `trial`, `entry` and `table`.
+//! 5. The parts that own state: `loader` (with `opener` and `load_permits`), `plugin_files`, `crashes`,
+//!    `trial_policy` and `version_metrics`. `state` joins them and holds the writer lock.
+//! 6. `operations`: one module for each kind of change.
+//! 7. The entry points: [`Registry`], and [`Watcher`] for the plugin directory.
+
+mod builtin;
+mod candidate;
+mod checksums;
+mod config_cache;
+mod configured;
+mod crashes;
+mod entry;
+mod errors;
+#[cfg(test)]
+mod fixture;
+mod info;
+
+mod load_permits;
+mod loader;
+mod opener;
+mod operations;
+mod options;
+mod persistence;
+mod plugin_files;
+mod records;
+mod reference;
+mod registry;
+mod schema;
+mod source;
+mod state;
+mod stats;
+mod table;
+#[cfg(test)]
+mod tests;
+mod trial;
+mod trial_policy;
+mod version;
+mod version_metrics;
+mod watch;
+
+pub use builtin::Builtin;
+pub use candidate::Candidate;
+pub use checksums::digest_of;
+pub use configured::{ConfiguredExtension, VersionIdentity};
+pub use errors::{ConfigError, RegisterError, RemoveError, RollbackError, Unavailable};
+pub use info::{
+    CandidateInfo, ClassConfig, ExtensionInfo, GroupRegistration, Inspection, PreviousVersion,
+    RegisterOutcome, RejectedFile, RollbackOutcome, RolledBackVersion, TrialInfo,
+};
+
+pub use operations::config_check::ConfigCheck;
+pub use options::{ClassOptions, MAX_CANDIDATES, MAX_GROUP_BYTES, MAX_GROUPS, Options, TrialRule};
+pub use reference::Reference;
+pub use registry::Registry;
+pub use schema::{MAX_CONFIG_BYTES, MAX_CONFIG_DEPTH, MAX_SCHEMA_BYTES, check_config_limits};
+pub use source::Source;
+pub use state::ClassUsage;
+pub use stats::{BatchStats, CallStats};
+pub use trial::Trial;
+pub use version_metrics::VersionTotals;
+pub use watch::{WatchOptions, Watcher};

@@ -1,0 +1,153 @@
+//! Registry options, from `[plugins]` and `[extensions."…"]` in the configuration file, and the fixed limits.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use serde_json::Value;
+use weir_runtime::{ChildCommand, Limits, LoaderOptions};
+use weir_types::{ClassName, Kind};
+
+/// Maximum number of candidates across all classes. Each has its own thread and instances.
+pub const MAX_CANDIDATES: usize = 16;
+
+/// Maximum number of topic and group pairs with a registration. Each costs a file and a few kilobytes of
+/// memory.
+pub const MAX_GROUPS: usize = 10_000;
+
+/// Maximum total size of all group artifacts, including previous versions. Identical artifacts count once.
+pub const MAX_GROUP_BYTES: u64 = 1 << 30;
+
+/// Number of previous versions retained for a group: only the last good version, for the trial.
+pub(crate) const GROUP_PREVIOUS_VERSIONS: usize = 1;
+
+/// Options for [`Registry::open`](crate::Registry::open).
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Directory for registrations, artifacts, compiled code and copies of native libraries. Created if
+    /// missing.
+    pub directory: PathBuf,
+    /// Command for the child processes that compile components and probe libraries. It is always the current
+    /// executable with the argument `child`.
+    pub child: ChildCommand,
+    /// Whether large components are compiled with Winch first, and with Cranelift in the background. It has
+    /// an effect on x86-64 only. Default: true.
+    pub tiered_compilation: bool,
+    /// Components of at least this many bytes run Winch code until the Cranelift code is ready. Default:
+    /// [`LoaderOptions::WINCH_FROM`].
+    pub winch_from: usize,
+    /// Maximum number of loaded native libraries. They are never unloaded. Default: 256.
+    pub max_native_libraries: usize,
+    /// Maximum artifact size in bytes. Default: 64 MiB.
+    pub max_artifact_size: u64,
+    /// Allow list of native library digests, in lower-case hex. `None` allows all libraries.
+    pub native_sha256: Option<BTreeSet<String>>,
+    /// Number of previous versions to retain. Default: 3.
+    pub keep_versions: usize,
+    /// The rule for automatic rollback of a new version. Requires a retained previous version.
+    pub trial: TrialRule,
+    /// Maximum number of concurrent artifact loads. Compiling a large component can take a core and several
+    /// hundred MiB. A load that runs longer than five seconds stops counting towards this limit. Default: 2.
+    pub concurrent_loads: usize,
+    /// Limits for extensions that are not listed in `classes`.
+    pub limits: Limits,
+    /// Per-class settings from the configuration file.
+    pub classes: BTreeMap<ClassName, ClassOptions>,
+}
+
+/// The configuration file's settings for one extension.
+#[derive(Clone, Debug)]
+pub struct ClassOptions {
+    /// Resource limits.
+    pub limits: Limits,
+    /// Class configuration. It overrides one set through the REST API and cannot be changed there.
+    pub config: Option<Value>,
+}
+
+impl Default for Options {
+    /// Returns the defaults of the configuration file, and an empty directory path.
+    fn default() -> Self {
+        let defaults = LoaderOptions::new(PathBuf::new());
+        Self {
+            child: defaults.child,
+            tiered_compilation: defaults.tiered_compilation,
+            winch_from: defaults.winch_from,
+            max_native_libraries: defaults.max_libraries,
+            directory: defaults.directory,
+            max_artifact_size: 64 << 20,
+            native_sha256: None,
+            keep_versions: 3,
+            trial: TrialRule::default(),
+            concurrent_loads: 2,
+            limits: Limits::default(),
+            classes: BTreeMap::new(),
+        }
+    }
+}
+
+impl Options {
+    /// Returns the default options with the given directory and limits.
+    pub fn new(directory: PathBuf, limits: Limits) -> Self {
+        Self { directory, limits, ..Self::default() }
+    }
+
+    pub(crate) fn loader_options(&self) -> LoaderOptions {
+        LoaderOptions {
+            directory: self.directory.clone(),
+            child: self.child.clone(),
+            tiered_compilation: self.tiered_compilation,
+            winch_from: self.winch_from,
+            max_libraries: self.max_native_libraries,
+        }
+    }
+
+    pub(crate) fn limits_of(&self, class: Option<&ClassName>) -> Limits {
+        match class {
+            Some(class) => self.classes.get(class).map_or(self.limits, |options| options.limits),
+            // The class is not known yet and may need a grant, so use the union of all grants.
+            None => {
+                let granted = self.classes.values().flat_map(|options| options.limits.grants.list());
+                Limits { grants: granted.collect(), ..self.limits }
+            }
+        }
+    }
+
+    pub(crate) fn config_of(&self, class: &ClassName) -> Option<&Value> {
+        self.classes.get(class)?.config.as_ref()
+    }
+}
+
+/// The thresholds for passing a trial and for rolling back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TrialRule {
+    /// Number of messages after which the trial is passed. A lister needs a tenth as many listings. Zero
+    /// disables trials.
+    pub messages: u64,
+    /// Number of messages before which there is no rollback. For a lister, a tenth as many listings.
+    pub minimum: u64,
+    /// Failure rate, in parts per million, above which the version is rolled back.
+    pub max_failures_per_million: u32,
+}
+
+impl Default for TrialRule {
+    /// Returns 1000 messages, a minimum of 100, and a maximum failure rate of 1 %.
+    fn default() -> Self {
+        Self { messages: 1000, minimum: 100, max_failures_per_million: 10_000 }
+    }
+}
+
+impl TrialRule {
+    /// Scales the rule for `kind`. Listings are rarer than messages, and each one affects a client.
+    pub(crate) fn for_kind(self, kind: Kind) -> Self {
+        match kind {
+            Kind::Filter => self,
+            Kind::Lister => {
+                Self { messages: self.messages.div_ceil(10), minimum: self.minimum.div_ceil(10), ..self }
+            }
+        }
+    }
+}
+
+/// Returns the configuration file key that configures a class.
+pub(crate) fn config_key(class: &ClassName) -> String {
+    format!("extensions.{:?}.config", class.as_str())
+}

@@ -1,0 +1,154 @@
+//! The immutable registry table, which maps each key to its entry.
+//!
+//! A change creates a new table that shares all entries but one. With ten thousand entries that copies ten
+//! thousand pointers, about 100 µs per registration, at no cost to readers.
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use serde_json::Value;
+use weir_types::{ClassName, Key, Scope};
+
+use crate::checksums::Checksums;
+use crate::entry::Entry;
+use crate::errors::RegisterError;
+use crate::info::GroupRegistration;
+use crate::options::{MAX_GROUP_BYTES, MAX_GROUPS};
+use crate::records::Registration;
+use crate::reference::Reference;
+use crate::version::Version;
+
+/// The entries by key.
+#[derive(Clone, Default)]
+pub(crate) struct Table {
+    entries: HashMap<Key, Arc<Entry>>,
+    /// The class that each group registered last, keyed by `topic@group`.
+    groups: HashMap<String, ClassName>,
+}
+
+impl Table {
+    pub(crate) fn put(&mut self, entry: Entry) {
+        let Registration { key, active, .. } = &entry.registration;
+        if let Some(group) = key.scope.group() {
+            // After a crash, the group's previous registration may still exist too.
+            let last = self.groups.get(group).and_then(|class| self.group_entry(group, class));
+            if last.is_none_or(|last| last.registration.active.since <= active.since) {
+                self.groups.insert(group.to_owned(), key.class.clone());
+            }
+        }
+        self.entries.insert(key.clone(), Arc::new(entry));
+    }
+
+    pub(crate) fn remove(&mut self, key: &Key) {
+        self.entries.remove(key);
+        if let Some(group) = key.scope.group()
+            && self.groups.get(group) == Some(&key.class)
+        {
+            self.groups.remove(group);
+        }
+    }
+
+    pub(crate) fn get(&self, key: &Key) -> Option<&Arc<Entry>> {
+        self.entries.get(key)
+    }
+
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        self.entries.values()
+    }
+
+    /// Implements [`Registry::locate`](crate::Registry::locate).
+    pub(crate) fn locate(
+        &self,
+        scope: &Scope,
+        class: &ClassName,
+        config: Option<&Value>,
+    ) -> (Key, Option<Value>) {
+        let group_key = Key { scope: scope.clone(), class: class.clone() };
+        match self.entries.get(&group_key) {
+            None => (Key::installed(group_key.class), config.cloned()),
+            Some(entry) => match entry.refers_to().cloned() {
+                Some(Reference { class, config }) => (Key::installed(class), config),
+                None => (group_key, config.cloned()),
+            },
+        }
+    }
+
+    /// Implements [`Registry::group_registration`](crate::Registry::group_registration).
+    pub(crate) fn group_registration(&self, group: &Scope) -> Option<GroupRegistration> {
+        let class = self.groups.get(group.group()?)?;
+        let entry = self.entries.get(&Key { scope: group.clone(), class: class.clone() })?;
+        let active = &entry.registration.active;
+        Some(GroupRegistration {
+            key: entry.registration.key.clone(),
+            refers_to: entry.refers_to().cloned(),
+            sha256: active.checksums.sha256.clone(),
+            since: active.since,
+            previous_digests: entry
+                .registration
+                .previous
+                .iter()
+                .map(|previous| previous.checksums.sha256.clone())
+                .collect(),
+        })
+    }
+
+    /// Returns an identical artifact that is already loaded, so that groups can share it.
+    pub(crate) fn already_loaded(&self, key: &Key, sha256: &str) -> Option<Arc<Version>> {
+        if key.is_installed() {
+            return None;
+        }
+        let mut identical = self.entries.values().filter(|entry| {
+            let registration = &entry.registration;
+            registration.active.checksums.sha256 == sha256 && registration.key.class == key.class
+        });
+        identical.find_map(|entry| entry.opened.as_ref().ok().cloned())
+    }
+
+    /// Returns whether a group references this installed class.
+    pub(crate) fn is_referred_to(&self, class: &ClassName) -> bool {
+        self.entries
+            .values()
+            .any(|entry| entry.refers_to().is_some_and(|reference| reference.class == *class))
+    }
+
+    /// Checks that a group's registration stays within the limits on groups and total size.
+    pub(crate) fn check_group_limits(&self, key: &Key, checksums: &Checksums) -> Result<(), RegisterError> {
+        let Some(group) = key.scope.group() else { return Ok(()) };
+        if !self.groups.contains_key(group) && self.groups.len() >= MAX_GROUPS {
+            return Err(RegisterError::GroupLimitReached);
+        }
+        let group_entries = self.entries.values().filter(|entry| !entry.registration.key.is_installed());
+        let records = group_entries.flat_map(|entry| entry.registration.records());
+        let mut sizes: HashMap<&str, u64> =
+            records.map(|record| (record.checksums.sha256.as_str(), record.checksums.size)).collect();
+        sizes.insert(&checksums.sha256, checksums.size);
+        match sizes.values().sum::<u64>() <= MAX_GROUP_BYTES {
+            true => Ok(()),
+            false => Err(RegisterError::GroupLimitReached),
+        }
+    }
+
+    /// Returns the key of the different class that the group registered earlier, which this registration
+    /// replaces.
+    pub(crate) fn replaced_group_key(&self, key: &Key) -> Option<Key> {
+        let previous = self.groups.get(key.scope.group()?).cloned()?;
+        (previous != key.class).then(|| Key { scope: key.scope.clone(), class: previous })
+    }
+
+    /// Returns the classes whose active version comes from a file.
+    pub(crate) fn classes_provided_by(&self, path: &Path) -> Vec<ClassName> {
+        let entries = self.entries.values().filter(|entry| entry.origin_file() == Some(path));
+        entries.map(|entry| entry.registration.key.class.clone()).collect()
+    }
+
+    fn group_entry(&self, group: &str, class: &ClassName) -> Option<&Arc<Entry>> {
+        self.entries.get(&Key { scope: Scope::Group(group.to_owned()), class: class.clone() })
+    }
+
+    /// Returns whether any registration references this artifact. Scans all entries, which takes a few
+    /// hundred microseconds for ten thousand.
+    pub(crate) fn references_artifact(&self, sha256: &str) -> bool {
+        self.entries.values().any(|entry| entry.registration.records().any(|r| r.checksums.sha256 == sha256))
+    }
+}
