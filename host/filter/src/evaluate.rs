@@ -716,12 +716,6 @@ fn deliver(outcome: &mut Outcome, failure: &Arc<Failure>) {
 }
 
 pub(crate) mod batch_size;
-#[cfg(test)]
-mod conformance;
 mod dry_run;
-#[cfg(test)]
-mod scale;
-#[cfg(test)]
-mod slow_filters;
 #[cfg(test)]
 mod tests;

@@ -1,3 +1,7 @@
+mod conformance;
+mod scale;
+mod slow_filters;
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
