@@ -1,14 +1,13 @@
 //! Listing configuration (`[listing]` in the configuration file) and fixed limits.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use weir_extension::ClassName;
+use weir_extension::{ClassName, NamespaceName};
 use weir_units::{ByteSize, duration};
-
-use crate::listing::Rule;
 
 /// Maximum number of custom names, which need not be in the index, that a lister may return in one result.
 ///
@@ -104,5 +103,44 @@ impl Default for Config {
             max_property_length: 4096,
             rules: Vec::new(),
         }
+    }
+}
+
+/// `[[listing.rules]]`: properties for clients that send none. The first matching rule applies.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub struct Rule {
+    /// The requested namespace. If unset, any namespace matches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<NamespaceName>,
+    /// A prefix of the client's version string, such as "Pulsar-CPP". If unset, any client matches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_version: Option<String>,
+    /// Properties that one of the client's subscriptions must have. If empty, any client matches. They are
+    /// known only after the client subscribes, and later rules apply until then.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub subscription_properties: BTreeMap<String, String>,
+    /// The properties to use as if the client had sent them.
+    pub properties: BTreeMap<String, String>,
+}
+
+impl Rule {
+    /// Returns whether this rule matches whenever `other` does, so that `other` has no effect if it comes
+    /// later.
+    pub fn covers(&self, other: &Self) -> bool {
+        let version = self.client_version.as_deref();
+        self.namespace.as_ref().is_none_or(|own| other.namespace.as_ref() == Some(own))
+            && version.is_none_or(|own| {
+                other.client_version.as_ref().is_some_and(|other_version| other_version.starts_with(own))
+            })
+            && self
+                .subscription_properties
+                .iter()
+                .all(|(key, value)| other.subscription_properties.get(key) == Some(value))
+    }
+
+    pub(crate) fn matches(&self, client_version: &str, namespace: &NamespaceName) -> bool {
+        self.namespace.as_ref().is_none_or(|own| own == namespace)
+            && self.client_version.as_deref().is_none_or(|own| client_version.starts_with(own))
     }
 }

@@ -5,6 +5,7 @@ mod bits;
 mod postings;
 mod segment;
 mod snapshot;
+pub(crate) mod view;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -17,8 +18,8 @@ use weir_extension::{Mode, NamespaceName, TopicName, Topics};
 
 use crate::config::MAX_PAGE;
 use crate::properties::Properties;
-use crate::topics::View;
 use segment::{SegmentBuilder, TopicMetadata};
+use view::View;
 
 pub(crate) use segment::is_astral;
 pub(crate) use snapshot::{Part, Snapshot};

@@ -13,22 +13,25 @@
 //! Start reading with [`Index`], which holds the topics, and [`Listing`], which serves requests. The other
 //! modules each implement one rule for responses. This crate does no network or disk I/O.
 
-mod config;
+// The modules are listed bottom-up: each group uses only the groups before it.
 mod hash;
-mod index;
-mod listing;
 mod names;
 mod pattern;
 mod properties;
 mod property_equality;
-mod topics;
 
-pub use config::{Config, MAX_CUSTOM_NAME_BYTES, MAX_CUSTOM_NAMES, MAX_PAGE};
+mod config;
+
+mod index;
+
+mod listing;
+
+pub use config::{Config, MAX_CUSTOM_NAME_BYTES, MAX_CUSTOM_NAMES, MAX_PAGE, Rule};
 pub use hash::topic_list_hash;
 pub use index::Index;
 pub use listing::{
     ChangeSignal, Client, ListChange, ListError, ListResponse, ListUpdate, Listing, PreparedListing, Query,
-    Rule, Watch, WatchRequest,
+    Watch, WatchRequest,
 };
 pub use names::Names;
 pub use properties::Properties;

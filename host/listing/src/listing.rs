@@ -17,17 +17,18 @@ use weir_extension::{ListRequest, Mode, NamespaceName, Registry, TopicName};
 
 use crate::config::Config;
 use crate::index::Index;
+use crate::index::view::PatternTimeout;
 use crate::names::{BufferPool, Names};
 use crate::pattern::{Pattern, PatternError};
-use crate::topics::PatternTimeout;
 use client_properties::ClientRegistry;
+use error::truncate;
 use lister::{ActiveLister, Lister, ListerInput};
 use lister_result::ListerResult;
 use memory_limiter::MemoryLimiter;
 use selection::Selection;
 use watching::Watches;
 
-pub use client_properties::{Client, Rule};
+pub use client_properties::Client;
 pub use error::ListError;
 pub use watching::{ChangeSignal, ListChange, ListUpdate, Watch, WatchRequest};
 
@@ -514,10 +515,6 @@ impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.inner.in_flight.lock().remove(&self.key);
     }
-}
-
-fn truncate(text: &str) -> String {
-    text.chars().take(200).collect()
 }
 
 #[cfg(test)]

@@ -208,5 +208,25 @@ fn last_line(error: &str) -> String {
     line.strip_prefix("error: ").unwrap_or(line).to_owned()
 }
 
+/// Characters that RE2 escapes with a backslash when quoting.
+const ESCAPED_CHARS: &[char] = &['\\', '.', '+', '*', '?', '(', ')', '|', '[', ']', '{', '}', '^', '$'];
+
+/// Returns the name that a pattern quotes, if the pattern is nothing but that name between `^` and `$`.
+pub(crate) fn quoted_name(pattern: &str) -> Option<String> {
+    let quoted = pattern.strip_prefix('^')?.strip_suffix('$')?;
+    if let Some(name) = quoted.strip_prefix(r"\Q").and_then(|rest| rest.strip_suffix(r"\E")) {
+        return (!name.contains(r"\E")).then(|| name.to_owned());
+    }
+    let (mut name, mut rest) = (String::with_capacity(quoted.len()), quoted.chars());
+    while let Some(next) = rest.next() {
+        name.push(match next {
+            '\\' => rest.next().filter(|quoted| ESCAPED_CHARS.contains(quoted))?,
+            plain if ESCAPED_CHARS.contains(&plain) => return None,
+            plain => plain,
+        });
+    }
+    Some(name)
+}
+
 #[cfg(test)]
 mod tests;

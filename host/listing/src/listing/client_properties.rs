@@ -10,30 +10,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use weir_extension::{ListRequest, Mode, NamespaceName, TopicName};
 
-use super::{ListError, Query, WatchRequest};
+use super::Query;
+use super::error::{ListError, truncate};
+use super::watching::WatchRequest;
+use crate::config::Rule;
+use crate::pattern::quoted_name;
 
 type Properties = BTreeMap<String, String>;
-
-/// `[[listing.rules]]`: properties for clients that send none. The first matching rule applies.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub struct Rule {
-    /// The requested namespace. If unset, any namespace matches.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub namespace: Option<NamespaceName>,
-    /// A prefix of the client's version string, such as "Pulsar-CPP". If unset, any client matches.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub client_version: Option<String>,
-    /// Properties that one of the client's subscriptions must have. If empty, any client matches. They are
-    /// known only after the client subscribes, and later rules apply until then.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub subscription_properties: Properties,
-    /// The properties to use as if the client had sent them.
-    pub properties: Properties,
-}
 
 /// The client that makes a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,32 +80,8 @@ enum ListedProperties {
     Conflicting,
 }
 
-impl Rule {
-    /// Returns whether this rule matches whenever `other` does, so that `other` has no effect if it comes
-    /// later.
-    pub fn covers(&self, other: &Self) -> bool {
-        let version = self.client_version.as_deref();
-        self.namespace.as_ref().is_none_or(|own| other.namespace.as_ref() == Some(own))
-            && version.is_none_or(|own| {
-                other.client_version.as_ref().is_some_and(|other_version| other_version.starts_with(own))
-            })
-            && self
-                .subscription_properties
-                .iter()
-                .all(|(key, value)| other.subscription_properties.get(key) == Some(value))
-    }
-
-    fn matches(&self, client: &Client, namespace: &NamespaceName) -> bool {
-        self.namespace.as_ref().is_none_or(|own| own == namespace)
-            && self.client_version.as_deref().is_none_or(|own| client.version.starts_with(own))
-    }
-}
-
 /// Characters that occur in most patterns and rarely in names. The dot is omitted because it occurs in both.
 const PATTERN_CHARS: &[char] = &['*', '+', '?', '[', '(', '{', '|', '\\', '^', '$'];
-
-/// Characters that RE2 escapes with a backslash when quoting.
-const ESCAPED_CHARS: &[char] = &['\\', '.', '+', '*', '?', '(', ')', '|', '[', ']', '{', '}', '^', '$'];
 
 /// Returns the topic name if the query requests the partitions of one topic. The Java client does this for a
 /// topic that a listing returned. The pattern is the quoted name and the request has no properties, even if
@@ -130,23 +91,6 @@ const ESCAPED_CHARS: &[char] = &['\\', '.', '+', '*', '?', '(', ')', '|', '[', '
 /// `^a\.b$`. Java's own quoting is `^\Qa.b\E$`.
 pub(super) fn named_topic(query: &Query) -> Option<String> {
     quoted_name(query.pattern.as_deref().filter(|_| query.request.properties.is_empty())?)
-}
-
-/// Returns the name that a pattern quotes, if the pattern is nothing but that name between `^` and `$`.
-pub(super) fn quoted_name(pattern: &str) -> Option<String> {
-    let quoted = pattern.strip_prefix('^')?.strip_suffix('$')?;
-    if let Some(name) = quoted.strip_prefix(r"\Q").and_then(|rest| rest.strip_suffix(r"\E")) {
-        return (!name.contains(r"\E")).then(|| name.to_owned());
-    }
-    let (mut name, mut rest) = (String::with_capacity(quoted.len()), quoted.chars());
-    while let Some(next) = rest.next() {
-        name.push(match next {
-            '\\' => rest.next().filter(|quoted| ESCAPED_CHARS.contains(quoted))?,
-            plain if ESCAPED_CHARS.contains(&plain) => return None,
-            plain => plain,
-        });
-    }
-    Some(name)
 }
 
 fn digest(name: &str) -> u64 {
@@ -174,11 +118,11 @@ impl ConnectionState {
 
     /// Reserves `bytes` if they fit within the limit, and returns whether they did.
     fn reserve(&mut self, bytes: usize) -> bool {
-        let reserve = self.bytes + bytes <= MAX_BYTES;
-        if reserve {
+        let fits = self.bytes + bytes <= MAX_BYTES;
+        if fits {
             self.bytes += bytes;
         }
-        reserve
+        fits
     }
 
     /// Records a list whose properties have `bytes` bytes, if the limits allow it.
@@ -211,7 +155,7 @@ impl ClientRegistry {
         }
         let is_subscribed =
             |wanted: &Properties| wanted.is_empty() || self.has_subscription_with(client, wanted);
-        let mut matching = rules.iter().filter(|rule| rule.matches(client, namespace));
+        let mut matching = rules.iter().filter(|rule| rule.matches(&client.version, namespace));
         let rule = matching.find(|rule| is_subscribed(&rule.subscription_properties));
         rule.map(|rule| rule.properties.clone()).unwrap_or_default()
     }
@@ -292,7 +236,7 @@ impl ClientRegistry {
         match state.lists.get_mut(&list) {
             Some(ListedProperties::Consistent(properties)) if *properties == request.properties => {}
             Some(sent @ (ListedProperties::Consistent(_) | ListedProperties::Conflicting)) => {
-                *sent = ListedProperties::Conflicting
+                *sent = ListedProperties::Conflicting;
             }
             Some(ListedProperties::LookupOnly) | None => {
                 let properties = request.properties.clone();
@@ -338,7 +282,7 @@ impl ClientRegistry {
         list: &(NamespaceName, String),
         name: Option<u64>,
     ) -> Result<Properties, ListError> {
-        let pattern = super::truncate(&list.1);
+        let pattern = truncate(&list.1);
         let without_properties = ListedProperties::Consistent(Properties::new());
         let connections = self.connections.lock();
         let sent_by = |connection: &u64| {
@@ -359,7 +303,7 @@ impl ClientRegistry {
         for state in connections.values().filter(|state| state.is_same_client(client)) {
             match sent_by(&state.client.connection) {
                 Some(ListedProperties::Consistent(properties))
-                    if found.is_none_or(|state| state == properties) =>
+                    if found.is_none_or(|found| found == properties) =>
                 {
                     found = Some(properties);
                 }

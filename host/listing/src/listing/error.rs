@@ -117,3 +117,8 @@ pub enum ListError {
     #[error("the listing was aborted; try again")]
     Aborted,
 }
+
+/// Shortens a client's text for an error message.
+pub(super) fn truncate(text: &str) -> String {
+    text.chars().take(200).collect()
+}

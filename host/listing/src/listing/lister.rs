@@ -21,13 +21,14 @@ use weir_extension::{
     TopicLister, Topics, Trial, Unavailable,
 };
 
+use super::CallResult;
+use super::error::ListError;
 use super::lister_result::ListerResult;
-use super::{CallResult, ListError};
 use crate::config::{Config, MAX_CUSTOM_NAMES};
 use crate::index::Index;
+use crate::index::view::View;
 use crate::pattern::Pattern;
 use crate::property_equality;
-use crate::topics::View;
 
 /// Number of hung calls at which a version is no longer called.
 const MAX_HUNG_CALLS: u64 = 4;

@@ -11,8 +11,8 @@ use weir_extension::{
 };
 
 use super::selection::{Selection, SelectionChunk};
+use crate::index::view::{DOMAINS, MatchTimer, PatternTimeout, View, without_domain};
 use crate::pattern::Pattern;
-use crate::topics::{DOMAINS, MatchTimer, PatternTimeout, View, without_domain};
 
 /// The topics from one lister call, before patterns are applied. Shared by all coalesced requests.
 pub(super) struct ListerResult {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use weir_units::ByteSize;
 
-use super::ListError;
+use super::error::ListError;
 
 /// Bytes per permit, so that the budget fits within a semaphore's permit limit.
 const UNIT_BYTES: usize = 1024;

@@ -8,12 +8,13 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use weir_extension::TopicName;
 
-use super::{ListError, ListResponse, MAX_INLINE_NAMES};
+use super::error::ListError;
+use super::{ListResponse, MAX_INLINE_NAMES};
 use crate::hash::{hash_of_chunks, utf16_order};
+use crate::index::view::{MatchTimer, PatternTimeout, View, without_domain};
 use crate::index::{Part, is_astral};
 use crate::names::{Buffer, BufferPool, Names};
 use crate::pattern::Pattern;
-use crate::topics::{MatchTimer, PatternTimeout, View, without_domain};
 
 /// The topics selected for one client's response.
 #[derive(Debug)]

@@ -13,10 +13,11 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use weir_extension::ListRequest;
 
-use super::client_properties::quoted_name;
-use super::{Inner, ListError, ListResponse, MemoryLimiter};
+use super::error::ListError;
+use super::memory_limiter::MemoryLimiter;
+use super::{Inner, ListResponse};
 use crate::names::Names;
-use crate::pattern::{self, Pattern, PatternError};
+use crate::pattern::{self, Pattern, PatternError, quoted_name};
 
 /// Minimum interval between two listings of one watch, as a duration and as a multiple of the last listing's
 /// duration. Topics that are created in bulk are thus reported together.

@@ -9,8 +9,8 @@ use roaring::RoaringBitmap;
 use weir_extension::clock::Stopwatch;
 use weir_extension::{Mode, TopicSet, Topics};
 
+use super::snapshot::{Part, Snapshot};
 use crate::config::{MAX_CUSTOM_NAME_BYTES, MAX_CUSTOM_NAMES, MAX_PAGE};
-use crate::index::{Part, Snapshot};
 use crate::pattern::{Pattern, PatternError};
 
 /// A snapshot restricted to the topics of one mode.
