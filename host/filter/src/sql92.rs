@@ -91,7 +91,7 @@ impl Sql92 {
         if text.len() > MAX_SQL92_EXPRESSION {
             return Err(Sql92Error::TooLong { length: text.len() });
         }
-        let to_error = |error: parser::SyntaxError| Sql92Error::At {
+        let to_error = |error: lexer::SyntaxError| Sql92Error::At {
             position: text[..error.at].chars().count() + 1,
             reason: error.reason,
         };

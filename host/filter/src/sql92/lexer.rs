@@ -1,6 +1,11 @@
 //! SQL92 lexer. Tokens are produced on demand, so text that the parser never reaches is never rejected.
 
-use super::parser::SyntaxError;
+/// A syntax error and its byte offset.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct SyntaxError {
+    pub(super) at: usize,
+    pub(super) reason: String,
+}
 
 /// A token.
 #[derive(Clone, Debug, PartialEq)]

@@ -4,16 +4,9 @@
 use std::sync::Arc;
 
 use super::expression::{Comparison, Constant, Expression, Search};
-use super::lexer::{Keyword, Lexer, Token};
+use super::lexer::{Keyword, Lexer, SyntaxError, Token};
 use super::value::Value;
 use super::{MAX_DEPTH, MAX_PROPERTIES};
-
-/// A syntax error and its byte offset.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct SyntaxError {
-    pub(super) at: usize,
-    pub(super) reason: String,
-}
 
 /// A subexpression with the metadata needed during parsing.
 struct Node {
