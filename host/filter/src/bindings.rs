@@ -1,7 +1,7 @@
 //! The binding table.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -10,7 +10,7 @@ use weir_extension::{ClassName, ClassUsage, ConfigCheck, Kind, Registry, TopicNa
 use crate::binding::{
     Binding, BindingError, MAX_BINDINGS, MAX_FILTERS, MAX_SUBSCRIPTION_BYTES, Origin, Target,
 };
-use crate::chain::{Chain, PauseReason};
+use crate::chain::{Chain, PauseReason, WeakEntry};
 use crate::pattern::TopicPattern;
 use crate::shadow::Shadows;
 
@@ -43,7 +43,7 @@ struct Table {
 }
 
 /// A binding in the table. Dropped when the binding is removed or replaced.
-pub(crate) struct Entry {
+struct Entry {
     binding: Arc<Binding>,
     /// The compiled pattern, if the target is a pattern.
     pattern: Option<TopicPattern>,
@@ -222,7 +222,7 @@ impl Bindings {
         let build_chain = |entry: &Arc<Entry>| {
             let chain =
                 Chain::new(Arc::clone(&entry.binding), Arc::clone(&self.shadows), topic, subscription);
-            chain.with_entry(Some(Arc::downgrade(entry)))
+            chain.with_entry(Some(Arc::<Entry>::downgrade(entry)))
         };
         let chain = match found[..] {
             [] => return None,
@@ -258,8 +258,10 @@ impl Bindings {
     }
 
     /// Returns the binding of a RocketMQ group, given as `topic@group`.
-    pub(crate) fn for_group(&self, group: &str) -> Option<(Arc<Binding>, Weak<Entry>)> {
-        self.table.load().groups.get(group).map(|entry| (Arc::clone(&entry.binding), Arc::downgrade(entry)))
+    pub(crate) fn for_group(&self, group: &str) -> Option<(Arc<Binding>, WeakEntry)> {
+        let table = self.table.load();
+        let entry = table.groups.get(group)?;
+        Some((Arc::clone(&entry.binding), Arc::<Entry>::downgrade(entry)))
     }
 
     /// Returns how the bindings use a class: its kind and configurations.

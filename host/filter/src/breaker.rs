@@ -34,7 +34,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// breaker closes; otherwise the backoff doubles. A different filter version resets the state.
 #[derive(Debug, Default)]
 pub(crate) struct Breaker {
-    /// The [`Configured::id`](weir_extension::Configured::id) that the other fields refer to.
+    /// The [`ConfiguredExtension::id`](weir_extension::ConfiguredExtension::id) that the other fields refer to.
     filter: u64,
     failed_batches: u32,
     messages: usize,
@@ -160,7 +160,7 @@ impl Breaker {
         };
     }
 
-    /// Like [`batch_failure`](Self::batch_failure), for retried messages. Their failures count towards the
+    /// Like [`record_failure`](Self::record_failure), for retried messages. Their failures count towards the
     /// backoff only if the breaker has already opened.
     pub(crate) fn retry_failure(
         &mut self,
@@ -184,7 +184,7 @@ impl Breaker {
         &mut self,
         filter: u64,
         messages: usize,
-        batch_failure: &CallFailure,
+        failure: &CallFailure,
         now: Instant,
     ) -> Option<Duration> {
         let is_expired =
@@ -195,7 +195,7 @@ impl Breaker {
             (self.failed_batches, self.messages, self.first_failure_at) = (0, 0, None);
         }
         self.first_failure_at.get_or_insert(now);
-        self.missed_deadline |= batch_failure.kind == CallFailureKind::Deadline;
+        self.missed_deadline |= failure.kind == CallFailureKind::Deadline;
         self.failures_since_verdict = self.failures_since_verdict.saturating_add(messages);
         self.failed_batches = self.failed_batches.saturating_add(1);
         self.messages = self.messages.saturating_add(messages);
@@ -207,7 +207,7 @@ impl Breaker {
             }
             None => return None,
         };
-        self.open = Some(OpenState { until: now + backoff, backoff, last_failure: batch_failure.clone() });
+        self.open = Some(OpenState { until: now + backoff, backoff, last_failure: failure.clone() });
         Some(backoff)
     }
 }

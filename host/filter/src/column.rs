@@ -1,4 +1,4 @@
-//! Column lookup for built-in filters: maps the fields that a filter reads to the columns of a batch.
+//! The columns of a batch: which fields it needs, and where a built-in filter finds those that it reads.
 
 use std::sync::Arc;
 
@@ -52,4 +52,15 @@ impl<'m> Columns<'_, 'm, '_> {
     pub(crate) fn text(&self, row: u32, field: usize) -> Option<&'m str> {
         self.messages.text(row, self.indexes[field])
     }
+}
+
+/// Returns the distinct fields, in order of first use.
+pub(crate) fn union<'a>(filters: impl Iterator<Item = &'a [Field]>) -> Arc<[Field]> {
+    let mut fields: Vec<Field> = Vec::new();
+    for field in filters.flatten() {
+        if !fields.contains(field) {
+            fields.push(field.clone());
+        }
+    }
+    fields.into()
 }

@@ -13,7 +13,7 @@ mod locks;
 mod members;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -30,8 +30,8 @@ use locks::GroupLocks;
 use members::Members;
 
 use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
-use crate::bindings::{Bindings, Entry};
-use crate::chain::Chain;
+use crate::bindings::Bindings;
+use crate::chain::{Chain, WeakEntry};
 
 /// The filters of all RocketMQ consumer groups.
 pub struct GroupFilters {
@@ -444,7 +444,7 @@ impl GroupFilters {
         scope: &Scope,
         name: &str,
         named: Option<&ClassName>,
-    ) -> Result<(Arc<Binding>, Option<Weak<Entry>>), NoGroupFilter> {
+    ) -> Result<(Arc<Binding>, Option<WeakEntry>), NoGroupFilter> {
         let single_filter_binding = |class: &ClassName| {
             Arc::new(Binding {
                 target: Target::Group(name.to_owned()),

@@ -7,7 +7,7 @@
 //! Two RocketMQ filters are built in, [`tag`] and [`sql92`]. They implement the same trait as any extension,
 //! and bindings refer to them by class name ([`builtins()`]).
 //!
-//! [`groups`] handles the filters that RocketMQ consumer groups register, and selects the filter for each
+//! [`group_filters`] handles the filters that RocketMQ consumer groups register, and selects the filter for each
 //! group.
 //!
 //! To evaluate a batch:
@@ -17,24 +17,36 @@
 //! 3. Submit a job with [`Workers::evaluate`].
 //! 4. In the job, call [`Worker::evaluate_slice`], which returns one [`Outcome`] per message, or [`Paused`].
 
+// The modules are listed bottom-up: each group uses only the groups before it.
+
+// Bindings as data, the circuit breaker, the columns of a batch, and the retry policy.
 pub mod binding;
-mod bindings;
 mod breaker;
-mod builtins;
-pub mod chain;
 mod column;
-mod evaluate;
-pub mod group_filters;
+
+// Topic patterns, the built-in filter languages, and calls to a single filter.
+mod call;
 mod pattern;
-pub mod shadow;
 pub mod sql92;
 pub mod tag;
+
+mod builtins;
+pub mod shadow;
+
+pub mod chain;
+
+// The binding table, and the evaluation of a chain on one thread.
+mod bindings;
+mod evaluate;
+
+pub mod group_filters;
 pub mod workers;
 
 pub use binding::{Binding, BindingError, FilterRef, OnFailure, Origin, Target};
 pub use bindings::{Bindings, usage_in};
 pub use builtins::builtins;
 pub use chain::{Chain, Evaluation, Failure, FilterVersion, Outcome, PauseReason, Paused, Pinned};
+pub use evaluate::Worker;
 pub use group_filters::GroupFilters;
 pub use pattern::literal;
 pub use shadow::{Diff, Difference, MessageLocation, ShadowBatch, ShadowReplay, Shadows, Viewable};
@@ -44,4 +56,4 @@ pub use weir_extension::{
     CallFailure, CallFailureKind, ClassName, CpuYielder, DeliveryContext, Domain, Field, Messages, NameError,
     NamespaceName, Registry, Row, Rows, SharedView, TopicName, Unavailable, VersionIdentity,
 };
-pub use workers::{EvaluationHandle, HungCall, Panicked, Worker, Workers};
+pub use workers::{EvaluationHandle, HungCall, Panicked, Workers};

@@ -30,16 +30,15 @@ mod replay;
 #[cfg(test)]
 mod tests;
 
-pub use comparison::{
-    ComparedVersion, Cost, Diff, Difference, FailureKind, FilterVerdict, VerdictDifference,
-};
+pub use comparison::{ComparedVersion, Cost, Diff, Difference, FailureKind, VerdictDifference};
 pub use replay::ShadowReplay;
 
 use comparison::Comparison;
-pub(crate) use cpu_throttle::CpuThrottle;
+use cpu_throttle::CpuThrottle;
 use evaluate::CandidateEvaluator;
 
-use crate::workers::panic_text;
+pub use crate::call::FilterVerdict;
+use crate::call::panic_text;
 
 /// Maximum number of batches queued for one candidate.
 const MAX_QUEUED_BATCHES: usize = 64;
@@ -294,13 +293,13 @@ impl Shadow {
             warn!(class = %self.candidate.class(), %error, "failed to lower the priority of the shadow thread");
         }
         let mut evaluator = CandidateEvaluator::new(Arc::clone(&self.candidate));
-        while let Ok(Job { batch: asked, messages }) = jobs.recv() {
+        while let Ok(Job { batch, messages }) = jobs.recv() {
             if self.ended.load(Ordering::Relaxed) {
                 return;
             }
             let start = thread_cpu_time();
             // Shadow results do not affect delivery, so partial state after a panic is harmless.
-            let result = catch_unwind(AssertUnwindSafe(|| self.evaluate(&mut evaluator, &asked, &*messages)));
+            let result = catch_unwind(AssertUnwindSafe(|| self.evaluate(&mut evaluator, &batch, &*messages)));
             if let Err(panic) = result {
                 error!(class = %self.candidate.class(), panic = panic_text(&*panic), "shadow thread panicked");
                 self.candidate.stop(format!("evaluation panicked: {}", panic_text(&*panic)));
@@ -322,9 +321,9 @@ impl Shadow {
         let evaluated = evaluator.evaluate(batch.handle.config.as_deref(), messages, &rows);
         let mut comparison = self.comparison.lock();
         comparison.record_cost(batch.verdicts.len(), batch.took, evaluated.took);
-        for ((row, verdict), answer) in batch.verdicts.iter().zip(&evaluated.results) {
+        for ((row, verdict), result) in batch.verdicts.iter().zip(&evaluated.results) {
             // The comparison retains the latest differences for status queries.
-            let _difference = comparison.compare(*verdict, answer, || messages.location(*row));
+            let _difference = comparison.compare(*verdict, result, || messages.location(*row));
         }
         evaluator.stop_if_due();
     }
@@ -341,7 +340,7 @@ impl ShadowHandle {
             return None;
         }
         // A message that was not evaluated has no verdict.
-        let verdicts = verdicts.filter_map(|(row, verdicts)| Some((row, verdicts?))).collect();
+        let verdicts = verdicts.filter_map(|(row, verdict)| Some((row, verdict?))).collect();
         Some(ShadowBatch { handle: self.clone(), verdicts, took })
     }
 }

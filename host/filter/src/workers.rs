@@ -12,24 +12,23 @@
 
 mod queue;
 mod watchdog_slot;
-mod worker;
 
-use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
+use crate::call::panic_text;
 use crate::chain::{FilterHealth, Pinned};
+use crate::evaluate::Worker;
 use queue::Queue;
 pub use watchdog_slot::{EvaluationHandle, HungCall};
 use watchdog_slot::{WatchdogSlot, WatchedJob};
-pub use worker::Worker;
 
 /// Number of queued batches per thread, beyond which callers wait for a permit.
 const QUEUED_PER_THREAD: usize = 16;
@@ -52,8 +51,10 @@ const MAX_BLOCKED_THREADS: usize = 16;
 /// Idle time after which a thread drops the instances of unloaded versions.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
+type Work = Box<dyn FnOnce(&mut Worker, &WatchdogSlot) + Send>;
+
 struct Job {
-    work: Box<dyn FnOnce(&mut Worker) + Send>,
+    work: Work,
     /// Set if the caller must be notified when a filter hangs.
     watched: Option<WatchedJob>,
     /// The job's queue permit, held until it finishes.
@@ -132,7 +133,6 @@ impl Queues {
 struct LaneThreads {
     lane: Lane,
     queues: Arc<Queues>,
-    start: Instant,
     hang_timeout: Duration,
     /// The regular threads, plus the blocked ones that were replaced.
     all: Mutex<Vec<Thread>>,
@@ -174,15 +174,14 @@ impl Workers {
 
     /// Like [`new`](Self::new), with a custom hang timeout. For tests of this crate's callers.
     #[doc(hidden)]
-    pub fn with_hang_timeout(n: usize, with_hang_timeout: Duration) -> Self {
+    pub fn with_hang_timeout(n: usize, hang_timeout: Duration) -> Self {
         let n = n.max(1);
         let by_health = std::array::from_fn(|_| Queue::new());
         let queues = Arc::new(Queues { by_health, spare: Queue::new(), closing: AtomicBool::new(false) });
         let threads = Lane::ALL.map(|lane| LaneThreads {
             lane,
             queues: Arc::clone(&queues),
-            start: Instant::now(),
-            hang_timeout: with_hang_timeout,
+            hang_timeout,
             all: Mutex::default(),
         });
         for (lane_threads, n) in threads.iter().zip([n, 1, 1, 1]) {
@@ -194,7 +193,7 @@ impl Workers {
         let watched = Arc::clone(&threads);
         let watchdog = std::thread::Builder::new().name("weir-judge-watch".to_owned());
         let watchdog = watchdog.spawn(move || {
-            while stopped.recv_timeout(with_hang_timeout / (4 * EARLY_REPLACEMENT_DIVISOR))
+            while stopped.recv_timeout(hang_timeout / (4 * EARLY_REPLACEMENT_DIVISOR))
                 == Err(RecvTimeoutError::Timeout)
             {
                 watched.iter().for_each(LaneThreads::replace_blocked);
@@ -272,17 +271,17 @@ impl Workers {
     ) {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");
-        let work = Box::new(move |worker: &mut Worker| {
+        let work = Box::new(move |worker: &mut Worker, slot: &WatchdogSlot| {
             let done = catch_unwind(AssertUnwindSafe(|| work(worker)));
             let done = done.map_err(|panic| {
                 let text = panic_text(&*panic);
                 tracing::error!(panic = text, "a filter job panicked; the worker continues");
                 // The panic may have left the instances in an inconsistent state.
-                worker.clear_instances();
+                worker.caller().instances().clear();
                 Panicked(text)
             });
             // Mark the thread idle first, so that the caller never sees it as blocked.
-            worker.finish_job();
+            slot.finish();
             // The caller may no longer be waiting.
             drop(sender.send(done));
         });
@@ -325,7 +324,7 @@ impl Drop for Workers {
 
 impl LaneThreads {
     fn start(&self) -> std::io::Result<Thread> {
-        let slot = Arc::new(WatchdogSlot::new(self.start));
+        let slot = Arc::new(WatchdogSlot::new());
         let (running, end) = bounded(0);
         let (lane, queues, thread_slot) = (self.lane, Arc::clone(&self.queues), Arc::clone(&slot));
         let handle = std::thread::Builder::new().name("weir-judge".to_owned()).spawn(move || {
@@ -351,13 +350,13 @@ impl LaneThreads {
         all.retain(|thread| !(thread.slot.is_replaced() && thread.handle.is_finished()));
         let mut n_blocked = all.iter().filter(|thread| thread.slot.is_replaced()).count();
         let mut started = Vec::new();
-        for Thread { slot: seat, .. } in &*all {
-            seat.sample();
+        for Thread { slot, .. } in &*all {
+            slot.sample();
             let is_early = !self.queues.for_lane(self.lane).is_empty() && n_blocked < MAX_EARLY_REPLACEMENTS;
             let after =
                 if is_early { self.hang_timeout / EARLY_REPLACEMENT_DIVISOR } else { self.hang_timeout };
-            let newly_reported = seat.report_hang(self.hang_timeout);
-            if seat.is_replaced() || !seat.is_blocked(after) {
+            let newly_reported = slot.report_hang(self.hang_timeout);
+            if slot.is_replaced() || !slot.is_blocked(after) {
                 continue;
             }
             n_blocked += 1;
@@ -373,11 +372,11 @@ impl LaneThreads {
             match self.start() {
                 Ok(thread) => {
                     started.push(thread);
-                    seat.replace(after);
+                    slot.replace(after);
                     tracing::warn!(n_blocked, "started a replacement for a blocked filter worker");
                 }
                 Err(error) => {
-                    tracing::error!(%error, "failed to start a replacement for a blocked filter worker")
+                    tracing::error!(%error, "failed to start a replacement for a blocked filter worker");
                 }
             }
         }
@@ -390,7 +389,7 @@ impl Thread {
     fn join_unless_blocked(self, hang_timeout: Duration) {
         loop {
             // Use wall-clock time, because shutdown must also finish promptly on a busy machine.
-            if self.slot.call_duration() >= hang_timeout {
+            if self.slot.activity().duration() >= hang_timeout {
                 tracing::error!("abandoning a filter worker that is blocked by an extension");
                 return;
             }
@@ -405,8 +404,9 @@ impl Thread {
 }
 
 /// Main loop of a worker thread. Moves a job to another lane if the health of its filters belongs there.
-fn work(lane: Lane, queues: &Queues, slot: &Arc<WatchdogSlot>) {
-    let (mut worker, jobs) = (Worker::with_slot(slot), queues.for_lane(lane));
+fn work(lane: Lane, queues: &Queues, slot: &WatchdogSlot) {
+    let (mut worker, jobs) = (Worker::default(), queues.for_lane(lane));
+    worker.caller().report_to(Arc::clone(slot.activity()));
     while !slot.is_replaced() {
         let job = match jobs.take(IDLE_TIMEOUT) {
             Some(QueueItem::Job(job)) => job,
@@ -417,7 +417,7 @@ fn work(lane: Lane, queues: &Queues, slot: &Arc<WatchdogSlot>) {
             Some(QueueItem::Shutdown) => break,
             None => {
                 slot.begin(None);
-                worker.evict_unloaded();
+                worker.caller().instances().evict_unloaded();
                 slot.finish();
                 continue;
             }
@@ -437,13 +437,13 @@ fn work(lane: Lane, queues: &Queues, slot: &Arc<WatchdogSlot>) {
         }
         slot.begin(job.watched);
         // The job marks the thread idle before it sends its result.
-        (job.work)(&mut worker);
+        (job.work)(&mut worker, slot);
         drop((job.permit, job.scan));
         if lane.health() != FilterHealth::Healthy && jobs.is_empty() {
             // Filters that proved healthy now run in another lane. Dropping their instances calls into
             // extensions, so the watchdog must see it.
             slot.begin(None);
-            worker.clear_instances();
+            worker.caller().instances().clear();
             slot.finish();
         }
     }
@@ -451,12 +451,6 @@ fn work(lane: Lane, queues: &Queues, slot: &Arc<WatchdogSlot>) {
     slot.begin(None);
     drop(worker);
     slot.finish();
-}
-
-/// Extracts the message from a panic payload.
-pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message").to_owned()
 }
 
 #[cfg(test)]

@@ -2,18 +2,15 @@
 //! failures do not open a circuit breaker.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use weir_extension::{Messages, in_shadow_mode};
 
-use super::{Batch, RowResult};
-use crate::binding::OnFailure;
-use crate::chain::{CallableFilter, Chain, Evaluation, Failure, Paused, Pinned};
+use super::Worker;
+use super::batch::Batch;
+use crate::call::RowResult;
+use crate::chain::{CallableFilter, Chain, Evaluation, Pinned};
 use crate::shadow::ShadowReplay;
-use crate::workers::Worker;
-
-/// Time allowed for evaluating the messages of a failed batch individually.
-const ISOLATION_BUDGET: Duration = Duration::from_secs(2);
 
 impl Chain {
     /// Returns whether a circuit breaker's backoff has expired, so that a [probe
@@ -33,7 +30,7 @@ impl Worker {
     /// it lowers the thread's priority, and a call into a native library cannot be interrupted.
     pub fn with_dry_run<T>(work: impl FnOnce(&mut Self) -> T) -> T {
         ShadowReplay::lower_priority();
-        in_shadow_mode(|| work(&mut Self::uncounted(ISOLATION_BUDGET)))
+        in_shadow_mode(|| work(&mut Self::default()))
     }
 
     /// Evaluates the last of `messages`, taken from elsewhere in the topic, with each filter whose circuit
@@ -48,7 +45,12 @@ impl Worker {
             let has_opened = breaker.failures(filter.id()).is_some_and(|state| state.has_opened(filter.id()));
             if has_opened
                 && !chain.is_disabled(filter)
-                && self.evaluate_uncounted(filter, messages, &[last]).0.iter().any(RowResult::is_verdict)
+                && self
+                    .caller
+                    .evaluate_uncounted(filter, messages, &[last])
+                    .0
+                    .iter()
+                    .any(RowResult::is_verdict)
             {
                 breaker.lock().record_probe_success(filter.id());
             }
@@ -59,29 +61,24 @@ impl Worker {
     /// trial is called without its fallback, and an open circuit breaker is ignored.
     pub fn evaluate_dry_run(&mut self, chain: &Pinned, messages: &Messages<'_>) -> Evaluation {
         chain.log_context().enter();
-        let mut batch = Batch::new(messages.len(), chain.on_failure());
-        for (filter_index, (filter, _breaker)) in (0..).zip(chain.filters()) {
-            if batch.rows.is_empty() {
+        let mut batch = Batch::new(messages.len(), 0, chain.on_failure());
+        for (filter_index, (callable, _breaker)) in (0..).zip(chain.filters()) {
+            if batch.rows().is_empty() {
                 break;
             }
-            let filter = match filter {
-                Ok(called) => &called.filter,
-                Err(unavailable) => match batch.skip_unavailable(unavailable.clone()) {
-                    Some(paused) => return Evaluation::Paused(paused),
-                    None => continue,
-                },
-            };
-            if chain.is_disabled(filter) {
-                if batch.policy != OnFailure::Deliver {
-                    return Evaluation::Paused(Paused::hung(filter));
+            let step = match callable {
+                Err(unavailable) => batch.skip_unavailable(unavailable),
+                Ok(CallableFilter { filter, .. }) if chain.is_disabled(filter) => batch.skip_hung(filter),
+                Ok(CallableFilter { filter, .. }) => {
+                    let (results, _took) = self.caller.evaluate_uncounted(filter, messages, batch.rows());
+                    batch.apply(filter, filter_index, chain.on_failure(), results);
+                    Ok(())
                 }
-                batch.deliver_all(Failure::Hung { class: filter.class().clone() });
-                continue;
+            };
+            if let Err(paused) = step {
+                return Evaluation::Paused(paused);
             }
-            let (results, _took) = self.evaluate_uncounted(filter, messages, &batch.rows);
-            batch.apply(filter, filter_index, batch.policy, results);
         }
-        self.set_decided_by(batch.decided_by);
-        Evaluation::Completed(batch.outcomes)
+        self.complete(batch)
     }
 }

@@ -8,13 +8,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use proptest::prelude::*;
 use weir_extension::{
-    Builtin, ClassName, Delay, Field, Kind, Registry, TopicName, TrialRule, VersionIdentity,
+    Builtin, CallFailure, CallFailureKind, ClassName, Delay, Field, Kind, MessageFilter, Registry, TopicName,
+    TrialRule, Verdict, VersionIdentity,
 };
 
 use super::*;
-use crate::binding::{Binding, FilterRef, Origin, Target};
+use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
 use crate::bindings::Bindings;
-use crate::chain::{Chain, PauseReason};
+use crate::chain::{Chain, Failure, Outcome, PauseReason};
 
 /// A scripted filter's action for one message.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -384,7 +385,7 @@ fn filter_failing_on_every_message_never_discards_backlog() {
         now += Duration::from_secs(600);
         match fixture.evaluate_at(&[&[Trap]], now) {
             Evaluation::Completed(outcomes) if outcomes == [Outcome::Discard(failure(0, Trap))] => {
-                discarded += 1
+                discarded += 1;
             }
             evaluation => assert_eq!(evaluation, withheld),
         }

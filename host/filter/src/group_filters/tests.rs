@@ -8,7 +8,7 @@ use weir_extension::{Builtin, Field, Limits, MessageFilter, Messages, Options, V
 
 use super::*;
 use crate::chain::{Evaluation, Outcome};
-use crate::workers::Worker;
+use crate::evaluate::Worker;
 
 /// Accepts keys that start with the given prefix.
 struct PrefixFilter(String);

@@ -9,26 +9,13 @@ use weir_extension::{CallFailure, CallFailureKind, Candidate, ClassName};
 
 use super::MessageLocation;
 use super::costs::CostHistogram;
-use crate::evaluate::RowResult;
+use crate::call::{FilterVerdict, RowResult};
 
 /// Number of latest differences that are retained with their message IDs.
 const MAX_DIFFERENCES: usize = 100;
 
 /// Maximum length of a retained failure reason, in bytes.
 const MAX_REASON_BYTES: usize = 512;
-
-/// One version's result for a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FilterVerdict {
-    /// The message may be delivered.
-    Accept,
-    /// The message is filtered out and acknowledged.
-    Reject,
-    /// The message is evaluated again after this many milliseconds.
-    Reschedule(u64),
-    /// The version failed on this message individually.
-    Failed,
-}
 
 /// Comparison of a candidate with the active version on the same messages.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -237,26 +224,6 @@ impl Comparison {
             active_cost: cost(&self.active),
             candidate_cost: cost(&self.candidate),
             last: self.last.into(),
-        }
-    }
-}
-
-impl FilterVerdict {
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Accept => "accept",
-            Self::Reject => "reject",
-            Self::Reschedule(_) => "reschedule",
-            Self::Failed => "broke",
-        }
-    }
-}
-
-impl std::fmt::Display for FilterVerdict {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Reschedule(millis) => write!(f, "reschedule in {millis} ms"),
-            other => f.write_str(other.as_str()),
         }
     }
 }

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use weir_extension::{CallFailure, CallFailureKind, Candidate, ConfiguredExtension, Messages};
+use weir_extension::{Candidate, ConfiguredExtension, Messages};
 
 use super::Viewable;
-use crate::evaluate::RowResult;
-use crate::workers::Worker;
+use crate::call::{FilterCaller, RowResult, last_failure};
 
 /// Time allowed for evaluating the messages of a failed batch individually. The remaining messages are not
 /// evaluated.
@@ -21,7 +20,7 @@ const FAILURE_CHECK_MESSAGES: usize = 100;
 /// Evaluates messages with one candidate.
 pub(super) struct CandidateEvaluator {
     candidate: Arc<Candidate>,
-    worker: Worker,
+    caller: FilterCaller,
     /// Messages since the last check, and how many of them got no verdict.
     evaluated: usize,
     failed: usize,
@@ -46,7 +45,7 @@ impl CandidateEvaluator {
     pub(super) fn new(candidate: Arc<Candidate>) -> Self {
         Self {
             candidate,
-            worker: Worker::uncounted(ISOLATION_BUDGET),
+            caller: FilterCaller::new(ISOLATION_BUDGET),
             evaluated: 0,
             failed: 0,
             stop_reason: None,
@@ -63,8 +62,7 @@ impl CandidateEvaluator {
         let configured = match self.candidate.configured(config) {
             Ok(configured) => configured,
             Err(reason) => {
-                let cause = CallFailure { kind: CallFailureKind::Error, reason };
-                let results: Vec<RowResult> = rows.iter().map(|_| RowResult::Failed(cause.clone())).collect();
+                let results = RowResult::fail_all(rows, reason);
                 self.check_failure_rate(&results);
                 return CandidateResults { results, took: None };
             }
@@ -90,7 +88,7 @@ impl CandidateEvaluator {
         if rows.iter().any(|row| *row as usize >= view.len()) {
             return CandidateResults::not_evaluated(rows);
         }
-        let (results, took) = self.worker.evaluate_uncounted(configured, view, rows);
+        let (results, took) = self.caller.evaluate_uncounted(configured, view, rows);
         self.check_failure_rate(&results);
         CandidateResults { results, took: Some(took) }
     }
@@ -99,14 +97,14 @@ impl CandidateEvaluator {
     /// verdict.
     fn check_failure_rate(&mut self, results: &[RowResult]) {
         self.evaluated += results.len();
-        self.failed += results.iter().filter(|answer| !answer.is_verdict()).count();
+        self.failed += results.iter().filter(|result| !result.is_verdict()).count();
         if self.evaluated < FAILURE_CHECK_MESSAGES {
             return;
         }
         let (evaluated, failed) = (std::mem::take(&mut self.evaluated), std::mem::take(&mut self.failed));
         if failed * 2 > evaluated {
-            let last = results.iter().rev().find_map(RowResult::failure);
-            let last = last.map_or_else(String::new, |cause| format!("; last failure: {cause}"));
+            let last =
+                last_failure(results).map_or_else(String::new, |cause| format!("; last failure: {cause}"));
             self.stop_reason =
                 Some(format!("the candidate returned no verdict for {failed} of {evaluated} messages{last}"));
         }

@@ -9,10 +9,11 @@ use weir_extension::clock::thread_cpu_time;
 use weir_extension::{Candidate, ConfiguredExtension, Field, Kind, Registry, in_shadow_mode};
 
 use super::comparison::{ComparedVersion, Comparison, Diff, Difference};
+use super::cpu_throttle::CpuThrottle;
 use super::evaluate::CandidateEvaluator;
-use super::{CpuThrottle, NICE, Viewable};
-use crate::chain::union;
-use crate::workers::Worker;
+use super::{NICE, Viewable};
+use crate::call::FilterCaller;
+use crate::column::union;
 
 /// Time allowed for evaluating messages individually after the active version fails on a batch.
 const ISOLATION_BUDGET: Duration = Duration::from_millis(500);
@@ -22,7 +23,7 @@ pub struct ShadowReplay {
     candidate: Arc<Candidate>,
     evaluator: CandidateEvaluator,
     shadow: Arc<ConfiguredExtension>,
-    worker: Worker,
+    caller: FilterCaller,
     active: Arc<ConfiguredExtension>,
     active_version: ComparedVersion,
     /// The union of the fields that both versions read.
@@ -56,7 +57,7 @@ impl ShadowReplay {
             evaluator: CandidateEvaluator::new(Arc::clone(&candidate)),
             candidate,
             shadow,
-            worker: Worker::uncounted(ISOLATION_BUDGET),
+            caller: FilterCaller::new(ISOLATION_BUDGET),
             active,
             active_version: ComparedVersion { version: info.version, sha256: info.sha256 },
             fields,
@@ -89,7 +90,7 @@ impl ShadowReplay {
         let result = messages.view(&fields, &mut |view| {
             let rows: Vec<u32> = (0..rows.min(u32::try_from(view.len()).unwrap_or(u32::MAX))).collect();
             let (results, took) =
-                in_shadow_mode(|| self.worker.evaluate_uncounted(&self.active, view, &rows));
+                in_shadow_mode(|| self.caller.evaluate_uncounted(&self.active, view, &rows));
             let shadow = in_shadow_mode(|| self.evaluator.evaluate_view(&self.shadow, view, &rows));
             self.comparison.record_cost(rows.len(), took, shadow.took);
             for (row, (active, shadow)) in rows.iter().zip(results.iter().zip(&shadow.results)) {

@@ -13,7 +13,7 @@ use super::*;
 use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
 use crate::bindings::Bindings;
 use crate::chain::{Evaluation, Outcome, Pinned};
-use crate::workers::Worker;
+use crate::evaluate::Worker;
 
 /// Far longer than any of these tests takes.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,9 +1,9 @@
 //! Watchdog slot of a worker thread: whether a call blocks the thread, which filter is being called, and
 //! which caller waits for the result.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -11,6 +11,7 @@ use weir_extension::ConfiguredExtension;
 use weir_extension::clock::{Monitor, MonitorTarget};
 
 use super::Panicked;
+use crate::call::CallActivity;
 use crate::chain::{FilterHealth, Pinned};
 
 /// A filter call that has exceeded the hang timeout. It cannot be interrupted, because a native library runs
@@ -46,7 +47,7 @@ impl<T> EvaluationHandle<T> {
         if let Some(hang) = &mut self.hang {
             tokio::select! {
                 biased;
-                wait = &mut self.result => return Ok(Panicked::flatten(wait)),
+                result = &mut self.result => return Ok(Panicked::flatten(result)),
                 Ok(hung_call) = hang => {
                     self.hang = None;
                     return Err(hung_call);
@@ -101,11 +102,7 @@ enum JobState {
 
 /// The watchdog's view of one worker thread.
 pub(super) struct WatchdogSlot {
-    start: Instant,
-    /// Start of the current call, in milliseconds since `start`, plus one. 0 while the thread is idle.
-    busy_since: AtomicU64,
-    /// The filter being called ([`Configured::id`]), or 0 outside a filter call.
-    calling: AtomicU64,
+    activity: Arc<CallActivity>,
     /// Set when a replacement has started. The thread exits after its current job.
     replaced: AtomicBool,
     /// Locked briefly, once per batch.
@@ -113,16 +110,14 @@ pub(super) struct WatchdogSlot {
     /// The filter whose slow call caused the replacement. Lock order: after `job`.
     slow: Mutex<Option<Arc<ConfiguredExtension>>>,
     thread: OnceLock<MonitorTarget>,
-    /// The `busy_since` of the monitored call, and its active time. Lock order: after `job`.
+    /// The ID of the monitored call, and its active time. Lock order: after `job`.
     monitor: Mutex<Option<(u64, Monitor)>>,
 }
 
 impl WatchdogSlot {
-    pub(super) fn new(start: Instant) -> Self {
+    pub(super) fn new() -> Self {
         Self {
-            start,
-            busy_since: AtomicU64::new(0),
-            calling: AtomicU64::new(0),
+            activity: Arc::new(CallActivity::new()),
             replaced: AtomicBool::new(false),
             job: Mutex::default(),
             slow: Mutex::default(),
@@ -138,7 +133,7 @@ impl WatchdogSlot {
 
     /// Updates the active time of the current call. A call is measured from the first sample that finds it.
     pub(super) fn sample(&self) {
-        let call = self.busy_since.load(Ordering::Relaxed);
+        let call = self.activity.call_id();
         match &mut *self.monitor.lock() {
             Some((monitored_call, monitor)) if *monitored_call == call => _ = monitor.sample(),
             other => {
@@ -148,28 +143,22 @@ impl WatchdogSlot {
         }
     }
 
-    fn now(&self) -> u64 {
-        u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX)
+    pub(super) fn activity(&self) -> &Arc<CallActivity> {
+        &self.activity
     }
 
     /// Records the start of a job.
     pub(super) fn begin(&self, watched: Option<WatchedJob>) {
         let mut job = self.job.lock();
         *job = watched.map_or(JobState::Unwatched, JobState::Watched);
-        self.begin_call(0);
-    }
-
-    /// Records the start of a call to this filter.
-    pub(super) fn begin_call(&self, filter: u64) {
-        self.calling.store(filter, Ordering::Relaxed);
-        self.busy_since.store(self.now() + 1, Ordering::Relaxed);
+        self.activity.begin(0);
     }
 
     /// Records the end of the job.
     pub(super) fn finish(&self) {
         let previous = {
             let mut job = self.job.lock();
-            self.busy_since.store(0, Ordering::Relaxed);
+            self.activity.finish();
             if let Some(slow) = self.slow.lock().take() {
                 slow.end_slow_call();
             }
@@ -180,18 +169,10 @@ impl WatchdogSlot {
         }
     }
 
-    /// Returns the wall-clock time since the current call began.
-    pub(super) fn call_duration(&self) -> Duration {
-        match self.busy_since.load(Ordering::Relaxed) {
-            0 => Duration::ZERO,
-            since => Duration::from_millis((self.now() + 1).saturating_sub(since)),
-        }
-    }
-
     /// Returns whether the current call has run or blocked for at least `after`. Waiting for a CPU does not
     /// count.
     pub(super) fn is_blocked(&self, after: Duration) -> bool {
-        let call = self.busy_since.load(Ordering::Relaxed);
+        let call = self.activity.call_id();
         matches!(&*self.monitor.lock(), Some((monitored_call, monitor)) if *monitored_call == call && monitor.active() >= after)
     }
 
@@ -205,7 +186,7 @@ impl WatchdogSlot {
         let job = self.job.lock();
         if self.is_blocked(after)
             && let JobState::Watched(WatchedJob { chain, .. }) = &*job
-            && let Some(filter) = chain.filter(self.calling.load(Ordering::Relaxed))
+            && let Some(filter) = chain.filter(self.activity.filter())
         {
             filter.begin_slow_call();
             *self.slow.lock() = Some(Arc::clone(filter));
@@ -219,14 +200,14 @@ impl WatchdogSlot {
         if !self.is_blocked(after) {
             return false;
         }
-        let (call_duration, calling) = (self.call_duration(), self.calling.load(Ordering::Relaxed));
+        let (call_duration, calling) = (self.activity.duration(), self.activity.filter());
         if calling == 0 {
             // The job has not yet made its first filter call.
             return false;
         }
         // A component is stopped at its deadline, however long that is configured to be.
         let is_component = |chain: &Pinned| chain.filter(calling).is_some_and(|filter| filter.is_component());
-        let WatchedJob { chain, hang_sender: tell } = match std::mem::take(&mut *job) {
+        let WatchedJob { chain, hang_sender } = match std::mem::take(&mut *job) {
             JobState::Watched(watched) if !is_component(&watched.chain) => watched,
             other => {
                 *job = other;
@@ -247,7 +228,7 @@ impl WatchdogSlot {
         chain.fail_trial(calling);
         let since = SystemTime::now().checked_sub(call_duration).unwrap_or(SystemTime::UNIX_EPOCH);
         // The caller may no longer be waiting.
-        drop(tell.send(HungCall { filter: Arc::clone(filter), since }));
+        drop(hang_sender.send(HungCall { filter: Arc::clone(filter), since }));
         true
     }
 }

@@ -12,7 +12,7 @@ use weir_extension::{CHILD_TASK_ENV, ClassName, Limits, Options, Registry, Sourc
 use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
 use crate::bindings::Bindings;
 use crate::chain::{Evaluation, Failure, Outcome};
-use crate::workers::Worker;
+use crate::evaluate::Worker;
 
 const CLASS: &str = "demo.Misbehaving";
 

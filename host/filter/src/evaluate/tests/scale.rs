@@ -12,7 +12,8 @@ use weir_extension::{
 use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
 use crate::bindings::Bindings;
 use crate::chain::{Evaluation, Failure, Outcome};
-use crate::workers::{Worker, Workers};
+use crate::evaluate::Worker;
+use crate::workers::Workers;
 
 const MESSAGES: i64 = 1_000_000;
 const BATCH: i64 = 256;

@@ -13,7 +13,7 @@ use weir_extension::{
 use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
 use crate::bindings::Bindings;
 use crate::chain::{Chain, Evaluation, Outcome, PauseReason};
-use crate::workers::Worker;
+use crate::evaluate::Worker;
 
 /// Accepts every second message.
 struct SlowFilter {

@@ -25,7 +25,7 @@ const FASTEST_CALL_FACTOR: u32 = 8;
 
 /// Upper bound of the target. It is far below the 500 ms by which a call's deadline exceeds that of one
 /// message.
-pub(crate) const MAX_CALL_DURATION: Duration = Duration::from_millis(100);
+pub(super) const MAX_CALL_DURATION: Duration = Duration::from_millis(100);
 
 /// After this many full calls the size restarts at one message, because the cost of a call may have changed.
 const RESET_AFTER_CALLS: u32 = 1024;
@@ -36,9 +36,9 @@ const FAST_CALLS_BEFORE_RETRY: u32 = 64;
 /// At this batch size a filter no longer counts as slow, and its state is dropped.
 const UNLIMITED_BATCH_SIZE: usize = 1 << 14;
 
-/// One thread's batch sizers for recently slow filters, by [`Configured::id`]. Usually empty.
+/// One thread's batch sizers for recently slow filters, by [`ConfiguredExtension::id`]. Usually empty.
 #[derive(Default)]
-pub(crate) struct BatchSizers(HashMap<u64, (Weak<ConfiguredExtension>, BatchSizer)>);
+pub(super) struct BatchSizers(HashMap<u64, (Weak<ConfiguredExtension>, BatchSizer)>);
 
 struct BatchSizer {
     /// Maximum number of messages per call.
@@ -54,7 +54,7 @@ struct BatchSizer {
 
 impl BatchSizers {
     /// Returns the maximum number of messages in one call of this filter.
-    pub(crate) fn max_messages(&self, filter: &ConfiguredExtension) -> usize {
+    pub(super) fn max_messages(&self, filter: &ConfiguredExtension) -> usize {
         if self.0.is_empty() {
             return usize::MAX;
         }
@@ -62,7 +62,7 @@ impl BatchSizers {
     }
 
     /// Records a successful call.
-    pub(crate) fn record_call(&mut self, filter: &Arc<ConfiguredExtension>, messages: usize, took: Duration) {
+    pub(super) fn record_call(&mut self, filter: &Arc<ConfiguredExtension>, messages: usize, took: Duration) {
         if took <= SLOW_CALL_THRESHOLD && self.0.is_empty() {
             return;
         }
@@ -81,7 +81,7 @@ impl BatchSizers {
 
     /// Records that a call of this size failed although each message evaluated individually afterwards
     /// passed.
-    pub(crate) fn record_oversized_call(&mut self, filter: &Arc<ConfiguredExtension>, messages: usize) {
+    pub(super) fn record_oversized_call(&mut self, filter: &Arc<ConfiguredExtension>, messages: usize) {
         if messages > 1 {
             let sizer = self.entry(filter);
             (sizer.failed_size, sizer.fast_calls) = (messages, 0);
@@ -138,7 +138,7 @@ impl BatchSizer {
 }
 
 /// A filter's time budget for one batch, in active time. Waiting for a CPU does not count.
-pub(crate) struct TimeBudget {
+pub(super) struct TimeBudget {
     start: Instant,
     stopwatch: Stopwatch,
     /// The sum of all laps.
@@ -151,7 +151,7 @@ pub(crate) struct TimeBudget {
 }
 
 impl TimeBudget {
-    pub(crate) fn new(
+    pub(super) fn new(
         filter: &ConfiguredExtension,
         isolation_budget: Duration,
         time_slice: Option<Duration>,
@@ -168,36 +168,36 @@ impl TimeBudget {
     }
 
     /// Returns the time since the previous lap, or since the start.
-    pub(crate) fn lap(&mut self) -> Duration {
+    pub(super) fn lap(&mut self) -> Duration {
         let lap = self.stopwatch.lap();
         self.active += lap;
         lap
     }
 
     /// Excludes the time since the last call from the measurement.
-    pub(crate) fn skip(&mut self) {
+    pub(super) fn skip(&mut self) {
         let before = self.stopwatch.last_lap();
         self.stopwatch.lap();
         self.start += self.stopwatch.last_lap().duration_since(before);
     }
 
     /// Records time spent in a failed call.
-    pub(crate) fn record_failed_call(&mut self, time: Duration) {
+    pub(super) fn record_failed_call(&mut self, time: Duration) {
         self.failed_time += time;
     }
 
     /// Returns the wall-clock time from the start to the end of the last call, for the latency metrics.
-    pub(crate) fn spent(&self) -> Duration {
+    pub(super) fn spent(&self) -> Duration {
         self.stopwatch.last_lap().duration_since(self.start)
     }
 
     /// Returns the active time from the start to the end of the last call.
-    pub(crate) fn active(&self) -> Duration {
+    pub(super) fn active(&self) -> Duration {
         self.active
     }
 
     /// Returns whether the budget is used up, so that the remaining messages must wait.
-    pub(crate) fn is_exhausted(&self) -> bool {
+    pub(super) fn is_exhausted(&self) -> bool {
         let success_time = self.active.saturating_sub(self.failed_time);
         self.failed_time >= self.isolation_budget
             || self.time_slice.is_some_and(|time_slice| success_time >= time_slice)

@@ -1,0 +1,115 @@
+//! Calls to a single filter: cached instances, call sizes and failure isolation. Chains and failure policies
+//! are not known here.
+
+mod activity;
+mod batch_size;
+mod instances;
+mod isolation;
+mod row_result;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use weir_extension::{ConfiguredExtension, LogContext, Messages, Unavailable};
+
+pub(crate) use activity::CallActivity;
+use batch_size::BatchSizers;
+use instances::InstanceCache;
+use isolation::CallSequence;
+pub(crate) use isolation::panic_text;
+pub use row_result::FilterVerdict;
+pub(crate) use row_result::{RowResult, all_failed, last_failure};
+
+/// Time slice of one subscription on a filter worker, per filter.
+const TIME_SLICE: Duration = Duration::from_millis(200);
+
+/// Calls filters on one thread.
+pub(crate) struct FilterCaller {
+    instances: InstanceCache,
+    batch_sizers: BatchSizers,
+    /// Time that a filter may spend in failed calls for one batch.
+    isolation_budget: Duration,
+    /// `None` if no watchdog monitors the thread.
+    activity: Option<Arc<CallActivity>>,
+}
+
+impl FilterCaller {
+    pub(crate) fn new(isolation_budget: Duration) -> Self {
+        let (instances, batch_sizers) = Default::default();
+        Self { instances, batch_sizers, isolation_budget, activity: None }
+    }
+
+    /// Reports the start of each call to `activity`.
+    pub(crate) fn report_to(&mut self, activity: Arc<CallActivity>) {
+        self.activity = Some(activity);
+    }
+
+    pub(crate) fn instances(&mut self) -> &mut InstanceCache {
+        &mut self.instances
+    }
+
+    /// Evaluates rows with one filter and updates its metrics. In a time slice, the results may cover only
+    /// the first rows.
+    pub(crate) fn evaluate(
+        &mut self,
+        filter: &Arc<ConfiguredExtension>,
+        messages: &Messages<'_>,
+        rows: &[u32],
+        time_sliced: bool,
+    ) -> Result<Vec<RowResult>, Unavailable> {
+        let mut calls = CallSequence::new(self, filter, messages, time_sliced.then_some(TIME_SLICE));
+        let results = calls.run(rows);
+        let mut stats = calls.into_stats();
+        for result in results.iter().flatten() {
+            match result {
+                RowResult::Accept => stats.accepted += 1,
+                RowResult::Reject => stats.rejected += 1,
+                RowResult::Reschedule(_) => stats.rescheduled += 1,
+                RowResult::Failed(_) => stats.failed += 1,
+                RowResult::NotEvaluated => {}
+            }
+        }
+        filter.count(&stats);
+        let mut results = results?;
+        if stats.failed > 0
+            && let Some(failure) = last_failure(&results)
+        {
+            filter.record_failure(failure);
+        }
+        if !time_sliced && results.len() < rows.len() {
+            tracing::warn!(
+                class = %filter.class(),
+                about = LogContext::current().as_deref(),
+                evaluated = results.len(),
+                rows = rows.len(),
+                "filter failed on a batch and is too slow to evaluate its messages individually; \
+            deferring the remaining messages"
+            );
+            results.resize_with(rows.len(), || RowResult::NotEvaluated);
+        }
+        Ok(results)
+    }
+
+    /// Like [`evaluate`](Self::evaluate), without updating metrics. Also returns the active time. The filter
+    /// gets the isolation budget for successful calls, and the same again for failed ones. If no instance can
+    /// be created, every row fails.
+    pub(crate) fn evaluate_uncounted(
+        &mut self,
+        filter: &Arc<ConfiguredExtension>,
+        messages: &Messages<'_>,
+        rows: &[u32],
+    ) -> (Vec<RowResult>, Duration) {
+        let time_slice = Some(self.isolation_budget);
+        let mut calls = CallSequence::new(self, filter, messages, time_slice);
+        let mut results =
+            calls.run(rows).unwrap_or_else(|error| RowResult::fail_all(rows, error.to_string()));
+        results.resize_with(rows.len(), || RowResult::NotEvaluated);
+        (results, calls.active_time())
+    }
+
+    fn begin_call(&self, filter: &ConfiguredExtension) {
+        if let Some(activity) = &self.activity {
+            activity.begin(filter.id());
+        }
+    }
+}

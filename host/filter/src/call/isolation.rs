@@ -1,0 +1,206 @@
+//! Failure isolation: the calls that one filter needs for one batch. If a call fails, its messages are
+//! evaluated individually, so that only the poison messages fail.
+
+use std::any::Any;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use weir_extension::{
+    BatchStats, CallFailure, CallFailureKind, ConfiguredExtension, LogContext, MessageFilter, Messages,
+    Unavailable, Verdict, take_last_warning, yield_cpu,
+};
+
+use super::FilterCaller;
+use super::batch_size::{MAX_CALL_DURATION, TimeBudget};
+use super::row_result::RowResult;
+
+/// The calls of one filter on one batch, with their results so far and the time that they have used.
+pub(super) struct CallSequence<'a> {
+    caller: &'a mut FilterCaller,
+    filter: &'a Arc<ConfiguredExtension>,
+    messages: &'a Messages<'a>,
+    budget: TimeBudget,
+    stats: BatchStats,
+    results: Vec<RowResult>,
+}
+
+impl<'a> CallSequence<'a> {
+    /// `time_slice` limits the time spent in successful calls.
+    pub(super) fn new(
+        caller: &'a mut FilterCaller,
+        filter: &'a Arc<ConfiguredExtension>,
+        messages: &'a Messages<'a>,
+        time_slice: Option<Duration>,
+    ) -> Self {
+        let budget = TimeBudget::new(filter, caller.isolation_budget, time_slice);
+        Self { caller, filter, messages, budget, stats: BatchStats::default(), results: Vec::new() }
+    }
+
+    /// Returns the results for as many leading rows as the time budget allows, and at least one.
+    pub(super) fn run(&mut self, rows: &[u32]) -> Result<Vec<RowResult>, Unavailable> {
+        self.results.reserve_exact(rows.len());
+        while self.results.len() < rows.len() && (self.results.is_empty() || !self.budget.is_exhausted()) {
+            if !self.results.is_empty() {
+                yield_cpu();
+                self.budget.skip();
+            }
+            let remaining = &rows[self.results.len()..];
+            let size = remaining.len().min(self.caller.batch_sizers.max_messages(self.filter));
+            self.evaluate_together(&remaining[..size])?;
+        }
+        Ok(std::mem::take(&mut self.results))
+    }
+
+    /// Returns the active time of the calls.
+    pub(super) fn active_time(&self) -> Duration {
+        self.budget.active()
+    }
+
+    /// Returns the number of calls, their failures and their duration. Verdicts are not counted.
+    pub(super) fn into_stats(mut self) -> BatchStats {
+        self.stats.elapsed = self.budget.spent();
+        self.stats
+    }
+
+    /// Evaluates rows in one call, or individually if that call fails. Appends the results for the leading
+    /// rows.
+    fn evaluate_together(&mut self, rows: &[u32]) -> Result<(), Unavailable> {
+        let filter = self.filter;
+        self.caller.begin_call(filter);
+        let mut verdicts = Vec::with_capacity(rows.len());
+        let cached = self.caller.instances.take(filter.id());
+        let is_fresh = cached.is_none();
+        let mut instance = cached.map_or_else(|| instantiate(filter), Ok)?;
+        if is_fresh {
+            // Instance creation does not count towards the call's duration.
+            self.budget.lap();
+        }
+        let called = self.call(&mut *instance, rows, &mut verdicts);
+        let took = self.budget.lap();
+        let Err(cause) = called else {
+            self.caller.instances.put(filter, instance);
+            self.caller.batch_sizers.record_call(filter, rows.len(), took);
+            self.results.extend(row_results(&verdicts));
+            return Ok(());
+        };
+        self.budget.record_failed_call(took);
+        // The message already failed individually on a fresh instance.
+        if is_fresh && rows.len() == 1 {
+            self.results.push(RowResult::Failed(cause));
+            return Ok(());
+        }
+        drop(instance);
+        tracing::debug!(
+            class = %filter.class(), about = LogContext::current().as_deref(), %cause, rows = rows.len(),
+            "call failed; evaluating its messages individually"
+        );
+        let before = self.results.len();
+        let all_succeeded = self.evaluate_individually(rows)?;
+        let individual = &self.results[before..];
+        // If time ran out, a message that was not evaluated may have caused the failure.
+        if all_succeeded && (individual.len() == rows.len() || !self.budget.is_exhausted()) {
+            self.caller.batch_sizers.record_oversized_call(filter, rows.len());
+            self.stats.passed_on_retry += u64::from(individual.iter().all(RowResult::is_verdict));
+        }
+        Ok(())
+    }
+
+    /// Evaluates rows one at a time. A row that fails on a used instance is retried on a fresh one, because
+    /// state from earlier rows may be the cause. A missed deadline is not retried, which would double the
+    /// wait. The first row of the batch is always evaluated.
+    ///
+    /// Returns whether all calls succeeded. If so, the original call was merely too large, and after
+    /// `MAX_CALL_DURATION` the remaining rows are left to smaller batched calls.
+    fn evaluate_individually(&mut self, rows: &[u32]) -> Result<bool, Unavailable> {
+        let mut verdicts = Vec::with_capacity(1);
+        let mut used = None;
+        let (mut all_succeeded, mut success_time) = (true, Duration::ZERO);
+        for row in rows {
+            if !self.results.is_empty()
+                && (self.budget.is_exhausted() || (all_succeeded && success_time >= MAX_CALL_DURATION))
+            {
+                break;
+            }
+            self.caller.begin_call(self.filter);
+            let result = loop {
+                let is_fresh = used.is_none();
+                let mut instance = used.take().map_or_else(|| instantiate(self.filter), Ok)?;
+                match self.call(&mut *instance, &[*row], &mut verdicts) {
+                    Ok(()) => {
+                        used = Some(instance);
+                        success_time += self.budget.lap();
+                        break RowResult::from_verdict(verdicts[0], take_last_warning);
+                    }
+                    Err(cause) if is_fresh || cause.kind == CallFailureKind::Deadline => {
+                        all_succeeded = false;
+                        let took = self.budget.lap();
+                        self.budget.record_failed_call(took);
+                        break RowResult::Failed(cause);
+                    }
+                    Err(_) => {}
+                }
+            };
+            self.results.push(result);
+        }
+        if let Some(instance) = used {
+            self.caller.instances.put(self.filter, instance);
+        }
+        Ok(all_succeeded)
+    }
+
+    /// Makes one filter call. On success there is one verdict per row. On failure the instance must be dropped.
+    fn call(
+        &mut self,
+        instance: &mut dyn MessageFilter,
+        rows: &[u32],
+        verdicts: &mut Vec<Verdict>,
+    ) -> Result<(), CallFailure> {
+        verdicts.clear();
+        // Discard guest log output left on this thread by earlier calls.
+        drop(take_last_warning());
+        self.stats.calls += 1;
+        // After a panic the instance is dropped and `verdicts` is cleared, so no partial state is observed.
+        let result = catch_unwind(AssertUnwindSafe(|| instance.evaluate(self.messages, rows, verdicts)));
+        let cause = match result {
+            Ok(Ok(())) if verdicts.len() == rows.len() => return Ok(()),
+            Ok(Ok(())) => {
+                let reason =
+                    format!("the filter returned {} verdicts for {} messages", verdicts.len(), rows.len());
+                CallFailure { kind: CallFailureKind::InvalidResponse, reason }
+            }
+            Ok(Err(cause)) => cause,
+            Err(panic) => CallFailure { kind: CallFailureKind::Panic, reason: panic_text(&*panic) },
+        };
+        self.stats.add_failed_call(cause.kind);
+        Err(cause)
+    }
+}
+
+fn instantiate(filter: &Arc<ConfiguredExtension>) -> Result<Box<dyn MessageFilter>, Unavailable> {
+    let created = catch_unwind(AssertUnwindSafe(|| filter.filter()));
+    let created = created.unwrap_or_else(|panic| {
+        Err(CallFailure { kind: CallFailureKind::Panic, reason: panic_text(&*panic) })
+    });
+    created.map_err(|cause| Unavailable::Rejected {
+        class: filter.class().clone(),
+        reason: format!("failed to create an instance: {cause}"),
+    })
+}
+
+/// Converts a call's verdicts to results. The guest's last log message belongs to the last message that it
+/// returned an error for.
+fn row_results(verdicts: &[Verdict]) -> impl Iterator<Item = RowResult> + '_ {
+    let last_error = verdicts.iter().rposition(|verdict| *verdict == Verdict::Failed);
+    let guest_message = move |at| if Some(at) == last_error { take_last_warning() } else { None };
+    verdicts
+        .iter()
+        .enumerate()
+        .map(move |(at, verdict)| RowResult::from_verdict(*verdict, || guest_message(at)))
+}
+
+/// Extracts the message from a panic payload.
+pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message").to_owned()
+}

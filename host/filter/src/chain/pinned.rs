@@ -1,0 +1,248 @@
+//! A chain whose filter versions are fixed for one batch.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use weir_extension::{ClassName, ConfiguredExtension, Field, LogContext, Messages, Unavailable};
+
+use super::outcome::{PauseReason, Paused};
+use super::{CallableFilter, Chain, FilterVersion, MAX_HUNG_CALLS, ResolvedFilters};
+use crate::binding::OnFailure;
+use crate::breaker::SharedBreaker;
+
+/// A chain with its filter versions pinned for one batch. The message view is built for the fields that these
+/// versions read. A version that is replaced in the meantime still finishes the batch.
+#[derive(Clone)]
+pub struct Pinned {
+    chain: Arc<Chain>,
+    resolved: Arc<ResolvedFilters>,
+    paused: Option<Paused>,
+    /// A filter ([`ConfiguredExtension::id`]) that must not be called.
+    skipped_filter: Option<u64>,
+}
+
+/// The known health of a chain's filters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FilterHealth {
+    /// All filters work.
+    Healthy,
+    /// A filter has not yet returned a verdict.
+    Unproven,
+    /// A filter has only failed so far, hangs in its first calls, or returned no verdict for this
+    /// subscription's last messages.
+    Failing,
+}
+
+impl Pinned {
+    pub(super) fn new(chain: &Arc<Chain>, resolved: Arc<ResolvedFilters>, now: Instant) -> Self {
+        let paused = chain.paused(&resolved, now);
+        Self { chain: Arc::clone(chain), resolved, paused, skipped_filter: None }
+    }
+
+    /// Returns the union of the fields that the filters read, in filter order. A message view must contain
+    /// them.
+    pub fn reads(&self) -> &Arc<[Field]> {
+        &self.resolved.reads
+    }
+
+    /// Returns an empty view with the fields that the filters read, in the layout that suits them.
+    pub fn view<'a>(&self) -> Messages<'a> {
+        let fields = Arc::clone(&self.resolved.reads);
+        if self.resolved.all_components { Messages::for_components(fields) } else { Messages::new(fields) }
+    }
+
+    /// Returns the filters and their pinned versions, in order.
+    pub fn versions(&self) -> &Arc<[FilterVersion]> {
+        &self.resolved.versions
+    }
+
+    /// Returns the pause that evaluation would report, if it is already known. The caller then need not read
+    /// entries.
+    pub fn paused(&self) -> Option<&Paused> {
+        self.paused.as_ref()
+    }
+
+    /// Returns the failure policy.
+    pub fn on_failure(&self) -> OnFailure {
+        self.chain.on_failure()
+    }
+
+    /// Returns the subscription name.
+    pub fn subscription(&self) -> &str {
+        &self.chain.subscription
+    }
+
+    /// Records that filter `filter_id` paused a batch, and returns the pause.
+    pub(crate) fn pause_on(&self, filter_id: u64, paused: Paused) -> Paused {
+        self.record_pause(filter_id, paused.reason.clone());
+        paused
+    }
+
+    fn record_pause(&self, filter_id: u64, reason: PauseReason) {
+        *self.chain.last_pause.lock() = Some((filter_id, reason));
+        self.chain.has_last_pause.store(true, Ordering::Relaxed);
+    }
+
+    /// Records that a batch was evaluated.
+    pub(crate) fn clear_pause(&self) {
+        if self.chain.has_last_pause.load(Ordering::Relaxed) {
+            *self.chain.last_pause.lock() = None;
+            self.chain.has_last_pause.store(false, Ordering::Relaxed);
+        }
+    }
+
+    /// Skips a filter ([`ConfiguredExtension::id`]). With the `deliver` policy, messages pass it without evaluation.
+    #[must_use]
+    pub fn without(self, filter: Option<u64>) -> Self {
+        Self { skipped_filter: filter, ..self }
+    }
+
+    /// Returns whether the chain uses this filter ([`ConfiguredExtension::id`]).
+    pub fn uses_filter(&self, filter: u64) -> bool {
+        self.resolved.filters.iter().flatten().any(|called| called.filter.id() == filter)
+    }
+
+    pub(crate) fn is_disabled(&self, filter: &ConfiguredExtension) -> bool {
+        self.skipped_filter == Some(filter.id()) || filter.exceeds_hung_limit(MAX_HUNG_CALLS)
+    }
+
+    /// Records that a call of this filter hangs. Returns the reason for status reports.
+    pub fn record_hang(&self, filter: &ConfiguredExtension) -> PauseReason {
+        let reason = PauseReason::hung(filter);
+        self.record_pause(filter.id(), reason.clone());
+        reason
+    }
+
+    /// Clears the state set by [`record_hang`](Self::record_hang) once the call has returned. The hang may
+    /// have been recorded just after the return.
+    pub fn clear_hang(&self, filter: &ConfiguredExtension) {
+        let mut last_pause = self.chain.last_pause.lock();
+        if matches!(&*last_pause, Some((filter_id, PauseReason::Hung { .. })) if *filter_id == filter.id()) {
+            *last_pause = None;
+            self.chain.has_last_pause.store(false, Ordering::Relaxed);
+        }
+    }
+
+    /// Records that the caller stopped waiting for a batch in this filter. Until [that batch
+    /// ends](Self::release_abandoned), the filter must get no further batch from this chain, which may
+    /// evaluate several concurrently. Returns the pause to report.
+    pub fn abandon(&self, filter: &ConfiguredExtension) -> Paused {
+        self.chain.abandoned.lock().push(filter.id());
+        let paused = Paused::hung(filter);
+        match self.on_failure() {
+            // Messages skip the filter from now on.
+            OnFailure::Deliver => Paused { retry_after: Duration::ZERO, ..paused },
+            OnFailure::Withhold | OnFailure::Discard => paused,
+        }
+    }
+
+    /// Records that an [abandoned](Self::abandon) batch has ended.
+    pub fn release_abandoned(&self, filter: &ConfiguredExtension) {
+        let mut abandoned = self.chain.abandoned.lock();
+        if let Some(at) = abandoned.iter().position(|id| *id == filter.id()) {
+            abandoned.swap_remove(at);
+        }
+    }
+
+    /// Checks for a filter with an [abandoned](Self::abandon) batch. With the `deliver` policy, the returned
+    /// chain skips that filter.
+    ///
+    /// # Errors
+    /// With other policies, the reason for the pause and the retry delay, for as long as the batch runs.
+    pub fn check_abandoned(self) -> Result<Self, Paused> {
+        let abandoned = {
+            let abandoned = self.chain.abandoned.lock();
+            abandoned.iter().find_map(|id| self.filter(*id).cloned())
+        };
+        match abandoned {
+            None => Ok(self),
+            Some(filter) if self.on_failure() == OnFailure::Deliver => Ok(self.without(Some(filter.id()))),
+            Some(filter) => Err(Paused::hung(&filter)),
+        }
+    }
+
+    /// Finds a filter, or its last good version, by [`ConfiguredExtension::id`].
+    pub(crate) fn filter(&self, id: u64) -> Option<&Arc<ConfiguredExtension>> {
+        self.resolved
+            .filters
+            .iter()
+            .flatten()
+            .flat_map(CallableFilter::versions)
+            .find(|filter| filter.id() == id)
+    }
+
+    /// Fails the trial of a hung filter, if it is on trial.
+    pub(crate) fn fail_trial(&self, id: u64) {
+        let called = self.resolved.filters.iter().flatten().find(|called| called.filter.id() == id);
+        if let Some(trial) = called.and_then(|called| called.trial.as_ref()) {
+            trial.report_hang();
+        }
+    }
+
+    /// Returns the worst health among the filters that would be called now. A filter after the first may
+    /// never be reached, so a single failure counts for less there.
+    pub(crate) fn health(&self) -> FilterHealth {
+        let now = Instant::now();
+        let healths = self.filters().enumerate().map(|(index, (called, breaker))| {
+            let Ok(CallableFilter { filter, .. }) = called else { return FilterHealth::Healthy };
+            if self.is_disabled(filter) || breaker.remaining_backoff(filter.id(), now).is_some() {
+                return FilterHealth::Healthy;
+            }
+            let has_failed = breaker.failures(filter.id()).is_some_and(|breaker| match index {
+                0 => breaker.last_batch_failed(filter.id()),
+                _ => breaker.has_opened(filter.id()),
+            });
+            match filter.has_verdict() {
+                _ if has_failed => FilterHealth::Failing,
+                // A single hung call may be caused by one message.
+                true if filter.hung_calls() > 1 => FilterHealth::Failing,
+                true => FilterHealth::Healthy,
+                false if filter.is_blocked() || filter.failures_without_verdict() > 0 => {
+                    FilterHealth::Failing
+                }
+                false if index > 0 => FilterHealth::Healthy,
+                false if filter.has_failed() => FilterHealth::Failing,
+                false => FilterHealth::Unproven,
+            }
+        });
+        healths.max().unwrap_or(FilterHealth::Healthy)
+    }
+
+    /// Returns whether a filter may fail on every message or block a batch for a long time.
+    pub fn is_suspect(&self) -> bool {
+        self.health() != FilterHealth::Healthy
+    }
+
+    /// Returns the class of a failing filter that is no longer active. Batches queued for it should go to its
+    /// replacement instead.
+    pub(crate) fn replaced_class(&self) -> Option<&ClassName> {
+        let then = &self.resolved;
+        let is_bound = self.chain.is_bound();
+        let has_changed = then.generation != self.chain.extensions.generation();
+        if (is_bound && !has_changed) || self.health() != FilterHealth::Failing {
+            return None;
+        }
+        if !is_bound {
+            return then.versions.first().map(|first| &first.class);
+        }
+        let now = self.chain.resolve(Instant::now());
+        let id = |found: &Result<CallableFilter, Unavailable>| {
+            found.as_ref().ok().map(|called| called.filter.id())
+        };
+        let changed = then.filters.iter().zip(&now.filters).position(|(then, now)| id(then) != id(now))?;
+        Some(&then.versions[changed].class)
+    }
+
+    /// Returns the topic and subscription, for logging.
+    pub(crate) fn log_context(&self) -> &LogContext {
+        &self.chain.log_context
+    }
+
+    /// Returns the filters in order, each with its circuit breaker.
+    pub(crate) fn filters(
+        &self,
+    ) -> impl Iterator<Item = (&Result<CallableFilter, Unavailable>, &SharedBreaker)> {
+        self.resolved.filters.iter().zip(&self.chain.breakers)
+    }
+}

@@ -1,0 +1,120 @@
+//! Admission: whether a filter's circuit breaker lets a batch through, and what the results mean for it.
+
+use std::time::Instant;
+
+use weir_extension::{ConfiguredExtension, Messages};
+
+use super::batch::Batch;
+use crate::binding::OnFailure;
+use crate::breaker::{Breaker, MIN_FAILED_MESSAGES, SharedBreaker};
+use crate::call::{FilterCaller, RowResult, all_failed};
+use crate::chain::{CallableFilter, Failure, Paused, Pinned};
+
+/// If time ran out before the whole batch was evaluated, each failed message counts as this many. A filter
+/// that loops on every message then opens the breaker quickly, while one that loops only on the first message
+/// does not.
+const FAILURE_WEIGHT: usize = 8;
+
+/// Admission of one batch to the filters of a chain.
+pub(super) struct Admission<'a> {
+    chain: &'a Pinned,
+    /// The start of the batch on the breakers' clock, which tests control, and on the real one.
+    start: Instant,
+    real_start: Instant,
+    /// The messages are being retried, so their failures do not count towards opening a breaker.
+    is_retry: bool,
+}
+
+impl<'a> Admission<'a> {
+    pub(super) fn new(chain: &'a Pinned, start: Instant, is_retry: bool) -> Self {
+        Self { chain, start, real_start: Instant::now(), is_retry }
+    }
+
+    /// Returns whether the filter may be called. If it hangs or its breaker is open, the batch skips it or
+    /// pauses, depending on the failure policy.
+    pub(super) fn admit(
+        &self,
+        filter: &ConfiguredExtension,
+        breaker: &SharedBreaker,
+        batch: &mut Batch,
+    ) -> Result<bool, Paused> {
+        let (id, class) = (filter.id(), filter.class());
+        if self.chain.is_disabled(filter) {
+            batch.skip_hung(filter).map_err(|paused| self.chain.pause_on(id, paused))?;
+            return Ok(false);
+        }
+        let Some((remaining, cause)) = breaker.remaining_backoff(id, self.start) else { return Ok(true) };
+        let paused = Paused::circuit_open(class, cause.clone(), remaining);
+        batch.skip_filter(Failure::CircuitOpen { class: class.clone(), cause }, paused)?;
+        Ok(false)
+    }
+
+    /// Tests a filter that has only failed for other subscriptions on a few of `rows`, and opens its breaker
+    /// if it fails on those too. Each subscription has its own breaker, and evaluating a whole batch for each
+    /// would take threads from subscriptions with working filters.
+    pub(super) fn check_samples(
+        &self,
+        caller: &mut FilterCaller,
+        CallableFilter { filter, trial, .. }: &CallableFilter,
+        breaker: &SharedBreaker,
+        messages: &Messages<'_>,
+        rows: &[u32],
+    ) -> Result<(), Paused> {
+        let (id, class) = (filter.id(), filter.class());
+        let is_suspect = trial.is_none()
+            && self.chain.on_failure() != OnFailure::Deliver
+            && filter.failures_without_verdict() >= MIN_FAILED_MESSAGES as u64
+            && (!self.is_retry || breaker.lock().has_opened(id));
+        // The breaker must not be locked across a call.
+        let Some(sample) = is_suspect.then(|| breaker.lock().sample(id, rows)).flatten() else {
+            return Ok(());
+        };
+        let (results, _took) = caller.evaluate_uncounted(filter, messages, &sample);
+        let Some(cause) = all_failed(&results) else { return Ok(()) };
+        let backoff = breaker.lock().record_failure(id, MIN_FAILED_MESSAGES, cause, self.now());
+        let Some(backoff) = backoff else { return Ok(()) };
+        tracing::warn!(
+            %class, about = %self.chain.log_context(), %cause, ?backoff,
+            "circuit breaker opened: filter failed on sample messages of this subscription and on all \
+             messages of others"
+        );
+        Err(self.chain.pause_on(id, Paused::circuit_open(class, cause.clone(), backoff)))
+    }
+
+    /// Records a filter's results for `n_requested` rows in its breaker. Returns the policy for the rows that
+    /// failed, or a pause if the breaker opens.
+    pub(super) fn record(
+        &self,
+        filter: &ConfiguredExtension,
+        breaker: &SharedBreaker,
+        results: &[RowResult],
+        n_requested: usize,
+    ) -> Result<OnFailure, Paused> {
+        let (id, class, policy) = (filter.id(), filter.class(), self.chain.on_failure());
+        let Some(cause) = all_failed(results) else {
+            breaker.record_success(id);
+            return Ok(policy);
+        };
+        let n_failed =
+            n_requested.min(results.iter().filter_map(RowResult::failure).count() * FAILURE_WEIGHT);
+        let record = if self.is_retry { Breaker::retry_failure } else { Breaker::record_failure };
+        let (backoff, may_be_faulty) = {
+            let mut breaker = breaker.lock();
+            (record(&mut breaker, id, n_failed, cause, self.now()), breaker.is_suspect())
+        };
+        if let Some(backoff) = backoff {
+            tracing::warn!(
+                %class, about = %self.chain.log_context(), %cause, ?backoff,
+                "circuit breaker opened: filter failed on every message"
+            );
+            if policy != OnFailure::Deliver {
+                return Err(self.chain.pause_on(id, Paused::circuit_open(class, cause.clone(), backoff)));
+            }
+        }
+        Ok(if may_be_faulty && policy == OnFailure::Discard { OnFailure::Withhold } else { policy })
+    }
+
+    fn now(&self) -> Instant {
+        self.start + self.real_start.elapsed()
+    }
+}

@@ -1,0 +1,121 @@
+//! The state of a batch as it passes through a chain, and the failure policy's effect on its messages.
+
+use std::sync::Arc;
+
+use weir_extension::{ConfiguredExtension, Unavailable};
+
+use crate::binding::OnFailure;
+use crate::call::RowResult;
+use crate::chain::{Failure, Outcome, Paused};
+
+/// The outcomes of a batch so far.
+pub(super) struct Batch {
+    /// The binding's failure policy.
+    policy: OnFailure,
+    /// The messages before this one were evaluated in an earlier time slice.
+    first: usize,
+    outcomes: Vec<Outcome>,
+    rows: Vec<u32>,
+    /// For each message, the index of the filter that decided it. Empty while only the first filter has run.
+    decided_by: Vec<u8>,
+}
+
+impl Batch {
+    pub(super) fn new(messages: usize, first: u32, policy: OnFailure) -> Self {
+        let rows = (first..u32::try_from(messages).expect("batch size fits in u32")).collect();
+        let outcomes = vec![Outcome::Accept; messages];
+        Self { policy, first: first as usize, outcomes, rows, decided_by: Vec::new() }
+    }
+
+    /// Returns the rows still to be evaluated: those that every filter so far has let through.
+    pub(super) fn rows(&self) -> &[u32] {
+        &self.rows
+    }
+
+    /// Returns the outcomes from the first message on, and the indexes of the filters that decided them.
+    pub(super) fn finish(mut self) -> (Vec<Outcome>, Vec<u8>) {
+        self.outcomes.drain(..self.first.min(self.outcomes.len()));
+        self.decided_by.drain(..self.first.min(self.decided_by.len()));
+        (self.outcomes, self.decided_by)
+    }
+
+    /// Leaves the messages from `end` onwards for the next time slice.
+    pub(super) fn end_at(&mut self, end: u32) {
+        self.outcomes.truncate(end as usize);
+        self.decided_by.truncate(end as usize);
+        self.rows.retain(|row| *row < end);
+    }
+
+    /// Applies the results of the filter at `filter_index` and keeps the rows that continue to the next
+    /// filter. `policy` applies to the rows that failed.
+    pub(super) fn apply(
+        &mut self,
+        filter: &ConfiguredExtension,
+        filter_index: u8,
+        policy: OnFailure,
+        results: Vec<RowResult>,
+    ) {
+        let mut results = results.into_iter();
+        let outcomes = &mut self.outcomes;
+        if filter_index > 0 {
+            self.decided_by.resize(outcomes.len(), 0);
+        }
+        let decided_by = &mut self.decided_by;
+        self.rows.retain(|row| {
+            let outcome = &mut outcomes[*row as usize];
+            let failure = |cause| {
+                let (class, identity) = (filter.class().clone(), Arc::clone(filter.identity()));
+                Arc::new(Failure::Failed { class, identity, cause })
+            };
+            match (results.next().expect("one result per row"), policy) {
+                (RowResult::Accept, _) => return true,
+                (RowResult::Reject, _) => *outcome = Outcome::Reject,
+                (RowResult::Reschedule(delay), _) => *outcome = Outcome::Reschedule(delay),
+                (RowResult::Failed(cause), OnFailure::Deliver) => {
+                    deliver(outcome, &failure(cause));
+                    return true;
+                }
+                (RowResult::Failed(cause), OnFailure::Withhold) => {
+                    *outcome = Outcome::Withhold(failure(cause));
+                }
+                (RowResult::Failed(cause), OnFailure::Discard) => *outcome = Outcome::Discard(failure(cause)),
+                (RowResult::NotEvaluated, _) => {
+                    let class = filter.class().clone();
+                    *outcome = Outcome::Withhold(Arc::new(Failure::NotEvaluated { class }));
+                }
+            }
+            if filter_index > 0 {
+                decided_by[*row as usize] = filter_index;
+            }
+            false
+        });
+    }
+
+    /// Handles a filter that cannot be called. With the `deliver` policy, the remaining rows pass it with
+    /// `failure`. Any other policy returns `paused`.
+    pub(super) fn skip_filter(&mut self, failure: Failure, paused: Paused) -> Result<(), Paused> {
+        if self.policy != OnFailure::Deliver {
+            return Err(paused);
+        }
+        let failure = Arc::new(failure);
+        for row in &self.rows {
+            deliver(&mut self.outcomes[*row as usize], &failure);
+        }
+        Ok(())
+    }
+
+    pub(super) fn skip_unavailable(&mut self, unavailable: &Unavailable) -> Result<(), Paused> {
+        self.skip_filter(unavailable.clone().into(), Paused::unavailable(unavailable.clone()))
+    }
+
+    pub(super) fn skip_hung(&mut self, filter: &ConfiguredExtension) -> Result<(), Paused> {
+        self.skip_filter(Failure::Hung { class: filter.class().clone() }, Paused::hung(filter))
+    }
+}
+
+/// Marks a message as delivered despite a failure. Only the first failure is reported.
+fn deliver(outcome: &mut Outcome, failure: &Arc<Failure>) {
+    if *outcome == Outcome::Accept {
+        *outcome = Outcome::Deliver(Arc::clone(failure));
+    }
+}

@@ -1,0 +1,60 @@
+//! Trial fallback: while a version is on trial, the last good version evaluates the rows that it fails on or
+//! is too slow for.
+
+use weir_extension::{Messages, Unavailable};
+
+use crate::call::{FilterCaller, RowResult, last_failure};
+use crate::chain::CallableFilter;
+
+/// Evaluates rows with one filter and reports to its trial, if it has one. In a time slice, rows beyond the
+/// returned results are left for the next slice.
+pub(super) fn evaluate_with_fallback(
+    caller: &mut FilterCaller,
+    CallableFilter { filter, trial, .. }: &CallableFilter,
+    messages: &Messages<'_>,
+    rows: &[u32],
+    time_sliced: bool,
+) -> Result<Vec<RowResult>, Unavailable> {
+    let mut evaluate = |filter, rows: &[u32]| caller.evaluate(filter, messages, rows, time_sliced);
+    let Some(trial) = trial else { return evaluate(filter, rows) };
+    // A version with a hung call cannot serve as the fallback.
+    let Some(last_good) = trial.last_good().filter(|good| good.hung_calls() == 0) else {
+        let results = evaluate(filter, rows)?;
+        let failed = results.iter().filter_map(RowResult::failure).count();
+        trial.count(count_verdicts(&results), failed as u64, last_failure(&results));
+        return Ok(results);
+    };
+    // Failure to create an instance counts as a failure on every row.
+    let (mut results, instantiation_error) = match evaluate(filter, rows) {
+        Ok(results) => (results, None),
+        Err(unavailable) => (RowResult::fail_all(rows, unavailable.to_string()), Some(unavailable)),
+    };
+    let positions: Vec<usize> = (0..results.len()).filter(|at| !results[*at].is_verdict()).collect();
+    let fallback_rows: Vec<u32> = positions.iter().map(|at| rows[*at]).collect();
+    let fallback = if positions.is_empty() { Ok(Vec::new()) } else { evaluate(last_good, &fallback_rows) };
+    let fallback = match (fallback, instantiation_error) {
+        (Ok(fallback), _) => fallback,
+        // Neither version can be called.
+        (Err(_), Some(instantiation_error)) => return Err(instantiation_error),
+        (Err(_), None) => fallback_rows.iter().map(|_| RowResult::NotEvaluated).collect(),
+    };
+    if let Some(end) = positions.get(fallback.len()) {
+        results.truncate(*end);
+    }
+    let verdicts = count_verdicts(&results);
+    let (mut failed, mut last_failure) = (0, None);
+    for (position, result) in positions.into_iter().zip(fallback) {
+        if result.is_verdict()
+            && let RowResult::Failed(before) = std::mem::replace(&mut results[position], result)
+        {
+            failed += 1;
+            last_failure = Some(before);
+        }
+    }
+    trial.count(verdicts, failed, last_failure.as_ref());
+    Ok(results)
+}
+
+fn count_verdicts(results: &[RowResult]) -> u64 {
+    results.iter().filter(|result| result.is_verdict()).count() as u64
+}
