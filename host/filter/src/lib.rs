@@ -23,6 +23,7 @@
 pub mod binding;
 mod breaker;
 mod column;
+pub mod retry;
 
 // Topic patterns, the built-in filter languages, and calls to a single filter.
 mod call;
@@ -49,6 +50,7 @@ pub use chain::{Chain, Evaluation, Failure, FilterVersion, Outcome, PauseReason,
 pub use evaluate::Worker;
 pub use group_filters::GroupFilters;
 pub use pattern::literal;
+pub use retry::RetryPolicy;
 pub use shadow::{Diff, Difference, MessageLocation, ShadowBatch, ShadowReplay, Shadows, Viewable};
 pub use sql92::Sql92;
 pub use tag::TagExpression;
