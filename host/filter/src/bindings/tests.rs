@@ -301,7 +301,7 @@ fn inapplicable_binding_is_rejected_when_new_but_restored_when_stored() {
         (binding(exact("a/b/__change_events"), None, "test.A"), "is a system topic"),
         (binding(escaped, Some(&"\u{1}".repeat(4096)), "test.A"), "when escaped as JSON"),
         (configured((0..121).fold(json!(1), |inner, _| json!([inner]))), "deeper than 120 levels"),
-        (configured(json!("x".repeat(300_000))), "it has 300002 bytes"),
+        (configured(json!("x".repeat(300_000))), "the configuration has 300002 bytes"),
     ] {
         let table = table();
         let error = table.put(rejected.clone(), []).unwrap_err().to_string();
