@@ -42,11 +42,11 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{Instrument, debug, error, info_span};
-use weir_filter::{GroupFilters, Workers};
+use weir_filter::{Chain, GroupFilters, Panicked, Paused, Workers};
 use weir_net::memory::Memory;
 use weir_net::{Acceptor, Metrics};
 
-use crate::evaluate::Verdicts;
+use crate::evaluate::{Batch, EvaluateFn, EvaluatedBatch, Verdicts, evaluate_on_worker};
 use crate::{class_filter, oversized_request};
 use broker_proxies::BrokerProxies;
 pub use broker_proxies::Listeners;
@@ -232,6 +232,19 @@ impl Gateway {
             }
         }
         None
+    }
+
+    /// See [`evaluate_on_worker`].
+    async fn evaluate(
+        &self,
+        evaluate_fn: EvaluateFn,
+        chain: Arc<Chain>,
+        topic: &str,
+        messages: Vec<Bytes>,
+    ) -> Result<Result<EvaluatedBatch<Bytes>, Paused>, Panicked> {
+        let max_decompressed_size = self.options.limits.max_decompressed_size;
+        let batch = Batch { topic: topic.to_owned(), messages, bytes: |bytes| bytes, max_decompressed_size };
+        evaluate_on_worker(&self.workers, evaluate_fn, chain, batch).await
     }
 
     /// Connects to the first reachable name server, for weir's own requests.

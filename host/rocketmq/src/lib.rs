@@ -6,7 +6,7 @@
 //! | `frames`, `oversized_request` | Reading requests within a memory budget |
 //! | `class_filter` | Registration of class filters by consumers |
 //! | `evaluate` | Evaluation of stored messages with a group's filter |
-//! | `retry_properties` | Message properties that hold retry state |
+//! | `retry_properties`, `retry` | Retry state in message properties, and where a message without a verdict goes |
 //! | [`gateway`] | Filter server and proxy for real brokers. It stores no messages |
 //! | [`server`] | The embedded name server and broker |
 
@@ -16,5 +16,8 @@ mod evaluate;
 mod frames;
 pub mod gateway;
 mod oversized_request;
+mod retry;
 mod retry_properties;
 pub mod server;
+#[cfg(test)]
+mod testing;

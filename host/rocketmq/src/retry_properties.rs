@@ -1,13 +1,14 @@
 //! Retry properties: the message properties that hold the state of a message awaiting another evaluation.
 //! Used with both weir's own broker and stock brokers.
 
-use std::fmt::Display;
-use std::time::Duration;
-
+use weir_filter::retry::Attempts;
 use weir_wire::rocketmq::properties;
 
 /// Prefix of a consumer group's retry topic.
 pub(crate) const RETRY_PREFIX: &str = "%RETRY%";
+
+/// Prefix of a consumer group's dead-letter topic.
+pub(crate) const DLQ_PREFIX: &str = "%DLQ%";
 
 /// The consumer group that filter servers pull as; it exists on every broker. RocketMQ:
 /// `FILTERSRV_CONSUMER_GROUP`.
@@ -30,9 +31,6 @@ pub(crate) const CLASS: &str = "WEIR_CLASS";
 /// Property that counts how often the message was due but could not be evaluated or forwarded.
 const REQUEUE_COUNT: &str = "WEIR_IN_VAIN";
 
-/// Approximate cap on the backoff of a requeued message, which grows by one delay level each time.
-const MAX_REQUEUE_BACKOFF: Duration = Duration::from_secs(10 * 60);
-
 /// Property that counts the filter's failures on the message.
 const FAILURE_COUNT: &str = "WEIR_BROKE";
 
@@ -54,29 +52,22 @@ pub(crate) fn origin(text: &str) -> Option<i64> {
     properties::get(text, ORIGIN)?.parse().ok()
 }
 
-/// Returns how often a filter has failed on the message.
-pub(crate) fn failure_count(text: &str) -> u32 {
-    properties::get(text, FAILURE_COUNT).and_then(|times| times.parse().ok()).unwrap_or(0)
+/// Returns the message's retry history.
+pub(crate) fn attempts(text: &str) -> Attempts {
+    let count = |name| properties::get(text, name).and_then(|times| times.parse().ok()).unwrap_or(0);
+    Attempts { counted: count(FAILURE_COUNT), backoffs: count(REQUEUE_COUNT) }
 }
 
-/// Sets how often a filter has failed on the message.
-pub(crate) fn with_failure_count(text: &str, times: u32) -> String {
-    with_property(text, FAILURE_COUNT, &times.to_string())
+/// Sets the message's retry history. Counts of zero are omitted.
+pub(crate) fn with_attempts(text: &str, attempts: Attempts) -> String {
+    let counts = [(FAILURE_COUNT, attempts.counted), (REQUEUE_COUNT, attempts.backoffs)];
+    let counts = counts.iter().filter(|(_, count)| *count > 0);
+    counts.fold(text.to_owned(), |text, (name, count)| with_property(&text, name, &count.to_string()))
 }
 
 /// Sets the filter class that the consumers name, if any.
 pub(crate) fn with_class(text: &str, class: Option<&str>) -> String {
     class.map_or_else(|| text.to_owned(), |class| with_property(text, CLASS, class))
-}
-
-/// Increments the requeue count. Returns the new properties and the delay level to use.
-pub(crate) fn record_requeue(text: &str, levels: &[Duration]) -> (String, usize) {
-    let before = properties::get(text, REQUEUE_COUNT).and_then(|times| times.parse().ok()).unwrap_or(0_usize);
-    let times = before.saturating_add(1);
-    (
-        with_property(text, REQUEUE_COUNT, &times.to_string()),
-        times.min(delay_level(levels, MAX_REQUEUE_BACKOFF)),
-    )
 }
 
 /// Removes the properties that are needed only while the message awaits another evaluation.
@@ -86,16 +77,9 @@ pub(crate) fn strip(text: &str) -> String {
 }
 
 /// Returns the properties for a dead letter: without retry state, and with the reason.
-pub(crate) fn for_dead_letter(text: &str, reason: &impl Display) -> String {
-    let reason: String =
-        reason.to_string().chars().filter(|c| !c.is_control()).take(MAX_REASON_CHARS).collect();
+pub(crate) fn for_dead_letter(text: &str, reason: &str) -> String {
+    let reason: String = reason.chars().filter(|c| !c.is_control()).take(MAX_REASON_CHARS).collect();
     with_property(&strip(text), REASON, &reason)
-}
-
-/// Returns the first delay level (from 1) that is at least `delay`, or the last level if none is.
-pub(crate) fn delay_level(levels: &[Duration], delay: Duration) -> usize {
-    let longer = levels.iter().position(|level| *level >= delay);
-    longer.map_or(levels.len(), |index| index + 1)
 }
 
 /// Sets a property, replacing any existing value.
@@ -112,33 +96,14 @@ mod tests {
     #[test]
     fn retry_properties_are_added_and_removed() {
         let sent = "a\u{1}1\u{2}TAGS\u{1}b\u{2}";
-        let marked = with_failure_count(&with_source(sent, "T", 7), 2);
+        let (second, third) = (Attempts { counted: 2, backoffs: 0 }, Attempts { counted: 3, backoffs: 1 });
+        let marked = with_attempts(&with_source(sent, "T", 7), second);
         assert_eq!(origin(&with_source(&marked, "T", 9)), Some(7));
         assert_eq!(properties::get(&marked, EVALUATED_TOPIC), Some("T"));
         assert_eq!(
-            (failure_count(sent), failure_count(&marked), failure_count(&with_failure_count(&marked, 3))),
-            (0, 2, 3)
+            (attempts(sent), attempts(&marked), attempts(&with_attempts(&marked, third))),
+            (Attempts::default(), second, third)
         );
         assert_eq!(strip(&marked), sent);
-    }
-
-    #[test]
-    fn requeue_backoff_grows_up_to_cap() {
-        let levels = [1, 5, 60, 600, 7_200].map(Duration::from_secs);
-        let mut text = "a\u{1}1\u{2}".to_owned();
-        for expected in [1, 2, 3, 4, 4] {
-            let level;
-            (text, level) = record_requeue(&text, &levels);
-            assert_eq!(level, expected);
-        }
-        assert_eq!(strip(&text), "a\u{1}1\u{2}");
-    }
-
-    #[test]
-    fn delay_rounds_up_to_next_level() {
-        let levels = [1, 5, 10].map(Duration::from_secs);
-        for (millis, level) in [(0, 1), (1_000, 1), (1_001, 2), (10_000, 3), (60_000, 3)] {
-            assert_eq!(delay_level(&levels, Duration::from_millis(millis)), level, "{millis}");
-        }
     }
 }

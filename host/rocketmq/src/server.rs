@@ -104,8 +104,6 @@ pub struct Service {
     filter_server: Option<AdvertisedAddress>,
     /// The broker's port.
     port: u16,
-    /// Number of filter failures after which a message is dead-lettered; 0 means unlimited.
-    max_attempts: u32,
     /// The metrics to update.
     metrics: Metrics,
 }
@@ -157,7 +155,7 @@ impl Service {
             metrics,
             decisions,
         } = options;
-        let delay = DelayService::new(&queues, config.delay_levels.0.clone());
+        let delay = DelayService::new(Arc::clone(&queues), config.delay_levels.0.clone(), max_attempts);
         Self {
             filters,
             workers,
@@ -167,7 +165,6 @@ impl Service {
             query_permits: Semaphore::new(query_message::MAX_CONCURRENT_QUERIES),
             delay,
             filter_server,
-            max_attempts,
             queues,
             groups: Groups::default(),
             producers: Producers::default(),

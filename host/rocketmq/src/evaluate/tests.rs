@@ -39,25 +39,8 @@ impl MessageFilter for HangingFilter {
 }
 
 fn stored(body: &str) -> BytesMut {
-    let host = ([127, 0, 0, 1], 1).into();
-    let message = Message {
-        queue_id: 0,
-        flag: 0,
-        queue_offset: 0,
-        physical_offset: 0,
-        sys_flag: 0,
-        born_timestamp: 0,
-        born_host: host,
-        store_timestamp: 0,
-        store_host: host,
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
-        body: body.as_bytes(),
-        topic: "T",
-        properties: "",
-    };
     let mut stored = BytesMut::new();
-    message.encode(&mut stored).unwrap();
+    crate::testing::message(body.as_bytes()).encode(&mut stored).unwrap();
     stored
 }
 

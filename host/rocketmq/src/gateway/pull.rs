@@ -23,9 +23,9 @@ use weir_wire::rocketmq::{Frame, Message, ResponseCode};
 
 use super::broker_proxies::BrokerProxy;
 use super::relay::{Relay, error_response};
-use super::retry::Subscriber;
 use crate::class_filter::remaining_grace_period;
-use crate::evaluate::{Batch, Disposition, EvaluatedBatch, evaluate_on_worker, probe};
+use crate::evaluate::{Disposition, EvaluatedBatch, probe};
+use crate::retry::Subscriber;
 use crate::retry_properties::GATEWAY_GROUP;
 use weir_net::GaugeGuard;
 use weir_net::memory::with_guard;
@@ -216,23 +216,17 @@ impl Relay {
             Ok(fetched) => fetched,
             Err(response) => return ScanResult::Done(response),
         };
-        let batch = |messages| Batch {
-            topic: pull.header.topic.clone(),
-            messages,
-            bytes: |message: &Bytes| message,
-            max_decompressed_size: self.gateway.options.limits.max_decompressed_size,
+        let evaluate = |function, messages| {
+            self.gateway.evaluate(function, Arc::clone(&chain), &pull.header.topic, messages)
         };
-        let workers = &self.gateway.workers;
         if chain.needs_probe()
             && let Some(probe_messages) = self.fetch_newest(pull).await
         {
             // An error here recurs in the evaluation below, which handles it.
-            let _ = evaluate_on_worker(workers, probe, Arc::clone(&chain), batch(probe_messages)).await;
+            let _ = evaluate(probe, probe_messages).await;
         }
-        let evaluated =
-            evaluate_on_worker(workers, Worker::evaluate_slice, Arc::clone(&chain), batch(fetched.messages))
-                .await;
-        let EvaluatedBatch { messages, dispositions: fates, verdicts } = match evaluated {
+        let evaluated = evaluate(Worker::evaluate_slice, fetched.messages).await;
+        let EvaluatedBatch { messages, dispositions, verdicts } = match evaluated {
             Ok(Ok(evaluated)) => evaluated,
             Ok(Err(paused)) => return ScanResult::Blocked(paused.retry_after),
             Err(panicked) => {
@@ -242,13 +236,14 @@ impl Relay {
                 ));
             }
         };
-        let reached = fates.iter().filter(|disposition| !matches!(disposition, Disposition::NotEvaluated));
+        let reached =
+            dispositions.iter().filter(|disposition| !matches!(disposition, Disposition::NotEvaluated));
         chain.record_pass_rate(
-            fates.iter().filter(|disposition| matches!(disposition, Disposition::Deliver)).count(),
+            dispositions.iter().filter(|disposition| matches!(disposition, Disposition::Deliver)).count(),
             reached.count(),
         );
         let had_scanned = pull.has_scanned();
-        let applied = self.apply_dispositions(pull, &messages, fates, proxy).await;
+        let applied = self.apply_dispositions(pull, &messages, dispositions, proxy).await;
         let is_handled =
             |message: &Bytes| Message::queue_offset_of(message).is_some_and(|offset| offset < pull.next);
         let (topic, group) = (&pull.header.topic, &pull.header.consumer_group);
@@ -365,7 +360,7 @@ impl Relay {
             matches!(disposition, Disposition::Reschedule(_) | Disposition::Failed(_))
         };
         let broadcasts = dispositions.iter().any(is_undecided) && proxy.broadcasts(group).await;
-        let subscriber = Subscriber { topic, group, class: pull.class.as_ref(), broadcasts };
+        let subscriber = Subscriber { topic, group, class: pull.class.as_ref() };
         for (message, disposition) in messages.iter().zip(dispositions) {
             if pull.messages >= pull.max_messages {
                 return Ok(false);
@@ -383,14 +378,8 @@ impl Relay {
                 }
                 Disposition::FilterOut => Ok(()),
                 Disposition::NotEvaluated => return Err(Duration::ZERO),
-                Disposition::Reschedule(delay) => {
-                    self.gateway.reschedule(proxy, subscriber, message, delay).await
-                }
-                Disposition::Failed(failure) => {
-                    self.gateway.withhold(proxy, subscriber, message, &failure).await
-                }
-                Disposition::Unreadable(reason) => {
-                    self.gateway.dead_letter(proxy, subscriber, message, &reason).await
+                Disposition::Reschedule(_) | Disposition::Failed(_) | Disposition::Unreadable(_) => {
+                    self.gateway.divert(proxy, subscriber, broadcasts, message, &disposition).await
                 }
             };
             if let Err(reason) = result {

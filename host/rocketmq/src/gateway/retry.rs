@@ -19,17 +19,18 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 use tracing::{error, warn};
 use weir_extension::ClassName;
-use weir_filter::{Failure, Worker};
+use weir_filter::Worker;
 use weir_wire::rocketmq::header::{Header, PullResult};
 use weir_wire::rocketmq::message::split_messages;
 use weir_wire::rocketmq::{Message, ResponseCode, properties};
 
-use self::broker::{GROUP_PROPERTY, StoreError, commit, committed_offset, pull, strip_delay_properties};
+use self::broker::{GROUP_PROPERTY, StoreError, commit, committed_offset, pull};
 use super::Gateway;
 use super::broker_proxies::BrokerProxy;
 use super::upstream::Upstream;
-use crate::evaluate::{Batch, Disposition, evaluate_on_worker};
-use crate::retry_properties::{self, CLASS, EVALUATED_TOPIC, RETRY_PREFIX};
+use crate::evaluate::Disposition;
+use crate::retry::{self, Destination, Subscriber};
+use crate::retry_properties::{CLASS, EVALUATED_TOPIC};
 
 /// Delay before checking the retry queue again when another instance owns it or it does not exist yet.
 const OWNERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -37,75 +38,30 @@ const OWNERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before resending messages that the broker did not store.
 const RESEND_DELAY: Duration = Duration::from_secs(1);
 
-/// A consumer group's subscription to a topic.
-#[derive(Clone, Copy)]
-pub(super) struct Subscriber<'a> {
-    pub(super) topic: &'a str,
-    pub(super) group: &'a str,
-    /// The filter class that the consumers name, if known.
-    pub(super) class: Option<&'a ClassName>,
-    /// Whether the group broadcasts: each member receives every message, and nothing is redelivered.
-    pub(super) broadcasts: bool,
-}
-
 impl Gateway {
-    /// Schedules a message for another evaluation after `delay`, as the group's filter requested.
-    pub(super) async fn reschedule(
+    /// Sends a message that has no final verdict to the retry queue or to its group's dead-letter queue.
+    pub(super) async fn divert(
         &self,
         proxy: &BrokerProxy,
         subscriber: Subscriber<'_>,
+        broadcasts: bool,
         stored: &[u8],
-        delay: Duration,
+        disposition: &Disposition,
     ) -> Result<(), StoreError> {
         let message = Message::decode(&mut &*stored)?;
-        if subscriber.broadcasts {
-            let reason = "the filter rescheduled the message, but a broadcasting group does not support \
-                     redelivery";
-            return proxy.dead_letter(subscriber, &message, &reason).await;
+        let policy = retry::policy(self.options.max_attempts, &self.options.delay_levels);
+        match retry::divert(policy, subscriber, broadcasts, &message, disposition) {
+            None => Ok(()),
+            Some((Destination::Level(level), text)) => {
+                proxy.schedule_retry(subscriber, &message, &text, level).await
+            }
+            Some((Destination::DeadLetter, text)) => {
+                let (Subscriber { topic, group, .. }, reason) =
+                    (subscriber, retry::dead_letter_reason(disposition));
+                warn!(topic, group, %reason, "dead-lettering a message on which the filter reached no verdict");
+                proxy.dead_letter(subscriber, &message, &text).await
+            }
         }
-        let level = retry_properties::delay_level(&self.options.delay_levels, delay);
-        proxy.schedule_retry(subscriber, &message, message.properties, level).await
-    }
-
-    /// Handles a filter failure: retries the message with backoff, and dead-letters it after the last
-    /// attempt.
-    pub(super) async fn withhold(
-        &self,
-        proxy: &BrokerProxy,
-        subscriber: Subscriber<'_>,
-        stored: &[u8],
-        failure: &Failure,
-    ) -> Result<(), StoreError> {
-        let message = Message::decode(&mut &*stored)?;
-        let failures = retry_properties::failure_count(message.properties).saturating_add(1);
-        if subscriber.broadcasts || (self.options.max_attempts > 0 && failures >= self.options.max_attempts) {
-            return proxy.dead_letter(subscriber, &message, failure).await;
-        }
-        let properties = retry_properties::with_failure_count(message.properties, failures);
-        proxy.schedule_retry(subscriber, &message, &properties, failures as usize).await
-    }
-
-    /// Dead-letters a message whose body a filter cannot read.
-    pub(super) async fn dead_letter(
-        &self,
-        proxy: &BrokerProxy,
-        subscriber: Subscriber<'_>,
-        stored: &[u8],
-        reason: &str,
-    ) -> Result<(), StoreError> {
-        proxy.dead_letter(subscriber, &Message::decode(&mut &*stored)?, &reason).await
-    }
-
-    /// Requeues, with backoff, a due message that could not be evaluated or delivered.
-    async fn postpone(
-        &self,
-        proxy: &BrokerProxy,
-        subscriber: Subscriber<'_>,
-        message: &Message<'_>,
-    ) -> Result<(), StoreError> {
-        let (properties, level) =
-            retry_properties::record_requeue(message.properties, &self.options.delay_levels);
-        proxy.schedule_retry(subscriber, message, &properties, level).await
     }
 
     /// Processes a broker's retry queue until an error occurs, and returns that error. Does nothing for
@@ -220,42 +176,27 @@ impl Gateway {
             return Ok(());
         };
         let class = property(CLASS).and_then(|name| ClassName::new(name).ok());
-        let subscriber = Subscriber { topic, group, class: class.as_ref(), broadcasts: false };
-        let Ok(chain) = self.filters.chain(topic, group, subscriber.class) else {
-            return self.postpone(proxy, subscriber, &message).await;
-        };
-        let batch = Batch {
-            topic: topic.to_owned(),
-            messages: vec![stored.clone()],
-            bytes: |message: &Bytes| message,
-            max_decompressed_size: self.options.limits.max_decompressed_size,
-        };
+        let subscriber = Subscriber { topic, group, class: class.as_ref() };
+        let postpone = || self.divert(proxy, subscriber, false, stored, &Disposition::NotEvaluated);
+        let Ok(chain) = self.filters.chain(topic, group, subscriber.class) else { return postpone().await };
         let disposition =
-            match evaluate_on_worker(&self.workers, Worker::evaluate_retry_slice, chain, batch).await {
-                Ok(Ok(result)) => {
-                    (self.options.on_verdicts)(topic, group, &result.messages, &result.verdicts);
-                    result.dispositions.into_iter().next().unwrap_or(Disposition::NotEvaluated)
+            match self.evaluate(Worker::evaluate_retry_slice, chain, topic, vec![stored.clone()]).await {
+                Ok(Ok(mut evaluated)) => {
+                    (self.options.on_verdicts)(topic, group, &evaluated.messages, &evaluated.verdicts);
+                    evaluated.dispositions.pop().unwrap_or(Disposition::NotEvaluated)
                 }
                 Ok(Err(paused)) => Disposition::Reschedule(paused.retry_after),
                 Err(_panic_already_logged) => Disposition::NotEvaluated,
             };
         let sent = match disposition {
-            Disposition::Deliver => {
-                let properties = retry_properties::strip(&strip_delay_properties(message.properties));
-                let times = (message.reconsume_times, i32::MAX);
-                proxy.store(subscriber, &message, &format!("{RETRY_PREFIX}{group}"), properties, times).await
-            }
-            Disposition::FilterOut => Ok(()),
-            Disposition::Failed(failure) => self.withhold(proxy, subscriber, stored, &failure).await,
-            Disposition::Reschedule(delay) => self.reschedule(proxy, subscriber, stored, delay).await,
-            Disposition::Unreadable(reason) => proxy.dead_letter(subscriber, &message, &reason).await,
-            Disposition::NotEvaluated => self.postpone(proxy, subscriber, &message).await,
+            Disposition::Deliver => proxy.redeliver(subscriber, &message).await,
+            other => self.divert(proxy, subscriber, false, stored, &other).await,
         };
         match sent {
             // The destination topic may reject writes while the retry topic still accepts them.
             Err(reason @ StoreError::Rejected { .. }) => {
                 warn!(topic, group, %reason, "the broker rejected a rescheduled message; returning it to the retry queue");
-                self.postpone(proxy, subscriber, &message).await
+                postpone().await
             }
             sent => sent,
         }

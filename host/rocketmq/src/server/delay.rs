@@ -19,15 +19,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::retry_properties::{self, RETRY_PREFIX};
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, warn};
 use weir_broker::queues::{QueueTopic, Queues, check_group_name};
-use weir_extension::ClassName;
-use weir_filter::Failure;
+use weir_filter::RetryPolicy;
 use weir_wire::rocketmq::header::{Header, SendBack};
 use weir_wire::rocketmq::{Frame, Message, MessageId, properties};
 
@@ -36,15 +34,15 @@ use super::connection::{Peer, Response};
 use super::errors::RequestError;
 use super::offsets::signed;
 use super::traffic::Event;
+use crate::evaluate::Disposition;
+use crate::retry::{self, Destination, Subscriber};
+use crate::retry_properties::{self, DLQ_PREFIX, RETRY_PREFIX};
 
 /// The delay topic, with one queue per level. RocketMQ: `TopicValidator.RMQ_SYS_SCHEDULE_TOPIC`.
 pub(super) const TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
 
 /// The group whose offsets record which delayed messages have been released.
 pub(super) const GROUP: &str = "SCHEDULE";
-
-/// Prefix of a consumer group's dead-letter topic.
-pub(super) const DLQ_PREFIX: &str = "%DLQ%";
 
 /// Default maximum number of redeliveries of a message that a consumer sends back. RocketMQ: `retryMaxTimes`.
 pub(super) const MAX_RECONSUME_TIMES: i32 = 16;
@@ -54,8 +52,11 @@ const FIRST_RETRY_LEVEL: usize = 3;
 
 /// The delay levels and the tasks that release their messages.
 pub(super) struct DelayService {
+    queues: Arc<Queues>,
     /// The delay of each level; never empty.
     levels: Vec<Duration>,
+    /// Number of filter failures after which a message is dead-lettered; 0 means unlimited.
+    max_attempts: u32,
     /// Number of levels whose scheduler task has been started.
     started_levels: Mutex<usize>,
     tasks: TaskTracker,
@@ -63,10 +64,12 @@ pub(super) struct DelayService {
 }
 
 impl DelayService {
-    pub(super) fn new(queues: &Queues, levels: Vec<Duration>) -> Self {
+    pub(super) fn new(queues: Arc<Queues>, levels: Vec<Duration>, max_attempts: u32) -> Self {
         queues.retain_for(TOPIC, GROUP);
         Self {
+            queues,
             levels,
+            max_attempts,
             started_levels: Mutex::new(0),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
@@ -95,20 +98,43 @@ impl DelayService {
         &self.levels
     }
 
+    pub(super) fn policy(&self) -> RetryPolicy<'_> {
+        retry::policy(self.max_attempts, &self.levels)
+    }
+
+    /// Returns whether a group broadcasts, in which case it has no retry topic.
+    pub(super) fn broadcasts(&self, group: &str) -> bool {
+        self.queues.topic(&format!("{RETRY_PREFIX}{group}")).is_none()
+    }
+
+    /// Encodes a message for its delay or dead-letter queue. Returns `None` if it has a final verdict.
+    pub(super) fn divert(
+        &self,
+        subscriber: Subscriber<'_>,
+        message: &Message<'_>,
+        disposition: &Disposition,
+    ) -> Result<Option<DivertedMessage>, RequestError> {
+        let Subscriber { topic, group, .. } = subscriber;
+        let broadcasts = self.broadcasts(group);
+        let diverted = retry::divert(self.policy(), subscriber, broadcasts, message, disposition);
+        let Some((destination, properties)) = diverted else { return Ok(None) };
+        match disposition {
+            Disposition::Failed(failure) if destination == Destination::DeadLetter && !broadcasts => {
+                warn!(topic, group, %failure, "the filter failed repeatedly on a message; dead-lettering it");
+            }
+            Disposition::Unreadable(reason) => {
+                warn!(topic, group, reason = &**reason, "dead-lettering a message")
+            }
+            _ => {}
+        }
+        DivertedMessage::new(destination, group, message, &properties, message.reconsume_times).map(Some)
+    }
+
     pub(super) async fn shutdown(&self) {
         self.stop.cancel();
         self.tasks.close();
         self.tasks.wait().await;
     }
-}
-
-/// A consumer group's subscription to a topic.
-#[derive(Clone, Copy)]
-pub(super) struct Subscriber<'a> {
-    pub(super) group: &'a str,
-    pub(super) topic: &'a str,
-    /// The filter class that the consumers name, if known.
-    pub(super) class: Option<&'a ClassName>,
 }
 
 impl Service {
@@ -123,104 +149,6 @@ impl Service {
         Ok((topic, delay_level.clamp(1, levels) - 1))
     }
 
-    /// Prepares a message for another evaluation after `delay`, as the group's filter requested.
-    pub(super) fn reschedule(
-        &self,
-        subscriber: Subscriber<'_>,
-        stored: &[u8],
-        delay: Duration,
-    ) -> Result<DivertedMessage, RequestError> {
-        let message = Message::decode(&mut &*stored)?;
-        self.prepare_retry(
-            subscriber,
-            &message,
-            message.properties,
-            retry_properties::delay_level(&self.delay.levels, delay),
-        )
-    }
-
-    /// Prepares a due message that could not be evaluated for another attempt, with backoff.
-    fn postpone(&self, subscriber: Subscriber<'_>, stored: &[u8]) -> Result<DivertedMessage, RequestError> {
-        let message = Message::decode(&mut &*stored)?;
-        let (properties, level) = retry_properties::record_requeue(message.properties, &self.delay.levels);
-        self.prepare_retry(subscriber, &message, &properties, level)
-    }
-
-    /// Handles a filter failure: prepares the message for a retry with backoff, or for the dead-letter queue
-    /// after the last attempt.
-    pub(super) fn withhold(
-        &self,
-        subscriber: Subscriber<'_>,
-        stored: &[u8],
-        failure: &Failure,
-    ) -> Result<DivertedMessage, RequestError> {
-        let Subscriber { group, topic, .. } = subscriber;
-        let message = Message::decode(&mut &*stored)?;
-        let failures = retry_properties::failure_count(message.properties).saturating_add(1);
-        if self.max_attempts > 0 && failures >= self.max_attempts {
-            warn!(topic, group, %failure, "the filter failed repeatedly on a message; dead-lettering it");
-            let properties = retry_properties::for_dead_letter(message.properties, failure);
-            return DivertedMessage::new(
-                Destination::DeadLetter,
-                group,
-                &message,
-                &properties,
-                message.reconsume_times,
-            );
-        }
-        self.prepare_retry(
-            subscriber,
-            &message,
-            &retry_properties::with_failure_count(message.properties, failures),
-            failures as usize,
-        )
-    }
-
-    /// Prepares the dead letter for a message that cannot be evaluated or delivered because of its body.
-    pub(super) fn dead_letter(
-        subscriber: Subscriber<'_>,
-        stored: &[u8],
-        reason: &str,
-    ) -> Result<DivertedMessage, RequestError> {
-        let message = Message::decode(&mut &*stored)?;
-        warn!(topic = subscriber.topic, group = subscriber.group, reason, "dead-lettering a message");
-        let properties = retry_properties::for_dead_letter(message.properties, &reason);
-        DivertedMessage::new(
-            Destination::DeadLetter,
-            subscriber.group,
-            &message,
-            &properties,
-            message.reconsume_times,
-        )
-    }
-
-    fn prepare_retry(
-        &self,
-        subscriber: Subscriber<'_>,
-        message: &Message<'_>,
-        properties: &str,
-        level: usize,
-    ) -> Result<DivertedMessage, RequestError> {
-        let Subscriber { group, topic, class } = subscriber;
-        let properties = retry_properties::with_source(properties, topic, message.physical_offset);
-        let mut properties = retry_properties::with_class(&properties, class.map(ClassName::as_str));
-        if self.queues.topic(&format!("{RETRY_PREFIX}{group}")).is_none() {
-            // A broadcasting group has no retry topic, so the message cannot be redelivered.
-            let properties = retry_properties::strip(&properties);
-            return DivertedMessage::new(
-                Destination::DeadLetter,
-                group,
-                message,
-                &properties,
-                message.reconsume_times,
-            );
-        }
-        if properties::get(&properties, properties::RETRY_TOPIC).is_none() {
-            properties::push(&mut properties, properties::RETRY_TOPIC, topic);
-        }
-        DivertedMessage::new(Destination::Level(level), group, message, &properties, message.reconsume_times)
-    }
-
     /// Stores a group's messages in their delay or dead-letter queues, concurrently.
     pub(super) async fn store_diverted(
         self: &Arc<Self>,
@@ -228,8 +156,8 @@ impl Service {
         messages: Vec<DivertedMessage>,
     ) -> Result<(), RequestError> {
         let mut by_destination = BTreeMap::<Destination, Vec<Bytes>>::new();
-        for DivertedMessage { destination: place, message } in messages {
-            by_destination.entry(place).or_default().push(message);
+        for DivertedMessage { destination, message } in messages {
+            by_destination.entry(destination).or_default().push(message);
         }
         let mut appends = Vec::with_capacity(by_destination.len());
         for (destination, messages) in by_destination {
@@ -256,15 +184,6 @@ impl Service {
 pub(super) struct DivertedMessage {
     destination: Destination,
     message: Bytes,
-}
-
-/// The destination of a message that leaves its queue.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Destination {
-    /// The delay queue of this level (from 1).
-    Level(usize),
-    /// The group's dead-letter queue.
-    DeadLetter,
 }
 
 impl DivertedMessage {
@@ -362,4 +281,39 @@ pub(super) fn now() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::SystemTime::UNIX_EPOCH);
     // A clock before 1970 is treated as 0.
     signed(u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_broker::queues::QueueOptions;
+    use weir_extension::ClassName;
+    use weir_filter::Failure;
+    use weir_store::{Options, Store};
+
+    use super::*;
+    use crate::testing::message;
+
+    #[tokio::test]
+    async fn broadcasting_group_gets_a_dead_letter_with_a_reason() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, _) = Store::open(dir.path(), Options::default()).unwrap();
+        let open = move || Queues::open(&store, QueueOptions::default()).unwrap();
+        let queues = tokio::task::spawn_blocking(open).await.unwrap();
+        queues.create("%RETRY%clustering", 1).await.unwrap();
+        let delay = DelayService::new(queues, vec![Duration::from_secs(1)], 3);
+        let failure = Arc::new(Failure::Hung { class: ClassName::new("demo.Bad").unwrap() });
+        for disposition in [Disposition::Failed(failure), Disposition::Reschedule(Duration::ZERO)] {
+            let reason = retry::dead_letter_reason(&disposition);
+            for (group, expected) in [
+                ("clustering", (Destination::Level(1), "%RETRY%clustering", None)),
+                ("broadcasting", (Destination::DeadLetter, "%DLQ%broadcasting", Some(&*reason))),
+            ] {
+                let subscriber = Subscriber { topic: "T", group, class: None };
+                let diverted = delay.divert(subscriber, &message(b"x"), &disposition).unwrap().unwrap();
+                let stored = Message::decode(&mut &diverted.message[..]).unwrap();
+                let reason = properties::get(stored.properties, "WEIR_REASON");
+                assert_eq!((diverted.destination, stored.topic, reason), expected);
+            }
+        }
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::retry_properties::RETRY_PREFIX;
+use crate::retry_properties::{DLQ_PREFIX, RETRY_PREFIX};
 use tracing::info;
 use weir_broker::BrokerError;
 use weir_broker::queues::check_group_name;
@@ -10,7 +10,7 @@ use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::header::{DeleteGroup, Header, Topic};
 
 use super::connection::{Peer, Response};
-use super::delay::{self, DLQ_PREFIX};
+use super::delay;
 use super::errors::{ErrorKind, RequestError};
 use super::offsets::blocking;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::evaluate::evaluate;
-use crate::retry_properties::RETRY_PREFIX;
+use crate::retry_properties::{DLQ_PREFIX, RETRY_PREFIX};
 use bytes::Bytes;
 use weir_broker::queues::{Queue, QueueTopic};
 use weir_broker::{BrokerError, Decision, OutcomeKind, Reevaluation};
@@ -12,7 +12,7 @@ use weir_filter::{Chain, FilterVersion, Worker};
 use weir_wire::rocketmq::{Message, MessageId, properties};
 
 use super::Service;
-use super::delay::{self, DLQ_PREFIX, now};
+use super::delay::{self, now};
 use super::errors::RequestError;
 use super::message_selector::{CompiledExpression, MessageSelector};
 use super::offsets::blocking;
@@ -176,9 +176,9 @@ impl Service {
         if let Some(last) = decisions.first() {
             let failures =
                 decisions.iter().filter(|decision| decision.outcome == OutcomeKind::Withheld).count();
-            let has_no_retries = self.queues.topic(&format!("{RETRY_PREFIX}{group}")).is_none();
-            let is_exhausted = last.decided_by.is_none()
-                || (self.max_attempts > 0 && failures >= self.max_attempts as usize);
+            let has_no_retries = self.delay.broadcasts(group);
+            let failures = u32::try_from(failures).unwrap_or(u32::MAX);
+            let is_exhausted = last.decided_by.is_none() || self.delay.policy().is_exhausted(failures);
             let dead_letter =
                 ("quarantined", format!("got no verdict, and was moved to {DLQ_PREFIX}{group}"));
             return match last.outcome {

@@ -24,12 +24,12 @@ use weir_wire::rocketmq::{Fields, ResponseCode};
 pub(super) use self::collect::ScanResult;
 use super::class_filter::retry_delay;
 use super::connection::{Peer, Permits, Response};
-use super::delay::DLQ_PREFIX;
 use super::errors::{ErrorKind, RequestError};
 use super::groups::Subscription;
 use super::message_selector::{CompiledExpression, MessageSelector};
 use super::offsets::{blocking, signed};
 use super::traffic::Event;
+use crate::retry_properties::DLQ_PREFIX;
 
 /// Maximum number of messages in one pull response.
 const MAX_MESSAGES: usize = 1_024;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use crate::retry_properties::{self, GATEWAY_RETRY_TOPIC, RETRY_PREFIX};
+use crate::retry_properties::{self, DLQ_PREFIX, GATEWAY_RETRY_TOPIC, RETRY_PREFIX};
 use bytes::Bytes;
 use weir_broker::BrokerError;
 use weir_broker::queues::{Queue, QueueTopic};
@@ -16,7 +16,7 @@ use weir_wire::rocketmq::properties::MAX_PROPERTIES;
 use weir_wire::rocketmq::{Frame, Message, MessageId, RequestCode, batch, compression, properties};
 
 use super::connection::{Peer, Response};
-use super::delay::{DLQ_PREFIX, MAX_RECONSUME_TIMES, encode, now, timer};
+use super::delay::{MAX_RECONSUME_TIMES, encode, now, timer};
 use super::errors::{ErrorKind, RequestError};
 use super::offsets::signed;
 use super::route::{DEFAULT_TOPIC, check_not_reserved};

@@ -1,11 +1,10 @@
 //! Broker requests for the retry queue: sending messages to another topic, pulling them, and locking the
 //! queue for one instance.
 
-use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tracing::{error, warn};
+use tracing::error;
 use weir_wire::rocketmq::body::{ConsumerConnection, LockRequest, LockResponse, MessageModel, MessageQueue};
 use weir_wire::rocketmq::header::{
     Group, Header, Offset, PullMessage, QueryConsumerOffset, SendMessage, UpdateConsumerOffset,
@@ -14,10 +13,12 @@ use weir_wire::rocketmq::json::{from_body, to_body};
 use weir_wire::rocketmq::message::sys_flag;
 use weir_wire::rocketmq::{Fields, Frame, Message, RequestCode, ResponseCode, properties};
 
-use super::Subscriber;
 use crate::gateway::broker_proxies::BrokerProxy;
 use crate::gateway::upstream::{RequestError, Upstream};
-use crate::retry_properties::{self, GATEWAY_GROUP as GROUP, RETRY_PREFIX};
+use crate::retry::Subscriber;
+use crate::retry_properties::{
+    GATEWAY_GROUP as GROUP, GATEWAY_RETRY_TOPIC, RETRY_PREFIX, strip, with_property,
+};
 
 /// Property that names the group whose filter must evaluate the message again.
 pub(super) const GROUP_PROPERTY: &str = "WEIR_GROUP";
@@ -61,10 +62,6 @@ impl StoreError {
     }
 }
 
-fn retry_topic() -> String {
-    retry_properties::GATEWAY_RETRY_TOPIC.to_owned()
-}
-
 impl BrokerProxy {
     /// Sends a message to the retry queue with a delay level, for another evaluation by its group's filter.
     pub(super) async fn schedule_retry(
@@ -74,37 +71,36 @@ impl BrokerProxy {
         text: &str,
         level: usize,
     ) -> Result<(), StoreError> {
-        let mut text = retry_properties::with_property(
-            &retry_properties::with_source(text, subscriber.topic, message.physical_offset),
-            GROUP_PROPERTY,
-            subscriber.group,
-        );
-        text = retry_properties::with_property(&text, properties::DELAY, &level.to_string());
-        text = retry_properties::with_class(&text, subscriber.class.map(weir_extension::ClassName::as_str));
-        if properties::get(&text, properties::RETRY_TOPIC).is_none() {
-            properties::push(&mut text, properties::RETRY_TOPIC, subscriber.topic);
-        }
-        self.store(subscriber, message, &retry_topic(), text, (message.reconsume_times, i32::MAX)).await
+        let text = with_property(text, GROUP_PROPERTY, subscriber.group);
+        let text = with_property(&text, properties::DELAY, &level.to_string());
+        self.store(subscriber, message, GATEWAY_RETRY_TOPIC, text, (message.reconsume_times, i32::MAX)).await
     }
 
-    /// Moves a message to its group's dead-letter queue.
+    /// Moves a message to its group's dead-letter queue, with the properties `text`.
     pub(super) async fn dead_letter(
         &self,
         subscriber: Subscriber<'_>,
         message: &Message<'_>,
-        reason: &impl Display,
+        text: &str,
     ) -> Result<(), StoreError> {
-        let Subscriber { topic, group, .. } = subscriber;
-        warn!(topic, group, %reason, "dead-lettering a message on which the filter reached no verdict");
-        let properties =
-            retry_properties::for_dead_letter(&strip_delay_properties(message.properties), reason);
-        self.store(subscriber, message, &format!("{RETRY_PREFIX}{group}"), properties, DEAD_LETTER_RECONSUME)
-            .await
+        let to = format!("{RETRY_PREFIX}{}", subscriber.group);
+        self.store(subscriber, message, &to, strip_delay_properties(text), DEAD_LETTER_RECONSUME).await
+    }
+
+    /// Moves a message that passed its filter on a retry to its group's retry topic.
+    pub(super) async fn redeliver(
+        &self,
+        subscriber: Subscriber<'_>,
+        message: &Message<'_>,
+    ) -> Result<(), StoreError> {
+        let to = format!("{RETRY_PREFIX}{}", subscriber.group);
+        let text = strip(&strip_delay_properties(message.properties));
+        self.store(subscriber, message, &to, text, (message.reconsume_times, i32::MAX)).await
     }
 
     /// Stores a message in another topic. A permanently rejected message must not block later ones, so it is
     /// dead-lettered with its original properties, or skipped if that is rejected too.
-    pub(super) async fn store(
+    async fn store(
         &self,
         subscriber: Subscriber<'_>,
         message: &Message<'_>,
@@ -118,7 +114,7 @@ impl BrokerProxy {
             sent => return sent,
         };
         error!(topic, group, to, %reason, "the broker permanently rejected a message; dead-lettering it");
-        let properties = retry_properties::strip(&strip_delay_properties(message.properties));
+        let properties = strip(&strip_delay_properties(message.properties));
         match self.send(message, &format!("{RETRY_PREFIX}{group}"), properties, DEAD_LETTER_RECONSUME).await {
             Err(reason) if reason.is_permanent() => {
                 error!(topic, group, %reason, "the broker also rejected the dead letter; skipping the message");
@@ -168,7 +164,7 @@ impl BrokerProxy {
         upstream: &Upstream,
         client_id: &str,
     ) -> Result<bool, StoreError> {
-        let (topic, broker_name) = (retry_topic(), self.broker.0.clone());
+        let (topic, broker_name) = (GATEWAY_RETRY_TOPIC.to_owned(), self.broker.0.clone());
         let request = LockRequest {
             consumer_group: GROUP.to_owned(),
             client_id: client_id.to_owned(),
@@ -194,7 +190,7 @@ impl BrokerProxy {
 }
 
 /// Removes the properties that the broker and weir add to a message in the retry queue.
-pub(super) fn strip_delay_properties(text: &str) -> String {
+fn strip_delay_properties(text: &str) -> String {
     let added = [GROUP_PROPERTY, properties::DELAY, properties::REAL_TOPIC, properties::REAL_QUEUE_ID];
     added.iter().fold(text.to_owned(), |text, name| properties::without(&text, name))
 }
@@ -212,7 +208,7 @@ async fn call(
 pub(super) async fn pull(upstream: &Upstream, offset: i64) -> Result<Frame, RequestError> {
     let fields = PullMessage {
         consumer_group: GROUP.to_owned(),
-        topic: retry_topic(),
+        topic: GATEWAY_RETRY_TOPIC.to_owned(),
         queue_id: 0,
         queue_offset: offset,
         max_msg_nums: MAX_PULL_MESSAGES,
@@ -239,7 +235,7 @@ pub(super) async fn pull(upstream: &Upstream, offset: i64) -> Result<Frame, Requ
 pub(super) async fn committed_offset(upstream: &Upstream) -> Result<i64, RequestError> {
     let header = QueryConsumerOffset {
         consumer_group: GROUP.to_owned(),
-        topic: retry_topic(),
+        topic: GATEWAY_RETRY_TOPIC.to_owned(),
         queue_id: 0,
         set_zero_if_not_found: Some(true),
     };
@@ -253,7 +249,7 @@ pub(super) async fn committed_offset(upstream: &Upstream) -> Result<i64, Request
 pub(super) async fn commit(upstream: &Upstream, offset: i64) -> Result<(), RequestError> {
     let header = UpdateConsumerOffset {
         consumer_group: GROUP.to_owned(),
-        topic: retry_topic(),
+        topic: GATEWAY_RETRY_TOPIC.to_owned(),
         queue_id: 0,
         commit_offset: offset,
     };

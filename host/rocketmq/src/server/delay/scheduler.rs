@@ -23,7 +23,8 @@ use super::super::Service;
 use super::super::errors::RequestError;
 use super::super::groups::Subscription;
 use super::super::offsets::blocking;
-use super::{GROUP, Subscriber, TOPIC, encode, encode_copy, now, timer};
+use super::{GROUP, TOPIC, encode, encode_copy, now, timer};
+use crate::retry::Subscriber;
 
 /// Maximum number of messages, and of bytes, per read.
 const READ_MESSAGES: usize = 256;
@@ -237,27 +238,27 @@ impl Service {
         let stored_class = || ClassName::new(properties::get(message.properties, CLASS)?).ok();
         let class = class.or_else(stored_class);
         let subscriber = Subscriber { group, topic, class: class.as_ref() };
-        let Ok(chain) = self.filters.chain(topic, group, subscriber.class) else {
+        let disposition = match self.filters.chain(topic, group, subscriber.class) {
             // Like the group's pulls, the message waits until the group has a filter.
-            return self.store_diverted(group, vec![self.postpone(subscriber, &bytes)?]).await.map(|()| None);
-        };
-        let evaluated = self.evaluate(Worker::evaluate_retry_slice, chain, topic, vec![entry]).await?;
-        if let (Ok(evaluated), Some(origin)) = (&evaluated, origin(message.properties)) {
-            self.record(topic, group, &evaluated.verdicts, message.store_host, [origin]);
-        }
-        let diverted = match evaluated.map(|evaluated| evaluated.dispositions.into_iter().next()) {
-            Ok(Some(Disposition::Deliver)) => {
-                let properties = strip(message.properties);
-                return encode_copy(&message, message.topic, &properties, message.reconsume_times).map(Some);
+            Err(_) => Disposition::NotEvaluated,
+            Ok(chain) => {
+                match self.evaluate(Worker::evaluate_retry_slice, chain, topic, vec![entry]).await? {
+                    Ok(mut evaluated) => {
+                        if let Some(origin) = origin(message.properties) {
+                            self.record(topic, group, &evaluated.verdicts, message.store_host, [origin]);
+                        }
+                        evaluated.dispositions.pop().unwrap_or(Disposition::NotEvaluated)
+                    }
+                    Err(paused) => Disposition::Reschedule(paused.retry_after),
+                }
             }
-            Ok(Some(Disposition::FilterOut) | None) => return Ok(None),
-            Ok(Some(Disposition::Failed(failure))) => self.withhold(subscriber, &bytes, &failure)?,
-            Ok(Some(Disposition::Reschedule(delay))) => self.reschedule(subscriber, &bytes, delay)?,
-            Ok(Some(Disposition::Unreadable(reason))) => Self::dead_letter(subscriber, &bytes, &reason)?,
-            Ok(Some(Disposition::NotEvaluated)) => self.postpone(subscriber, &bytes)?,
-            Err(paused) => self.reschedule(subscriber, &bytes, paused.retry_after)?,
         };
-        self.store_diverted(group, vec![diverted]).await.map(|()| None)
+        if matches!(disposition, Disposition::Deliver) {
+            let properties = strip(message.properties);
+            return encode_copy(&message, message.topic, &properties, message.reconsume_times).map(Some);
+        }
+        let diverted = self.delay.divert(subscriber, &message, &disposition)?;
+        self.store_diverted(group, Vec::from_iter(diverted)).await.map(|()| None)
     }
 }
 

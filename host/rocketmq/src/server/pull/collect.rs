@@ -1,7 +1,6 @@
 //! Assembly of a pull response from stored messages and their dispositions.
 
 use crate::evaluate::Disposition;
-use crate::retry_properties::GATEWAY_GROUP;
 use bytes::{BufMut, BytesMut};
 use weir_broker::queues::{Queue, QueueEntry};
 use weir_extension::ClassName;
@@ -9,9 +8,9 @@ use weir_net::memory::Reservation;
 use weir_wire::rocketmq::{Message, legacy};
 
 use super::{BlockReason, Pull};
-use crate::server::Service;
+use crate::retry::Subscriber;
+use crate::retry_properties::{DLQ_PREFIX, GATEWAY_GROUP};
 use crate::server::connection::Peer;
-use crate::server::delay::{DLQ_PREFIX, Subscriber};
 use crate::server::errors::RequestError;
 use crate::server::offsets::signed;
 
@@ -90,31 +89,25 @@ impl Peer {
         let subscriber = Subscriber { group: &pull.group, topic: &pull.topic, class };
         let (mut diverted, mut is_complete, before) = (Vec::new(), false, scan.body.len());
         for (entry, disposition) in messages {
-            // Include the offsets, under which later verdicts on the message are recorded.
-            let with_offsets = || {
-                let mut with_offsets = BytesMut::new();
-                append_message(&pull.queue, &entry, &mut with_offsets);
-                with_offsets
-            };
             match disposition {
                 Disposition::Deliver => is_complete = !scan.try_push(pull, &entry),
                 Disposition::FilterOut => {}
                 Disposition::NotEvaluated => is_complete = true,
-                Disposition::Reschedule(delay) => {
-                    diverted.push(service.reschedule(subscriber, &with_offsets(), delay)?)
-                }
-                Disposition::Failed(failure) => {
-                    diverted.push(service.withhold(subscriber, &with_offsets(), &failure)?)
-                }
                 // A gateway pulls for other groups and must see every message.
                 Disposition::Unreadable(_) if subscriber.group == GATEWAY_GROUP => {
-                    is_complete = !scan.try_push(pull, &entry)
+                    is_complete = !scan.try_push(pull, &entry);
                 }
                 // The message is already in the group's dead-letter queue.
                 Disposition::Unreadable(_)
                     if subscriber.topic.strip_prefix(DLQ_PREFIX) == Some(subscriber.group) => {}
-                Disposition::Unreadable(reason) => {
-                    diverted.push(Service::dead_letter(subscriber, &entry.bytes, &reason)?)
+                Disposition::Reschedule(_) | Disposition::Failed(_) | Disposition::Unreadable(_) => {
+                    // Include the offsets, under which later verdicts on the message are recorded.
+                    let message = Message {
+                        queue_offset: signed(entry.offset),
+                        physical_offset: pull.queue.locator(entry.offset),
+                        ..Message::decode(&mut &entry.bytes[..])?
+                    };
+                    diverted.extend(service.delay.divert(subscriber, &message, &disposition)?);
                 }
             }
             if !is_complete {
