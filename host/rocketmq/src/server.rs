@@ -24,6 +24,7 @@ mod pull;
 mod query_message;
 mod route;
 mod send;
+mod storage;
 mod traffic;
 mod verdicts;
 
@@ -168,7 +169,7 @@ impl Service {
             queues,
             groups: Groups::default(),
             producers: Producers::default(),
-            traffic: Traffic::new(delay::now()),
+            traffic: Traffic::new(storage::now()),
             decisions,
             memory: Memory::new(
                 limits.pending_publish.bytes(),
@@ -201,7 +202,7 @@ impl Service {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, errors::RequestError> {
         let _permit = self.decompression_permits.acquire().await;
-        offsets::blocking(|| Ok(work())).await
+        storage::blocking(|| Ok(work())).await
     }
 }
 

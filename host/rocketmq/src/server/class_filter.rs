@@ -13,8 +13,8 @@ use weir_wire::rocketmq::{Frame, Message};
 
 use super::connection::{Peer, Response};
 use super::errors::{ErrorKind, RequestError};
-use super::offsets::blocking;
 use super::pull::{BlockReason, MAX_SCAN_TIME, MAX_SCANNED, Pull, ScanResult};
+use super::storage::blocking;
 
 /// Maximum number of messages per filter call.
 const MAX_BATCH_MESSAGES: usize = 1_024;

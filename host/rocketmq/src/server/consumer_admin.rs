@@ -17,7 +17,7 @@ use weir_wire::rocketmq::{Frame, Language, Message, RequestCode};
 
 use super::connection::{Peer, Response};
 use super::errors::{ErrorKind, RequestError};
-use super::offsets::signed;
+use super::storage::signed;
 
 /// Builder for a table whose keys are queues.
 struct OffsetTable {

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -32,7 +32,7 @@ use weir_wire::rocketmq::{Frame, Message, MessageId, properties};
 use super::Service;
 use super::connection::{Peer, Response};
 use super::errors::RequestError;
-use super::offsets::signed;
+use super::storage::{encode, now};
 use super::traffic::Event;
 use crate::evaluate::Disposition;
 use crate::retry::{self, Destination, Subscriber};
@@ -267,20 +267,6 @@ fn encode_copy(
     let store_timestamp = now();
     let message = Message { topic, queue_id: 0, properties, reconsume_times, store_timestamp, ..*message };
     encode(&message)
-}
-
-/// Encodes a message in the storage format.
-pub(super) fn encode(message: &Message<'_>) -> Result<Bytes, RequestError> {
-    let mut out = BytesMut::with_capacity(message.encoded_len());
-    message.encode(&mut out)?;
-    Ok(out.freeze())
-}
-
-/// Returns the current time in milliseconds since the Unix epoch.
-pub(super) fn now() -> i64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::SystemTime::UNIX_EPOCH);
-    // A clock before 1970 is treated as 0.
-    signed(u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

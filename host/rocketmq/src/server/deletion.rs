@@ -12,7 +12,7 @@ use weir_wire::rocketmq::header::{DeleteGroup, Header, Topic};
 use super::connection::{Peer, Response};
 use super::delay;
 use super::errors::{ErrorKind, RequestError};
-use super::offsets::blocking;
+use super::storage::blocking;
 
 impl Peer {
     /// Deletes a topic with its messages (request 215).

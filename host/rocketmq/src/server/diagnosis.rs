@@ -12,10 +12,10 @@ use weir_filter::{Chain, FilterVersion, Worker};
 use weir_wire::rocketmq::{Message, MessageId, properties};
 
 use super::Service;
-use super::delay::{self, now};
+use super::delay;
 use super::errors::RequestError;
 use super::message_selector::{CompiledExpression, MessageSelector};
-use super::offsets::blocking;
+use super::storage::{blocking, now};
 use super::verdicts::to_batch_record;
 
 /// The delivery diagnosis of a message for one group.

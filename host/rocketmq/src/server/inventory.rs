@@ -13,9 +13,10 @@ use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::header::{Cluster, Header, NamedGroup, Topic};
 
 use super::connection::{Peer, Response};
-use super::delay::{self, MAX_RECONSUME_TIMES, now};
+use super::delay::{self, MAX_RECONSUME_TIMES};
 use super::errors::RequestError;
 use super::route::{DEFAULT_TOPIC, READ_WRITE};
+use super::storage::now;
 
 impl Peer {
     /// Returns a topic's configuration, including its number of queues (request 351). 5.x tools request it

@@ -17,6 +17,7 @@ use weir_wire::rocketmq::{Frame, Message};
 use super::connection::{Peer, Response};
 use super::delay;
 use super::errors::{ErrorKind, RequestError};
+use super::storage::{blocking, signed};
 
 impl Peer {
     fn queue(&self, topic: &str, number: i32) -> Option<Arc<Queue>> {
@@ -166,19 +167,4 @@ impl Peer {
 
 fn offset(offset: u64) -> Response {
     Response::header(&Offset { offset: signed(offset) })
-}
-
-/// Converts an offset to `i64`. Offsets count messages, so they never reach 2^63.
-pub(super) fn signed(offset: u64) -> i64 {
-    i64::try_from(offset).unwrap_or(i64::MAX)
-}
-
-/// Runs disk I/O on a blocking thread.
-pub(super) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, weir_broker::BrokerError> + Send + 'static,
-) -> Result<T, RequestError> {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(done) => Ok(done?),
-        Err(_panicked) => Err(RequestError::new(ErrorKind::Unavailable, "the broker is stopping")),
-    }
 }

@@ -12,8 +12,8 @@ use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::header::{Header, ProducerGroup};
 
 use super::connection::{Peer, Response};
-use super::delay::now;
 use super::errors::{ErrorKind, RequestError};
+use super::storage::now;
 
 /// The clients with producers, by connection.
 #[derive(Default)]

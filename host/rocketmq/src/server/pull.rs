@@ -27,7 +27,7 @@ use super::connection::{Peer, Permits, Response};
 use super::errors::{ErrorKind, RequestError};
 use super::groups::Subscription;
 use super::message_selector::{CompiledExpression, MessageSelector};
-use super::offsets::{blocking, signed};
+use super::storage::{blocking, signed};
 use super::traffic::Event;
 use crate::retry_properties::DLQ_PREFIX;
 

@@ -24,7 +24,7 @@ use weir_wire::rocketmq::{Frame, Message, properties};
 use super::Service;
 use super::connection::{Peer, Response};
 use super::errors::{ErrorKind, RequestError};
-use super::offsets::{blocking, signed};
+use super::storage::{blocking, signed};
 
 /// Maximum number of concurrent queries. Each occupies a thread.
 pub(super) const MAX_CONCURRENT_QUERIES: usize = 2;

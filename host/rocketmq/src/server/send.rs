@@ -16,10 +16,10 @@ use weir_wire::rocketmq::properties::MAX_PROPERTIES;
 use weir_wire::rocketmq::{Frame, Message, MessageId, RequestCode, batch, compression, properties};
 
 use super::connection::{Peer, Response};
-use super::delay::{MAX_RECONSUME_TIMES, encode, now, timer};
+use super::delay::{MAX_RECONSUME_TIMES, timer};
 use super::errors::{ErrorKind, RequestError};
-use super::offsets::signed;
 use super::route::{DEFAULT_TOPIC, check_not_reserved};
+use super::storage::{encode, now, signed};
 use super::traffic::Event;
 
 /// Maximum number of messages per batch: as many as the store can queue at once. A stock client's message has

@@ -10,8 +10,8 @@ use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::header::{Header, ViewStats};
 
 use super::connection::{Peer, Response};
-use super::delay::now;
 use super::errors::{ErrorKind, RequestError};
+use super::storage::now;
 
 const SECOND: i64 = 1_000;
 const MINUTE: i64 = 60 * SECOND;

@@ -22,8 +22,8 @@ use weir_wire::rocketmq::{Message, properties};
 use super::super::Service;
 use super::super::errors::RequestError;
 use super::super::groups::Subscription;
-use super::super::offsets::blocking;
-use super::{GROUP, TOPIC, encode, encode_copy, now, timer};
+use super::super::storage::{blocking, encode, now};
+use super::{GROUP, TOPIC, encode_copy, timer};
 use crate::retry::Subscriber;
 
 /// Maximum number of messages, and of bytes, per read.

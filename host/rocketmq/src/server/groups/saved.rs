@@ -11,7 +11,7 @@ use weir_wire::rocketmq::body::SubscriptionData;
 
 use super::{Group, Groups};
 use crate::server::Service;
-use crate::server::offsets::blocking;
+use crate::server::storage::blocking;
 
 /// Interval between checks for expired groups.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);

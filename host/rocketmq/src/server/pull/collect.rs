@@ -12,7 +12,7 @@ use crate::retry::Subscriber;
 use crate::retry_properties::{DLQ_PREFIX, GATEWAY_GROUP};
 use crate::server::connection::Peer;
 use crate::server::errors::RequestError;
-use crate::server::offsets::signed;
+use crate::server::storage::signed;
 
 /// The result of scanning a queue.
 pub(in crate::server) struct ScanResult {

@@ -1,0 +1,51 @@
+//! Helpers for storing and reading messages.
+
+use bytes::{Bytes, BytesMut};
+use weir_broker::BrokerError;
+use weir_wire::rocketmq::Message;
+
+use super::errors::{ErrorKind, RequestError};
+
+/// Runs disk I/O on a blocking thread.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, BrokerError> + Send + 'static,
+) -> Result<T, RequestError> {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => Ok(done?),
+        Err(panicked) if panicked.is_panic() => {
+            tracing::error!(%panicked, "a blocking task panicked");
+            Err(RequestError::internal(&panicked))
+        }
+        Err(_cancelled) => Err(RequestError::new(ErrorKind::Unavailable, "the broker is stopping")),
+    }
+}
+
+/// Converts an offset to `i64`. Offsets count messages, so they never reach 2^63.
+pub(super) fn signed(offset: u64) -> i64 {
+    i64::try_from(offset).unwrap_or(i64::MAX)
+}
+
+/// Encodes a message in the storage format.
+pub(super) fn encode(message: &Message<'_>) -> Result<Bytes, RequestError> {
+    let mut out = BytesMut::with_capacity(message.encoded_len());
+    message.encode(&mut out)?;
+    Ok(out.freeze())
+}
+
+/// Returns the current time in milliseconds since the Unix epoch.
+pub(super) fn now() -> i64 {
+    let since = std::time::SystemTime::now().duration_since(std::time::SystemTime::UNIX_EPOCH);
+    // A clock before 1970 is treated as 0.
+    signed(u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn panic_is_not_reported_as_a_shutdown() {
+        let remark = blocking::<()>(|| panic!("on purpose")).await.unwrap_err().remark;
+        assert!(remark.starts_with("the request was aborted: ") && remark.contains("panicked"), "{remark}");
+    }
+}
