@@ -42,6 +42,9 @@ pub struct Verdicts {
     pub per_message: Vec<Option<Verdict>>,
 }
 
+/// Receives a topic, a group, messages, and the verdicts of the group's filter on them.
+pub type VerdictObserver = Box<dyn Fn(&str, &str, &[Bytes], &Verdicts) + Send + Sync>;
+
 /// The result of evaluating one message.
 #[derive(Clone, Debug)]
 pub enum Verdict {

@@ -11,21 +11,17 @@
 //!
 //! | Module | Purpose |
 //! | --- | --- |
-//! | `broker_proxies` | Broker discovery and the proxy address of each broker |
-//! | `broker_session` | weir's own connection to a broker: filter server registration and retry processing |
-//! | `relay` | A client connection and its upstream connection |
-//! | `route` | Rewrites name server responses to contain proxy addresses |
-//! | `shared_registrations` | Filter registrations in a directory that several instances share |
-//! | `pull` | Filtered pulls |
-//! | `retry` | Messages that a filter reschedules or fails on |
 //! | `upstream` | Connection to a name server or broker |
+//! | `shared_registrations` | Filter registrations in a directory that several instances share |
+//! | `broker_proxies` | Broker discovery and the proxy address of each broker |
+//! | `retry` | Messages that a filter reschedules or fails on |
+//! | `broker_session` | weir's own connection to a broker: filter server registration and retry processing |
+//! | `relay` | A client connection and its upstream connection, with filtered pulls and route rewriting |
 
 mod broker_proxies;
 mod broker_session;
-mod pull;
 mod relay;
 mod retry;
-mod route;
 mod shared_registrations;
 mod upstream;
 
@@ -46,11 +42,11 @@ use weir_filter::{Chain, GroupFilters, Panicked, Paused, Workers};
 use weir_net::memory::Memory;
 use weir_net::{Acceptor, Metrics};
 
-use crate::evaluate::{Batch, EvaluateFn, EvaluatedBatch, Verdicts, evaluate_on_worker};
+pub use crate::evaluate::VerdictObserver;
+use crate::evaluate::{Batch, EvaluateFn, EvaluatedBatch, evaluate_on_worker};
 use crate::{class_filter, oversized_request};
-use broker_proxies::BrokerProxies;
 pub use broker_proxies::Listeners;
-use relay::Target;
+use broker_proxies::{BrokerProxies, Target};
 use shared_registrations::SharedRegistrations;
 use upstream::{DedicatedConnection, Upstream, UpstreamReader};
 
@@ -87,9 +83,6 @@ impl Limits {
         Memory::new(self.pending_requests, self.pending_deliveries, self.total_pending_deliveries)
     }
 }
-
-/// Receives a topic, a group, messages, and the verdicts of the group's filter on them.
-pub type VerdictObserver = Box<dyn Fn(&str, &str, &[Bytes], &Verdicts) + Send + Sync>;
 
 /// Gateway settings.
 pub struct Options {

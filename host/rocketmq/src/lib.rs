@@ -5,6 +5,7 @@
 //! | [`config`] | The `[rocketmq]` section of the configuration |
 //! | `frames`, `oversized_request` | Reading requests within a memory budget |
 //! | `class_filter` | Registration of class filters by consumers |
+//! | `pull` | Limits and response codes of pulls |
 //! | `evaluate` | Evaluation of stored messages with a group's filter |
 //! | `retry_properties`, `retry` | Retry state in message properties, and where a message without a verdict goes |
 //! | [`gateway`] | Filter server and proxy for real brokers. It stores no messages |
@@ -16,6 +17,7 @@ mod evaluate;
 mod frames;
 pub mod gateway;
 mod oversized_request;
+mod pull;
 mod retry;
 mod retry_properties;
 pub mod server;

@@ -4,6 +4,9 @@
 //! `weir-wire` decodes bytes into frames and headers. A [`connection`] reads them in order and runs each
 //! request's handler in its own task, so requests do not wait for each other and a long-polling pull blocks
 //! nothing. Only [`errors`] maps failures to response codes.
+//!
+//! Reading order: `errors`, `storage` and `peer`; the shared state in `groups`, `delay` and `traffic`; the
+//! request handlers; and `connection`, which dispatches to them.
 
 mod class_filter;
 mod connection;
@@ -19,11 +22,13 @@ mod inventory;
 mod locks;
 mod message_selector;
 mod offsets;
+mod peer;
 mod producers;
 mod pull;
 mod query_message;
 mod route;
 mod send;
+mod send_back;
 mod storage;
 mod traffic;
 mod verdicts;

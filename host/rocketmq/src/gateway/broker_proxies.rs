@@ -21,7 +21,6 @@ use weir_wire::rocketmq::json::from_body;
 use weir_wire::rocketmq::{Fields, RequestCode, ResponseCode};
 
 use super::Gateway;
-use super::relay::Target;
 use super::upstream::Upstream;
 
 /// Interval between broker list queries to the name server. RocketMQ: `pollNameServerInterval`.
@@ -93,6 +92,15 @@ pub(super) struct BrokerProxy {
     session: Mutex<Weak<Upstream>>,
     /// Cancelled when the proxy stops accepting connections.
     pub(super) closed: CancellationToken,
+}
+
+/// The server that a client wants to reach.
+#[derive(Clone)]
+pub(super) enum Target {
+    /// Any reachable name server.
+    NameServer,
+    /// A broker.
+    Broker(Arc<BrokerProxy>),
 }
 
 impl BrokerProxy {
@@ -324,11 +332,10 @@ impl Gateway {
         if state.proxies.len() >= MAX_PROXIES {
             return None;
         }
-        let opened =
-            self.proxies.bind_next(&mut state).and_then(|SocketPair { socket, vip_socket: second }| {
-                let local = socket.local_addr()?;
-                Ok((local, TcpListener::from_std(socket)?, TcpListener::from_std(second)?))
-            });
+        let opened = self.proxies.bind_next(&mut state).and_then(|SocketPair { socket, vip_socket }| {
+            let local = socket.local_addr()?;
+            Ok((local, TcpListener::from_std(socket)?, TcpListener::from_std(vip_socket)?))
+        });
         let (local, socket, vip_socket) = match opened {
             Ok(opened) => opened,
             Err(error) => {

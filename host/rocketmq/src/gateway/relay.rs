@@ -4,6 +4,10 @@
 //! connections and send requests over them. Three kinds of request are intercepted: filter registrations,
 //! pulls with a class filter, and route queries, whose responses must contain weir's addresses.
 
+mod pull;
+mod queue_hints;
+mod route;
+
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -26,9 +30,9 @@ use weir_wire::rocketmq::header::{Header, PullMessage, RegisterFilterClass};
 use weir_wire::rocketmq::json::from_body;
 use weir_wire::rocketmq::{Frame, RequestCode, ResponseCode};
 
+use self::queue_hints::QueueHints;
 use super::Gateway;
-use super::broker_proxies::BrokerProxy;
-use super::pull::QueueHints;
+use super::broker_proxies::{BrokerProxy, Target};
 use super::upstream::{Upstream, UpstreamReader};
 use crate::class_filter::{register, remark, to_upload};
 use crate::frames::{FrameReader, RawFrame};
@@ -52,15 +56,6 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(1);
 
-/// The server that a client wants to reach.
-#[derive(Clone)]
-pub(super) enum Target {
-    /// Any reachable name server.
-    NameServer,
-    /// A broker.
-    Broker(Arc<BrokerProxy>),
-}
-
 /// A request that the gateway handles instead of forwarding it.
 enum Intercepted {
     /// A filter registration.
@@ -72,22 +67,22 @@ enum Intercepted {
 }
 
 /// State shared by the requests of one connection.
-pub(super) struct Relay {
-    pub(super) gateway: Arc<Gateway>,
+struct Relay {
+    gateway: Arc<Gateway>,
     /// The proxy that the client connected to; `None` for a name server connection.
-    pub(super) proxy: Option<Arc<BrokerProxy>>,
+    proxy: Option<Arc<BrokerProxy>>,
     /// The connection to which requests are forwarded.
-    pub(super) upstream: Arc<Upstream>,
+    upstream: Arc<Upstream>,
     /// The local address that the client connected to.
-    pub(super) local: SocketAddr,
+    local: SocketAddr,
     /// One permit per pull that may collect messages from several broker responses.
-    pub(super) prefetch_permits: Semaphore,
+    prefetch_permits: Semaphore,
     /// The last known state of the queues that this connection pulls from.
-    pub(super) queue_hints: QueueHints,
+    queue_hints: QueueHints,
     /// Cancelled when the connection ends, to wake pending requests.
-    pub(super) closed: CancellationToken,
+    closed: CancellationToken,
     /// When the client connected.
-    pub(super) connected_at: Instant,
+    connected_at: Instant,
     id: u64,
     client: Outbox,
     peer: SocketAddr,
@@ -121,7 +116,7 @@ pub(super) async fn run(
         () = stop.cancelled() => None,
         connected = connect_upstream(&gateway, &target, &mut frames, &client) => connected,
     };
-    let Some(UpstreamConnection { upstream: remote, upstream_reader: reading, first }) = connected else {
+    let Some(UpstreamConnection { upstream, upstream_reader, first }) = connected else {
         return;
     };
     let proxy = match &target {
@@ -132,9 +127,9 @@ pub(super) async fn run(
         connected_at: Instant::now(),
         proxy,
         id: NEXT_CONNECTION.fetch_add(1, Ordering::Relaxed),
-        upstream: remote,
+        upstream,
         local,
-        peer: peer,
+        peer,
         client,
         filter_classes: Mutex::default(),
         request_permits: Arc::new(Semaphore::new(limits.pulls.min(Semaphore::MAX_PERMITS))),
@@ -149,7 +144,7 @@ pub(super) async fn run(
         _ended = &mut writing => { written = true; Ok(()) }
         () = stop.cancelled() => Ok(()),
         ended = relay.read_client(frames, first) => ended,
-        ended = relay.read_upstream(reading) => ended,
+        ended = relay.read_upstream(upstream_reader) => ended,
     };
     if let Err(reason @ (ReadError::Violation(_) | ReadError::Stalled)) = &ended {
         gateway.options.metrics.rocketmq.protocol_errors.inc();
@@ -299,7 +294,7 @@ impl Relay {
     }
 
     /// Returns the filter class that the client's heartbeats name, and the time when it first appeared.
-    pub(super) fn filter_class(&self, topic: &str, group: &str) -> Option<(ClassName, Instant)> {
+    fn filter_class(&self, topic: &str, group: &str) -> Option<(ClassName, Instant)> {
         let filter_class = self.filter_classes.lock();
         if filter_class.is_empty() {
             return None;
@@ -397,7 +392,7 @@ async fn send(client: &Outbox, request: &Frame, response: Frame) -> Result<(), C
 }
 
 /// Builds an error response. All errors use the same code, because clients only check for success.
-pub(super) fn error_response(request: &Frame, remark: String) -> Frame {
+fn error_response(request: &Frame, remark: String) -> Frame {
     debug!(request = request.code, remark, "request rejected");
     request.response(ResponseCode::SystemError, Some(remark))
 }

@@ -15,8 +15,8 @@ use weir_wire::rocketmq::header::{
 };
 use weir_wire::rocketmq::{Frame, Language, Message, RequestCode};
 
-use super::connection::{Peer, Response};
 use super::errors::{ErrorKind, RequestError};
+use super::peer::{Peer, Response};
 use super::storage::signed;
 
 /// Builder for a table whose keys are queues.

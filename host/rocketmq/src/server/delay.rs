@@ -24,16 +24,13 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, warn};
-use weir_broker::queues::{QueueTopic, Queues, check_group_name};
+use weir_broker::queues::{QueueTopic, Queues};
 use weir_filter::RetryPolicy;
-use weir_wire::rocketmq::header::{Header, SendBack};
-use weir_wire::rocketmq::{Frame, Message, MessageId, properties};
+use weir_wire::rocketmq::Message;
 
 use super::Service;
-use super::connection::{Peer, Response};
 use super::errors::RequestError;
 use super::storage::{encode, now};
-use super::traffic::Event;
 use crate::evaluate::Disposition;
 use crate::retry::{self, Destination, Subscriber};
 use crate::retry_properties::{self, DLQ_PREFIX, RETRY_PREFIX};
@@ -46,9 +43,6 @@ pub(super) const GROUP: &str = "SCHEDULE";
 
 /// Default maximum number of redeliveries of a message that a consumer sends back. RocketMQ: `retryMaxTimes`.
 pub(super) const MAX_RECONSUME_TIMES: i32 = 16;
-
-/// Delay level of a message that a consumer sends back for the first time. RocketMQ: `3 + reconsumeTimes`.
-const FIRST_RETRY_LEVEL: usize = 3;
 
 /// The delay levels and the tasks that release their messages.
 pub(super) struct DelayService {
@@ -189,7 +183,7 @@ pub(super) struct DivertedMessage {
 impl DivertedMessage {
     /// Encodes a message for its destination. A message that is too large with the added properties must not
     /// block later ones, so it is dead-lettered with its original properties.
-    fn new(
+    pub(super) fn new(
         destination: Destination,
         group: &str,
         message: &Message<'_>,
@@ -216,47 +210,6 @@ impl DivertedMessage {
     }
 }
 
-impl Peer {
-    /// Handles a message that a consumer sends back: schedules its redelivery or dead-letters it.
-    pub(super) async fn send_back(&self, frame: &Frame) -> Result<Response, RequestError> {
-        let header = SendBack::read(&frame.fields)?;
-        check_group_name(&header.group)?;
-        let service = &self.service;
-        let (entry, _reservation) = self.read_by_locator(header.offset).await?;
-        let message = Message::decode(&mut &entry.bytes[..])?;
-
-        let mut properties = properties::without(message.properties, properties::DELAY);
-        if properties::get(&properties, properties::RETRY_TOPIC).is_none() {
-            properties::push(&mut properties, properties::RETRY_TOPIC, message.topic);
-        }
-        if properties::get(&properties, properties::ORIGIN_MESSAGE_ID).is_none() {
-            let own_id =
-                || MessageId { store_host: self.store_host(), physical_offset: header.offset }.to_string();
-            let id = header.origin_msg_id.clone().filter(|id| !id.is_empty()).unwrap_or_else(own_id);
-            properties::push(&mut properties, properties::ORIGIN_MESSAGE_ID, &id);
-        }
-        let max_times = header.max_reconsume_times.unwrap_or(MAX_RECONSUME_TIMES);
-        let (destination, times) = if header.delay_level < 0 || message.reconsume_times >= max_times {
-            (Destination::DeadLetter, message.reconsume_times)
-        } else {
-            let level = match usize::try_from(header.delay_level) {
-                Ok(0) | Err(_) => FIRST_RETRY_LEVEL + usize::try_from(message.reconsume_times).unwrap_or(0),
-                Ok(level) => level,
-            };
-            properties::push(&mut properties, properties::DELAY, &level.to_string());
-            service.queues.create(&format!("{RETRY_PREFIX}{}", header.group), 1).await?;
-            (Destination::Level(level), message.reconsume_times.saturating_add(1))
-        };
-        let diverted = DivertedMessage::new(destination, &header.group, &message, &properties, times)?;
-        service.store_diverted(&header.group, vec![diverted]).await?;
-        let topic = properties::get(&properties, properties::RETRY_TOPIC).unwrap_or(message.topic);
-        // A producer may have set this property, so it may be long.
-        let key = format!("{topic:.127}@{}", header.group);
-        service.traffic.count(Event::SendBack, key, 1, entry.bytes.len());
-        Ok(Response::success())
-    }
-}
-
 /// Encodes a copy of a message for queue 0 of another topic.
 fn encode_copy(
     message: &Message<'_>,
@@ -275,6 +228,7 @@ mod tests {
     use weir_extension::ClassName;
     use weir_filter::Failure;
     use weir_store::{Options, Store};
+    use weir_wire::rocketmq::properties;
 
     use super::*;
     use crate::testing::message;

@@ -9,9 +9,9 @@ use weir_broker::queues::check_group_name;
 use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::header::{DeleteGroup, Header, Topic};
 
-use super::connection::{Peer, Response};
 use super::delay;
 use super::errors::{ErrorKind, RequestError};
+use super::peer::{Peer, Response};
 use super::storage::blocking;
 
 impl Peer {

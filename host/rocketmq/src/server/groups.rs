@@ -16,9 +16,9 @@ use weir_wire::rocketmq::RequestCode;
 use weir_wire::rocketmq::body::{ConsumerData, SubscriptionData};
 use weir_wire::rocketmq::header::Group as GroupHeader;
 
-use super::connection::Peer;
 use super::errors::{ErrorKind, RequestError};
 use super::message_selector::MessageSelector;
+use super::peer::Peer;
 
 /// Maximum number of groups. Each uses a few hundred bytes in addition to its members and subscriptions.
 const MAX_GROUPS: usize = 100_000;

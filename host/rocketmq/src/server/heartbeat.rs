@@ -14,9 +14,9 @@ use weir_wire::rocketmq::header::{GetConsumerRunningInfo, Group, Header, PullMes
 use weir_wire::rocketmq::json::{from_body, to_body};
 use weir_wire::rocketmq::{Frame, RequestCode};
 
-use super::connection::{CLIENT_REQUEST_TIMEOUT, Peer, Response};
 use super::errors::{ErrorKind, RequestError};
 use super::message_selector::CompiledExpression;
+use super::peer::{CLIENT_REQUEST_TIMEOUT, Peer, Response};
 
 /// Maximum number of groups per client.
 const MAX_GROUPS_PER_CLIENT: usize = 1_000;

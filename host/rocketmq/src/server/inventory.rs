@@ -12,9 +12,9 @@ use weir_broker::queues::check_group_name;
 use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::header::{Cluster, Header, NamedGroup, Topic};
 
-use super::connection::{Peer, Response};
 use super::delay::{self, MAX_RECONSUME_TIMES};
 use super::errors::RequestError;
+use super::peer::{Peer, Response};
 use super::route::{DEFAULT_TOPIC, READ_WRITE};
 use super::storage::now;
 

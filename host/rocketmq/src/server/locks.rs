@@ -12,9 +12,9 @@ use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::body::{LockRequest, LockResponse, MessageQueue};
 use weir_wire::rocketmq::json::{from_body, to_body};
 
-use super::connection::{Peer, Response};
 use super::errors::{ErrorKind, RequestError};
 use super::heartbeat::MAX_CLIENT_ID_BYTES;
+use super::peer::{Peer, Response};
 
 /// Lifetime of a lock that is not renewed. RocketMQ: `REBALANCE_LOCK_MAX_LIVE_TIME`.
 const LEASE: Duration = Duration::from_secs(60);

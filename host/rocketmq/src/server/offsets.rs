@@ -14,9 +14,9 @@ use weir_wire::rocketmq::header::{
 };
 use weir_wire::rocketmq::{Frame, Message};
 
-use super::connection::{Peer, Response};
 use super::delay;
 use super::errors::{ErrorKind, RequestError};
+use super::peer::{Peer, Response};
 use super::storage::{blocking, signed};
 
 impl Peer {

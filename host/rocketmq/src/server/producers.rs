@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::header::{Header, ProducerGroup};
 
-use super::connection::{Peer, Response};
 use super::errors::{ErrorKind, RequestError};
+use super::peer::{Peer, Response};
 use super::storage::now;
 
 /// The clients with producers, by connection.

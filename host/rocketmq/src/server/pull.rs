@@ -7,6 +7,7 @@
 //! filter.
 
 mod collect;
+mod filter;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,32 +22,18 @@ use weir_net::GaugeGuard;
 use weir_wire::rocketmq::header::{Header, PullMessage, PullResult};
 use weir_wire::rocketmq::{Fields, ResponseCode};
 
-pub(super) use self::collect::ScanResult;
-use super::class_filter::retry_delay;
-use super::connection::{Peer, Permits, Response};
+use self::collect::ScanResult;
 use super::errors::{ErrorKind, RequestError};
 use super::groups::Subscription;
 use super::message_selector::{CompiledExpression, MessageSelector};
+use super::peer::{Peer, Permits, Response};
 use super::storage::{blocking, signed};
 use super::traffic::Event;
+use crate::pull::{
+    MAX_BYTES, MAX_PROGRESS_REPORT_DELAY, MAX_SCAN_TIME, MAX_SCANNED, long_poll_deadline, max_messages,
+    status,
+};
 use crate::retry_properties::DLQ_PREFIX;
-
-/// Maximum number of messages in one pull response.
-const MAX_MESSAGES: usize = 1_024;
-
-/// Maximum bytes in one pull response. A larger message is sent alone. RocketMQ:
-/// `maxTransferBytesOnMessageInMemory`.
-const MAX_BYTES: usize = 256 * 1024;
-
-/// Maximum number of messages that one pull scans before it responds.
-pub(super) const MAX_SCANNED: u64 = 16_000;
-
-/// Maximum time that one pull scans before it responds.
-pub(super) const MAX_SCAN_TIME: Duration = Duration::from_secs(1);
-
-/// Maximum delay before a waiting pull reports that it skipped messages. The client commits the reported
-/// offset within five seconds.
-const MAX_PROGRESS_REPORT_DELAY: Duration = Duration::from_secs(4);
 
 /// Number of messages that are scanned between two checks of the time limit.
 const SCAN_STEP_MESSAGES: usize = 1_024;
@@ -58,28 +45,38 @@ const EXPRESSION_BYTES_PER_PERMIT: usize = 1024;
 const MAX_SUSPEND: Duration = Duration::from_secs(60);
 
 /// A validated pull request.
-pub(super) struct Pull {
-    pub(super) queue: Arc<Queue>,
-    pub(super) topic: String,
-    pub(super) group: String,
+struct Pull {
+    queue: Arc<Queue>,
+    topic: String,
+    group: String,
     selector: MessageSelector,
     from: u64,
     /// Maximum number of messages; at least 1.
-    pub(super) max_messages: usize,
+    max_messages: usize,
     /// The size limit of the response, except for its first message.
     max_bytes: usize,
     /// The client version from the request frame.
-    pub(super) version: i32,
+    version: i32,
     /// End of the long poll, if the pull may wait.
     deadline: Option<Instant>,
 }
 
 /// The reason why messages cannot be evaluated.
-pub(super) enum BlockReason {
+enum BlockReason {
     /// The group has no usable filter.
     Unfiltered(NoGroupFilter),
     /// The group's filter is paused.
     Paused(Paused),
+}
+
+impl BlockReason {
+    /// Returns the delay before a blocked pull tries the filter again.
+    fn retry_delay(&self) -> Option<Duration> {
+        match self {
+            Self::Paused(paused) => Some(paused.retry_after),
+            Self::Unfiltered(unfiltered) => unfiltered.retry_after,
+        }
+    }
 }
 
 impl Peer {
@@ -133,11 +130,8 @@ impl Peer {
                 let key = format!("{}@{}", pull.topic, pull.group);
                 service.traffic.count(Event::Get, key, scanned.messages, scanned.body.len());
                 let (body, reservation) = (scanned.body.freeze(), scanned.reservation);
-                return Ok(Response {
-                    body,
-                    reservation,
-                    ..pull_response(queue, ResponseCode::Success, "FOUND", offset)
-                });
+                let (code, remark) = status(scanned.messages, has_skipped);
+                return Ok(Response { body, reservation, ..pull_response(queue, code, remark, offset) });
             }
             if offset > pull.from && !has_skipped {
                 has_skipped = true;
@@ -172,7 +166,11 @@ impl Peer {
             let unfiltered = matches!(scanned.blocked, Some(BlockReason::Unfiltered(_)));
             let _gauge_guard =
                 unfiltered.then(|| GaugeGuard::new(&service.metrics.rocketmq_unfiltered_pulls));
-            let retry_at = scanned.blocked.as_ref().and_then(retry_delay).map(|pause| Instant::now() + pause);
+            let retry_at = scanned
+                .blocked
+                .as_ref()
+                .and_then(BlockReason::retry_delay)
+                .map(|pause| Instant::now() + pause);
             tokio::select! {
                 _moved = end.changed(), if scanned.blocked.is_none() => {}
                 _changed = filters.changed(), if scanned.blocked.is_some() => {}
@@ -236,10 +234,8 @@ impl Peer {
                 self.remote
             ));
         };
-        let max = usize::try_from(header.max_msg_nums).ok().filter(|max| *max > 0);
-        let Some(max) = max else {
-            return reject(format!("maxMsgNums is {}, expected at least 1", header.max_msg_nums));
-        };
+        let max_messages =
+            max_messages(&header).map_err(|remark| RequestError::new(ErrorKind::InvalidRequest, remark))?;
         check_group_name(&header.consumer_group)?;
         let selector = self.selector(&header)?;
         if header.has(PullMessage::COMMIT_OFFSET) {
@@ -256,10 +252,7 @@ impl Peer {
             Ok(_) if queue.is_untrimmed() => begin,
             _ => return moved("OFFSET_TOO_SMALL", begin),
         };
-        let suspend = u64::try_from(header.suspend_timeout_millis).unwrap_or(0);
-        let suspend = Duration::from_millis(suspend).min(MAX_SUSPEND);
-        let deadline = header.has(PullMessage::SUSPEND).then(|| Instant::now() + suspend);
-        let (queue, max_messages) = (Arc::clone(queue), max.min(MAX_MESSAGES));
+        let (queue, deadline) = (Arc::clone(queue), long_poll_deadline(&header, MAX_SUSPEND));
         let max_bytes = header.max_bytes(MAX_BYTES);
         let PullMessage { topic, consumer_group: group, .. } = header;
         Ok(Ok(Pull { queue, topic, group, selector, from, max_messages, max_bytes, version, deadline }))
@@ -295,7 +288,7 @@ fn scan(
 ) -> Result<(Vec<QueueEntry>, u64), BrokerError> {
     let (mut selected, mut bytes, mut offset) = (Vec::new(), 0, from);
     let start = Instant::now();
-    while offset - from < MAX_SCANNED && start.elapsed() < MAX_SCAN_TIME {
+    while offset - from < u64::from(MAX_SCANNED) && start.elapsed() < MAX_SCAN_TIME {
         let search = Search {
             max_entries: max - selected.len(),
             max_bytes: MAX_BYTES,
@@ -322,10 +315,7 @@ fn scan(
 }
 
 fn empty_response(queue: &Queue, next: u64, has_skipped: bool) -> Response {
-    let (code, remark) = match has_skipped {
-        true => (ResponseCode::PullRetryImmediately, "NO_MATCHED_MESSAGE"),
-        false => (ResponseCode::PullNotFound, "OFFSET_OVERFLOW_ONE"),
-    };
+    let (code, remark) = status(0, has_skipped);
     pull_response(queue, code, remark, next)
 }
 

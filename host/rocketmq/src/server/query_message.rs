@@ -22,8 +22,8 @@ use weir_wire::rocketmq::header::{Header, QueryMessage, QueryResult};
 use weir_wire::rocketmq::{Frame, Message, properties};
 
 use super::Service;
-use super::connection::{Peer, Response};
 use super::errors::{ErrorKind, RequestError};
+use super::peer::{Peer, Response};
 use super::storage::{blocking, signed};
 
 /// Maximum number of concurrent queries. Each occupies a thread.

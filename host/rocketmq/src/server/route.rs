@@ -6,9 +6,9 @@ use weir_wire::rocketmq::body::{BrokerData, ClusterInfo, KeyFormat, QueueData, R
 use weir_wire::rocketmq::header::{CreateTopic, Header, RouteRequest};
 use weir_wire::rocketmq::json::to_body;
 
-use super::connection::{Peer, Response};
 use super::delay;
 use super::errors::{ErrorKind, RequestError};
+use super::peer::{Peer, Response};
 
 /// The template topic for auto-creation. It holds no messages.
 pub(super) const DEFAULT_TOPIC: &str = "TBW102";

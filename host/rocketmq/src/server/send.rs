@@ -15,9 +15,9 @@ use weir_wire::rocketmq::message::{MessageError, sys_flag};
 use weir_wire::rocketmq::properties::MAX_PROPERTIES;
 use weir_wire::rocketmq::{Frame, Message, MessageId, RequestCode, batch, compression, properties};
 
-use super::connection::{Peer, Response};
 use super::delay::{MAX_RECONSUME_TIMES, timer};
 use super::errors::{ErrorKind, RequestError};
+use super::peer::{Peer, Response};
 use super::route::{DEFAULT_TOPIC, check_not_reserved};
 use super::storage::{encode, now, signed};
 use super::traffic::Event;

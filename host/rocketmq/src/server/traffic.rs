@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::header::{Header, ViewStats};
 
-use super::connection::{Peer, Response};
 use super::errors::{ErrorKind, RequestError};
+use super::peer::{Peer, Response};
 use super::storage::now;
 
 const SECOND: i64 = 1_000;

@@ -3,8 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::evaluate::{Verdict, Verdicts};
-use crate::gateway::VerdictObserver;
+use crate::evaluate::{Verdict, VerdictObserver, Verdicts};
 use crate::retry_properties;
 use weir_broker::OutcomeKind;
 use weir_broker::decisions::{GroupBatch, GroupDecisions};

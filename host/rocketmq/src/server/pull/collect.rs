@@ -10,25 +10,25 @@ use weir_wire::rocketmq::{Message, legacy};
 use super::{BlockReason, Pull};
 use crate::retry::Subscriber;
 use crate::retry_properties::{DLQ_PREFIX, GATEWAY_GROUP};
-use crate::server::connection::Peer;
 use crate::server::errors::RequestError;
+use crate::server::peer::Peer;
 use crate::server::storage::signed;
 
 /// The result of scanning a queue.
-pub(in crate::server) struct ScanResult {
+pub(super) struct ScanResult {
     /// The accepted messages, in wire format.
     pub(super) body: BytesMut,
     /// The reservation for `body`; `None` while it is empty.
     pub(super) reservation: Option<Reservation>,
-    pub(in crate::server) messages: usize,
+    pub(super) messages: usize,
     /// The offset after the last scanned message.
-    pub(in crate::server) next: u64,
+    pub(super) next: u64,
     /// Set if further messages cannot be evaluated now.
-    pub(in crate::server) blocked: Option<BlockReason>,
+    pub(super) blocked: Option<BlockReason>,
 }
 
 impl ScanResult {
-    pub(in crate::server) fn from(next: u64) -> Self {
+    pub(super) fn from(next: u64) -> Self {
         Self { body: BytesMut::new(), reservation: None, messages: 0, next, blocked: None }
     }
 
@@ -57,7 +57,7 @@ impl ScanResult {
 
 impl Pull {
     /// Returns whether this message must be converted for the client.
-    pub(in crate::server) fn needs_conversion(&self, entry: &QueueEntry) -> bool {
+    pub(super) fn needs_conversion(&self, entry: &QueueEntry) -> bool {
         legacy::needs_conversion(&entry.bytes, self.version)
     }
 }
@@ -68,7 +68,7 @@ impl Peer {
     ///
     /// `class` is the filter class that the consumer names. `reservation` covers the read that returned the
     /// entries.
-    pub(in crate::server) async fn collect(
+    pub(super) async fn collect(
         &self,
         pull: &Pull,
         class: Option<&ClassName>,

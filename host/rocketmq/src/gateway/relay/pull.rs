@@ -6,12 +6,10 @@
 //! response. A pull that has found nothing waits: at the broker for messages, or in weir for a filter. If it
 //! has skipped any messages, it reports the new offset within a few seconds.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use parking_lot::Mutex;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
@@ -21,37 +19,23 @@ use weir_wire::rocketmq::header::{Header, PullMessage, PullResult};
 use weir_wire::rocketmq::message::split_messages;
 use weir_wire::rocketmq::{Frame, Message, ResponseCode};
 
-use super::broker_proxies::BrokerProxy;
-use super::relay::{Relay, error_response};
+use super::queue_hints::QueueHint;
+use super::{Relay, error_response};
 use crate::class_filter::remaining_grace_period;
 use crate::evaluate::{Disposition, EvaluatedBatch, probe};
+use crate::gateway::broker_proxies::BrokerProxy;
+use crate::pull::{
+    MAX_BYTES, MAX_PROGRESS_REPORT_DELAY, MAX_SCAN_TIME, MAX_SCANNED, long_poll_deadline, max_messages,
+    status,
+};
 use crate::retry::Subscriber;
 use crate::retry_properties::GATEWAY_GROUP;
 use weir_net::GaugeGuard;
 use weir_net::memory::with_guard;
 
-/// Maximum number of messages in one pull response.
-const MAX_MESSAGES: usize = 1_024;
-
-/// A pull stops collecting messages at this many bytes. RocketMQ: `maxTransferBytesOnMessageInMemory`.
-const MAX_BYTES: usize = 256 * 1024;
-
-/// Maximum number of messages that one pull scans before it responds.
-const MAX_SCANNED: i64 = 16_000;
-
 /// Maximum number of concurrent broker pulls for one client pull. The broker returns 32 messages per pull,
 /// however many are requested.
 const MAX_PREFETCH_PULLS: i64 = 12;
-
-/// Maximum number of queues in a connection's [`QueueHints`].
-const MAX_QUEUE_HINTS: usize = 1_024;
-
-/// Maximum time that one pull scans before it responds.
-const MAX_SCAN_TIME: Duration = Duration::from_secs(1);
-
-/// Maximum delay before a pull reports that it skipped messages. The client commits the reported offset
-/// within five seconds.
-const MAX_PROGRESS_REPORT_DELAY: Duration = Duration::from_secs(4);
 
 /// Cap on the requested long-poll timeout. Clients time out after 30 seconds, and brokers respond up to five
 /// seconds late.
@@ -65,39 +49,6 @@ const PREFETCH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Delay before retrying a message that the broker did not store in the retry queue.
 const RESEND_DELAY: Duration = Duration::from_secs(1);
-
-/// The latest state that the broker reported for each queue, by topic and queue ID. It lets the next pull
-/// prefetch immediately.
-#[derive(Default)]
-pub(super) struct QueueHints(Mutex<HashMap<(String, i32), QueueHint>>);
-
-#[derive(Clone, Copy)]
-struct QueueHint {
-    /// The offset that the next stored message will get.
-    end: i64,
-    /// Number of messages per broker response; 0 if unknown.
-    batch_size: i64,
-}
-
-impl QueueHints {
-    fn get(&self, queue: &PullMessage) -> Option<QueueHint> {
-        let key = (queue.topic.clone(), queue.queue_id);
-        self.0.lock().get(&key).copied()
-    }
-
-    fn set(&self, queue: &PullMessage, hint: Option<QueueHint>) {
-        let (key, mut hints) = ((queue.topic.clone(), queue.queue_id), self.0.lock());
-        match hint {
-            None => drop(hints.remove(&key)),
-            Some(hint) => {
-                if hints.len() >= MAX_QUEUE_HINTS {
-                    hints.clear();
-                }
-                hints.insert(key, hint);
-            }
-        }
-    }
-}
 
 /// State of a client's pull.
 struct Pull<'a> {
@@ -395,11 +346,7 @@ impl Relay {
     /// Builds the response with the accepted messages or, if there are none, with the offset that the scan
     /// reached.
     fn build_response(&self, pull: &mut Pull<'_>) -> Frame {
-        let (code, remark) = match (pull.messages, pull.has_scanned()) {
-            (0, false) => (ResponseCode::PullNotFound, "OFFSET_OVERFLOW_ONE"),
-            (0, true) => (ResponseCode::PullRetryImmediately, "NO_MATCHED_MESSAGE"),
-            _ => (ResponseCode::Success, "FOUND"),
-        };
+        let (code, remark) = status(pull.messages, pull.has_scanned());
         let metrics = &self.gateway.options.metrics;
         metrics.delivered_messages.inc_by(pull.messages as u64);
         metrics.delivered_bytes.inc_by(pull.body.len() as u64);
@@ -423,19 +370,14 @@ impl<'a> Pull<'a> {
     fn new(request: &'a Frame) -> Result<Self, Box<Frame>> {
         let reject = |remark| Box::new(error_response(request, remark));
         let header = PullMessage::read(&request.fields).map_err(|error| reject(error.to_string()))?;
-        let max_messages = usize::try_from(header.max_msg_nums).ok().filter(|max_messages| *max_messages > 0);
-        let max_messages = max_messages
-            .ok_or_else(|| reject(format!("maxMsgNums is {}, expected at least 1", header.max_msg_nums)))?;
-        let suspend = Duration::from_millis(u64::try_from(header.suspend_timeout_millis).unwrap_or(0));
-        let start = Instant::now();
         Ok(Self {
             request,
             class: None,
-            max_messages: max_messages.min(MAX_MESSAGES),
+            max_messages: max_messages(&header).map_err(reject)?,
             max_bytes: header.max_bytes(MAX_BYTES),
             fetched: Vec::new(),
-            start,
-            deadline: header.has(PullMessage::SUSPEND).then(|| start + suspend.min(MAX_SUSPEND)),
+            start: Instant::now(),
+            deadline: long_poll_deadline(&header, MAX_SUSPEND),
             body: BytesMut::new(),
             messages: 0,
             next: header.queue_offset,
@@ -458,7 +400,7 @@ impl<'a> Pull<'a> {
 
     /// Returns whether the pull should respond now.
     fn is_complete(&self) -> bool {
-        if self.next - self.header.queue_offset >= MAX_SCANNED {
+        if self.next - self.header.queue_offset >= i64::from(MAX_SCANNED) {
             return true;
         }
         match self.deadline {
