@@ -7,10 +7,10 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::AsyncReadExt;
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::Semaphore;
+use weir_net::memory::{PROGRESS_BYTES, Reservation, Share, with_guard};
 use weir_wire::rocketmq::{Decoder, Frame, Limits};
 
 use crate::oversized_request::{self, OversizedRequest, ReadError};
-use weir_net::memory::{PROGRESS_BYTES, Reservation, Share, with_guard};
 
 /// Capacity reserved in the read buffer before each read.
 const READ_BUFFER: usize = 32 * 1024;

@@ -164,7 +164,7 @@ impl Gateway {
                 gateway.tasks.spawn(Arc::clone(&gateway).accept(listener, Target::NameServer));
             }
             Err(error) => {
-                error!(%error, "cannot start the name server listener; clients cannot use weir as their name server")
+                error!(%error, "cannot start the name server listener; clients cannot use weir as their name server");
             }
         }
         tokio::select! {

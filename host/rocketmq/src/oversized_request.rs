@@ -12,10 +12,9 @@ use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
+use weir_net::memory::STALL_TIMEOUT;
 use weir_wire::rocketmq::frame::DecodeError;
 use weir_wire::rocketmq::{Decoder, Frame, RequestCode};
-
-use weir_net::memory::STALL_TIMEOUT;
 
 /// Maximum number of oversized requests read concurrently, across all connections. Each may use as much
 /// memory as the largest allowed filter.

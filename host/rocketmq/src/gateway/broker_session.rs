@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tracing::{info, warn};
+use weir_net::GaugeGuard;
 use weir_wire::rocketmq::header::{Header, RegisterFilterServer};
 use weir_wire::rocketmq::{RequestCode, ResponseCode};
 
 use super::Gateway;
 use super::broker_proxies::BrokerProxy;
 use super::upstream::Upstream;
-use weir_net::GaugeGuard;
 
 /// Interval between registrations. The broker drops a filter server after 30 seconds, or when its connection
 /// closes.

@@ -24,6 +24,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 use weir_extension::ClassName;
 use weir_filter::group_filters::GroupError;
+use weir_net::outbox::{Closed, OutboundFrame, Outbox, outbox};
 use weir_wire::rocketmq::body::Heartbeat;
 use weir_wire::rocketmq::frame::{DecodeError, encode_head};
 use weir_wire::rocketmq::header::{Header, PullMessage, RegisterFilterClass};
@@ -37,7 +38,6 @@ use super::upstream::{Upstream, UpstreamReader};
 use crate::class_filter::{register, remark, to_upload};
 use crate::frames::{FrameReader, RawFrame};
 use crate::oversized_request::{OversizedRequest, ReadError};
-use weir_net::outbox::{Closed, OutboundFrame, Outbox, outbox};
 
 /// Maximum number of class filter subscriptions tracked per connection. Further ones are ignored.
 const MAX_CLASS_SUBSCRIPTIONS: usize = 10_000;

@@ -148,7 +148,7 @@ impl Gateway {
                         remaining.push(stored);
                     }
                     Err(panicked) => {
-                        error!(%panicked, "a rescheduled message was lost because its task panicked")
+                        error!(%panicked, "a rescheduled message was lost because its task panicked");
                     }
                 }
             }

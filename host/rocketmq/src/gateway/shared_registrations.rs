@@ -88,7 +88,7 @@ impl SharedRegistrations {
                 }
                 Err(error) => {
                     warn!(topic, group, %error, "cannot touch the shared registration; other instances will not see that the filter \
-                     is still in use")
+                     is still in use");
                 }
             }
             return;
@@ -106,7 +106,7 @@ impl SharedRegistrations {
                 self.files.lock().insert(name, FileState { stamp, digest, registered_for });
             }
             Err(error) => {
-                warn!(topic, group, %error, "cannot write the group's filter registration to the shared directory")
+                warn!(topic, group, %error, "cannot write the group's filter registration to the shared directory");
             }
         }
     }

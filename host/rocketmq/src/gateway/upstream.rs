@@ -14,14 +14,14 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use weir_net::memory::{Memory, Share, with_guard};
+use weir_net::outbox::{Closed, OutboundFrame, Outbox, outbox};
 use weir_wire::rocketmq::frame::{EncodeError, encode_head};
 use weir_wire::rocketmq::{Fields, Frame, MAX_FRAME, RequestCode};
 
 use super::Limits;
 use crate::frames::FrameReader;
 use crate::oversized_request::ReadError;
-use weir_net::memory::{Memory, Share, with_guard};
-use weir_net::outbox::{Closed, OutboundFrame, Outbox, outbox};
 
 /// Connect timeout. RocketMQ: `connectTimeoutMillis`.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

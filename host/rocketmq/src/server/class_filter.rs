@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::class_filter::{register, remark, to_upload};
 use weir_broker::queues::{check_group_name, check_topic_name};
 use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::header::{Header, RegisterFilterClass};
 
 use super::errors::{ErrorKind, RequestError};
 use super::peer::{Peer, Response};
+use crate::class_filter::{register, remark, to_upload};
 
 impl Peer {
     /// Handles a filter registration, which consumers repeat every 30 seconds.

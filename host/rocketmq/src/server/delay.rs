@@ -117,7 +117,7 @@ impl DelayService {
                 warn!(topic, group, %failure, "the filter failed repeatedly on a message; dead-lettering it");
             }
             Disposition::Unreadable(reason) => {
-                warn!(topic, group, reason = &**reason, "dead-lettering a message")
+                warn!(topic, group, reason = &**reason, "dead-lettering a message");
             }
             _ => {}
         }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::retry_properties::{DLQ_PREFIX, RETRY_PREFIX};
 use tracing::info;
 use weir_broker::BrokerError;
 use weir_broker::queues::check_group_name;
@@ -13,6 +12,7 @@ use super::delay;
 use super::errors::{ErrorKind, RequestError};
 use super::peer::{Peer, Response};
 use super::storage::blocking;
+use crate::retry_properties::{DLQ_PREFIX, RETRY_PREFIX};
 
 impl Peer {
     /// Deletes a topic with its messages (request 215).

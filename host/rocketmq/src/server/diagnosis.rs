@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::evaluate::evaluate;
-use crate::retry_properties::{DLQ_PREFIX, RETRY_PREFIX};
 use bytes::Bytes;
 use weir_broker::queues::{Queue, QueueTopic};
 use weir_broker::{BrokerError, Decision, OutcomeKind, Reevaluation};
@@ -17,6 +15,8 @@ use super::errors::RequestError;
 use super::message_selector::{CompiledExpression, MessageSelector};
 use super::storage::{blocking, now};
 use super::verdicts::to_batch_record;
+use crate::evaluate::evaluate;
+use crate::retry_properties::{DLQ_PREFIX, RETRY_PREFIX};
 
 /// The delivery diagnosis of a message for one group.
 pub struct Diagnosis {

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::evaluate::{Batch, EvaluateFn, EvaluatedBatch, evaluate_on_worker};
 use weir_broker::queues::QueueEntry;
 use weir_filter::{Chain, Paused};
 
 use super::Service;
 use super::errors::RequestError;
+use crate::evaluate::{Batch, EvaluateFn, EvaluatedBatch, evaluate_on_worker};
 
 impl Service {
     /// Evaluates messages on a filter worker thread. Returns them with their dispositions, or the reason why

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::retry_properties::RETRY_PREFIX;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 use weir_broker::queues::{MAX_GROUP_NAME, MAX_QUEUE_TOPIC_NAME, check_group_name, check_topic_name};
@@ -17,6 +16,7 @@ use weir_wire::rocketmq::{Frame, RequestCode};
 use super::errors::{ErrorKind, RequestError};
 use super::message_selector::CompiledExpression;
 use super::peer::{CLIENT_REQUEST_TIMEOUT, Peer, Response};
+use crate::retry_properties::RETRY_PREFIX;
 
 /// Maximum number of groups per client.
 const MAX_GROUPS_PER_CLIENT: usize = 1_000;

@@ -12,7 +12,6 @@ mod filter;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::evaluate::Disposition;
 use tokio::time::Instant;
 use weir_broker::queues::{Queue, QueueEntry, check_group_name, check_topic_name};
 use weir_broker::{BrokerError, Search};
@@ -29,6 +28,7 @@ use super::message_selector::{CompiledExpression, MessageSelector};
 use super::peer::{Peer, Permits, Response};
 use super::storage::{blocking, signed};
 use super::traffic::Event;
+use crate::evaluate::Disposition;
 use crate::pull::{
     MAX_BYTES, MAX_PROGRESS_REPORT_DELAY, MAX_SCAN_TIME, MAX_SCANNED, long_poll_deadline, max_messages,
     status,

@@ -1,6 +1,5 @@
 //! Name server requests: topic routes, cluster info, topic lists and topic creation.
 
-use crate::retry_properties::RETRY_PREFIX;
 use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::body::{BrokerData, ClusterInfo, KeyFormat, QueueData, RouteData, TopicList};
 use weir_wire::rocketmq::header::{CreateTopic, Header, RouteRequest};
@@ -9,6 +8,7 @@ use weir_wire::rocketmq::json::to_body;
 use super::delay;
 use super::errors::{ErrorKind, RequestError};
 use super::peer::{Peer, Response};
+use crate::retry_properties::RETRY_PREFIX;
 
 /// The template topic for auto-creation. It holds no messages.
 pub(super) const DEFAULT_TOPIC: &str = "TBW102";

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use crate::retry_properties::{self, DLQ_PREFIX, GATEWAY_RETRY_TOPIC, RETRY_PREFIX};
 use bytes::Bytes;
 use weir_broker::BrokerError;
 use weir_broker::queues::{Queue, QueueTopic};
@@ -21,6 +20,7 @@ use super::peer::{Peer, Response};
 use super::route::{DEFAULT_TOPIC, check_not_reserved};
 use super::storage::{encode, now, signed};
 use super::traffic::Event;
+use crate::retry_properties::{self, DLQ_PREFIX, GATEWAY_RETRY_TOPIC, RETRY_PREFIX};
 
 /// Maximum number of messages per batch: as many as the store can queue at once. A stock client's message has
 /// over 70 bytes, so its batches reach `limits.max-message-size` first.

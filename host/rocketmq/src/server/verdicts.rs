@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::evaluate::{Verdict, VerdictObserver, Verdicts};
-use crate::retry_properties;
 use weir_broker::OutcomeKind;
 use weir_broker::decisions::{GroupBatch, GroupDecisions};
 use weir_wire::rocketmq::{Message, MessageId};
 
 use super::Service;
+use crate::evaluate::{Verdict, VerdictObserver, Verdicts};
+use crate::retry_properties;
 
 impl Service {
     /// Records the leading verdicts of a batch, one for each physical offset.

@@ -15,6 +15,8 @@ use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 use weir_extension::ClassName;
 use weir_filter::{Chain, Worker};
+use weir_net::GaugeGuard;
+use weir_net::memory::with_guard;
 use weir_wire::rocketmq::header::{Header, PullMessage, PullResult};
 use weir_wire::rocketmq::message::split_messages;
 use weir_wire::rocketmq::{Frame, Message, ResponseCode};
@@ -30,8 +32,6 @@ use crate::pull::{
 };
 use crate::retry::Subscriber;
 use crate::retry_properties::GATEWAY_GROUP;
-use weir_net::GaugeGuard;
-use weir_net::memory::with_guard;
 
 /// Maximum number of concurrent broker pulls for one client pull. The broker returns 32 messages per pull,
 /// however many are requested.

@@ -7,11 +7,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Relay, error_response};
-use crate::gateway::Gateway;
 use weir_wire::rocketmq::body::{BrokerData, ClusterInfo, KeyFormat, RouteData};
 use weir_wire::rocketmq::json::{JsonError, from_body};
 use weir_wire::rocketmq::{Frame, RequestCode, ResponseCode};
+
+use super::{Relay, error_response};
+use crate::gateway::Gateway;
 
 /// Timeout for a name server request. Clients wait three or five seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -8,8 +8,6 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::evaluate::Disposition;
-use crate::retry_properties::{CLASS, EVALUATED_TOPIC, GATEWAY_RETRY_TOPIC, RETRY_PREFIX, origin, strip};
 use bytes::{Bytes, BytesMut};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -24,7 +22,9 @@ use super::super::errors::RequestError;
 use super::super::groups::Subscription;
 use super::super::storage::{blocking, encode, now};
 use super::{GROUP, TOPIC, encode_copy, timer};
+use crate::evaluate::Disposition;
 use crate::retry::Subscriber;
+use crate::retry_properties::{CLASS, EVALUATED_TOPIC, GATEWAY_RETRY_TOPIC, RETRY_PREFIX, origin, strip};
 
 /// Maximum number of messages, and of bytes, per read.
 const READ_MESSAGES: usize = 256;

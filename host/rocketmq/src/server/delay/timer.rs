@@ -9,10 +9,10 @@
 
 use std::time::Duration;
 
-use crate::retry_properties::with_property;
 use weir_wire::rocketmq::properties;
 
 use super::super::errors::{ErrorKind, RequestError};
+use crate::retry_properties::with_property;
 
 /// Properties that set the delivery time: a delay in seconds, a delay in milliseconds, or milliseconds since
 /// the Unix epoch. The first one present applies.

@@ -1,6 +1,5 @@
 //! Assembly of a pull response from stored messages and their dispositions.
 
-use crate::evaluate::Disposition;
 use bytes::{BufMut, BytesMut};
 use weir_broker::queues::{Queue, QueueEntry};
 use weir_extension::ClassName;
@@ -8,6 +7,7 @@ use weir_net::memory::Reservation;
 use weir_wire::rocketmq::{Message, legacy};
 
 use super::{BlockReason, Pull};
+use crate::evaluate::Disposition;
 use crate::retry::Subscriber;
 use crate::retry_properties::{DLQ_PREFIX, GATEWAY_GROUP};
 use crate::server::errors::RequestError;
