@@ -84,11 +84,6 @@ impl TagExpression {
         let Some(tag) = tag else { return false };
         same_hash(tags, tag_hash(tag)).iter().any(|(_, own)| **own == *tag)
     }
-
-    /// Returns whether a message whose tag has this hash may match.
-    pub fn may_match(&self, hash: i32) -> bool {
-        self.tags.as_ref().is_none_or(|tags| !same_hash(tags, hash).is_empty())
-    }
 }
 
 fn same_hash(tags: &[Tag], hash: i32) -> &[Tag] {
@@ -149,7 +144,6 @@ mod tests {
         let compiled = TagExpression::new(expression).unwrap();
         for tag in matching {
             assert!(compiled.matches(Some(tag)), "{expression:?} should match {tag:?}");
-            assert!(compiled.may_match(tag_hash(tag)));
         }
         for tag in others {
             assert!(!compiled.matches(Some(tag)), "{expression:?} should not match {tag:?}");
@@ -189,7 +183,7 @@ mod tests {
     fn star_and_empty_expression_match_everything() {
         for all in ["", "*"] {
             let compiled = TagExpression::new(all).unwrap();
-            assert!(compiled.is_all() && compiled.matches(None) && compiled.may_match(7));
+            assert!(compiled.is_all() && compiled.matches(None));
         }
         let one = TagExpression::new("a").unwrap();
         assert!(!one.matches(None), "a message without a tag does not match");
@@ -200,7 +194,7 @@ mod tests {
         for (wanted, twin) in [("Aa", "BB"), ("AaAa", "BBBB"), ("中文", "丮敨")] {
             let compiled = TagExpression::new(wanted).unwrap();
             assert_eq!(tag_hash(wanted), tag_hash(twin), "{wanted} {twin}");
-            assert!(compiled.may_match(tag_hash(twin)) && !compiled.matches(Some(twin)));
+            assert!(!compiled.matches(Some(twin)));
         }
         check("BB || Aa || polygenelubricants", &["Aa", "BB", "polygenelubricants"], &["C#"]);
         check("polygenelubricants", &["polygenelubricants"], &["Aa"]);
