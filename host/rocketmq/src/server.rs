@@ -64,6 +64,7 @@ const MAX_DECOMPRESSIONS: usize = 4;
 
 /// State shared by all connections.
 pub struct Service {
+    options: ServiceOptions,
     /// Topics, queues and consumer group offsets.
     queues: Arc<Queues>,
     /// Consumer groups with their members and subscriptions.
@@ -72,8 +73,6 @@ pub struct Service {
     producers: Producers,
     /// Message counts for admin tools.
     traffic: Traffic,
-    /// Recent decisions of class filters.
-    decisions: GroupDecisions,
     /// Memory budgets for the requests and responses of all connections.
     memory: Memory,
     /// See [`MAX_DECOMPRESSIONS`].
@@ -94,24 +93,6 @@ pub struct Service {
     query_permits: Semaphore,
     /// Delayed and retried messages.
     delay: DelayService,
-    /// Resource limits for peers.
-    limits: Limits,
-    /// Maximum size in bytes of a filter that a consumer registers.
-    max_filter_size: usize,
-    /// RocketMQ-specific configuration.
-    config: RocketmqConfig,
-    /// Whether topics are auto-created on first use.
-    auto_create_topics: bool,
-    /// The cluster name.
-    cluster: String,
-    /// The broker address in route responses.
-    advertised: AdvertisedAddress,
-    /// The filter server address in route responses; `None` to use the broker's.
-    filter_server: Option<AdvertisedAddress>,
-    /// The broker's port.
-    port: u16,
-    /// The metrics to update.
-    metrics: Metrics,
 }
 
 /// Settings for [`Service::new`].
@@ -148,34 +129,19 @@ impl Service {
         workers: Arc<Workers>,
         options: ServiceOptions,
     ) -> Self {
-        let ServiceOptions {
-            limits,
-            max_filter_size,
-            config,
-            auto_create_topics,
-            cluster,
-            advertised,
-            filter_server,
-            port,
-            max_attempts,
-            metrics,
-            decisions,
-        } = options;
-        let delay = DelayService::new(Arc::clone(&queues), config.delay_levels.0.clone(), max_attempts);
+        let (limits, levels) = (&options.limits, options.config.delay_levels.0.clone());
         Self {
+            delay: DelayService::new(Arc::clone(&queues), levels, options.max_attempts),
+            queues,
             filters,
             workers,
             expression_cache: ExpressionCache::default(),
             registration_permits: Semaphore::new(registration::MAX_CONCURRENT_REGISTRATIONS),
             oversized_permits: Arc::new(Semaphore::new(oversized_request::MAX_CONCURRENT_OVERSIZED)),
             query_permits: Semaphore::new(query_message::MAX_CONCURRENT_QUERIES),
-            delay,
-            filter_server,
-            queues,
             groups: Groups::default(),
             producers: Producers::default(),
             traffic: Traffic::new(storage::now()),
-            decisions,
             memory: Memory::new(
                 limits.pending_publish.bytes(),
                 limits.pending_deliveries.bytes(),
@@ -183,22 +149,13 @@ impl Service {
             ),
             decompression_permits: Semaphore::new(MAX_DECOMPRESSIONS),
             locks: Locks::default(),
-            limits,
-            max_filter_size,
-            config,
-            auto_create_topics,
-            cluster,
-            advertised,
-            port,
-            metrics,
+            options,
         }
     }
-}
 
-impl Service {
     /// Returns the maximum decompressed size of a message in bytes, for filters that read it.
     fn max_decompressed_size(&self) -> usize {
-        self.limits.max_message_size.bytes().saturating_mul(MAX_DECOMPRESSION_RATIO)
+        self.options.limits.max_message_size.bytes().saturating_mul(MAX_DECOMPRESSION_RATIO)
     }
 
     /// Runs `work`, which decompresses bodies one at a time, on a blocking thread.
@@ -296,7 +253,8 @@ impl Listeners {
 /// Accepts connections until `stop` is cancelled, then waits for open connections to send their in-flight
 /// responses.
 pub async fn serve(listeners: Listeners, service: Arc<Service>, stop: CancellationToken) {
-    let acceptor = Acceptor::new(service.limits.connections, service.metrics.rocketmq.clone());
+    let acceptor =
+        Acceptor::new(service.options.limits.connections, service.options.metrics.rocketmq.clone());
     service.restore_subscriptions().await;
     service.delay.resume(&service);
     let serve = |socket, peer| {

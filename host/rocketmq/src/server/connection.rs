@@ -72,7 +72,7 @@ pub(super) async fn run(
         Ok(local) => local,
         Err(error) => return debug!(%error, "the connection closed before it could be served"),
     };
-    let limits = &service.limits;
+    let limits = &service.options.limits;
     let idle = limits.keep_alive.saturating_mul(IDLE_KEEP_ALIVES);
     let (reader, writer_half) = socket.into_split();
     let (outbox, writer) = outbox(limits.pending_output.bytes(), idle);
@@ -95,7 +95,7 @@ pub(super) async fn run(
         Ok(()) => debug!("closed"),
         Err(ConnectionError::Disconnected(_) | ConnectionError::Socket(_)) => debug!("the peer disconnected"),
         Err(ConnectionError::Violation(reason)) => {
-            service.metrics.rocketmq.protocol_errors.inc();
+            service.options.metrics.rocketmq.protocol_errors.inc();
             info!(%reason, "closing the connection");
         }
     }
@@ -127,7 +127,7 @@ impl Peer {
         idle: Duration,
         requests: &TaskTracker,
     ) -> Result<(), ConnectionError> {
-        let limits = &self.service.limits;
+        let limits = &self.service.options.limits;
         let frame = limits.max_message_size.bytes().saturating_add(FRAME_PADDING);
         let memory = self.service.memory.requests.share();
         let mut frames = FrameReader::new(socket, Limits { frame, ..Limits::default() }, memory);
@@ -169,7 +169,7 @@ impl Peer {
         requests: &TaskTracker,
     ) -> Result<(), ConnectionError> {
         let service = &self.service;
-        match frames.read_oversized(service.max_filter_size, &service.oversized_permits).await? {
+        match frames.read_oversized(service.options.max_filter_size, &service.oversized_permits).await? {
             OversizedRequest::Filter(frame, permit) => {
                 let peer = Arc::clone(self);
                 requests.spawn(async move {

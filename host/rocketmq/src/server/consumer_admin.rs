@@ -52,7 +52,7 @@ fn queues_of(all: &Queues, topic: &str) -> Vec<(usize, Arc<Queue>)> {
 
 impl Peer {
     fn rows(&self) -> OffsetTable {
-        OffsetTable { broker: self.service.config.broker_name.clone(), text: String::new() }
+        OffsetTable { broker: self.service.options.config.broker_name.clone(), text: String::new() }
     }
 
     /// Returns the minimum and maximum offsets of a topic's queues (request 202).

@@ -55,7 +55,7 @@ impl Peer {
                 format!("cannot remove a class filter of {group}: {error}"),
             )
         })?;
-        self.service.decisions.remove_group(&group);
+        self.service.options.decisions.remove_group(&group);
         self.service.traffic.forget(&group);
         self.service.groups.delete(&group);
         self.service.save_subscriptions().await;

@@ -77,7 +77,7 @@ impl Service {
             BrokerError::MessageNotFound(format!("the RocketMQ topic {topic} has no stored message {id}"))
         })?;
         let locator = stored.queue.locator(stored.offset);
-        let (decisions, log_start) = self.decisions.find(topic, group, locator);
+        let (decisions, log_start) = self.options.decisions.find(topic, group, locator);
         let selector = self.selector(topic, group);
         let is_unknown = matches!(selector, GroupSelector::Unknown) && log_start.is_none();
         if is_unknown && !self.queues.topics_of(group).contains(topic) {
@@ -258,7 +258,7 @@ impl Service {
                 Err(paused) => Reevaluation::Paused(paused.reason.to_string()),
             }
         };
-        self.decisions.dry_run(work).await
+        self.options.decisions.dry_run(work).await
     }
 }
 

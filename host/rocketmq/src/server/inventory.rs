@@ -41,7 +41,7 @@ impl Peer {
     /// Returns the topics of a cluster (request 224): all topics for this cluster, and none for any other.
     pub(super) fn topics_of_cluster(&self, frame: &Frame) -> Result<Response, RequestError> {
         let Cluster { cluster } = Cluster::read(&frame.fields)?;
-        Ok(if cluster == self.service.cluster {
+        Ok(if cluster == self.service.options.cluster {
             self.topics()
         } else {
             Response::json(&json!({ "topicList": [] }))
@@ -72,7 +72,7 @@ impl Peer {
     pub(super) fn topics_of_group(&self, frame: &Frame) -> Result<Response, RequestError> {
         let NamedGroup { group } = NamedGroup::read(&frame.fields)?;
         let (topics, address) =
-            (self.service.queues.topics_of(&group), self.service.advertised.address(self.local));
+            (self.service.queues.topics_of(&group), self.service.options.advertised.address(self.local));
         Ok(Response::json(&json!({ "topicList": topics, "brokerAddr": address })))
     }
 

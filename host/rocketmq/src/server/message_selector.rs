@@ -159,23 +159,7 @@ mod tests {
     #[test]
     fn matching_messages_contain_required_substring() {
         let properties = "a\u{1}1\u{2}b\u{1}x\u{2}ab\u{1}xy\u{1}\u{2}TAGS\u{1}t\u{2}";
-        let host = ([127, 0, 0, 1], 0).into();
-        let message = Message {
-            queue_id: 0,
-            flag: 0,
-            queue_offset: 0,
-            physical_offset: 0,
-            sys_flag: 0,
-            born_timestamp: 0,
-            born_host: host,
-            store_timestamp: 0,
-            store_host: host,
-            reconsume_times: 0,
-            prepared_transaction_offset: 0,
-            body: b"",
-            topic: "T",
-            properties,
-        };
+        let message = Message { properties, ..crate::testing::message(b"") };
         let mut stored = BytesMut::new();
         message.encode(&mut stored).unwrap();
         let check = |kind, expression, required: &str, is_match: bool| {

@@ -133,7 +133,7 @@ impl Peer {
         remote: SocketAddr,
         outbox: Outbox<[Option<Reservation>; 2]>,
     ) -> Self {
-        let limits = &service.limits;
+        let limits = &service.options.limits;
         Self {
             id: NEXT_CONNECTION.fetch_add(1, Ordering::Relaxed),
             service: Arc::clone(service),
@@ -160,7 +160,7 @@ impl Peer {
 
     /// Returns the broker's address as this peer sees it.
     pub(super) fn store_host(&self) -> SocketAddr {
-        SocketAddr::new(self.local.ip().to_canonical(), self.service.port)
+        SocketAddr::new(self.local.ip().to_canonical(), self.service.options.port)
     }
 
     /// Reserves the memory for one read from the store, waiting if necessary. The caller must not already
@@ -181,7 +181,7 @@ impl Peer {
     /// Reserves `bytes` of the connection's limit on data that is not yet durable, waiting if necessary.
     /// Dropping the permit releases them.
     pub(super) async fn reserve_publish(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Closed> {
-        let limit = self.service.limits.pending_publish.bytes().max(1);
+        let limit = self.service.options.limits.pending_publish.bytes().max(1);
         let bytes = u32::try_from(bytes.clamp(1, limit)).unwrap_or(u32::MAX);
         let permit = Arc::clone(&self.publish_permits).acquire_many_owned(bytes).await;
         permit.map_err(|_never_closed| Closed)

@@ -125,8 +125,8 @@ impl Peer {
             };
             offset = scanned.next;
             if scanned.messages > 0 {
-                service.metrics.delivered_messages.inc_by(scanned.messages as u64);
-                service.metrics.delivered_bytes.inc_by(scanned.body.len() as u64);
+                service.options.metrics.delivered_messages.inc_by(scanned.messages as u64);
+                service.options.metrics.delivered_bytes.inc_by(scanned.body.len() as u64);
                 let key = format!("{}@{}", pull.topic, pull.group);
                 service.traffic.count(Event::Get, key, scanned.messages, scanned.body.len());
                 let (body, reservation) = (scanned.body.freeze(), scanned.reservation);
@@ -156,7 +156,7 @@ impl Peer {
                 match Arc::clone(&self.long_poll_permits).try_acquire_many_owned(weight) {
                     Ok(permit) => {
                         permits.long_poll = Some(permit);
-                        waiting = Some(GaugeGuard::new(&service.metrics.rocketmq_waiting_pulls));
+                        waiting = Some(GaugeGuard::new(&service.options.metrics.rocketmq_waiting_pulls));
                     }
                     // The limit of waiting pulls is reached. The client will pull again.
                     Err(_) => return Ok(empty_response(queue, offset, has_skipped)),
@@ -165,7 +165,7 @@ impl Peer {
             (permits.request, permits.frame) = (None, None);
             let unfiltered = matches!(scanned.blocked, Some(BlockReason::Unfiltered(_)));
             let _gauge_guard =
-                unfiltered.then(|| GaugeGuard::new(&service.metrics.rocketmq_unfiltered_pulls));
+                unfiltered.then(|| GaugeGuard::new(&service.options.metrics.rocketmq_unfiltered_pulls));
             let retry_at = scanned
                 .blocked
                 .as_ref()
@@ -212,7 +212,7 @@ impl Peer {
 
     /// Returns the number of long-poll permits for a pull whose expression has `expression` bytes.
     fn weight(&self, expression: usize) -> u32 {
-        let limit = self.service.limits.handles_per_connection;
+        let limit = self.service.options.limits.handles_per_connection;
         u32::try_from((1 + expression / EXPRESSION_BYTES_PER_PERMIT).min(limit)).unwrap_or(u32::MAX)
     }
 

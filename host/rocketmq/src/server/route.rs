@@ -37,8 +37,8 @@ impl Peer {
         let service = &self.service;
         let (queues, perm) = match service.queues.topic(&header.topic) {
             Some(topic) => (topic.len(), READ_WRITE),
-            None if header.topic == DEFAULT_TOPIC && service.auto_create_topics => {
-                (service.config.default_queues as usize, READ_WRITE_INHERIT)
+            None if header.topic == DEFAULT_TOPIC && service.options.auto_create_topics => {
+                (service.options.config.default_queues as usize, READ_WRITE_INHERIT)
             }
             // Admin tools locate a group by its retry topic, which a broadcasting group does not have.
             None if self.is_retry_topic_of_online_group(&header.topic) => (1, READ_WRITE),
@@ -54,7 +54,7 @@ impl Peer {
         let queues = i32::try_from(queues).unwrap_or(i32::MAX);
         let broker = self.broker();
         // The table is keyed by the broker's address, exactly as it appears in the route.
-        let filter_server = service.filter_server.as_ref().unwrap_or(&service.advertised);
+        let filter_server = service.options.filter_server.as_ref().unwrap_or(&service.options.advertised);
         let filter_server = filter_server.address(self.local);
         let filter_servers =
             broker.broker_addrs.values().map(|address| (address.clone(), vec![filter_server.clone()]));
@@ -62,7 +62,7 @@ impl Peer {
             filter_server_table: filter_servers.collect(),
             broker_datas: vec![broker],
             queue_datas: vec![QueueData {
-                broker_name: service.config.broker_name.clone(),
+                broker_name: service.options.config.broker_name.clone(),
                 perm,
                 read_queue_nums: queues,
                 write_queue_nums: queues,
@@ -77,10 +77,10 @@ impl Peer {
 
     /// Returns the cluster info, which lists only this broker.
     pub(super) fn cluster(&self, frame: &Frame) -> Response {
-        let name = &self.service.config.broker_name;
+        let name = &self.service.options.config.broker_name;
         let info = ClusterInfo {
             broker_addr_table: [(name.clone(), self.broker())].into(),
-            cluster_addr_table: [(self.service.cluster.clone(), vec![name.clone()])].into(),
+            cluster_addr_table: [(self.service.options.cluster.clone(), vec![name.clone()])].into(),
         };
         Response::body(info.to_body(KeyFormat::for_client(frame.version, false)))
     }
@@ -114,11 +114,11 @@ impl Peer {
     }
 
     fn broker(&self) -> BrokerData {
-        let address = self.service.advertised.address(self.local);
+        let address = self.service.options.advertised.address(self.local);
         BrokerData {
             broker_addrs: [(0, address)].into(),
-            broker_name: self.service.config.broker_name.clone(),
-            cluster: self.service.cluster.clone(),
+            broker_name: self.service.options.config.broker_name.clone(),
+            cluster: self.service.options.cluster.clone(),
             ..BrokerData::default()
         }
     }

@@ -110,8 +110,8 @@ impl Peer {
         n: usize,
         bytes: usize,
     ) -> Result<Response, RequestError> {
-        self.service.metrics.published_messages.inc_by(n as u64);
-        self.service.metrics.published_bytes.inc_by(bytes as u64);
+        self.service.options.metrics.published_messages.inc_by(n as u64);
+        self.service.options.metrics.published_bytes.inc_by(bytes as u64);
         let mut msg_id = String::with_capacity(33 * n);
         for offset in first..first + n as u64 {
             let id = MessageId { store_host: self.store_host(), physical_offset: queue.locator(offset) };
@@ -167,7 +167,7 @@ impl Peer {
                 flags & !SENDER_FLAGS
             ));
         }
-        let max_size = self.service.limits.max_message_size.bytes();
+        let max_size = self.service.options.limits.max_message_size.bytes();
         if body.len() > max_size {
             return Err(BrokerError::TooLarge { size: body.len(), max: max_size }.into());
         }
@@ -196,11 +196,11 @@ impl Peer {
         if header.topic.starts_with(RETRY_PREFIX) {
             return Ok(queues.create(&header.topic, 1).await?);
         }
-        if !self.service.auto_create_topics || header.default_topic != DEFAULT_TOPIC {
+        if !self.service.options.auto_create_topics || header.default_topic != DEFAULT_TOPIC {
             return Err(RequestError::topic_not_found(&header.topic));
         }
         let requested = u32::try_from(header.default_topic_queue_nums).unwrap_or(1).max(1);
-        Ok(queues.create(&header.topic, requested.min(self.service.config.default_queues)).await?)
+        Ok(queues.create(&header.topic, requested.min(self.service.options.config.default_queues)).await?)
     }
 
     /// Returns the fields that all messages of a request share. Their offsets are filled in when they are

@@ -226,7 +226,7 @@ impl Peer {
     /// Returns one statistic (request 315).
     pub(super) fn traffic_stats(&self, frame: &Frame) -> Result<Response, RequestError> {
         let ViewStats { stats_name: name, stats_key: key } = ViewStats::read(&frame.fields)?;
-        match self.service.traffic.view(&name, &key, &self.service.cluster, now()) {
+        match self.service.traffic.view(&name, &key, &self.service.options.cluster, now()) {
             Some(stats) => Ok(Response::json(&stats)),
             None => Err(RequestError::new(
                 ErrorKind::InvalidRequest,

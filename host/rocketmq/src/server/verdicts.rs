@@ -23,8 +23,8 @@ impl Service {
     ) {
         let batch = to_batch_record(verdicts, physical_offsets);
         let id = |physical_offset| MessageId { store_host, physical_offset }.to_string();
-        self.decisions.trace(topic, group, &batch, &id);
-        self.decisions.append(topic, group, batch);
+        self.options.decisions.trace(topic, group, &batch, &id);
+        self.options.decisions.append(topic, group, batch);
     }
 }
 
