@@ -4,6 +4,9 @@
 //! `weir-wire` decodes bytes into frames and headers. A [`connection`] reads them in order and runs each
 //! request's handler in its own task, so requests do not wait for each other and a long-polling pull blocks
 //! nothing. Only [`errors`] maps failures to response codes.
+//!
+//! Reading order: `errors`, `storage` and `peer`; the shared state in `groups`, `delay` and `traffic`; the
+//! request handlers; and `connection`, which dispatches to them.
 
 mod class_filter;
 mod connection;
@@ -19,11 +22,14 @@ mod inventory;
 mod locks;
 mod message_selector;
 mod offsets;
+mod peer;
 mod producers;
 mod pull;
 mod query_message;
 mod route;
 mod send;
+mod send_back;
+mod storage;
 mod traffic;
 mod verdicts;
 
@@ -58,6 +64,7 @@ const MAX_DECOMPRESSIONS: usize = 4;
 
 /// State shared by all connections.
 pub struct Service {
+    options: ServiceOptions,
     /// Topics, queues and consumer group offsets.
     queues: Arc<Queues>,
     /// Consumer groups with their members and subscriptions.
@@ -66,8 +73,6 @@ pub struct Service {
     producers: Producers,
     /// Message counts for admin tools.
     traffic: Traffic,
-    /// Recent decisions of class filters.
-    decisions: GroupDecisions,
     /// Memory budgets for the requests and responses of all connections.
     memory: Memory,
     /// See [`MAX_DECOMPRESSIONS`].
@@ -88,26 +93,6 @@ pub struct Service {
     query_permits: Semaphore,
     /// Delayed and retried messages.
     delay: DelayService,
-    /// Resource limits for peers.
-    limits: Limits,
-    /// Maximum size in bytes of a filter that a consumer registers.
-    max_filter_size: usize,
-    /// RocketMQ-specific configuration.
-    config: RocketmqConfig,
-    /// Whether topics are auto-created on first use.
-    auto_create_topics: bool,
-    /// The cluster name.
-    cluster: String,
-    /// The broker address in route responses.
-    advertised: AdvertisedAddress,
-    /// The filter server address in route responses; `None` to use the broker's.
-    filter_server: Option<AdvertisedAddress>,
-    /// The broker's port.
-    port: u16,
-    /// Number of filter failures after which a message is dead-lettered; 0 means unlimited.
-    max_attempts: u32,
-    /// The metrics to update.
-    metrics: Metrics,
 }
 
 /// Settings for [`Service::new`].
@@ -144,35 +129,19 @@ impl Service {
         workers: Arc<Workers>,
         options: ServiceOptions,
     ) -> Self {
-        let ServiceOptions {
-            limits,
-            max_filter_size,
-            config,
-            auto_create_topics,
-            cluster,
-            advertised,
-            filter_server,
-            port,
-            max_attempts,
-            metrics,
-            decisions,
-        } = options;
-        let delay = DelayService::new(&queues, config.delay_levels.0.clone());
+        let (limits, levels) = (&options.limits, options.config.delay_levels.0.clone());
         Self {
+            delay: DelayService::new(Arc::clone(&queues), levels, options.max_attempts),
+            queues,
             filters,
             workers,
             expression_cache: ExpressionCache::default(),
             registration_permits: Semaphore::new(registration::MAX_CONCURRENT_REGISTRATIONS),
             oversized_permits: Arc::new(Semaphore::new(oversized_request::MAX_CONCURRENT_OVERSIZED)),
             query_permits: Semaphore::new(query_message::MAX_CONCURRENT_QUERIES),
-            delay,
-            filter_server,
-            max_attempts,
-            queues,
             groups: Groups::default(),
             producers: Producers::default(),
-            traffic: Traffic::new(delay::now()),
-            decisions,
+            traffic: Traffic::new(storage::now()),
             memory: Memory::new(
                 limits.pending_publish.bytes(),
                 limits.pending_deliveries.bytes(),
@@ -180,22 +149,13 @@ impl Service {
             ),
             decompression_permits: Semaphore::new(MAX_DECOMPRESSIONS),
             locks: Locks::default(),
-            limits,
-            max_filter_size,
-            config,
-            auto_create_topics,
-            cluster,
-            advertised,
-            port,
-            metrics,
+            options,
         }
     }
-}
 
-impl Service {
     /// Returns the maximum decompressed size of a message in bytes, for filters that read it.
     fn max_decompressed_size(&self) -> usize {
-        self.limits.max_message_size.bytes().saturating_mul(MAX_DECOMPRESSION_RATIO)
+        self.options.limits.max_message_size.bytes().saturating_mul(MAX_DECOMPRESSION_RATIO)
     }
 
     /// Runs `work`, which decompresses bodies one at a time, on a blocking thread.
@@ -204,7 +164,7 @@ impl Service {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, errors::RequestError> {
         let _permit = self.decompression_permits.acquire().await;
-        offsets::blocking(|| Ok(work())).await
+        storage::blocking(|| Ok(work())).await
     }
 }
 
@@ -293,7 +253,8 @@ impl Listeners {
 /// Accepts connections until `stop` is cancelled, then waits for open connections to send their in-flight
 /// responses.
 pub async fn serve(listeners: Listeners, service: Arc<Service>, stop: CancellationToken) {
-    let acceptor = Acceptor::new(service.limits.connections, service.metrics.rocketmq.clone());
+    let acceptor =
+        Acceptor::new(service.options.limits.connections, service.options.metrics.rocketmq.clone());
     service.restore_subscriptions().await;
     service.delay.resume(&service);
     let serve = |socket, peer| {

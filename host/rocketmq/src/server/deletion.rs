@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use crate::retry_properties::RETRY_PREFIX;
 use tracing::info;
 use weir_broker::BrokerError;
 use weir_broker::queues::check_group_name;
 use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::header::{DeleteGroup, Header, Topic};
 
-use super::connection::{Peer, Response};
-use super::delay::{self, DLQ_PREFIX};
+use super::delay;
 use super::errors::{ErrorKind, RequestError};
-use super::offsets::blocking;
+use super::peer::{Peer, Response};
+use super::storage::blocking;
+use crate::retry_properties::{DLQ_PREFIX, RETRY_PREFIX};
 
 impl Peer {
     /// Deletes a topic with its messages (request 215).
@@ -55,7 +55,7 @@ impl Peer {
                 format!("cannot remove a class filter of {group}: {error}"),
             )
         })?;
-        self.service.decisions.remove_group(&group);
+        self.service.options.decisions.remove_group(&group);
         self.service.traffic.forget(&group);
         self.service.groups.delete(&group);
         self.service.save_subscriptions().await;

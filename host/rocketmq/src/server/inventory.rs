@@ -12,10 +12,11 @@ use weir_broker::queues::check_group_name;
 use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::header::{Cluster, Header, NamedGroup, Topic};
 
-use super::connection::{Peer, Response};
-use super::delay::{self, MAX_RECONSUME_TIMES, now};
+use super::delay::{self, MAX_RECONSUME_TIMES};
 use super::errors::RequestError;
+use super::peer::{Peer, Response};
 use super::route::{DEFAULT_TOPIC, READ_WRITE};
+use super::storage::now;
 
 impl Peer {
     /// Returns a topic's configuration, including its number of queues (request 351). 5.x tools request it
@@ -40,7 +41,7 @@ impl Peer {
     /// Returns the topics of a cluster (request 224): all topics for this cluster, and none for any other.
     pub(super) fn topics_of_cluster(&self, frame: &Frame) -> Result<Response, RequestError> {
         let Cluster { cluster } = Cluster::read(&frame.fields)?;
-        Ok(if cluster == self.service.cluster {
+        Ok(if cluster == self.service.options.cluster {
             self.topics()
         } else {
             Response::json(&json!({ "topicList": [] }))
@@ -71,7 +72,7 @@ impl Peer {
     pub(super) fn topics_of_group(&self, frame: &Frame) -> Result<Response, RequestError> {
         let NamedGroup { group } = NamedGroup::read(&frame.fields)?;
         let (topics, address) =
-            (self.service.queues.topics_of(&group), self.service.advertised.address(self.local));
+            (self.service.queues.topics_of(&group), self.service.options.advertised.address(self.local));
         Ok(Response::json(&json!({ "topicList": topics, "brokerAddr": address })))
     }
 

@@ -22,9 +22,9 @@ use weir_wire::rocketmq::header::{Header, QueryMessage, QueryResult};
 use weir_wire::rocketmq::{Frame, Message, properties};
 
 use super::Service;
-use super::connection::{Peer, Response};
 use super::errors::{ErrorKind, RequestError};
-use super::offsets::{blocking, signed};
+use super::peer::{Peer, Response};
+use super::storage::{blocking, signed};
 
 /// Maximum number of concurrent queries. Each occupies a thread.
 pub(super) const MAX_CONCURRENT_QUERIES: usize = 2;

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use crate::retry_properties::{self, GATEWAY_RETRY_TOPIC, RETRY_PREFIX};
 use bytes::Bytes;
 use weir_broker::BrokerError;
 use weir_broker::queues::{Queue, QueueTopic};
@@ -15,12 +14,13 @@ use weir_wire::rocketmq::message::{MessageError, sys_flag};
 use weir_wire::rocketmq::properties::MAX_PROPERTIES;
 use weir_wire::rocketmq::{Frame, Message, MessageId, RequestCode, batch, compression, properties};
 
-use super::connection::{Peer, Response};
-use super::delay::{DLQ_PREFIX, MAX_RECONSUME_TIMES, encode, now, timer};
+use super::delay::{MAX_RECONSUME_TIMES, timer};
 use super::errors::{ErrorKind, RequestError};
-use super::offsets::signed;
+use super::peer::{Peer, Response};
 use super::route::{DEFAULT_TOPIC, check_not_reserved};
+use super::storage::{encode, now, signed};
 use super::traffic::Event;
+use crate::retry_properties::{self, DLQ_PREFIX, GATEWAY_RETRY_TOPIC, RETRY_PREFIX};
 
 /// Maximum number of messages per batch: as many as the store can queue at once. A stock client's message has
 /// over 70 bytes, so its batches reach `limits.max-message-size` first.
@@ -110,8 +110,8 @@ impl Peer {
         n: usize,
         bytes: usize,
     ) -> Result<Response, RequestError> {
-        self.service.metrics.published_messages.inc_by(n as u64);
-        self.service.metrics.published_bytes.inc_by(bytes as u64);
+        self.service.options.metrics.published_messages.inc_by(n as u64);
+        self.service.options.metrics.published_bytes.inc_by(bytes as u64);
         let mut msg_id = String::with_capacity(33 * n);
         for offset in first..first + n as u64 {
             let id = MessageId { store_host: self.store_host(), physical_offset: queue.locator(offset) };
@@ -167,7 +167,7 @@ impl Peer {
                 flags & !SENDER_FLAGS
             ));
         }
-        let max_size = self.service.limits.max_message_size.bytes();
+        let max_size = self.service.options.limits.max_message_size.bytes();
         if body.len() > max_size {
             return Err(BrokerError::TooLarge { size: body.len(), max: max_size }.into());
         }
@@ -196,11 +196,11 @@ impl Peer {
         if header.topic.starts_with(RETRY_PREFIX) {
             return Ok(queues.create(&header.topic, 1).await?);
         }
-        if !self.service.auto_create_topics || header.default_topic != DEFAULT_TOPIC {
+        if !self.service.options.auto_create_topics || header.default_topic != DEFAULT_TOPIC {
             return Err(RequestError::topic_not_found(&header.topic));
         }
         let requested = u32::try_from(header.default_topic_queue_nums).unwrap_or(1).max(1);
-        Ok(queues.create(&header.topic, requested.min(self.service.config.default_queues)).await?)
+        Ok(queues.create(&header.topic, requested.min(self.service.options.config.default_queues)).await?)
     }
 
     /// Returns the fields that all messages of a request share. Their offsets are filled in when they are

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use weir_wire::rocketmq::Frame;
 use weir_wire::rocketmq::header::{Header, ViewStats};
 
-use super::connection::{Peer, Response};
-use super::delay::now;
 use super::errors::{ErrorKind, RequestError};
+use super::peer::{Peer, Response};
+use super::storage::now;
 
 const SECOND: i64 = 1_000;
 const MINUTE: i64 = 60 * SECOND;
@@ -226,7 +226,7 @@ impl Peer {
     /// Returns one statistic (request 315).
     pub(super) fn traffic_stats(&self, frame: &Frame) -> Result<Response, RequestError> {
         let ViewStats { stats_name: name, stats_key: key } = ViewStats::read(&frame.fields)?;
-        match self.service.traffic.view(&name, &key, &self.service.cluster, now()) {
+        match self.service.traffic.view(&name, &key, &self.service.options.cluster, now()) {
             Some(stats) => Ok(Response::json(&stats)),
             None => Err(RequestError::new(
                 ErrorKind::InvalidRequest,

@@ -3,14 +3,13 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::evaluate::{Verdict, Verdicts};
-use crate::gateway::VerdictObserver;
-use crate::retry_properties;
 use weir_broker::OutcomeKind;
 use weir_broker::decisions::{GroupBatch, GroupDecisions};
 use weir_wire::rocketmq::{Message, MessageId};
 
 use super::Service;
+use crate::evaluate::{Verdict, VerdictObserver, Verdicts};
+use crate::retry_properties;
 
 impl Service {
     /// Records the leading verdicts of a batch, one for each physical offset.
@@ -24,8 +23,8 @@ impl Service {
     ) {
         let batch = to_batch_record(verdicts, physical_offsets);
         let id = |physical_offset| MessageId { store_host, physical_offset }.to_string();
-        self.decisions.trace(topic, group, &batch, &id);
-        self.decisions.append(topic, group, batch);
+        self.options.decisions.trace(topic, group, &batch, &id);
+        self.options.decisions.append(topic, group, batch);
     }
 }
 

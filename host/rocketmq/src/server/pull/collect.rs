@@ -1,7 +1,5 @@
 //! Assembly of a pull response from stored messages and their dispositions.
 
-use crate::evaluate::Disposition;
-use crate::retry_properties::GATEWAY_GROUP;
 use bytes::{BufMut, BytesMut};
 use weir_broker::queues::{Queue, QueueEntry};
 use weir_extension::ClassName;
@@ -9,27 +7,28 @@ use weir_net::memory::Reservation;
 use weir_wire::rocketmq::{Message, legacy};
 
 use super::{BlockReason, Pull};
-use crate::server::Service;
-use crate::server::connection::Peer;
-use crate::server::delay::{DLQ_PREFIX, Subscriber};
+use crate::evaluate::Disposition;
+use crate::retry::Subscriber;
+use crate::retry_properties::{DLQ_PREFIX, GATEWAY_GROUP};
 use crate::server::errors::RequestError;
-use crate::server::offsets::signed;
+use crate::server::peer::Peer;
+use crate::server::storage::signed;
 
 /// The result of scanning a queue.
-pub(in crate::server) struct ScanResult {
+pub(super) struct ScanResult {
     /// The accepted messages, in wire format.
     pub(super) body: BytesMut,
     /// The reservation for `body`; `None` while it is empty.
     pub(super) reservation: Option<Reservation>,
-    pub(in crate::server) messages: usize,
+    pub(super) messages: usize,
     /// The offset after the last scanned message.
-    pub(in crate::server) next: u64,
+    pub(super) next: u64,
     /// Set if further messages cannot be evaluated now.
-    pub(in crate::server) blocked: Option<BlockReason>,
+    pub(super) blocked: Option<BlockReason>,
 }
 
 impl ScanResult {
-    pub(in crate::server) fn from(next: u64) -> Self {
+    pub(super) fn from(next: u64) -> Self {
         Self { body: BytesMut::new(), reservation: None, messages: 0, next, blocked: None }
     }
 
@@ -58,7 +57,7 @@ impl ScanResult {
 
 impl Pull {
     /// Returns whether this message must be converted for the client.
-    pub(in crate::server) fn needs_conversion(&self, entry: &QueueEntry) -> bool {
+    pub(super) fn needs_conversion(&self, entry: &QueueEntry) -> bool {
         legacy::needs_conversion(&entry.bytes, self.version)
     }
 }
@@ -69,7 +68,7 @@ impl Peer {
     ///
     /// `class` is the filter class that the consumer names. `reservation` covers the read that returned the
     /// entries.
-    pub(in crate::server) async fn collect(
+    pub(super) async fn collect(
         &self,
         pull: &Pull,
         class: Option<&ClassName>,
@@ -90,31 +89,25 @@ impl Peer {
         let subscriber = Subscriber { group: &pull.group, topic: &pull.topic, class };
         let (mut diverted, mut is_complete, before) = (Vec::new(), false, scan.body.len());
         for (entry, disposition) in messages {
-            // Include the offsets, under which later verdicts on the message are recorded.
-            let with_offsets = || {
-                let mut with_offsets = BytesMut::new();
-                append_message(&pull.queue, &entry, &mut with_offsets);
-                with_offsets
-            };
             match disposition {
                 Disposition::Deliver => is_complete = !scan.try_push(pull, &entry),
                 Disposition::FilterOut => {}
                 Disposition::NotEvaluated => is_complete = true,
-                Disposition::Reschedule(delay) => {
-                    diverted.push(service.reschedule(subscriber, &with_offsets(), delay)?)
-                }
-                Disposition::Failed(failure) => {
-                    diverted.push(service.withhold(subscriber, &with_offsets(), &failure)?)
-                }
                 // A gateway pulls for other groups and must see every message.
                 Disposition::Unreadable(_) if subscriber.group == GATEWAY_GROUP => {
-                    is_complete = !scan.try_push(pull, &entry)
+                    is_complete = !scan.try_push(pull, &entry);
                 }
                 // The message is already in the group's dead-letter queue.
                 Disposition::Unreadable(_)
                     if subscriber.topic.strip_prefix(DLQ_PREFIX) == Some(subscriber.group) => {}
-                Disposition::Unreadable(reason) => {
-                    diverted.push(Service::dead_letter(subscriber, &entry.bytes, &reason)?)
+                Disposition::Reschedule(_) | Disposition::Failed(_) | Disposition::Unreadable(_) => {
+                    // Include the offsets, under which later verdicts on the message are recorded.
+                    let message = Message {
+                        queue_offset: signed(entry.offset),
+                        physical_offset: pull.queue.locator(entry.offset),
+                        ..Message::decode(&mut &entry.bytes[..])?
+                    };
+                    diverted.extend(service.delay.divert(subscriber, &message, &disposition)?);
                 }
             }
             if !is_complete {
