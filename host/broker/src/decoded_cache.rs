@@ -1,15 +1,15 @@
-//! Cache of decoded entries, shared by the subscriptions of a topic.
+//! Cache of decoded batches, shared by the subscriptions of a topic.
 //!
 //! Decompressing and splitting a batch takes many times longer than evaluating its messages. If a topic has
 //! several filtered subscriptions, the first to reach a batch caches it for the others, with a view of the
-//! properties that it has read. `unbatched.rs` handles messages that are neither batched nor compressed.
+//! properties that it has read. Messages that are neither batched nor compressed are not cached, because a
+//! lookup costs as much as decoding one.
 //!
-//! Memory: [`CACHE_BYTES`] for the batches of all topics, and the same again for runs of unbatched messages.
-//! Subscriptions that are further apart than that decode entries separately.
+//! Memory: [`CACHE_BYTES`] for all topics. Subscriptions that are further apart than that decode entries
+//! separately.
 
-mod unbatched;
+use std::ops::Deref;
 
-use std::hash::Hash;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,10 +21,8 @@ use weir_store::{Position, StoredEntry, TopicId};
 use crate::decoder::{DecodeError, DecodedMessages};
 use crate::subscription::detached;
 use crate::topic::TopicCore;
-use unbatched::UnbatchedRun;
-pub(crate) use unbatched::are_in_same_run;
 
-/// Capacity of each of the two caches, counting stored bytes, decompressed bytes and views.
+/// Capacity of the cache, counting stored bytes, decompressed bytes and views.
 const CACHE_BYTES: u64 = 16 << 20;
 
 /// Additional bytes charged per cached item.
@@ -33,8 +31,6 @@ const OVERHEAD_BYTES: usize = 512;
 /// The broker-wide cache of decoded entries.
 pub(crate) struct DecodedCache {
     batches: Cache<(TopicId, Position), Arc<CachedBatch>, CacheWeighter>,
-    /// Keyed by first entry and entry count. The value is `None` if an entry of the run is not eligible.
-    runs: Cache<(TopicId, Position, usize), Option<Arc<UnbatchedRun>>, CacheWeighter>,
 }
 
 /// Counts the users of a topic's cached entries. The topic holds one clone, as does each filtered
@@ -46,12 +42,6 @@ pub(crate) struct CacheUsers(Arc<()>);
 pub(crate) enum EntryHandle {
     Owned(Box<dyn DecodedMessages>),
     Shared(Arc<CachedBatch>),
-    /// A single message that is viewed together with its run. Only the run's last entry has `completed_run`,
-    /// and appends the rows of all.
-    InRun {
-        is_batch: bool,
-        completed_run: Option<Arc<UnbatchedRun>>,
-    },
 }
 
 /// A decoded batch in the cache.
@@ -72,28 +62,22 @@ impl<K> Weighter<K, Arc<CachedBatch>> for CacheWeighter {
     }
 }
 
-impl<K> Weighter<K, Option<Arc<UnbatchedRun>>> for CacheWeighter {
-    fn weight(&self, _: &K, run: &Option<Arc<UnbatchedRun>>) -> u64 {
-        (OVERHEAD_BYTES + run.as_ref().map_or(0, |run| run.max_bytes())) as u64
-    }
-}
-
 impl Default for DecodedCache {
+    /// Gives most of the capacity to recent items, because an item is not requested again once every
+    /// subscription has read it.
     fn default() -> Self {
-        Self { batches: cache(), runs: cache() }
+        let mut options = OptionsBuilder::new();
+        options.estimated_items_capacity(1024).weight_capacity(CACHE_BYTES).shards(1).hot_allocation(0.25);
+        let options = options.build().expect("both capacities are set");
+        Self {
+            batches: Cache::with_options(
+                options,
+                CacheWeighter,
+                DefaultHashBuilder::default(),
+                DefaultLifecycle::default(),
+            ),
+        }
     }
-}
-
-/// Creates a cache that gives most of its capacity to recent items, because an item is not requested again
-/// once every subscription has read it.
-fn cache<K: Eq + Hash, V: Clone>() -> Cache<K, V, CacheWeighter>
-where
-    CacheWeighter: Weighter<K, V>,
-{
-    let mut options = OptionsBuilder::new();
-    options.estimated_items_capacity(1024).weight_capacity(CACHE_BYTES).shards(1).hot_allocation(0.25);
-    let options = options.build().expect("both capacities are set");
-    Cache::with_options(options, CacheWeighter, DefaultHashBuilder::default(), DefaultLifecycle::default())
 }
 
 impl TopicCore {
@@ -129,55 +113,28 @@ impl Rows for CachedBatch {
     }
 }
 
-/// These methods mirror those of [`DecodedMessages`].
 impl EntryHandle {
-    fn entry(&self) -> Option<&dyn DecodedMessages> {
-        match self {
-            Self::Owned(decoded) => Some(&**decoded),
-            Self::Shared(batch) => Some(&*batch.decoded),
-            Self::InRun { .. } => None,
-        }
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.entry().map_or(1, DecodedMessages::len)
-    }
-
-    pub(crate) fn decompressed_bytes(&self) -> usize {
-        self.entry().map_or(0, DecodedMessages::decompressed_bytes)
-    }
-
-    pub(crate) fn is_batch(&self) -> bool {
-        matches!(self, Self::InRun { is_batch: true, .. })
-            || self.entry().is_some_and(DecodedMessages::is_batch)
-    }
-
-    pub(crate) fn retain(&self, retain: &[bool]) -> Result<Bytes, DecodeError> {
-        self.entry().ok_or_else(|| DecodeError("the entry holds only one message".to_owned()))?.retain(retain)
-    }
-
-    pub(crate) fn mask(&self, retain: &[bool], padding: usize) -> Result<Bytes, DecodeError> {
-        self.entry()
-            .ok_or_else(|| DecodeError("the entry holds only one message".to_owned()))?
-            .mask(retain, padding)
-    }
-
     /// Fails if `fields` includes the payload and the payload could not be decoded.
     pub(crate) fn check_fields_readable(&self, fields: &[Field]) -> Result<(), DecodeError> {
-        let missing = self.entry().and_then(DecodedMessages::payload_error);
-        missing.filter(|_| fields.contains(&Field::Payload)).cloned().map_or(Ok(()), Err)
+        self.payload_error().filter(|_| fields.contains(&Field::Payload)).cloned().map_or(Ok(()), Err)
     }
 
-    /// Returns whether the message's row is appended by a later entry of its run.
-    pub(crate) fn is_viewed_later(&self) -> bool {
-        matches!(self, Self::InRun { completed_run: None, .. })
-    }
-
+    /// Like [`DecodedMessages::view`], but a shared batch extracts each property only once.
     pub(crate) fn view<'a>(&'a self, topic: &'a TopicName, messages: &mut Messages<'a>) {
         match self {
             Self::Owned(decoded) => decoded.view(topic, messages),
             Self::Shared(batch) => batch.view.append_to(&**batch, messages),
-            Self::InRun { completed_run: ends, .. } => ends.iter().for_each(|run| run.view(topic, messages)),
+        }
+    }
+}
+
+impl Deref for EntryHandle {
+    type Target = dyn DecodedMessages;
+
+    fn deref(&self) -> &Self::Target {
+        match self {
+            Self::Owned(decoded) => &**decoded,
+            Self::Shared(batch) => &*batch.decoded,
         }
     }
 }

@@ -435,10 +435,10 @@ async fn dispatch_batch(
         };
         let read_ahead_after =
             read_to.filter(|_| dispatcher.schedule.may_read_ahead(&subscription.topic.context.scheduler));
-        let fields = chain.as_ref().map(|chain| Arc::clone(chain.reads()));
-        dispatcher.read_ahead = read_ahead_after.zip(fields).and_then(|(last, fields)| {
-            ReadAhead::begin(subscription, last, max_entries, fields, reservation.connection())
-        });
+
+        dispatcher.read_ahead = read_ahead_after
+            .filter(|_| chain.is_some())
+            .and_then(|last| ReadAhead::begin(subscription, last, max_entries, reservation.connection()));
         match evaluate_batch(subscription, purpose, epoch, chain, tasks, dispatcher).await {
             Some(Ok(batch)) => batch,
             None => {

@@ -22,7 +22,7 @@ use super::failure_log;
 use super::outbound_entry::OutboundEntry;
 use super::quarantine_state::WithholdCause;
 use crate::decisions::{BatchRecord, OutcomeKind};
-use crate::decoded_cache::{EntryHandle, are_in_same_run};
+use crate::decoded_cache::EntryHandle;
 use crate::decoder::DecodeError;
 use crate::delivery_budget::cost;
 use crate::replay_source::{ShadowEntry, ShadowSubmission, SubscriptionContext};
@@ -103,20 +103,18 @@ pub(crate) fn evaluate(
     purpose: EvaluationPurpose,
     chain: Option<&Pinned>,
     context: &SubscriptionContext,
-    mut tasks: Vec<EntryTask>,
+    tasks: Vec<EntryTask>,
 ) -> BatchResult {
     let mut batch = BatchResult::of(Vec::with_capacity(tasks.len()));
     let (started, yielder) = (Instant::now(), CpuYielder::default());
     // Sized for the worst case of one message per entry. Without a chain the group stays empty.
     let capacity = chain.map_or(0, |_| tasks.len().min(MAX_GROUP_MESSAGES));
     let mut group: Vec<(EntryTask, Selection)> = Vec::with_capacity(capacity);
-    if let Some(chain) = chain {
-        find_runs(&context.topic, chain, &mut tasks, &yielder);
-    }
+
     let (mut rows, mut bytes) = (0, 0);
     for mut task in tasks {
         let decoded = task.decoded.take();
-        let is_within_run = decoded.as_ref().is_some_and(EntryHandle::is_viewed_later);
+
         match (&task.action, chain) {
             (TaskAction::Evaluate(indexes), Some(chain)) => {
                 match Selection::decode(&context.topic, chain, &task, decoded, indexes) {
@@ -136,7 +134,6 @@ pub(crate) fn evaluate(
             }
         }
         if (rows >= MAX_GROUP_MESSAGES || bytes >= MAX_GROUP_BYTES)
-            && !is_within_run
             && let Some(chain) = chain
         {
             let group = std::mem::replace(&mut group, Vec::with_capacity(capacity));
@@ -154,22 +151,6 @@ pub(crate) fn evaluate(
         batch.evaluate_group(worker, purpose, chain, context, group, Verdicts::default());
     }
     batch
-}
-
-/// Attaches shared views to runs of unbatched entries, so that they need not be decoded.
-fn find_runs(topic: &TopicCore, chain: &Pinned, tasks: &mut [EntryTask], yielder: &CpuYielder) {
-    let is_as_stored = |task: &EntryTask| {
-        matches!((&task.action, &task.chunks), (TaskAction::Evaluate(Indexes::All), FollowingChunks::None))
-    };
-    let belong_together = |a: &EntryTask, b: &EntryTask| {
-        is_as_stored(a) && is_as_stored(b) && are_in_same_run(&a.entry, &b.entry)
-    };
-    for tasks in tasks.chunk_by_mut(belong_together).filter(|tasks| is_as_stored(&tasks[0])) {
-        if let Some(run) = topic.run(&tasks.iter().map(|task| &task.entry), chain.reads()) {
-            tasks.iter_mut().zip(run.entries()).for_each(|(task, decoded)| task.decoded = Some(decoded));
-            yielder.record(tasks.len() * cost(0));
-        }
-    }
 }
 
 /// Evaluates a probe message; see [`Worker::evaluate_probe`]. An entry that cannot be decoded is ignored.

@@ -1,7 +1,7 @@
 //! Read-ahead: starts the next read while filters evaluate the previous one.
 //!
 //! When filters reject nearly everything, reading takes about as long as evaluating, and consumers wait for
-//! both. The read-ahead also decodes the entries, or builds the view that subscriptions share.
+//! both. The read-ahead also decodes the entries for which that needs little memory.
 //!
 //! Memory: one read per subscription, reserved from the consumer's connection budget. Nothing is read ahead
 //! if that budget is exhausted.
@@ -9,13 +9,13 @@
 use std::sync::Arc;
 
 use tokio::task::JoinHandle;
-use weir_filter::Field;
+
 use weir_store::{Position, StoredEntry};
 
 use super::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES};
 use super::dispatch_state::NextAction;
 use super::{Subscription, next};
-use crate::decoded_cache::are_in_same_run;
+
 use crate::decoder::DecodedMessages;
 use crate::delivery_budget::{ConnectionBudget, Reservation, cost};
 
@@ -42,13 +42,13 @@ pub(super) struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// Starts reading up to `max_entries` entries after `last`, for filters that read `fields`. Returns
-    /// `None` if read-ahead would not help or the budget is exhausted.
+    /// Starts reading up to `max_entries` entries after `last`. Returns `None` if
+    /// read-ahead would not help or the budget is exhausted.
     pub(super) fn begin(
         subscription: &Arc<Subscription>,
         last: Position,
         max_entries: usize,
-        fields: Arc<[Field]>,
+
         budget: &ConnectionBudget,
     ) -> Option<Self> {
         let is_rejecting = max_entries > MAX_READ_ENTRIES;
@@ -63,9 +63,8 @@ impl ReadAhead {
             let entries = subscription.read(from, max_entries, MAX_READ_BYTES).unwrap_or_default();
             let decoder = &*subscription.topic.context.decoder;
             let decode = |entry: &StoredEntry| Some((entry.position, decoder.decode_ahead(&entry.bytes)?));
-            let is_unshared = |run: &&[StoredEntry]| subscription.topic.run(&run.iter(), &fields).is_none();
-            let unshared = entries.chunk_by(are_in_same_run).filter(is_unshared).flatten();
-            let decoded: Vec<_> = unshared.filter_map(decode).collect();
+
+            let decoded: Vec<_> = entries.iter().filter_map(decode).collect();
             reservation.resize(cost_of(&entries, &decoded));
             PrefetchedEntries { reservation, entries, decoded }
         });

@@ -376,15 +376,14 @@ async fn single_active_consumer_attempts_count_unless_caused_by_a_new_consumer()
     }
 }
 
-/// A run of unbatched entries shares one decoded view, but each message is evaluated separately for the
-/// consumer that receives it.
+/// Entries that share a filter call are each evaluated for the consumer that receives them.
 #[tokio::test]
-async fn messages_of_a_shared_view_are_evaluated_per_consumer() {
+async fn messages_of_one_call_are_evaluated_per_consumer() {
     let harness = Harness::new().await;
     harness.broker.put_binding(binding("t", "test.KeyRegions", OnFailure::Withhold)).await.unwrap();
     let topic = harness.topic("t").await;
-    let _siblings = [topic.core().cache_users.clone(), topic.core().cache_users.clone()];
-    let positions = publish(&topic, (0..60).map(|n| single(&format!("any {n}")))).await;
+
+    publish(&topic, (0..60).map(|n| single(&format!("any {n}")))).await;
     let mut clients = Vec::new();
     for region in ["west", "east"] {
         clients.push((region, Client::with(&topic, in_region(region, SubscriptionType::Shared), 0).await));
@@ -396,25 +395,4 @@ async fn messages_of_a_shared_view_are_evaluated_per_consumer() {
             assert_eq!(harness.evaluated.times(&format!("{text}>in {region}")), 1, "{text}");
         }
     }
-    let (core, opened) = (topic.core(), harness.open.times());
-    let entries = core.log.read_shared(core.id, positions[0], 60, usize::MAX).unwrap();
-    assert!(
-        core.run(&entries.iter(), &[Field::Key]).is_some() && harness.open.times() == opened,
-        "the entries must have been cached as one run"
-    );
-}
-
-/// The batch nearly fills a filter call. The call must still include the entire run of unbatched entries that
-/// follows it.
-#[tokio::test(flavor = "multi_thread")]
-async fn run_is_not_split_when_a_call_fills_up() {
-    let harness = Harness::new().await;
-    harness.broker.put_binding(binding("t", "test.KeyRegions", OnFailure::Withhold)).await.unwrap();
-    let topic = harness.topic("t").await;
-    let _siblings = [topic.core().cache_users.clone(), topic.core().cache_users.clone()];
-    let texts: Vec<String> = (0..1060).map(|n| format!("any {n}")).collect();
-    let singles = texts[1000..].iter().map(|text| single(text));
-    publish(&topic, std::iter::once(encode(b'B', 0, &texts[..1000])).chain(singles)).await;
-    let mut client = Client::with(&topic, in_region("west", SubscriptionType::Exclusive), 100_000).await;
-    assert_eq!(client.read(61).await, texts);
 }

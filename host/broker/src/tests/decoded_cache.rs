@@ -61,69 +61,6 @@ async fn fields_of_a_batch_are_extracted_once() {
     assert_eq!(*harness.open.1.lock(), 1);
 }
 
-/// Enough messages are filtered out to trigger read-ahead. The two topics have the same positions.
-#[tokio::test(flavor = "multi_thread")]
-async fn unbatched_messages_are_decoded_once() {
-    const N: usize = 10_000;
-    let harness = Harness::new().await;
-    for name in ["t", "u"] {
-        let (topic, mut clients) = siblings(&harness, name, "test.Keys").await;
-        let texts = (1..=N).map(|n| if n % 100 == 0 { format!("{name}{n}") } else { format!("no{n}") });
-        let wanted: Vec<String> = texts.clone().filter(|text| text.starts_with(name)).collect();
-        let before = harness.open.times();
-        // Include batches of one message, as a batching producer sends at a low rate.
-        publish(&topic, texts.map(|text| if text.ends_with("00") { batch(&[&text]) } else { single(&text) }))
-            .await;
-        assert_each_receives(&mut clients, wanted.len(), &wanted).await;
-        // Each subscription may decode the entries at the boundaries of a read separately.
-        let opened = harness.open.times() - before;
-        assert!((N..N * 3 / 2).contains(&opened), "{N} entries were opened {opened} times");
-    }
-}
-
-/// Entries that cannot be part of a run occur at many offsets, which shifts runs across the boundaries of
-/// filter calls.
-#[tokio::test(flavor = "multi_thread")]
-async fn runs_are_split_around_entries_of_other_kinds() {
-    let harness = Harness::new().await;
-    let (topic, mut clients) = siblings(&harness, "t", "test.Keys").await;
-    let (mut entries, mut wanted) = (Vec::new(), Vec::new());
-    for n in 1..=9_000 {
-        let text = if n % 30 == 0 { n.to_string() } else { format!("no{n}") };
-        entries.push(match n {
-            _ if n % 151 == 0 => batch(&[&["no"; 900][..], &[&text]].concat()),
-            _ if n % 450 == 0 => compressed(&text),
-            _ if n % 701 == 0 => single(&format!("no{}", "long".repeat(1000))),
-            _ if n % 997 == 0 => single("bad"),
-            _ => single(&text),
-        });
-        wanted.extend((n % 30 == 0).then_some(text));
-    }
-    publish(&topic, entries).await;
-    assert_each_receives(&mut clients, wanted.len(), &wanted).await;
-    assert_eq!(harness.evaluated.times("no8999"), 3);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn run_records_its_batches_and_a_failed_run_is_not_retried() {
-    let harness = Harness::new().await;
-    let topic = harness.topic("t").await;
-    let entries = (0..80).map(|n| match n {
-        7 => batch(&["one"]),
-        79 => compressed("packed"),
-        _ => single("plain"),
-    });
-    let (first, core) = (publish(&topic, entries).await[0], topic.core());
-    let entries = core.log.read_shared(core.id, first, 80, usize::MAX).unwrap();
-    let _subscriptions = [core.cache_users.clone(), core.cache_users.clone()];
-    for _ in 0..2 {
-        let run = core.run(&entries[..40].iter(), &[Field::Key]).unwrap();
-        assert!(run.entries().map(|entry| entry.is_batch()).eq((0..40).map(|n| n == 7)));
-        assert!(core.run(&entries[40..].iter(), &[Field::Key]).is_none());
-        assert_eq!(harness.open.times(), 79);
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn subscriptions_without_consumers_do_not_count_as_sharers() {
     let harness = Harness::new().await;

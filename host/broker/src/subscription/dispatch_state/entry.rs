@@ -68,7 +68,7 @@ impl Indexes {
 pub(crate) struct EntryTask {
     pub part: Part,
     pub entry: StoredEntry,
-    /// The decoded entry, if it was decoded ahead or has a shared view.
+    /// The decoded entry, if it was decoded ahead.
     pub decoded: Option<EntryHandle>,
     /// Position of the preceding entry, whether or not that is complete.
     pub previous: Option<Position>,
