@@ -81,7 +81,7 @@ pub struct BrokerOptions {
 impl Default for BrokerOptions {
     fn default() -> Self {
         Self {
-            cluster: "weir".into(),
+            cluster: "standalone".into(),
             auto_create_topics: true,
             max_message_size: 5 * 1024 * 1024,
             max_partitions: 1_000,

@@ -57,13 +57,14 @@ pub struct QueueOptions {
     pub max_queues: u32,
     /// Maximum number of topics. Each queue costs a few hundred bytes.
     pub max_topics: usize,
-    /// Message retention, which applies regardless of consumption.
+    /// Message retention, which applies regardless of consumption. Default: three days, without a size limit.
     pub retention: Retention,
 }
 
 impl Default for QueueOptions {
     fn default() -> Self {
-        let retention = Retention { size: None, time: None, ..Retention::default() };
+        let time = Some(Duration::from_secs(3 * 24 * 3600));
+        let retention = Retention { size: None, time, ..Retention::default() };
         Self { max_queues: 1024, max_topics: 100_000, retention }
     }
 }

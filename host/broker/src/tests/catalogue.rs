@@ -144,7 +144,7 @@ async fn producer_names_are_unique_per_topic() {
     drop(producer);
     let again = topic.add_producer(Some("p".to_owned()), BTreeMap::new()).unwrap();
     let unnamed = topic.add_producer(None, BTreeMap::new()).unwrap();
-    assert!(unnamed.name().starts_with("weir-1-"));
+    assert!(unnamed.name().starts_with("standalone-1-"));
     let too_large = again.publish(vec![0; 1024 * 1024 + 1].into(), 1).await;
     assert!(matches!(too_large, Err(BrokerError::TooLarge { max: 1_048_576, .. })));
     assert!(matches!(again.publish(single("a"), 0).await, Err(BrokerError::Invalid(_))));
