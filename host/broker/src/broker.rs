@@ -17,28 +17,30 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use weir_filter::{Binding, BindingError, Bindings, NamespaceName, Target, TopicName, Workers};
 use weir_listing::Index;
+use weir_pipeline::EntryDecoder;
 use weir_store::{Paused, Records, Store};
 
 use crate::catalogue::{Catalogue, TopicInfo};
-use crate::decisions::{DecisionLogs, Trace, TraceQuery};
+use crate::decisions::DecisionLogs;
+use crate::decisions::traces::{Trace, TraceQuery};
 use crate::decoded_cache::DecodedCache;
-use crate::decoder::EntryDecoder;
 use crate::delivery_budget::{ConnectionBudget, DeliveryBudget, cost};
 use crate::dry_run::DryRuns;
 use crate::error::BrokerError;
 use crate::filter_scheduler::FilterScheduler;
-use crate::inactive_topics;
 use crate::internal_stats::InternalStats;
 use crate::non_persistent::InboxMemory;
-use crate::offload::{self, OffloadManager, OffloadOptions};
+use crate::offload::{OffloadManager, OffloadOptions};
 use crate::policies::{PolicyScope, TopicPolicies, TopicRule};
-use crate::rate_meter;
 use crate::removal::TopicRemover;
-use crate::retention::{self, Retention};
+use crate::retention::Retention;
 use crate::schemas::SchemaRegistry;
 use crate::stats::TopicStats;
-use crate::subscription::{FaultHook, MAX_READ_BYTES, MAX_READ_ENTRIES};
-use crate::topic::{BrokerContext, Topic, TopicLifecycle};
+use crate::subscription::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES};
+use crate::subscription::fault_points::FaultHook;
+use crate::topic::Topic;
+use crate::topic::context::{BrokerContext, TopicLifecycle};
+use crate::{inactive_topics, offload, rate_meter, retention};
 
 /// Broker configuration.
 #[derive(Clone, Debug)]

@@ -8,22 +8,22 @@
 //! records. Fully accepted batches go first, because operators ask about undelivered messages.
 
 mod groups;
-mod traces;
+pub(crate) mod traces;
 
 use std::collections::VecDeque;
-use std::mem::size_of;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use weir_filter::{Failure, FilterVersion, Outcome};
+use weir_pipeline::Indexes;
 use weir_store::{MessagePosition, Position};
 
 pub use self::groups::{GroupBatch, GroupDecisions};
-pub(crate) use self::traces::Traces;
+use self::traces::Traces;
 pub use self::traces::{MAX_TRACES, Trace, TraceQuery, TraceRecord};
-use crate::subscription::{Indexes, millis};
+use crate::subscription::consumer_state::millis;
 
 /// Memory limit for the logs of all subscriptions. It holds about 30 million messages if a tenth of them are
 /// accepted.

@@ -8,19 +8,15 @@
 //! Memory: [`CACHE_BYTES`] for all topics. Subscriptions that are further apart than that decode entries
 //! separately.
 
-use std::ops::Deref;
-
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
-use weir_filter::{Field, Messages, Rows, SharedView, TopicName};
-use weir_store::{Position, StoredEntry, TopicId};
+use weir_pipeline::{DecodeError, EntryHandle, SharedBatch};
+use weir_store::{Position, TopicId, detach};
 
-use crate::decoder::{DecodeError, DecodedMessages};
-use crate::subscription::detached;
-use crate::topic::TopicCore;
+use crate::topic::context::TopicCore;
 
 /// Capacity of the cache, counting stored bytes, decompressed bytes and views.
 const CACHE_BYTES: u64 = 16 << 20;
@@ -30,7 +26,7 @@ const OVERHEAD_BYTES: usize = 512;
 
 /// The broker-wide cache of decoded entries.
 pub(crate) struct DecodedCache {
-    batches: Cache<(TopicId, Position), Arc<CachedBatch>, CacheWeighter>,
+    batches: Cache<(TopicId, Position), Arc<SharedBatch>, CacheWeighter>,
 }
 
 /// Counts the users of a topic's cached entries. The topic holds one clone, as does each filtered
@@ -38,27 +34,12 @@ pub(crate) struct DecodedCache {
 #[derive(Clone, Default)]
 pub(crate) struct CacheUsers(Arc<()>);
 
-/// An entry whose messages can be viewed.
-pub(crate) enum EntryHandle {
-    Owned(Box<dyn DecodedMessages>),
-    Shared(Arc<CachedBatch>),
-}
-
-/// A decoded batch in the cache.
-pub(crate) struct CachedBatch {
-    decoded: Box<dyn DecodedMessages>,
-    topic: TopicName,
-    view: SharedView,
-    stored_bytes: usize,
-}
-
 #[derive(Clone, Copy)]
 struct CacheWeighter;
 
-impl<K> Weighter<K, Arc<CachedBatch>> for CacheWeighter {
-    fn weight(&self, _: &K, batch: &Arc<CachedBatch>) -> u64 {
-        let decompressed = batch.decoded.decompressed_bytes();
-        (OVERHEAD_BYTES + batch.stored_bytes + decompressed + batch.view.max_bytes(decompressed)) as u64
+impl<K> Weighter<K, Arc<SharedBatch>> for CacheWeighter {
+    fn weight(&self, _: &K, batch: &Arc<SharedBatch>) -> u64 {
+        (OVERHEAD_BYTES + batch.max_bytes()) as u64
     }
 }
 
@@ -89,52 +70,30 @@ impl TopicCore {
     }
 
     /// Decodes an entry of this topic, or returns it from the cache.
-    pub(crate) fn decode(&self, entry: &StoredEntry) -> Result<EntryHandle, DecodeError> {
+    pub(crate) fn decode(
+        &self,
+        position: Position,
+        bytes: &Bytes,
+        messages: u32,
+    ) -> Result<EntryHandle, DecodeError> {
         let decoder = &self.context.decoder;
         if !self.uses_decoded_cache() {
-            return decoder.decode(&entry.bytes).map(EntryHandle::Owned);
+            return decoder.decode(bytes).map(EntryHandle::Owned);
         }
-        if let Some(plain) = (entry.messages == 1).then(|| decoder.decode_ahead(&entry.bytes)).flatten() {
+        if let Some(plain) = (messages == 1).then(|| decoder.decode_ahead(bytes)).flatten() {
             return Ok(EntryHandle::Owned(plain));
         }
-        let batch =
-            self.context.decoded_cache.batches.get_or_insert_with(&(self.id, entry.position), || {
-                let decoded = decoder.decode(&detached(&entry.bytes))?;
-                let (topic, view) = (self.name.clone(), SharedView::new(decoded.len()));
-                Ok(Arc::new(CachedBatch { decoded, topic, view, stored_bytes: entry.bytes.len() }))
-            })?;
+        let batch = self.context.decoded_cache.batches.get_or_insert_with(&(self.id, position), || {
+            let decoded = decoder.decode(&detached(bytes))?;
+            Ok(Arc::new(SharedBatch::new(decoded, self.name.clone(), bytes.len())))
+        })?;
         Ok(EntryHandle::Shared(batch))
     }
 }
 
-impl Rows for CachedBatch {
-    fn append_to<'a>(&'a self, messages: &mut Messages<'a>) {
-        self.decoded.view(&self.topic, messages);
-    }
-}
-
-impl EntryHandle {
-    /// Fails if `fields` includes the payload and the payload could not be decoded.
-    pub(crate) fn check_fields_readable(&self, fields: &[Field]) -> Result<(), DecodeError> {
-        self.payload_error().filter(|_| fields.contains(&Field::Payload)).cloned().map_or(Ok(()), Err)
-    }
-
-    /// Like [`DecodedMessages::view`], but a shared batch extracts each property only once.
-    pub(crate) fn view<'a>(&'a self, topic: &'a TopicName, messages: &mut Messages<'a>) {
-        match self {
-            Self::Owned(decoded) => decoded.view(topic, messages),
-            Self::Shared(batch) => batch.view.append_to(&**batch, messages),
-        }
-    }
-}
-
-impl Deref for EntryHandle {
-    type Target = dyn DecodedMessages;
-
-    fn deref(&self) -> &Self::Target {
-        match self {
-            Self::Owned(decoded) => &**decoded,
-            Self::Shared(batch) => &*batch.decoded,
-        }
-    }
+/// Returns bytes that no longer borrow from the store's buffers, so that they can be retained.
+pub(crate) fn detached(borrowed: &Bytes) -> Bytes {
+    let mut bytes = borrowed.clone();
+    detach(&mut bytes);
+    bytes
 }

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use tokio::sync::{Semaphore, oneshot};
 use weir_filter::Worker;
+use weir_pipeline::{EvaluationPurpose, Indexes};
 use weir_store::{MessagePosition, Position};
 
 use crate::decisions::Decision;
 use crate::error::BrokerError;
-use crate::subscription::{BacklogAnalysis, EntryTask, EvaluationPurpose, Indexes, evaluate};
+use crate::subscription::backlog_analysis::BacklogAnalysis;
+use crate::subscription::task::dry_run_task;
 use crate::topic::Topic;
 
 /// Maximum number of concurrent dry runs, each on its own thread. Further requests wait.
@@ -114,17 +116,12 @@ impl Topic {
             };
             let chain = chain.pin();
             let chunks = subscription.following_chunks(&entry)?;
-            let task = EntryTask::for_dry_run(entry, Indexes::Only([index].into()), chunks);
-            let batch = evaluate(
-                worker,
-                EvaluationPurpose::DryRun,
-                Some(&chain),
-                &subscription.filter_context(),
-                vec![task],
-            );
+            let task = dry_run_task(entry, Indexes::Only([index].into()), chunks);
+            let batch =
+                subscription.evaluator(EvaluationPurpose::DryRun).run(worker, Some(&chain), vec![task]);
             let location = MessagePosition { position, index };
-            let judged = batch.records.iter().find_map(|record| record.find(location));
-            Ok(match (judged, batch.paused) {
+            let decision = batch.records.iter().find_map(|record| record.find(location));
+            Ok(match (decision, batch.result.paused) {
                 (Some(decision), _) => Reevaluation::Evaluated(decision),
                 (None, Some(paused)) => Reevaluation::Paused(paused.reason.to_string()),
                 (None, None) => Reevaluation::Deleted,

@@ -15,7 +15,6 @@ pub mod broker;
 mod catalogue;
 pub mod decisions;
 mod decoded_cache;
-pub mod decoder;
 mod delivery_budget;
 pub mod dry_run;
 pub mod entry_filters;
@@ -44,17 +43,14 @@ pub mod topic;
 pub use broker::{Broker, BrokerOptions};
 pub use catalogue::TopicInfo;
 pub use decisions::{Decision, OutcomeKind, Trace, TraceQuery, TraceRecord};
-pub use decoder::{
-    Chunk, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, MessageHash, Sequence,
-};
+
 pub use delivery_budget::{ConnectionBudget, Reservation};
 pub use dry_run::Reevaluation;
 pub use entry_filters::namespace_target;
 pub use error::BrokerError;
 pub use internal_stats::{InternalCursor, InternalLedger, InternalStats};
 pub use metrics::{BrokerMetrics, SubscriptionFilterStats};
-pub use offload::OffloadOptions;
-pub use offload::policy::{OffloadPolicy, OffloadRule};
+pub use offload::{OffloadOptions, OffloadPolicy, OffloadRule};
 pub use peek::PositionedEntry;
 pub use policies::{PolicyScope, TopicPolicy, TopicRule};
 pub use producer::{Producer, Published};
@@ -63,13 +59,13 @@ pub use replay_source::{Replay, ReplayBatch};
 pub use retention::{Retention, RetentionPolicy};
 pub use schemas::{MAX_DEFINITION_BYTES, TopicSchema};
 pub use stats::{
-    ClientOrigin, ConsumerStats, FilterStats, PausedStats, PublisherStats, SubscriptionStats, TopicStats,
-    average_size, earliest_time,
+    ClientOrigin, ConsumerStats, PausedStats, PublisherStats, SubscriptionStats, TopicStats, average_size,
+    earliest_time,
 };
 pub use subscription::{
     Ack, AckKind, BacklogAnalysis, Consumer, ConsumerOptions, Deliveries, Delivery, DeliveryDiagnosis,
-    DeliveryState, KeyHash, KeyRanges, LastEntry, PartialBatches, QuarantineItem, QuarantineSelection,
-    SeekTo, SubscriptionStart, SubscriptionType, TopicBounds, is_alias,
+    DeliveryState, KeyRanges, LastEntry, QuarantineItem, QuarantineSelection, SeekTo, SubscriptionStart,
+    SubscriptionType, TopicBounds, is_alias,
 };
 pub use topic::{AccessMode, Admission, OffloadStatus, ProducerOptions, QueuedProducer, Topic};
 pub use weir_filter::{
@@ -77,6 +73,10 @@ pub use weir_filter::{
     Workers,
 };
 pub use weir_listing::{Index, Listing};
+pub use weir_pipeline::{
+    Chunk, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, FilterStats, KeyHash, MessageHash,
+    PartialBatches, Sequence,
+};
 pub use weir_schema::{Compatibility, Schema, SchemaError, SchemaKind, key_value};
 pub use weir_store::{
     MessagePosition, Paused, Position, QuarantineRow, ReadPriority, Search, Store, StoreError, StoredEntry,

@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use weir_filter::TopicName;
+use weir_pipeline::FilterStats;
 
 use crate::broker::Broker;
-use crate::stats::FilterStats;
 
 /// A snapshot of broker-wide totals. Subscription totals cover loaded topics only; other topics have no
 /// clients and evaluate nothing.

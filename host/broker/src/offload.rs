@@ -4,7 +4,7 @@
 //! `policy` decides what is offloaded and when. The per-topic logic is in `topic/offload.rs`, and the store
 //! does the transfer.
 
-pub(crate) mod policy;
+mod policy;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,12 +17,14 @@ use tokio_util::sync::CancellationToken;
 use weir_filter::TopicName;
 use weir_store::{Offload, Position, Records, TopicId};
 
+use self::policy::OffloadPolicies;
+pub use self::policy::{OffloadPolicy, OffloadRule};
 use crate::broker::Broker;
 use crate::error::BrokerError;
 use crate::policies::PolicyScope;
-use crate::topic::{BrokerContext, OffloadStatus, Topic, TopicOffloadState};
-
-use policy::{OffloadPolicies, OffloadPolicy, OffloadRule};
+use crate::topic::Topic;
+use crate::topic::context::BrokerContext;
+use crate::topic::offload::{OffloadStatus, TopicOffloadState};
 
 /// Offload configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,8 +6,10 @@ use bytes::Bytes;
 use weir_store::Position;
 
 use crate::error::BrokerError;
-use crate::subscription::{SeekTo, before, next};
-use crate::topic::{Topic, TopicCore};
+use crate::subscription::SeekTo;
+use crate::subscription::cursor::{before, next};
+use crate::topic::Topic;
+use crate::topic::context::TopicCore;
 
 /// An entry's position and bytes.
 pub type PositionedEntry = (Position, Bytes);

@@ -9,14 +9,15 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
+use weir_pipeline::Sequence;
 use weir_store::{AppendSequence, Position, StoreError, WritePermit};
 
-use crate::decoder::Sequence;
 use crate::error::BrokerError;
 use crate::rate_meter::RateMeter;
 use crate::stats::{ClientOrigin, PublisherStats, average_size};
-use crate::subscription::format_time;
-use crate::topic::{AccessMode, Topic};
+use crate::subscription::consumer_state::format_time;
+use crate::topic::Topic;
+use crate::topic::producers::AccessMode;
 
 /// The result of publishing an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

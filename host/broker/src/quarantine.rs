@@ -15,7 +15,9 @@ use bytes::Bytes;
 use weir_store::{MessagePosition, Position};
 
 use crate::error::BrokerError;
-use crate::subscription::{QuarantineItem, QuarantineSelection, Subscription, wait_until_persisted};
+use crate::subscription::Subscription;
+use crate::subscription::cursor::wait_until_persisted;
+use crate::subscription::quarantine_admin::{QuarantineItem, QuarantineSelection};
 use crate::topic::Topic;
 
 /// Maximum number of quarantined messages returned per call.

@@ -30,10 +30,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use weir_store::{EntryLog, Records, Store, TopicId, WriteBudget};
 
+use self::offsets::GroupOffsets;
 use crate::catalogue;
 use crate::error::BrokerError;
 use crate::retention::{Retention, now};
-use offsets::GroupOffsets;
 pub use queue::{Queue, QueueEntry};
 
 /// Maximum length of a topic name in bytes. RocketMQ encodes a message's topic length in one signed byte.

@@ -16,8 +16,8 @@ use weir_store::{EntryLog, Records};
 use crate::catalogue::{PendingDeletion, complete_deletion};
 use crate::error::BrokerError;
 use crate::failure_log::FailureSource;
-use crate::subscription::forget_properties;
-use crate::topic::delete_producer_state;
+use crate::subscription::properties::delete_properties;
+use crate::topic::producers::delete_producer_state;
 
 /// Delay before a retry after a store failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -103,7 +103,7 @@ impl RemovalTask {
             for id in &deletion.ids {
                 log.mark_deleted(*id)?;
                 delete_producer_state(&records, *id)?;
-                forget_properties(&records, *id)?;
+                delete_properties(&records, *id)?;
                 if !log.remove(*id, &|| !stop.is_cancelled())? {
                     return Ok(());
                 }

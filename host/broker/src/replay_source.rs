@@ -1,21 +1,22 @@
 //! Message sources for evaluation outside dispatch: batches for shadow-mode candidates, and replays of stored
 //! messages.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use weir_filter::{Field, MessageLocation, Messages, ShadowBatch, TopicName, Viewable};
+use weir_pipeline::{
+    DecodedMessages, DeliveryTarget, EntryDecoder, FollowingChunks, Indexes, SubscriptionContext,
+};
 use weir_store::Position;
 
-use crate::decoder::DecodedMessages;
 use crate::error::BrokerError;
-use crate::subscription::{
-    DeliveryTarget, FollowingChunks, Indexes, MAX_READ_BYTES, MAX_READ_ENTRIES, Properties, SeekTo, next,
-    scan_for_chunks,
-};
-use crate::topic::TopicCore;
+use crate::subscription::SeekTo;
+use crate::subscription::chunk_assembly::scan_for_chunks;
+use crate::subscription::cursor::next;
+use crate::subscription::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES};
+use crate::topic::context::TopicCore;
 
 /// Maximum entries per replay read.
 const REPLAY_ENTRIES: usize = 64;
@@ -28,50 +29,6 @@ const REPLAY_MESSAGES: usize = 1024;
 
 /// Decompressed size at which a replay batch ends.
 const REPLAY_DECOMPRESSED_BYTES: usize = 8 * 1024 * 1024;
-
-/// The subscription for which messages are evaluated, as filters see it.
-#[derive(Clone)]
-pub(crate) struct SubscriptionContext {
-    pub topic: Arc<TopicCore>,
-    /// `None` for a replay that names no subscription.
-    pub subscription: Option<Arc<str>>,
-    pub properties: Arc<Properties>,
-}
-
-impl SubscriptionContext {
-    /// Appends the messages of an entry to a view.
-    pub(crate) fn view<'a>(
-        &'a self,
-        decoded: &'a dyn DecodedMessages,
-        target: &'a DeliveryTarget,
-        messages: &mut Messages<'a>,
-    ) {
-        let first = messages.len();
-        decoded.view(&self.topic.name, messages);
-        self.fill_delivery_context(first..messages.len(), target, messages);
-    }
-
-    /// Fills in the subscription and the target consumer for some rows of a view.
-    pub(crate) fn fill_delivery_context<'a>(
-        &'a self,
-        rows: Range<usize>,
-        target: &'a DeliveryTarget,
-        messages: &mut Messages<'a>,
-    ) {
-        messages.fill_delivery_context(
-            rows,
-            &weir_filter::DeliveryContext {
-                subscription: self.subscription.as_deref(),
-                properties: &self.properties,
-                consumer: target
-                    .consumer
-                    .as_ref()
-                    .map(|(_, identity)| (identity.name.as_str(), &identity.metadata)),
-                redelivery_count: target.redelivery_count,
-            },
-        );
-    }
-}
 
 /// An entry in the form in which it was evaluated.
 pub(crate) struct ShadowEntry {
@@ -95,15 +52,16 @@ pub(crate) struct ShadowSubmission {
 
 /// The entries of a batch that was evaluated for a subscription.
 struct EvaluatedEntries {
+    decoder: Arc<dyn EntryDecoder>,
     context: SubscriptionContext,
     entries: Vec<ShadowEntry>,
 }
 
 impl ShadowSubmission {
     /// Submits the batch to the candidates without waiting for them.
-    pub(crate) fn submit(self, context: SubscriptionContext) {
+    pub(crate) fn submit(self, decoder: Arc<dyn EntryDecoder>, context: SubscriptionContext) {
         let evaluated: Arc<dyn Viewable + Send + Sync> =
-            Arc::new(EvaluatedEntries { context, entries: self.entries });
+            Arc::new(EvaluatedEntries { decoder, context, entries: self.entries });
         self.candidates.into_iter().for_each(|candidate| candidate.offer(&evaluated));
     }
 }
@@ -114,9 +72,8 @@ impl Viewable for EvaluatedEntries {
     }
 
     fn view(&self, fields: &Arc<[Field]>, evaluate: &mut dyn FnMut(&Messages<'_>)) -> Result<(), String> {
-        let decoder = &self.context.topic.context.decoder;
         let decoded: Result<Vec<_>, _> =
-            self.entries.iter().map(|entry| entry.chunks.decode(&**decoder, &entry.bytes)).collect();
+            self.entries.iter().map(|entry| entry.chunks.decode(&*self.decoder, &entry.bytes)).collect();
         let decoded = decoded.map_err(|error| error.to_string())?;
         let missing = decoded.iter().find_map(|decoded| decoded.payload_error());
         if let Some(error) = missing.filter(|_| fields.contains(&Field::Payload)) {
@@ -130,15 +87,16 @@ impl Viewable for EvaluatedEntries {
     fn location(&self, row: u32) -> MessageLocation {
         let found = locate_row(self.entries.iter().map(|entry| entry.messages), row);
         let at = found.map(|(entry, index)| {
-            let ShadowEntry { position, indexes: shape, is_batch, .. } = &self.entries[entry];
-            (*position, is_batch.then(|| shape.stored_index(index).unwrap_or(index)))
+            let ShadowEntry { position, indexes, is_batch, .. } = &self.entries[entry];
+            (*position, is_batch.then(|| indexes.stored_index(index).unwrap_or(index)))
         });
-        place(&self.context, at)
+        message_location(&self.context, at)
     }
 }
 
 /// A read-only pass over the messages that a topic had stored when the replay began.
 pub struct Replay {
+    topic: Arc<TopicCore>,
     context: SubscriptionContext,
     next: Position,
     last: Option<Position>,
@@ -154,10 +112,14 @@ pub struct ReplayBatch {
 }
 
 impl Replay {
-    pub(crate) async fn begin(context: SubscriptionContext, from: SeekTo) -> Result<Self, BrokerError> {
-        let last = *context.topic.last.borrow();
-        let next = context.topic.resolve_seek(from).await?.map_or(Position { ledger: 0, entry: 0 }, next);
-        Ok(Self { context: context, next, last, unreadable: 0 })
+    pub(crate) async fn begin(
+        topic: Arc<TopicCore>,
+        context: SubscriptionContext,
+        from: SeekTo,
+    ) -> Result<Self, BrokerError> {
+        let last = *topic.last.borrow();
+        let next = topic.resolve_seek(from).await?.map_or(Position { ledger: 0, entry: 0 }, next);
+        Ok(Self { topic, context, next, last, unreadable: 0 })
     }
 
     /// Reads the next batch, or returns `None` at the end. Blocks on disk I/O.
@@ -166,7 +128,7 @@ impl Replay {
     /// Fails if the store cannot be read.
     pub fn read(&mut self) -> Result<Option<ReplayBatch>, BrokerError> {
         let started = Instant::now();
-        let topic = &self.context.topic;
+        let topic = &self.topic;
         let (mut entries, mut messages, mut decompressed) = (Vec::new(), 0, 0);
         while entries.is_empty() && self.last.is_some_and(|last| self.next <= last) {
             let read = topic.log.read_shared(topic.id, self.next, REPLAY_ENTRIES, REPLAY_BYTES)?;
@@ -237,7 +199,7 @@ impl Viewable for ReplayBatch {
             let (position, decoded) = &self.entries[entry];
             (*position, decoded.is_batch().then_some(index))
         });
-        place(&self.context, at)
+        message_location(&self.context, at)
     }
 }
 
@@ -258,7 +220,7 @@ fn locate_row(lengths: impl Iterator<Item = u32>, row: u32) -> Option<(usize, u3
     for (entry, length) in lengths.enumerate() {
         match remaining.checked_sub(length) {
             None => return Some((entry, remaining)),
-            Some(chunks) => remaining = chunks,
+            Some(rest) => remaining = rest,
         }
     }
     None
@@ -266,9 +228,9 @@ fn locate_row(lengths: impl Iterator<Item = u32>, row: u32) -> Option<(usize, u3
 
 /// Returns a message's location, with its id in the format of Pulsar clients: ledger, entry, partition and
 /// batch index.
-fn place(context: &SubscriptionContext, at: Option<(Position, Option<u32>)>) -> MessageLocation {
+fn message_location(context: &SubscriptionContext, at: Option<(Position, Option<u32>)>) -> MessageLocation {
     let subscription = context.subscription.as_deref().map(str::to_owned);
-    MessageLocation { topic: context.topic.name.to_string(), subscription, id: id(&context.topic.name, at) }
+    MessageLocation { topic: context.topic.to_string(), subscription, id: id(&context.topic, at) }
 }
 
 fn id(topic: &TopicName, at: Option<(Position, Option<u32>)>) -> String {

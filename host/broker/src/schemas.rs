@@ -16,7 +16,8 @@ use weir_store::Records;
 use crate::broker::Broker;
 use crate::error::BrokerError;
 use crate::retention::now;
-use crate::topic::{Topic, TopicCore};
+use crate::topic::Topic;
+use crate::topic::context::TopicCore;
 
 /// Maximum number of schema versions per topic. All of them are read when a producer connects.
 pub const MAX_VERSIONS: usize = 1_000;

@@ -1,26 +1,26 @@
 //! Subscriptions: a cursor, its consumers, and the dispatch of entries to them.
 
-mod backlog_analysis;
-mod chunk_assembly;
-mod consumer;
-mod consumer_state;
-mod cursor;
+pub(crate) mod backlog_analysis;
+pub(crate) mod chunk_assembly;
+pub(crate) mod consumer;
+pub(crate) mod consumer_state;
+pub(crate) mod cursor;
 mod diagnosis;
-mod dispatch;
+pub(crate) mod dispatch;
 mod dispatch_state;
 mod evaluate;
 mod failure_log;
-mod fault_points;
+pub(crate) mod fault_points;
 mod hung_filter;
 mod last_message_id;
-mod outbound_entry;
 mod part;
 mod pause_status;
-mod properties;
-mod quarantine_admin;
+pub(crate) mod properties;
+pub(crate) mod quarantine_admin;
 mod quarantine_state;
 mod read_ahead;
 mod snapshot;
+pub(crate) mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -31,35 +31,24 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use weir_filter::CpuYielder;
+use weir_pipeline::{EvaluationPurpose, PartialBatches, SubscriptionContext};
 use weir_store::{
     CursorFilterState, CursorState, MessagePosition, Position, Search, StoredEntry, row_key_bytes,
 };
 
 pub use self::backlog_analysis::BacklogAnalysis;
-pub(crate) use self::chunk_assembly::{ChunkLookup, FollowingChunks, scan_for_chunks};
 pub use self::consumer::{Ack, AckKind, Consumer, Deliveries, Delivery};
 use self::consumer_state::ConsumerState;
-pub(crate) use self::consumer_state::{format_time, millis};
-use self::cursor::{SeekTarget, WriteProgress};
-pub(crate) use self::cursor::{before, next};
+use self::cursor::{SeekTarget, WriteProgress, before, next};
 pub use self::diagnosis::{DeliveryDiagnosis, DeliveryState};
-pub(crate) use self::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES};
-pub(crate) use self::dispatch_state::{DeliveryTarget, EntryTask, Indexes};
-use self::dispatch_state::{DispatchLimits, DispatchState, PreviousDeliveries, StartReason};
-pub use self::dispatch_state::{KeyHash, KeyRanges};
-pub(crate) use self::evaluate::detached;
-pub(crate) use self::evaluate::{EvaluationPurpose, evaluate};
-pub(crate) use self::fault_points::FaultHook;
-#[cfg(test)]
-pub(crate) use self::fault_points::FaultPoint;
-pub use self::outbound_entry::PartialBatches;
-pub use self::part::is_alias;
+use self::dispatch::MAX_READ_ENTRIES;
+pub use self::dispatch_state::KeyRanges;
+use self::dispatch_state::ack_after_restart::PreviousDeliveries;
+use self::dispatch_state::message_status::StartReason;
+use self::dispatch_state::{DispatchLimits, DispatchState};
+use self::evaluate::Evaluator;
 use self::pause_status::ChainCache;
-pub(crate) use self::properties::{
-    Properties, delete_all as forget_properties, read as read_properties, write as write_properties,
-};
-pub(crate) use self::quarantine_admin::wait_until_persisted;
-pub use self::quarantine_admin::{QuarantineItem, QuarantineSelection};
+use self::properties::{Properties, write_properties};
 use crate::decisions::{BatchRecord, DecisionLog};
 use crate::delivery_budget::{ConnectionBudget, cost};
 use crate::error::BrokerError;
@@ -67,9 +56,12 @@ use crate::internal_stats::format_position;
 use crate::metrics::SubscriptionMetrics;
 use crate::non_persistent::{Inbox, NonPersistentLog};
 use crate::rate_meter::OutgoingRates;
-use crate::replay_source::SubscriptionContext;
 use crate::stats::{ClientOrigin, SubscriptionStats};
-use crate::topic::{Topic, TopicCore};
+use crate::topic::Topic;
+use crate::topic::context::TopicCore;
+
+pub use self::part::is_alias;
+pub use self::quarantine_admin::{QuarantineItem, QuarantineSelection};
 
 /// The Pulsar subscription type, which determines how consumers share messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -406,8 +398,13 @@ impl Subscription {
 
     /// Returns the context of this subscription that is visible to filters.
     pub(crate) fn filter_context(&self) -> SubscriptionContext {
-        let (topic, subscription) = (Arc::clone(&self.topic), Some(self.name.as_str().into()));
+        let (topic, subscription) = (self.topic.name.clone(), Some(self.name.as_str().into()));
         SubscriptionContext { topic, subscription, properties: self.properties() }
+    }
+
+    /// Returns an evaluator with the subscription's current properties.
+    pub(crate) fn evaluator(&self, purpose: EvaluationPurpose) -> Evaluator {
+        Evaluator::new(Arc::clone(&self.topic), self.filter_context(), purpose)
     }
 
     /// Records filter decisions in the decision log and sends them to open traces.

@@ -1,11 +1,11 @@
 //! Topics: their producers, entries and subscriptions.
 
-mod context;
+pub(crate) mod context;
 mod deduplication;
 mod expiry;
 mod ledgers;
-mod offload;
-mod producers;
+pub(crate) mod offload;
+pub(crate) mod producers;
 mod subscriptions;
 
 use std::collections::BTreeMap;
@@ -16,24 +16,24 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use weir_filter::{Domain, TopicName};
+use weir_pipeline::SubscriptionContext;
 use weir_store::{EntryLog, Position, TopicId};
 
-pub(crate) use self::context::{BrokerContext, TopicCore, TopicLifecycle};
+use self::context::{BrokerContext, TopicCore, TopicLifecycle};
+use self::deduplication::Deduplicator;
+use self::offload::TopicOffloadState;
+use self::producers::TopicProducers;
 use crate::catalogue::check_properties_of;
 use crate::decoded_cache::CacheUsers;
 use crate::error::BrokerError;
 use crate::filter_scheduler::TopicSchedule;
 use crate::metrics::{BrokerMetrics, SubscriptionFilterStats};
 use crate::non_persistent::NonPersistentLog;
-use crate::replay_source::{Replay, SubscriptionContext};
+use crate::replay_source::Replay;
 use crate::stats::{TopicStats, average_size, earliest_time};
-use crate::subscription::{MAX_CLIENT_NAME_BYTES, SeekTo, Subscription, read_properties};
-
-use deduplication::Deduplicator;
+use crate::subscription::properties::read_properties;
+use crate::subscription::{MAX_CLIENT_NAME_BYTES, SeekTo, Subscription};
 pub use offload::OffloadStatus;
-pub(crate) use offload::TopicOffloadState;
-use producers::TopicProducers;
-pub(crate) use producers::delete_producer_state;
 pub use producers::{AccessMode, Admission, ProducerOptions, QueuedProducer};
 
 /// Maximum number of producers per topic. Each costs a few hundred bytes.
@@ -160,11 +160,12 @@ impl Topic {
     pub async fn replay(&self, subscription: Option<String>, from: SeekTo) -> Result<Replay, BrokerError> {
         let existing = subscription.as_deref().and_then(|name| self.subscription(name).ok());
         let anonymous = || SubscriptionContext {
-            topic: Arc::clone(&self.core),
+            topic: self.name().clone(),
             subscription: subscription.as_deref().map(Arc::from),
             properties: Arc::default(),
         };
-        Replay::begin(existing.map_or_else(anonymous, |existing| existing.filter_context()), from).await
+        let context = existing.map_or_else(anonymous, |existing| existing.filter_context());
+        Replay::begin(Arc::clone(&self.core), context, from).await
     }
 
     pub(crate) fn subscription(&self, name: &str) -> Result<Arc<Subscription>, BrokerError> {

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use weir_filter::{FilterVersion, Outcome, TopicName, Worker};
+use weir_pipeline::Indexes;
 use weir_store::{MessagePosition, Position};
 
 use super::{BatchRecord, Decision, DecisionLog, OutcomeKind};
 use crate::error::BrokerError;
-use crate::subscription::Indexes;
-use crate::topic::BrokerContext;
+use crate::topic::context::BrokerContext;
 
 /// Maximum number of (group, topic) pairs with a log.
 const MAX_LOGS: usize = 10_000;

@@ -181,7 +181,7 @@ mod tests {
 
     use super::super::tests::filters;
     use super::*;
-    use crate::subscription::Indexes;
+    use weir_pipeline::Indexes;
 
     fn record(messages: u32) -> BatchRecord {
         let mut record = BatchRecord::new(&filters(&["a.A", "a.B"]));

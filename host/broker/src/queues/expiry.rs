@@ -63,10 +63,10 @@ pub(super) async fn remove(queues: Arc<Queues>, deletion: PendingDeletion) {
     match tokio::task::spawn_blocking(work).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
-            tracing::warn!(%error, "failed to remove the data of a deleted topic; will retry at the next start")
+            tracing::warn!(%error, "failed to remove the data of a deleted topic; will retry at the next start");
         }
         Err(_panicked) => {
-            tracing::error!("data removal of a deleted topic panicked; will retry at the next start")
+            tracing::error!("data removal of a deleted topic panicked; will retry at the next start");
         }
     }
 }

@@ -14,7 +14,8 @@ use weir_store::{
 
 use super::ledgers::OffsetIndex;
 use crate::error::BrokerError;
-use crate::retention::{self, Retention};
+use crate::retention;
+use crate::retention::Retention;
 
 /// Number of bits in a [`Queue::locator`] that hold the offset.
 const OFFSET_BITS: u32 = 40;

@@ -6,20 +6,19 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use weir_filter::{Field, Pinned, Worker};
+use weir_pipeline::{BatchExtent, EvaluationPurpose, FollowingChunks, Indexes, MessageHash, OutboundEntry};
 use weir_store::{Position, StoredEntry};
 
-use super::chunk_assembly::FollowingChunks;
+use super::Subscription;
 use super::cursor::next;
 use super::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES, has_key};
-use super::dispatch_state::{EntryTask, Indexes, KeyRanges, TaskAction, TaskResult};
-use super::evaluate::{EvaluationPurpose, evaluate};
+use super::dispatch_state::key_shared::KeyRanges;
+use super::evaluate::Evaluator;
 use super::last_message_id::LastDeliverable;
-use super::outbound_entry::{BatchExtent, OutboundEntry};
 use super::snapshot::CursorSnapshot;
-use super::{Subscription, format_position};
-use crate::decoder::MessageHash;
+use super::task::{EntryTask, TaskResult, dry_run_task};
 use crate::error::BrokerError;
-use crate::replay_source::SubscriptionContext;
+use crate::internal_stats::format_position;
 
 /// Maximum number of entries per analysis. Pulsar: `subscriptionBacklogScanMaxEntries`.
 const MAX_ENTRIES: u64 = 10_000;
@@ -72,8 +71,7 @@ struct Disposition {
 
 impl Disposition {
     fn of(evaluated: &TaskResult) -> Self {
-        let (TaskAction::Evaluate(total) | TaskAction::Deliver(total)) = &evaluated.action;
-        let total = u64::from(total.count(evaluated.messages));
+        let total = u64::from(evaluated.action.indexes().count(evaluated.messages));
         let accepted =
             evaluated.outbound.as_ref().map_or(0, |outbound| outbound.accepted.count(evaluated.messages));
         Self { total, accepted: u64::from(accepted).min(total), rescheduled: evaluated.waits.len() as u64 }
@@ -81,17 +79,13 @@ impl Disposition {
 }
 
 impl BacklogAnalysis {
-    fn add(
-        &mut self,
-        position: Position,
-        Disposition { total: asked, accepted, rescheduled: again }: Disposition,
-    ) {
+    fn add(&mut self, position: Position, Disposition { total, accepted, rescheduled }: Disposition) {
         self.entries += 1;
-        self.messages += asked;
+        self.messages += total;
         self.filter_accepted_messages += accepted;
-        self.filter_rescheduled_messages += again;
-        self.filter_rejected_messages += asked.saturating_sub(accepted + again);
-        let entries = match (accepted, again) {
+        self.filter_rescheduled_messages += rescheduled;
+        self.filter_rejected_messages += total.saturating_sub(accepted + rescheduled);
+        let entries = match (accepted, rescheduled) {
             (0, 0) => &mut self.filter_rejected_entries,
             (0, _) => &mut self.filter_rescheduled_entries,
             _ => &mut self.filter_accepted_entries,
@@ -190,13 +184,14 @@ impl Subscription {
             let is_wanted =
                 |entry: &StoredEntry| keys.is_none_or(|keys| has_key(keys, decoder.key(&entry.bytes)));
             let selected = entries.into_iter().filter(|entry| entry.position < range.end && is_wanted(entry));
-            let tasks = selected
-                .map(|entry| EntryTask::for_dry_run(entry, Indexes::All, FollowingChunks::None))
-                .collect();
-            for evaluated in evaluate_dry_run(worker, chain, &self.filter_context(), tasks)? {
+            let tasks =
+                selected.map(|entry| dry_run_task(entry, Indexes::All, FollowingChunks::None)).collect();
+            for evaluated in
+                evaluate_dry_run(worker, chain, &self.evaluator(EvaluationPurpose::DryRun), tasks)?
+            {
                 let waiting = || BatchExtent::of(evaluated.waits.iter().map(|(index, _)| *index));
                 let extent = evaluated.outbound.as_ref().map_or_else(waiting, OutboundEntry::extent);
-                found = found.max((!extent.is_empty()).then_some((evaluated.part.position, extent)));
+                found = found.max((!extent.is_empty()).then_some((evaluated.tag.part.position, extent)));
             }
         }
         Ok(found)
@@ -213,7 +208,7 @@ impl Subscription {
         let chain = self.chain().map(|chain| chain.pin());
         let (cursor, last) = (self.state.lock().cursor(), *topic.last.borrow());
         let mut at = from.max(cursor.mark_delete.map(next)).unwrap_or(Position { ledger: 0, entry: 0 });
-        let (snapshot, context) = (CursorSnapshot::of(cursor), self.filter_context());
+        let (snapshot, evaluator) = (CursorSnapshot::of(cursor), self.evaluator(EvaluationPurpose::DryRun));
         let (mut analysis, started) = (BacklogAnalysis::default(), Instant::now());
         // All chunks of a message share the first chunk's outcome. If the first chunk precedes the range,
         // each is evaluated separately.
@@ -248,15 +243,15 @@ impl Subscription {
                     _ => FollowingChunks::None,
                 };
                 assembled_bytes += chunks.bytes();
-                tasks.push(EntryTask::for_dry_run(entry, selected, chunks));
+                tasks.push(dry_run_task(entry, selected, chunks));
                 if assembled_bytes > MAX_READ_BYTES {
                     break;
                 }
             }
-            let evaluated = evaluate_dry_run(worker, chain.as_ref(), &context, tasks)?;
+            let evaluated = evaluate_dry_run(worker, chain.as_ref(), &evaluator, tasks)?;
             let evaluated: HashMap<Position, Disposition> = evaluated
                 .iter()
-                .map(|evaluated| (evaluated.part.position, Disposition::of(evaluated)))
+                .map(|evaluated| (evaluated.tag.part.position, Disposition::of(evaluated)))
                 .collect();
             for (position, chunk) in seen {
                 let first = chunk.and_then(|chunk| first_chunks.get(&chunk.message).copied().flatten());
@@ -282,10 +277,10 @@ impl Subscription {
 fn evaluate_dry_run(
     worker: &mut Worker,
     chain: Option<&Pinned>,
-    context: &SubscriptionContext,
+    evaluator: &Evaluator,
     tasks: Vec<EntryTask>,
 ) -> Result<Vec<TaskResult>, BrokerError> {
-    let batch = evaluate(worker, EvaluationPurpose::DryRun, chain, context, tasks);
+    let batch = evaluator.run(worker, chain, tasks).result;
     match batch.paused {
         Some(paused) => Err(BrokerError::NotAllowed(format!("cannot evaluate messages: {}", paused.reason))),
         None => Ok(batch.evaluated),

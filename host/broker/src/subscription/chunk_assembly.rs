@@ -10,17 +10,15 @@
 //! entry between the chunks.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use bytes::Bytes;
+use weir_pipeline::{EntryDecoder, FollowingChunks, MessageHash};
 use weir_store::{Position, StoredEntry};
 
+use super::Subscription;
 use super::consumer_state::millis;
+use super::cursor::next;
 use super::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES};
-use super::evaluate::detached;
-use super::{Subscription, next};
-use crate::decoder::{DecodeError, DecodedMessages, EntryDecoder, MessageHash};
 use crate::error::BrokerError;
 
 /// Size limit for an assembled message, and for all assembled messages of one read after the first.
@@ -40,54 +38,6 @@ const ABANDONED_AGE_MILLIS: u64 = 3_600_000;
 
 /// Minimum delay between scans for missing chunks. It is longer after a slow scan.
 const RESCAN_DELAY: Duration = Duration::from_millis(100);
-
-/// The chunks that follow a first chunk, for a filter that reads the whole payload.
-#[derive(Clone, Debug, Default)]
-pub(crate) enum FollowingChunks {
-    /// The entry is not a first chunk, or no filter needs the other chunks.
-    #[default]
-    None,
-    /// All following chunks, in order.
-    Complete(Arc<[Bytes]>),
-    /// Some chunks have not arrived yet.
-    Incomplete,
-    /// The producer has restarted the message, so this first chunk is obsolete.
-    Superseded,
-    /// The chunks cannot be obtained, for the given reason.
-    Missing(&'static str),
-}
-
-impl FollowingChunks {
-    /// Returns the total size of the chunks in bytes.
-    pub(crate) fn bytes(&self) -> usize {
-        if let Self::Complete(others) = self { others.iter().map(Bytes::len).sum() } else { 0 }
-    }
-
-    /// Returns a copy that does not borrow from the store's buffers.
-    pub(crate) fn detached(&self) -> Self {
-        match self {
-            Self::Complete(others) => Self::Complete(others.iter().map(detached).collect()),
-            other => other.clone(),
-        }
-    }
-
-    /// Decodes `entry` together with these chunks.
-    pub(crate) fn decode(
-        &self,
-        decoder: &dyn EntryDecoder,
-        entry: &Bytes,
-    ) -> Result<Box<dyn DecodedMessages>, DecodeError> {
-        match self {
-            Self::None => decoder.decode(entry),
-            Self::Complete(others) => decoder.decode_chunked(entry, others),
-            Self::Incomplete => {
-                Err(DecodeError("some chunks of the message have not arrived yet".to_owned()))
-            }
-            Self::Superseded => Err(DecodeError("the producer restarted the chunked message".to_owned())),
-            Self::Missing(reason) => Err(DecodeError((*reason).to_owned())),
-        }
-    }
-}
 
 /// The following chunks for the entries of one read.
 #[derive(Default)]

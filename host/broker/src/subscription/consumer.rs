@@ -5,15 +5,15 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use tokio::sync::{Notify, watch};
+use weir_pipeline::{Indexes, PartialBatches};
 use weir_store::Position;
 
-use super::dispatch_state::Indexes;
-use super::outbound_entry::PartialBatches;
 use super::part::Part;
 use super::{SeekTo, Subscription, TopicBounds, cursor, dispatch_state};
 use crate::delivery_budget::Reservation;
 use crate::error::BrokerError;
-use crate::topic::{Topic, TopicLifecycle};
+use crate::topic::Topic;
+use crate::topic::context::TopicLifecycle;
 
 /// An entry to be sent to a consumer.
 #[derive(Debug)]
@@ -154,14 +154,7 @@ impl Consumer {
     ) -> impl Future<Output = Result<(), BrokerError>> + Send + use<> {
         let acknowledged = self.subscription.acknowledge(self.id, kind, acks);
         let subscription = Arc::clone(&self.subscription);
-        async move {
-            let version = acknowledged?;
-            if subscription.durable {
-                cursor::wait_until_persisted(subscription, version).await
-            } else {
-                Ok(())
-            }
-        }
+        async move { cursor::wait_until_persisted(subscription, acknowledged?).await }
     }
 
     /// Requests redelivery of the given entries, or of all unacknowledged ones. An Exclusive or Failover

@@ -1,15 +1,16 @@
 //! Consumer state within a subscription: permits, a bounded delivery queue, and the unacknowledged parts.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tokio::sync::{Notify, watch};
+use weir_pipeline::{ConsumerIdentity, PartialBatches};
 
-use super::dispatch_state::KeyRanges;
-use super::outbound_entry::PartialBatches;
+use super::ConsumerOptions;
+use super::consumer::Delivery;
+use super::dispatch_state::key_shared::KeyRanges;
 use super::part::Part;
-use super::{ConsumerOptions, Delivery};
 use crate::delivery_budget::ConnectionBudget;
 use crate::rate_meter::{OutgoingCounters, OutgoingRates};
 use crate::stats::{ClientOrigin, ConsumerStats};
@@ -24,13 +25,6 @@ const MAX_QUEUED_BYTES: usize = 4 * 1024 * 1024;
 /// Unacknowledged messages at which a consumer of a shared subscription receives no more. Pulsar:
 /// `maxUnackedMessagesPerConsumer`.
 const MAX_UNACKED_MESSAGES: u64 = 50_000;
-
-/// The name and metadata that a consumer supplied.
-#[derive(Debug)]
-pub(crate) struct ConsumerIdentity {
-    pub name: String,
-    pub metadata: BTreeMap<String, String>,
-}
 
 pub(crate) struct ConsumerState {
     pub identity: Arc<ConsumerIdentity>,

@@ -171,7 +171,7 @@ pub(crate) async fn move_to(subscription: Arc<Subscription>, target: SeekTarget)
         cursor.partly_acked.extend(target.partial_batch.clone());
         let done = subscription.put(&cursor, &rows);
         if done.is_ok() {
-            subscription.topic.context.fault_hook.trigger(FaultPoint::AfterSeekWrite);
+            subscription.topic.context.fault_hook.trigger(FaultPoint::AfterSeek);
         }
         {
             let mut state = subscription.state.lock();
@@ -203,11 +203,11 @@ impl Subscription {
     fn put(&self, cursor: &CursorState, rows: &QuarantineChanges) -> Result<(), BrokerError> {
         let (context, topic) = (&self.topic.context, &self.topic);
         if !rows.is_empty() {
-            context.fault_hook.trigger(FaultPoint::BeforeRowsWrite);
+            context.fault_hook.trigger(FaultPoint::BeforeRows);
         }
         context.records.put_cursor_and_rows(topic.id, &self.name, cursor, rows)?;
         if !rows.is_empty() {
-            context.fault_hook.trigger(FaultPoint::AfterRowsWrite);
+            context.fault_hook.trigger(FaultPoint::AfterRows);
         }
         let quarantined = rows.iter().filter_map(|(location, row)| Some((*location, row.as_ref()?)));
         failure_log::log_quarantined(&topic.name, &self.name, quarantined);
@@ -243,11 +243,14 @@ pub(crate) async fn closed(subscription: &Subscription) {
     let _never_closed = states.wait_for(|state| state.ended).await;
 }
 
-/// Resolves when the cursor has been persisted at `version` or later.
+/// Resolves when the cursor has been persisted at `version` or later, or immediately if it is not durable.
 pub(crate) async fn wait_until_persisted(
     subscription: Arc<Subscription>,
     version: u64,
 ) -> Result<(), BrokerError> {
+    if !subscription.durable {
+        return Ok(());
+    }
     let mut states = subscription.written.subscribe();
     let reached = |state: &WriteProgress| {
         state.ended || state.version >= version || state.failed.as_ref().is_some_and(|(at, _)| *at >= version)

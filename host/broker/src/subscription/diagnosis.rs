@@ -11,7 +11,8 @@ use weir_store::{MessagePosition, Position, QuarantineRow, StoredEntry};
 
 use super::Subscription;
 use super::consumer_state::millis;
-use super::dispatch_state::{MessageStatus, StartReason};
+use super::cursor::before;
+use super::dispatch_state::message_status::{MessageStatus, StartReason};
 use super::part::is_alias;
 use crate::decisions::{Decision, DecisionLog, OutcomeKind};
 use crate::error::BrokerError;
@@ -391,7 +392,7 @@ impl Subscription {
     fn unread_before(&self, position: Position) -> Result<u64, BrokerError> {
         let frontier = self.state.lock().frontier();
         let count = |after| self.topic.log.count_after(self.topic.id, after);
-        let (all, from) = (count(frontier)?, count(super::before(position))?);
+        let (all, from) = (count(frontier)?, count(before(position))?);
         Ok(all.messages.saturating_sub(from.messages))
     }
 

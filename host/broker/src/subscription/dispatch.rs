@@ -10,17 +10,23 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use weir_filter::{Chain, Field, FilterVersion, Panicked, PauseReason, Paused, Pinned, Worker};
+use weir_pipeline::{
+    BatchResult, Chunk, DecodedMessages, DeliveryMetadata, EntryDecoder, EntryHandle, EvaluationPurpose,
+    FollowingChunks, KeyHash, TaskAction, WaitReason,
+};
 use weir_store::{Position, StoreError, StoredEntry, detach};
 
+use super::chunk_assembly::ChunkLookup;
 use super::consumer_state::millis;
-use super::dispatch_state::{EntryTask, KeyHash, KeyRanges, NextAction, TaskAction, TaskResult, WaitReason};
-use super::evaluate::{BatchResult, EvaluationPurpose};
+use super::dispatch_state::NextAction;
+use super::dispatch_state::key_shared::KeyRanges;
+use super::evaluate::EvaluatedBatch;
 use super::hung_filter::AbandonedJob;
 use super::part::Part;
 use super::read_ahead::{PrefetchedEntries, ReadAhead, cost_of};
-use super::{ChunkLookup, FollowingChunks, Subscription, SubscriptionType, cursor, evaluate, hung_filter};
-use crate::decoded_cache::{CacheUsers, EntryHandle};
-use crate::decoder::{Chunk, DecodedMessages, DeliveryMetadata, EntryDecoder};
+use super::task::{EntryTask, TaskResult, TaskTag};
+use super::{Subscription, SubscriptionType, cursor, hung_filter};
+use crate::decoded_cache::CacheUsers;
 use crate::delivery_budget::{BudgetTickets, Reservation};
 use crate::error::BrokerError;
 use crate::filter_scheduler::SubscriptionSchedule;
@@ -368,7 +374,7 @@ async fn dispatch_batch(
             true => state.plan_replay(&entries, from, now, (chain.is_some(), reevaluates)),
             false => state.plan_new(entries, chain.is_some()),
         };
-        let parts: Vec<Part> = tasks.iter().map(|task| task.part).collect();
+        let parts: Vec<Part> = tasks.iter().map(|task| task.tag.part).collect();
         let mut precomputed = if chain.is_some() {
             state.apply_chunk_verdicts(&mut tasks, now, reads(|field| *field == Field::Payload))
         } else {
@@ -395,40 +401,41 @@ async fn dispatch_batch(
     }
     let needs_evaluation = |task: &EntryTask| matches!(task.action, TaskAction::Evaluate(_));
     let is_delayed =
-        |task: &mut EntryTask| early.contains_key(&task.entry.position) && needs_evaluation(task);
+        |task: &mut EntryTask| early.contains_key(&task.tag.part.position) && needs_evaluation(task);
     let ChunkLookup { by_position: mut following_chunks, retry_delay: chunk_retry_delay } = rests;
     let is_incomplete = |task: &mut EntryTask| {
-        matches!(following_chunks.get(&task.entry.position), Some(FollowingChunks::Incomplete))
+        matches!(following_chunks.get(&task.tag.part.position), Some(FollowingChunks::Incomplete))
             && needs_evaluation(task)
     };
     let wait = WaitReason::NotEvaluated(chunk_retry_delay);
     let mut unfinished: Vec<TaskResult> =
-        tasks.extract_if(.., is_incomplete).map(|task| evaluate::wait(task, &wait)).collect();
+        tasks.extract_if(.., is_incomplete).map(|task| task.wait(&wait)).collect();
     let is_superseded = |task: &mut EntryTask| {
-        matches!(following_chunks.get(&task.entry.position), Some(FollowingChunks::Superseded))
+        matches!(following_chunks.get(&task.tag.part.position), Some(FollowingChunks::Superseded))
             && needs_evaluation(task)
     };
-    unfinished.extend(tasks.extract_if(.., is_superseded).map(evaluate::reject));
+    unfinished.extend(tasks.extract_if(.., is_superseded).map(EntryTask::reject));
     let mut decoded = decoded.into_iter().peekable();
     for task in &mut tasks {
-        let position = task.entry.position;
+        let position = task.tag.part.position;
         task.chunks = following_chunks.remove(&position).unwrap_or_default();
         while decoded.next_if(|(other, _)| *other < position).is_some() {}
         task.decoded = decoded.next_if(|(other, _)| *other == position).map(|(_, it)| EntryHandle::Owned(it));
     }
     let delayed: Vec<TaskResult> = tasks
         .extract_if(.., is_delayed)
-        .map(|task| {
-            let delay = early[&task.entry.position];
-            evaluate::postpone(task, delay)
+        .map(|mut task| {
+            task.tag.is_delayed = true;
+            let delay = early[&task.tag.part.position];
+            task.wait(&WaitReason::Delayed(delay))
         })
         .collect();
 
-    let nothing_to_decode = chain.is_none() && tasks.iter().all(evaluate::is_sendable_as_stored);
-    let mut batch = if tasks.is_empty() || nothing_to_decode {
-        BatchResult::of(evaluate::accept_all(tasks))
+    let nothing_to_decode = chain.is_none() && tasks.iter().all(EntryTask::is_sendable_as_stored);
+    let batch = if tasks.is_empty() || nothing_to_decode {
+        EvaluatedBatch::of(tasks.into_iter().map(EntryTask::accept).collect())
     } else {
-        let purpose = if tasks.iter().all(|task| task.was_evaluated) {
+        let purpose = if tasks.iter().all(|task| task.tag.was_evaluated) {
             EvaluationPurpose::Retry
         } else {
             EvaluationPurpose::Delivery
@@ -453,13 +460,15 @@ async fn dispatch_batch(
             }
         }
     };
-    dispatcher.schedule.record_evaluation(batch.evaluated.len(), batch.elapsed);
-    batch.evaluated.extend(delayed.into_iter().chain(unfinished).chain(precomputed));
-    let shadow_batches = std::mem::take(&mut batch.shadow_batches);
+    let EvaluatedBatch { mut result, records, shadow_batches, elapsed } = batch;
+    dispatcher.schedule.record_evaluation(result.evaluated.len(), elapsed);
+    result.evaluated.extend(delayed.into_iter().chain(unfinished).chain(precomputed));
     // Record decisions before delivery, so that a consumer which sees a gap can already diagnose it.
-    subscription.record_decisions(std::mem::take(&mut batch.records));
-    apply_batch(subscription, epoch, batch, &parts, read_to, &mut reservation);
-    shadow_batches.into_iter().for_each(|shadow_batch| shadow_batch.submit(subscription.filter_context()));
+    subscription.record_decisions(records);
+    apply_batch(subscription, epoch, result, &parts, read_to, &mut reservation);
+    for shadow_batch in shadow_batches {
+        shadow_batch.submit(Arc::clone(&subscription.topic.context.decoder), subscription.filter_context());
+    }
     dispatcher.schedule.end_time_slice();
     // A batch may have been split, or rewritten for the first time.
     cursor::persist_before_sending(subscription)
@@ -476,31 +485,30 @@ async fn evaluate_batch(
     chain: Option<Pinned>,
     tasks: Vec<EntryTask>,
     dispatcher: &mut DispatcherState,
-) -> Option<Result<BatchResult, Panicked>> {
-    let context = subscription.filter_context();
+) -> Option<Result<EvaluatedBatch, Panicked>> {
+    let evaluator = subscription.evaluator(purpose);
     let Some(chain) = chain else {
-        let reduce = move |worker: &mut Worker| evaluate(worker, purpose, None, &context, tasks);
+        let reduce = move |worker: &mut Worker| evaluator.run(worker, None, tasks);
         return Some(subscription.topic.context.workers.run(reduce).await);
     };
-    let pinned = chain.clone();
-    let job_context = context.clone();
     let probe = read_probe_entry(subscription).await;
-    let begin = move |worker: &mut Worker| {
-        if let Some((entry, first)) = probe.as_ref().zip(tasks.first()) {
-            evaluate::evaluate_probe(worker, &pinned, &job_context, entry, &first.target);
+    let begin = {
+        let (evaluator, chain) = (evaluator.clone(), chain.clone());
+        move |worker: &mut Worker| {
+            if let Some((entry, first)) = probe.zip(tasks.first()) {
+                evaluator.probe(worker, &chain, entry, first.target.clone());
+            }
+            evaluator.run(worker, Some(&chain), tasks)
         }
-        BatchResult::timed(|| evaluate(worker, purpose, Some(&pinned), &job_context, tasks))
     };
     let mut evaluated = run_job(subscription, &chain, begin, dispatcher).await;
     while let Some(Ok(batch)) = evaluated {
         let is_wanted = !subscription.stop.is_cancelled() && subscription.state.lock().epoch() == epoch;
-        if !batch.has_partial_entry() || !is_wanted {
+        if !batch.result.has_partial_entry() || !is_wanted {
             return Some(Ok(batch));
         }
-        let (pinned, context) = (chain.clone(), context.clone());
-        let resume = move |worker: &mut Worker| {
-            BatchResult::timed(|| batch.resume(worker, purpose, &pinned, &context))
-        };
+        let (evaluator, pinned) = (evaluator.clone(), chain.clone());
+        let resume = move |worker: &mut Worker| evaluator.resume(worker, &pinned, batch);
         evaluated = run_job(subscription, &chain, resume, dispatcher).await;
     }
     evaluated
@@ -510,9 +518,9 @@ async fn evaluate_batch(
 async fn run_job(
     subscription: &Arc<Subscription>,
     chain: &Pinned,
-    work: impl FnOnce(&mut Worker) -> BatchResult + Send + 'static,
+    work: impl FnOnce(&mut Worker) -> EvaluatedBatch + Send + 'static,
     dispatcher: &mut DispatcherState,
-) -> Option<Result<BatchResult, Panicked>> {
+) -> Option<Result<EvaluatedBatch, Panicked>> {
     let workers = &subscription.topic.context.workers;
     let job = match dispatcher.schedule.is_busy() {
         true => workers.scan(chain, work).await,
@@ -534,26 +542,26 @@ async fn read_probe_entry(subscription: &Arc<Subscription>) -> Option<StoredEntr
 fn apply_batch(
     subscription: &Subscription,
     epoch: u64,
-    batch: BatchResult,
+    batch: BatchResult<TaskTag>,
     parts: &[Part],
     read_to: Option<Position>,
     reservation: &mut Reservation,
 ) {
-    let BatchResult { evaluated: mut judged, stats: tally, paused, .. } = batch;
-    let read_to = read_to.filter(|_| paused.is_none() && judged.len() == parts.len());
-    judged.sort_unstable_by_key(|evaluated| evaluated.part);
+    let BatchResult { evaluated: mut results, stats, paused, .. } = batch;
+    let read_to = read_to.filter(|_| paused.is_none() && results.len() == parts.len());
+    results.sort_unstable_by_key(|evaluated| evaluated.tag.part);
     let mut state = subscription.state.lock();
     // New entries after one that was not evaluated are read again, so that there are no gaps before the
     // frontier.
-    if judged.len() < parts.len() {
+    if results.len() < parts.len() {
         let is_evaluated =
-            |part: &Part| judged.binary_search_by_key(part, |evaluated| evaluated.part).is_ok();
+            |part: &Part| results.binary_search_by_key(part, |evaluated| evaluated.tag.part).is_ok();
         if let Some(missing) = parts.iter().find(|part| !is_evaluated(part)) {
-            judged.retain(|evaluated| evaluated.part < *missing || state.is_open(evaluated.part));
+            results.retain(|evaluated| evaluated.tag.part < *missing || state.is_open(evaluated.tag.part));
         }
     }
     let version = state.version();
-    state.apply(epoch, judged, read_to, &tally, reservation, Instant::now());
+    state.apply(epoch, results, read_to, &stats, reservation, Instant::now());
     state.return_unevaluated(parts.iter().copied());
     if paused.is_none() {
         state.unpause();

@@ -36,7 +36,7 @@
 //! of a partly acknowledged entry, for at most 4 million (`MAX_OPEN_MESSAGES`). Completed entries cost
 //! nothing, so any number of rejected entries may follow an unacknowledged one.
 
-mod ack_after_restart;
+pub(super) mod ack_after_restart;
 mod acknowledging;
 mod aliases;
 mod batch_index;
@@ -45,8 +45,8 @@ mod consumer_selection;
 mod consumer_verdicts;
 mod consumers;
 mod entry;
-mod key_shared;
-mod message_status;
+pub(super) mod key_shared;
+pub(super) mod message_status;
 mod non_persistent;
 mod outcomes;
 mod pausing;
@@ -58,27 +58,25 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weir_pipeline::{BatchExtent, FilterStats};
 use weir_store::{AliasedPart, CursorFilterState, CursorState, MessagePosition, Position};
 
-pub(crate) use self::ack_after_restart::PreviousDeliveries;
-use self::ack_after_restart::RewriteHorizon;
+use self::ack_after_restart::{PreviousDeliveries, RewriteHorizon};
 use self::chunks::ChunkTracker;
-use self::entry::{Deferral, OpenPart, PartState, PreparedPart, WaitingMessage};
-pub(crate) use self::entry::{DeliveryTarget, EntryTask, Indexes, TaskAction, TaskResult, WaitReason};
+use self::entry::{OpenPart, PartState, PreparedPart, WaitingMessage};
+pub use self::key_shared::KeyRanges;
 use self::key_shared::KeyRouter;
-pub use self::key_shared::{KeyHash, KeyRanges};
-pub(crate) use self::message_status::{MessageStatus, StartReason};
+use self::message_status::StartReason;
 use self::pausing::DeliveryPause;
-use self::recipients::{Recipient, Recipients};
+use self::recipients::Recipients;
 use super::SubscriptionType;
 use super::consumer_state::ConsumerState;
-use super::outbound_entry::BatchExtent;
 use super::part::Part;
 use super::quarantine_state::QuarantineState;
 use super::snapshot::CursorSnapshot;
 use crate::metrics::SubscriptionMetrics;
 use crate::rate_meter::OutgoingCounters;
-use crate::stats::{FilterStats, PausedStats};
+use crate::stats::PausedStats;
 
 /// The dispatcher's next action.
 #[derive(Debug, PartialEq, Eq)]
@@ -304,7 +302,7 @@ impl DispatchState {
                     cursor.aliased.push(AliasedPart { position, messages, alias, indexes: open.indexes() });
                 }
                 None if open.len() < u64::from(messages) => {
-                    cursor.partly_acked.push((position, open.indexes()))
+                    cursor.partly_acked.push((position, open.indexes()));
                 }
                 None => {}
             }

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tracing::{debug, warn};
 use weir_filter::{Failure, Outcome, TopicName};
+use weir_pipeline::Indexes;
 use weir_store::{MessagePosition, Position, QuarantineRow};
 
-use super::dispatch_state::{EntryTask, Indexes};
+use super::task::TaskTag;
 
 /// Maximum number of messages logged per second, across all topics. A filter may fail on every message, and
 /// again on each retry; the counters include all failures.
@@ -48,7 +49,7 @@ impl LogRateLimit {
 pub(super) fn log_failures(
     topic: &TopicName,
     subscription: &str,
-    task: &EntryTask,
+    tag: &TaskTag,
     indexes: &Indexes,
     outcomes: &[Outcome],
 ) {
@@ -63,9 +64,9 @@ pub(super) fn log_failures(
         if !matches!(**failure, Failure::Failed { .. }) {
             continue;
         }
-        let Position { ledger, entry } = task.entry.position;
+        let Position { ledger, entry } = tag.part.position;
         let index = indexes.stored_index(i).unwrap_or(i);
-        if task.failed_before.binary_search(&index).is_ok() {
+        if tag.failed_before.binary_search(&index).is_ok() {
             debug!(%topic, subscription, ledger, entry, index, %failure, "filter failed on a message again");
             continue;
         }

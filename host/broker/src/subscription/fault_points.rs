@@ -4,11 +4,11 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FaultPoint {
     /// Quarantine rows and their cursor are about to be written.
-    BeforeRowsWrite,
+    BeforeRows,
     /// Quarantine rows and their cursor have been written, but no caller has been notified.
-    AfterRowsWrite,
+    AfterRows,
     /// A seek has been written, but the rows of the messages that it reopened still exist.
-    AfterSeekWrite,
+    AfterSeek,
 }
 
 /// The hook that runs at each fault point. Production code sets none.

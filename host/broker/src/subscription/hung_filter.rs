@@ -12,12 +12,12 @@ use weir_filter::{EvaluationHandle, OnFailure, Panicked, Pinned};
 
 use super::Subscription;
 use super::dispatch::{DispatcherState, PAUSE_POLL_INTERVAL};
-use super::evaluate::BatchResult;
+use super::evaluate::EvaluatedBatch;
 
 /// An abandoned worker job and the id of the filter that it hangs in. That filter receives no further batch
 /// from this subscription until the job returns.
 #[derive(Default)]
-pub(super) struct AbandonedJob(Option<(u64, EvaluationHandle<BatchResult>)>);
+pub(super) struct AbandonedJob(Option<(u64, EvaluationHandle<EvaluatedBatch>)>);
 
 impl AbandonedJob {
     /// Returns the id of the filter that must not be called.
@@ -32,9 +32,9 @@ impl AbandonedJob {
 pub(super) async fn outcome(
     subscription: &Arc<Subscription>,
     chain: &Pinned,
-    mut job: EvaluationHandle<BatchResult>,
+    mut job: EvaluationHandle<EvaluatedBatch>,
     dispatcher: &mut DispatcherState,
-) -> Option<Result<BatchResult, Panicked>> {
+) -> Option<Result<EvaluatedBatch, Panicked>> {
     let outcome = tokio::select! {
         biased;
         outcome = job.wait() => outcome,

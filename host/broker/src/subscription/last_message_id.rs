@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout, timeout_at};
+use weir_pipeline::{BatchExtent, PartialBatches};
 use weir_store::Position;
 
-use super::outbound_entry::{BatchExtent, PartialBatches};
 use super::{Subscription, TopicBounds};
 use crate::error::BrokerError;
 

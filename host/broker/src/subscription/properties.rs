@@ -20,14 +20,17 @@ fn prefix(topic: TopicId) -> String {
 }
 
 /// Reads the properties of all subscriptions of a topic, by subscription name.
-pub(crate) fn read(records: &Records, topic: TopicId) -> Result<BTreeMap<String, Properties>, BrokerError> {
+pub(crate) fn read_properties(
+    records: &Records,
+    topic: TopicId,
+) -> Result<BTreeMap<String, Properties>, BrokerError> {
     let prefix = prefix(topic);
     let found = records.scan::<Properties>(TABLE, &prefix)?;
     Ok(found.into_iter().map(|(key, properties)| (key[prefix.len()..].to_owned(), properties)).collect())
 }
 
 /// Writes a subscription's properties, or deletes the record if there are none. Blocks on disk I/O.
-pub(crate) fn write(
+pub(crate) fn write_properties(
     records: &Records,
     topic: TopicId,
     subscription: &str,
@@ -43,7 +46,7 @@ pub(crate) fn write(
 }
 
 /// Deletes the properties of all subscriptions of a deleted topic.
-pub(crate) fn delete_all(records: &Records, topic: TopicId) -> Result<(), BrokerError> {
+pub(crate) fn delete_properties(records: &Records, topic: TopicId) -> Result<(), BrokerError> {
     Ok(records.delete_all(TABLE, &prefix(topic))?)
 }
 
@@ -56,7 +59,7 @@ impl Subscription {
     /// Replaces the properties. The caller must hold the topic's change lock. Blocks on disk I/O.
     pub(crate) fn set_properties(&self, properties: Properties) -> Result<(), BrokerError> {
         if self.durable {
-            write(&self.topic.context.records, self.topic.id, &self.name, &properties)?;
+            write_properties(&self.topic.context.records, self.topic.id, &self.name, &properties)?;
         }
         *self.properties.lock() = Arc::new(properties);
         Ok(())

@@ -1,7 +1,5 @@
 //! Quarantine administration: listing, releasing and dropping quarantined messages.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use weir_store::{MessagePosition, Position, QuarantineRow, StoreError};
 
@@ -168,12 +166,4 @@ impl Subscription {
 
 fn with_entry_sizes(rows: Rows) -> Vec<(MessagePosition, u32)> {
     rows.into_iter().map(|(location, row)| (location, row.messages)).collect()
-}
-
-/// Resolves once the cursor has been persisted at `version`.
-pub(crate) async fn wait_until_persisted(
-    subscription: Arc<Subscription>,
-    version: u64,
-) -> Result<(), BrokerError> {
-    if subscription.durable { cursor::wait_until_persisted(subscription, version).await } else { Ok(()) }
 }

@@ -6,30 +6,16 @@
 //! the row change stays here and is included in every attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use weir_filter::{Failure, FilterVersion};
+use weir_filter::Failure;
+use weir_pipeline::WithholdCause;
 use weir_store::{MessagePosition, Position, QuarantineChanges, QuarantineRow};
 
 use super::cursor::SeekTarget;
-use super::dispatch_state::WaitReason;
 
 /// Maximum number of unpersisted row changes. A row takes about 300 bytes and at most 2.5 KiB. At the limit,
 /// no further message is quarantined until the store accepts writes again.
 const MAX_UNWRITTEN: usize = 8192;
-
-/// The reason why a message is withheld or quarantined.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum WithholdCause {
-    /// A filter failed on the message when it was evaluated alone.
-    FilterFailed(Arc<Failure>),
-    /// The entry cannot be decoded or rewritten.
-    Unreadable(Arc<str>),
-    /// This filter rescheduled the message repeatedly.
-    Rescheduled(FilterVersion),
-    /// The filter was not called, for example because other messages of the batch used up the time.
-    NotEvaluated,
-}
 
 /// Row kind for an entry that cannot be decoded. Other rows hold the kind of filter failure.
 const KIND_UNREADABLE: &str = "unreadable";
@@ -37,81 +23,53 @@ const KIND_UNREADABLE: &str = "unreadable";
 /// Row kind for a message that was rescheduled too often.
 const KIND_RESCHEDULED: &str = "rescheduled";
 
-impl WithholdCause {
-    /// Classifies the failure for which a chain withheld a message.
-    pub(crate) fn row_version(failure: &Arc<Failure>) -> Self {
-        match **failure {
-            Failure::Failed { .. } => Self::FilterFailed(Arc::clone(failure)),
-            Failure::NotEvaluated { .. }
-            | Failure::Unavailable(_)
-            | Failure::CircuitOpen { .. }
-            | Failure::Hung { .. } => Self::NotEvaluated,
-        }
-    }
-
-    /// Returns the cause to record if a waiting message is quarantined, or `None` if this kind of wait never
-    /// leads to quarantine.
-    pub(crate) fn for_quarantine(wait: &WaitReason) -> Option<Self> {
-        match wait {
-            WaitReason::Delayed(_) | WaitReason::NotEvaluated(_) | WaitReason::Blocked => None,
-            WaitReason::Reschedule(_, filter) => Some(Self::Rescheduled(filter.clone())),
-            WaitReason::Withhold(cause) | WaitReason::Quarantine(cause) => Some(cause.clone()),
-        }
-    }
-
-    /// Returns whether the message itself failed, so that the attempt counts towards quarantine.
-    pub(crate) fn counts_as_attempt(&self) -> bool {
-        !matches!(self, Self::NotEvaluated)
-    }
-
-    /// Builds the row for a message that is being quarantined. Times are in milliseconds since the Unix
-    /// epoch.
-    pub(crate) fn row(
-        &self,
-        messages: u32,
-        first_withheld_at: u64,
-        quarantined_at: u64,
-        attempts: u32,
-    ) -> QuarantineRow {
-        let mut row = QuarantineRow {
-            messages,
-            first_withheld_at,
-            quarantined_at,
-            attempts,
-            kind: String::new(),
-            class: String::new(),
-            version: String::new(),
-            sha256: String::new(),
-            reason: String::new(),
-        };
-        match self {
-            Self::FilterFailed(failure) => {
-                row.reason = failure.to_string();
-                if let Failure::Failed { class, identity, cause: broke } = &**failure {
-                    row.kind = broke.kind.as_str().to_owned();
-                    row.class = class.to_string();
-                    row.version.clone_from(&identity.version);
-                    row.sha256.clone_from(&identity.sha256);
-                    row.reason.clone_from(&broke.reason);
-                }
+/// Builds the row for a message that is being quarantined. Times are in milliseconds since the Unix
+/// epoch.
+pub(crate) fn quarantine_row(
+    cause: &WithholdCause,
+    messages: u32,
+    first_withheld_at: u64,
+    quarantined_at: u64,
+    attempts: u32,
+) -> QuarantineRow {
+    let mut row = QuarantineRow {
+        messages,
+        first_withheld_at,
+        quarantined_at,
+        attempts,
+        kind: String::new(),
+        class: String::new(),
+        version: String::new(),
+        sha256: String::new(),
+        reason: String::new(),
+    };
+    match cause {
+        WithholdCause::FilterFailed(failure) => {
+            row.reason = failure.to_string();
+            if let Failure::Failed { class, identity, cause } = &**failure {
+                row.kind = cause.kind.as_str().to_owned();
+                row.class = class.to_string();
+                row.version.clone_from(&identity.version);
+                row.sha256.clone_from(&identity.sha256);
+                row.reason.clone_from(&cause.reason);
             }
-            Self::Unreadable(reason) => {
-                row.kind = KIND_UNREADABLE.to_owned();
-                row.reason = reason.to_string();
-            }
-            Self::Rescheduled(filter) => {
-                row.kind = KIND_RESCHEDULED.to_owned();
-                row.class = filter.class.to_string();
-                if let Some(identity) = &filter.identity {
-                    row.version.clone_from(&identity.version);
-                    row.sha256.clone_from(&identity.sha256);
-                }
-                row.reason = "the filter rescheduled the message again".to_owned();
-            }
-            Self::NotEvaluated => {}
         }
-        row
+        WithholdCause::Unreadable(reason) => {
+            row.kind = KIND_UNREADABLE.to_owned();
+            row.reason = reason.to_string();
+        }
+        WithholdCause::Rescheduled(filter) => {
+            row.kind = KIND_RESCHEDULED.to_owned();
+            row.class = filter.class.to_string();
+            if let Some(identity) = &filter.identity {
+                row.version.clone_from(&identity.version);
+                row.sha256.clone_from(&identity.sha256);
+            }
+            row.reason = "the filter rescheduled the message again".to_owned();
+        }
+        WithholdCause::NotEvaluated => {}
     }
+    row
 }
 
 /// The number of quarantine rows, and their unpersisted changes.

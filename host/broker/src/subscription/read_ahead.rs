@@ -9,14 +9,13 @@
 use std::sync::Arc;
 
 use tokio::task::JoinHandle;
-
+use weir_pipeline::DecodedMessages;
 use weir_store::{Position, StoredEntry};
 
+use super::Subscription;
+use super::cursor::next;
 use super::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES};
 use super::dispatch_state::NextAction;
-use super::{Subscription, next};
-
-use crate::decoder::DecodedMessages;
 use crate::delivery_budget::{ConnectionBudget, Reservation, cost};
 
 /// The result of a read-ahead, with its memory reservation.

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use weir_pipeline::Indexes;
 use weir_store::{AliasedPart, CursorState, MessagePosition, Position};
 
 use super::cursor::{before, next};
-use super::dispatch_state::Indexes;
 use super::part::Part;
 
 /// The acknowledged ranges, partly acknowledged batches and aliased parts of a loaded cursor.
@@ -174,7 +174,7 @@ mod tests {
                     cursor.acked_ranges.push((after, at(entry)));
                 }
                 (unacked_count, _) if unacked_count < messages(entry) as usize => {
-                    cursor.partly_acked.push((at(entry), unacked))
+                    cursor.partly_acked.push((at(entry), unacked));
                 }
                 _ => {}
             }

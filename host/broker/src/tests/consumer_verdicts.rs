@@ -16,7 +16,7 @@ use weir_filter::OnFailure;
 
 use super::harness::*;
 use crate::delivery_budget::DeliveryBudget;
-use crate::subscription::millis;
+use crate::subscription::consumer_state::millis;
 use crate::*;
 
 /// Creates the test filter, which reads the message text from the field `text`.

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use weir_filter::OnFailure;
 
 use super::harness::*;
-use crate::subscription::{FaultHook, FaultPoint};
+use crate::subscription::fault_points::{FaultHook, FaultPoint};
 use crate::*;
 
 /// Environment variable that passes the case number and the data directory to the child process.
@@ -32,15 +32,15 @@ use Operation::{Dropping, Quarantining, Releasing, Seeking};
 /// Operation, fault point, and the expected quarantine and backlog sizes after the crash. Two messages make
 /// the filter fail.
 const CASES: [(Operation, FaultPoint, u64, u64); 8] = [
-    (Quarantining, FaultPoint::BeforeRowsWrite, 0, 2),
-    (Quarantining, FaultPoint::AfterRowsWrite, 2, 0),
-    (Releasing, FaultPoint::BeforeRowsWrite, 2, 0),
-    (Releasing, FaultPoint::AfterRowsWrite, 0, 2),
-    (Dropping, FaultPoint::BeforeRowsWrite, 2, 0),
-    (Dropping, FaultPoint::AfterRowsWrite, 0, 0),
+    (Quarantining, FaultPoint::BeforeRows, 0, 2),
+    (Quarantining, FaultPoint::AfterRows, 2, 0),
+    (Releasing, FaultPoint::BeforeRows, 2, 0),
+    (Releasing, FaultPoint::AfterRows, 0, 2),
+    (Dropping, FaultPoint::BeforeRows, 2, 0),
+    (Dropping, FaultPoint::AfterRows, 0, 0),
     // The seek goes to the first entry, so the backlog includes the acknowledged message.
-    (Seeking, FaultPoint::AfterSeekWrite, 0, 3),
-    (Seeking, FaultPoint::BeforeRowsWrite, 0, 3),
+    (Seeking, FaultPoint::AfterSeek, 0, 3),
+    (Seeking, FaultPoint::BeforeRows, 0, 3),
 ];
 
 #[test]

@@ -35,7 +35,7 @@ use weir_store::Options;
 
 use super::consumer_verdicts::regions;
 use crate::delivery_budget::DeliveryBudget;
-use crate::subscription::FaultHook;
+use crate::subscription::fault_points::FaultHook;
 use crate::*;
 
 /// Timeout for every wait. It is far longer than any step takes, so reaching it is a failure.
@@ -416,7 +416,7 @@ impl Harness {
             options,
             steps,
         );
-        Self { extensions, bindings, index, evaluated, open, broker: broker.unwrap(), dir: dir }
+        Self { extensions, bindings, index, evaluated, open, broker: broker.unwrap(), dir }
     }
 
     /// Restarts the broker without a graceful shutdown, as after `kill -9`.

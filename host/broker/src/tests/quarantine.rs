@@ -102,7 +102,7 @@ async fn released_messages_are_evaluated_by_the_active_binding() {
     let delivery = client.next().await;
     assert_eq!((is_alias(delivery.position), texts(&delivery.entry)), (true, vec!["bad2".to_owned()]));
     client.ack(positions[1], None).await;
-    assert_eq!(client.consumer.mark_delete(), subscription::before(positions[1]));
+    assert_eq!(client.consumer.mark_delete(), subscription::cursor::before(positions[1]));
     let stats = until(&topic, |_| true).await;
     assert_eq!(
         (stats.msg_backlog, stats.filter.quarantined_now),

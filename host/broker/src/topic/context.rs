@@ -10,14 +10,15 @@ use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use weir_filter::{Bindings, TopicName, Workers};
+use weir_pipeline::{EntryDecoder, Sequence};
 use weir_store::{
     AppendSequence, CursorState, EntryLog, Position, Records, StoreError, StoredEntry, TopicId, WritePermit,
 };
 
+use super::deduplication::Deduplicator;
 use crate::broker::BrokerOptions;
 use crate::decisions::DecisionLogs;
 use crate::decoded_cache::{CacheUsers, DecodedCache};
-use crate::decoder::{EntryDecoder, Sequence};
 use crate::delivery_budget::DeliveryBudget;
 use crate::dry_run::DryRuns;
 use crate::error::BrokerError;
@@ -29,9 +30,9 @@ use crate::policies::TopicPolicies;
 use crate::producer::ProducerInfo;
 use crate::rate_meter::RateMeter;
 use crate::schemas::SchemaRegistry;
-use crate::subscription::{FaultHook, LastEntry, SeekTo, SubscriptionStart, TopicBounds, before, next};
-
-use super::deduplication::Deduplicator;
+use crate::subscription::cursor::{before, next};
+use crate::subscription::fault_points::FaultHook;
+use crate::subscription::{LastEntry, SeekTo, SubscriptionStart, TopicBounds};
 
 /// The services and state that all topics share.
 pub(crate) struct BrokerContext {

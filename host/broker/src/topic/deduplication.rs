@@ -18,12 +18,12 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use weir_pipeline::Sequence;
 use weir_store::{Position, Records, TopicId};
 
-use super::TopicCore;
-use crate::decoder::Sequence;
+use super::context::TopicCore;
 use crate::error::BrokerError;
-use crate::subscription::next;
+use crate::subscription::cursor::next;
 
 const SEQUENCES: &str = "sequence-ids";
 

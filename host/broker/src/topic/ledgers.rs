@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering;
 
 use weir_store::{Position, RolloverCondition};
 
-use super::{BrokerContext, Topic, TopicCore};
+use super::Topic;
+use super::context::{BrokerContext, TopicCore};
 use crate::error::BrokerError;
 use crate::internal_stats::{InternalCursor, InternalStats};
 use crate::retention::{Retention, now};

@@ -9,7 +9,8 @@ use tokio::sync::Semaphore;
 use weir_store::{LedgerInfo, LocalCopy, Position, StoreError};
 use weir_threshold::{LedgerState, Status, candidates, due};
 
-use super::{Topic, TopicCore};
+use super::Topic;
+use super::context::TopicCore;
 use crate::error::BrokerError;
 use crate::internal_stats::format_position;
 use crate::retention::now;

@@ -15,8 +15,7 @@ use tokio::sync::oneshot;
 use weir_filter::TopicName;
 use weir_store::{Records, TopicId};
 
-use super::deduplication;
-use super::{MAX_PRODUCERS, Topic, check_client};
+use super::{MAX_PRODUCERS, Topic, check_client, deduplication};
 use crate::error::BrokerError;
 use crate::producer::{Producer, ProducerInfo};
 use crate::stats::ClientOrigin;

@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering;
 
 use weir_store::CursorFilterState;
 
-use super::{Topic, TopicCore, TopicLifecycle, TopicState, check_client};
+use super::context::{TopicCore, TopicLifecycle};
+use super::{Topic, TopicState, check_client};
 use crate::catalogue::check_properties_of;
 use crate::error::BrokerError;
-use crate::subscription::{
-    Consumer, ConsumerOptions, Deliveries, MAX_SUBSCRIPTION_NAME_BYTES, Properties, Subscription,
-    SubscriptionStart, write_properties,
-};
+use crate::subscription::consumer::{Consumer, Deliveries};
+use crate::subscription::properties::{Properties, write_properties};
+use crate::subscription::{ConsumerOptions, MAX_SUBSCRIPTION_NAME_BYTES, Subscription, SubscriptionStart};
 
 /// Guard for a newly created subscription. Dropping it removes a non-durable subscription that has no
 /// consumer, because the client may have disconnected during the creation.

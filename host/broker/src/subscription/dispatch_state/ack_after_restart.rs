@@ -5,10 +5,11 @@
 //! The cursor does not track each delivery. After a crash with consumers connected, any entry may have been
 //! sent. If one of them received rewritten batches, any batch may have been rewritten: see `batch_index`.
 
+use weir_pipeline::Indexes;
 use weir_store::{CursorFilterState, CursorState, Position};
 
+use super::DispatchState;
 use super::batch_index::Numbering;
-use super::{DispatchState, Indexes};
 
 /// The deliveries that the previous process may have made.
 #[derive(Clone, Copy, Debug, Default)]

@@ -6,12 +6,15 @@
 
 use std::sync::Arc;
 
+use weir_pipeline::Indexes;
 use weir_store::Position;
 
-use super::super::cursor::{before, next};
-use super::super::part::is_alias;
-use super::super::{Ack, AckKind};
-use super::{ConsumerClosed, DispatchState, Indexes, OpenPart, Part, PartState, Recipient, WaitingMessage};
+use super::entry::{OpenPart, PartState, WaitingMessage};
+use super::recipients::Recipient;
+use super::{ConsumerClosed, DispatchState};
+use crate::subscription::consumer::{Ack, AckKind};
+use crate::subscription::cursor::{before, next};
+use crate::subscription::part::{Part, is_alias};
 
 /// Maximum number of retained acknowledgements for unread entries, which clients send after a broker restart.
 /// Entries beyond the limit are redelivered.

@@ -3,10 +3,11 @@
 use tokio::time::Instant;
 use weir_store::{AliasedPart, MessagePosition, Position};
 
-use super::super::cursor::before;
-use super::super::part::is_alias;
+use super::DispatchState;
 use super::batch_index::Numbering;
-use super::{Deferral, DispatchState, OpenPart, Part, PartState, WaitingMessage};
+use super::entry::{Deferral, OpenPart, PartState, WaitingMessage};
+use crate::subscription::cursor::before;
+use crate::subscription::part::{Part, is_alias};
 
 impl DispatchState {
     /// Returns the open part with this client-visible id.

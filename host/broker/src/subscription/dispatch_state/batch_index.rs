@@ -4,8 +4,9 @@
 //! that it contains. An acknowledgement does not identify the delivery that it answers, so it is applied only
 //! if it is unambiguous.
 
-use super::super::Ack;
-use super::Indexes;
+use weir_pipeline::Indexes;
+
+use crate::subscription::consumer::Ack;
 
 /// The numbering under which clients may hold a part.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,13 +10,14 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use tokio::time::Instant;
+use weir_pipeline::{Chunk, MessageHash, TaskAction, WaitReason, WithholdCause};
 use weir_store::Position;
 
-use super::super::consumer_state::ConsumerState;
-use super::super::evaluate;
-use super::super::quarantine_state::WithholdCause;
-use super::{DispatchState, EntryTask, OpenPart, Part, PartState, TaskAction, TaskResult, WaitReason};
-use crate::decoder::{Chunk, MessageHash};
+use super::DispatchState;
+use super::entry::{OpenPart, PartState};
+use crate::subscription::consumer_state::ConsumerState;
+use crate::subscription::part::Part;
+use crate::subscription::task::{EntryTask, TaskResult};
 
 /// Maximum number of verdicts retained for messages whose last chunk has not arrived. The oldest is evicted
 /// first. A producer that stops mid-message never sends the last chunk.
@@ -156,7 +157,7 @@ impl DispatchState {
         let mut evaluating = BTreeSet::new();
         let mut remaining = Vec::with_capacity(tasks.len());
         for task in std::mem::take(tasks) {
-            let position = task.entry.position;
+            let position = task.tag.part.position;
             let Some(chunk) =
                 self.chunks.get(position).copied().filter(|_| matches!(task.action, TaskAction::Evaluate(_)))
             else {
@@ -174,17 +175,19 @@ impl DispatchState {
             let first = self.chunks.messages.get(&chunk.message).and_then(|chunks| chunks.first);
             if is_assembled && first.is_some_and(|first| first > position) {
                 // This chunk belongs to a message that the producer has restarted.
-                results.push(evaluate::reject(task));
+                results.push(task.reject());
                 continue;
             }
             match self.first_chunk_verdict(chunk.message) {
                 None => remaining.push(task),
-                Some(ChunkVerdict::Accepted) => results.extend(evaluate::accept_all(vec![task])),
-                Some(ChunkVerdict::Rejected) => results.push(evaluate::reject(task)),
-                Some(ChunkVerdict::Quarantined(cause)) => results.push(evaluate::quarantine(task, &cause)),
+                Some(ChunkVerdict::Accepted) => results.push(task.accept()),
+                Some(ChunkVerdict::Rejected) => results.push(task.reject()),
+                Some(ChunkVerdict::Quarantined(cause)) => {
+                    results.push(task.wait(&WaitReason::Quarantine(cause)));
+                }
                 Some(ChunkVerdict::Waiting(until)) => {
                     let delay = until.saturating_duration_since(now);
-                    results.push(evaluate::wait(task, &WaitReason::Delayed(delay)));
+                    results.push(task.wait(&WaitReason::Delayed(delay)));
                 }
             }
         }
@@ -237,7 +240,7 @@ impl DispatchState {
         for other in self.other_chunks(part) {
             match self.open.get(&other).map(|open| open.state) {
                 Some(PartState::Dispatched { consumer_id: seat, .. }) => {
-                    affinity = ChunkAffinity::Consumer(seat)
+                    affinity = ChunkAffinity::Consumer(seat);
                 }
                 Some(_) if other < part => return ChunkAffinity::Blocked,
                 _ => {}

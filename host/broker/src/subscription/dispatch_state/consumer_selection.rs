@@ -2,14 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use weir_pipeline::{BatchForms, KeyHash, PartialBatches, RenderedEntry};
 use weir_store::Position;
 
-use super::super::consumer_state::ConsumerState;
-use super::super::outbound_entry::{BatchForms, PartialBatches, RenderedEntry};
-use super::super::{Delivery, SubscriptionType};
+use super::DispatchState;
 use super::chunks::ChunkAffinity;
-use super::{DispatchState, KeyHash, KeyRanges, Part, PartState, PreparedPart};
+use super::entry::{PartState, PreparedPart};
+use super::key_shared::KeyRanges;
 use crate::delivery_budget::{ConnectionBudget, Reservation};
+use crate::subscription::SubscriptionType;
+use crate::subscription::consumer::Delivery;
+use crate::subscription::consumer_state::ConsumerState;
+use crate::subscription::part::Part;
 
 impl DispatchState {
     /// Returns whether several consumers receive entries concurrently and acknowledge them individually.
@@ -199,7 +203,7 @@ impl DispatchState {
                 Some(id) => self.dispatch_to(id, part, prepared),
                 // Later parts may overtake this one.
                 None if !has_earlier_ready && affinity != ChunkAffinity::Any => {
-                    skipped.push((part, prepared))
+                    skipped.push((part, prepared));
                 }
                 None => {
                     self.prepared.insert(part, prepared);

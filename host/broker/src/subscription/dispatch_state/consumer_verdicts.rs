@@ -18,15 +18,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weir_pipeline::{TaskAction, WaitReason};
 
-use super::super::consumer_state::ConsumerState;
-use super::super::evaluate;
 use super::chunks::ChunkAffinity;
-use super::{
-    DispatchLimits, DispatchState, EntryTask, OpenPart, Part, PartState, SubscriptionType, TaskAction,
-    TaskResult, WaitReason, WaitingMessage,
-};
+use super::entry::{OpenPart, PartState, WaitingMessage};
+use super::{DispatchLimits, DispatchState};
 use crate::delivery_budget::ConnectionBudget;
+use crate::subscription::SubscriptionType;
+use crate::subscription::consumer_state::ConsumerState;
+use crate::subscription::part::Part;
+use crate::subscription::task::{EntryTask, TaskResult};
 
 /// Retry delay for an entry whose eligible consumers are all unavailable. It grows by this amount per
 /// `MESSAGES_PER_DELAY_STEP` waiting messages, because each retry reads them again.
@@ -57,7 +58,7 @@ impl DispatchState {
             * u32::try_from(1 + self.rescheduled / MESSAGES_PER_DELAY_STEP).unwrap_or(u32::MAX);
         let (mut assigned, mut unassigned) = (Vec::with_capacity(tasks.len()), Vec::new());
         for mut task in std::mem::take(tasks) {
-            let part = task.part;
+            let part = task.tag.part;
             let target = match (self.affinity(part), &self.keys) {
                 (ChunkAffinity::Consumer(id), _) => self.consumers.get(&id).map(|consumer| (id, consumer)),
                 (_, Some(keys)) => keys.owner_of(part).and_then(|id| Some((id, self.consumers.get(&id)?))),
@@ -69,7 +70,7 @@ impl DispatchState {
                     let next = next.min_by_key(|(_, (_, consumer, _))| consumer.priority).map(|(i, _)| i);
                     next.map(|next| {
                         let (id, consumer, permits) = available.remove(next);
-                        let permits = permits - i64::from(task.entry.messages);
+                        let permits = permits - i64::from(task.messages);
                         available.extend((is_alone || permits > 0).then_some((id, consumer, permits)));
                         (id, consumer)
                     })
@@ -78,7 +79,7 @@ impl DispatchState {
             match target {
                 Some((id, consumer)) => task.target.consumer = Some((id, Arc::clone(&consumer.identity))),
                 None if matches!(task.action, TaskAction::Evaluate(_)) => {
-                    unassigned.push(evaluate::wait(task, &WaitReason::NotEvaluated(delay)));
+                    unassigned.push(task.wait(&WaitReason::NotEvaluated(delay)));
                     continue;
                 }
                 None => {}

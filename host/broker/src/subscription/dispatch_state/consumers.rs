@@ -4,9 +4,11 @@ use std::time::{Duration, SystemTime};
 
 use weir_store::Position;
 
-use super::super::Delivery;
-use super::super::consumer_state::ConsumerState;
-use super::{ConsumerClosed, DispatchState, OpenPart, Part, PartState};
+use super::entry::{OpenPart, PartState};
+use super::{ConsumerClosed, DispatchState};
+use crate::subscription::consumer::Delivery;
+use crate::subscription::consumer_state::ConsumerState;
+use crate::subscription::part::Part;
 
 /// Some readers never acknowledge masked batches. Above these numbers of open parts and messages, a reader's
 /// oldest parts are completed.

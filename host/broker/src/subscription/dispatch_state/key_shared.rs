@@ -15,12 +15,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::RangeInclusive;
 
+use weir_pipeline::KeyHash;
 use weir_store::Position;
 
-use super::Part;
-
-/// The hash of a key, in Pulsar's range of 65,536 slots. The host computes it.
-pub type KeyHash = u16;
+use crate::subscription::part::Part;
 
 /// The key hash ranges that a consumer claims.
 pub type KeyRanges = Vec<RangeInclusive<KeyHash>>;

@@ -5,9 +5,11 @@ use std::time::SystemTime;
 use tokio::time::Instant;
 use weir_store::MessagePosition;
 
-use super::super::consumer_state::millis;
-use super::{DispatchState, Part, PartState};
+use super::DispatchState;
+use super::entry::PartState;
 use crate::stats::PausedStats;
+use crate::subscription::consumer_state::millis;
+use crate::subscription::part::Part;
 
 /// The reason why the entries before a subscription's start position were not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,7 +2,8 @@
 
 use weir_store::Position;
 
-use super::{DispatchState, PartState};
+use super::DispatchState;
+use super::entry::PartState;
 
 impl DispatchState {
     /// Returns whether any consumer has permits, however slow its connection is, or has not sent its first

@@ -3,17 +3,17 @@
 use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
+use weir_pipeline::{FilterStats, Indexes, TaskAction, WaitReason, WithholdCause};
 use weir_store::{MessagePosition, Position};
 
-use super::super::consumer_state::millis;
-use super::super::quarantine_state::WithholdCause;
 use super::chunks::ChunkVerdict;
-use super::{
-    Deferral, DispatchLimits, DispatchState, Indexes, OpenPart, PartState, PreparedPart, SubscriptionType,
-    TaskAction, TaskResult, WaitReason, WaitingMessage, consumer_verdicts,
-};
+use super::entry::{Deferral, OpenPart, PartState, PreparedPart, WaitingMessage};
+use super::{DispatchLimits, DispatchState, consumer_verdicts};
 use crate::delivery_budget::{Reservation, cost};
-use crate::stats::FilterStats;
+use crate::subscription::SubscriptionType;
+use crate::subscription::consumer_state::millis;
+use crate::subscription::quarantine_state::quarantine_row;
+use crate::subscription::task::TaskResult;
 
 /// Maximum factor by which the read size grows if filters reject nearly everything. With small batches,
 /// hand-offs between threads would take most of the time.
@@ -58,7 +58,7 @@ impl DispatchState {
     }
 
     fn apply_one(&mut self, result: TaskResult, reservation: &mut Reservation, now: Instant) {
-        let part = result.part;
+        let part = result.tag.part;
         if !result.waits.is_empty() {
             self.record_held_back();
         }
@@ -109,7 +109,7 @@ impl DispatchState {
                     self.record_deferred(part.position);
                 }
                 self.set_state(part, PartState::Waiting(until));
-                if result.is_delayed
+                if result.tag.is_delayed
                     && let Some(keys) = &mut self.keys
                 {
                     keys.let_others_overtake(part);
@@ -121,7 +121,7 @@ impl DispatchState {
 
     /// Advances the frontier to a newly read entry, and opens the entry unless it is complete.
     fn open_new(&mut self, result: &TaskResult) {
-        let (part, position) = (result.part, result.part.position);
+        let (part, position) = (result.tag.part, result.tag.part.position);
         self.frontier = Some(position);
         // Rejected entries are not tracked, because a filter may reject nearly all.
         let is_rejected = result.is_rejected() && self.keys.is_none() && !self.chunks.is_chunk(position);
@@ -129,11 +129,11 @@ impl DispatchState {
             self.version += 1;
             return;
         }
-        let (TaskAction::Evaluate(unacked) | TaskAction::Deliver(unacked)) = &result.action;
+
         let open = OpenPart {
-            is_reduced: self.may_be_reduced(position, unacked),
+            is_reduced: self.may_be_reduced(position, result.action.indexes()),
             deferred: self.may_be_deferred(position).then(Deferral::default),
-            ..OpenPart::new(result.previous, result.messages, self.numbering_of_new(position))
+            ..OpenPart::new(result.tag.previous, result.messages, self.numbering_of_new(position))
         };
         self.open.insert(part, open);
         self.open_messages += u64::from(result.messages);
@@ -148,8 +148,8 @@ impl DispatchState {
 
     /// Sorts the `evaluated` messages into accepted, waiting, quarantined and complete.
     fn apply_verdicts(&mut self, result: &TaskResult, evaluated: &Indexes, now: Instant) {
-        let position = result.part.position;
-        let Some(open) = self.open.get_mut(&result.part) else { return };
+        let position = result.tag.part.position;
+        let Some(open) = self.open.get_mut(&result.tag.part) else { return };
         let try_next_consumer = consumer_verdicts::record_decline(self.kind, &self.consumers, open, result);
         let mut before = std::mem::take(&mut open.waiting);
         before.sort_unstable_by_key(|waiting| waiting.index);
@@ -173,12 +173,12 @@ impl DispatchState {
             let withheld_before = previous.is_some_and(|previous| previous.was_withheld);
             self.filter.failed_withheld += u64::from(waiting.was_withheld && !withheld_before);
             waiting.was_withheld |= withheld_before;
-            waiting.is_delayed = result.is_delayed;
+            waiting.is_delayed = result.tag.is_delayed;
             if self.limits.is_due_for_quarantine(&waiting)
                 && self.quarantine.has_capacity(self.limits.max_quarantined)
                 && let Some(cause) = WithholdCause::for_quarantine(wait)
             {
-                let row = cause.row(open.messages, waiting.since, now_millis, waiting.attempts);
+                let row = quarantine_row(&cause, open.messages, waiting.since, now_millis, waiting.attempts);
                 self.chunks.record_verdict(position, ChunkVerdict::Quarantined(cause));
                 self.version += 1;
                 self.quarantine.put(MessagePosition { position, index: *index }, row, self.version);

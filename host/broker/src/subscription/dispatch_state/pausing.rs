@@ -4,9 +4,10 @@ use std::time::SystemTime;
 
 use tokio::time::Instant;
 
-use super::super::consumer_state::millis;
-use super::{DispatchState, PartState};
+use super::DispatchState;
+use super::entry::PartState;
 use crate::stats::PausedStats;
+use crate::subscription::consumer_state::millis;
 
 /// A pause of delivery at the cursor.
 pub(super) struct DeliveryPause {

@@ -5,11 +5,13 @@ use std::time::SystemTime;
 
 use weir_store::{MessagePosition, QuarantineChanges};
 
-use super::super::consumer_state::millis;
-use super::super::quarantine_state::QuarantineState;
+use super::DispatchState;
 use super::batch_index::Numbering;
-use super::{DispatchState, Part, WaitingMessage};
+use super::entry::WaitingMessage;
 use crate::stats::PausedStats;
+use crate::subscription::consumer_state::millis;
+use crate::subscription::part::Part;
+use crate::subscription::quarantine_state::QuarantineState;
 
 /// Number of rescheduled messages at which no new entries are read.
 const MAX_RESCHEDULED: usize = 100_000;

@@ -4,17 +4,22 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weir_pipeline::{BatchExtent, BatchForms, DeliveryTarget, Indexes, TaskAction};
 use weir_store::{CursorState, MessagePosition, Position, StoredEntry};
 
-use super::super::chunk_assembly::FollowingChunks;
-use super::super::cursor::{SeekTarget, next};
-use super::super::outbound_entry::{BatchExtent, BatchForms};
+use super::ack_after_restart::PreviousDeliveries;
 use super::batch_index::Numbering;
-use super::{
-    ChunkTracker, CursorSnapshot, DeliveryPause, DeliveryTarget, DispatchState, EntryTask, Indexes,
-    KeyRouter, NextAction, OpenPart, Part, PartState, PreparedPart, PreviousDeliveries, Recipients,
-    StartReason, TaskAction,
-};
+use super::chunks::ChunkTracker;
+use super::entry::{OpenPart, PartState, PreparedPart};
+use super::key_shared::KeyRouter;
+use super::message_status::StartReason;
+use super::pausing::DeliveryPause;
+use super::recipients::Recipients;
+use super::{DispatchState, NextAction};
+use crate::subscription::cursor::{SeekTarget, next};
+use crate::subscription::part::Part;
+use crate::subscription::snapshot::CursorSnapshot;
+use crate::subscription::task::{EntryTask, TaskTag, new_task};
 
 /// Number of open entries at which no new entries are read. Pulsar: `maxUnackedMessagesPerSubscription`,
 /// 200,000.
@@ -140,19 +145,11 @@ impl DispatchState {
                 self.snapshot.unaliased(position).filter(|_| !self.is_acked_early(position))
             {
                 let is_filtered = has_chain || self.may_be_reduced(position, &indexes);
-                tasks.push(EntryTask {
-                    part: Part::of(position),
-                    entry,
-                    decoded: None,
-                    previous,
-                    action: TaskAction::Evaluate(indexes),
-                    failed_before: Vec::new(),
-                    was_evaluated: false,
-                    target: DeliveryTarget::default(),
-                    chunks: FollowingChunks::None,
-                    forms: forms(needed, is_filtered, &self.numbering_of_new(position)),
-                    preserves_order: self.is_key_shared(),
-                });
+                let mut task = new_task(entry, indexes);
+                task.tag.previous = previous;
+                task.forms = forms(needed, is_filtered, &self.numbering_of_new(position));
+                task.preserves_order = self.is_key_shared();
+                tasks.push(task);
             }
             previous = Some(position);
         }
@@ -196,18 +193,19 @@ impl DispatchState {
                 let failed = open.waiting.iter().filter(|waiting| waiting.withheld_count > 0);
                 let mut failed_before: Vec<u32> = failed.map(|waiting| waiting.index).collect();
                 failed_before.sort_unstable();
-                tasks.push(EntryTask {
+                let was_evaluated = open.waiting.iter().all(|waiting| waiting.was_evaluated);
+                let tag = TaskTag {
                     part,
-                    entry: entry.clone(),
-                    decoded: None,
                     previous: open.previous,
-                    action,
                     failed_before,
-                    was_evaluated: open.waiting.iter().all(|waiting| waiting.was_evaluated),
+                    was_evaluated,
+                    is_delayed: false,
+                };
+                tasks.push(EntryTask {
                     target: DeliveryTarget { consumer: None, redelivery_count: open.redeliveries },
-                    chunks: FollowingChunks::None,
                     forms: forms(needed, has_chain || open.is_reduced, &open.numbering),
                     preserves_order: self.is_key_shared(),
+                    ..EntryTask::new(tag, entry.bytes.clone(), entry.messages, action)
                 });
                 if let Some(keys) = &mut self.keys {
                     keys.learn_key(part);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use weir_store::Position;
 
-use super::super::part::client_order;
+use crate::subscription::part::client_order;
 
 /// Maximum number of disconnected recipients that are tracked.
 const MAX_DISCONNECTED: usize = 16;

@@ -1,15 +1,12 @@
-//! Outbound entries: the bytes that consumers receive for a part, which are the stored entry, a masked batch
+//! Outbound entries: the bytes that consumers receive for an entry, which are the stored entry, a masked batch
 //! or a rewritten batch.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use weir_store::StoredEntry;
 
-use super::dispatch_state::Indexes;
-use super::evaluate::detached;
-use crate::decoded_cache::EntryHandle;
-use crate::decoder::DecodeError;
+use crate::decoder::{DecodeError, DecodedMessages};
+use crate::indexes::Indexes;
 
 /// The form in which a consumer receives a batch from which a filter has removed messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,19 +21,21 @@ pub enum PartialBatches {
     },
 }
 
-/// The forms in which a part is prepared. With neither, the stored entry is sent with an `ack_set`, as Pulsar does.
+/// The forms in which an entry is prepared. With neither, the stored entry is sent with an `ack_set`, as Pulsar does.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct BatchForms {
+pub struct BatchForms {
+    /// Whether a consumer needs the masked batch.
     pub masked: bool,
+    /// Whether a consumer needs the rewritten batch.
     pub rewritten: bool,
     /// Whether the masked batch ends with an empty slot. Clients that never acknowledge empty slots then
     /// include that slot in every `ack_set`, which proves that they use the producer's numbering.
     pub padded: bool,
 }
 
-/// A part that is ready to be sent.
+/// An entry that is ready to be sent.
 #[derive(Clone, Debug)]
-pub(crate) struct OutboundEntry {
+pub struct OutboundEntry {
     /// The messages that are accepted and unacknowledged.
     pub accepted: Indexes,
     /// The number of messages in the stored entry.
@@ -56,7 +55,8 @@ enum OutboundBody {
 }
 
 /// The form of an outbound entry that one consumer receives.
-pub(super) struct RenderedEntry {
+pub struct RenderedEntry {
+    /// The entry to send.
     pub bytes: Bytes,
     /// The stored messages to which the client's batch indexes refer.
     pub numbering: Indexes,
@@ -64,42 +64,34 @@ pub(super) struct RenderedEntry {
     pub ack_set: Option<Arc<[u32]>>,
     /// The number of messages that the client passes to the application.
     pub messages: u32,
+    /// The number of permits that the client returns for the entry.
     pub permits: u32,
 }
 
 impl OutboundEntry {
     /// Uses the stored entry unchanged. Messages outside `accepted` reach the client as duplicates.
-    pub(super) fn whole(bytes: Bytes, messages: u32, accepted: Indexes) -> Self {
+    pub(crate) fn whole(bytes: Bytes, messages: u32, accepted: Indexes) -> Self {
         Self { accepted, messages, body: OutboundBody::Whole(bytes) }
     }
 
-    /// Returns whether the entry must be decoded to deliver these messages.
-    pub(super) fn needs_decoding(entry: &StoredEntry, accepted: &Indexes, forms: BatchForms) -> bool {
-        (forms.masked || forms.rewritten) && accepted.count(entry.messages) < entry.messages
-    }
-
     /// Uses the stored entry, with an `ack_set` if needed.
-    pub(super) fn stored(bytes: Bytes, messages: u32, accepted: Indexes) -> Self {
+    pub(crate) fn stored(bytes: Bytes, messages: u32, accepted: Indexes) -> Self {
         match accepted.count(messages) < messages {
             true => Self { accepted, messages, body: OutboundBody::Stored(bytes) },
             false => Self::whole(bytes, messages, Indexes::All),
         }
     }
 
-    /// Prepares the accepted messages of a decoded entry in the given forms.
+    /// Masks or rewrites a decoded batch of `messages` messages, in the given forms.
     ///
     /// # Errors
     /// Fails if the batch cannot be encoded.
-    pub(super) fn of(
-        entry: &StoredEntry,
-        decoded: &EntryHandle,
+    pub(crate) fn reduced(
+        decoded: &dyn DecodedMessages,
+        messages: u32,
         accepted: Indexes,
         forms: BatchForms,
     ) -> Result<Self, DecodeError> {
-        let messages = entry.messages;
-        if !Self::needs_decoding(entry, &accepted, forms) {
-            return Ok(Self::stored(detached(&entry.bytes), messages, accepted));
-        }
         let keep = accepted.flags(decoded.len());
         let padding = u32::from(forms.padded && keep.last() == Some(&true));
         let mask = || decoded.mask(&keep, padding as usize).map(|bytes| (bytes, messages + padding));
@@ -109,7 +101,7 @@ impl OutboundEntry {
     }
 
     /// Returns the size of all forms in bytes.
-    pub(super) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         match &self.body {
             OutboundBody::Stored(bytes) | OutboundBody::Whole(bytes) => bytes.len(),
             OutboundBody::Reduced { masked, rewritten } => {
@@ -119,12 +111,12 @@ impl OutboundEntry {
     }
 
     /// Returns whether a consumer may receive the rewritten form.
-    pub(super) fn is_rewritten(&self) -> bool {
+    pub fn is_rewritten(&self) -> bool {
         matches!(self.body, OutboundBody::Reduced { rewritten: Some(_), .. })
     }
 
     /// Returns the extent of the messages that are visible to consumers.
-    pub(super) fn extent(&self) -> BatchExtent {
+    pub fn extent(&self) -> BatchExtent {
         match self.body {
             OutboundBody::Whole(_) => BatchExtent { masked: self.messages, rewritten: self.messages },
             _ => BatchExtent::of(self.accepted.iter(self.messages)),
@@ -133,7 +125,7 @@ impl OutboundEntry {
 
     /// Returns the form for one consumer, or `None` if the consumer connected later and needs a form that was
     /// not prepared.
-    pub(super) fn render(&self, batches: PartialBatches) -> Option<RenderedEntry> {
+    pub fn render(&self, batches: PartialBatches) -> Option<RenderedEntry> {
         let messages = self.accepted.count(self.messages);
         let ack_set = || Some(self.accepted.iter(self.messages).collect());
         let rendering = |bytes: &Bytes, numbering, ack_set, messages, permits| {
@@ -159,25 +151,27 @@ impl OutboundEntry {
 /// One more than the batch index of an entry's last visible message, in each form. Zero if no message is
 /// visible.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct BatchExtent {
+pub struct BatchExtent {
     masked: u32,
     rewritten: u32,
 }
 
 impl BatchExtent {
     /// Returns the extent of the messages with these indexes.
-    pub(super) fn of(indexes: impl Iterator<Item = u32>) -> Self {
+    pub fn of(indexes: impl Iterator<Item = u32>) -> Self {
         indexes.fold(Self::default(), |extent, index| Self {
             masked: extent.masked.max(index.saturating_add(1)),
             rewritten: extent.rewritten + 1,
         })
     }
 
-    pub(super) fn is_empty(self) -> bool {
+    /// Returns whether no message is visible.
+    pub fn is_empty(self) -> bool {
         self == Self::default()
     }
 
-    pub(super) fn for_form(self, batches: PartialBatches) -> u32 {
+    /// Returns the extent for a consumer that receives batches in this form.
+    pub fn for_form(self, batches: PartialBatches) -> u32 {
         if batches == PartialBatches::Rewritten { self.rewritten } else { self.masked }
     }
 }

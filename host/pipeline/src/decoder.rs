@@ -1,11 +1,12 @@
-//! Entry decoder: the protocol-independent interface through which the broker reads entries.
+//! Entry decoder: the protocol-independent interface through which entries are read.
 
 use bytes::Bytes;
-use weir_filter::{Messages, TopicName};
+use weir_extension::{Messages, TopicName};
 
-use crate::subscription::KeyHash;
+/// The hash of a key, in Pulsar's range of 65,536 slots.
+pub type KeyHash = u16;
 
-/// Decodes the entries of one protocol. `host` implements it with `wire`.
+/// Decodes the entries of one protocol. The Pulsar listener implements it with `weir-wire`.
 pub trait EntryDecoder: Send + Sync + 'static {
     /// Decompresses an entry and splits it into messages. Called on a filter worker thread.
     ///

@@ -1,0 +1,73 @@
+//! Delivery context: what filters can read besides the message itself.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use weir_extension::{DeliveryContext, Messages, TopicName};
+
+use crate::decoder::DecodedMessages;
+
+/// The subscription for which messages are evaluated, as filters see it.
+#[derive(Clone)]
+pub struct SubscriptionContext {
+    /// The topic, including its partition suffix.
+    pub topic: TopicName,
+    /// `None` for a replay that names no subscription.
+    pub subscription: Option<Arc<str>>,
+    /// The subscription's properties.
+    pub properties: Arc<BTreeMap<String, String>>,
+}
+
+impl SubscriptionContext {
+    /// Appends the messages of an entry to a view.
+    pub fn view<'a>(
+        &'a self,
+        decoded: &'a dyn DecodedMessages,
+        target: &'a DeliveryTarget,
+        messages: &mut Messages<'a>,
+    ) {
+        let first = messages.len();
+        decoded.view(&self.topic, messages);
+        self.fill_delivery_context(first..messages.len(), target, messages);
+    }
+
+    /// Fills in the subscription and the target consumer for some rows of a view.
+    pub(crate) fn fill_delivery_context<'a>(
+        &'a self,
+        rows: Range<usize>,
+        target: &'a DeliveryTarget,
+        messages: &mut Messages<'a>,
+    ) {
+        messages.fill_delivery_context(
+            rows,
+            &DeliveryContext {
+                subscription: self.subscription.as_deref(),
+                properties: &self.properties,
+                consumer: target
+                    .consumer
+                    .as_ref()
+                    .map(|(_, identity)| (identity.name.as_str(), &identity.metadata)),
+                redelivery_count: target.redelivery_count,
+            },
+        );
+    }
+}
+
+/// The intended consumer of an entry, if filters read it, and the redelivery count.
+#[derive(Clone, Debug, Default)]
+pub struct DeliveryTarget {
+    /// The consumer's id and identity.
+    pub consumer: Option<(u64, Arc<ConsumerIdentity>)>,
+    /// The number of requested redeliveries.
+    pub redelivery_count: u32,
+}
+
+/// The name and metadata that a consumer supplied.
+#[derive(Debug)]
+pub struct ConsumerIdentity {
+    /// The consumer name.
+    pub name: String,
+    /// The consumer's metadata.
+    pub metadata: BTreeMap<String, String>,
+}

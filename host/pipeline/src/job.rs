@@ -1,0 +1,391 @@
+//! The evaluation job, which runs on a filter worker thread.
+//!
+//! The job decodes entries, evaluates their messages together, and masks or rewrites partly accepted batches.
+//!
+//! Subscriptions share the workers in time slices, so a job with slow filters ends after [`TIME_SLICE`]. The
+//! caller submits the entries that it did not reach again. Only a partly evaluated entry is resumed, in the
+//! next job.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use weir_extension::{CpuYielder, Messages};
+use weir_filter::{Evaluation, Failure, OnFailure, Outcome, PauseReason, Paused, Pinned, Worker};
+
+use crate::context::SubscriptionContext;
+use crate::decoded::{EntryHandle, FollowingChunks};
+use crate::decoder::{DecodeError, EntryDecoder};
+use crate::hooks::Hooks;
+use crate::indexes::Indexes;
+use crate::outbound::OutboundEntry;
+use crate::selection::{SelectedMessages, Selection, count};
+use crate::stats::{FilterStats, truncate_failure};
+use crate::task::{EntryTask, TaskAction, TaskResult, WaitReason, WithholdCause};
+
+/// Whole entries are grouped into one filter call until they hold this many messages. A thousand amortize the
+/// cost of the call, while little is decoded at once.
+const MAX_GROUP_MESSAGES: usize = 1024;
+
+/// A group also ends at this decompressed size, because a few kilobytes can expand a thousandfold.
+const MAX_GROUP_BYTES: usize = 8 * 1024 * 1024;
+
+/// Time after which a job evaluates no further entries, because other subscriptions are waiting for the
+/// worker.
+const TIME_SLICE: Duration = Duration::from_millis(200);
+
+/// The fixed work per entry, expressed in bytes for [`CpuYielder`].
+const ENTRY_WORK_BYTES: usize = 256;
+
+/// The purpose of an evaluation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EvaluationPurpose {
+    /// A first evaluation for delivery.
+    Delivery,
+    /// A retry for messages that were withheld or rescheduled.
+    Retry,
+    /// A dry run, without time slicing or side effects.
+    DryRun,
+}
+
+impl EvaluationPurpose {
+    fn evaluate(
+        self,
+        worker: &mut Worker,
+        chain: &Pinned,
+        messages: &Messages<'_>,
+        first: u32,
+    ) -> Evaluation {
+        match self {
+            Self::Delivery => worker.evaluate_slice(chain, messages, first),
+            Self::Retry => worker.evaluate_retry_slice(chain, messages, first),
+            Self::DryRun => worker.evaluate_dry_run(chain, messages),
+        }
+    }
+}
+
+/// The results for a batch of tasks. Some are missing if the chain paused or the time slice ended.
+pub struct BatchResult<T> {
+    /// The results, in no particular order.
+    pub evaluated: Vec<TaskResult<T>>,
+    /// The counts of the outcomes.
+    pub stats: FilterStats,
+    /// Set if the chain cannot be called.
+    pub paused: Option<Paused>,
+    /// A partly evaluated entry, to be continued with [`Job::resume`].
+    partial: Option<(Selection<T>, Verdicts)>,
+}
+
+impl<T> BatchResult<T> {
+    /// Creates a result from entries that needed no evaluation.
+    pub fn of(evaluated: Vec<TaskResult<T>>) -> Self {
+        Self { evaluated, stats: FilterStats::default(), paused: None, partial: None }
+    }
+
+    /// Returns whether an entry is only partly evaluated, and needs [`Job::resume`].
+    pub fn has_partial_entry(&self) -> bool {
+        self.partial.is_some()
+    }
+}
+
+/// The outcomes for the messages evaluated so far.
+#[derive(Default)]
+struct Verdicts {
+    outcomes: Vec<Outcome>,
+    /// See [`Worker::decided_by`].
+    decided_by: Vec<u8>,
+}
+
+/// One time slice of evaluation for one subscription.
+pub struct Job<'a, H: Hooks> {
+    worker: &'a mut Worker,
+    decoder: &'a dyn EntryDecoder,
+    context: &'a SubscriptionContext,
+    purpose: EvaluationPurpose,
+    hooks: &'a mut H,
+    batch: BatchResult<H::Tag>,
+}
+
+impl<'a, H: Hooks> Job<'a, H> {
+    /// Creates a job on the worker of the current thread.
+    pub fn new(
+        worker: &'a mut Worker,
+        decoder: &'a dyn EntryDecoder,
+        context: &'a SubscriptionContext,
+        purpose: EvaluationPurpose,
+        hooks: &'a mut H,
+    ) -> Self {
+        Self { worker, decoder, context, purpose, hooks, batch: BatchResult::of(Vec::new()) }
+    }
+
+    /// Carries out the tasks in order, until the time slice ends or the chain pauses. Without a chain, every
+    /// message is accepted.
+    pub fn run(mut self, chain: Option<&Pinned>, tasks: Vec<EntryTask<H::Tag>>) -> BatchResult<H::Tag> {
+        self.batch.evaluated.reserve_exact(tasks.len());
+        match chain {
+            Some(chain) => self.evaluate(chain, tasks),
+            None => tasks.into_iter().for_each(|task| self.deliver(task)),
+        }
+        self.batch
+    }
+
+    /// Continues evaluating the partly evaluated entry of `batch`, and returns the extended result.
+    pub fn resume(mut self, chain: &Pinned, batch: BatchResult<H::Tag>) -> BatchResult<H::Tag> {
+        self.batch = batch;
+        if let Some((selection, verdicts)) = self.batch.partial.take() {
+            self.evaluate_group(chain, vec![selection], verdicts);
+        }
+        self.batch
+    }
+
+    /// Evaluates an entry as a probe; see [`Worker::evaluate_probe`]. An entry that cannot be decoded is ignored.
+    pub fn probe(self, chain: &Pinned, task: &EntryTask<H::Tag>) {
+        let Ok(decoded) = self.hooks.decode(self.decoder, task) else { return };
+        if decoded.check_fields_readable(chain.reads()).is_err() {
+            return;
+        }
+        let mut messages = chain.view();
+        decoded.view(&self.context.topic, &mut messages);
+        self.context.fill_delivery_context(0..decoded.len(), &task.target, &mut messages);
+        self.worker.evaluate_probe(chain, &messages);
+    }
+
+    /// Decodes entries and evaluates them in groups.
+    fn evaluate(&mut self, chain: &Pinned, tasks: Vec<EntryTask<H::Tag>>) {
+        let (started, yielder) = (Instant::now(), CpuYielder::default());
+        // Sized for the worst case of one message per entry.
+        let capacity = tasks.len().min(MAX_GROUP_MESSAGES);
+        let (mut group, mut rows, mut bytes) = (Vec::with_capacity(capacity), 0, 0);
+        for mut task in tasks {
+            if matches!(task.action, TaskAction::Deliver(_)) {
+                self.deliver(task);
+                continue;
+            }
+            let selection = match self.select(chain, &mut task) {
+                Ok(messages) => Selection { task, messages },
+                Err(error) => {
+                    self.handle_unreadable(chain, task, &error);
+                    continue;
+                }
+            };
+            let size = selection.decoded().decompressed_bytes();
+            (rows, bytes) = (rows + selection.decoded().len(), bytes + size);
+            yielder.record(size + ENTRY_WORK_BYTES);
+            group.push(selection);
+            if rows >= MAX_GROUP_MESSAGES || bytes >= MAX_GROUP_BYTES {
+                let full = std::mem::replace(&mut group, Vec::with_capacity(capacity));
+                let is_complete = self.evaluate_group(chain, full, Verdicts::default());
+                if !is_complete
+                    || (self.purpose != EvaluationPurpose::DryRun && started.elapsed() >= TIME_SLICE)
+                {
+                    return;
+                }
+                (rows, bytes) = (0, 0);
+            }
+        }
+        if !group.is_empty() {
+            self.evaluate_group(chain, group, Verdicts::default());
+        }
+    }
+
+    /// Decodes a task's entry and selects the messages to evaluate.
+    fn select(&self, chain: &Pinned, task: &mut EntryTask<H::Tag>) -> Result<SelectedMessages, DecodeError> {
+        let decoded = match (task.decoded.take(), &task.chunks) {
+            (Some(decoded), FollowingChunks::None) => decoded,
+            (None, FollowingChunks::None) => self.hooks.decode(self.decoder, task)?,
+            (_, chunks) => EntryHandle::Owned(chunks.decode(self.decoder, &task.bytes)?),
+        };
+        decoded.check_fields_readable(chain.reads())?;
+        SelectedMessages::of(task, decoded, self.decoder)
+    }
+
+    /// Prepares messages that need no evaluation. An entry that cannot be reduced is sent whole: that duplicates
+    /// some messages, whereas skipping it would lose some.
+    fn deliver(&mut self, task: EntryTask<H::Tag>) {
+        let accepted = task.action.indexes();
+        let outbound = match task.is_sendable_as_stored() {
+            true => OutboundEntry::stored(self.hooks.detach(&task.bytes), task.messages, accepted.clone()),
+            false => self
+                .hooks
+                .decode(self.decoder, &task)
+                .and_then(|decoded| {
+                    OutboundEntry::reduced(&*decoded, task.messages, accepted.clone(), task.forms)
+                })
+                .unwrap_or_else(|_unreadable| self.whole(&task)),
+        };
+        self.batch.evaluated.push(task.finish(Some(outbound), Vec::new()));
+    }
+
+    fn whole(&self, task: &EntryTask<H::Tag>) -> OutboundEntry {
+        OutboundEntry::whole(self.hooks.detach(&task.bytes), task.messages, task.action.indexes().clone())
+    }
+
+    /// Evaluates a group of entries. `verdicts` holds the outcomes already known for the first entry. Returns
+    /// false if the chain paused or did not reach the last message.
+    fn evaluate_group(
+        &mut self,
+        chain: &Pinned,
+        mut group: Vec<Selection<H::Tag>>,
+        mut verdicts: Verdicts,
+    ) -> bool {
+        let first = verdicts.outcomes.len();
+        match self.call_filters(chain, &group, count(first)) {
+            Evaluation::Completed(outcomes) => {
+                verdicts.outcomes.extend(outcomes);
+                verdicts.decided_by.resize(first, 0);
+                verdicts.decided_by.extend(self.worker.decided_by());
+            }
+            Evaluation::Paused(paused) => {
+                if let PauseReason::CircuitOpen { class, .. } = &paused.reason
+                    && first > 0
+                {
+                    // Withhold the rest of the entry. The messages that opened the circuit breaker would
+                    // otherwise come first on every retry, and later ones would never be evaluated.
+                    let failure = Arc::new(Failure::NotEvaluated { class: class.clone() });
+                    verdicts.outcomes.resize(group[0].decoded().len(), Outcome::Withhold(failure));
+                    group.truncate(1);
+                    self.apply_verdicts(chain, group, verdicts);
+                }
+                self.batch.paused = Some(paused);
+                return false;
+            }
+        }
+        let shadow_batches = self.worker.shadow_batches();
+        if !shadow_batches.is_empty() {
+            self.hooks.on_shadow_batches(shadow_batches, &group);
+        }
+        self.apply_verdicts(chain, group, verdicts)
+    }
+
+    /// Builds one view of a group, and evaluates it from row `first`.
+    fn call_filters(&mut self, chain: &Pinned, group: &[Selection<H::Tag>], first: u32) -> Evaluation {
+        let mut messages = self.worker.view(chain);
+        group.iter().for_each(|selection| selection.decoded().view(&self.context.topic, &mut messages));
+        let mut rows = 0..0;
+        for selection in group {
+            rows = rows.end..rows.end + selection.decoded().len();
+            self.context.fill_delivery_context(rows.clone(), &selection.task.target, &mut messages);
+        }
+        let evaluation = self.purpose.evaluate(self.worker, chain, &messages, first);
+        self.worker.recycle(messages);
+        evaluation
+    }
+
+    /// Applies `verdicts` to the entries in order. Returns false if they do not cover all messages.
+    fn apply_verdicts(&mut self, chain: &Pinned, group: Vec<Selection<H::Tag>>, verdicts: Verdicts) -> bool {
+        let Verdicts { outcomes, mut decided_by } = verdicts;
+        decided_by.resize(outcomes.len(), 0);
+        let complete = group.iter().scan(0, |end, selection| {
+            let rows = *end..*end + selection.decoded().len();
+            *end = rows.end;
+            Some((selection, outcomes.get(rows.clone())?, &decided_by[rows]))
+        });
+        self.hooks.on_evaluated(chain, complete);
+
+        let (mut start, yielder) = (0, CpuYielder::default());
+        for selection in group {
+            let (end, size) = (start + selection.decoded().len(), selection.decoded().decompressed_bytes());
+            if end > outcomes.len() {
+                if start < outcomes.len() {
+                    let verdicts = Verdicts {
+                        outcomes: outcomes[start..].to_vec(),
+                        decided_by: decided_by[start..].to_vec(),
+                    };
+                    self.batch.partial = Some((selection, verdicts));
+                }
+                return false;
+            }
+            self.finish_entry(chain, selection, &outcomes[start..end], &decided_by[start..end]);
+            yielder.record(size + ENTRY_WORK_BYTES);
+            start = end;
+        }
+        true
+    }
+
+    /// Turns the outcomes of an entry's messages into its result.
+    fn finish_entry(
+        &mut self,
+        chain: &Pinned,
+        mut selection: Selection<H::Tag>,
+        outcomes: &[Outcome],
+        decided_by: &[u8],
+    ) {
+        if *selection.indexes() == Indexes::All {
+            // Use the actual message count, not the one that the producer declared.
+            selection.task.messages = selection.count();
+        }
+        let (mut kept, mut waits) = (0, Vec::new());
+        let is_waiting = |outcome: &Outcome| matches!(outcome, Outcome::Reschedule(_) | Outcome::Withhold(_));
+        let is_accepted = |outcome: &Outcome| matches!(outcome, Outcome::Accept | Outcome::Deliver(_));
+        let first_waiting =
+            if selection.task.preserves_order { outcomes.iter().position(is_waiting) } else { None };
+        let is_blocked = |i| first_waiting.is_some_and(|first| i > first);
+        for (i, (outcome, decided_by)) in outcomes.iter().zip(decided_by).enumerate() {
+            if is_blocked(i) && is_accepted(outcome) {
+                // The message is counted at its final evaluation.
+                waits.extend(
+                    selection.indexes().stored_index(count(i)).map(|index| (index, WaitReason::Blocked)),
+                );
+                continue;
+            }
+            self.batch.stats.count(outcome);
+            let wait = match outcome {
+                Outcome::Accept | Outcome::Deliver(_) => {
+                    kept += 1;
+                    continue;
+                }
+                Outcome::Reject | Outcome::Discard(_) => continue,
+                Outcome::Reschedule(delay) => {
+                    WaitReason::Reschedule(*delay, chain.versions()[usize::from(*decided_by)].clone())
+                }
+                Outcome::Withhold(failure) => WaitReason::Withhold(WithholdCause::of(failure)),
+            };
+            waits.extend(selection.indexes().stored_index(count(i)).map(|index| (index, wait)));
+        }
+        let accepted = match kept {
+            0 => None,
+            all if all == outcomes.len() => Some(selection.indexes().clone()),
+            _ => {
+                let kept = (0..).zip(outcomes).filter(|(i, outcome)| is_accepted(outcome) && !is_blocked(*i));
+                Some(Indexes::Only(
+                    kept.filter_map(|(i, _)| selection.indexes().stored_index(count(i))).collect(),
+                ))
+            }
+        };
+        let Selection { task, messages } = selection;
+        let prepare = |accepted| match task.needs_reducing(&accepted) {
+            true => OutboundEntry::reduced(messages.whole(), task.messages, accepted, task.forms),
+            false => Ok(OutboundEntry::stored(self.hooks.detach(&task.bytes), task.messages, accepted)),
+        };
+        match accepted.map(prepare).transpose() {
+            Ok(outbound) => self.batch.evaluated.push(task.finish(outbound, waits)),
+            Err(error) => self.handle_unreadable(chain, task, &error),
+        }
+    }
+
+    /// Handles an entry that cannot be decoded or rewritten. It is delivered or withheld according to the failure
+    /// policy, but never discarded.
+    fn handle_unreadable(&mut self, chain: &Pinned, task: EntryTask<H::Tag>, error: &DecodeError) {
+        let is_delivered = match chain.on_failure() {
+            OnFailure::Deliver => true,
+            // `discard` is for messages on which the filter fails when they are evaluated alone. This entry
+            // was not evaluated at all. If its producer encrypts, for example, discarding would lose the
+            // whole backlog unseen.
+            OnFailure::Withhold | OnFailure::Discard => false,
+        };
+        let reason: Arc<str> = truncate_failure(error.to_string()).into();
+        self.hooks.on_unreadable(chain, &task, &reason, is_delivered);
+        let (stats, messages) =
+            (&mut self.batch.stats, u64::from(task.action.indexes().count(task.messages)));
+        stats.processed += messages;
+        stats.last_failure = Some(reason.to_string());
+        let result = if is_delivered {
+            stats.failed_delivered += messages;
+            let outbound = self.whole(&task);
+            task.finish(Some(outbound), Vec::new())
+        } else {
+            stats.withheld_attempts += messages;
+            task.wait(&WaitReason::Withhold(WithholdCause::Unreadable(reason)))
+        };
+        self.batch.evaluated.push(result);
+    }
+}
