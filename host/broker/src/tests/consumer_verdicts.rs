@@ -15,8 +15,8 @@ use weir_extension::{Builtin, CallFailure, Cell, ClassName, Delay, Field, Messag
 use weir_filter::OnFailure;
 
 use super::harness::*;
+use crate::clock::millis;
 use crate::delivery_budget::DeliveryBudget;
-use crate::subscription::consumer_state::millis;
 use crate::*;
 
 /// Creates the test filter, which reads the message text from the field `text`.
@@ -276,7 +276,7 @@ async fn filter_sees_the_assembled_payload_of_a_chunked_message() {
     publish(&topic, [encode(b'P', published - 3_700_000, &["any|b 1/2"]), single("any 10")]).await;
     assert_eq!(client.read(1).await, ["any 10"]);
     let stats = until(&topic, |stats| stats.filter.withheld_now == 1).await;
-    assert!(stats.filter.last_failure.unwrap().contains("has not sent all of the message"));
+    assert!(stats.filter.last_failure.unwrap().contains("did not send all chunks of the message"));
 }
 
 /// A message goes to the consumer that it was last evaluated for, even while consumers connect and

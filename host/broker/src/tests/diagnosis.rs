@@ -50,7 +50,7 @@ async fn diagnosis_reports_each_messages_state_and_verdicts() {
     assert_eq!(state(&topic, sent[0], None).await, DeliveryState::Rejected);
     assert_eq!(verdicts(&topic, sent[0], None).await, ["rejected"]);
     let batch_error = topic.diagnose("s", sent[1], None).await.unwrap_err().to_string();
-    assert!(batch_error.contains("is a batch of 2 messages; name one"), "{batch_error}");
+    assert!(batch_error.contains("is a batch of 2 messages; specify one"), "{batch_error}");
     assert_eq!(state(&topic, sent[1], Some(0)).await, DeliveryState::Rejected);
     assert_eq!(
         state(&topic, sent[1], Some(1)).await,
@@ -70,8 +70,8 @@ async fn diagnosis_reports_each_messages_state_and_verdicts() {
     assert_eq!((row.attempts, verdicts(&topic, sent[2], None).await), (2, vec!["failed", "failed"]));
 
     for (position, index, reason) in [
-        (Position { ledger: sent[3].ledger, entry: sent[3].entry + 1 }, None, "its last one is"),
-        (sent[1], Some(2), "has 2 messages, none with the number 2"),
+        (Position { ledger: sent[3].ledger, entry: sent[3].entry + 1 }, None, "its last message is"),
+        (sent[1], Some(2), "has 2 messages, so index 2 does not exist"),
     ] {
         let error = topic.diagnose("s", position, index).await.unwrap_err();
         assert!(matches!(&error, BrokerError::MessageNotFound(text) if text.contains(reason)), "{error}");

@@ -29,7 +29,7 @@ async fn replacement_filter_resumes_without_loss_or_duplicates() {
     let (harness, topic, mut client) = with_hung_filter(OnFailure::Withhold).await;
     let reason = until_paused(&topic).await;
     let version = env!("CARGO_PKG_VERSION");
-    assert!(reason.starts_with(&format!("test.Words (version {version}) does not come back")), "{reason}");
+    assert!(reason.starts_with(&format!("test.Words (version {version}) hangs in a call")), "{reason}");
     assert!(
         reason.contains("weir extension rollback test.Words"),
         "the reason must name the remedy: {reason}"
@@ -73,7 +73,7 @@ async fn deliver_policy_bypasses_a_hung_filter_until_it_returns() {
     assert_eq!(client.read(1).await, ["no1"], "must bypass the filter");
     let stats = until(&topic, |stats| stats.msg_backlog == 0).await;
     assert_eq!((stats.filter.failed_delivered, stats.paused), (4, None));
-    assert!(stats.filter.last_failure.unwrap().contains("does not come back"));
+    assert!(stats.filter.last_failure.unwrap().contains("hangs in a call"));
     harness.evaluated.unblock();
     while harness.broker.metrics().blocked_threads > 0 {
         tokio::task::yield_now().await;

@@ -145,7 +145,7 @@ impl World {
             // If all messages are bad, the broker cannot tell them from a faulty filter. One good message
             // must close the circuit breaker.
             let is_breaker_open =
-                stats.paused.as_ref().is_some_and(|it| it.reason.contains("breaks on every message"));
+                stats.paused.as_ref().is_some_and(|it| it.reason.contains("fails on every message"));
             if is_breaker_open && self.n_pauses == n_pauses {
                 let fails = |name: &&String| name.starts_with("bad") || name.starts_with("sick");
                 let n_failures = self.harness.evaluated.0.lock().iter().filter(fails).count();

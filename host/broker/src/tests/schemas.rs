@@ -133,5 +133,5 @@ async fn schema_size_is_limited() {
     let doc = "x".repeat(MAX_DEFINITION_BYTES);
     let large = record(&format!(r#"{{"name":"a","type":"int","doc":"{doc}"}}"#));
     let error = harness.broker.add_schema(&name("t"), large).await.unwrap_err().to_string();
-    assert!(error.contains("at most 524288 are taken"), "{error}");
+    assert!(error.contains("exceeds the limit of 524288"), "{error}");
 }

@@ -79,13 +79,13 @@ async fn consumers_receive_the_key_ranges_they_declare() {
         |name, ranges| ConsumerOptions { key_ranges: ranges, ..named(name, SubscriptionType::KeyShared) };
     let mut low = Client::with(&topic, options_for("low", Some(vec![digits('0'..='4')])), 100).await;
     for (ranges, expected_reason) in [
-        (Some(vec![digits('3'..='9')]), "Range conflict with consumer low: it has keys of 51-57"),
+        (Some(vec![digits('3'..='9')]), "Range conflict with consumer low: it owns keys in 51-57"),
         (
             Some(vec![digits('5'..='9'), digits('7'..='7')]),
-            "Range conflict: the consumer names keys of 55-55 twice",
+            "Range conflict: the consumer's own ranges overlap at 55-55",
         ),
         (Some(Vec::new()), "Ranges for KeyShared policy must not be empty."),
-        (None, "some consumers name the ranges of their keys, and others do not"),
+        (None, "consumers with and without key hash ranges cannot share a subscription"),
     ] {
         let error = topic.subscribe(options_for("other", ranges)).await.err().unwrap();
         assert!(
