@@ -5,7 +5,9 @@
 //! table uses about 200 bytes per topic, plus its properties as one string. Memory and start-up time grow
 //! linearly with the number of topics.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+mod load;
+
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -14,16 +16,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use weir_filter::{Domain, NamespaceName, TopicName};
 use weir_listing::{Index, Properties};
-use weir_store::{EntryLog, Records, TopicId};
+use weir_store::{Records, TopicId};
 
+use crate::clock::now;
 use crate::error::BrokerError;
-use crate::retention::now;
-
-/// Maximum number of properties of a topic, producer or consumer.
-const MAX_PROPERTIES: usize = 1_000;
-
-/// Maximum total size of their keys and values.
-const MAX_PROPERTIES_BYTES: usize = 64 * 1024;
+use crate::limits::check_properties_of;
 
 const TENANTS: &str = "tenants";
 const NAMESPACES: &str = "namespaces";
@@ -117,39 +114,6 @@ pub(crate) struct Catalogue {
 const FIRST_EPHEMERAL_ID: u64 = 1 << 63;
 
 impl Catalogue {
-    /// Loads the catalogue and the pending deletions.
-    pub(crate) fn open(
-        records: Records,
-        log: &dyn EntryLog,
-        index: Arc<Index>,
-        max_partitions: u32,
-    ) -> Result<(Self, Vec<PendingDeletion>), BrokerError> {
-        let mut deletions = Vec::new();
-        for (key, ids) in records.scan::<Vec<TopicId>>(PENDING_DELETIONS, "")? {
-            let name = key.split(' ').next().unwrap_or_default().to_owned();
-            tracing::info!(topic = name, "resuming data removal of deleted topic");
-            deletions.push(PendingDeletion { key, name, ids });
-        }
-        let known: BTreeSet<TopicId> =
-            deletions.iter().flat_map(|deletions| &deletions.ids).copied().collect();
-        let ids: Vec<TopicId> = log.marked_deleted()?.into_iter().filter(|id| !known.contains(id)).collect();
-        if !ids.is_empty() {
-            deletions.push(PendingDeletion { key: String::new(), name: String::new(), ids });
-        }
-        let mut table = CatalogueTable::default();
-        for (tenant, EmptyRecord {}) in records.scan(TENANTS, "")? {
-            table.tenants.entry(tenant).or_default();
-        }
-        for (namespace, EmptyRecord {}) in records.scan(NAMESPACES, "")? {
-            let namespace = NamespaceName::new(&namespace)?;
-            let tenant = table.tenants.entry(namespace.tenant().to_owned()).or_default();
-            tenant.entry(namespace).or_default();
-        }
-        table.read(&records, &index)?;
-        let (table, next_ephemeral_id) = (RwLock::new(table), AtomicU64::new(FIRST_EPHEMERAL_ID));
-        Ok((Self { records, index, max_partitions, table, next_ephemeral_id }, deletions))
-    }
-
     /// Returns whether a topic or namespace with this full name exists.
     pub(crate) fn exists(&self, name: &str) -> bool {
         let table = self.table.read();
@@ -303,7 +267,7 @@ impl Catalogue {
         partitions: Option<u32>,
         properties: BTreeMap<String, String>,
     ) -> Result<(), BrokerError> {
-        check_properties(&properties)?;
+        check_properties_of("topic", &properties)?;
         let n = self.check_partitions(name, partitions)?;
         self.check_new(name)?;
         let (ids, partitioned) = (self.records.new_topic_ids(n)?.into(), partitions.is_some());
@@ -410,7 +374,7 @@ impl Catalogue {
         let record = self.record(base)?;
         let mut properties = record.properties.to_map();
         change(&mut properties);
-        check_properties(&properties)?;
+        check_properties_of("topic", &properties)?;
         self.put(base, TopicRecord { properties: properties.into(), ..record })
     }
 
@@ -431,10 +395,10 @@ impl Catalogue {
 
     /// Deletes a topic durably; see [`mark_deleted`]. A non-persistent topic leaves no data to remove.
     pub(crate) fn delete_topic(&self, base: &TopicName) -> Result<Option<PendingDeletion>, BrokerError> {
-        let TopicRecord { ids, is_ephemeral: only_in_use, .. } = self.record(base)?;
+        let TopicRecord { ids, is_ephemeral, .. } = self.record(base)?;
         let deletion = match base.domain() {
             Domain::Persistent => Some(mark_deleted(&self.records, (TOPICS, base.as_str()), ids.into_vec())?),
-            Domain::NonPersistent if only_in_use => None,
+            Domain::NonPersistent if is_ephemeral => None,
             Domain::NonPersistent => {
                 self.records.delete(TOPICS, base.as_str())?;
                 None
@@ -469,51 +433,6 @@ impl Catalogue {
 }
 
 impl CatalogueTable {
-    /// Loads all topics in name order. This thread reads the records while a second thread fills the index
-    /// and the table, which takes about as long.
-    fn read(&mut self, records: &Records, index: &Index) -> Result<(), BrokerError> {
-        /// Topics per batch sent to the second thread, and the capacity of the channel in batches.
-        const BATCH_SIZE: usize = 4096;
-        const MAX_QUEUED_BATCHES: usize = 16;
-        std::thread::scope(|scope| {
-            let (sender, batches) =
-                std::sync::mpsc::sync_channel::<Vec<(TopicName, TopicRecord)>>(MAX_QUEUED_BATCHES);
-            scope.spawn(move || {
-                let mut topics = Vec::new();
-                index.load(batches.into_iter().flatten().map(|(name, record)| {
-                    let index_entry = (name.clone(), record.partitions(), record.properties.clone());
-                    topics.push((name, record));
-                    index_entry
-                }));
-                self.fill(topics);
-            });
-            let mut batch = Vec::with_capacity(BATCH_SIZE);
-            records.visit(TOPICS, "", |name, record| {
-                batch.push((TopicName::new(name)?, record));
-                if batch.len() == BATCH_SIZE {
-                    // The receiver ends early only by a panic, which the scope propagates.
-                    let _panicked =
-                        sender.send(std::mem::replace(&mut batch, Vec::with_capacity(BATCH_SIZE)));
-                }
-                Ok::<_, BrokerError>(())
-            })?;
-            let _panicked = sender.send(batch);
-            Ok(())
-        })
-    }
-
-    /// Inserts topics that are sorted by name. Building a map from sorted input is many times faster.
-    fn fill(&mut self, topics: Vec<(TopicName, TopicRecord)>) {
-        let mut topics = topics.into_iter().peekable();
-        while let Some(namespace) = topics.peek().map(|(name, _)| name.namespace()) {
-            let in_namespace = std::iter::from_fn(|| topics.next_if(|(name, _)| name.is_in(&namespace)));
-            let mut in_namespace: BTreeMap<_, _> = in_namespace.collect();
-            let tenant = self.tenants.entry(namespace.tenant().to_owned()).or_default();
-            // A namespace with topics in both domains appears in two runs.
-            tenant.entry(namespace).or_default().append(&mut in_namespace);
-        }
-    }
-
     fn topics(&self, namespace: &NamespaceName) -> Option<&BTreeMap<TopicName, TopicRecord>> {
         self.tenants.get(namespace.tenant())?.get(namespace)
     }
@@ -529,24 +448,4 @@ impl CatalogueTable {
 
 fn info(name: &TopicName, record: &TopicRecord) -> TopicInfo {
     TopicInfo { name: name.clone(), partitions: record.partitions(), properties: record.properties.to_map() }
-}
-
-fn check_properties(properties: &BTreeMap<String, String>) -> Result<(), BrokerError> {
-    check_properties_of("topic", properties)
-}
-
-/// Checks properties against the count and size limits. `owner_kind` names their owner in the error.
-pub(crate) fn check_properties_of(
-    owner_kind: &str,
-    properties: &BTreeMap<String, String>,
-) -> Result<(), BrokerError> {
-    let bytes: usize = properties.iter().map(|(key, value)| key.len() + value.len()).sum();
-    if properties.len() > MAX_PROPERTIES || bytes > MAX_PROPERTIES_BYTES {
-        return Err(BrokerError::Invalid(format!(
-            "{owner_kind} properties are limited to {MAX_PROPERTIES} entries and {MAX_PROPERTIES_BYTES} \
-                 bytes in total, but got {} entries and {bytes} bytes",
-            properties.len()
-        )));
-    }
-    Ok(())
 }

@@ -7,7 +7,7 @@
 //! Memory: the logs of all subscriptions share 16 MiB. At the limit, the largest logs evict their oldest
 //! records. Fully accepted batches go first, because operators ask about undelivered messages.
 
-mod groups;
+pub(crate) mod groups;
 pub(crate) mod traces;
 
 use std::collections::VecDeque;
@@ -23,7 +23,7 @@ use weir_store::{MessagePosition, Position};
 pub use self::groups::{GroupBatch, GroupDecisions};
 use self::traces::Traces;
 pub use self::traces::{MAX_TRACES, Trace, TraceQuery, TraceRecord};
-use crate::subscription::consumer_state::millis;
+use crate::clock::millis;
 
 /// Memory limit for the logs of all subscriptions. It holds about 30 million messages if a tenth of them are
 /// accepted.

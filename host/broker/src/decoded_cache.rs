@@ -13,10 +13,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
-use weir_pipeline::{DecodeError, EntryHandle, SharedBatch};
+use weir_filter::TopicName;
+use weir_pipeline::{DecodeError, EntryDecoder, SharedBatch};
 use weir_store::{Position, TopicId, detach};
-
-use crate::topic::context::TopicCore;
 
 /// Capacity of the cache, counting stored bytes, decompressed bytes and views.
 const CACHE_BYTES: u64 = 16 << 20;
@@ -61,39 +60,32 @@ impl Default for DecodedCache {
     }
 }
 
-impl TopicCore {
-    /// Returns whether an entry decoded for one subscription can be reused by another.
-    pub(crate) fn uses_decoded_cache(&self) -> bool {
-        let n_subscriptions = Arc::strong_count(&self.cache_users.0) - 1;
-        // Positions are valid cache keys only for persistent topics, where they are never reused.
-        n_subscriptions >= 2 && self.non_persistent.is_none()
-    }
-
-    /// Decodes an entry of this topic, or returns it from the cache.
-    pub(crate) fn decode(
-        &self,
-        position: Position,
-        bytes: &Bytes,
-        messages: u32,
-    ) -> Result<EntryHandle, DecodeError> {
-        let decoder = &self.context.decoder;
-        if !self.uses_decoded_cache() {
-            return decoder.decode(bytes).map(EntryHandle::Owned);
-        }
-        if let Some(plain) = (messages == 1).then(|| decoder.decode_ahead(bytes)).flatten() {
-            return Ok(EntryHandle::Owned(plain));
-        }
-        let batch = self.context.decoded_cache.batches.get_or_insert_with(&(self.id, position), || {
-            let decoded = decoder.decode(&detached(bytes))?;
-            Ok(Arc::new(SharedBatch::new(decoded, self.name.clone(), bytes.len())))
-        })?;
-        Ok(EntryHandle::Shared(batch))
-    }
-}
-
 /// Returns bytes that no longer borrow from the store's buffers, so that they can be retained.
 pub(crate) fn detached(borrowed: &Bytes) -> Bytes {
     let mut bytes = borrowed.clone();
     detach(&mut bytes);
     bytes
+}
+
+impl DecodedCache {
+    /// Returns the cached batch at a position of a persistent topic, after decoding `bytes` if needed.
+    pub(crate) fn get_or_decode(
+        &self,
+        key: (TopicId, Position),
+        topic: &TopicName,
+        bytes: &Bytes,
+        decoder: &dyn EntryDecoder,
+    ) -> Result<Arc<SharedBatch>, DecodeError> {
+        self.batches.get_or_insert_with(&key, || {
+            let decoded = decoder.decode(&detached(bytes))?;
+            Ok(Arc::new(SharedBatch::new(decoded, topic.clone(), bytes.len())))
+        })
+    }
+}
+
+impl CacheUsers {
+    /// Returns the number of subscriptions that hold a clone.
+    pub(crate) fn subscriptions(&self) -> usize {
+        Arc::strong_count(&self.0) - 1
+    }
 }

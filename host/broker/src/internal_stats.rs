@@ -10,6 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde::Serialize;
 use weir_store::{LedgerInfo, Position};
 
+use crate::position::format_position;
 use crate::stats::SubscriptionStats;
 
 /// Internal statistics of a non-partitioned topic or of one partition.
@@ -148,9 +149,4 @@ impl InternalCursor {
             state: "NoLedger",
         }
     }
-}
-
-/// Formats a position as Pulsar does: `ledger:entry`.
-pub(crate) fn format_position(position: Option<Position>) -> String {
-    position.map_or("-1:-1".to_owned(), |position| format!("{}:{}", position.ledger, position.entry))
 }

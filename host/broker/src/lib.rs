@@ -10,26 +10,41 @@
 //! 3. If a binding covers the subscription, a filter worker evaluates the batch.
 //! 4. The dispatcher passes the entry to a consumer that has permits.
 //! 5. [`Consumer::acknowledge`] updates the cursor, which is then persisted.
+//!
+//! The modules, from the bottom up. Each layer imports only from itself and those before it:
+//!
+//! | Layer | Modules |
+//! | --- | --- |
+//! | Basic types | `error`, `clock`, `position`, `limits`, `stats`, `internal_stats`, `metrics` |
+//! | Utilities | `rate_meter`, `failure_log`, `fault_points`, `chunk_scan` |
+//! | Memory and CPU | `delivery_budget`, `non_persistent`, `decoded_cache`, `filter_scheduler`, `dry_run` |
+//! | Shared services | `retention`, `policies`, `schemas`, `offload`, `catalogue`, `decisions` |
+//! | Context | `options`, `context`, `topic_core`, `replay_source` |
+//! | Subscriptions | `subscription`: dispatch, cursor persistence, and `cursor_recovery` |
+//! | Topics | `topic`: producers, consumers and per-topic operations; `removal` |
+//! | Entry points | `broker` for Pulsar topics, and `queues` for RocketMQ topics |
 
 pub mod broker;
 mod catalogue;
+mod chunk_scan;
+mod clock;
+mod context;
 pub mod decisions;
 mod decoded_cache;
 mod delivery_budget;
-pub mod dry_run;
-pub mod entry_filters;
+mod dry_run;
 pub mod error;
 mod failure_log;
+mod fault_points;
 mod filter_scheduler;
-mod inactive_topics;
 pub mod internal_stats;
+pub mod limits;
 mod metrics;
 mod non_persistent;
 pub mod offload;
-pub mod peek;
+mod options;
 pub mod policies;
-pub mod producer;
-pub mod quarantine;
+mod position;
 pub mod queues;
 mod rate_meter;
 mod removal;
@@ -39,22 +54,28 @@ pub mod schemas;
 pub mod stats;
 pub mod subscription;
 pub mod topic;
+mod topic_core;
 
-pub use broker::{Broker, BrokerOptions};
+pub use broker::{Broker, namespace_target};
 pub use catalogue::TopicInfo;
 pub use decisions::{Decision, OutcomeKind, Trace, TraceQuery, TraceRecord};
+pub use offload::{OffloadOptions, OffloadPolicy, OffloadRule, OffloadStatus};
+pub use options::BrokerOptions;
+pub use position::{LastEntry, SeekTo, SubscriptionStart, TopicBounds};
+pub use subscription::{
+    Ack, AckKind, BacklogAnalysis, ConsumerOptions, Deliveries, Delivery, DeliveryDiagnosis, DeliveryState,
+    KeyRanges, QuarantineItem, QuarantineSelection, SubscriptionType, is_alias,
+};
+pub use topic::{
+    AccessMode, Admission, Consumer, MAX_QUARANTINE_PAGE, PositionedEntry, Producer, ProducerOptions,
+    Published, QueuedProducer, Reevaluation, Topic,
+};
 
 pub use delivery_budget::{ConnectionBudget, Reservation};
-pub use dry_run::Reevaluation;
-pub use entry_filters::namespace_target;
 pub use error::BrokerError;
 pub use internal_stats::{InternalCursor, InternalLedger, InternalStats};
 pub use metrics::{BrokerMetrics, SubscriptionFilterStats};
-pub use offload::{OffloadOptions, OffloadPolicy, OffloadRule};
-pub use peek::PositionedEntry;
 pub use policies::{PolicyScope, TopicPolicy, TopicRule};
-pub use producer::{Producer, Published};
-pub use quarantine::MAX_QUARANTINE_PAGE;
 pub use replay_source::{Replay, ReplayBatch};
 pub use retention::{Retention, RetentionPolicy};
 pub use schemas::{MAX_DEFINITION_BYTES, TopicSchema};
@@ -62,12 +83,6 @@ pub use stats::{
     ClientOrigin, ConsumerStats, PausedStats, PublisherStats, SubscriptionStats, TopicStats, average_size,
     earliest_time,
 };
-pub use subscription::{
-    Ack, AckKind, BacklogAnalysis, Consumer, ConsumerOptions, Deliveries, Delivery, DeliveryDiagnosis,
-    DeliveryState, KeyRanges, LastEntry, QuarantineItem, QuarantineSelection, SeekTo, SubscriptionStart,
-    SubscriptionType, TopicBounds, is_alias,
-};
-pub use topic::{AccessMode, Admission, OffloadStatus, ProducerOptions, QueuedProducer, Topic};
 pub use weir_filter::{
     Binding, BindingError, Bindings, Domain, Messages, NameError, NamespaceName, Row, Target, TopicName,
     Workers,

@@ -1,11 +1,7 @@
 //! Broker-wide metrics: current totals without topic labels.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use weir_filter::TopicName;
 use weir_pipeline::FilterStats;
-
-use crate::broker::Broker;
 
 /// A snapshot of broker-wide totals. Subscription totals cover loaded topics only; other topics have no
 /// clients and evaluate nothing.
@@ -84,46 +80,4 @@ pub(crate) struct SubscriptionMetrics {
     pub withheld_messages: u64,
     pub rescheduled_messages: u64,
     pub quarantined_messages: u64,
-}
-
-impl Broker {
-    /// Returns the filter statistics of up to `limit` subscriptions that have evaluated messages, sorted by
-    /// name, and the number of subscriptions omitted. Costs as much as [`metrics`](Self::metrics).
-    pub fn filter_stats(&self, limit: usize) -> (Vec<SubscriptionFilterStats>, usize) {
-        let mut all: Vec<SubscriptionFilterStats> =
-            self.loaded().iter().flat_map(|topic| topic.filter_stats()).collect();
-        all.sort_by(|a, b| (&a.topic, &a.subscription).cmp(&(&b.topic, &b.subscription)));
-        let omitted = all.len().saturating_sub(limit);
-        all.truncate(limit);
-        (all, omitted)
-    }
-
-    /// Returns the current totals. Briefly locks each loaded topic and subscription, without disk I/O or
-    /// extension calls. Takes a few milliseconds for ten thousand topics, so do not call it on an async
-    /// thread.
-    pub fn metrics(&self) -> BrokerMetrics {
-        let (topics, partitions) = self.catalogue().count();
-        let context = self.context();
-        let (store_failing, store_failures) = context.records.failures();
-        let (loaded, counters) = (self.loaded(), &context.offloads.counters);
-        let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let mut metrics = BrokerMetrics {
-            topics,
-            partitions,
-            loaded: loaded.len() as u64,
-            blocked_threads: context.workers.n_blocked() as u64,
-            pending_delivery_bytes: context.budget.reserved() as u64,
-            topics_to_remove: self.pending_deletions() as u64,
-            store_failing,
-            store_failures,
-            ledgers_offloaded: count(&counters.ledgers),
-            offload_failures: count(&counters.failures),
-            orphan_objects: count(&counters.orphans),
-            ..BrokerMetrics::default()
-        };
-        for topic in loaded {
-            topic.add_metrics_to(&mut metrics);
-        }
-        metrics
-    }
 }

@@ -1,13 +1,12 @@
-//! Automatic offloading. Checks loaded topics when a ledger closes and periodically, and deletes objects that
-//! no ledger references.
+//! Offload state that all topics share, and the deletion of objects that no ledger references.
 //!
-//! `policy` decides what is offloaded and when. The per-topic logic is in `topic/offload.rs`, and the store
-//! does the transfer.
+//! `policy` decides what is offloaded and when. `broker/offload.rs` checks loaded topics when a ledger closes
+//! and periodically, `topic/offload.rs` has the per-topic logic, and the store does the transfer.
 
-mod policy;
+pub(crate) mod policy;
 
 use std::collections::{HashMap, HashSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -15,16 +14,12 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use weir_filter::TopicName;
-use weir_store::{Offload, Position, Records, TopicId};
+use weir_store::{Offload, Records, TopicId};
+use weir_threshold::Status;
 
 use self::policy::OffloadPolicies;
 pub use self::policy::{OffloadPolicy, OffloadRule};
-use crate::broker::Broker;
 use crate::error::BrokerError;
-use crate::policies::PolicyScope;
-use crate::topic::Topic;
-use crate::topic::context::BrokerContext;
-use crate::topic::offload::{OffloadStatus, TopicOffloadState};
 
 /// Offload configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +66,7 @@ pub(crate) struct OffloadManager {
 }
 
 impl OffloadManager {
-    /// Creates the shared state, and the receiver to pass to [`offload_due_ledgers`].
+    /// Creates the shared state, and the receiver of the topics whose ledgers close.
     pub(crate) fn open(
         store: Offload,
         records: &Records,
@@ -108,51 +103,8 @@ impl OffloadManager {
     }
 }
 
-/// Starts the background tasks that offload the ledgers of loaded topics and delete unreferenced objects.
-/// They end when the broker is dropped. Does nothing without an object store.
-pub(crate) fn start<T: Send + Sync + 'static>(
-    context: &BrokerContext,
-    broker: Weak<T>,
-    loaded: fn(&T, Option<&TopicName>) -> Vec<Arc<Topic>>,
-    closed: mpsc::UnboundedReceiver<TopicName>,
-) {
-    let BrokerContext { offloads, options, tasks, stop, .. } = context;
-    if offloads.store.address().is_none() {
-        return;
-    }
-    let interval = options.retention.check;
-    tasks.spawn(offload_due_ledgers(broker, loaded, closed, interval, stop.child_token()));
-    tasks.spawn(clean_object_store(
-        Arc::downgrade(offloads),
-        interval,
-        options.offload.sweep,
-        stop.child_token(),
-    ));
-}
-
-/// Offloads due ledgers: immediately for a topic whose ledger has closed, and periodically for all loaded
-/// topics.
-async fn offload_due_ledgers<T: Send + Sync + 'static>(
-    broker: Weak<T>,
-    loaded: fn(&T, Option<&TopicName>) -> Vec<Arc<Topic>>,
-    mut closed: mpsc::UnboundedReceiver<TopicName>,
-    interval: Duration,
-    stop: CancellationToken,
-) {
-    let mut next = tokio::time::interval(interval);
-    loop {
-        let name = tokio::select! {
-            () = stop.cancelled() => return,
-            name = closed.recv() => name,
-            _ = next.tick() => None,
-        };
-        let Some(topics) = broker.upgrade().map(|broker| loaded(&broker, name.as_ref())) else { return };
-        topics.iter().for_each(Topic::schedule_auto_offload);
-    }
-}
-
 /// Periodically deletes objects that no ledger references any more, and scans the object store for orphans.
-async fn clean_object_store(
+pub(crate) async fn clean_object_store(
     offloads: Weak<OffloadManager>,
     interval: Duration,
     scan_interval: Duration,
@@ -223,60 +175,25 @@ fn sweep(
     Ok(())
 }
 
-impl Broker {
-    /// Starts offloading the ledgers of a topic or partition that precede a position.
-    /// [`offload_status`](Self::offload_status) reports the progress.
-    ///
-    /// # Errors
-    /// Fails if the topic does not exist or a manual offload is already running. A partitioned base topic has
-    /// no ledgers.
-    pub async fn trigger_offload(&self, name: &TopicName, before: Position) -> Result<(), BrokerError> {
-        self.topic(name, false).await?.trigger_offload(before)
-    }
+/// The status of a manual offload. It is held in memory, so a restart resets it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OffloadStatus {
+    /// Whether the offload is running, or how it ended.
+    pub status: Status,
+    /// Message bytes offloaded so far.
+    pub done_bytes: u64,
+    /// Message bytes to offload in total.
+    pub total_bytes: u64,
+}
 
-    /// Returns the status of a topic's last manual offload.
-    ///
-    /// # Errors
-    /// Fails if the topic does not exist. A partitioned base topic has no ledgers.
-    pub async fn offload_status(&self, name: &TopicName) -> Result<OffloadStatus, BrokerError> {
-        Ok(self.topic(name, false).await?.offload_status())
-    }
-
-    /// Returns the offload policy of a namespace or topic, which is empty if none is set.
-    ///
-    /// # Errors
-    /// Fails if the namespace or topic does not exist.
-    pub fn offload_policy(&self, scope: &PolicyScope) -> Result<OffloadPolicy, BrokerError> {
-        self.check_exists(scope)?;
-        Ok(self.context().offloads.policies.table().get(scope))
-    }
-
-    /// Returns a topic's effective offload settings, merged from all levels.
-    pub fn offload_rule(&self, topic: &TopicName) -> OffloadRule {
-        self.context().offloads.policies.rule(topic)
-    }
-
-    /// Updates the offload policy of a namespace or topic. The change is active and durable when this
-    /// returns.
-    ///
-    /// # Errors
-    /// Fails if the namespace or topic does not exist.
-    pub async fn change_offload_policy(
-        self: &Arc<Self>,
-        scope: PolicyScope,
-        change: impl FnOnce(&mut OffloadPolicy) + Send + 'static,
-    ) -> Result<(), BrokerError> {
-        let broker = Arc::clone(self);
-        let work = move || {
-            let policies = broker.context().offloads.policies.table();
-            policies.change(&scope, || broker.check_exists(&scope), change)
-        };
-        tokio::task::spawn_blocking(work)
-            .await
-            .map_err(|_panicked| BrokerError::aborted("a policy change"))??;
-        if self.context().offloads.store.address().is_some() {
-            self.loaded().iter().for_each(Topic::schedule_auto_offload);
-        }
-        Ok(())
-    }
+/// A topic's offload state. An offload continues when its topic is unloaded, and shares this state with the
+/// reloaded topic.
+#[derive(Default)]
+pub(crate) struct TopicOffloadState {
+    /// The status of the last manual offload. Held briefly.
+    pub(crate) manual: Mutex<OffloadStatus>,
+    /// Held for the duration of an offload.
+    pub(crate) lock: tokio::sync::Mutex<()>,
+    /// Whether an automatic offload is already waiting for `lock`. It will check all ledgers.
+    pub(crate) is_queued: AtomicBool,
 }

@@ -4,7 +4,6 @@
 //! Each kind of policy stores its namespace and topic levels in its own `PolicyTable`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
@@ -14,7 +13,6 @@ use weir_filter::{NamespaceName, TopicName};
 use weir_schema::Compatibility;
 use weir_store::Records;
 
-use crate::broker::Broker;
 use crate::error::BrokerError;
 use crate::retention::RetentionPolicy;
 
@@ -163,8 +161,8 @@ impl TopicPolicies {
         Ok(Self { table: PolicyTable::open(records, "topic-policies", exists)?, broker })
     }
 
-    pub(crate) fn delete(&self, scope: &PolicyScope) -> Result<(), BrokerError> {
-        self.table.delete(scope)
+    pub(crate) fn table(&self) -> &PolicyTable<TopicPolicy> {
+        &self.table
     }
 
     /// Returns the effective policy of a topic or partition.
@@ -173,54 +171,5 @@ impl TopicPolicies {
         self.broker
             .with_overrides(&namespace)
             .with_overrides(&self.table.get(&PolicyScope::Topic(topic.clone())))
-    }
-}
-
-impl Broker {
-    /// Returns the policy of a namespace or topic, which is empty if none is set.
-    ///
-    /// # Errors
-    /// Fails if the namespace or topic does not exist.
-    pub fn topic_policy(&self, scope: &PolicyScope) -> Result<TopicPolicy, BrokerError> {
-        self.check_exists(scope)?;
-        Ok(self.context().policies.table.get(scope))
-    }
-
-    /// Returns a topic's effective policy, merged from all levels.
-    pub fn topic_rule(&self, topic: &TopicName) -> TopicRule {
-        self.context().policies.rule(topic)
-    }
-
-    /// Updates the policy of a namespace or topic. The change is active and durable when this returns.
-    ///
-    /// # Errors
-    /// Fails if the namespace or topic does not exist.
-    pub async fn change_topic_policy(
-        self: &Arc<Self>,
-        scope: PolicyScope,
-        change: impl FnOnce(&mut TopicPolicy) + Send + 'static,
-    ) -> Result<(), BrokerError> {
-        let broker = Arc::clone(self);
-        let work = move || {
-            let policies = &broker.context().policies;
-            policies.table.change(&scope, || broker.check_exists(&scope), change)?;
-            // If this fails, the topic's next maintenance applies the policy.
-            broker.loaded().iter().try_for_each(|topic| topic.apply_policies())
-        };
-        tokio::task::spawn_blocking(work)
-            .await
-            .map_err(|_panicked| BrokerError::aborted("a policy change"))?
-    }
-
-    pub(crate) fn check_exists(&self, scope: &PolicyScope) -> Result<(), BrokerError> {
-        match scope {
-            PolicyScope::Namespace(namespace) if !self.has_namespace(namespace) => {
-                Err(BrokerError::NamespaceNotFound(namespace.to_string()))
-            }
-            PolicyScope::Topic(topic) if self.info(&topic.base()).is_none() => {
-                Err(BrokerError::TopicNotFound(topic.to_string()))
-            }
-            _ => Ok(()),
-        }
     }
 }

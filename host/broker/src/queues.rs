@@ -32,8 +32,9 @@ use weir_store::{EntryLog, Records, Store, TopicId, WriteBudget};
 
 use self::offsets::GroupOffsets;
 use crate::catalogue;
+use crate::clock::now;
 use crate::error::BrokerError;
-use crate::retention::{Retention, now};
+use crate::retention::Retention;
 pub use queue::{Queue, QueueEntry};
 
 /// Maximum length of a topic name in bytes. RocketMQ encodes a message's topic length in one signed byte.

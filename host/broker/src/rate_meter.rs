@@ -3,15 +3,7 @@
 //! Cost: 40 bytes per topic, subscription, producer and consumer. Sampling a million topics takes a few
 //! tenths of a second.
 
-use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
-
-use tokio_util::sync::CancellationToken;
-
-use crate::topic::Topic;
-
-/// Pulsar: `statsUpdateFrequencyInSecs`, 60 s.
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+use std::time::Duration;
 
 /// Measures the rates of `N` counters.
 #[derive(Clone, Copy, Debug)]
@@ -77,28 +69,6 @@ impl OutgoingCounters {
     pub(crate) fn rates(&self) -> OutgoingRates {
         let [messages, bytes, redelivered, acknowledged] = self.meter.per_second();
         OutgoingRates { messages, bytes, redelivered, acknowledged }
-    }
-}
-
-/// Samples the rates of all loaded topics periodically, until `stop` is cancelled or the broker is dropped.
-pub(crate) async fn sample_periodically<T: Send + Sync + 'static>(
-    broker: Weak<T>,
-    loaded: fn(&T) -> Vec<Arc<Topic>>,
-    stop: CancellationToken,
-) {
-    let mut sampled_at = Instant::now();
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(SAMPLE_INTERVAL) => {}
-        }
-        let Some(broker) = broker.upgrade() else { return };
-        let elapsed = sampled_at.elapsed();
-        sampled_at = Instant::now();
-        let sample = move || loaded(&broker).iter().for_each(|topic| topic.sample_rates(elapsed));
-        if tokio::task::spawn_blocking(sample).await.is_err() {
-            tracing::error!("rate sampling panicked; will retry");
-        }
     }
 }
 

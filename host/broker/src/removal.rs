@@ -17,7 +17,7 @@ use crate::catalogue::{PendingDeletion, complete_deletion};
 use crate::error::BrokerError;
 use crate::failure_log::FailureSource;
 use crate::subscription::properties::delete_properties;
-use crate::topic::producers::delete_producer_state;
+use crate::topic::admission::delete_producer_state;
 
 /// Delay before a retry after a store failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

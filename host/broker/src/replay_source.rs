@@ -11,12 +11,11 @@ use weir_pipeline::{
 };
 use weir_store::Position;
 
+use crate::chunk_scan::scan_for_chunks;
 use crate::error::BrokerError;
-use crate::subscription::SeekTo;
-use crate::subscription::chunk_assembly::scan_for_chunks;
-use crate::subscription::cursor::next;
-use crate::subscription::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES};
-use crate::topic::context::TopicCore;
+use crate::limits::{MAX_READ_BYTES, MAX_READ_ENTRIES};
+use crate::position::{SeekTo, next};
+use crate::topic_core::TopicCore;
 
 /// Maximum entries per replay read.
 const REPLAY_ENTRIES: usize = 64;

@@ -1,17 +1,13 @@
-//! Ledger retention: decides which ledgers of a topic are still needed, and deletes the others.
+//! Ledger retention: decides which ledgers of a topic are still needed.
 //!
 //! A ledger is deleted when every subscription has acknowledged all its messages, none of them is
-//! quarantined, and the retention policy does not retain it. The open ledger is never deleted. A background
-//! task checks the loaded topics periodically.
+//! quarantined, and the retention policy does not retain it. The open ledger is never deleted. `broker/maintenance.rs`
+//! checks the loaded topics periodically.
 
-use std::sync::{Arc, Weak};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio_util::sync::CancellationToken;
 use weir_store::{LedgerInfo, Position};
-
-use crate::topic::Topic;
 
 /// Retention settings for acknowledged messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,47 +88,6 @@ fn is_acknowledged(ledger: &LedgerInfo, mark_delete: Option<Position>) -> bool {
             || (mark_delete.ledger == ledger.ledger
                 && mark_delete.entry.saturating_add(1) >= ledger.contents.entries)
     })
-}
-
-/// Returns the current time in milliseconds since the Unix epoch.
-pub(crate) fn now() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Periodically runs maintenance on the loaded topics: rolls due ledgers and deletes unneeded ones. Ends when
-/// `stop` is cancelled or the broker is dropped.
-pub(crate) async fn run_maintenance<T: Send + Sync + 'static>(
-    broker: Weak<T>,
-    loaded: fn(&T) -> Vec<Arc<Topic>>,
-    retention: Retention,
-    stop: CancellationToken,
-) {
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(retention.check) => {}
-        }
-        let Some(topics) = broker.upgrade().map(|broker| loaded(&broker)) else { return };
-        let stop = stop.clone();
-        let work = move || {
-            for topic in topics {
-                if stop.is_cancelled() {
-                    return;
-                }
-                if let Err(error) = topic.run_maintenance(retention, now(), &|| !stop.is_cancelled()) {
-                    tracing::warn!(topic = %topic.name(), %error, "ledger maintenance failed; will retry");
-                    // A store-wide failure would affect the remaining topics too.
-                    if topic.core().log.paused().is_some_and(|paused| paused.affects_all_writes()) {
-                        return;
-                    }
-                }
-            }
-        };
-        if tokio::task::spawn_blocking(work).await.is_err() {
-            tracing::error!("ledger maintenance panicked; will retry");
-        }
-    }
 }
 
 #[cfg(test)]

@@ -5,19 +5,14 @@
 //! name. Schemas are read from the store on every use, so the cost of connecting a producer grows linearly
 //! with the number of versions, up to [`MAX_VERSIONS`].
 
-use std::sync::Arc;
-
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use weir_filter::{NamespaceName, TopicName};
-use weir_schema::{Compatibility, Schema, SchemaError, SchemaKind};
+use weir_schema::{Compatibility, Schema, SchemaError};
 use weir_store::Records;
 
-use crate::broker::Broker;
+use crate::clock::now;
 use crate::error::BrokerError;
-use crate::retention::now;
-use crate::topic::Topic;
-use crate::topic::context::TopicCore;
 
 /// Maximum number of schema versions per topic. All of them are read when a producer connects.
 pub const MAX_VERSIONS: usize = 1_000;
@@ -67,7 +62,7 @@ impl SchemaRegistry {
     }
 
     /// Returns a topic's schemas, oldest first, and the next free version.
-    fn read(&self, topic: &TopicName) -> Result<(Vec<TopicSchema>, u64), BrokerError> {
+    pub(crate) fn read(&self, topic: &TopicName) -> Result<(Vec<TopicSchema>, u64), BrokerError> {
         let mut existing = Vec::new();
         let next = self.visit(topic, |version, SchemaRecord { since, schema }| match schema {
             Some(schema) => existing.push(TopicSchema { version, registered_at: since, schema }),
@@ -77,7 +72,11 @@ impl SchemaRegistry {
     }
 
     /// Returns one version, or the latest. Holds one definition in memory at a time.
-    fn read_one(&self, topic: &TopicName, wanted: Option<u64>) -> Result<Option<TopicSchema>, BrokerError> {
+    pub(crate) fn read_one(
+        &self,
+        topic: &TopicName,
+        wanted: Option<u64>,
+    ) -> Result<Option<TopicSchema>, BrokerError> {
         let mut found = None;
         self.visit(topic, |version, SchemaRecord { since, schema }| match schema {
             Some(_) if wanted.is_some_and(|wanted| wanted != version) => {}
@@ -110,7 +109,7 @@ impl SchemaRegistry {
     }
 
     /// Returns the version of a schema, registering the schema if it is new.
-    fn add(
+    pub(crate) fn add(
         &self,
         topic: &TopicName,
         schema: &Schema,
@@ -142,6 +141,14 @@ impl SchemaRegistry {
         Ok(next)
     }
 
+    /// Marks all versions as deleted, and returns the version of the marker.
+    pub(crate) fn delete(&self, topic: &TopicName) -> Result<u64, BrokerError> {
+        let _guard = self.change_lock.lock();
+        let (_, next) = self.read(topic)?;
+        self.write(topic, next, None)?;
+        Ok(next)
+    }
+
     /// Removes all schema records of a topic, including the version history.
     pub(crate) fn purge(&self, topic: &TopicName) -> Result<(), BrokerError> {
         let _guard = self.change_lock.lock();
@@ -165,133 +172,12 @@ fn size(schema: &Schema) -> usize {
     schema.data.len() + property_sizes.sum::<usize>()
 }
 
-fn check_size(schema: &Schema) -> Result<(), BrokerError> {
+pub(crate) fn check_size(schema: &Schema) -> Result<(), BrokerError> {
     match size(schema) {
         size if size > MAX_DEFINITION_BYTES => Err(BrokerError::Schema(SchemaError::Invalid {
             kind: schema.kind,
             reason: format!("its size of {size} bytes exceeds the limit of {MAX_DEFINITION_BYTES}"),
         })),
         _ => Ok(()),
-    }
-}
-
-impl Topic {
-    /// Registers a producer's schema and returns its version.
-    ///
-    /// # Errors
-    /// Returns [`BrokerError::Schema`] if the schema is invalid or incompatible with the topic's schemas.
-    pub async fn add_schema(&self, schema: Schema) -> Result<u64, BrokerError> {
-        let add = move |core: &Arc<TopicCore>| {
-            let rule = core.context.policies.rule(&core.name);
-            core.context.schemas.add(&core.name, &schema, rule.schema_compatibility)
-        };
-        self.core().blocking("adding a schema", add).await
-    }
-
-    /// Checks that a consumer's schema can read the topic's messages. If the topic is unused and has no
-    /// schema, registers the schema. [`Kind::AutoConsume`] is always accepted.
-    ///
-    /// # Errors
-    /// Returns [`BrokerError::Schema`] if the schema is invalid or incompatible.
-    pub async fn check_schema(&self, schema: Schema) -> Result<(), BrokerError> {
-        if schema.kind == SchemaKind::AutoConsume {
-            return Ok(());
-        }
-        check_size(&schema)?;
-        let is_used = self.is_used_without_schema() || self.core().last.borrow().is_some();
-        let check = move |core: &Arc<TopicCore>| {
-            let compatibility = core.context.policies.rule(&core.name).schema_compatibility;
-            let schemas = &core.context.schemas;
-            let (existing, _) = schemas.read(&core.name)?;
-            if existing.is_empty() && !is_used {
-                return schemas.add(&core.name, &schema, compatibility).map(drop);
-            }
-            if existing.is_empty() && compatibility != Compatibility::AlwaysCompatible {
-                let reason = format!(
-                    "Failed to add schema to an active topic with empty(BYTES) schema: new schema type {}",
-                    schema.kind
-                );
-                return Err(SchemaError::Incompatible(reason).into());
-            }
-            let definitions: Vec<&Schema> = existing.iter().map(|existing| &existing.schema).collect();
-            Ok(compatibility.check_reader(&definitions, &schema)?)
-        };
-        self.core().blocking("checking a schema", check).await
-    }
-}
-
-impl Broker {
-    async fn with_schemas<T: Send + 'static>(
-        self: &Arc<Self>,
-        work: impl FnOnce(&Self) -> Result<T, BrokerError> + Send + 'static,
-    ) -> Result<T, BrokerError> {
-        let broker = Arc::clone(self);
-        let work = tokio::task::spawn_blocking(move || work(&broker)).await;
-        work.map_err(|_panicked| BrokerError::aborted("a schema operation"))?
-    }
-
-    /// Returns a topic's schemas, oldest first. The list is empty if the topic does not exist.
-    ///
-    /// # Errors
-    /// Fails if the store cannot be read.
-    pub async fn schemas(self: &Arc<Self>, topic: &TopicName) -> Result<Vec<TopicSchema>, BrokerError> {
-        let topic = topic.clone();
-        self.with_schemas(move |broker| Ok(broker.context().schemas.read(&topic)?.0)).await
-    }
-
-    /// Returns one version of a topic's schema, or the latest if `version` is `None`.
-    ///
-    /// # Errors
-    /// Fails if the store cannot be read.
-    pub async fn schema(
-        self: &Arc<Self>,
-        topic: &TopicName,
-        version: Option<u64>,
-    ) -> Result<Option<TopicSchema>, BrokerError> {
-        let topic = topic.clone();
-        self.with_schemas(move |broker| broker.context().schemas.read_one(&topic, version)).await
-    }
-
-    /// Registers a schema for a topic, which need not exist yet, and returns its version.
-    ///
-    /// # Errors
-    /// Returns [`BrokerError::Schema`] if the schema is invalid or incompatible with the topic's schemas.
-    /// Also fails if the namespace does not exist.
-    pub async fn add_schema(self: &Arc<Self>, topic: &TopicName, schema: Schema) -> Result<u64, BrokerError> {
-        let topic = topic.clone();
-        self.with_schemas(move |broker| {
-            if !broker.has_namespace(&topic.namespace()) {
-                return Err(BrokerError::NamespaceNotFound(topic.namespace().to_string()));
-            }
-            let rule = broker.topic_rule(&topic);
-            broker.context().schemas.add(&topic, &schema, rule.schema_compatibility)
-        })
-        .await
-    }
-
-    /// Deletes a topic's schemas and returns the version of the deletion marker, which prevents the reuse of
-    /// versions.
-    ///
-    /// # Errors
-    /// Fails if the store cannot be written.
-    pub async fn delete_schemas(self: &Arc<Self>, topic: &TopicName) -> Result<u64, BrokerError> {
-        let topic = topic.clone();
-        self.with_schemas(move |broker| {
-            let schemas = &broker.context().schemas;
-            let _guard = schemas.change_lock.lock();
-            let (_, next) = schemas.read(&topic)?;
-            schemas.write(&topic, next, None)?;
-            Ok(next)
-        })
-        .await
-    }
-
-    /// Deletes a topic's schemas and version history, so that versions start at 0 again.
-    ///
-    /// # Errors
-    /// Fails if the store cannot be written.
-    pub async fn purge_schemas(self: &Arc<Self>, topic: &TopicName) -> Result<(), BrokerError> {
-        let topic = topic.clone();
-        self.with_schemas(move |broker| broker.context().schemas.purge(&topic)).await
     }
 }

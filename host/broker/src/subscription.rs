@@ -1,200 +1,60 @@
 //! Subscriptions: a cursor, its consumers, and the dispatch of entries to them.
 
 pub(crate) mod backlog_analysis;
-pub(crate) mod chunk_assembly;
-pub(crate) mod consumer;
-pub(crate) mod consumer_state;
+mod chunk_assembly;
+mod consumer_state;
 pub(crate) mod cursor;
-mod diagnosis;
-pub(crate) mod dispatch;
+pub(crate) mod cursor_recovery;
+pub(crate) mod deliveries;
+pub(crate) mod diagnosis;
+mod dispatch;
 mod dispatch_state;
 mod evaluate;
 mod failure_log;
-pub(crate) mod fault_points;
-mod hung_filter;
 mod last_message_id;
 mod part;
 mod pause_status;
 pub(crate) mod properties;
 pub(crate) mod quarantine_admin;
 mod quarantine_state;
-mod read_ahead;
 mod snapshot;
+mod stats;
 pub(crate) mod task;
+pub(crate) mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use weir_filter::CpuYielder;
-use weir_pipeline::{EvaluationPurpose, PartialBatches, SubscriptionContext};
-use weir_store::{
-    CursorFilterState, CursorState, MessagePosition, Position, Search, StoredEntry, row_key_bytes,
-};
+use weir_pipeline::{EvaluationPurpose, SubscriptionContext};
+use weir_store::{CursorState, MessagePosition, Position, Search, StoredEntry, row_key_bytes};
 
 pub use self::backlog_analysis::BacklogAnalysis;
-pub use self::consumer::{Ack, AckKind, Consumer, Deliveries, Delivery};
 use self::consumer_state::ConsumerState;
-use self::cursor::{SeekTarget, WriteProgress, before, next};
+use self::cursor::WriteProgress;
+pub use self::deliveries::Deliveries;
 pub use self::diagnosis::{DeliveryDiagnosis, DeliveryState};
-use self::dispatch::MAX_READ_ENTRIES;
-pub use self::dispatch_state::KeyRanges;
 use self::dispatch_state::ack_after_restart::PreviousDeliveries;
 use self::dispatch_state::message_status::StartReason;
-use self::dispatch_state::{DispatchLimits, DispatchState};
+use self::dispatch_state::{ConsumerClosed, DispatchLimits, DispatchState};
 use self::evaluate::Evaluator;
 use self::pause_status::ChainCache;
 use self::properties::{Properties, write_properties};
+pub use self::types::{Ack, AckKind, ConsumerOptions, Delivery, KeyRanges, SubscriptionType};
 use crate::decisions::{BatchRecord, DecisionLog};
-use crate::delivery_budget::{ConnectionBudget, cost};
+use crate::delivery_budget::cost;
 use crate::error::BrokerError;
-use crate::internal_stats::format_position;
-use crate::metrics::SubscriptionMetrics;
+use crate::limits::MAX_READ_ENTRIES;
 use crate::non_persistent::{Inbox, NonPersistentLog};
-use crate::rate_meter::OutgoingRates;
-use crate::stats::{ClientOrigin, SubscriptionStats};
-use crate::topic::Topic;
-use crate::topic::context::TopicCore;
+use crate::position::{SeekTarget, SeekTo};
+use crate::topic_core::TopicCore;
 
 pub use self::part::is_alias;
 pub use self::quarantine_admin::{QuarantineItem, QuarantineSelection};
-
-/// The Pulsar subscription type, which determines how consumers share messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SubscriptionType {
-    /// A single consumer. Others are rejected.
-    Exclusive,
-    /// One active consumer receives all messages. When it disconnects, another takes over.
-    Failover,
-    /// Entries are distributed round-robin.
-    Shared,
-    /// Entries with the same key go to one consumer, in order. The key is that of the entry; Pulsar clients
-    /// set none on a batch whose messages have different keys.
-    KeyShared,
-}
-
-impl SubscriptionType {
-    /// Returns whether several consumers receive entries concurrently.
-    pub(crate) fn is_shared(self) -> bool {
-        matches!(self, Self::Shared | Self::KeyShared)
-    }
-
-    /// Returns the name used in Pulsar's statistics.
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Exclusive => "Exclusive",
-            Self::Failover => "Failover",
-            Self::Shared => "Shared",
-            Self::KeyShared => "Key_Shared",
-        }
-    }
-}
-
-/// The initial position of a new subscription.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SubscriptionStart {
-    /// After the last entry.
-    Latest,
-    /// At the oldest stored entry.
-    Earliest,
-    /// At this entry, or the next existing one. A position after the last entry is treated as
-    /// [`Latest`](Self::Latest).
-    At(Position),
-    /// At the first entry published at or after this time. See [`SeekTo::PublishTime`].
-    Since(u64),
-}
-
-/// The target of a seek.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SeekTo {
-    /// After the last entry.
-    Latest,
-    /// The oldest stored entry.
-    Earliest,
-    /// This entry, which is delivered next. A position after the last entry is treated as
-    /// [`Latest`](Self::Latest).
-    Position(Position),
-    /// This message of a batch, by the producer's batch index. An index past the end of the batch means the
-    /// next entry.
-    Message(MessagePosition),
-    /// The first entry published at or after this time, in milliseconds since the Unix epoch. As in Pulsar,
-    /// it is found by binary search, which is exact if publish times never decrease.
-    PublishTime(u64),
-}
-
-/// The parameters of a subscribe request.
-#[derive(Clone, Debug)]
-pub struct ConsumerOptions {
-    /// The subscription name. It must have 1 to [`MAX_SUBSCRIPTION_NAME_BYTES`] bytes.
-    pub subscription: String,
-    /// The subscription type.
-    pub kind: SubscriptionType,
-    /// The initial position, if the subscription is new.
-    pub start: SubscriptionStart,
-    /// Whether the subscription survives its consumers and a restart.
-    pub durable: bool,
-    /// Whether to create the subscription if it does not exist.
-    pub create: bool,
-    /// The consumer name, of at most [`MAX_CLIENT_NAME_BYTES`] bytes.
-    pub consumer_name: String,
-    /// Metadata supplied by the client, with the same limits as topic properties.
-    pub metadata: BTreeMap<String, String>,
-    /// Properties for a new subscription, with the same limits as topic properties. Ignored if the
-    /// subscription exists.
-    pub subscription_properties: BTreeMap<String, String>,
-    /// Whether the consumer accepts any schema, including schemas registered later.
-    pub accepts_any_schema: bool,
-    /// The priority level; lower values take precedence. It selects the active consumer of a Failover
-    /// subscription, and the consumers served first on a Shared one.
-    pub priority: i32,
-    /// The key hash ranges that the consumer claims on a Key_Shared subscription. There must be at least one,
-    /// and none may overlap another consumer's. With `None`, the broker assigns keys. On a non-durable
-    /// Exclusive subscription, entries with other keys are skipped.
-    pub key_ranges: Option<KeyRanges>,
-    /// See [`Delivery::consumer_epoch`]. `None` if the client does not use epochs.
-    pub consumer_epoch: Option<u64>,
-    /// The form in which the consumer receives filtered batches.
-    pub partial_batches: PartialBatches,
-    /// Whether this is a reader whose client never acknowledges masked batches. Such batches are completed
-    /// some time after they are sent.
-    pub never_acks_masked: bool,
-    /// The client's address and version, for statistics.
-    pub origin: ClientOrigin,
-    /// The delivery budget of the consumer's connection
-    /// ([`Broker::connection_budget`](crate::Broker::connection_budget)).
-    pub budget: ConnectionBudget,
-}
-
-/// The first and last entries of a topic, as seen by a consumer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TopicBounds {
-    /// Position of the first entry.
-    pub first: Position,
-    /// The last entry from which the consumer receives a message, or `None` if there has been none since the
-    /// subscription began.
-    pub last: Option<LastEntry>,
-}
-
-/// The last entry of a topic, as seen by a consumer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LastEntry {
-    /// The entry's position.
-    pub position: Position,
-    /// One more than the batch index of the last message that the consumer receives from the entry.
-    pub messages: u32,
-    /// The entry's stored bytes.
-    pub entry: Bytes,
-}
-
-/// Maximum length of a subscription name.
-pub const MAX_SUBSCRIPTION_NAME_BYTES: usize = 4096;
-
-/// Maximum length of a producer or consumer name.
-pub const MAX_CLIENT_NAME_BYTES: usize = 4096;
 
 /// One subscription of a loaded topic.
 pub(crate) struct Subscription {
@@ -230,30 +90,6 @@ pub(crate) struct Subscription {
 }
 
 impl Subscription {
-    /// Restores a subscription from its stored cursor. `rows` are the positions of its quarantined messages.
-    pub(crate) fn resume(
-        topic: &Arc<TopicCore>,
-        name: &str,
-        mut cursor: CursorState,
-        rows: Vec<MessagePosition>,
-        properties: Properties,
-    ) -> Arc<Self> {
-        let last = *topic.last.borrow();
-        if cursor.mark_delete >= last {
-            // Without a backlog, no message is held back any more. If the binding is gone too, drop the
-            // filter state entirely.
-            let filtered =
-                cursor.filtered.filter(|_| topic.context.bindings.chain(&topic.name, name).is_some());
-            cursor.filtered = filtered.map(|filtered| CursorFilterState {
-                has_deferred: false,
-                deferred_up_to: None,
-                ..filtered
-            });
-        }
-        let previous_deliveries = PreviousDeliveries::of(&cursor, last);
-        Self::start(topic, name, (true, properties), cursor, rows, previous_deliveries, StartReason::Resumed)
-    }
-
     /// Starts a newly created subscription.
     pub(crate) fn begin(
         topic: &Arc<TopicCore>,
@@ -330,12 +166,11 @@ impl Subscription {
         subscription
     }
 
-    /// Adds a consumer. The caller must hold the topic's lock.
+    /// Adds a consumer and returns its id. The caller must hold the topic's lock.
     pub(crate) fn add_consumer(
         self: &Arc<Self>,
-        topic: &Arc<Topic>,
         options: ConsumerOptions,
-    ) -> Result<(Consumer, Deliveries), BrokerError> {
+    ) -> Result<(u64, Deliveries), BrokerError> {
         /// Each consumer costs a few hundred bytes plus its queue.
         const MAX_CONSUMERS: usize = 10_000;
         let mut state = self.state.lock();
@@ -370,7 +205,7 @@ impl Subscription {
         }
         state.check_ranges(options.key_ranges.as_ref()).map_err(BrokerError::ConsumerAssign)?;
         let wake = Arc::new(Notify::new());
-        let (name, batches) = (options.consumer_name.clone(), options.partial_batches);
+
         let consumer_state = ConsumerState::new(options, Arc::clone(&wake));
         let active = consumer_state.active.subscribe();
         let id = state.add_consumer(consumer_state);
@@ -378,15 +213,40 @@ impl Subscription {
         // The active consumer may have changed to one that already has permits.
         self.wake.notify_one();
         self.handles.fetch_add(1, Ordering::AcqRel);
-        let consumer =
-            Consumer { topic: Arc::clone(topic), subscription: Arc::clone(self), id, name, batches };
-        Ok((consumer, Deliveries { subscription: Arc::clone(self), id, wake, active }))
+        Ok((id, Deliveries { subscription: Arc::clone(self), id, wake, active }))
+    }
+
+    /// Removes a consumer whose handle is dropped, and returns whether that was the last handle.
+    pub(crate) fn remove_consumer(&self, id: u64) -> bool {
+        self.state.lock().remove_consumer(id);
+        self.wake.notify_one();
+        self.handles.fetch_sub(1, Ordering::AcqRel) == 1
+    }
+
+    /// Returns whether a consumer is still connected.
+    pub(crate) fn has_consumer(&self, id: u64) -> bool {
+        self.state.lock().consumers.contains_key(&id)
+    }
+
+    /// Tells the dispatcher that the dispatch state has changed.
+    pub(crate) fn wake_dispatcher(&self) {
+        self.wake.notify_one();
+    }
+
+    /// Tells the cursor writer that the cursor may have changed.
+    pub(crate) fn wake_writer(&self) {
+        self.dirty.notify_one();
     }
 
     /// Applies acknowledgements in memory and returns the cursor version that includes them.
-    fn acknowledge(&self, consumer_id: u64, kind: AckKind, acks: &[Ack]) -> Result<u64, BrokerError> {
+    pub(crate) fn acknowledge(
+        &self,
+        consumer_id: u64,
+        kind: AckKind,
+        acks: &[Ack],
+    ) -> Result<u64, BrokerError> {
         let mut state = self.state.lock();
-        state.acknowledge(consumer_id, kind, acks).map_err(|dispatch_state::ConsumerClosed| {
+        state.acknowledge(consumer_id, kind, acks).map_err(|ConsumerClosed| {
             BrokerError::Closing(format!("the consumer of subscription {} is closed", self.name))
         })?;
         let version = state.version();
@@ -538,19 +398,13 @@ impl Subscription {
         *self.deleted.lock() = true;
     }
 
-    /// Returns the numbers of messages and bytes dispatched.
-    pub(crate) fn sent(&self) -> (u64, u64) {
-        let state = self.state.lock();
-        (state.outgoing.messages, state.outgoing.bytes)
-    }
-
     /// Returns the inbox, if the topic is non-persistent.
     pub(crate) fn inbox(&self) -> Option<&Inbox> {
         self.inbox.as_deref()
     }
 
     /// Reads entries starting at `from`, from the inbox or the store. Their bytes are
-    /// [borrowed](EntryLog::lend). Blocks on disk I/O.
+    /// borrowed from the store's buffers. Blocks on disk I/O.
     fn read(&self, from: Position, entries: usize, bytes: usize) -> Result<Vec<StoredEntry>, BrokerError> {
         if let Some(inbox) = self.inbox() {
             return Ok(inbox.read(from, entries, bytes));
@@ -562,62 +416,5 @@ impl Subscription {
         };
         let search = Search { max_entries: entries, max_bytes: bytes, predicate: &all, ..Search::default() };
         Ok(self.topic.log.search(self.topic.id, from, search)?.entries)
-    }
-
-    /// Returns the subscription's current totals.
-    pub(crate) fn metrics(&self) -> SubscriptionMetrics {
-        self.lock_refreshed_state().metrics()
-    }
-
-    /// Returns the subscription's statistics. Blocks on disk I/O.
-    pub(crate) fn stats(&self) -> Result<SubscriptionStats, BrokerError> {
-        let (state, mut stats) = {
-            let state = self.lock_refreshed_state();
-            let OutgoingRates { messages, bytes, redelivered: again, acknowledged } = state.outgoing.rates();
-            let stats = SubscriptionStats {
-                msg_rate_out: messages,
-                msg_throughput_out: bytes,
-                msg_rate_redeliver: again,
-                message_ack_rate: acknowledged,
-                durable: self.durable,
-                subscription_properties: Properties::clone(&self.properties()),
-                kind: state.kind.map_or("", SubscriptionType::as_str),
-                active_consumer_name: state.active_name().map(str::to_owned),
-                consumers: state.consumers.values().map(ConsumerState::stats).collect(),
-                msg_out_counter: state.outgoing.messages,
-                bytes_out_counter: state.outgoing.bytes,
-                redelivered_counter: state.redelivered,
-                total_msg_expired: state.expired,
-                msg_drop_counter: self.inbox().map(Inbox::dropped),
-                ..SubscriptionStats::default()
-            };
-            (state.stats(), stats)
-        };
-        let count = |after| self.topic.log.count_after(self.topic.id, after);
-        let mut unread = count(state.frontier)?;
-        for (after, up_to) in &state.unread_acked_ranges {
-            let (from, to) = (count(Some(*after))?, count(Some(*up_to))?);
-            unread.entries = unread.entries.saturating_sub(from.entries.saturating_sub(to.entries));
-            unread.messages = unread.messages.saturating_sub(from.messages.saturating_sub(to.messages));
-            unread.bytes = unread.bytes.saturating_sub(from.bytes.saturating_sub(to.bytes));
-        }
-        for (position, remaining) in state.unread_partial {
-            let (from, to) = (count(before(position))?, count(Some(position))?);
-            let done = from.messages.saturating_sub(to.messages).saturating_sub(remaining);
-            unread.messages = unread.messages.saturating_sub(done);
-        }
-        stats.msg_backlog = unread.messages + state.open_messages;
-        stats.msg_delayed = state.delayed;
-        stats.msg_backlog_no_delayed = stats.msg_backlog.saturating_sub(state.delayed);
-        stats.backlog_entries = unread.entries + state.open_entries;
-        stats.backlog_size = self.topic.log.estimate_after(self.topic.id, state.mark_delete)?.bytes;
-        stats.unacked_messages = state.unacked_messages;
-        stats.msg_in_replay = state.ready;
-        stats.mark_delete_position = format_position(state.mark_delete);
-        stats.read_position = format_position(state.frontier.map(next));
-        stats.non_contiguous_deleted_messages_ranges = state.acked_ranges;
-        stats.filter = state.filter;
-        stats.paused = state.paused;
-        Ok(stats)
     }
 }

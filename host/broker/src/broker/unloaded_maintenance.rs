@@ -13,8 +13,8 @@ use weir_filter::TopicName;
 use weir_store::{RolloverCondition, TopicId};
 
 use super::BrokerInner;
+use crate::clock::now;
 use crate::error::BrokerError;
-use crate::retention::now;
 use crate::topic::Topic;
 
 /// The pause between passes is at least this multiple of the last pass's duration, so the interval grows

@@ -11,9 +11,9 @@ use weir_filter::{FilterVersion, Outcome, TopicName, Worker};
 use weir_pipeline::Indexes;
 use weir_store::{MessagePosition, Position};
 
-use super::{BatchRecord, Decision, DecisionLog, OutcomeKind};
+use super::{BatchRecord, Decision, DecisionLog, DecisionLogs, OutcomeKind};
+use crate::dry_run::DryRuns;
 use crate::error::BrokerError;
-use crate::topic::context::BrokerContext;
 
 /// Maximum number of (group, topic) pairs with a log.
 const MAX_LOGS: usize = 10_000;
@@ -65,19 +65,20 @@ impl GroupBatch {
 
 /// The recent decisions of all groups.
 pub struct GroupDecisions {
-    context: Arc<BrokerContext>,
+    decisions: Arc<DecisionLogs>,
+    dry_runs: DryRuns,
     /// Keyed by group and topic.
     logs: Mutex<HashMap<(String, String), Arc<DecisionLog>>>,
 }
 
 impl GroupDecisions {
-    pub(crate) fn new(context: Arc<BrokerContext>) -> Self {
-        Self { context, logs: Mutex::default() }
+    pub(crate) fn new(decisions: Arc<DecisionLogs>, dry_runs: DryRuns) -> Self {
+        Self { decisions, dry_runs, logs: Mutex::default() }
     }
 
     /// Returns whether any trace is open.
     pub fn is_traced(&self) -> bool {
-        self.context.decisions.traces.is_active()
+        self.decisions.traces.is_active()
     }
 
     /// Sends decisions to the open traces. `id` gives the message id for a physical offset.
@@ -89,13 +90,13 @@ impl GroupDecisions {
         let Ok(topic) = TopicName::new(topic) else { return };
         let id = |location: MessagePosition| Some(id(location.position.entry.cast_signed()));
         for records in [std::slice::from_ref(&batch.evaluated), &batch.unreadable] {
-            self.context.decisions.traces.publish_with_ids(&topic, group, records, &id);
+            self.decisions.traces.publish_with_ids(&topic, group, records, &id);
         }
     }
 
     /// Adds decisions to the log of a group on a topic.
     pub fn append(&self, topic: &str, group: &str, batch: GroupBatch) {
-        let decisions = &self.context.decisions;
+        let decisions = &self.decisions;
         let key = (group.to_owned(), topic.to_owned());
         let mut logs = self.logs.lock();
         if logs.len() >= MAX_LOGS && !logs.contains_key(&key) {
@@ -127,7 +128,7 @@ impl GroupDecisions {
         &self,
         work: impl FnOnce(&mut Worker) -> T + Send + 'static,
     ) -> Result<T, BrokerError> {
-        self.context.dry_runs.run(|worker| Ok(work(worker))).await
+        self.dry_runs.run(|worker| Ok(work(worker))).await
     }
 }
 

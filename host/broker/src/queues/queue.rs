@@ -13,8 +13,8 @@ use weir_store::{
 };
 
 use super::ledgers::OffsetIndex;
+use crate::clock::now;
 use crate::error::BrokerError;
-use crate::retention;
 use crate::retention::Retention;
 
 /// Number of bits in a [`Queue::locator`] that hold the offset.
@@ -129,7 +129,7 @@ impl Queue {
         let ledgers = self.log.ledgers(self.id)?;
         let done = |offset: u64| self.ledgers.position(offset.checked_sub(1)?);
         let mark_deletes: Vec<Option<Position>> = retain_from.map(done).into_iter().collect();
-        let first_retained = retention.first_retained(&ledgers, &mark_deletes, retention::now());
+        let first_retained = retention.first_retained(&ledgers, &mark_deletes, now());
         if ledgers.first().is_some_and(|first| first.ledger < first_retained) {
             self.log.trim(self.id, first_retained, should_continue)?;
             self.ledgers.reload(&*self.log, self.id)?;

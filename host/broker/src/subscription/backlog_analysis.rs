@@ -10,15 +10,13 @@ use weir_pipeline::{BatchExtent, EvaluationPurpose, FollowingChunks, Indexes, Me
 use weir_store::{Position, StoredEntry};
 
 use super::Subscription;
-use super::cursor::next;
-use super::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES, has_key};
-use super::dispatch_state::key_shared::KeyRanges;
 use super::evaluate::Evaluator;
-use super::last_message_id::LastDeliverable;
 use super::snapshot::CursorSnapshot;
 use super::task::{EntryTask, TaskResult, dry_run_task};
+use super::types::{KeyRanges, has_key};
 use crate::error::BrokerError;
-use crate::internal_stats::format_position;
+use crate::limits::{MAX_READ_BYTES, MAX_READ_ENTRIES};
+use crate::position::{format_position, next};
 
 /// Maximum number of entries per analysis. Pulsar: `subscriptionBacklogScanMaxEntries`.
 const MAX_ENTRIES: u64 = 10_000;
@@ -286,3 +284,6 @@ fn evaluate_dry_run(
         None => Ok(batch.evaluated),
     }
 }
+
+/// The last entry with a deliverable message and its extent, or `None` if there is no such entry.
+pub(crate) type LastDeliverable = Option<(Position, BatchExtent)>;

@@ -12,21 +12,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
-use weir_pipeline::{EntryDecoder, FollowingChunks, MessageHash};
+use weir_pipeline::{FollowingChunks, MessageHash};
 use weir_store::{Position, StoredEntry};
 
 use super::Subscription;
-use super::consumer_state::millis;
-use super::cursor::next;
-use super::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES};
+use crate::chunk_scan::{MAX_ASSEMBLED_BYTES, scan_for_chunks};
+use crate::clock::millis;
 use crate::error::BrokerError;
-
-/// Size limit for an assembled message, and for all assembled messages of one read after the first.
-const MAX_ASSEMBLED_BYTES: usize = 64 << 20;
-
-/// Limits on the entries and bytes scanned after the first chunk.
-const MAX_SCANNED_ENTRIES: usize = 100_000;
-const MAX_SCANNED_BYTES: usize = 256 << 20;
+use crate::limits::{MAX_READ_BYTES, MAX_READ_ENTRIES};
 
 /// Time after which a message with missing chunks is considered abandoned. It equals the timeout of Pulsar's
 /// consumers (`expireTimeOfIncompleteChunkedMessage`).
@@ -106,39 +99,4 @@ impl Subscription {
         let read = |from| self.read(from, MAX_READ_ENTRIES, MAX_READ_BYTES);
         scan_for_chunks(&*self.topic.context.decoder, read, first, message)
     }
-}
-
-/// Scans the entries returned by `read` for the chunks that follow `first`. Returns
-/// [`FollowingChunks::Incomplete`] if the entries end before the last chunk.
-pub(crate) fn scan_for_chunks(
-    decoder: &dyn EntryDecoder,
-    mut read: impl FnMut(Position) -> Result<Vec<StoredEntry>, BrokerError>,
-    first: &StoredEntry,
-    message: MessageHash,
-) -> Result<FollowingChunks, BrokerError> {
-    let (mut at, mut others) = (next(first.position), Vec::new());
-    let (mut scanned, mut skipped_bytes, mut bytes) = (0, 0, first.bytes.len());
-    while scanned < MAX_SCANNED_ENTRIES && skipped_bytes < MAX_SCANNED_BYTES {
-        let entries = read(at)?;
-        let Some(last) = entries.last() else { return Ok(FollowingChunks::Incomplete) };
-        at = next(last.position);
-        scanned += entries.len();
-        for entry in entries {
-            match decoder.delivery_metadata(&entry.bytes).chunk.filter(|other| other.message == message) {
-                None => skipped_bytes += entry.bytes.len(),
-                Some(other) if other.is_first => return Ok(FollowingChunks::Superseded),
-                Some(other) => {
-                    bytes += entry.bytes.len();
-                    if bytes > MAX_ASSEMBLED_BYTES {
-                        return Ok(FollowingChunks::Missing("the chunked message is larger than 64 MiB"));
-                    }
-                    others.push(entry.bytes);
-                    if other.is_last {
-                        return Ok(FollowingChunks::Complete(others.into()));
-                    }
-                }
-            }
-        }
-    }
-    Ok(FollowingChunks::Missing("the remaining chunks are too far from the first chunk"))
 }

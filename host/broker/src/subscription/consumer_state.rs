@@ -2,15 +2,14 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use tokio::sync::{Notify, watch};
 use weir_pipeline::{ConsumerIdentity, PartialBatches};
 
-use super::ConsumerOptions;
-use super::consumer::Delivery;
-use super::dispatch_state::key_shared::KeyRanges;
 use super::part::Part;
+use super::types::{ConsumerOptions, Delivery, KeyRanges};
+use crate::clock::{format_time, millis};
 use crate::delivery_budget::ConnectionBudget;
 use crate::rate_meter::{OutgoingCounters, OutgoingRates};
 use crate::stats::{ClientOrigin, ConsumerStats};
@@ -128,11 +127,11 @@ impl ConsumerState {
     }
 
     pub(crate) fn stats(&self) -> ConsumerStats {
-        let OutgoingRates { messages, bytes, redelivered: again, acknowledged } = self.outgoing.rates();
+        let OutgoingRates { messages, bytes, redelivered, acknowledged } = self.outgoing.rates();
         ConsumerStats {
             msg_rate_out: messages,
             msg_throughput_out: bytes,
-            msg_rate_redeliver: again,
+            msg_rate_redeliver: redelivered,
             message_ack_rate: acknowledged,
             consumer_name: self.identity.name.clone(),
             available_permits: self.permits,
@@ -145,15 +144,4 @@ impl ConsumerState {
             last_consumed_flow_timestamp: self.last_flow.map_or(0, millis),
         }
     }
-}
-
-/// Converts a time to milliseconds since the Unix epoch.
-pub(crate) fn millis(time: SystemTime) -> u64 {
-    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Formats a time as Pulsar does (RFC 3339).
-pub(crate) fn format_time(time: SystemTime) -> String {
-    humantime::format_rfc3339_millis(time.max(UNIX_EPOCH)).to_string()
 }

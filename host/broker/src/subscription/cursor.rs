@@ -1,16 +1,17 @@
-//! Cursor persistence: the writer task and durable seeks.
+//! Cursor persistence: the writer task and durable seeks. `cursor_recovery.rs` restores what is written here.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use weir_store::{CursorFilterState, CursorState, MessagePosition, Position, QuarantineChanges};
+use weir_store::{CursorFilterState, CursorState, MessagePosition, QuarantineChanges};
 
-use super::fault_points::FaultPoint;
 use super::{Subscription, failure_log};
 use crate::error::BrokerError;
 use crate::failure_log::FailureSource;
+use crate::fault_points::FaultPoint;
+use crate::position::SeekTarget;
 
 /// Minimum time between cursor writes. Acknowledgements that arrive in between share one write; the first one
 /// after an idle period is written immediately.
@@ -18,42 +19,6 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Delay before a failed write is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-
-/// Returns the position at which to continue reading after an entry. The store skips to the next existing
-/// entry.
-pub(crate) fn next(position: Position) -> Position {
-    match position.entry.checked_add(1) {
-        Some(entry) => Position { entry, ..position },
-        None => Position { ledger: position.ledger.saturating_add(1), entry: 0 },
-    }
-}
-
-/// Returns the mark-delete position at which `position` is read next, or `None` for the start of the topic.
-pub(crate) fn before(position: Position) -> Option<Position> {
-    match position.entry.checked_sub(1) {
-        Some(entry) => Some(Position { entry, ..position }),
-        None => Some(Position { ledger: position.ledger.checked_sub(1)?, entry: u64::MAX }),
-    }
-}
-
-/// The cursor state after a seek.
-#[derive(Clone, Debug)]
-pub(crate) struct SeekTarget {
-    pub mark_delete: Option<Position>,
-    /// If the seek targets a message within a batch, that entry and its indexes from the target onwards.
-    pub partial_batch: Option<(Position, Vec<u32>)>,
-}
-
-impl SeekTarget {
-    /// Returns whether a message precedes the target.
-    pub(crate) fn skips(&self, location: MessagePosition) -> bool {
-        let is_skipped_within = |(position, remaining): &(Position, Vec<u32>)| {
-            *position == location.position && !remaining.contains(&location.index)
-        };
-        Some(location.position) <= self.mark_delete
-            || self.partial_batch.as_ref().is_some_and(is_skipped_within)
-    }
-}
 
 /// The progress of the cursor writer.
 #[derive(Clone, Debug, Default)]

@@ -10,14 +10,13 @@ use weir_filter::ClassName;
 use weir_store::{MessagePosition, Position, QuarantineRow, StoredEntry};
 
 use super::Subscription;
-use super::consumer_state::millis;
-use super::cursor::before;
 use super::dispatch_state::message_status::{MessageStatus, StartReason};
 use super::part::is_alias;
+use crate::clock::millis;
 use crate::decisions::{Decision, DecisionLog, OutcomeKind};
 use crate::error::BrokerError;
+use crate::position::before;
 use crate::stats::PausedStats;
-use crate::topic::Topic;
 
 /// Maximum number of recent decisions returned for a message. A withheld message is evaluated repeatedly.
 const MAX_DECISIONS: usize = 10;
@@ -218,27 +217,13 @@ impl fmt::Display for DeliveryState {
     }
 }
 
-impl Topic {
-    /// Reports whether a message was delivered to a subscription, and if not, why. `index` is its batch
-    /// index.
-    ///
-    /// # Errors
-    /// Fails if the subscription or the message does not exist, `index` is missing for a batch, or the store
-    /// cannot be read.
-    pub async fn diagnose(
+impl Subscription {
+    /// Diagnoses one message. Blocks on disk I/O.
+    pub(crate) fn diagnose(
         &self,
-        subscription: &str,
         position: Position,
         index: Option<u32>,
     ) -> Result<DeliveryDiagnosis, BrokerError> {
-        let subscription = self.subscription(subscription)?;
-        self.core().blocking("diagnosing a message", move |_| subscription.diagnose(position, index)).await
-    }
-}
-
-impl Subscription {
-    /// Diagnoses one message. Blocks on disk I/O.
-    fn diagnose(&self, position: Position, index: Option<u32>) -> Result<DeliveryDiagnosis, BrokerError> {
         let (position, index) = match is_alias(position) {
             true => self
                 .resolve_alias(position, index)

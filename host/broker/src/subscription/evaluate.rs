@@ -17,7 +17,7 @@ use super::task::{EntryTask, TaskResult, TaskTag, new_task};
 use crate::decisions::{BatchRecord, OutcomeKind};
 use crate::decoded_cache::detached;
 use crate::replay_source::{ShadowEntry, ShadowSubmission};
-use crate::topic::context::TopicCore;
+use crate::topic_core::TopicCore;
 
 /// Evaluates the entries of one subscription.
 #[derive(Clone)]

@@ -7,22 +7,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout, timeout_at};
-use weir_pipeline::{BatchExtent, PartialBatches};
+use weir_pipeline::PartialBatches;
 use weir_store::Position;
 
-use super::{Subscription, TopicBounds};
+use super::Subscription;
+use super::backlog_analysis::LastDeliverable;
 use crate::error::BrokerError;
+use crate::position::TopicBounds;
 
 /// Timeout for the dispatcher to catch up, and again for the backward search. Clients give up after 30
 /// seconds.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The last entry with a deliverable message and its extent, or `None` if there is no such entry.
-pub(super) type LastDeliverable = Option<(Position, BatchExtent)>;
-
 impl Subscription {
-    /// See [`Consumer::topic_bounds`](super::Consumer::topic_bounds).
-    pub(super) async fn topic_bounds(
+    /// See [`Consumer::topic_bounds`](crate::Consumer::topic_bounds).
+    pub(crate) async fn topic_bounds(
         self: Arc<Self>,
         batches: PartialBatches,
     ) -> Result<Option<TopicBounds>, BrokerError> {

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use weir_store::{MessagePosition, Position, QuarantineRow, StoreError};
 
-use super::{Subscription, cursor};
+use super::Subscription;
 use crate::error::BrokerError;
+use crate::position::before;
 
 /// Rows per read.
 const PAGE_SIZE: usize = 1000;
@@ -41,7 +42,7 @@ impl Subscription {
             return Ok(mark_delete);
         }
         let first = self.rows_after(None, 1)?.into_iter().next();
-        Ok(first.map_or(mark_delete, |(location, _)| mark_delete.min(cursor::before(location.position))))
+        Ok(first.map_or(mark_delete, |(location, _)| mark_delete.min(before(location.position))))
     }
 
     /// Returns up to `limit` quarantined messages after `after`, in order. Blocks on disk I/O.

@@ -11,7 +11,7 @@ use weir_filter::Failure;
 use weir_pipeline::WithholdCause;
 use weir_store::{MessagePosition, Position, QuarantineChanges, QuarantineRow};
 
-use super::cursor::SeekTarget;
+use crate::position::SeekTarget;
 
 /// Maximum number of unpersisted row changes. A row takes about 300 bytes and at most 2.5 KiB. At the limit,
 /// no further message is quarantined until the store accepts writes again.

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use weir_pipeline::Indexes;
 use weir_store::{AliasedPart, CursorState, MessagePosition, Position};
 
-use super::cursor::{before, next};
 use super::part::Part;
+use crate::position::{before, next};
 
 /// The acknowledged ranges, partly acknowledged batches and aliased parts of a loaded cursor.
 #[derive(Clone, Debug, Default)]

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use weir_filter::OnFailure;
 
 use super::harness::*;
-use crate::subscription::consumer_state::millis;
+use crate::clock::millis;
 use crate::*;
 
 fn chunk(text: impl AsRef<str>) -> Bytes {

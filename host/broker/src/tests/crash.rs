@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use weir_filter::OnFailure;
 
 use super::harness::*;
-use crate::subscription::fault_points::{FaultHook, FaultPoint};
+use crate::fault_points::{FaultHook, FaultPoint};
 use crate::*;
 
 /// Environment variable that passes the case number and the data directory to the child process.

@@ -109,7 +109,7 @@ async fn sequence_ids_are_persisted_before_their_ledger_is_deleted() {
     // No subscription needs the entries, so the ledger is deleted once it is closed.
     let closed = topic.core().log.roll(topic.core().id, weir_store::RolloverCondition::Now).unwrap();
     assert!(closed);
-    let now = retention::now();
+    let now = clock::now();
     let maintain = Arc::clone(&topic);
     let maintain = move || maintain.run_maintenance(Retention::default(), now + 60_000, &|| true);
     tokio::task::spawn_blocking(maintain).await.unwrap().unwrap();

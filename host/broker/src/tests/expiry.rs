@@ -6,7 +6,7 @@ use std::time::Duration;
 use weir_store::RolloverCondition;
 
 use super::harness::*;
-use crate::retention::now;
+use crate::clock::now;
 use crate::*;
 
 fn entry_at(time: u64, text: &str) -> bytes::Bytes {

@@ -35,7 +35,7 @@ use weir_store::Options;
 
 use super::consumer_verdicts::regions;
 use crate::delivery_budget::DeliveryBudget;
-use crate::subscription::fault_points::FaultHook;
+use crate::fault_points::FaultHook;
 use crate::*;
 
 /// Timeout for every wait. It is far longer than any step takes, so reaching it is a failure.

@@ -6,7 +6,7 @@ use weir_filter::OnFailure;
 use weir_store::{LocalCopy, RolloverCondition};
 
 use super::harness::*;
-use crate::internal_stats::format_position;
+use crate::position::format_position;
 use crate::retention::Retention;
 use crate::*;
 
@@ -52,7 +52,7 @@ async fn quarantined_message_retains_its_ledger() {
 }
 
 fn run_maintenance(topic: &Topic, retention: Retention) -> usize {
-    topic.run_maintenance(retention, retention::now(), &|| true).unwrap();
+    topic.run_maintenance(retention, clock::now(), &|| true).unwrap();
     topic.core().context.log.ledgers(topic.core().id).unwrap().len()
 }
 

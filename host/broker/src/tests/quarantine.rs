@@ -102,7 +102,7 @@ async fn released_messages_are_evaluated_by_the_active_binding() {
     let delivery = client.next().await;
     assert_eq!((is_alias(delivery.position), texts(&delivery.entry)), (true, vec!["bad2".to_owned()]));
     client.ack(positions[1], None).await;
-    assert_eq!(client.consumer.mark_delete(), subscription::cursor::before(positions[1]));
+    assert_eq!(client.consumer.mark_delete(), position::before(positions[1]));
     let stats = until(&topic, |_| true).await;
     assert_eq!(
         (stats.msg_backlog, stats.filter.quarantined_now),
@@ -274,7 +274,10 @@ async fn withheld_limit_pauses_delivery_and_reports_the_reason() {
     publish(&topic, [single("a")]).await;
     let paused = until(&topic, |stats| stats.paused.is_some()).await;
     let reason = paused.paused.unwrap().reason;
-    assert!(reason.contains(&format!("{max_withheld} messages are withheld, as many as may be")), "{reason}");
+    assert!(
+        reason.contains(&format!("the limit of {max_withheld} withheld messages is reached")),
+        "{reason}"
+    );
     assert_eq!(paused.filter.quarantined_now, 0, "quarantine_after = 0 must disable the quarantine");
     harness.bind("t", OnFailure::Deliver).await;
     client.consumer.flow(10_000);
@@ -326,7 +329,7 @@ async fn open_breaker_probes_new_messages_before_failed_ones() {
         harness.bind("other", OnFailure::Withhold).await;
     }
     let paused = until(&topic, |stats| stats.paused.is_some()).await;
-    assert!(paused.paused.unwrap().reason.contains("breaks on every message"));
+    assert!(paused.paused.unwrap().reason.contains("fails on every message"));
     publish(&topic, [single("a")]).await;
     assert_eq!(client.read(1).await, ["a"]);
     until_quarantined(&topic, 36).await;

@@ -11,8 +11,8 @@ use std::time::Duration;
 use weir_store::{LedgerInfo, Position};
 
 use super::Topic;
+use crate::clock::now;
 use crate::error::BrokerError;
-use crate::retention::now;
 use crate::subscription::Subscription;
 
 impl Topic {

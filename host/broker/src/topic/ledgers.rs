@@ -6,11 +6,13 @@ use std::sync::atomic::Ordering;
 use weir_store::{Position, RolloverCondition};
 
 use super::Topic;
-use super::context::{BrokerContext, TopicCore};
+use crate::clock::now;
+use crate::context::BrokerContext;
 use crate::error::BrokerError;
 use crate::internal_stats::{InternalCursor, InternalStats};
-use crate::retention::{Retention, now};
+use crate::retention::Retention;
 use crate::subscription::Subscription;
+use crate::topic_core::TopicCore;
 
 impl Topic {
     /// Returns the ledger and cursor statistics. This costs one row read per ledger and a few reads per

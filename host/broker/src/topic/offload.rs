@@ -1,42 +1,19 @@
 //! Manual and automatic offloading of a topic's ledgers to the object store.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use weir_store::{LedgerInfo, LocalCopy, Position, StoreError};
 use weir_threshold::{LedgerState, Status, candidates, due};
 
 use super::Topic;
-use super::context::TopicCore;
+use crate::clock::now;
 use crate::error::BrokerError;
-use crate::internal_stats::format_position;
-use crate::retention::now;
-
-/// The status of a manual offload. It is held in memory, so a restart resets it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OffloadStatus {
-    /// Whether the offload is running, or how it ended.
-    pub status: Status,
-    /// Message bytes offloaded so far.
-    pub done_bytes: u64,
-    /// Message bytes to offload in total.
-    pub total_bytes: u64,
-}
-
-/// A topic's offload state. An offload continues when its topic is unloaded, and shares this state with the
-/// reloaded topic.
-#[derive(Default)]
-pub(crate) struct TopicOffloadState {
-    /// The status of the last manual offload. Held briefly.
-    manual: Mutex<OffloadStatus>,
-    /// Held for the duration of an offload.
-    lock: tokio::sync::Mutex<()>,
-    /// Whether an automatic offload is already waiting for `lock`. It will check all ledgers.
-    is_queued: AtomicBool,
-}
+use crate::offload::OffloadStatus;
+use crate::position::format_position;
+use crate::topic_core::TopicCore;
 
 impl Topic {
     /// Returns the status of the last manual offload.

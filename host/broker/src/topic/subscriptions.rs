@@ -5,13 +5,16 @@ use std::sync::atomic::Ordering;
 
 use weir_store::CursorFilterState;
 
-use super::context::{TopicCore, TopicLifecycle};
-use super::{Topic, TopicState, check_client};
-use crate::catalogue::check_properties_of;
+use super::consumer::Consumer;
+use super::{Topic, TopicState};
 use crate::error::BrokerError;
-use crate::subscription::consumer::{Consumer, Deliveries};
+use crate::limits::{check_client, check_properties_of, check_subscription_name};
+use crate::position::SubscriptionStart;
+use crate::subscription::Subscription;
+use crate::subscription::deliveries::Deliveries;
 use crate::subscription::properties::{Properties, write_properties};
-use crate::subscription::{ConsumerOptions, MAX_SUBSCRIPTION_NAME_BYTES, Subscription, SubscriptionStart};
+use crate::subscription::types::ConsumerOptions;
+use crate::topic_core::{TopicCore, TopicLifecycle};
 
 /// Guard for a newly created subscription. Dropping it removes a non-durable subscription that has no
 /// consumer, because the client may have disconnected during the creation.
@@ -82,7 +85,7 @@ impl Topic {
         let Some(subscription) = state.subscriptions.get(&options.subscription) else {
             return Err(BrokerError::SubscriptionNotFound(options.subscription));
         };
-        subscription.add_consumer(self, options)
+        Consumer::attach(self, subscription, options)
     }
 
     /// Creates a durable subscription without a consumer.
@@ -238,14 +241,4 @@ impl Topic {
             let _removed = self.core.remove_subscription(&mut state, &subscription.name);
         }
     }
-}
-
-fn check_subscription_name(name: &str) -> Result<(), BrokerError> {
-    if name.is_empty() || name.len() > MAX_SUBSCRIPTION_NAME_BYTES {
-        return Err(BrokerError::Invalid(format!(
-            "a subscription's name has 1 to {MAX_SUBSCRIPTION_NAME_BYTES} bytes, this one has {}",
-            name.len()
-        )));
-    }
-    Ok(())
 }

@@ -12,9 +12,9 @@ use weir_store::Position;
 use super::entry::{OpenPart, PartState, WaitingMessage};
 use super::recipients::Recipient;
 use super::{ConsumerClosed, DispatchState};
-use crate::subscription::consumer::{Ack, AckKind};
-use crate::subscription::cursor::{before, next};
+use crate::position::{before, next};
 use crate::subscription::part::{Part, is_alias};
+use crate::subscription::types::{Ack, AckKind};
 
 /// Maximum number of retained acknowledgements for unread entries, which clients send after a broker restart.
 /// Entries beyond the limit are redelivered.

@@ -6,7 +6,7 @@ use weir_store::{AliasedPart, MessagePosition, Position};
 use super::DispatchState;
 use super::batch_index::Numbering;
 use super::entry::{Deferral, OpenPart, PartState, WaitingMessage};
-use crate::subscription::cursor::before;
+use crate::position::before;
 use crate::subscription::part::{Part, is_alias};
 
 impl DispatchState {

@@ -6,7 +6,7 @@
 
 use weir_pipeline::Indexes;
 
-use crate::subscription::consumer::Ack;
+use crate::subscription::types::Ack;
 
 /// The numbering under which clients may hold a part.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,12 +8,10 @@ use weir_store::Position;
 use super::DispatchState;
 use super::chunks::ChunkAffinity;
 use super::entry::{PartState, PreparedPart};
-use super::key_shared::KeyRanges;
 use crate::delivery_budget::{ConnectionBudget, Reservation};
-use crate::subscription::SubscriptionType;
-use crate::subscription::consumer::Delivery;
 use crate::subscription::consumer_state::ConsumerState;
 use crate::subscription::part::Part;
+use crate::subscription::types::{Delivery, KeyRanges, SubscriptionType};
 
 impl DispatchState {
     /// Returns whether several consumers receive entries concurrently and acknowledge them individually.

@@ -24,10 +24,10 @@ use super::chunks::ChunkAffinity;
 use super::entry::{OpenPart, PartState, WaitingMessage};
 use super::{DispatchLimits, DispatchState};
 use crate::delivery_budget::ConnectionBudget;
-use crate::subscription::SubscriptionType;
 use crate::subscription::consumer_state::ConsumerState;
 use crate::subscription::part::Part;
 use crate::subscription::task::{EntryTask, TaskResult};
+use crate::subscription::types::SubscriptionType;
 
 /// Retry delay for an entry whose eligible consumers are all unavailable. It grows by this amount per
 /// `MESSAGES_PER_DELAY_STEP` waiting messages, because each retry reads them again.

@@ -6,9 +6,9 @@ use weir_store::Position;
 
 use super::entry::{OpenPart, PartState};
 use super::{ConsumerClosed, DispatchState};
-use crate::subscription::consumer::Delivery;
 use crate::subscription::consumer_state::ConsumerState;
 use crate::subscription::part::Part;
+use crate::subscription::types::Delivery;
 
 /// Some readers never acknowledge masked batches. Above these numbers of open parts and messages, a reader's
 /// oldest parts are completed.

@@ -13,15 +13,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::ops::RangeInclusive;
 
 use weir_pipeline::KeyHash;
 use weir_store::Position;
 
 use crate::subscription::part::Part;
-
-/// The key hash ranges that a consumer claims.
-pub type KeyRanges = Vec<RangeInclusive<KeyHash>>;
+use crate::subscription::types::KeyRanges;
 
 /// Points per consumer on the hash ring. Pulsar: `subscriptionKeySharedConsistentHashingReplicaPoints`.
 const REPLICA_POINTS: u32 = 100;

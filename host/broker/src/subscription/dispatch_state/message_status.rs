@@ -7,8 +7,8 @@ use weir_store::MessagePosition;
 
 use super::DispatchState;
 use super::entry::PartState;
+use crate::clock::millis;
 use crate::stats::PausedStats;
-use crate::subscription::consumer_state::millis;
 use crate::subscription::part::Part;
 
 /// The reason why the entries before a subscription's start position were not read.

@@ -9,11 +9,11 @@ use weir_store::{MessagePosition, Position};
 use super::chunks::ChunkVerdict;
 use super::entry::{Deferral, OpenPart, PartState, PreparedPart, WaitingMessage};
 use super::{DispatchLimits, DispatchState, consumer_verdicts};
+use crate::clock::millis;
 use crate::delivery_budget::{Reservation, cost};
-use crate::subscription::SubscriptionType;
-use crate::subscription::consumer_state::millis;
 use crate::subscription::quarantine_state::quarantine_row;
 use crate::subscription::task::TaskResult;
+use crate::subscription::types::SubscriptionType;
 
 /// Maximum factor by which the read size grows if filters reject nearly everything. With small batches,
 /// hand-offs between threads would take most of the time.

@@ -6,8 +6,8 @@ use tokio::time::Instant;
 
 use super::DispatchState;
 use super::entry::PartState;
+use crate::clock::millis;
 use crate::stats::PausedStats;
-use crate::subscription::consumer_state::millis;
 
 /// A pause of delivery at the cursor.
 pub(super) struct DeliveryPause {

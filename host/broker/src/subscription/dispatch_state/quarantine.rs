@@ -8,8 +8,8 @@ use weir_store::{MessagePosition, QuarantineChanges};
 use super::DispatchState;
 use super::batch_index::Numbering;
 use super::entry::WaitingMessage;
+use crate::clock::millis;
 use crate::stats::PausedStats;
-use crate::subscription::consumer_state::millis;
 use crate::subscription::part::Part;
 use crate::subscription::quarantine_state::QuarantineState;
 

@@ -16,7 +16,7 @@ use super::message_status::StartReason;
 use super::pausing::DeliveryPause;
 use super::recipients::Recipients;
 use super::{DispatchState, NextAction};
-use crate::subscription::cursor::{SeekTarget, next};
+use crate::position::{SeekTarget, next};
 use crate::subscription::part::Part;
 use crate::subscription::snapshot::CursorSnapshot;
 use crate::subscription::task::{EntryTask, TaskTag, new_task};

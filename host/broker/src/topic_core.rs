@@ -1,78 +1,26 @@
-//! Shared context: the services common to all topics, and the part of a topic that its subscriptions use.
+//! Topic core: the part of a loaded topic that its producers and subscriptions use. It knows neither of them.
+
+pub(crate) mod deduplication;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::{oneshot, watch};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
-use weir_filter::{Bindings, TopicName, Workers};
-use weir_pipeline::{EntryDecoder, Sequence};
-use weir_store::{
-    AppendSequence, CursorState, EntryLog, Position, Records, StoreError, StoredEntry, TopicId, WritePermit,
-};
+use tokio::sync::watch;
+use weir_filter::{Domain, TopicName};
+use weir_pipeline::{DecodeError, EntryHandle};
+use weir_store::{CursorState, EntryLog, Position, StoredEntry, TopicId};
 
-use super::deduplication::Deduplicator;
-use crate::broker::BrokerOptions;
-use crate::decisions::DecisionLogs;
-use crate::decoded_cache::{CacheUsers, DecodedCache};
-use crate::delivery_budget::DeliveryBudget;
-use crate::dry_run::DryRuns;
+use self::deduplication::{Deduplicator, delete_snapshot};
+use crate::context::BrokerContext;
+use crate::decoded_cache::CacheUsers;
 use crate::error::BrokerError;
-use crate::failure_log::RecurringFailure;
-use crate::filter_scheduler::{FilterScheduler, SchedulingContext, TopicSchedule};
-use crate::non_persistent::{InboxMemory, NonPersistentLog};
-use crate::offload::OffloadManager;
-use crate::policies::TopicPolicies;
-use crate::producer::ProducerInfo;
+use crate::filter_scheduler::{SchedulingContext, TopicSchedule};
+use crate::non_persistent::NonPersistentLog;
+use crate::position::{LastEntry, SeekTo, SubscriptionStart, TopicBounds, before, next};
 use crate::rate_meter::RateMeter;
-use crate::schemas::SchemaRegistry;
-use crate::subscription::cursor::{before, next};
-use crate::subscription::fault_points::FaultHook;
-use crate::subscription::{LastEntry, SeekTo, SubscriptionStart, TopicBounds};
-
-/// The services and state that all topics share.
-pub(crate) struct BrokerContext {
-    pub(crate) log: Arc<dyn EntryLog>,
-    /// The store's budget for queued writes.
-    pub(crate) write_budget: Arc<weir_store::WriteBudget>,
-    pub(crate) records: Records,
-    pub(crate) bindings: Arc<Bindings>,
-    pub(crate) workers: Arc<Workers>,
-    pub(crate) scheduler: FilterScheduler,
-    pub(crate) decoder: Arc<dyn EntryDecoder>,
-    pub(crate) options: BrokerOptions,
-    pub(crate) offloads: Arc<OffloadManager>,
-    pub(crate) policies: TopicPolicies,
-    pub(crate) schemas: SchemaRegistry,
-    /// The memory budget for pending deliveries.
-    pub(crate) budget: Arc<DeliveryBudget>,
-    pub(crate) decoded_cache: DecodedCache,
-    /// Recent filter decisions.
-    pub(crate) decisions: DecisionLogs,
-    /// The limiter for dry runs.
-    pub(crate) dry_runs: DryRuns,
-    /// The memory used by the inboxes of non-persistent topics.
-    pub(crate) inbox_memory: InboxMemory,
-    /// The tasks of all subscriptions.
-    pub(crate) tasks: TaskTracker,
-    /// Appends that are not durable yet.
-    pub(crate) appends: TaskTracker,
-    /// Stops all subscriptions.
-    pub(crate) stop: CancellationToken,
-    /// Set if the broker was dropped without a drain. Nothing more is written, as after a process exit.
-    pub(crate) abandoned: AtomicBool,
-    /// The hook through which tests inject faults between writes.
-    pub(crate) fault_hook: FaultHook,
-    /// The number of times that this store has been opened. It is part of generated names.
-    pub(crate) incarnation: u64,
-    pub(crate) next_producer: AtomicU64,
-    /// Tracks failing cursor writes across all subscriptions.
-    pub(crate) cursor_failures: Arc<RecurringFailure>,
-}
 
 /// The part of a topic that its subscriptions use.
 pub(crate) struct TopicCore {
@@ -88,19 +36,19 @@ pub(crate) struct TopicCore {
     /// Whether the topic is open, or why it was closed.
     pub(crate) lifecycle: watch::Sender<TopicLifecycle>,
     pub(crate) cache_users: CacheUsers,
-    pub(super) schedule: TopicSchedule,
+    pub(crate) schedule: TopicSchedule,
     /// The deduplication state.
     pub(crate) deduplicator: Deduplicator,
-    pub(super) entries_in: AtomicU64,
-    pub(super) messages_in: AtomicU64,
-    pub(super) bytes_in: AtomicU64,
+    pub(crate) entries_in: AtomicU64,
+    pub(crate) messages_in: AtomicU64,
+    pub(crate) bytes_in: AtomicU64,
     /// The rates of `messages_in` and `bytes_in`. Held briefly.
-    pub(super) rate_meter: Mutex<RateMeter<2>>,
+    pub(crate) rate_meter: Mutex<RateMeter<2>>,
     /// Time of the last failed offload, in milliseconds since the Unix epoch.
-    pub(super) offload_failed_at: AtomicU64,
+    pub(crate) offload_failed_at: AtomicU64,
     /// Messages and bytes dispatched by deleted subscriptions. Incremented only under the topic's lock.
-    pub(super) messages_out_by_removed: AtomicU64,
-    pub(super) bytes_out_by_removed: AtomicU64,
+    pub(crate) messages_out_by_removed: AtomicU64,
+    pub(crate) bytes_out_by_removed: AtomicU64,
 }
 
 /// The lifecycle state of a loaded topic.
@@ -117,47 +65,46 @@ pub(crate) enum TopicLifecycle {
 }
 
 impl TopicCore {
-    /// Queues an entry. The receiver yields its position once it is durable. `dedup` holds the producer and
-    /// the sequence id if deduplication is enabled, and `reservation` the write capacity reserved for the
-    /// entry.
-    pub(crate) fn append(
-        self: &Arc<Self>,
-        series: &AppendSequence,
-        entry: Bytes,
-        messages: u32,
-        dedup: Option<(Arc<ProducerInfo>, Option<Sequence>)>,
-        reservation: Option<WritePermit>,
-    ) -> oneshot::Receiver<Result<Position, StoreError>> {
-        let (sender, receiver) = oneshot::channel();
-        let core = Arc::clone(self);
-        let size = entry.len() as u64;
-        let in_flight = self.context.appends.token();
-        if let Some((producer, _)) = &dedup {
-            self.deduplicator.begin_append(&producer.name);
-        }
-        let done = Box::new(move |result: Result<Position, StoreError>| {
-            // Release the capacity now, rather than when the client reads its receipt, because others are
-            // waiting for it.
-            drop(reservation);
-            if let Ok(position) = result {
-                core.entries_in.fetch_add(1, Ordering::Relaxed);
-                core.messages_in.fetch_add(u64::from(messages), Ordering::Relaxed);
-                core.bytes_in.fetch_add(size, Ordering::Relaxed);
-                core.scheduling_context().record_message();
-                let before = core.last.send_replace(Some(position));
-                if before.is_some_and(|before| before.ledger != position.ledger) {
-                    core.context.offloads.ledger_closed(&core.name);
-                }
-            }
-            if let Some((producer, sequence)) = dedup {
-                core.deduplicator.finish_append(&producer.name, sequence, result.as_ref().ok().copied());
-            }
-            // The producer may have disconnected.
-            drop(sender.send(result));
-            drop(in_flight);
+    /// Loads the state of a topic from the store. Blocks on disk I/O and requires a tokio runtime.
+    pub(crate) fn load(
+        context: &Arc<BrokerContext>,
+        name: &TopicName,
+        id: TopicId,
+    ) -> Result<Arc<Self>, BrokerError> {
+        let non_persistent = match name.domain() {
+            Domain::Persistent => None,
+            Domain::NonPersistent => Some(Arc::new(NonPersistentLog::new(context.inbox_memory.clone()))),
+        };
+        let log: Arc<dyn EntryLog> = match &non_persistent {
+            Some(non_persistent) => Arc::<NonPersistentLog>::clone(non_persistent),
+            None => Arc::clone(&context.log),
+        };
+        let last = log.bounds(id)?.map(|(_, last)| last);
+        let core = Arc::new(Self {
+            name: name.clone(),
+            id,
+            context: Arc::clone(context),
+            log,
+            non_persistent,
+            last: watch::Sender::new(last),
+            lifecycle: watch::Sender::new(TopicLifecycle::Open),
+            cache_users: CacheUsers::default(),
+            schedule: TopicSchedule::default(),
+            deduplicator: Deduplicator::default(),
+            entries_in: AtomicU64::new(0),
+            messages_in: AtomicU64::new(0),
+            bytes_in: AtomicU64::new(0),
+            rate_meter: Mutex::default(),
+            offload_failed_at: AtomicU64::new(0),
+            messages_out_by_removed: AtomicU64::new(0),
+            bytes_out_by_removed: AtomicU64::new(0),
         });
-        self.log.append_in(series, self.id, entry, messages, done);
-        receiver
+        core.apply_deduplication_policy()?;
+        if !core.deduplicator.is_enabled() {
+            // Deduplication may have been disabled while the topic was not loaded.
+            delete_snapshot(&context.records, id)?;
+        }
+        Ok(core)
     }
 
     /// Returns the filter scheduler's view of this topic.
@@ -172,7 +119,7 @@ impl TopicCore {
     }
 
     /// Returns an entry's publish time for statistics, or 0 if it cannot be read.
-    pub(super) fn publish_time(&self, entry: &StoredEntry) -> u64 {
+    pub(crate) fn publish_time(&self, entry: &StoredEntry) -> u64 {
         self.context.decoder.publish_time(&entry.bytes).unwrap_or(0)
     }
 
@@ -234,13 +181,13 @@ impl TopicCore {
 
     /// Returns the position before the first entry published at or after `time`. Blocks on about sixty
     /// single-entry reads, regardless of the topic's size.
-    pub(super) fn before_time(&self, time: u64) -> Result<Option<Position>, BrokerError> {
+    pub(crate) fn before_time(&self, time: u64) -> Result<Option<Position>, BrokerError> {
         let Some((first, last)) = self.log.bounds(self.id)? else { return Ok(None) };
         self.before_time_in(first..next(last), time)
     }
 
     /// Like [`before_time`](Self::before_time), but searches only `range`.
-    pub(super) fn before_time_in(
+    pub(crate) fn before_time_in(
         &self,
         range: Range<Position>,
         time: u64,
@@ -269,7 +216,7 @@ impl TopicCore {
     }
 
     /// Returns the cursor for a new subscription. Blocks on disk I/O for [`SubscriptionStart::Since`].
-    pub(super) fn initial_cursor(&self, start: SubscriptionStart) -> Result<CursorState, BrokerError> {
+    pub(crate) fn initial_cursor(&self, start: SubscriptionStart) -> Result<CursorState, BrokerError> {
         let mark_delete = match start {
             SubscriptionStart::Earliest => None,
             SubscriptionStart::Latest => *self.last.borrow(),
@@ -283,5 +230,28 @@ impl TopicCore {
     /// would skip new messages.
     fn clamp_to_last(&self, mark_delete: Option<Position>) -> Option<Position> {
         mark_delete.min(*self.last.borrow())
+    }
+
+    /// Returns whether an entry decoded for one subscription can be reused by another.
+    pub(crate) fn uses_decoded_cache(&self) -> bool {
+        // Positions are valid cache keys only for persistent topics, where they are never reused.
+        self.cache_users.subscriptions() >= 2 && self.non_persistent.is_none()
+    }
+
+    /// Decodes an entry of this topic, or returns it from the cache.
+    pub(crate) fn decode(
+        &self,
+        position: Position,
+        bytes: &Bytes,
+        messages: u32,
+    ) -> Result<EntryHandle, DecodeError> {
+        let (decoder, cache) = (&*self.context.decoder, &self.context.decoded_cache);
+        if !self.uses_decoded_cache() {
+            return decoder.decode(bytes).map(EntryHandle::Owned);
+        }
+        if let Some(plain) = (messages == 1).then(|| decoder.decode_ahead(bytes)).flatten() {
+            return Ok(EntryHandle::Owned(plain));
+        }
+        cache.get_or_decode((self.id, position), &self.name, bytes, decoder).map(EntryHandle::Shared)
     }
 }

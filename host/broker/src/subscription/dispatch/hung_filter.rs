@@ -10,9 +10,9 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use weir_filter::{EvaluationHandle, OnFailure, Panicked, Pinned};
 
-use super::Subscription;
-use super::dispatch::{DispatcherState, PAUSE_POLL_INTERVAL};
-use super::evaluate::EvaluatedBatch;
+use super::{DispatcherState, PAUSE_POLL_INTERVAL};
+use crate::subscription::Subscription;
+use crate::subscription::evaluate::EvaluatedBatch;
 
 /// An abandoned worker job and the id of the filter that it hangs in. That filter receives no further batch
 /// from this subscription until the job returns.
@@ -29,7 +29,7 @@ impl AbandonedJob {
 
 /// Waits for a worker job without a time limit. Returns `None` if the job is abandoned, in which case its
 /// entries must be read again.
-pub(super) async fn outcome(
+pub(super) async fn wait_for_job(
     subscription: &Arc<Subscription>,
     chain: &Pinned,
     mut job: EvaluationHandle<EvaluatedBatch>,

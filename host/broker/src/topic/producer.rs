@@ -12,12 +12,12 @@ use tokio_util::sync::CancellationToken;
 use weir_pipeline::Sequence;
 use weir_store::{AppendSequence, Position, StoreError, WritePermit};
 
+use super::Topic;
+use crate::clock::format_time;
 use crate::error::BrokerError;
 use crate::rate_meter::RateMeter;
 use crate::stats::{ClientOrigin, PublisherStats, average_size};
-use crate::subscription::consumer_state::format_time;
-use crate::topic::Topic;
-use crate::topic::producers::AccessMode;
+use crate::topic_core::TopicCore;
 
 /// The result of publishing an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -231,11 +231,11 @@ impl Producer {
             return Ok(Some(core.append(&self.series, entry, messages, None, reservation)));
         }
         let sequence = core.context.decoder.sequence(&entry).map(|(_, sequence)| sequence);
-        if let Some(Sequence { last, is_complete: is_whole }) = sequence {
+        if let Some(Sequence { last, is_complete }) = sequence {
             if gate.last_sequence_id >= Some(last) {
                 return Ok(None);
             }
-            if is_whole {
+            if is_complete {
                 gate.last_sequence_id = Some(last);
             }
         }
@@ -258,5 +258,76 @@ impl Producer {
 impl Drop for Producer {
     fn drop(&mut self) {
         self.topic.remove_producer(&self.info);
+    }
+}
+
+/// A producer's access mode.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum AccessMode {
+    /// Shares the topic with other shared producers.
+    #[default]
+    Shared,
+    /// Requires exclusive access, and is rejected if there are other producers.
+    Exclusive,
+    /// Waits for exclusive access until all other producers have disconnected.
+    WaitForExclusive,
+    /// Takes exclusive access by fencing the other producers.
+    ExclusiveWithFencing,
+}
+
+impl AccessMode {
+    /// Returns the name used in Pulsar's statistics.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Shared => "Shared",
+            Self::Exclusive => "Exclusive",
+            Self::WaitForExclusive => "WaitForExclusive",
+            Self::ExclusiveWithFencing => "ExclusiveWithFencing",
+        }
+    }
+}
+
+impl TopicCore {
+    /// Queues an entry. The receiver yields its position once it is durable. `dedup` holds the producer and
+    /// the sequence id if deduplication is enabled, and `reservation` the write capacity reserved for the
+    /// entry.
+    fn append(
+        self: &Arc<Self>,
+        series: &AppendSequence,
+        entry: Bytes,
+        messages: u32,
+        dedup: Option<(Arc<ProducerInfo>, Option<Sequence>)>,
+        reservation: Option<WritePermit>,
+    ) -> oneshot::Receiver<Result<Position, StoreError>> {
+        let (sender, receiver) = oneshot::channel();
+        let core = Arc::clone(self);
+        let size = entry.len() as u64;
+        let in_flight = self.context.appends.token();
+        if let Some((producer, _)) = &dedup {
+            self.deduplicator.begin_append(&producer.name);
+        }
+        let done = Box::new(move |result: Result<Position, StoreError>| {
+            // Release the capacity now, rather than when the client reads its receipt, because others are
+            // waiting for it.
+            drop(reservation);
+            if let Ok(position) = result {
+                core.entries_in.fetch_add(1, Ordering::Relaxed);
+                core.messages_in.fetch_add(u64::from(messages), Ordering::Relaxed);
+                core.bytes_in.fetch_add(size, Ordering::Relaxed);
+                core.scheduling_context().record_message();
+                let before = core.last.send_replace(Some(position));
+                if before.is_some_and(|before| before.ledger != position.ledger) {
+                    core.context.offloads.ledger_closed(&core.name);
+                }
+            }
+            if let Some((producer, sequence)) = dedup {
+                core.deduplicator.finish_append(&producer.name, sequence, result.as_ref().ok().copied());
+            }
+            // The producer may have disconnected.
+            drop(sender.send(result));
+            drop(in_flight);
+        });
+        self.log.append_in(series, self.id, entry, messages, done);
+        receiver
     }
 }

@@ -12,11 +12,11 @@ use tokio::task::JoinHandle;
 use weir_pipeline::DecodedMessages;
 use weir_store::{Position, StoredEntry};
 
-use super::Subscription;
-use super::cursor::next;
-use super::dispatch::{MAX_READ_BYTES, MAX_READ_ENTRIES};
-use super::dispatch_state::NextAction;
 use crate::delivery_budget::{ConnectionBudget, Reservation, cost};
+use crate::limits::{MAX_READ_BYTES, MAX_READ_ENTRIES};
+use crate::position::next;
+use crate::subscription::Subscription;
+use crate::subscription::dispatch_state::NextAction;
 
 /// The result of a read-ahead, with its memory reservation.
 pub(super) struct PrefetchedEntries {

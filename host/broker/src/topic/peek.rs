@@ -5,11 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use weir_store::Position;
 
+use super::Topic;
 use crate::error::BrokerError;
-use crate::subscription::SeekTo;
-use crate::subscription::cursor::{before, next};
-use crate::topic::Topic;
-use crate::topic::context::TopicCore;
+use crate::position::{SeekTo, before, next};
+use crate::topic_core::TopicCore;
 
 /// An entry's position and bytes.
 pub type PositionedEntry = (Position, Bytes);

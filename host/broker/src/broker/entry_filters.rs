@@ -9,7 +9,7 @@ use weir_filter::{
     Binding, BindingError, ClassName, FilterRef, NamespaceName, OnFailure, Origin, Target, TopicName,
 };
 
-use crate::broker::Broker;
+use super::Broker;
 use crate::error::BrokerError;
 
 impl Broker {

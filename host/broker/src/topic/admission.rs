@@ -15,38 +15,15 @@ use tokio::sync::oneshot;
 use weir_filter::TopicName;
 use weir_store::{Records, TopicId};
 
-use super::{MAX_PRODUCERS, Topic, check_client, deduplication};
+use super::producer::{AccessMode, Producer, ProducerInfo};
+use super::{MAX_PRODUCERS, Topic};
 use crate::error::BrokerError;
-use crate::producer::{Producer, ProducerInfo};
+use crate::limits::check_client;
 use crate::stats::ClientOrigin;
+use crate::topic_core::TopicCore;
+use crate::topic_core::deduplication::delete_snapshot;
 
 const EPOCHS: &str = "topic-epochs";
-
-/// A producer's access mode.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum AccessMode {
-    /// Shares the topic with other shared producers.
-    #[default]
-    Shared,
-    /// Requires exclusive access, and is rejected if there are other producers.
-    Exclusive,
-    /// Waits for exclusive access until all other producers have disconnected.
-    WaitForExclusive,
-    /// Takes exclusive access by fencing the other producers.
-    ExclusiveWithFencing,
-}
-
-impl AccessMode {
-    /// Returns the name used in Pulsar's statistics.
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Shared => "Shared",
-            Self::Exclusive => "Exclusive",
-            Self::WaitForExclusive => "WaitForExclusive",
-            Self::ExclusiveWithFencing => "ExclusiveWithFencing",
-        }
-    }
-}
 
 /// The parameters of a new producer.
 #[derive(Clone, Debug, Default)]
@@ -106,8 +83,8 @@ impl QueuedProducer {
     /// Returns [`BrokerError::ProducerFenced`] if another producer fences the waiting ones. Also fails if the
     /// topic is closed or the epoch cannot be written.
     pub async fn ready(self) -> Result<Producer, BrokerError> {
-        let Self { mut producer, grant: turn } = self;
-        let epoch = turn.await.map_err(|_closed| {
+        let Self { mut producer, grant } = self;
+        let epoch = grant.await.map_err(|_closed| {
             BrokerError::Closing(format!(
                 "the topic was closed while producer {} was waiting for exclusive access",
                 producer.name()
@@ -189,16 +166,16 @@ impl TopicProducers {
         }
         self.exclusive = self.exclusive.filter(|id| *id != info.id);
         while self.connected.is_empty()
-            && let Some(WaitingProducer { info: badge, epoch, grant: turn }) = self.waiting.pop_front()
+            && let Some(WaitingProducer { info, epoch, grant }) = self.waiting.pop_front()
         {
             if let Err(error) = self.check_epoch(epoch) {
-                let _gone = turn.send(Err(error));
+                let _gone = grant.send(Err(error));
                 continue;
             }
-            let epoch = self.grant_exclusive(Arc::clone(&badge), epoch);
-            if turn.send(Ok(epoch)).is_err() {
+            let epoch = self.grant_exclusive(Arc::clone(&info), epoch);
+            if grant.send(Ok(epoch)).is_err() {
                 // The producer is being dropped, and its own removal will do nothing.
-                self.connected.remove(&badge.name);
+                self.connected.remove(&info.name);
                 self.exclusive = None;
             }
         }
@@ -208,7 +185,7 @@ impl TopicProducers {
 /// Deletes the stored epoch and deduplication snapshot of a deleted topic.
 pub(crate) fn delete_producer_state(records: &Records, topic: TopicId) -> Result<(), BrokerError> {
     records.delete_all(EPOCHS, &key(topic))?;
-    deduplication::delete_snapshot(records, topic)
+    delete_snapshot(records, topic)
 }
 
 fn key(topic: TopicId) -> String {
@@ -238,7 +215,7 @@ impl Topic {
     ///   exclusive producer.
     /// - [`BrokerError::ProducerFenced`] if exclusive access is denied, or the producer's epoch is outdated.
     /// - [`BrokerError::Invalid`] if the name is longer than
-    ///   [`MAX_CLIENT_NAME_BYTES`](crate::subscription::MAX_CLIENT_NAME_BYTES), or the metadata is too large.
+    ///   [`MAX_CLIENT_NAME_BYTES`](crate::limits::MAX_CLIENT_NAME_BYTES), or the metadata is too large.
     ///
     /// Also fails if the producer limit is reached, the topic is being deleted, or the epoch cannot be
     /// written.
@@ -323,9 +300,8 @@ impl Topic {
         if !self.is_persistent() {
             return Ok(());
         }
-        let write = move |core: &Arc<super::TopicCore>| {
-            Ok(core.context.records.put(EPOCHS, &key(core.id), &epoch)?)
-        };
+        let write =
+            move |core: &Arc<TopicCore>| Ok(core.context.records.put(EPOCHS, &key(core.id), &epoch)?);
         self.core.blocking("writing an epoch", write).await
     }
 }

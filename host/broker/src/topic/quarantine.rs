@@ -14,11 +14,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use weir_store::{MessagePosition, Position};
 
+use super::Topic;
 use crate::error::BrokerError;
 use crate::subscription::Subscription;
 use crate::subscription::cursor::wait_until_persisted;
 use crate::subscription::quarantine_admin::{QuarantineItem, QuarantineSelection};
-use crate::topic::Topic;
 
 /// Maximum number of quarantined messages returned per call.
 pub const MAX_QUARANTINE_PAGE: usize = 1000;

@@ -21,9 +21,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use weir_pipeline::Sequence;
 use weir_store::{Position, Records, TopicId};
 
-use super::context::TopicCore;
+use super::{TopicCore, TopicLifecycle};
 use crate::error::BrokerError;
-use crate::subscription::cursor::next;
+use crate::position::next;
 
 const SEQUENCES: &str = "sequence-ids";
 
@@ -132,7 +132,7 @@ fn key(topic: TopicId) -> String {
 }
 
 /// Deletes a topic's deduplication snapshot.
-pub(super) fn delete_snapshot(records: &Records, topic: TopicId) -> Result<(), BrokerError> {
+pub(crate) fn delete_snapshot(records: &Records, topic: TopicId) -> Result<(), BrokerError> {
     Ok(records.delete_all(SEQUENCES, &key(topic))?)
 }
 
@@ -291,7 +291,7 @@ async fn run_writer(core: Arc<TopicCore>, stop: CancellationToken) {
         tokio::select! {
             () = core.deduplicator.snapshot_due.notified() => {}
             () = stop.cancelled() => return,
-            _ = end.wait_for(|end| *end != super::TopicLifecycle::Open) => return,
+            _ = end.wait_for(|end| *end != TopicLifecycle::Open) => return,
         }
         match core.blocking("writing sequence ids", |core| core.write_deduplication_snapshot()).await {
             Ok(None) => return,

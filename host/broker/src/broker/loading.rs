@@ -8,6 +8,7 @@ use weir_filter::TopicName;
 use super::{Broker, BrokerInner};
 use crate::error::BrokerError;
 use crate::topic::Topic;
+use crate::topic_core::TopicLifecycle;
 
 /// Registers a missing topic for auto-creation. If the client leaves before the topic is created, no topic is
 /// left behind.
@@ -80,6 +81,38 @@ impl Broker {
 }
 
 impl BrokerInner {
+    /// Loads a topic unless it is loaded. The caller must hold the change lock.
+    pub(super) fn load(&self, name: &TopicName, create: bool) -> Result<Arc<Topic>, BrokerError> {
+        if let Some(topic) = self.loaded.read().get(name) {
+            return Ok(Arc::clone(topic));
+        }
+        let id = match self.catalogue.id(name) {
+            Some(id) => id,
+            None if self.catalogue.info(name).is_some() => {
+                let reason = format!("{name} is a partitioned topic; address one of its partitions");
+                return Err(BrokerError::NotAllowed(reason));
+            }
+            None if !self.catalogue.has_namespace(&name.namespace()) => {
+                return Err(BrokerError::NamespaceNotFound(name.namespace().to_string()));
+            }
+            None if create && name.partition().is_none() => {
+                self.catalogue.auto_create(name)?;
+                self.catalogue.id(name).ok_or_else(|| BrokerError::TopicNotFound(name.to_string()))?
+            }
+            None => return Err(BrokerError::TopicNotFound(name.to_string())),
+        };
+        let topic = Topic::load(&self.context, name, id)?;
+        let mut loaded = self.loaded.write();
+        // `drain` takes the loaded topics only once, so it would miss this topic.
+        if self.context.stop.is_cancelled() {
+            drop(loaded);
+            topic.close(TopicLifecycle::Unloaded);
+            return Err(BrokerError::Closing("the broker is draining".to_owned()));
+        }
+        loaded.insert(name.clone(), Arc::clone(&topic));
+        Ok(topic)
+    }
+
     /// Creates all pending topics in one write. A topic that is skipped here is created or rejected when its
     /// own change runs.
     fn create_pending_topics(&self) {

@@ -1,0 +1,71 @@
+//! Broker-wide metrics, and the statistics of topics by name.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use weir_filter::TopicName;
+
+use super::Broker;
+use crate::error::BrokerError;
+use crate::internal_stats::InternalStats;
+use crate::metrics::{BrokerMetrics, SubscriptionFilterStats};
+use crate::stats::TopicStats;
+
+impl Broker {
+    /// Returns the filter statistics of up to `limit` subscriptions that have evaluated messages, sorted by
+    /// name, and the number of subscriptions omitted. Costs as much as [`metrics`](Self::metrics).
+    pub fn filter_stats(&self, limit: usize) -> (Vec<SubscriptionFilterStats>, usize) {
+        let mut all: Vec<SubscriptionFilterStats> =
+            self.loaded().iter().flat_map(|topic| topic.filter_stats()).collect();
+        all.sort_by(|a, b| (&a.topic, &a.subscription).cmp(&(&b.topic, &b.subscription)));
+        let omitted = all.len().saturating_sub(limit);
+        all.truncate(limit);
+        (all, omitted)
+    }
+
+    /// Returns the current totals. Briefly locks each loaded topic and subscription, without disk I/O or
+    /// extension calls. Takes a few milliseconds for ten thousand topics, so do not call it on an async
+    /// thread.
+    pub fn metrics(&self) -> BrokerMetrics {
+        let (topics, partitions) = self.catalogue().count();
+        let context = self.context();
+        let (store_failing, store_failures) = context.records.failures();
+        let (loaded, counters) = (self.loaded(), &context.offloads.counters);
+        let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let mut metrics = BrokerMetrics {
+            topics,
+            partitions,
+            loaded: loaded.len() as u64,
+            blocked_threads: context.workers.n_blocked() as u64,
+            pending_delivery_bytes: context.budget.reserved() as u64,
+            topics_to_remove: self.pending_deletions() as u64,
+            store_failing,
+            store_failures,
+            ledgers_offloaded: count(&counters.ledgers),
+            offload_failures: count(&counters.failures),
+            orphan_objects: count(&counters.orphans),
+            ..BrokerMetrics::default()
+        };
+        for topic in loaded {
+            topic.add_metrics_to(&mut metrics);
+        }
+        metrics
+    }
+
+    /// Returns the statistics of a non-partitioned topic or of one partition.
+    ///
+    /// # Errors
+    /// Fails if the topic does not exist. A partitioned base topic has no statistics of its own.
+    pub async fn stats(&self, name: &TopicName) -> Result<TopicStats, BrokerError> {
+        let stats = self.topic(name, false).await?.stats().await?;
+        let topic_creation_time_stamp = self.catalogue().created_at(&name.base());
+        Ok(TopicStats { topic_creation_time_stamp, ..stats })
+    }
+
+    /// Returns the ledger and cursor statistics of a non-partitioned topic or of one partition.
+    ///
+    /// # Errors
+    /// Fails if the topic does not exist. A partitioned base topic has no ledgers.
+    pub async fn internal_stats(&self, name: &TopicName) -> Result<InternalStats, BrokerError> {
+        self.topic(name, false).await?.internal_stats().await
+    }
+}

@@ -1,0 +1,63 @@
+//! Broker context: the services that all topics share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use weir_filter::{Bindings, Workers};
+use weir_pipeline::EntryDecoder;
+use weir_store::{EntryLog, Records};
+
+use crate::decisions::DecisionLogs;
+use crate::decoded_cache::DecodedCache;
+use crate::delivery_budget::DeliveryBudget;
+use crate::dry_run::DryRuns;
+use crate::failure_log::RecurringFailure;
+use crate::fault_points::FaultHook;
+use crate::filter_scheduler::FilterScheduler;
+use crate::non_persistent::InboxMemory;
+use crate::offload::OffloadManager;
+use crate::options::BrokerOptions;
+use crate::policies::TopicPolicies;
+use crate::schemas::SchemaRegistry;
+
+/// The services and state that all topics share.
+pub(crate) struct BrokerContext {
+    pub(crate) log: Arc<dyn EntryLog>,
+    /// The store's budget for queued writes.
+    pub(crate) write_budget: Arc<weir_store::WriteBudget>,
+    pub(crate) records: Records,
+    pub(crate) bindings: Arc<Bindings>,
+    pub(crate) workers: Arc<Workers>,
+    pub(crate) scheduler: FilterScheduler,
+    pub(crate) decoder: Arc<dyn EntryDecoder>,
+    pub(crate) options: BrokerOptions,
+    pub(crate) offloads: Arc<OffloadManager>,
+    pub(crate) policies: TopicPolicies,
+    pub(crate) schemas: SchemaRegistry,
+    /// The memory budget for pending deliveries.
+    pub(crate) budget: Arc<DeliveryBudget>,
+    pub(crate) decoded_cache: DecodedCache,
+    /// Recent filter decisions.
+    pub(crate) decisions: Arc<DecisionLogs>,
+    /// The limiter for dry runs.
+    pub(crate) dry_runs: DryRuns,
+    /// The memory used by the inboxes of non-persistent topics.
+    pub(crate) inbox_memory: InboxMemory,
+    /// The tasks of all subscriptions.
+    pub(crate) tasks: TaskTracker,
+    /// Appends that are not durable yet.
+    pub(crate) appends: TaskTracker,
+    /// Stops all subscriptions.
+    pub(crate) stop: CancellationToken,
+    /// Set if the broker was dropped without a drain. Nothing more is written, as after a process exit.
+    pub(crate) abandoned: AtomicBool,
+    /// The hook through which tests inject faults between writes.
+    pub(crate) fault_hook: FaultHook,
+    /// The number of times that this store has been opened. It is part of generated names.
+    pub(crate) incarnation: u64,
+    pub(crate) next_producer: AtomicU64,
+    /// Tracks failing cursor writes across all subscriptions.
+    pub(crate) cursor_failures: Arc<RecurringFailure>,
+}

@@ -1,0 +1,304 @@
+//! One round of the dispatcher: reads a batch, plans its tasks, has them evaluated, and applies the results.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use weir_filter::{Chain, Field, Panicked, PauseReason, Paused, Pinned, Worker};
+use weir_pipeline::{BatchResult, EntryHandle, EvaluationPurpose, FollowingChunks, TaskAction, WaitReason};
+use weir_store::{Position, StoredEntry};
+
+use super::DispatcherState;
+use super::hung_filter::wait_for_job;
+use super::read::{BatchMetadata, ReadResult, read_batch};
+use super::read_ahead::{ReadAhead, cost_of};
+use crate::delivery_budget::Reservation;
+use crate::error::BrokerError;
+use crate::filter_scheduler::SubscriptionSchedule;
+use crate::subscription::chunk_assembly::ChunkLookup;
+use crate::subscription::dispatch_state::NextAction;
+use crate::subscription::evaluate::EvaluatedBatch;
+use crate::subscription::part::Part;
+use crate::subscription::task::{EntryTask, TaskResult, TaskTag};
+use crate::subscription::types::has_key;
+use crate::subscription::{Subscription, cursor};
+
+/// Reads and evaluates one batch, and applies the results.
+pub(super) async fn dispatch_batch(
+    subscription: &Arc<Subscription>,
+    work: NextAction,
+    epoch: u64,
+    chain: Option<Arc<Chain>>,
+    mut reservation: Reservation,
+    dispatcher: &mut DispatcherState,
+) -> Result<(), BrokerError> {
+    let prefetched = std::mem::take(&mut dispatcher.entries);
+    let decoded = std::mem::take(&mut dispatcher.decoded);
+    let (from, max_entries, replay) = match work {
+        NextAction::Replay { from, max_entries } => (from, max_entries, true),
+        NextAction::Read { from, max_entries } => (from, max_entries, false),
+        NextAction::Idle { .. } | NextAction::NoConsumer => return Ok(()),
+    };
+    match chain {
+        Some(_) => subscription.state.lock().record_filtered(),
+        None => subscription.state.lock().record_unfiltered(),
+    }
+    dispatcher.schedule.read(cursor::persist_before_sending(subscription)).await?;
+    let (sharing, only_keys) = {
+        let state = subscription.state.lock();
+        let only_keys = state.reader_key_ranges();
+        ((state.kind, state.is_key_shared() || only_keys.is_some()), only_keys)
+    };
+    let newest = *subscription.topic.last.borrow();
+    let (mut entries, chain, BatchMetadata { keys, delays, chunks, following_chunks }) = match dispatcher
+        .schedule
+        .read(read_batch(subscription, (from, max_entries), prefetched, chain, sharing))
+        .await?
+    {
+        ReadResult::Entries(entries, chain, metadata) => {
+            (entries, chain.map(|chain| chain.without(dispatcher.abandoned.filter())), metadata)
+        }
+        ReadResult::Paused(paused) => {
+            pause(subscription, &paused);
+            return Ok(());
+        }
+        ReadResult::IncompleteChunks(pause) => {
+            let reason = "waiting for the remaining chunks of a message".to_owned();
+            subscription.state.lock().pause(reason, Instant::now() + pause);
+            return Ok(());
+        }
+    };
+    reservation.resize(cost_of(&entries, &decoded));
+    let read_to = entries.last().map(|entry| entry.position).filter(|_| !replay);
+    let reads = |predicate: fn(&Field) -> bool| {
+        chain.as_ref().is_some_and(|chain| chain.reads().iter().any(predicate))
+    };
+    let reevaluates = reads(Field::is_per_attempt);
+    let (mut tasks, parts, precomputed) = {
+        let mut state = subscription.state.lock();
+        if state.epoch() != epoch {
+            return Ok(());
+        }
+        let is_unwanted = |entry: &StoredEntry| {
+            let key = keys.get(&entry.position);
+            only_keys.as_ref().zip(key).is_some_and(|(ranges, key)| !has_key(ranges, *key))
+        };
+        // Like acknowledged entries, these produce no task.
+        entries.retain(|entry| replay || !is_unwanted(entry));
+        state.record_keys(keys);
+        state.record_chunks(chunks);
+        let now = Instant::now();
+        let mut tasks = match replay {
+            true => state.plan_replay(&entries, from, now, (chain.is_some(), reevaluates)),
+            false => state.plan_new(entries, chain.is_some()),
+        };
+        let parts: Vec<Part> = tasks.iter().map(|task| task.tag.part).collect();
+        let mut precomputed = if chain.is_some() {
+            state.apply_chunk_verdicts(&mut tasks, now, reads(|field| *field == Field::Payload))
+        } else {
+            Vec::new()
+        };
+        if reads(Field::is_consumer_field) {
+            precomputed.extend(state.assign_consumers(&mut tasks, reservation.connection()));
+        }
+        (tasks, parts, precomputed)
+    };
+    dispatcher.last_versions = chain.as_ref().map(|chain| Arc::clone(chain.versions()));
+    dispatcher.cache_user = chain.is_some().then(|| subscription.topic.cache_users.clone());
+    let topic = subscription.topic.scheduling_context();
+    match &chain {
+        None => dispatcher.schedule.record_unfiltered(topic),
+        // Filters that may be failing or hung run on separate threads.
+        Some(chain) if chain.is_suspect() => dispatcher.schedule = SubscriptionSchedule::default(),
+        Some(_) => {
+            if !replay {
+                dispatcher.schedule.record_read(topic, read_to.is_some() && read_to < newest);
+            }
+            subscription.stop.run_until_cancelled(dispatcher.schedule.before_evaluation(topic)).await;
+        }
+    }
+    let needs_evaluation = |task: &EntryTask| matches!(task.action, TaskAction::Evaluate(_));
+    let is_delayed =
+        |task: &mut EntryTask| delays.contains_key(&task.tag.part.position) && needs_evaluation(task);
+    let ChunkLookup { by_position: mut following_chunks, retry_delay: chunk_retry_delay } = following_chunks;
+    let is_incomplete = |task: &mut EntryTask| {
+        matches!(following_chunks.get(&task.tag.part.position), Some(FollowingChunks::Incomplete))
+            && needs_evaluation(task)
+    };
+    let wait = WaitReason::NotEvaluated(chunk_retry_delay);
+    let mut unfinished: Vec<TaskResult> =
+        tasks.extract_if(.., is_incomplete).map(|task| task.wait(&wait)).collect();
+    let is_superseded = |task: &mut EntryTask| {
+        matches!(following_chunks.get(&task.tag.part.position), Some(FollowingChunks::Superseded))
+            && needs_evaluation(task)
+    };
+    unfinished.extend(tasks.extract_if(.., is_superseded).map(EntryTask::reject));
+    let mut decoded = decoded.into_iter().peekable();
+    for task in &mut tasks {
+        let position = task.tag.part.position;
+        task.chunks = following_chunks.remove(&position).unwrap_or_default();
+        while decoded.next_if(|(other, _)| *other < position).is_some() {}
+        task.decoded = decoded.next_if(|(other, _)| *other == position).map(|(_, it)| EntryHandle::Owned(it));
+    }
+    let delayed: Vec<TaskResult> = tasks
+        .extract_if(.., is_delayed)
+        .map(|mut task| {
+            task.tag.is_delayed = true;
+            let delay = delays[&task.tag.part.position];
+            task.wait(&WaitReason::Delayed(delay))
+        })
+        .collect();
+
+    let nothing_to_decode = chain.is_none() && tasks.iter().all(EntryTask::is_sendable_as_stored);
+    let batch = if tasks.is_empty() || nothing_to_decode {
+        EvaluatedBatch::of(tasks.into_iter().map(EntryTask::accept).collect())
+    } else {
+        let purpose = if tasks.iter().all(|task| task.tag.was_evaluated) {
+            EvaluationPurpose::Retry
+        } else {
+            EvaluationPurpose::Delivery
+        };
+        let read_ahead_after =
+            read_to.filter(|_| dispatcher.schedule.may_read_ahead(&subscription.topic.context.scheduler));
+
+        dispatcher.read_ahead = read_ahead_after
+            .filter(|_| chain.is_some())
+            .and_then(|last| ReadAhead::begin(subscription, last, max_entries, reservation.connection()));
+        match evaluate_batch(subscription, purpose, epoch, chain, tasks, dispatcher).await {
+            Some(Ok(batch)) => batch,
+            None => {
+                let mut state = subscription.state.lock();
+                state.return_unevaluated(parts);
+                state.unpause();
+                return Ok(());
+            }
+            Some(Err(panicked)) => {
+                subscription.state.lock().return_unevaluated(parts);
+                return Err(BrokerError::Closing(panicked.to_string()));
+            }
+        }
+    };
+    let EvaluatedBatch { mut result, records, shadow_batches, elapsed } = batch;
+    dispatcher.schedule.record_evaluation(result.evaluated.len(), elapsed);
+    result.evaluated.extend(delayed.into_iter().chain(unfinished).chain(precomputed));
+    // Record decisions before delivery, so that a consumer which sees a gap can already diagnose it.
+    subscription.record_decisions(records);
+    apply_batch(subscription, epoch, result, &parts, read_to, &mut reservation);
+    for shadow_batch in shadow_batches {
+        shadow_batch.submit(Arc::clone(&subscription.topic.context.decoder), subscription.filter_context());
+    }
+    dispatcher.schedule.end_time_slice();
+    // A batch may have been split, or rewritten for the first time.
+    cursor::persist_before_sending(subscription)
+        .await
+        .inspect_err(|_| subscription.state.lock().drop_prepared())
+}
+
+/// Evaluates a batch in one worker job, plus further jobs as long as a job ends in the middle of an entry.
+/// Returns `None` if the batch has been abandoned.
+async fn evaluate_batch(
+    subscription: &Arc<Subscription>,
+    purpose: EvaluationPurpose,
+    epoch: u64,
+    chain: Option<Pinned>,
+    tasks: Vec<EntryTask>,
+    dispatcher: &mut DispatcherState,
+) -> Option<Result<EvaluatedBatch, Panicked>> {
+    let evaluator = subscription.evaluator(purpose);
+    let Some(chain) = chain else {
+        let reduce = move |worker: &mut Worker| evaluator.run(worker, None, tasks);
+        return Some(subscription.topic.context.workers.run(reduce).await);
+    };
+    let probe = read_probe_entry(subscription).await;
+    let begin = {
+        let (evaluator, chain) = (evaluator.clone(), chain.clone());
+        move |worker: &mut Worker| {
+            if let Some((entry, first)) = probe.zip(tasks.first()) {
+                evaluator.probe(worker, &chain, entry, first.target.clone());
+            }
+            evaluator.run(worker, Some(&chain), tasks)
+        }
+    };
+    let mut evaluated = run_job(subscription, &chain, begin, dispatcher).await;
+    while let Some(Ok(batch)) = evaluated {
+        let is_wanted = !subscription.stop.is_cancelled() && subscription.state.lock().epoch() == epoch;
+        if !batch.result.has_partial_entry() || !is_wanted {
+            return Some(Ok(batch));
+        }
+        let (evaluator, pinned) = (evaluator.clone(), chain.clone());
+        let resume = move |worker: &mut Worker| evaluator.resume(worker, &pinned, batch);
+        evaluated = run_job(subscription, &chain, resume, dispatcher).await;
+    }
+    evaluated
+}
+
+/// Runs one job on a filter worker and waits for its result.
+async fn run_job(
+    subscription: &Arc<Subscription>,
+    chain: &Pinned,
+    work: impl FnOnce(&mut Worker) -> EvaluatedBatch + Send + 'static,
+    dispatcher: &mut DispatcherState,
+) -> Option<Result<EvaluatedBatch, Panicked>> {
+    let workers = &subscription.topic.context.workers;
+    let job = match dispatcher.schedule.is_busy() {
+        true => workers.scan(chain, work).await,
+        false => workers.evaluate(chain, work).await,
+    };
+    wait_for_job(subscription, chain, job, dispatcher).await
+}
+
+/// Returns the topic's newest entry as a probe, if a filter has failed on all messages at the cursor.
+async fn read_probe_entry(subscription: &Arc<Subscription>) -> Option<StoredEntry> {
+    if !subscription.state.lock().prefers_new_entries() {
+        return None;
+    }
+    let (last, reader) = ((*subscription.topic.last.borrow())?, Arc::clone(subscription));
+    // If the read fails, this attempt proceeds without a probe.
+    tokio::task::spawn_blocking(move || reader.read(last, 1, 0)).await.ok()?.ok()?.pop()
+}
+
+fn apply_batch(
+    subscription: &Subscription,
+    epoch: u64,
+    batch: BatchResult<TaskTag>,
+    parts: &[Part],
+    read_to: Option<Position>,
+    reservation: &mut Reservation,
+) {
+    let BatchResult { evaluated: mut results, stats, paused, .. } = batch;
+    let read_to = read_to.filter(|_| paused.is_none() && results.len() == parts.len());
+    results.sort_unstable_by_key(|evaluated| evaluated.tag.part);
+    let mut state = subscription.state.lock();
+    // New entries after one that was not evaluated are read again, so that there are no gaps before the
+    // frontier.
+    if results.len() < parts.len() {
+        let is_evaluated =
+            |part: &Part| results.binary_search_by_key(part, |evaluated| evaluated.tag.part).is_ok();
+        if let Some(missing) = parts.iter().find(|part| !is_evaluated(part)) {
+            results.retain(|evaluated| evaluated.tag.part < *missing || state.is_open(evaluated.tag.part));
+        }
+    }
+    let version = state.version();
+    state.apply(epoch, results, read_to, &stats, reservation, Instant::now());
+    state.return_unevaluated(parts.iter().copied());
+    if paused.is_none() {
+        state.unpause();
+    }
+    if state.version() != version {
+        subscription.dirty.notify_one();
+    }
+    drop(state);
+    if let Some(paused) = paused {
+        pause(subscription, &paused);
+    }
+}
+
+fn pause(subscription: &Subscription, paused: &Paused) {
+    let until = Instant::now() + paused.retry_after;
+    let reason = paused.reason.to_string();
+    tracing::debug!(topic = %subscription.topic.name, subscription = subscription.name, reason, "delivery paused");
+    let mut state = subscription.state.lock();
+    state.pause(reason, until);
+    if matches!(paused.reason, PauseReason::CircuitOpen { .. }) {
+        state.prefer_new_entries();
+    }
+}
