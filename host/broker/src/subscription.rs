@@ -38,9 +38,11 @@ use self::consumer_state::ConsumerState;
 use self::cursor::WriteProgress;
 pub use self::deliveries::Deliveries;
 pub use self::diagnosis::{DeliveryDiagnosis, DeliveryState};
-use self::dispatch_state::ack_after_restart::PreviousDeliveries;
-use self::dispatch_state::message_status::StartReason;
-use self::dispatch_state::{ConsumerClosed, DispatchLimits, DispatchState};
+use self::dispatch_state::consumer_set::ConsumerClosed;
+use self::dispatch_state::delivery_history::PreviousDeliveries;
+use self::dispatch_state::read_progress::StartReason;
+use self::dispatch_state::retry::RetryRule;
+use self::dispatch_state::{DispatchLimits, DispatchState};
 use self::evaluate::Evaluator;
 use self::pause_status::ChainCache;
 use self::properties::{Properties, write_properties};
@@ -48,7 +50,6 @@ pub use self::types::{Ack, AckKind, ConsumerOptions, Delivery, KeyRanges, Subscr
 use crate::decisions::{BatchRecord, DecisionLog};
 use crate::delivery_budget::cost;
 use crate::error::BrokerError;
-use crate::limits::MAX_READ_ENTRIES;
 use crate::non_persistent::{Inbox, NonPersistentLog};
 use crate::position::{SeekTarget, SeekTo};
 use crate::topic_core::TopicCore;
@@ -61,7 +62,7 @@ pub(crate) struct Subscription {
     pub(crate) topic: Arc<TopicCore>,
     pub(crate) name: String,
     pub(crate) durable: bool,
-    /// Number of live [`Consumer`] handles, including closed ones. Incremented only under the topic's lock.
+    /// Number of live `Consumer` handles, including closed ones. Incremented only under the topic's lock.
     handles: AtomicUsize,
     /// Held briefly. Only the delivery budget's lock may be taken under it.
     pub(crate) state: Mutex<DispatchState>,
@@ -125,18 +126,18 @@ impl Subscription {
         const MAX_ROW_KEY_BYTES: usize = 64 << 20;
         let options = &topic.context.options;
         let limits = DispatchLimits {
-            withhold_initial_backoff: options.withhold_first_pause,
-            withhold_max_backoff: options.withhold_longest_pause,
+            retry: RetryRule {
+                initial_backoff: options.withhold_first_pause,
+                max_backoff: options.withhold_longest_pause,
+                // A non-durable subscription cannot persist quarantine rows.
+                quarantine_after: if durable { options.quarantine_after } else { 0 },
+            },
             max_withheld: options.max_withheld,
-            // A non-durable subscription cannot persist quarantine rows.
-            quarantine_after: if durable { options.quarantine_after } else { 0 },
             max_quarantined: options.max_quarantined.min(MAX_ROW_KEY_BYTES / row_key_bytes(name)),
-            max_read_entries: MAX_READ_ENTRIES,
             is_non_persistent: topic.non_persistent.is_some(),
             incarnation: topic.context.incarnation,
         };
-        let state =
-            DispatchState::resume(cursor, rows, previous_deliveries, limits).with_start_reason(start_reason);
+        let state = DispatchState::resume(cursor, rows, previous_deliveries, start_reason, limits);
         let is_unchanged = state.version() == 0;
         let subscription = Arc::new(Self {
             topic: Arc::clone(topic),
@@ -188,14 +189,14 @@ impl Subscription {
             let reason = "key hash ranges apply only to Key_Shared subscriptions and to readers";
             return Err(BrokerError::NotAllowed(reason.to_owned()));
         }
-        match state.kind.filter(|_| !state.consumers.is_empty()) {
+        match state.consumers().kind().filter(|_| !state.consumers().is_empty()) {
             Some(SubscriptionType::Exclusive) => {
                 return Err(BrokerError::ConsumerBusy("Exclusive consumer is already connected".to_owned()));
             }
             Some(kind) if kind != options.kind => {
                 return Err(BrokerError::ConsumerBusy("Subscription is of different type".to_owned()));
             }
-            _ if state.consumers.len() >= MAX_CONSUMERS => {
+            _ if state.consumers().len() >= MAX_CONSUMERS => {
                 let reason =
                     format!("subscription {} has reached the limit of {MAX_CONSUMERS} consumers", self.name);
                 return Err(BrokerError::TooMany(reason));
@@ -203,9 +204,8 @@ impl Subscription {
             Some(_) => {}
             None => state.set_subscription_type(options.kind, self.topic.name.partition()),
         }
-        state.check_ranges(options.key_ranges.as_ref()).map_err(BrokerError::ConsumerAssign)?;
+        state.consumers().check_ranges(options.key_ranges.as_ref()).map_err(BrokerError::ConsumerAssign)?;
         let wake = Arc::new(Notify::new());
-
         let consumer_state = ConsumerState::new(options, Arc::clone(&wake));
         let active = consumer_state.active.subscribe();
         let id = state.add_consumer(consumer_state);
@@ -225,7 +225,7 @@ impl Subscription {
 
     /// Returns whether a consumer is still connected.
     pub(crate) fn has_consumer(&self, id: u64) -> bool {
-        self.state.lock().consumers.contains_key(&id)
+        self.state.lock().consumers().get(id).is_some()
     }
 
     /// Tells the dispatcher that the dispatch state has changed.
@@ -302,25 +302,25 @@ impl Subscription {
         })
     }
 
-    /// Returns whether any [`Consumer`] handle is still alive.
+    /// Returns whether any `Consumer` handle is still alive.
     pub(crate) fn has_handles(&self) -> bool {
         self.handles.load(Ordering::Acquire) > 0
     }
 
     /// Returns the number of connected consumers other than `excluded`.
     pub(crate) fn consumer_count_except(&self, excluded: Option<u64>) -> usize {
-        self.state.lock().consumers.keys().filter(|id| Some(**id) != excluded).count()
+        self.state.lock().consumers().ids().filter(|id| Some(*id) != excluded).count()
     }
 
     /// Returns whether a connected consumer does not accept arbitrary schemas.
     pub(crate) fn has_consumer_without_schema(&self) -> bool {
-        self.state.lock().consumers.values().any(|consumer_state| !consumer_state.accepts_any_schema)
+        self.state.lock().consumers().values().any(|consumer_state| !consumer_state.accepts_any_schema)
     }
 
     /// Expires all messages up to and including `up_to`, even if they are dispatched. Blocks on disk I/O.
     pub(crate) fn expire(&self, up_to: Position) -> Result<(), BrokerError> {
         let count = |after| self.topic.log.estimate_after(self.topic.id, after);
-        let frontier = self.state.lock().stats().frontier;
+        let frontier = self.state.lock().frontier();
         // An estimate avoids waiting for the object store. At worst, entries that are read concurrently count
         // twice in this statistic.
         let unread = match frontier < Some(up_to) {

@@ -280,7 +280,6 @@ impl<'a, H: Hooks> Job<'a, H> {
             Some((selection, outcomes.get(rows.clone())?, &decided_by[rows]))
         });
         self.hooks.on_evaluated(chain, complete);
-
         let (mut start, yielder) = (0, CpuYielder::default());
         for selection in group {
             let (end, size) = (start + selection.decoded().len(), selection.decoded().decompressed_bytes());

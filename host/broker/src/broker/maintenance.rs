@@ -16,7 +16,6 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 /// `stop` is cancelled or the broker is dropped.
 pub(super) async fn maintain_loaded_topics(
     broker: Weak<BrokerInner>,
-
     retention: Retention,
     stop: CancellationToken,
 ) {

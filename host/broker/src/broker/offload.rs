@@ -95,7 +95,6 @@ pub(super) fn start_offloading(broker: &Arc<BrokerInner>, closed: mpsc::Unbounde
 /// topics.
 async fn offload_due_ledgers(
     broker: Weak<BrokerInner>,
-
     mut closed: mpsc::UnboundedReceiver<TopicName>,
     interval: Duration,
     stop: CancellationToken,

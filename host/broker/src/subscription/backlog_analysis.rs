@@ -129,7 +129,7 @@ impl Subscription {
         /// Entries evaluated per backward step.
         const STEP: u64 = 256;
         let chain = self.chain().map(|chain| chain.pin());
-        let keys = self.state.lock().reader_key_ranges();
+        let keys = self.state.lock().consumers().reader_key_ranges();
         if chain.is_none() && keys.is_none() {
             return Err(BrokerError::NotAllowed("the subscription no longer has a filter".to_owned()));
         }

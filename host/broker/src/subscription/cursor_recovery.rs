@@ -18,8 +18,8 @@ use std::sync::Arc;
 use weir_store::{CursorFilterState, CursorState, MessagePosition};
 
 use super::Subscription;
-use super::dispatch_state::ack_after_restart::PreviousDeliveries;
-use super::dispatch_state::message_status::StartReason;
+use super::dispatch_state::delivery_history::PreviousDeliveries;
+use super::dispatch_state::read_progress::StartReason;
 use super::properties::{Properties, read_properties};
 use crate::error::BrokerError;
 use crate::topic_core::TopicCore;

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use tokio::sync::{Notify, watch};
 
 use super::Subscription;
-use super::dispatch_state::ConsumerClosed;
+use super::dispatch_state::consumer_set::ConsumerClosed;
 use super::types::Delivery;
 use crate::topic_core::TopicLifecycle;
 
-/// The stream of entries for a [`Consumer`].
+/// The stream of entries for a [`Consumer`](crate::Consumer).
 pub struct Deliveries {
     pub(super) subscription: Arc<Subscription>,
     pub(super) id: u64,

@@ -10,7 +10,8 @@ use weir_filter::ClassName;
 use weir_store::{MessagePosition, Position, QuarantineRow, StoredEntry};
 
 use super::Subscription;
-use super::dispatch_state::message_status::{MessageStatus, StartReason};
+use super::dispatch_state::message_status::MessageStatus;
+use super::dispatch_state::read_progress::StartReason;
 use super::part::is_alias;
 use crate::clock::millis;
 use crate::decisions::{Decision, DecisionLog, OutcomeKind};

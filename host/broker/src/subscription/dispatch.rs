@@ -79,7 +79,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
         let (work, epoch, needs_poll, budgets, done) = {
             let mut state = subscription.state.lock();
             if filters_changed {
-                state.unpause();
+                state.pause_state().unpause();
             }
             if has_chain_changed {
                 state.retry_waiting_now(Instant::now());
@@ -87,10 +87,16 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
             let has_waiting = dispatcher.last_versions.is_some() && state.has_waiting_messages();
             let work = state.next_action(Instant::now(), newest);
             let budgets = match work {
-                NextAction::Read { .. } | NextAction::Replay { .. } => state.available_budgets(),
+                NextAction::Read { .. } | NextAction::Replay { .. } => state.consumers().available_budgets(),
                 NextAction::Idle { .. } | NextAction::NoConsumer => Vec::new(),
             };
-            (work, state.epoch(), state.is_paused() || has_waiting, budgets, state.mark_delete())
+            (
+                work,
+                state.epoch(),
+                state.pause_state().is_paused() || has_waiting,
+                budgets,
+                state.mark_delete(),
+            )
         };
         if let Some(inbox) = subscription.inbox() {
             inbox.remove_up_to(done);
@@ -100,7 +106,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
             NextAction::NoConsumer => {
                 dispatcher.suspend();
                 tickets.leave_queues();
-                dispatcher.cache_user.take_if(|_| subscription.state.lock().consumers.is_empty());
+                dispatcher.cache_user.take_if(|_| subscription.state.lock().consumers().is_empty());
                 let checkpoint_at = subscription
                     .state
                     .lock()
@@ -180,7 +186,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                             "dispatch failed; will retry"
                         );
                         let until = Instant::now() + RETRY_DELAY;
-                        subscription.state.lock().pause_after_error(error.to_string(), until);
+                        subscription.state.lock().pause_state().pause_after_error(error.to_string(), until);
                     }
                 }
             }
@@ -203,7 +209,7 @@ async fn has_chain_changed(subscription: &Subscription, before: Option<&Arc<[Fil
 /// Drops the pending entries of a non-persistent topic, unless a consumer has permits and is merely slow.
 fn drop_undeliverable(subscription: &Subscription, inbox: &Inbox, newest: Option<Position>) {
     let mut state = subscription.state.lock();
-    if !state.has_demand() {
+    if !state.consumers().has_demand() {
         let (messages, read_to) = state.drop_undelivered(newest);
         drop(state);
         inbox.count_dropped(messages);

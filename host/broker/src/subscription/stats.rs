@@ -15,7 +15,7 @@ impl Subscription {
     /// Returns the numbers of messages and bytes dispatched.
     pub(crate) fn sent(&self) -> (u64, u64) {
         let state = self.state.lock();
-        (state.outgoing.messages, state.outgoing.bytes)
+        (state.consumers().outgoing().messages, state.consumers().outgoing().bytes)
     }
 
     /// Returns the subscription's current totals.
@@ -27,7 +27,8 @@ impl Subscription {
     pub(crate) fn stats(&self) -> Result<SubscriptionStats, BrokerError> {
         let (state, mut stats) = {
             let state = self.lock_refreshed_state();
-            let OutgoingRates { messages, bytes, redelivered, acknowledged } = state.outgoing.rates();
+            let OutgoingRates { messages, bytes, redelivered, acknowledged } =
+                state.consumers().outgoing().rates();
             let stats = SubscriptionStats {
                 msg_rate_out: messages,
                 msg_throughput_out: bytes,
@@ -35,13 +36,12 @@ impl Subscription {
                 message_ack_rate: acknowledged,
                 durable: self.durable,
                 subscription_properties: Properties::clone(&self.properties()),
-                kind: state.kind.map_or("", SubscriptionType::as_str),
-                active_consumer_name: state.active_name().map(str::to_owned),
-                consumers: state.consumers.values().map(ConsumerState::stats).collect(),
-                msg_out_counter: state.outgoing.messages,
-                bytes_out_counter: state.outgoing.bytes,
-                redelivered_counter: state.redelivered,
-                total_msg_expired: state.expired,
+                kind: state.consumers().kind().map_or("", SubscriptionType::as_str),
+                active_consumer_name: state.consumers().active_name().map(str::to_owned),
+                consumers: state.consumers().values().map(ConsumerState::stats).collect(),
+                msg_out_counter: state.consumers().outgoing().messages,
+                bytes_out_counter: state.consumers().outgoing().bytes,
+                redelivered_counter: state.consumers().redelivered_entries(),
                 msg_drop_counter: self.inbox().map(Inbox::dropped),
                 ..SubscriptionStats::default()
             };
@@ -61,6 +61,7 @@ impl Subscription {
             unread.messages = unread.messages.saturating_sub(done);
         }
         stats.msg_backlog = unread.messages + state.open_messages;
+        stats.total_msg_expired = state.expired;
         stats.msg_delayed = state.delayed;
         stats.msg_backlog_no_delayed = stats.msg_backlog.saturating_sub(state.delayed);
         stats.backlog_entries = unread.entries + state.open_entries;

@@ -47,7 +47,8 @@ impl SubscriptionType {
 /// The parameters of a subscribe request.
 #[derive(Clone, Debug)]
 pub struct ConsumerOptions {
-    /// The subscription name. It must have 1 to [`MAX_SUBSCRIPTION_NAME_BYTES`] bytes.
+    /// The subscription name. It must have 1 to
+    /// [`MAX_SUBSCRIPTION_NAME_BYTES`](crate::limits::MAX_SUBSCRIPTION_NAME_BYTES) bytes.
     pub subscription: String,
     /// The subscription type.
     pub kind: SubscriptionType,
@@ -57,7 +58,7 @@ pub struct ConsumerOptions {
     pub durable: bool,
     /// Whether to create the subscription if it does not exist.
     pub create: bool,
-    /// The consumer name, of at most [`MAX_CLIENT_NAME_BYTES`] bytes.
+    /// The consumer name, of at most [`MAX_CLIENT_NAME_BYTES`](crate::limits::MAX_CLIENT_NAME_BYTES) bytes.
     pub consumer_name: String,
     /// Metadata supplied by the client, with the same limits as topic properties.
     pub metadata: BTreeMap<String, String>,

@@ -58,7 +58,7 @@ impl Consumer {
 
     /// Grants the broker permits to send more messages.
     pub fn flow(&self, permits: u32) {
-        self.subscription.state.lock().flow(self.id, permits);
+        self.subscription.state.lock().consumers_mut().flow(self.id, permits);
         self.subscription.wake_dispatcher();
     }
 
@@ -85,7 +85,7 @@ impl Consumer {
         self.subscription.wake_dispatcher();
     }
 
-    /// Requests redelivery of all unacknowledged entries under a new [epoch](Delivery::consumer_epoch).
+    /// Requests redelivery of all unacknowledged entries under a new [epoch](crate::Delivery::consumer_epoch).
     pub fn begin_epoch(&self, epoch: u64) {
         self.subscription.state.lock().begin_epoch(self.id, epoch);
         self.subscription.wake_dispatcher();

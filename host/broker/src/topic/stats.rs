@@ -52,7 +52,9 @@ impl Topic {
         let (messages, bytes) =
             (core.messages_in.load(Ordering::Relaxed), core.bytes_in.load(Ordering::Relaxed));
         core.rate_meter.lock().sample([messages, bytes], elapsed);
-        subscriptions.iter().for_each(|subscription| subscription.state.lock().sample_rates(elapsed));
+        subscriptions
+            .iter()
+            .for_each(|subscription| subscription.state.lock().consumers_mut().sample_rates(elapsed));
     }
 
     /// Returns the topic's statistics. Counting the backlog costs a few store reads per subscription.

@@ -38,15 +38,12 @@ pub(super) async fn dispatch_batch(
         NextAction::Read { from, max_entries } => (from, max_entries, false),
         NextAction::Idle { .. } | NextAction::NoConsumer => return Ok(()),
     };
-    match chain {
-        Some(_) => subscription.state.lock().record_filtered(),
-        None => subscription.state.lock().record_unfiltered(),
-    }
+    subscription.state.lock().record_filtering(chain.is_some());
     dispatcher.schedule.read(cursor::persist_before_sending(subscription)).await?;
     let (sharing, only_keys) = {
         let state = subscription.state.lock();
-        let only_keys = state.reader_key_ranges();
-        ((state.kind, state.is_key_shared() || only_keys.is_some()), only_keys)
+        let only_keys = state.consumers().reader_key_ranges();
+        ((state.consumers().kind(), state.is_key_shared() || only_keys.is_some()), only_keys)
     };
     let newest = *subscription.topic.last.borrow();
     let (mut entries, chain, BatchMetadata { keys, delays, chunks, following_chunks }) = match dispatcher
@@ -63,7 +60,7 @@ pub(super) async fn dispatch_batch(
         }
         ReadResult::IncompleteChunks(pause) => {
             let reason = "waiting for the remaining chunks of a message".to_owned();
-            subscription.state.lock().pause(reason, Instant::now() + pause);
+            subscription.state.lock().pause_state().pause(reason, Instant::now() + pause);
             return Ok(());
         }
     };
@@ -84,8 +81,7 @@ pub(super) async fn dispatch_batch(
         };
         // Like acknowledged entries, these produce no task.
         entries.retain(|entry| replay || !is_unwanted(entry));
-        state.record_keys(keys);
-        state.record_chunks(chunks);
+        state.record_metadata(keys, chunks);
         let now = Instant::now();
         let mut tasks = match replay {
             true => state.plan_replay(&entries, from, now, (chain.is_some(), reevaluates)),
@@ -147,7 +143,6 @@ pub(super) async fn dispatch_batch(
             task.wait(&WaitReason::Delayed(delay))
         })
         .collect();
-
     let nothing_to_decode = chain.is_none() && tasks.iter().all(EntryTask::is_sendable_as_stored);
     let batch = if tasks.is_empty() || nothing_to_decode {
         EvaluatedBatch::of(tasks.into_iter().map(EntryTask::accept).collect())
@@ -159,7 +154,6 @@ pub(super) async fn dispatch_batch(
         };
         let read_ahead_after =
             read_to.filter(|_| dispatcher.schedule.may_read_ahead(&subscription.topic.context.scheduler));
-
         dispatcher.read_ahead = read_ahead_after
             .filter(|_| chain.is_some())
             .and_then(|last| ReadAhead::begin(subscription, last, max_entries, reservation.connection()));
@@ -168,7 +162,7 @@ pub(super) async fn dispatch_batch(
             None => {
                 let mut state = subscription.state.lock();
                 state.return_unevaluated(parts);
-                state.unpause();
+                state.pause_state().unpause();
                 return Ok(());
             }
             Some(Err(panicked)) => {
@@ -248,7 +242,7 @@ async fn run_job(
 
 /// Returns the topic's newest entry as a probe, if a filter has failed on all messages at the cursor.
 async fn read_probe_entry(subscription: &Arc<Subscription>) -> Option<StoredEntry> {
-    if !subscription.state.lock().prefers_new_entries() {
+    if !subscription.state.lock().pause_state().prefers_new_entries() {
         return None;
     }
     let (last, reader) = ((*subscription.topic.last.borrow())?, Arc::clone(subscription));
@@ -281,7 +275,7 @@ fn apply_batch(
     state.apply(epoch, results, read_to, &stats, reservation, Instant::now());
     state.return_unevaluated(parts.iter().copied());
     if paused.is_none() {
-        state.unpause();
+        state.pause_state().unpause();
     }
     if state.version() != version {
         subscription.dirty.notify_one();
@@ -297,8 +291,8 @@ fn pause(subscription: &Subscription, paused: &Paused) {
     let reason = paused.reason.to_string();
     tracing::debug!(topic = %subscription.topic.name, subscription = subscription.name, reason, "delivery paused");
     let mut state = subscription.state.lock();
-    state.pause(reason, until);
+    state.pause_state().pause(reason, until);
     if matches!(paused.reason, PauseReason::CircuitOpen { .. }) {
-        state.prefer_new_entries();
+        state.pause_state().prefer_new_entries();
     }
 }

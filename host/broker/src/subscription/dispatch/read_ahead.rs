@@ -47,7 +47,6 @@ impl ReadAhead {
         subscription: &Arc<Subscription>,
         last: Position,
         max_entries: usize,
-
         budget: &ConnectionBudget,
     ) -> Option<Self> {
         let is_rejecting = max_entries > MAX_READ_ENTRIES;
@@ -62,7 +61,6 @@ impl ReadAhead {
             let entries = subscription.read(from, max_entries, MAX_READ_BYTES).unwrap_or_default();
             let decoder = &*subscription.topic.context.decoder;
             let decode = |entry: &StoredEntry| Some((entry.position, decoder.decode_ahead(&entry.bytes)?));
-
             let decoded: Vec<_> = entries.iter().filter_map(decode).collect();
             reservation.resize(cost_of(&entries, &decoded));
             PrefetchedEntries { reservation, entries, decoded }

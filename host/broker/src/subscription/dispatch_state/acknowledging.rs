@@ -9,16 +9,13 @@ use std::sync::Arc;
 use weir_pipeline::Indexes;
 use weir_store::Position;
 
-use super::entry::{OpenPart, PartState, WaitingMessage};
+use super::DispatchState;
+use super::consumer_set::ConsumerClosed;
+use super::open_part::{OpenPart, PartState, WaitingMessage};
 use super::recipients::Recipient;
-use super::{ConsumerClosed, DispatchState};
 use crate::position::{before, next};
 use crate::subscription::part::{Part, is_alias};
 use crate::subscription::types::{Ack, AckKind};
-
-/// Maximum number of retained acknowledgements for unread entries, which clients send after a broker restart.
-/// Entries beyond the limit are redelivered.
-const MAX_EARLY_ACKS: usize = 10_000;
 
 impl DispatchState {
     /// Applies a consumer's acknowledgements. Those of a closed consumer are rejected, because its messages
@@ -29,29 +26,26 @@ impl DispatchState {
         kind: AckKind,
         acks: &[Ack],
     ) -> Result<(), ConsumerClosed> {
-        let unacked = self.consumers.get(&consumer_id).ok_or(ConsumerClosed)?.unacked;
+        let unacked = self.consumers.get(consumer_id).ok_or(ConsumerClosed)?.unacked;
         match kind {
             AckKind::Individual => acks.iter().for_each(|ack| self.acknowledge_one(ack)),
-            AckKind::Cumulative if self.is_shared() => {}
+            AckKind::Cumulative if self.consumers.is_shared() => {}
             AckKind::Cumulative => acks.iter().for_each(|ack| self.acknowledge_up_to(consumer_id, ack)),
         }
-        if let Some(consumer) = self.consumers.get_mut(&consumer_id) {
-            let acknowledged = unacked.saturating_sub(consumer.unacked);
-            consumer.outgoing.acknowledged += acknowledged;
-            self.outgoing.acknowledged += acknowledged;
-        }
+        self.consumers.count_acknowledged(consumer_id, unacked);
         Ok(())
     }
 
     fn acknowledge_one(&mut self, ack: &Ack) {
         let (id, is_whole) = (ack.position, is_whole(ack));
-        let Some((part, open)) = self.find(id).and_then(|part| Some((part, self.open.get(&part)?))) else {
+        let Some((part, open)) = self.parts.find(id).and_then(|part| Some((part, self.parts.get(part)?)))
+        else {
             if is_whole {
                 self.acknowledge_unread(id);
             }
             return;
         };
-        if open.times_sent == 0 && !self.previous_deliveries.may_hold(part.position) {
+        if open.times_sent == 0 && !self.history.may_hold(part.position) {
             return;
         }
         if is_whole {
@@ -64,19 +58,18 @@ impl DispatchState {
     /// Records the acknowledgement of a part that the previous process sent and this one has not read yet.
     fn acknowledge_unread(&mut self, id: Position) {
         if is_alias(id) {
-            self.version += u64::from(self.snapshot.complete_aliased(id));
-        } else if Some(id) > self.frontier
-            && self.previous_deliveries.may_hold(id)
-            && self.early_acks.len() < MAX_EARLY_ACKS
-        {
-            self.early_acks.insert(id);
+            if self.unread.acknowledge_alias(id) {
+                self.version.advance();
+            }
+        } else if self.read.is_unread(id) && self.history.may_hold(id) {
+            self.unread.acknowledge(id);
         }
     }
 
     fn acknowledge_up_to(&mut self, consumer: u64, ack: &Ack) {
-        let (id, Some(consumer)) = (ack.position, self.consumers.get(&consumer)) else { return };
-        let Some(recipient) = self.recipients.record_received(&consumer.identity.name, id) else { return };
-        let named = self.find(id);
+        let (id, Some(consumer)) = (ack.position, self.consumers.get(consumer)) else { return };
+        let Some(recipient) = self.history.record_received(&consumer.identity.name, id) else { return };
+        let named = self.parts.find(id);
         if is_alias(id) {
             // An alias is not ordered among the producer's ids. Earlier parts that never waited were sent
             // before it.
@@ -85,8 +78,8 @@ impl DispatchState {
             }
             return self.acknowledge_one(ack);
         }
-        let received_all = self.previous_deliveries.holds_all_up_to(id);
-        let applies_to_named = match named.and_then(|part| self.open.get(&part)) {
+        let received_all = self.history.holds_all_up_to(id);
+        let applies_to_named = match named.and_then(|part| self.parts.get(part)) {
             Some(open) if open.times_sent > 0 => !self.may_refer_to_next_batch(recipient, id, open),
             _ => received_all,
         };
@@ -97,9 +90,8 @@ impl DispatchState {
         if applies_to_named {
             self.acknowledge_one(ack);
         }
-        if received_all && Some(id) > self.frontier {
-            self.early_acks_up_to =
-                self.early_acks_up_to.max(if is_whole(ack) { Some(id) } else { before(id) });
+        if received_all && self.read.is_unread(id) {
+            self.unread.acknowledge_up_to(if is_whole(ack) { Some(id) } else { before(id) });
         }
     }
 
@@ -109,13 +101,13 @@ impl DispatchState {
     fn may_refer_to_next_batch(&self, recipient: Recipient, position: Position, open: &OpenPart) -> bool {
         let is_sent_batch = |open: &OpenPart| open.messages > 1 && open.times_sent > 0;
         open.deferred.is_some_and(|deferred| deferred.in_order_at != Some(recipient.number))
-            && self.open.get(&Part::of(next(position))).is_some_and(is_sent_batch)
+            && self.parts.get(Part::of(next(position))).is_some_and(is_sent_batch)
     }
 
     /// Completes the parts before `end` that a cumulative acknowledgement covers.
     fn finish_before(&mut self, end: Part, is_covered: impl Fn(&OpenPart) -> bool) {
-        let covered = self.open.range(..end).filter(|(_, open)| is_covered(open));
-        for part in covered.map(|(part, _)| *part).collect::<Vec<_>>() {
+        let covered = self.parts.range(..end).filter(|(_, open)| is_covered(open));
+        for part in covered.map(|(part, _)| part).collect::<Vec<_>>() {
             self.finish(part);
         }
     }
@@ -130,28 +122,22 @@ impl DispatchState {
 
     /// Like [`expire`](Self::expire), but for an explicit skip, which does not count as expiry.
     pub(crate) fn finish_up_to(&mut self, up_to: Position, unread: u64) -> u64 {
-        let open = self.open.range(..=Part::upper_bound(up_to)).map(|(part, open)| (*part, open.len()));
+        let open = self.parts.range(..=Part::upper_bound(up_to)).map(|(part, open)| (part, open.len()));
         let mut finished = 0;
         for (part, messages) in open.collect::<Vec<_>>() {
             finished += messages;
             self.finish(part);
         }
-        if Some(up_to) > self.frontier {
+        if self.read.is_unread(up_to) {
             finished += unread;
             self.skip_to(up_to);
         }
         finished
     }
 
-    /// Returns whether the unaliased part of an unread entry has already been acknowledged.
-    pub(super) fn is_acked_early(&self, position: Position) -> bool {
-        (self.early_acks.contains(&position) || Some(position) <= self.early_acks_up_to)
-            && !self.released.contains(&position)
-    }
-
     /// Completes the messages of a part that are not in `unacked`, which must be ascending.
     fn retain_unacked(&mut self, part: Part, unacked: &[u32]) {
-        let Some(open) = self.open.get_mut(&part) else { return };
+        let Some(open) = self.parts.get_mut(part) else { return };
         let is_unacked = |index: &u32| unacked.binary_search(index).is_ok();
         let remaining: Arc<[u32]> = open.unacked.iter(open.messages).filter(is_unacked).collect();
         let completed: Vec<WaitingMessage> =
@@ -162,10 +148,10 @@ impl DispatchState {
         }
         open.unacked = Indexes::Only(remaining);
         let is_done = open.len() == 0;
-        self.count_waiting(&completed, false);
-        self.version += 1;
-        if let PartState::Dispatched { consumer_id: seat, .. } = state
-            && let Some(consumer) = self.consumers.get_mut(&seat)
+        self.waiting.remove(&completed, &self.limits.retry);
+        self.version.advance();
+        if let PartState::Dispatched { consumer_id, .. } = state
+            && let Some(consumer) = self.consumers.get_mut(consumer_id)
         {
             consumer.unacked = consumer.unacked.saturating_sub(acked_count);
         }
@@ -174,23 +160,6 @@ impl DispatchState {
         } else if matches!(state, PartState::Prepared | PartState::Dispatched { queued: true, .. }) {
             // The prepared bytes now include acknowledged messages.
             self.set_state(part, PartState::Ready);
-        }
-    }
-
-    /// Completes a part.
-    pub(super) fn finish(&mut self, part: Part) {
-        self.leave_state(part);
-        if let Some(keys) = &mut self.keys {
-            keys.finish(part);
-        }
-        self.chunks.finish(part.position);
-        if part.alias.is_some() {
-            self.aliases.remove(&part.id());
-        }
-        if let Some(open) = self.open.remove(&part) {
-            self.count_waiting(&open.waiting, false);
-            self.open_messages -= u64::from(open.messages);
-            self.version += 1;
         }
     }
 }

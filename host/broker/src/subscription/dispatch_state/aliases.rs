@@ -5,30 +5,22 @@ use weir_store::{AliasedPart, MessagePosition, Position};
 
 use super::DispatchState;
 use super::batch_index::Numbering;
-use super::entry::{Deferral, OpenPart, PartState, WaitingMessage};
+use super::open_part::{Deferral, OpenPart, PartState, WaitingMessage};
 use crate::position::before;
-use crate::subscription::part::{Part, is_alias};
+use crate::subscription::part::Part;
 
 impl DispatchState {
-    /// Returns the open part with this client-visible id.
-    pub(super) fn find(&self, id: Position) -> Option<Part> {
-        match is_alias(id) {
-            true => self.aliases.get(&id).copied(),
-            false => Some(Part::of(id)).filter(|part| self.open.contains_key(part)),
-        }
-    }
-
     /// Returns the stored message that a consumer received under an alias. Returns `None` once the alias is
     /// complete, or if the index is ambiguous.
     pub(crate) fn resolve(&self, alias: Position, index: u32) -> Option<MessagePosition> {
-        let part = self.find(alias)?;
-        let Numbering::Consistent(numbering) = &self.open.get(&part)?.numbering else { return None };
+        let part = self.parts.find(alias)?;
+        let Numbering::Consistent(numbering) = &self.parts.get(part)?.numbering else { return None };
         Some(MessagePosition { position: part.position, index: numbering.stored_index(index)? })
     }
 
     /// Moves the waiting messages of a part to a new one, so that its accepted messages can be sent.
     pub(super) fn split_off_waiting(&mut self, part: Part) {
-        let Some(open) = self.open.get_mut(&part) else { return };
+        let Some(open) = self.parts.get_mut(part) else { return };
         let (Some(until), Some(first)) =
             (open.next_due(), open.waiting.iter().map(|waiting| waiting.index).min())
         else {
@@ -46,11 +38,11 @@ impl DispatchState {
             keys.open_with_key_of(aliased, part);
         }
         self.open_deferred(aliased, split, PartState::Waiting(until));
-        self.record_reduced(part.position);
-        if !self.is_shared() {
-            self.record_deferred(part.position);
+        self.history.record_reduced(part.position);
+        if !self.consumers.is_shared() {
+            self.history.record_deferred(part.position, &mut self.version);
         }
-        self.require_persist();
+        self.version.require_persist();
     }
 
     /// Opens a part for evaluation that is listed in the cursor or released from quarantine.
@@ -69,27 +61,23 @@ impl DispatchState {
             waiting: waiting.collect(),
             ..OpenPart::new(before(part.position), messages, numbering)
         };
-        self.count_waiting(&open.waiting, true);
+        self.waiting.add(&open.waiting, &self.limits.retry);
         self.open_deferred(part, open, PartState::Ready);
     }
 
-    /// Opens the stored aliased parts of entries that have now been read.
+    /// Takes over the stored state of entries that have now been read, and opens their aliased parts.
     pub(super) fn open_resumed_aliases(&mut self, frontier: Position) {
-        for AliasedPart { position, messages, alias, indexes } in self.snapshot.take_aliased_up_to(frontier) {
+        for AliasedPart { position, messages, alias, indexes } in self.unread.advance_to(frontier) {
             let part = Part::aliased(position, indexes.first().copied().unwrap_or(0), alias);
             if let Some(keys) = &mut self.keys {
                 keys.open(part);
             }
-            self.open_for_evaluation(part, messages, &indexes, self.numbering_of_new(position));
+            self.open_for_evaluation(part, messages, &indexes, self.history.numbering_of_new(position));
         }
     }
 
     fn open_deferred(&mut self, part: Part, open: OpenPart, state: PartState) {
-        self.open_messages += u64::from(open.messages);
-        self.open.insert(part, OpenPart { is_reduced: true, deferred: Some(Deferral::default()), ..open });
-        if part.alias.is_some() {
-            self.aliases.insert(part.id(), part);
-        }
+        self.parts.insert(part, OpenPart { is_reduced: true, deferred: Some(Deferral::default()), ..open });
         self.set_state(part, state);
     }
 }

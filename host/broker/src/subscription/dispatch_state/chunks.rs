@@ -13,9 +13,8 @@ use tokio::time::Instant;
 use weir_pipeline::{Chunk, MessageHash, TaskAction, WaitReason, WithholdCause};
 use weir_store::Position;
 
-use super::DispatchState;
-use super::entry::{OpenPart, PartState};
-use crate::subscription::consumer_state::ConsumerState;
+use super::open_part::PartState;
+use super::open_parts::OpenParts;
 use crate::subscription::part::Part;
 use crate::subscription::task::{EntryTask, TaskResult};
 
@@ -126,20 +125,18 @@ impl ChunkTracker {
         let chunks = self.open.get(&position).and_then(|chunk| self.messages.get(&chunk.message));
         chunks.into_iter().flat_map(|chunks| &chunks.all).copied().filter(move |other| *other != position)
     }
-}
 
-impl DispatchState {
     /// Records the chunk information of the entries in the latest read.
-    pub(crate) fn record_chunks(&mut self, read: BTreeMap<Position, Chunk>) {
-        self.chunks.read = read;
+    pub(super) fn record_read(&mut self, parts: &OpenParts, read: BTreeMap<Position, Chunk>) {
+        self.read = read;
         // A replayed entry may not have been known to be a chunk.
-        let is_open = |position: &&Position| self.open.contains_key(&Part::of(**position));
-        let open: Vec<Position> = self.chunks.read.keys().filter(is_open).copied().collect();
+        let is_open = |position: &&Position| parts.contains(Part::of(**position));
+        let open: Vec<Position> = self.read.keys().filter(is_open).copied().collect();
         for position in open {
-            if self.chunks.open.contains_key(&position) {
-                self.chunks.read.remove(&position);
+            if self.open.contains_key(&position) {
+                self.read.remove(&position);
             } else {
-                self.chunks.open(position);
+                self.open(position);
             }
         }
     }
@@ -147,8 +144,9 @@ impl DispatchState {
     /// Removes later chunks from `tasks` and returns their results, which follow the verdict on the first
     /// chunk. If the first chunk is among `tasks`, truncates them before its next chunk. `is_assembled` means
     /// that a first chunk is evaluated with the whole message.
-    pub(crate) fn apply_chunk_verdicts(
+    pub(super) fn apply_verdicts(
         &self,
+        parts: &OpenParts,
         tasks: &mut Vec<EntryTask>,
         now: Instant,
         is_assembled: bool,
@@ -159,7 +157,7 @@ impl DispatchState {
         for task in std::mem::take(tasks) {
             let position = task.tag.part.position;
             let Some(chunk) =
-                self.chunks.get(position).copied().filter(|_| matches!(task.action, TaskAction::Evaluate(_)))
+                self.get(position).copied().filter(|_| matches!(task.action, TaskAction::Evaluate(_)))
             else {
                 remaining.push(task);
                 continue;
@@ -172,13 +170,13 @@ impl DispatchState {
             if evaluating.contains(&chunk.message) {
                 break;
             }
-            let first = self.chunks.messages.get(&chunk.message).and_then(|chunks| chunks.first);
+            let first = self.messages.get(&chunk.message).and_then(|chunks| chunks.first);
             if is_assembled && first.is_some_and(|first| first > position) {
                 // This chunk belongs to a message that the producer has restarted.
                 results.push(task.reject());
                 continue;
             }
-            match self.first_chunk_verdict(chunk.message) {
+            match self.first_chunk_verdict(parts, chunk.message) {
                 None => remaining.push(task),
                 Some(ChunkVerdict::Accepted) => results.push(task.accept()),
                 Some(ChunkVerdict::Rejected) => results.push(task.reject()),
@@ -196,51 +194,24 @@ impl DispatchState {
     }
 
     /// Returns the verdict on a message's first chunk, if it is known.
-    fn first_chunk_verdict(&self, message: MessageHash) -> Option<ChunkVerdict> {
-        if let Some((_, verdict)) = self.chunks.verdicts.iter().find(|(other, _)| *other == message) {
+    fn first_chunk_verdict(&self, parts: &OpenParts, message: MessageHash) -> Option<ChunkVerdict> {
+        if let Some((_, verdict)) = self.verdicts.iter().find(|(other, _)| *other == message) {
             return Some(verdict.clone());
         }
-        let open = self.open.get(&Part::of(self.chunks.messages.get(&message)?.first?))?;
+        let open = parts.get(Part::of(self.messages.get(&message)?.first?))?;
         if !open.unacked.is_empty() {
             return Some(ChunkVerdict::Accepted);
         }
         open.next_due().map(ChunkVerdict::Waiting)
     }
 
-    /// Returns the other open chunks of the same message. A chunk holds one message, so it has no aliased
-    /// parts.
-    fn other_chunks(&self, part: Part) -> impl Iterator<Item = Part> {
-        self.chunks.others(part.position).map(Part::of)
-    }
-
-    /// Withdraws the prepared later chunks of a message whose chunk `part` is not deliverable now.
-    pub(super) fn withdraw_later_chunks(&mut self, part: Part) {
-        let is_prepared = |other: &Part| *other > part && self.prepared.contains_key(other);
-        let later: Vec<Part> = self.other_chunks(part).filter(is_prepared).collect();
-        later.into_iter().for_each(|other| self.set_state(other, PartState::Ready));
-    }
-
-    /// Makes the later chunks due if `part` has been evaluated again, possibly early, and no longer waits.
-    pub(super) fn wake_later_chunks(&mut self, part: Part, now: Instant) {
-        if self.open.get(&part).is_none_or(|open| !open.waiting.is_empty()) {
-            return;
-        }
-        let later: Vec<Part> = self.other_chunks(part).filter(|other| *other > part).collect();
-        for other in later {
-            if let Some(open @ OpenPart { state: PartState::Waiting(_), .. }) = self.open.get_mut(&other) {
-                open.waiting.iter_mut().for_each(|waiting| waiting.until = now);
-                self.set_state(other, PartState::Ready);
-            }
-        }
-    }
-
     /// Returns which consumers may receive a part.
-    pub(super) fn affinity(&self, part: Part) -> ChunkAffinity {
+    pub(super) fn affinity(&self, parts: &OpenParts, part: Part) -> ChunkAffinity {
         let mut affinity = ChunkAffinity::Any;
         for other in self.other_chunks(part) {
-            match self.open.get(&other).map(|open| open.state) {
-                Some(PartState::Dispatched { consumer_id: seat, .. }) => {
-                    affinity = ChunkAffinity::Consumer(seat);
+            match parts.get(other).map(|open| open.state) {
+                Some(PartState::Dispatched { consumer_id, .. }) => {
+                    affinity = ChunkAffinity::Consumer(consumer_id);
                 }
                 Some(_) if other < part => return ChunkAffinity::Blocked,
                 _ => {}
@@ -249,22 +220,9 @@ impl DispatchState {
         affinity
     }
 
-    /// Returns whether a part is waiting for earlier chunks, or for a specific consumer that is unavailable.
-    pub(super) fn is_blocked_by_affinity(&self, part: Part) -> bool {
-        match self.affinity(part) {
-            ChunkAffinity::Any => false,
-            ChunkAffinity::Consumer(id) => {
-                let is_available = |consumer: &ConsumerState| {
-                    consumer.is_available(self.is_shared()) && consumer.budget.has_capacity()
-                };
-                !self.consumers.get(&id).is_some_and(is_available)
-            }
-            ChunkAffinity::Blocked => true,
-        }
-    }
-
-    /// Returns the first ready part that could be dispatched once it is read.
-    pub(super) fn first_ready(&self) -> Option<Part> {
-        self.ready.iter().copied().find(|part| !self.is_blocked_by_affinity(*part))
+    /// Returns the other open chunks of the same message. A chunk holds one message, so it has no aliased
+    /// parts.
+    pub(super) fn other_chunks(&self, part: Part) -> impl Iterator<Item = Part> {
+        self.others(part.position).map(Part::of)
     }
 }

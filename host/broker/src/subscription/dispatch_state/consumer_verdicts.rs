@@ -13,16 +13,16 @@
 //! and records their ids in the meantime. If any message is rescheduled, connecting a consumer visits all
 //! open entries.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_pipeline::{TaskAction, WaitReason};
 
+use super::DispatchState;
 use super::chunks::ChunkAffinity;
-use super::entry::{OpenPart, PartState, WaitingMessage};
-use super::{DispatchLimits, DispatchState};
+use super::consumer_set::ConsumerSet;
+use super::open_part::{OpenPart, PartState};
 use crate::delivery_budget::ConnectionBudget;
 use crate::subscription::consumer_state::ConsumerState;
 use crate::subscription::part::Part;
@@ -49,22 +49,22 @@ impl DispatchState {
     ) -> Vec<TaskResult> {
         let has_capacity =
             |consumer: &ConsumerState| consumer.budget.id() == charged.id() || consumer.budget.has_capacity();
-        let available = self.available_consumers().filter(|(_, consumer)| has_capacity(consumer));
+        let available = self.consumers.available().filter(|(_, consumer)| has_capacity(consumer));
         let mut available: Vec<(u64, &ConsumerState, i64)> = available
             .map(|(id, consumer)| (id, consumer, consumer.permits.max(MIN_ASSIGNED_MESSAGES)))
             .collect();
         let is_alone = available.len() == 1;
         let delay = NO_CONSUMER_DELAY
-            * u32::try_from(1 + self.rescheduled / MESSAGES_PER_DELAY_STEP).unwrap_or(u32::MAX);
+            * u32::try_from(1 + self.waiting.rescheduled() / MESSAGES_PER_DELAY_STEP).unwrap_or(u32::MAX);
         let (mut assigned, mut unassigned) = (Vec::with_capacity(tasks.len()), Vec::new());
         for mut task in std::mem::take(tasks) {
             let part = task.tag.part;
-            let target = match (self.affinity(part), &self.keys) {
-                (ChunkAffinity::Consumer(id), _) => self.consumers.get(&id).map(|consumer| (id, consumer)),
-                (_, Some(keys)) => keys.owner_of(part).and_then(|id| Some((id, self.consumers.get(&id)?))),
+            let target = match (self.chunks.affinity(&self.parts, part), &self.keys) {
+                (ChunkAffinity::Consumer(id), _) => self.consumers.get(id).map(|consumer| (id, consumer)),
+                (_, Some(keys)) => keys.owner_of(part).and_then(|id| Some((id, self.consumers.get(id)?))),
                 _ if available.is_empty() => break,
                 (_, None) => {
-                    let open = self.open.get(&part).filter(|open| self.has_untried_consumer(open));
+                    let open = self.parts.get(part).filter(|open| self.has_untried_consumer(open));
                     let is_eligible = |id: &u64| open.is_none_or(|open| !open.declined.contains(id));
                     let next = available.iter().enumerate().filter(|(_, (id, ..))| is_eligible(id));
                     let next = next.min_by_key(|(_, (_, consumer, _))| consumer.priority).map(|(i, _)| i);
@@ -93,23 +93,24 @@ impl DispatchState {
     /// Returns whether this is a shared subscription with a consumer for which the part has not been
     /// declined.
     fn has_untried_consumer(&self, open: &OpenPart) -> bool {
-        self.is_shared() && self.consumers.keys().any(|id| !open.declined.contains(id))
+        self.consumers.is_shared() && self.consumers.ids().any(|id| !open.declined.contains(&id))
     }
 
     /// Schedules parts that were prepared for an unavailable consumer for another evaluation, if a different
     /// consumer is available.
     pub(super) fn reassign_prepared(&mut self) {
-        if self.prepared.values().all(|prepared| prepared.only_for_consumer.is_none()) {
+        if self.parts.prepared().values().all(|prepared| prepared.only_for_consumer.is_none()) {
             return;
         }
         let available: Vec<(u64, &ConsumerState, bool)> = self
-            .available_consumers()
+            .consumers
+            .available()
             .map(|(id, consumer)| (id, consumer, consumer.budget.has_capacity()))
             .collect();
         if !available.iter().any(|(.., has_capacity)| *has_capacity) {
             return;
         }
-        let others = self.prepared.iter().filter(|(_, prepared)| {
+        let others = self.parts.prepared().iter().filter(|(_, prepared)| {
             let is_charged =
                 |consumer: &ConsumerState| consumer.budget.id() == prepared.reservation.connection().id();
             let accepts = |id| {
@@ -125,38 +126,19 @@ impl DispatchState {
 
     /// Makes declined parts due immediately, so that they are evaluated for a newly connected consumer.
     pub(super) fn retry_declined(&mut self) {
-        if self.rescheduled == 0 {
+        if self.waiting.rescheduled() == 0 {
             return;
         }
-        let (now, mut waiting) = (Instant::now(), Vec::new());
-        for (part, open) in &mut self.open {
-            if !open.declined.is_empty() && matches!(open.state, PartState::Waiting(_)) {
-                // On Key_Shared subscriptions, withheld messages are included, because nothing can overtake
-                // them.
-                for message in open
-                    .waiting
-                    .iter_mut()
-                    .filter(|message| message.withheld_count == 0 || self.keys.is_some())
-                {
-                    // An early attempt does not count towards quarantine.
-                    message.attempts = message.attempts.saturating_sub(u32::from(message.until > now));
-                    message.until = now;
-                }
-                waiting.push(*part);
-            }
+        // On Key_Shared subscriptions, withheld messages are included, because nothing can overtake them.
+        for part in self.parts.expedite_declined(Instant::now(), self.is_key_shared()) {
+            self.set_state(part, PartState::Ready);
         }
-        waiting.into_iter().for_each(|part| self.set_state(part, PartState::Ready));
     }
 }
 
 /// Records the consumer for which a part was rescheduled. Returns whether the part should be evaluated for
 /// another of the connected `consumers` immediately.
-pub(super) fn record_decline(
-    kind: Option<SubscriptionType>,
-    consumers: &BTreeMap<u64, ConsumerState>,
-    open: &mut OpenPart,
-    result: &TaskResult,
-) -> bool {
+pub(super) fn record_decline(consumers: &ConsumerSet, open: &mut OpenPart, result: &TaskResult) -> bool {
     let has = |predicate: fn(&WaitReason) -> bool| result.waits.iter().any(|(_, wait)| predicate(wait));
     let declined_for =
         result.only_for_consumer.filter(|_| has(|wait| matches!(wait, WaitReason::Reschedule(..))));
@@ -166,21 +148,11 @@ pub(super) fn record_decline(
         }
         return false;
     };
-    let has_untried = |open: &OpenPart| consumers.keys().any(|id| !open.declined.contains(id));
+    let has_untried = |open: &OpenPart| consumers.ids().any(|id| !open.declined.contains(&id));
     if !has_untried(open) {
         // All consumers have been tried and the backoff has passed, so start a new pass.
         open.declined.clear();
     }
     open.declined.insert(id);
-    kind == Some(SubscriptionType::Shared) && has_untried(open)
-}
-
-impl DispatchLimits {
-    /// Keeps the attempt count below the quarantine threshold. A message that was declined for one consumer
-    /// is not at fault, and may wait for another indefinitely.
-    pub(super) fn exempt_from_quarantine(&self, waiting: &mut WaitingMessage) {
-        if self.quarantine_after > 0 {
-            waiting.attempts = waiting.attempts.min(self.quarantine_after - 1);
-        }
-    }
+    consumers.kind() == Some(SubscriptionType::Shared) && has_untried(open)
 }

@@ -38,6 +38,8 @@ pub(super) struct KeyRouter {
     queues: HashMap<KeyHash, KeyQueue>,
     /// For each consumer, the parts that it may receive next: one per key.
     fronts: BTreeMap<u64, BTreeSet<Part>>,
+    /// The ready parts to read for consumers that are available.
+    replay_requests: BTreeSet<Part>,
 }
 
 #[derive(Default)]
@@ -148,9 +150,25 @@ impl KeyRouter {
         });
     }
 
-    /// Returns the parts that must be read to learn their keys, whichever consumer owns them.
-    pub(super) fn unknown(&self) -> &BTreeSet<Part> {
-        &self.unknown
+    /// Returns the parts to replay now.
+    pub(super) fn replay_requests(&self) -> &BTreeSet<Part> {
+        &self.replay_requests
+    }
+
+    /// Starts a new set of replay requests. If a consumer is available, it includes the `ready` parts that must
+    /// be read to learn their keys, whichever consumer owns them.
+    pub(super) fn reset_replay_requests(&mut self, ready: &BTreeSet<Part>, has_available_consumer: bool) {
+        self.replay_requests.clear();
+        if has_available_consumer {
+            self.replay_requests.extend(self.unknown.intersection(ready));
+        }
+    }
+
+    /// Requests a replay of up to `limit` of the `ready` parts that wait for a consumer.
+    pub(super) fn request_replay(&mut self, consumer_id: u64, ready: &BTreeSet<Part>, limit: usize) {
+        let mut requests = std::mem::take(&mut self.replay_requests);
+        requests.extend(self.waiting_for(consumer_id).filter(|part| ready.contains(part)).take(limit));
+        self.replay_requests = requests;
     }
 
     /// Records the key of a part that has been read again, if it was unknown.
@@ -175,6 +193,7 @@ impl KeyRouter {
 
     /// Marks a part as not dispatchable, because it is being read or waits for something else.
     pub(super) fn unpark(&mut self, part: Part) {
+        self.replay_requests.remove(&part);
         self.change(part, |queue| {
             queue.parked.remove(&part);
         });
@@ -230,7 +249,7 @@ impl KeyRouter {
     }
 
     /// Returns the parts that wait for a consumer, key by key, in the order of each key's first part.
-    pub(super) fn waiting_for(&self, consumer_id: u64) -> impl Iterator<Item = Part> + '_ {
+    fn waiting_for(&self, consumer_id: u64) -> impl Iterator<Item = Part> + '_ {
         let queues = self.fronts.get(&consumer_id).into_iter().flatten();
         let queues = queues.filter_map(|front| self.queues.get(self.known.get(front)?));
         queues.flat_map(|queue| queue.parked.iter().copied())

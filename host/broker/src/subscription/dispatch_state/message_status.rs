@@ -6,21 +6,11 @@ use tokio::time::Instant;
 use weir_store::MessagePosition;
 
 use super::DispatchState;
-use super::entry::PartState;
+use super::open_part::PartState;
+use super::read_progress::StartReason;
 use crate::clock::millis;
 use crate::stats::PausedStats;
 use crate::subscription::part::Part;
-
-/// The reason why the entries before a subscription's start position were not read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StartReason {
-    /// The cursor was loaded from the store: a previous process completed them.
-    Resumed,
-    /// The subscription was created at this position.
-    Created,
-    /// A seek moved the cursor to this position.
-    Seek,
-}
 
 /// The status of a message. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,22 +50,18 @@ pub(crate) struct SubscriptionStatus {
 }
 
 impl DispatchState {
-    /// Sets the reason for the start position.
-    pub(crate) fn with_start_reason(mut self, reason: StartReason) -> Self {
-        self.start.1 = reason;
-        self
-    }
-
     /// Returns the status of a message.
     pub(crate) fn message_status(&self, location: MessagePosition, now: Instant) -> MessageStatus {
         let MessagePosition { position, index } = location;
-        let Some((part, open)) = self.parts_of(position).find(|(_, open)| open.contains(index)) else {
-            if Some(position) <= self.start.0 {
-                return MessageStatus::BeforeStart(self.start.1);
+        let Some((part, open)) = self
+            .parts
+            .range(Part::of(position)..=Part::upper_bound(position))
+            .find(|(_, open)| open.contains(index))
+        else {
+            if let Some(reason) = self.read.skip_reason(position) {
+                return MessageStatus::BeforeStart(reason);
             }
-            let is_done = Some(position) <= self.frontier
-                || self.snapshot.is_message_done(location)
-                || (self.is_acked_early(position) && !self.snapshot.is_aliased(location));
+            let is_done = !self.read.is_unread(position) || self.unread.is_message_done(location);
             return if is_done { MessageStatus::Done } else { MessageStatus::Unread };
         };
         let waiting = open.waiting.iter().find(|waiting| waiting.index == index);
@@ -99,9 +85,11 @@ impl DispatchState {
             PartState::Busy => MessageStatus::Evaluating,
             PartState::Prepared => MessageStatus::Prepared,
             PartState::Ready | PartState::Waiting(_) => MessageStatus::Ready,
-            PartState::Dispatched { consumer_id: seat, .. } => {
-                let consumer =
-                    self.consumers.get(&seat).map_or_else(String::new, |state| state.identity.name.clone());
+            PartState::Dispatched { consumer_id, .. } => {
+                let consumer = self
+                    .consumers
+                    .get(consumer_id)
+                    .map_or_else(String::new, |state| state.identity.name.clone());
                 MessageStatus::Dispatched { consumer, times: open.times_sent }
             }
         }
@@ -110,15 +98,15 @@ impl DispatchState {
     /// Returns the earlier message with the same key that is waiting for another evaluation.
     fn blocking_message(&self, part: Part, location: MessagePosition) -> Option<MessagePosition> {
         let first @ Part { position, .. } = self.keys.as_ref()?.first_of_key(part)?;
-        let index = self.open.get(&first)?.waiting.iter().map(|waiting| waiting.index).min()?;
+        let index = self.parts.get(first)?.waiting.iter().map(|waiting| waiting.index).min()?;
         Some(MessagePosition { position, index }).filter(|first| *first < location)
     }
 
     pub(crate) fn subscription_status(&self) -> SubscriptionStatus {
         SubscriptionStatus {
-            paused: self.paused.as_ref().map(|pause| &pause.stats).or(self.read_block.as_ref()).cloned(),
+            paused: self.pause.stats().cloned(),
             consumers: self.consumers.len(),
-            available_consumers: self.available_consumers().count(),
+            available_consumers: self.consumers.available().count(),
             is_filtered: self.is_filtered(),
         }
     }

@@ -3,28 +3,22 @@
 use weir_store::Position;
 
 use super::DispatchState;
-use super::entry::PartState;
+use super::open_part::PartState;
 
 impl DispatchState {
-    /// Returns whether any consumer has permits, however slow its connection is, or has not sent its first
-    /// flow command yet.
-    pub(crate) fn has_demand(&self) -> bool {
-        self.consumers.values().any(|consumer| consumer.permits > 0 || !consumer.has_granted_permits)
-    }
-
     /// Drops all entries up to `last`, except those that are dispatched or waiting for another evaluation.
     /// Returns the number of dropped messages that had been read, and the previous frontier.
     pub(crate) fn drop_undelivered(&mut self, last: Option<Position>) -> (u64, Option<Position>) {
-        let read_to = self.frontier;
+        let read_to = self.read.frontier();
         let (mut messages, mut dropped) = (0, Vec::new());
-        for (part, open) in &self.open {
+        for (part, open) in self.parts.iter() {
             if matches!(open.state, PartState::Ready | PartState::Prepared) {
                 messages += open.len();
-                dropped.push(*part);
+                dropped.push(part);
             }
         }
         dropped.into_iter().for_each(|part| self.finish(part));
-        self.frontier = read_to.max(last);
+        self.read.advance_to(last);
         (messages, read_to)
     }
 }

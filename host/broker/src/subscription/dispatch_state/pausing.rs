@@ -4,21 +4,29 @@ use std::time::SystemTime;
 
 use tokio::time::Instant;
 
-use super::DispatchState;
-use super::entry::PartState;
 use crate::clock::millis;
 use crate::stats::PausedStats;
 
-/// A pause of delivery at the cursor.
-pub(super) struct DeliveryPause {
-    pub stats: PausedStats,
-    /// The time of the next attempt.
-    pub until: Instant,
-    /// Whether the filter chain caused the pause.
-    pub caused_by_chain: bool,
+/// Whether delivery is paused, and why.
+#[derive(Default)]
+pub(crate) struct PauseState {
+    paused: Option<DeliveryPause>,
+    /// Whether new entries are read before replays.
+    prefers_new_entries: bool,
+    /// Set if waiting messages prevent new entries from being read.
+    read_block: Option<PausedStats>,
 }
 
-impl DispatchState {
+/// A pause of delivery at the cursor.
+struct DeliveryPause {
+    stats: PausedStats,
+    /// The time of the next attempt.
+    until: Instant,
+    /// Whether the filter chain caused the pause.
+    caused_by_chain: bool,
+}
+
+impl PauseState {
     /// Pauses delivery until `until` because the chain cannot be called.
     pub(crate) fn pause(&mut self, reason: String, until: Instant) {
         self.set_pause(reason, None, until, true);
@@ -76,24 +84,6 @@ impl DispatchState {
         self.prefers_new_entries
     }
 
-    /// Returns whether any message is rescheduled, withheld or delayed.
-    pub(crate) fn has_waiting_messages(&self) -> bool {
-        self.withheld + self.rescheduled > 0
-    }
-
-    /// Makes rescheduled and withheld messages due now, because the chain has changed or been removed.
-    pub(crate) fn retry_waiting_now(&mut self, now: Instant) {
-        let mut due = Vec::new();
-        for (part, open) in &mut self.open {
-            let mut by_filters = open.waiting.iter_mut().filter(|waiting| waiting.since > 0).peekable();
-            if by_filters.peek().is_some() && matches!(open.state, PartState::Waiting(_)) {
-                due.push(*part);
-            }
-            by_filters.for_each(|waiting| waiting.until = waiting.until.min(now));
-        }
-        due.into_iter().for_each(|part| self.set_state(part, PartState::Ready));
-    }
-
     /// Resumes delivery.
     pub(crate) fn unpause(&mut self) {
         self.paused = None;
@@ -102,5 +92,23 @@ impl DispatchState {
 
     pub(crate) fn is_paused(&self) -> bool {
         self.paused.is_some()
+    }
+
+    /// Returns the time of the next attempt, if delivery is paused.
+    pub(super) fn retry_at(&self) -> Option<Instant> {
+        self.paused.as_ref().map(|pause| pause.until)
+    }
+
+    /// Sets or clears the reason why unread entries are not read. It is reported like a pause.
+    pub(super) fn set_read_block(&mut self, reason: Option<String>) {
+        self.read_block = reason.map(|reason| match self.read_block.take() {
+            Some(existing) if existing.reason == reason => existing,
+            _ => PausedStats { reason, since: millis(SystemTime::now()) },
+        });
+    }
+
+    /// Returns the reason why delivery is paused or reading is blocked.
+    pub(super) fn stats(&self) -> Option<&PausedStats> {
+        self.paused.as_ref().map(|pause| &pause.stats).or(self.read_block.as_ref())
     }
 }

@@ -1,25 +1,17 @@
 //! Read planning: chooses the next read, and turns the entries read into tasks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use weir_pipeline::{BatchExtent, BatchForms, DeliveryTarget, Indexes, TaskAction};
-use weir_store::{CursorState, MessagePosition, Position, StoredEntry};
+use weir_pipeline::{BatchExtent, BatchForms, Chunk, DeliveryTarget, Indexes, KeyHash, TaskAction};
+use weir_store::{Position, StoredEntry};
 
-use super::ack_after_restart::PreviousDeliveries;
 use super::batch_index::Numbering;
-use super::chunks::ChunkTracker;
-use super::entry::{OpenPart, PartState, PreparedPart};
-use super::key_shared::KeyRouter;
-use super::message_status::StartReason;
-use super::pausing::DeliveryPause;
-use super::recipients::Recipients;
-use super::{DispatchState, NextAction};
-use crate::position::{SeekTarget, next};
+use super::open_part::{OpenPart, PartState, PreparedPart};
+use super::{DispatchLimits, DispatchState, NextAction};
 use crate::subscription::part::Part;
-use crate::subscription::snapshot::CursorSnapshot;
-use crate::subscription::task::{EntryTask, TaskTag, new_task};
+use crate::subscription::task::{EntryTask, TaskResult, TaskTag, new_task};
 
 /// Number of open entries at which no new entries are read. Pulsar: `maxUnackedMessagesPerSubscription`,
 /// 200,000.
@@ -39,16 +31,19 @@ const BUDGET_POLL_INTERVAL: Duration = Duration::from_millis(50);
 impl DispatchState {
     /// Dispatches the prepared parts, and then returns the next action.
     pub(crate) fn next_action(&mut self, now: Instant, last: Option<Position>) -> NextAction {
-        while let Some(&(until, part)) = self.timers.first()
+        while let Some((until, part)) = self.parts.next_timer()
             && until <= now
         {
             self.set_state(part, PartState::Ready);
         }
         let lacks_budget = self.dispatch_prepared();
-        let has_unread = last > self.frontier;
-        let is_blocked = self.update_read_block(has_unread);
-        let prepared = self.prepared.first_key_value();
-        if !self.has_available_consumer() {
+        let has_unread = last > self.read.frontier();
+        let DispatchLimits { max_withheld, max_quarantined, .. } = self.limits;
+        let block = self.waiting.read_block_reason(max_withheld, max_quarantined, &self.quarantine);
+        let is_blocked = block.is_some();
+        self.pause.set_read_block(block.filter(|_| has_unread));
+        let prepared = self.parts.prepared().first_key_value();
+        if !self.consumers.has_available() {
             // Retain the prepared parts for the next available consumer, unless their memory is needed.
             if prepared.is_some_and(|(_, prepared)| prepared.reservation.connection().is_under_pressure()) {
                 self.drop_prepared();
@@ -62,31 +57,32 @@ impl DispatchState {
             // The part waits for a specific consumer, and can stay in memory unless the memory is needed.
             _ => prepared.reservation.connection().is_under_pressure(),
         };
-        let free = self.prepared.iter().find(|(part, _)| !self.is_blocked_by_affinity(**part));
+        let free = self.parts.prepared().iter().find(|(part, _)| !self.is_blocked_by_affinity(**part));
         if prepared.into_iter().chain(free).any(is_stuck) {
             self.drop_prepared();
         }
-        if let Some(DeliveryPause { until, .. }) = self.paused
+        if let Some(until) = self.pause.retry_at()
             && until > now
         {
             return NextAction::Idle { until: Some(until) };
         }
         let full = is_blocked
-            || self.open.len() >= MAX_OPEN_ENTRIES
-            || self.open_messages >= MAX_OPEN_MESSAGES
-            || (self.is_key_shared() && self.ready.len() + self.prepared.len() >= MAX_LOOK_AHEAD);
+            || self.parts.len() >= MAX_OPEN_ENTRIES
+            || self.parts.messages() >= MAX_OPEN_MESSAGES
+            || (self.is_key_shared()
+                && self.parts.ready().len() + self.parts.prepared().len() >= MAX_LOOK_AHEAD);
         let reads = has_unread && !full;
         if let Some((from, max_entries)) = self.replay_run()
-            && !(self.prefers_new_entries && reads)
+            && !(self.pause.prefers_new_entries() && reads)
         {
             return NextAction::Replay { from, max_entries };
         }
         if reads {
-            let from = self.frontier.map_or(Position { ledger: 0, entry: 0 }, next);
-            return NextAction::Read { from, max_entries: self.read_size };
+            let (from, max_entries) = self.read.next_read();
+            return NextAction::Read { from, max_entries };
         }
         let poll = lacks_budget.then(|| now + BUDGET_POLL_INTERVAL);
-        let until = self.timers.first().map(|(until, _)| *until);
+        let until = self.parts.next_timer().map(|(until, _)| until);
         NextAction::Idle { until: until.into_iter().chain(poll).min() }
     }
 
@@ -100,7 +96,7 @@ impl DispatchState {
             .filter(|part| !self.is_blocked_by_affinity(**part))
             .map(|part| part.position);
         let first = ready.next()?;
-        let max = self.max_replay_entries();
+        let max = self.consumers.max_replay_entries();
         let mut end = first;
         for position in ready {
             let near = position.ledger == first.ledger && position.entry - end.entry <= MAX_GAP;
@@ -112,42 +108,20 @@ impl DispatchState {
         Some((first, usize::try_from(end.entry - first.entry + 1).unwrap_or(1)))
     }
 
-    /// Returns the maximum number of entries per replay. Under memory pressure it is limited to what
-    /// consumers can accept, because the rest would be dropped again.
-    fn max_replay_entries(&self) -> u64 {
-        let max = self.limits.max_read_entries as u64;
-        let (mut total_capacity, mut unpressured_capacity, mut under_pressure) = (0_u64, 0_u64, false);
-        for (_, consumer) in self.available_consumers() {
-            total_capacity = total_capacity.saturating_add(consumer.entry_capacity());
-            if consumer.budget.is_under_pressure() {
-                under_pressure = true;
-            } else {
-                unpressured_capacity = unpressured_capacity.saturating_add(consumer.entry_capacity());
-            }
-        }
-        match (under_pressure, unpressured_capacity) {
-            (false, _) => max,
-            (true, 0) => max.min(total_capacity).max(1),
-            (true, others) => max.min(others),
-        }
-    }
-
     /// Creates tasks for new entries. Their aliased parts are opened when the results are applied.
     pub(crate) fn plan_new(&mut self, entries: Vec<StoredEntry>, has_chain: bool) -> Vec<EntryTask> {
         let mut tasks = Vec::with_capacity(entries.len());
-        let (mut previous, needed) = (self.frontier, self.forms_needed());
+        let (mut previous, needed) = (self.read.frontier(), self.consumers.forms_needed());
         for entry in entries {
             let position = entry.position;
-            if Some(position) <= self.frontier {
+            if !self.read.is_unread(position) {
                 continue;
             }
-            if let Some(indexes) =
-                self.snapshot.unaliased(position).filter(|_| !self.is_acked_early(position))
-            {
-                let is_filtered = has_chain || self.may_be_reduced(position, &indexes);
+            if let Some(indexes) = self.unread.unacknowledged(position) {
+                let is_filtered = has_chain || self.history.may_be_reduced(position, &indexes);
                 let mut task = new_task(entry, indexes);
                 task.tag.previous = previous;
-                task.forms = forms(needed, is_filtered, &self.numbering_of_new(position));
+                task.forms = forms(needed, is_filtered, &self.history.numbering_of_new(position));
                 task.preserves_order = self.is_key_shared();
                 tasks.push(task);
             }
@@ -169,15 +143,15 @@ impl DispatchState {
             parts.range(Part::of(position)..=Part::upper_bound(position)).copied().collect()
         };
         if entries.first().is_none_or(|first| first.position != from) {
-            for part in parts_of(&self.ready, from) {
+            for part in parts_of(self.parts.ready(), from) {
                 tracing::warn!(?from, "an unacknowledged entry is missing from the store");
                 self.finish(part);
             }
         }
-        let (mut tasks, needed) = (Vec::with_capacity(entries.len()), self.forms_needed());
+        let (mut tasks, needed) = (Vec::with_capacity(entries.len()), self.consumers.forms_needed());
         for entry in entries {
             for part in parts_of(self.parts_to_replay(), entry.position) {
-                let Some(open) = self.open.get(&part) else { continue };
+                let Some(open) = self.parts.get(part) else { continue };
                 let action = match (open.next_due(), reevaluates) {
                     (None, false) => TaskAction::Deliver(open.unacked.clone()),
                     (None, true) => TaskAction::Evaluate(Indexes::Only(open.indexes().into())),
@@ -219,123 +193,86 @@ impl DispatchState {
     /// Makes busy parts that were not evaluated ready to be read again.
     pub(crate) fn return_unevaluated(&mut self, parts: impl IntoIterator<Item = Part>) {
         for part in parts {
-            if self.open.get(&part).is_some_and(|open| open.state == PartState::Busy) {
+            if self.parts.get(part).is_some_and(|open| open.state == PartState::Busy) {
                 self.set_state(part, PartState::Ready);
             }
-        }
-    }
-
-    pub(super) fn discard_read_state(&mut self) {
-        if let Some(frontier) = self.frontier {
-            self.snapshot.discard_up_to(frontier);
-            self.early_acks = self.early_acks.split_off(&next(frontier));
-            self.released = self.released.split_off(&next(frontier));
         }
     }
 
     /// Returns whether waiting would reveal nothing more about the entries up to `last`: either all are
     /// evaluated, or some are open and no consumer is available.
     pub(crate) fn has_settled(&self, last: Option<Position>) -> bool {
-        let is_evaluated = self.frontier >= last && self.withheld + self.rescheduled == 0;
-        is_evaluated || (!self.has_available_consumer() && !self.open.is_empty())
+        let is_evaluated = self.read.frontier() >= last && !self.has_waiting_messages();
+        is_evaluated || (!self.consumers.has_available() && !self.parts.is_empty())
     }
 
     /// Returns whether all entries up to `last` have been read and some message is not due before `until`.
     /// Visits every open entry if any message waits.
     pub(crate) fn is_waiting_past(&self, last: Option<Position>, until: Instant) -> bool {
-        let is_waiting_past = |open: &OpenPart| open.waiting.iter().any(|waiting| waiting.until > until);
-        self.frontier >= last
-            && self.withheld + self.rescheduled > 0
-            && self.open.values().any(is_waiting_past)
+        let is_waiting_past =
+            |(_, open): (Part, &OpenPart)| open.waiting.iter().any(|waiting| waiting.until > until);
+        self.read.frontier() >= last && self.has_waiting_messages() && self.parts.iter().any(is_waiting_past)
     }
 
-    /// Caches the result of searching for the last deliverable entry up to `end`, the subscription's start
-    /// position.
+    /// See [`ReadProgress::cache_last_deliverable`](super::ReadProgress::cache_last_deliverable).
     pub(crate) fn cache_last_deliverable(&mut self, end: Position, last: Option<(Position, BatchExtent)>) {
-        if self.last_accepted == Some((end, BatchExtent::default())) {
-            self.last_accepted = last;
-        }
+        self.read.cache_last_deliverable(end, last);
     }
 
     /// Returns the last entry read that has a deliverable or waiting message, and its extent.
     pub(crate) fn last_not_rejected(&self) -> Option<(Position, BatchExtent)> {
-        let is_later = |position| self.last_accepted.is_none_or(|(accepted, _)| position > accepted);
-        let mut later = self.open.iter().rev().take_while(|(part, _)| is_later(part.position));
+        let is_later = |position| self.read.last_accepted().is_none_or(|(accepted, _)| position > accepted);
+        let mut later = self.parts.iter().rev().take_while(|(part, _)| is_later(part.position));
         let waiting = later.find(|(part, open)| part.alias.is_none() && !open.waiting.is_empty());
         waiting
             .map(|(part, open)| (part.position, BatchExtent::of(open.indexes().into_iter())))
-            .or(self.last_accepted)
+            .or(self.read.last_accepted())
     }
 
     /// Advances the frontier to the unread position `up_to`, and invalidates reads in progress.
     pub(super) fn skip_to(&mut self, up_to: Position) {
-        self.epoch += 1;
-        self.version += 1;
-        self.frontier = Some(up_to);
-        self.discard_read_state();
+        self.read.move_to(Some(up_to));
+        self.version.advance();
+        // The aliased parts of the skipped entries are complete too.
+        self.unread.advance_to(up_to);
     }
 
     pub(crate) fn is_open(&self, part: Part) -> bool {
-        self.open.contains_key(&part)
+        self.parts.contains(part)
     }
 
-    /// Forces another cursor write, because the store may hold a different state.
-    pub(crate) fn force_rewrite(&mut self) {
-        self.version += 1;
+    /// Returns whether any message is rescheduled, withheld or delayed.
+    pub(crate) fn has_waiting_messages(&self) -> bool {
+        self.waiting.withheld() + self.waiting.rescheduled() > 0
     }
 
-    /// Moves the cursor, closes all consumers and discards the open parts. Quarantined messages before the
-    /// target stay quarantined; later ones are delivered again. `rows` lists the persisted quarantine rows.
-    pub(crate) fn seek(&mut self, target: &SeekTarget, rows: BTreeSet<MessagePosition>) {
-        let mark_delete = target.mark_delete;
-        self.remove_all_consumers();
-        self.epoch += 1;
-        self.version += 1;
-        self.quarantine.seek(target, rows, self.version);
-        self.frontier = mark_delete;
-        self.start = (mark_delete, StartReason::Seek);
-        self.last_accepted = mark_delete.map(|position| (position, BatchExtent::default()));
-        self.clear_open_parts();
-        // After a seek, acknowledgements apply only to new deliveries.
-        self.previous_deliveries = PreviousDeliveries::default();
-        self.recipients = Recipients::default();
-        if let Some(filtered) = &mut self.filtered {
-            filtered.deferred_up_to = None;
+    /// Makes rescheduled and withheld messages due now, because the chain has changed or been removed.
+    pub(crate) fn retry_waiting_now(&mut self, now: Instant) {
+        for part in self.parts.expedite_retries(now) {
+            self.set_state(part, PartState::Ready);
         }
-        self.early_acks.clear();
-        self.early_acks_up_to = None;
-        self.released.clear();
-        let partial = target.partial_batch.iter().cloned().collect();
-        self.snapshot = CursorSnapshot::of(CursorState { partly_acked: partial, ..CursorState::default() });
     }
 
-    /// Discards the open parts without changing the cursor. They are read again, as after a restart.
-    pub(super) fn reread_open_parts(&mut self) {
-        if self.open.is_empty() {
-            return;
+    /// Records the keys and the chunk information of the entries in the latest read.
+    pub(crate) fn record_metadata(
+        &mut self,
+        keys: BTreeMap<Position, KeyHash>,
+        chunks: BTreeMap<Position, Chunk>,
+    ) {
+        if let Some(router) = &mut self.keys {
+            router.record_keys(keys);
         }
-        let cursor = self.cursor();
-        self.epoch += 1;
-        self.previous_deliveries.up_to = self.sent_up_to;
-        self.previous_deliveries.has_held_back |= self.open.values().any(|open| open.deferred.is_some());
-        self.frontier = cursor.mark_delete;
-        self.clear_open_parts();
-        self.snapshot = CursorSnapshot::of(cursor);
+        self.chunks.record_read(&self.parts, chunks);
     }
 
-    fn clear_open_parts(&mut self) {
-        self.open.clear();
-        self.aliases.clear();
-        self.open_messages = 0;
-        self.ready.clear();
-        self.replay_requests.clear();
-        self.prepared.clear();
-        self.timers.clear();
-        if let Some(keys) = &mut self.keys {
-            **keys = KeyRouter::default();
-        }
-        self.chunks = ChunkTracker::default();
-        (self.withheld, self.rescheduled, self.overdue) = (0, 0, 0);
+    /// See [`ChunkTracker::apply_verdicts`](super::ChunkTracker::apply_verdicts).
+    pub(crate) fn apply_chunk_verdicts(
+        &self,
+        tasks: &mut Vec<EntryTask>,
+        now: Instant,
+        is_assembled: bool,
+    ) -> Vec<TaskResult> {
+        self.chunks.apply_verdicts(&self.parts, tasks, now, is_assembled)
     }
 }
 
