@@ -30,10 +30,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use weir_store::{EntryLog, Records, Store, TopicId, WriteBudget};
 
+use self::offsets::GroupOffsets;
 use crate::catalogue;
+use crate::clock::now;
 use crate::error::BrokerError;
-use crate::retention::{Retention, now};
-use offsets::GroupOffsets;
+use crate::retention::Retention;
 pub use queue::{Queue, QueueEntry};
 
 /// Maximum length of a topic name in bytes. RocketMQ encodes a message's topic length in one signed byte.
@@ -57,13 +58,14 @@ pub struct QueueOptions {
     pub max_queues: u32,
     /// Maximum number of topics. Each queue costs a few hundred bytes.
     pub max_topics: usize,
-    /// Message retention, which applies regardless of consumption.
+    /// Message retention, which applies regardless of consumption. Default: three days, without a size limit.
     pub retention: Retention,
 }
 
 impl Default for QueueOptions {
     fn default() -> Self {
-        let retention = Retention { size: None, time: None, ..Retention::default() };
+        let time = Some(Duration::from_secs(3 * 24 * 3600));
+        let retention = Retention { size: None, time, ..Retention::default() };
         Self { max_queues: 1024, max_topics: 100_000, retention }
     }
 }

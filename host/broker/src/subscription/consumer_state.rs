@@ -1,15 +1,15 @@
 //! Consumer state within a subscription: permits, a bounded delivery queue, and the unacknowledged parts.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use tokio::sync::{Notify, watch};
+use weir_pipeline::{ConsumerIdentity, PartialBatches};
 
-use super::dispatch_state::KeyRanges;
-use super::outbound_entry::PartialBatches;
 use super::part::Part;
-use super::{ConsumerOptions, Delivery};
+use super::types::{ConsumerOptions, Delivery, KeyRanges};
+use crate::clock::{format_time, millis};
 use crate::delivery_budget::ConnectionBudget;
 use crate::rate_meter::{OutgoingCounters, OutgoingRates};
 use crate::stats::{ClientOrigin, ConsumerStats};
@@ -24,13 +24,6 @@ const MAX_QUEUED_BYTES: usize = 4 * 1024 * 1024;
 /// Unacknowledged messages at which a consumer of a shared subscription receives no more. Pulsar:
 /// `maxUnackedMessagesPerConsumer`.
 const MAX_UNACKED_MESSAGES: u64 = 50_000;
-
-/// The name and metadata that a consumer supplied.
-#[derive(Debug)]
-pub(crate) struct ConsumerIdentity {
-    pub name: String,
-    pub metadata: BTreeMap<String, String>,
-}
 
 pub(crate) struct ConsumerState {
     pub identity: Arc<ConsumerIdentity>,
@@ -134,11 +127,11 @@ impl ConsumerState {
     }
 
     pub(crate) fn stats(&self) -> ConsumerStats {
-        let OutgoingRates { messages, bytes, redelivered: again, acknowledged } = self.outgoing.rates();
+        let OutgoingRates { messages, bytes, redelivered, acknowledged } = self.outgoing.rates();
         ConsumerStats {
             msg_rate_out: messages,
             msg_throughput_out: bytes,
-            msg_rate_redeliver: again,
+            msg_rate_redeliver: redelivered,
             message_ack_rate: acknowledged,
             consumer_name: self.identity.name.clone(),
             available_permits: self.permits,
@@ -151,15 +144,4 @@ impl ConsumerState {
             last_consumed_flow_timestamp: self.last_flow.map_or(0, millis),
         }
     }
-}
-
-/// Converts a time to milliseconds since the Unix epoch.
-pub(crate) fn millis(time: SystemTime) -> u64 {
-    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Formats a time as Pulsar does (RFC 3339).
-pub(crate) fn format_time(time: SystemTime) -> String {
-    humantime::format_rfc3339_millis(time.max(UNIX_EPOCH)).to_string()
 }

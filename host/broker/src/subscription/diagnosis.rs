@@ -10,13 +10,14 @@ use weir_filter::ClassName;
 use weir_store::{MessagePosition, Position, QuarantineRow, StoredEntry};
 
 use super::Subscription;
-use super::consumer_state::millis;
-use super::dispatch_state::{MessageStatus, StartReason};
+use super::dispatch_state::message_status::MessageStatus;
+use super::dispatch_state::read_progress::StartReason;
 use super::part::is_alias;
+use crate::clock::millis;
 use crate::decisions::{Decision, DecisionLog, OutcomeKind};
 use crate::error::BrokerError;
+use crate::position::before;
 use crate::stats::PausedStats;
-use crate::topic::Topic;
 
 /// Maximum number of recent decisions returned for a message. A withheld message is evaluated repeatedly.
 const MAX_DECISIONS: usize = 10;
@@ -217,27 +218,13 @@ impl fmt::Display for DeliveryState {
     }
 }
 
-impl Topic {
-    /// Reports whether a message was delivered to a subscription, and if not, why. `index` is its batch
-    /// index.
-    ///
-    /// # Errors
-    /// Fails if the subscription or the message does not exist, `index` is missing for a batch, or the store
-    /// cannot be read.
-    pub async fn diagnose(
+impl Subscription {
+    /// Diagnoses one message. Blocks on disk I/O.
+    pub(crate) fn diagnose(
         &self,
-        subscription: &str,
         position: Position,
         index: Option<u32>,
     ) -> Result<DeliveryDiagnosis, BrokerError> {
-        let subscription = self.subscription(subscription)?;
-        self.core().blocking("diagnosing a message", move |_| subscription.diagnose(position, index)).await
-    }
-}
-
-impl Subscription {
-    /// Diagnoses one message. Blocks on disk I/O.
-    fn diagnose(&self, position: Position, index: Option<u32>) -> Result<DeliveryDiagnosis, BrokerError> {
         let (position, index) = match is_alias(position) {
             true => self
                 .resolve_alias(position, index)
@@ -391,7 +378,7 @@ impl Subscription {
     fn unread_before(&self, position: Position) -> Result<u64, BrokerError> {
         let frontier = self.state.lock().frontier();
         let count = |after| self.topic.log.count_after(self.topic.id, after);
-        let (all, from) = (count(frontier)?, count(super::before(position))?);
+        let (all, from) = (count(frontier)?, count(before(position))?);
         Ok(all.messages.saturating_sub(from.messages))
     }
 

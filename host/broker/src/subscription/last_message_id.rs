@@ -7,26 +7,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout, timeout_at};
+use weir_pipeline::PartialBatches;
 use weir_store::Position;
 
-use super::outbound_entry::{BatchExtent, PartialBatches};
-use super::{Subscription, TopicBounds};
+use super::Subscription;
+use super::backlog_analysis::LastDeliverable;
 use crate::error::BrokerError;
+use crate::position::TopicBounds;
 
 /// Timeout for the dispatcher to catch up, and again for the backward search. Clients give up after 30
 /// seconds.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The last entry with a deliverable message and its extent, or `None` if there is no such entry.
-pub(super) type LastDeliverable = Option<(Position, BatchExtent)>;
-
 impl Subscription {
-    /// See [`Consumer::topic_bounds`](super::Consumer::topic_bounds).
-    pub(super) async fn topic_bounds(
+    /// See [`Consumer::topic_bounds`](crate::Consumer::topic_bounds).
+    pub(crate) async fn topic_bounds(
         self: Arc<Self>,
         batches: PartialBatches,
     ) -> Result<Option<TopicBounds>, BrokerError> {
-        let has_key_ranges = self.state.lock().reader_key_ranges().is_some();
+        let has_key_ranges = self.state.lock().consumers().reader_key_ranges().is_some();
         let (topic, has_filters) = (&self.topic, has_key_ranges || self.chain().is_some());
         let bounds_with = |last: LastDeliverable| {
             topic.bounds_with_last(last.map(|(at, extent)| (at, extent.for_form(batches))))

@@ -1,12 +1,11 @@
 //! Quarantine administration: listing, releasing and dropping quarantined messages.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use weir_store::{MessagePosition, Position, QuarantineRow, StoreError};
 
-use super::{Subscription, cursor};
+use super::Subscription;
 use crate::error::BrokerError;
+use crate::position::before;
 
 /// Rows per read.
 const PAGE_SIZE: usize = 1000;
@@ -43,7 +42,7 @@ impl Subscription {
             return Ok(mark_delete);
         }
         let first = self.rows_after(None, 1)?.into_iter().next();
-        Ok(first.map_or(mark_delete, |(location, _)| mark_delete.min(cursor::before(location.position))))
+        Ok(first.map_or(mark_delete, |(location, _)| mark_delete.min(before(location.position))))
     }
 
     /// Returns up to `limit` quarantined messages after `after`, in order. Blocks on disk I/O.
@@ -168,12 +167,4 @@ impl Subscription {
 
 fn with_entry_sizes(rows: Rows) -> Vec<(MessagePosition, u32)> {
     rows.into_iter().map(|(location, row)| (location, row.messages)).collect()
-}
-
-/// Resolves once the cursor has been persisted at `version`.
-pub(crate) async fn wait_until_persisted(
-    subscription: Arc<Subscription>,
-    version: u64,
-) -> Result<(), BrokerError> {
-    if subscription.durable { cursor::wait_until_persisted(subscription, version).await } else { Ok(()) }
 }

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use weir_pipeline::Indexes;
 use weir_store::{AliasedPart, CursorState, MessagePosition, Position};
 
-use super::cursor::{before, next};
-use super::dispatch_state::Indexes;
 use super::part::Part;
+use crate::position::{before, next};
 
 /// The acknowledged ranges, partly acknowledged batches and aliased parts of a loaded cursor.
 #[derive(Clone, Debug, Default)]
@@ -174,7 +174,7 @@ mod tests {
                     cursor.acked_ranges.push((after, at(entry)));
                 }
                 (unacked_count, _) if unacked_count < messages(entry) as usize => {
-                    cursor.partly_acked.push((at(entry), unacked))
+                    cursor.partly_acked.push((at(entry), unacked));
                 }
                 _ => {}
             }

@@ -1,0 +1,132 @@
+//! Entry decoder: the protocol-independent interface through which entries are read.
+
+use bytes::Bytes;
+use weir_extension::{Messages, TopicName};
+
+/// The hash of a key, in Pulsar's range of 65,536 slots.
+pub type KeyHash = u16;
+
+/// Decodes the entries of one protocol. The Pulsar listener implements it with `weir-wire`.
+pub trait EntryDecoder: Send + Sync + 'static {
+    /// Decompresses an entry and splits it into messages. Called on a filter worker thread.
+    ///
+    /// # Errors
+    /// Fails if even the metadata of the messages cannot be read, because the batch is encrypted, corrupt or
+    /// too large. The entry is then delivered if the binding's failure policy is `deliver`, and withheld
+    /// otherwise. It is never discarded, because no filter has evaluated it.
+    fn decode(&self, entry: &Bytes) -> Result<Box<dyn DecodedMessages>, DecodeError>;
+
+    /// Decodes an entry ahead of evaluation if its decoded form needs little extra memory. Returns `None` for
+    /// other entries, which are decoded at evaluation, once for all subscriptions. May be called on any
+    /// thread that can block.
+    fn decode_ahead(&self, _entry: &Bytes) -> Option<Box<dyn DecodedMessages>> {
+        None
+    }
+
+    /// Decodes a chunked message. `others` holds all chunks after the first, in order.
+    ///
+    /// # Errors
+    /// See [`decode`](Self::decode).
+    fn decode_chunked(
+        &self,
+        first: &Bytes,
+        others: &[Bytes],
+    ) -> Result<Box<dyn DecodedMessages>, DecodeError>;
+
+    /// Returns the entry's publish time in milliseconds since the Unix epoch, for seeking by time. Should
+    /// read only the entry's metadata.
+    ///
+    /// # Errors
+    /// Fails if the bytes are not a valid entry.
+    fn publish_time(&self, entry: &Bytes) -> Result<u64, DecodeError>;
+
+    /// Returns the entry's delivery time and chunk information, or the default if they cannot be read. Should
+    /// read only the entry's metadata.
+    fn delivery_metadata(&self, entry: &Bytes) -> DeliveryMetadata;
+
+    /// Returns the producer name and the sequence id of the entry, or `None` if they cannot be read. Should
+    /// read only the entry's metadata.
+    fn sequence(&self, entry: &Bytes) -> Option<(String, Sequence)>;
+
+    /// Returns the hash of the entry's key, by which Key_Shared subscriptions route entries. Should read only
+    /// the entry's metadata. The hash is arbitrary if that cannot be read.
+    fn key(&self, entry: &Bytes) -> KeyHash;
+}
+
+/// The fields of an entry's metadata that affect dispatch.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DeliveryMetadata {
+    /// Earliest delivery time, in milliseconds since the Unix epoch.
+    pub deliver_at: Option<u64>,
+    /// Set if the entry is a chunk of a larger message.
+    pub chunk: Option<Chunk>,
+}
+
+/// Hash of the producer's identifier for a chunked message. The identifier itself may have any length.
+pub type MessageHash = u128;
+
+/// One entry of a chunked message. A consumer needs all chunks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Chunk {
+    /// Hash of the identifier that all chunks of this message, and no others, carry.
+    pub message: MessageHash,
+    /// Whether this is the first chunk.
+    pub is_first: bool,
+    /// Whether this is the last chunk.
+    pub is_last: bool,
+}
+
+/// The producer's sequence id for an entry. It increases from one entry to the next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sequence {
+    /// Sequence id of the entry's last message.
+    pub last: u64,
+    /// Whether the last message ends in this entry. False for all chunks except the last.
+    pub is_complete: bool,
+}
+
+/// A decoded entry whose messages can be read individually.
+pub trait DecodedMessages: Send + Sync {
+    /// Returns the number of messages, which is at least 1.
+    fn len(&self) -> usize;
+
+    /// Returns false: an entry holds at least one message.
+    fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Returns the approximate decompressed size, which is the memory cost of retaining the decoded entry.
+    fn decompressed_bytes(&self) -> usize;
+
+    /// Returns whether the entry is a batch, from which individual messages can be removed.
+    fn is_batch(&self) -> bool;
+
+    /// Appends one row per message, in order. `topic` is the entry's topic, including its partition suffix.
+    fn view<'a>(&'a self, topic: &'a TopicName, messages: &mut Messages<'a>);
+
+    /// Rewrites the batch to contain only the messages for which `retain` is true. Producer, timestamps,
+    /// sequence ids and compression are preserved, and the message count is updated. `retain` has
+    /// [`len`](Self::len) items, of which at least one is true. Called only on batches.
+    ///
+    /// # Errors
+    /// Fails if the compression codec fails.
+    fn retain(&self, retain: &[bool]) -> Result<Bytes, DecodeError>;
+
+    /// Like [`retain`](Self::retain), but replaces each removed message with an empty slot, so that the
+    /// others keep their indexes. Appends `padding` further empty slots.
+    ///
+    /// # Errors
+    /// See [`retain`](Self::retain).
+    fn mask(&self, retain: &[bool], padding: usize) -> Result<Bytes, DecodeError>;
+
+    /// Returns the reason why views lack the payload if only the metadata could be read, as for an encrypted
+    /// entry.
+    fn payload_error(&self) -> Option<&DecodeError> {
+        None
+    }
+}
+
+/// The reason why an entry cannot be decoded.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("entry cannot be read: {0}")]
+pub struct DecodeError(pub String);
