@@ -22,13 +22,15 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use weir_admin::token::TokenSource;
-use weir_broker::{Compatibility, Retention};
+use weir_broker::{BrokerOptions, Compatibility, Retention};
 use weir_extension::{ClassName, Grant, TopicName};
+use weir_filter::DEFAULT_SHADOW_CPU_PPM;
 use weir_filter::{Binding, FilterRef, OnFailure, Origin, Target};
 use weir_net::Limits;
+use weir_registry::WatchOptions;
 use weir_rocketmq::config::RocketmqConfig;
-use weir_store::ReadPriority;
 use weir_store::object::Compression;
+use weir_store::{ReadPriority, RolloverPolicy};
 pub(crate) use weir_units::{ByteSize, Percentage};
 
 pub(crate) use env::{foreign as foreign_variables, misspelled_cli_variable};
@@ -70,27 +72,25 @@ pub(crate) struct Config {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Listen {
-    /// Address for Pulsar clients. Port 0 selects a free port. Default: "127.0.0.1:6650".
+    /// Address for Pulsar clients. Port 0 selects a free port.
     pub(crate) pulsar: String,
-    /// Address of the admin API, `/metrics` and the readiness endpoint. Default: "127.0.0.1:8080".
+    /// Address of the admin API, `/metrics` and the readiness endpoint.
     pub(crate) admin: String,
     /// Address of the RocketMQ name server. Leave this and `rocketmq-broker` empty to disable RocketMQ.
-    /// Default: "127.0.0.1:9876".
     pub(crate) rocketmq_name_server: String,
     /// Address of the RocketMQ broker, which also listens two ports lower. Port 0 selects a free port.
-    /// Default: "127.0.0.1:10911".
     pub(crate) rocketmq_broker: String,
     /// Address where class filter consumers upload their filter and pull. If empty, they use the broker's
-    /// address. Default: "127.0.0.1:10921".
+    /// address.
     pub(crate) rocketmq_filter_server: String,
     /// `host` or `host:port` that lookups return. If empty, they return the address that the client connected
-    /// to. Default: "".
+    /// to.
     pub(crate) advertised: String,
     /// Admin token, required for registrations if `admin` is not loopback. If empty, it is read from
-    /// `token-file`. Default: "".
+    /// `token-file`.
     pub(crate) token: String,
     /// File that contains the token. If empty, `token` in the data directory is used and is generated on
-    /// first startup. Default: "".
+    /// first startup.
     pub(crate) token_file: PathBuf,
 }
 
@@ -98,28 +98,27 @@ pub(crate) struct Listen {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Storage {
-    /// Data directory, which holds all persistent state. Default: "data".
+    /// Data directory, which holds all persistent state.
     pub(crate) data: PathBuf,
-    /// Whether a message is synced to disk before the producer receives its receipt. Default: true.
+    /// Whether a message is synced to disk before the producer receives its receipt.
     pub(crate) sync: bool,
-    /// Entry count at which a ledger rolls over. Default: 50000.
+    /// Entry count at which a ledger rolls over.
     pub(crate) max_entries_per_ledger: u64,
-    /// Size at which a ledger rolls over. Default: "2GiB".
+    /// Size at which a ledger rolls over.
     pub(crate) max_ledger_size: ByteSize,
-    /// Age at which a ledger rolls over. Default: "4h".
+    /// Age at which a ledger rolls over.
     #[serde(with = "weir_units::duration")]
     pub(crate) max_ledger_age: Duration,
-    /// Minimum age of a ledger before it may roll over. Default: "10m".
+    /// Minimum age of a ledger before it may roll over.
     #[serde(with = "weir_units::duration")]
     pub(crate) min_ledger_age: Duration,
     /// Retention size. An acknowledged ledger is deleted if the topic is at least this large without it.
-    /// Default: "0B".
     #[serde(with = "weir_units::limit::size")]
     pub(crate) retention_size: Option<ByteSize>,
-    /// Retention time. An acknowledged ledger is deleted this long after it was closed. Default: "0s".
+    /// Retention time. An acknowledged ledger is deleted this long after it was closed.
     #[serde(with = "weir_units::limit::time")]
     pub(crate) retention_time: Option<Duration>,
-    /// Interval between retention checks. Default: "2m".
+    /// Interval between retention checks.
     #[serde(with = "weir_units::duration")]
     pub(crate) retention_check: Duration,
 }
@@ -129,34 +128,33 @@ pub(crate) struct Storage {
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Offload {
     /// Offload destination: a directory, `s3://bucket/prefix`, `gs://bucket/prefix` or
-    /// `azure://container/prefix`. Empty disables offloading. Default: "".
+    /// `azure://container/prefix`. Empty disables offloading.
     pub(crate) to: String,
-    /// Service endpoint, if it is not the cloud provider's default. Default: "".
+    /// Service endpoint, if it is not the cloud provider's default.
     pub(crate) endpoint: String,
-    /// Region of the S3 bucket. Default: "".
+    /// Region of the S3 bucket.
     pub(crate) region: String,
-    /// File with the variables that the cloud providers' tools use. They override the environment. Default:
-    /// "".
+    /// File with the variables that the cloud providers' tools use. They override the environment.
     pub(crate) credentials_file: PathBuf,
-    /// Size above which closed ledgers are offloaded automatically. Default: "unlimited".
+    /// Size above which closed ledgers are offloaded automatically.
     #[serde(with = "weir_units::limit::size")]
     pub(crate) threshold_size: Option<ByteSize>,
-    /// Time after closing at which a ledger is offloaded automatically. Default: "unlimited".
+    /// Time after closing at which a ledger is offloaded automatically.
     #[serde(with = "weir_units::limit::time")]
     pub(crate) threshold_time: Option<Duration>,
-    /// Time after offloading at which the local copy of a ledger is deleted. Default: "4h".
+    /// Time after offloading at which the local copy of a ledger is deleted.
     #[serde(with = "weir_units::limit::time")]
     pub(crate) deletion_lag: Option<Duration>,
-    /// Preferred source for a ledger that is both on disk and in the object store. Default: "disk".
+    /// Preferred source for a ledger that is both on disk and in the object store.
     pub(crate) read_first: ReadPriority,
-    /// Number of topics offloaded concurrently. Default: 2.
+    /// Number of topics offloaded concurrently.
     pub(crate) concurrent_topics: usize,
-    /// Size of the in-memory cache of offloaded data. Default: "64MiB".
+    /// Size of the in-memory cache of offloaded data.
     pub(crate) cache: ByteSize,
-    /// Compression of offloaded objects. Default: "lz4".
+    /// Compression of offloaded objects.
     #[serde(with = "weir_units::text")]
     pub(crate) compression: Compression,
-    /// Interval between scans for orphaned objects. Default: "1day".
+    /// Interval between scans for orphaned objects.
     #[serde(with = "weir_units::duration")]
     pub(crate) sweep: Duration,
 }
@@ -165,31 +163,30 @@ pub(crate) struct Offload {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Broker {
-    /// Cluster name reported by the admin API. Default: "standalone".
+    /// Cluster name reported by the admin API.
     pub(crate) cluster: String,
-    /// Whether topics are created automatically on first use. Default: true.
+    /// Whether topics are created automatically on first use.
     pub(crate) auto_create_topics: bool,
-    /// Maximum partitions per topic. Default: 1000.
+    /// Maximum partitions per topic.
     pub(crate) max_partitions: u32,
-    /// Initial backoff before a withheld message is re-evaluated. It doubles after each failure. Default:
-    /// "1s".
+    /// Initial backoff before a withheld message is re-evaluated. It doubles after each failure.
     #[serde(with = "weir_units::duration")]
     pub(crate) withhold_initial_backoff: Duration,
-    /// Maximum backoff for a withheld message. Default: "1m".
+    /// Maximum backoff for a withheld message.
     #[serde(with = "weir_units::duration")]
     pub(crate) withhold_max_backoff: Duration,
-    /// Number of withheld messages at which delivery to a subscription pauses. Default: 1000.
+    /// Number of withheld messages at which delivery to a subscription pauses.
     pub(crate) max_withheld: usize,
-    /// Attempts after which a withheld message is quarantined. 0 disables quarantine. Default: 10.
+    /// Attempts after which a withheld message is quarantined. 0 disables quarantine.
     pub(crate) quarantine_after: u32,
     /// Maximum quarantined messages per subscription. Delivery pauses if another message needs to be
-    /// quarantined. Default: 100000.
+    /// quarantined.
     pub(crate) max_quarantined: usize,
-    /// Default schema compatibility strategy. Default: "FULL".
+    /// Default schema compatibility strategy.
     pub(crate) schema_compatibility: Compatibility,
-    /// Whether messages that a producer resends are deduplicated. Default: false.
+    /// Whether messages that a producer resends are deduplicated.
     pub(crate) deduplication: bool,
-    /// Time after which unacknowledged messages expire. Default: "unlimited".
+    /// Time after which unacknowledged messages expire.
     #[serde(with = "weir_units::limit::time")]
     pub(crate) message_ttl: Option<Duration>,
 }
@@ -199,9 +196,9 @@ pub(crate) struct Broker {
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Gateway {
     /// Name servers of an external RocketMQ cluster, each as `host:port`. If set, weir filters for that
-    /// cluster's brokers and does not run its own RocketMQ broker. Default: [].
+    /// cluster's brokers and does not run its own RocketMQ broker.
     pub(crate) rocketmq_name_servers: Vec<String>,
-    /// Directory in which several instances share group registrations. Empty disables sharing. Default: "".
+    /// Directory in which several instances share group registrations. Empty disables sharing.
     pub(crate) registrations: PathBuf,
 }
 
@@ -209,33 +206,34 @@ pub(crate) struct Gateway {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Plugins {
-    /// Plugin directory. Artifacts placed in it are loaded while weir runs. Default: "plugins".
+    /// Plugin directory. Artifacts placed in it are loaded while weir runs.
     pub(crate) directory: PathBuf,
-    /// Polling interval for the plugin directory if file change notifications are unavailable. Default: "1s".
+    /// Polling interval for the plugin directory if file change notifications are unavailable.
     #[serde(with = "weir_units::duration")]
     pub(crate) poll: Duration,
-    /// SHA-256 allowlist for native libraries. Empty allows all. Default: [].
+    /// SHA-256 allowlist for native libraries. Empty allows all.
     pub(crate) native_sha256: Vec<String>,
     /// Maximum loaded native libraries. They are never unloaded, so each new version counts until restart.
-    /// Default: 256.
     pub(crate) max_native_libraries: usize,
-    /// Maximum artifact size. Default: "64MiB".
+    /// Maximum artifact size.
     pub(crate) max_artifact_size: ByteSize,
-    /// Number of previous versions of each class retained on disk. Default: 3.
+    /// Whether a large component runs quickly compiled code until its optimised code is ready.
+    pub(crate) tiered_compilation: bool,
+    /// Number of previous versions of each class retained on disk.
     pub(crate) keep_versions: usize,
     /// Trial length of a new filter version, in messages. A lister's trial is a tenth as many listings. 0
-    /// disables trials. Default: 1000.
+    /// disables trials.
     pub(crate) trial_messages: u64,
     /// Minimum messages, or a tenth as many listings, before a version on trial can be rolled back
-    /// automatically. Default: 100.
+    /// automatically.
     pub(crate) trial_minimum: u64,
-    /// Failure rate above which a version on trial is rolled back. Default: "1%".
+    /// Failure rate above which a version on trial is rolled back.
     pub(crate) trial_max_failure_rate: Percentage,
-    /// Share of one CPU that all candidates together may use in shadow mode. Default: "10%".
+    /// Share of one CPU that all candidates together may use in shadow mode.
     pub(crate) shadow_share: Percentage,
-    /// Share of one CPU that a replay may use. Default: "25%".
+    /// Share of one CPU that a replay may use.
     pub(crate) replay_share: Percentage,
-    /// Maximum duration of a replay. Default: "10m".
+    /// Maximum duration of a replay.
     #[serde(with = "weir_units::duration")]
     pub(crate) replay_timeout: Duration,
 }
@@ -247,7 +245,7 @@ pub(crate) struct Log {
     /// Log filter: a level, or per-target levels (`info,weir_registry=debug`). Default:
     /// "info,fjall=warn,lsm_tree=warn", because the storage engine logs at every startup.
     pub(crate) filter: String,
-    /// Log format, `"text"` or `"json"`. Both go to standard error. Default: "text".
+    /// Log format, `"text"` or `"json"`. Both go to standard error.
     pub(crate) format: LogFormat,
 }
 
@@ -264,14 +262,14 @@ pub(crate) enum LogFormat {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Extension {
-    /// Time limit per message. A batch gets more, up to a cap. Default: "50ms".
+    /// Time limit per message. A batch gets more, up to a cap.
     #[serde(with = "weir_units::duration")]
     pub(crate) deadline: Duration,
-    /// Memory limit per instance. Default: "64MiB".
+    /// Memory limit per instance.
     pub(crate) memory: ByteSize,
-    /// Additional capabilities granted to a component: `"clock"` lets it read the time. Default: none.
+    /// Additional capabilities granted to a component: `"clock"` lets it read the time.
     pub(crate) grants: Vec<Grant>,
-    /// Configuration of the class, validated against the schema that the artifact declares. Default: none.
+    /// Configuration of the class, validated against the schema that the artifact declares.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) config: Option<Value>,
 }
@@ -294,7 +292,7 @@ pub(crate) struct BindingEntry {
     pub(crate) subscription: Option<String>,
     /// Filters, in evaluation order.
     pub(crate) filters: Vec<FilterEntry>,
-    /// Policy for a message that a filter fails on. Default: "withhold".
+    /// Policy for a message that a filter fails on.
     #[serde(default)]
     pub(crate) on_failure: OnFailure,
 }
@@ -343,70 +341,76 @@ impl Storage {
 
 impl Default for Storage {
     fn default() -> Self {
+        let (store, rollover) = (weir_store::Options::default(), RolloverPolicy::default());
+        let retention = Retention::default();
         Self {
             data: "data".into(),
-            sync: true,
-            max_entries_per_ledger: 50_000,
-            max_ledger_size: ByteSize(2 << 30),
-            max_ledger_age: Duration::from_secs(4 * 3600),
-            min_ledger_age: Duration::from_secs(600),
-            retention_size: Some(ByteSize(0)),
-            retention_time: Some(Duration::ZERO),
-            retention_check: Duration::from_secs(120),
+            sync: store.sync_appends,
+            max_entries_per_ledger: store.max_entries_per_ledger,
+            max_ledger_size: ByteSize(rollover.max_bytes),
+            max_ledger_age: rollover.max_age,
+            min_ledger_age: rollover.min_age,
+            retention_size: retention.size.map(ByteSize),
+            retention_time: retention.time,
+            retention_check: retention.check,
         }
     }
 }
 
 impl Default for Offload {
     fn default() -> Self {
+        let (broker, store) = (weir_broker::OffloadOptions::default(), weir_store::OffloadOptions::default());
         Self {
             to: String::new(),
             endpoint: String::new(),
             region: String::new(),
             credentials_file: PathBuf::new(),
-            threshold_size: None,
-            threshold_time: None,
-            deletion_lag: Some(Duration::from_secs(4 * 3600)),
-            read_first: ReadPriority::Disk,
-            concurrent_topics: 2,
-            cache: ByteSize(64 << 20),
-            compression: Compression::default(),
-            sweep: Duration::from_secs(24 * 3600),
+            threshold_size: broker.rule.automatic.bytes.map(ByteSize),
+            threshold_time: broker.rule.automatic.seconds.map(Duration::from_secs),
+            deletion_lag: broker.rule.deletion_lag,
+            read_first: broker.rule.read_first,
+            concurrent_topics: broker.at_once,
+            cache: ByteSize(store.cache_bytes),
+            compression: store.compression,
+            sweep: broker.sweep,
         }
     }
 }
 
 impl Default for Broker {
     fn default() -> Self {
+        let broker = BrokerOptions::default();
         Self {
-            cluster: "standalone".into(),
-            auto_create_topics: true,
-            max_partitions: 1000,
-            withhold_initial_backoff: Duration::from_secs(1),
-            withhold_max_backoff: Duration::from_secs(60),
-            max_withheld: 1000,
-            quarantine_after: 10,
-            max_quarantined: 100_000,
-            schema_compatibility: Compatibility::Full,
-            deduplication: false,
-            message_ttl: None,
+            cluster: broker.cluster,
+            auto_create_topics: broker.auto_create_topics,
+            max_partitions: broker.max_partitions,
+            withhold_initial_backoff: broker.withhold_first_pause,
+            withhold_max_backoff: broker.withhold_longest_pause,
+            max_withheld: broker.max_withheld,
+            quarantine_after: broker.quarantine_after,
+            max_quarantined: broker.max_quarantined,
+            schema_compatibility: broker.rule.schema_compatibility,
+            deduplication: broker.rule.deduplication,
+            message_ttl: broker.rule.message_ttl,
         }
     }
 }
 
 impl Default for Plugins {
     fn default() -> Self {
+        let registry = weir_registry::Options::default();
         Self {
             directory: "plugins".into(),
-            poll: Duration::from_secs(1),
+            poll: WatchOptions::default().poll,
             native_sha256: Vec::new(),
-            max_native_libraries: 256,
-            max_artifact_size: ByteSize(64 << 20),
-            keep_versions: 3,
-            trial_messages: 1000,
-            trial_minimum: 100,
-            trial_max_failure_rate: Percentage(10_000),
-            shadow_share: Percentage(100_000),
+            max_native_libraries: registry.max_native_libraries,
+            max_artifact_size: ByteSize(registry.max_artifact_size),
+            tiered_compilation: registry.tiered_compilation,
+            keep_versions: registry.keep_versions,
+            trial_messages: registry.trial.messages,
+            trial_minimum: registry.trial.minimum,
+            trial_max_failure_rate: Percentage(registry.trial.max_failures_per_million),
+            shadow_share: Percentage(DEFAULT_SHADOW_CPU_PPM),
             replay_share: Percentage(250_000),
             replay_timeout: Duration::from_secs(600),
         }
@@ -421,9 +425,10 @@ impl Default for Log {
 
 impl Default for Extension {
     fn default() -> Self {
+        let limits = weir_runtime::Limits::default();
         Self {
-            deadline: Duration::from_millis(50),
-            memory: ByteSize(64 << 20),
+            deadline: limits.deadline,
+            memory: ByteSize(limits.memory as u64),
             grants: Vec::new(),
             config: None,
         }

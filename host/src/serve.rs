@@ -432,6 +432,7 @@ pub(crate) fn options(config: &Config, dir: PathBuf) -> weir_extension::Options 
         max_artifact_size: config.plugins.max_artifact_size.0,
         native_sha256: (!allowed.is_empty())
             .then(|| allowed.iter().map(|d| d.to_ascii_lowercase()).collect()),
+        tiered_compilation: config.plugins.tiered_compilation,
         keep_versions: config.plugins.keep_versions,
         trial: TrialRule {
             messages: config.plugins.trial_messages,

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use serde::Deserialize;
 use weir_broker::{Decision, Reevaluation, TopicName};
-use weir_client::admin::model::{self, JudgedAgain, Said, WhyMessage};
+use weir_client::admin::model::{self, FilterVerdict, MessageDiagnosis, Reevaluation};
 
 use super::errors::ApiError;
 use super::extractors::QueryParams;
@@ -36,7 +36,7 @@ struct DiagnosisParams {
 async fn diagnose(
     State(admin): Shared,
     QueryParams(params): QueryParams<DiagnosisParams>,
-) -> Result<Json<WhyMessage>, ApiError> {
+) -> Result<Json<MessageDiagnosis>, ApiError> {
     let DiagnosisParams { topic, subscription, message, again } = params;
     if is_rocketmq_id(&message) {
         return diagnose_rocketmq(&admin, &topic, subscription, message, again).await.map(Json);
@@ -50,7 +50,7 @@ async fn diagnose(
         false => None,
     };
     let index = (diagnose.messages > 1).then_some(diagnose.location.index).or(index);
-    Ok(Json(WhyMessage {
+    Ok(Json(MessageDiagnosis {
         topic: topic.name().to_string(),
         subscription,
         id: MessageId { position, partition: topic.name().partition(), index }.to_string(),
@@ -70,7 +70,7 @@ async fn diagnose_rocketmq(
     group: String,
     id: String,
     again: bool,
-) -> Result<WhyMessage, ApiError> {
+) -> Result<MessageDiagnosis, ApiError> {
     let Some(service) = &admin.rocketmq else {
         return Err(ApiError::not_found(format!(
             "{id} is a RocketMQ message ID, but this server stores no RocketMQ messages; use `weir \
@@ -81,7 +81,7 @@ async fn diagnose_rocketmq(
     let topic = topic.as_str().strip_prefix("persistent://public/default/").unwrap_or(topic.as_str());
     let Diagnosis { state, reason, filters, decisions, log_start: remembered_since, reevaluation: again } =
         service.diagnose(topic, &group, &id, again).await?;
-    Ok(WhyMessage {
+    Ok(MessageDiagnosis {
         topic: topic.to_owned(),
         subscription: group,
         id,
@@ -99,7 +99,7 @@ async fn diagnose_rocketmq(
 pub(super) fn decision_model(decision: &Decision) -> model::Decision {
     let filters = decision.verdicts().map(|(filter, verdict)| {
         let identity = filter.identity.as_deref();
-        Said {
+        FilterVerdict {
             class: filter.class.to_string(),
             version: identity.map(|identity| identity.version.clone()).unwrap_or_default(),
             sha256: identity.map(|identity| identity.sha256.clone()).unwrap_or_default(),
@@ -114,7 +114,7 @@ pub(super) fn decision_model(decision: &Decision) -> model::Decision {
     }
 }
 
-fn reevaluation_model(again: Reevaluation) -> JudgedAgain {
+fn reevaluation_model(again: Reevaluation) -> Reevaluation {
     let (decision, reason) = match again {
         Reevaluation::Evaluated(decision) => (Some(decision_model(&decision)), None),
         Reevaluation::Paused(reason) => (None, Some(reason)),
@@ -123,5 +123,5 @@ fn reevaluation_model(again: Reevaluation) -> JudgedAgain {
         }
         Reevaluation::Deleted => (None, Some("the message is no longer stored".to_owned())),
     };
-    JudgedAgain { decision, reason }
+    Reevaluation { decision, reason }
 }

@@ -95,7 +95,7 @@ fn line(line: &TraceLine) -> String {
     format!("{}\n", serde_json::to_string(line).expect("a trace line contains only strings and numbers"))
 }
 
-fn to_model(record: &TraceRecord) -> model::Traced {
+fn to_model(record: &TraceRecord) -> model::TraceRecord {
     let TraceRecord { topic, subscription, location: place, is_batched, rocketmq_id, decision } = record;
     let (topic, id) = match rocketmq_id {
         Some(id) => (topic.local().to_owned(), id.clone()),
@@ -105,5 +105,5 @@ fn to_model(record: &TraceRecord) -> model::Traced {
             (topic.to_string(), id.to_string())
         }
     };
-    model::Traced { topic, subscription: subscription.clone(), id, decision: decision_model(decision) }
+    model::TraceRecord { topic, subscription: subscription.clone(), id, decision: decision_model(decision) }
 }

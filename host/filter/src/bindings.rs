@@ -15,7 +15,7 @@ use crate::pattern::TopicPattern;
 use crate::shadow::Shadows;
 
 /// Default CPU budget for shadow candidates, in millionths of one CPU.
-const DEFAULT_SHADOW_CPU_PPM: u32 = 100_000;
+pub const DEFAULT_SHADOW_CPU_PPM: u32 = 100_000;
 
 /// The binding table. Readers take a snapshot with one atomic load and never block.
 ///

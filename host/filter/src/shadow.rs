@@ -6,7 +6,7 @@
 //! decodes the messages again, evaluates them on its own instances and compares the verdicts. Delivery never
 //! waits for it. If the thread falls behind or has used its CPU budget, the messages are skipped and counted.
 //!
-//! Submodules: comparison results (`comparison`, `costs`), the CPU budget (`cpu_throttle`), calls to the
+//! Submodules: comparison results (`comparison`), the CPU budget (`cpu_throttle`), calls to the
 //! candidate (`evaluate`), and comparison over stored messages (`replay`).
 
 use std::collections::HashMap;
@@ -23,7 +23,6 @@ use weir_extension::clock::thread_cpu_time;
 use weir_extension::{Candidate, ClassName, Field, Messages, Registry, in_shadow_mode};
 
 mod comparison;
-mod costs;
 mod cpu_throttle;
 mod evaluate;
 mod replay;

@@ -13,44 +13,42 @@ pub const MAX_DECOMPRESSION_RATIO: usize = 8;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Limits {
-    /// Maximum size of an entry that a producer may send. Default: "5MiB".
+    /// Maximum size of an entry that a producer may send.
     pub max_message_size: ByteSize,
-    /// Maximum concurrent Pulsar connections. Further ones receive an error and are closed. Default: 10000.
+    /// Maximum concurrent Pulsar connections. Further ones receive an error and are closed.
     pub connections: usize,
-    /// Maximum producers plus consumers per connection. Default: 10000.
+    /// Maximum producers plus consumers per connection.
     pub handles_per_connection: usize,
-    /// Time allowed for a new connection to complete its handshake. Default: "10s".
+    /// Time allowed for a new connection to complete its handshake.
     #[serde(with = "weir_units::duration")]
     pub handshake_timeout: Duration,
     /// Keep-alive interval. An idle peer is pinged after one interval and disconnected after two, as is a
-    /// peer that reads none of its pending output. Default: "30s".
+    /// peer that reads none of its pending output.
     #[serde(with = "weir_units::duration")]
     pub keep_alive: Duration,
-    /// Maximum in-flight requests per connection. Reading pauses at the limit. Default: 1000.
+    /// Maximum in-flight requests per connection. Reading pauses at the limit.
     pub pending_requests: usize,
-    /// Maximum published bytes per connection that are not yet durable. Reading pauses at the limit. Default:
-    /// "32MiB".
+    /// Maximum published bytes per connection that are not yet durable. Reading pauses at the limit.
     pub pending_publish: ByteSize,
-    /// Maximum bytes queued for writing to a connection. Delivery pauses at the limit. Default: "16MiB".
+    /// Maximum bytes queued for writing to a connection. Delivery pauses at the limit.
     pub pending_output: ByteSize,
     /// Maximum bytes of entries held in memory for all consumers of one connection. Reads for them pause at
-    /// the limit. Default: "16MiB".
+    /// the limit.
     pub pending_deliveries: ByteSize,
-    /// Maximum bytes of entries held in memory for the consumers of all connections. Default: "256MiB".
+    /// Maximum bytes of entries held in memory for the consumers of all connections.
     pub total_pending_deliveries: ByteSize,
-    /// Maximum body size of an admin request, excluding artifacts. Default: "1MiB".
+    /// Maximum body size of an admin request, excluding artifacts.
     pub admin_body: ByteSize,
-    /// Maximum concurrent admin connections. Further ones wait. Default: 256.
+    /// Maximum concurrent admin connections. Further ones wait.
     pub admin_connections: usize,
     /// Idle timeout of an admin connection. The response to an upload follows compilation, which can take two
-    /// minutes. Default: "3m".
+    /// minutes.
     #[serde(with = "weir_units::duration")]
     pub admin_idle: Duration,
     /// Number of filter worker threads, or 0 for one per CPU. A spare thread handles other work while
-    /// backlogs occupy all of them. Default: 0.
+    /// backlogs occupy all of them.
     pub filter_threads: usize,
-    /// Maximum time that shutdown waits for work in flight. Clients that do not read get half of it. Default:
-    /// "20s".
+    /// Maximum time that shutdown waits for work in flight. Clients that do not read get half of it.
     #[serde(with = "weir_units::duration")]
     pub drain_timeout: Duration,
 }

@@ -1,7 +1,7 @@
 //! Human-readable view of a stored message.
 
 use bytes::Bytes;
-use weir_client::admin::model::ShownMessage;
+use weir_client::admin::model::MessageView;
 use weir_wire::pulsar::entry::Entry;
 
 use super::decoder::decode_error;
@@ -17,7 +17,7 @@ const PREVIEW_BYTES: usize = 1024;
 ///
 /// # Errors
 /// With an error message, when the metadata cannot be decoded or the index is out of range.
-pub fn view_message(entry: &Bytes, index: u32, max_message_size: usize) -> Result<ShownMessage, String> {
+pub fn view_message(entry: &Bytes, index: u32, max_message_size: usize) -> Result<MessageView, String> {
     let parsed = Entry::parse(entry).map_err(|error| decode_error(&error).to_string())?;
     let metadata = parsed.metadata().map_err(|error| decode_error(&error).to_string())?;
     let payload = parsed.payload();
@@ -26,7 +26,7 @@ pub fn view_message(entry: &Bytes, index: u32, max_message_size: usize) -> Resul
         Ok(opened) => opened,
         Err(error) => {
             let pairs = metadata.properties.into_iter().map(|pair| (pair.key, pair.value));
-            return Ok(ShownMessage {
+            return Ok(MessageView {
                 producer: metadata.producer_name,
                 sequence_id: metadata.sequence_id,
                 publish_time: metadata.publish_time,
@@ -36,7 +36,7 @@ pub fn view_message(entry: &Bytes, index: u32, max_message_size: usize) -> Resul
                 properties: pairs.collect(),
                 size: payload.len() as u64,
                 unreadable: Some(decode_error(&error).to_string()),
-                ..ShownMessage::default()
+                ..MessageView::default()
             });
         }
     };
@@ -46,7 +46,7 @@ pub fn view_message(entry: &Bytes, index: u32, max_message_size: usize) -> Resul
     };
     let payload = message.payload();
     let (encoding, preview) = preview(&payload);
-    Ok(ShownMessage {
+    Ok(MessageView {
         producer: message.producer_name().to_owned(),
         sequence_id: message.sequence_id(),
         publish_time: message.publish_time(),

@@ -3,44 +3,45 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use weir_broker::queues::QueueOptions;
 use weir_units::ByteSize;
 
 /// The `[rocketmq]` section.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct RocketmqConfig {
-    /// Broker name reported in topic routes. Default: "weir".
+    /// Broker name reported in topic routes.
     pub broker_name: String,
-    /// Number of queues of an auto-created topic, unless its producer requests fewer. Default: 8.
+    /// Number of queues of an auto-created topic, unless its producer requests fewer.
     pub default_queues: u32,
-    /// Maximum queues per topic. Default: 1024.
+    /// Maximum queues per topic.
     pub max_queues: u32,
     /// Whether consumers may upload their own filters. Otherwise they can only name installed classes.
     /// Default: "loopback", which allows uploads if RocketMQ is served only on loopback.
     pub upload: UploadPolicy,
     /// Delay of each delay level, starting at level 1, for delayed and retried messages. RocketMQ:
-    /// `messageDelayLevel`. Default: "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h".
+    /// `messageDelayLevel`.
     pub delay_levels: DelayLevels,
     /// Time after which messages are deleted, a ledger at a time, whether or not they were consumed.
-    /// RocketMQ: `fileReservedTime`. Default: "3days".
+    /// RocketMQ: `fileReservedTime`.
     #[serde(with = "weir_units::limit::time")]
     pub retention_time: Option<Duration>,
-    /// Retention size. Messages are deleted if their queue is at least this large without them. Default:
-    /// "unlimited".
+    /// Retention size. Messages are deleted if their queue is at least this large without them.
     #[serde(with = "weir_units::limit::size")]
     pub retention_size: Option<ByteSize>,
 }
 
 impl Default for RocketmqConfig {
     fn default() -> Self {
+        let queues = QueueOptions::default();
         Self {
             broker_name: "weir".into(),
             default_queues: 8,
-            max_queues: 1024,
+            max_queues: queues.max_queues,
             upload: UploadPolicy::Loopback,
             delay_levels: DelayLevels::default(),
-            retention_time: Some(Duration::from_secs(3 * 24 * 3600)),
-            retention_size: None,
+            retention_time: queues.retention.time,
+            retention_size: queues.retention.size.map(ByteSize),
         }
     }
 }

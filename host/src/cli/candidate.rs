@@ -10,7 +10,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 use weir_client::admin::ReplayOptions;
-use weir_client::admin::model::{Contender, Cost, Diff, Difference, Extension, Registered};
+use weir_client::admin::model::{ComparedVersion, Cost, Diff, Difference, Extension, Registered};
 
 use super::artifact;
 use super::extension::read_config;
@@ -171,7 +171,8 @@ fn start_position(from: &str) -> String {
 fn print(diff: &Diff) {
     let Diff { in_force, candidate, in_force_cost, candidate_cost, .. } = diff;
     let mut table = Table::new(&[&diff.class, "active", "candidate"]);
-    let versions = |field: fn(&Contender) -> &str| [field(in_force).to_owned(), field(candidate).to_owned()];
+    let versions =
+        |field: fn(&ComparedVersion) -> &str| [field(in_force).to_owned(), field(candidate).to_owned()];
     let costs =
         |field: fn(&Cost) -> u64| [field(in_force_cost).to_string(), field(candidate_cost).to_string()];
     for (name, [active_value, candidate_value]) in [

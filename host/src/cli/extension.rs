@@ -221,7 +221,7 @@ pub(super) fn read_config(argument: &str) -> anyhow::Result<Value> {
 async fn list(global: &GlobalOptions) -> anyhow::Result<()> {
     let admin = global.admin()?;
     let extensions = admin.extensions().await?;
-    let rejected = admin.refused_files().await?;
+    let rejected = admin.rejected_files().await?;
     let missing = admin.missing_classes().await?;
     if global.output == Format::Json {
         let all = serde_json::json!({ "extensions": extensions, "refused": rejected, "missing": missing });

@@ -1,7 +1,7 @@
 //! `weir message`: delivery diagnosis for a single message.
 
 use clap::Subcommand;
-use weir_client::admin::model::{Decision, WhyMessage};
+use weir_client::admin::model::{Decision, MessageDiagnosis};
 use weir_extension::TopicName;
 
 use super::output::{self, Table};
@@ -35,7 +35,7 @@ impl Message {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let Self::Why { topic, message, subscription, reevaluate } = self;
         let topic = TopicName::new(&topic)?.to_string();
-        let diagnosis = global.admin()?.why(&topic, &subscription, &message, reevaluate).await?;
+        let diagnosis = global.admin()?.explain_message(&topic, &subscription, &message, reevaluate).await?;
         match global.output {
             Format::Json => output::json(&diagnosis),
             Format::Table => {
@@ -54,8 +54,8 @@ fn message_id(text: &str) -> Result<String, String> {
     }
 }
 
-fn print(diagnosis: &WhyMessage) {
-    let WhyMessage { topic, subscription, id, reason, stored, decisions, again, .. } = diagnosis;
+fn print(diagnosis: &MessageDiagnosis) {
+    let MessageDiagnosis { topic, subscription, id, reason, stored, decisions, again, .. } = diagnosis;
     output::line(&format!("message {id} of {topic} {reason} (subscription {subscription})"));
     if id.split(':').count() == 4 && !diagnosis.filters.is_empty() {
         output::line(
@@ -87,7 +87,7 @@ fn print(diagnosis: &WhyMessage) {
 }
 
 /// Returns the hint printed when no decision is recorded for a message that filters may have evaluated.
-fn no_decision_hint(diagnosis: &WhyMessage) -> String {
+fn no_decision_hint(diagnosis: &MessageDiagnosis) -> String {
     let since = match diagnosis.remembered_since {
         Some(since) => {
             format!("the decision log of this subscription goes back to {}", output::format_time(since))

@@ -2,7 +2,7 @@
 
 use clap::{ArgGroup, Args, Subcommand};
 use weir_client::QuarantineTarget;
-use weir_client::admin::model::{QuarantineChanged, Quarantined, QuarantinedMessage, ShownMessage};
+use weir_client::admin::model::{MessageView, QuarantineChanged, Quarantined, QuarantinedMessage};
 use weir_extension::TopicName;
 
 use super::output::{self, Table};
@@ -207,7 +207,7 @@ fn print_message(found: &QuarantinedMessage) {
     let mut properties = Vec::new();
     let mut payload = None;
     if let Some(message) = message {
-        let ShownMessage { producer, sequence_id, publish_time, event_time, key, ordering_key, size, .. } =
+        let MessageView { producer, sequence_id, publish_time, event_time, key, ordering_key, size, .. } =
             message;
         rows.extend([
             ("producer", producer.clone()),
@@ -241,8 +241,8 @@ fn print_message(found: &QuarantinedMessage) {
 }
 
 /// Formats the size of a payload and its first bytes.
-fn payload_preview(message: &ShownMessage) -> String {
-    let ShownMessage { size, payload, payload_encoding, payload_is_cut, .. } = message;
+fn payload_preview(message: &MessageView) -> String {
+    let MessageView { size, payload, payload_encoding, payload_is_cut, .. } = message;
     let ellipsis = if *payload_is_cut { "…" } else { "" };
     let encoding = if payload_encoding == "hex" { ", in hex" } else { "" };
     format!("{size} bytes{encoding}: {payload}{ellipsis}")

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use weir_client::TraceOptions;
-use weir_client::admin::model::{Decision, TraceLine, Traced};
+use weir_client::admin::model::{Decision, TraceLine, TraceRecord};
 use weir_extension::TopicName;
 
 use super::output;
@@ -59,7 +59,7 @@ fn print(TraceLine { decision, lost }: &TraceLine) {
             output::pluralize(*lost, "decision", "decisions")
         ));
     }
-    let Some(Traced { topic, subscription, id, decision }) = decision else { return };
+    let Some(TraceRecord { topic, subscription, id, decision }) = decision else { return };
     let Decision { at, outcome, filters, reason } = decision;
     let chain: Vec<String> =
         filters.iter().map(|filter| format!("{} {} {}", filter.class, filter.version, filter.said)).collect();

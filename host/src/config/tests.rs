@@ -39,6 +39,15 @@ fn sample_file_lists_every_key_with_its_default() {
     }
 }
 
+/// `weir-net` and `weir-broker` do not depend on each other, so both state these.
+#[test]
+fn broker_and_listeners_agree_on_their_default_limits() {
+    let (limits, broker) = (Config::default().limits, weir_broker::BrokerOptions::default());
+    assert_eq!(limits.max_message_size.bytes(), broker.max_message_size);
+    assert_eq!(limits.pending_deliveries.bytes(), broker.pending_deliveries);
+    assert_eq!(limits.total_pending_deliveries.bytes(), broker.all_deliveries);
+}
+
 #[test]
 fn former_key_names_work_in_every_source() {
     let expected = load("[limits]\nfilter-threads = 3", &[], &[]).unwrap();

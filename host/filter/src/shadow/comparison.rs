@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
+use weir_extension::LatencyHistogram;
 use weir_extension::{CallFailure, CallFailureKind, Candidate, ClassName};
 
 use super::MessageLocation;
-use super::costs::CostHistogram;
 use crate::call::{FilterVerdict, RowResult};
 
 /// Number of latest differences that are retained with their message IDs.
@@ -132,8 +132,8 @@ pub(super) struct Comparison {
     differences: BTreeMap<(&'static str, &'static str), u64>,
     failures: BTreeMap<CallFailureKind, (u64, String)>,
     not_evaluated: u64,
-    active: CostHistogram,
-    candidate: CostHistogram,
+    active: LatencyHistogram,
+    candidate: LatencyHistogram,
     last: VecDeque<Difference>,
 }
 
@@ -141,8 +141,8 @@ impl Comparison {
     /// Records the evaluation times of one batch.
     pub(super) fn record_cost(&mut self, messages: usize, active: Duration, candidate: Option<Duration>) {
         if let Some(candidate) = candidate {
-            self.active.add(messages, active);
-            self.candidate.add(messages, candidate);
+            self.active.record(messages, active);
+            self.candidate.record(messages, candidate);
         }
     }
 
@@ -195,7 +195,10 @@ impl Comparison {
     }
 
     pub(super) fn into_diff(self, active: ComparedVersion, candidate: &Candidate, skipped: u64) -> Diff {
-        let cost = |costs: &CostHistogram| Cost { mean_ns: costs.mean(), p99_ns: costs.percentile(99) };
+        let cost = |costs: &LatencyHistogram| Cost {
+            mean_ns: costs.mean_nanos(),
+            p99_ns: costs.percentile_nanos(99),
+        };
         let to_difference = |((active, candidate), messages): ((&str, &str), u64)| VerdictDifference {
             active: active.to_owned(),
             candidate: candidate.to_owned(),
