@@ -141,7 +141,7 @@ pub(crate) fn main() -> ExitCode {
     );
     let result = match command {
         _ if is_client_command && let Some(reason) = misspelled_variable(&global) => Err(anyhow!(reason)),
-        Command::Child => return weir_extension::child_main(),
+        Command::Child => return weir_runtime::child_main(),
         Command::Completions { shell } => {
             let mut text = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "weir", &mut text);

@@ -25,10 +25,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 use weir_broker::queues::{QueueOptions, Queues};
-use weir_broker::{Bindings, Broker, BrokerOptions, Index, Listing, Retention, Store, TopicRule, Workers};
-use weir_extension::{ClassOptions, ClassUsage, Kind, Registry, TrialRule, WatchOptions, Watcher};
-use weir_filter::{Binding, GroupFilters, Shadows, usage_in};
-use weir_store::RolloverPolicy;
+use weir_broker::{Broker, BrokerOptions, Retention, TopicRule};
+use weir_filter::{Binding, Bindings, GroupFilters, Shadows, Workers, usage_in};
+use weir_listing::{Index, Listing};
+use weir_registry::{ClassOptions, ClassUsage, Registry, TrialRule, WatchOptions, Watcher};
+use weir_store::{RolloverPolicy, Store};
+use weir_types::Kind;
 use weir_wire::pulsar::FRAME_PADDING;
 
 use crate::config::{self, Config};
@@ -414,21 +416,21 @@ pub(crate) fn extensions_dir(config: &Config) -> PathBuf {
 }
 
 /// Returns the built-in extensions.
-pub(crate) fn builtins() -> Vec<weir_extension::Builtin> {
+pub(crate) fn builtins() -> Vec<weir_registry::Builtin> {
     let mut builtins = weir_filter::builtins();
     builtins.push(weir_listing::property_equality());
     builtins
 }
 
 /// Builds the registry options from `[plugins]` and `[extensions]`, for extensions stored in `dir`.
-pub(crate) fn options(config: &Config, dir: PathBuf) -> weir_extension::Options {
-    let limits = |extension: &config::Extension| weir_extension::Limits {
+pub(crate) fn options(config: &Config, dir: PathBuf) -> weir_registry::Options {
+    let limits = |extension: &config::Extension| weir_runtime::Limits {
         deadline: extension.deadline,
         memory: extension.memory.bytes(),
         grants: extension.grants.iter().copied().collect(),
     };
     let allowed = &config.plugins.native_sha256;
-    weir_extension::Options {
+    weir_registry::Options {
         max_artifact_size: config.plugins.max_artifact_size.0,
         native_sha256: (!allowed.is_empty())
             .then(|| allowed.iter().map(|d| d.to_ascii_lowercase()).collect()),
@@ -448,7 +450,7 @@ pub(crate) fn options(config: &Config, dir: PathBuf) -> weir_extension::Options 
                 (class.clone(), options)
             })
             .collect(),
-        ..weir_extension::Options::new(dir, limits(&config::Extension::default()))
+        ..weir_registry::Options::new(dir, limits(&config::Extension::default()))
     }
 }
 

@@ -4,8 +4,8 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use serde::Deserialize;
-use weir_broker::{Binding, Target, TopicName};
-use weir_filter::{FilterRef, OnFailure, Origin};
+use weir_filter::{Binding, FilterRef, OnFailure, Origin, Target};
+use weir_types::TopicName;
 
 use super::Shared;
 use super::errors::ApiError;

@@ -11,8 +11,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use weir_extension::RegisterOutcome;
 use weir_filter::{Diff, Shadows};
+use weir_registry::RegisterOutcome;
 
 use super::errors::ApiError;
 use super::extensions::{ForceParams, blocking};

@@ -6,8 +6,9 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
-use weir_broker::{Target, namespace_target};
-use weir_extension::ClassName;
+use weir_broker::namespace_target;
+use weir_filter::Target;
+use weir_types::ClassName;
 
 use super::Shared;
 use super::auth::Authorized;

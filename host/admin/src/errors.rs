@@ -6,9 +6,13 @@ use axum::extract::rejection::{JsonRejection, PathRejection, QueryRejection};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
-use weir_broker::{BindingError, BrokerError, SchemaError, StoreError};
-use weir_extension::{ConfigError, NameError, RegisterError, RemoveError, RollbackError, Unavailable};
+use weir_broker::BrokerError;
+use weir_filter::BindingError;
 use weir_listing::ListError;
+use weir_registry::{ConfigError, RegisterError, RemoveError, RollbackError, Unavailable};
+use weir_schema::SchemaError;
+use weir_store::StoreError;
+use weir_types::NameError;
 
 /// An error response of the admin API.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,9 +12,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::SemaphorePermit;
 use tracing::debug;
-use weir_extension::{
-    ClassName, ExtensionInfo, RegisterOutcome, Registry, RejectedFile, RollbackOutcome, Scope, Source,
-};
+use weir_registry::{ExtensionInfo, RegisterOutcome, Registry, RejectedFile, RollbackOutcome, Source};
+use weir_types::{ClassName, Scope};
 
 use super::errors::ApiError;
 use super::extractors::{ClassPath, QueryParams, RequestBody, from_json};

@@ -11,8 +11,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use weir_broker::{Domain, NamespaceName, TopicName};
-use weir_extension::ClassName;
+use weir_types::{ClassName, Domain, NamespaceName, TopicName};
 
 use super::Admin;
 use super::errors::ApiError;

@@ -61,8 +61,11 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 use weir_broker::queues::Queues;
-use weir_broker::{Bindings, Broker, Domain, Listing, Retention};
-use weir_extension::{ClassName, Registry};
+use weir_broker::{Broker, Retention};
+use weir_filter::Bindings;
+use weir_listing::Listing;
+use weir_registry::Registry;
+use weir_types::{ClassName, Domain};
 
 use token::Token;
 use weir_net::AdvertisedAddress;

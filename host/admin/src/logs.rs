@@ -13,7 +13,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
-use weir_extension::{ClassName, LogLagged, LogLine, last_lines, lines_after};
+use weir_runtime::{LogLagged, LogLine, last_lines, lines_after};
+use weir_types::ClassName;
 
 use super::errors::ApiError;
 use super::extractors::{ClassPath, QueryParams};

@@ -3,8 +3,10 @@
 use axum::Json;
 use axum::extract::State;
 use serde::Deserialize;
-use weir_broker::{Decision, Reevaluation, TopicName};
-use weir_client::admin::model::{self, FilterVerdict, MessageDiagnosis, Reevaluation};
+use weir_broker::{Decision, Reevaluation};
+use weir_client::admin::model;
+use weir_client::admin::model::{FilterVerdict, MessageDiagnosis};
+use weir_types::TopicName;
 
 use super::errors::ApiError;
 use super::extractors::QueryParams;
@@ -114,7 +116,7 @@ pub(super) fn decision_model(decision: &Decision) -> model::Decision {
     }
 }
 
-fn reevaluation_model(again: Reevaluation) -> Reevaluation {
+fn reevaluation_model(again: Reevaluation) -> model::Reevaluation {
     let (decision, reason) = match again {
         Reevaluation::Evaluated(decision) => (Some(decision_model(&decision)), None),
         Reevaluation::Paused(reason) => (None, Some(reason)),
@@ -123,5 +125,5 @@ fn reevaluation_model(again: Reevaluation) -> Reevaluation {
         }
         Reevaluation::Deleted => (None, Some("the message is no longer stored".to_owned())),
     };
-    Reevaluation { decision, reason }
+    model::Reevaluation { decision, reason }
 }

@@ -12,7 +12,9 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use weir_broker::{BrokerError, MessagePosition, Position, PositionedEntry, SeekTo, TopicName};
+use weir_broker::{BrokerError, PositionedEntry, SeekTo};
+use weir_store::{MessagePosition, Position};
+use weir_types::TopicName;
 
 use super::errors::ApiError;
 use super::extractors::{PathParams, QueryParams, RequestBody, TopicPath, from_json};

@@ -22,10 +22,11 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::{Metric, Registry, Unit};
-use weir_broker::{Broker, BrokerMetrics, FilterStats, SubscriptionFilterStats};
-use weir_extension::{
-    CallStats, ExtensionInfo, LatencyHistogram, LoaderMetrics, LogMetrics, VersionTotals, log_metrics,
-};
+use weir_broker::{Broker, BrokerMetrics, SubscriptionFilterStats};
+use weir_pipeline::FilterStats;
+use weir_registry::{CallStats, ExtensionInfo, VersionTotals};
+use weir_runtime::{LoaderMetrics, LogMetrics, log_metrics};
+use weir_types::LatencyHistogram;
 
 use super::errors::ApiError;
 use super::{MAX_FOLLOWERS, Shared, candidate};
@@ -212,7 +213,7 @@ fn register_filter_metrics(broker: &Broker, registry: &mut Registry) {
     registry.register("weir_filtered_subscriptions_left_out", help, gauge(omitted as u64));
 }
 
-fn extensions(extensions: &weir_extension::Registry, registry: &mut Registry) {
+fn extensions(extensions: &weir_registry::Registry, registry: &mut Registry) {
     let LoaderMetrics {
         libraries,
         max_libraries,

@@ -11,7 +11,8 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use weir_broker::{BrokerError, Domain, NamespaceName, SeekTo, Topic};
+use weir_broker::{BrokerError, SeekTo, Topic};
+use weir_types::{Domain, NamespaceName};
 
 use super::errors::ApiError;
 use super::extractors::{NamespacePath, PathParams, TopicPath};

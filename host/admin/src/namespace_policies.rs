@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use axum::http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use weir_broker::{NamespaceName, OffloadPolicy, PolicyScope, TopicPolicy};
+use weir_broker::{OffloadPolicy, PolicyScope, TopicPolicy};
+use weir_types::NamespaceName;
 
 use super::errors::ApiError;
 use super::extractors::from_json;

@@ -9,9 +9,9 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use weir_broker::{BrokerError, NamespaceName, PolicyScope};
-use weir_extension::{ListRequest, Mode};
+use weir_broker::{BrokerError, PolicyScope};
 use weir_listing::{Client, ListError, ListResponse, Names, Query};
+use weir_types::{ListRequest, Mode, NamespaceName};
 
 use super::errors::ApiError;
 use super::extractors::{NamespacePath, QueryParams, RequestBody, SinglePathParam, from_json};

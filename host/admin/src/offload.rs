@@ -9,7 +9,10 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use weir_broker::{Domain, OffloadPolicy, PolicyScope, Position, ReadPriority, Status, TopicName};
+use weir_broker::{OffloadPolicy, PolicyScope};
+use weir_store::{Position, ReadPriority};
+use weir_threshold::Status;
+use weir_types::{Domain, TopicName};
 
 use super::errors::ApiError;
 use super::extractors::{NamespacePath, QueryParams, RequestBody, TopicPath, from_json};

@@ -16,8 +16,9 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::http::{Uri, header};
-use weir_broker::{Broker, TopicName};
-use weir_extension::names::MAX_NAME_BYTES;
+use weir_broker::Broker;
+use weir_types::TopicName;
+use weir_types::names::MAX_NAME_BYTES;
 
 use super::errors::ApiError;
 use super::properties::decode;

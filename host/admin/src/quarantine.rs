@@ -5,10 +5,11 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use serde::Deserialize;
-use weir_broker::{
-    MAX_QUARANTINE_PAGE, MessagePosition, Position, QuarantineItem, QuarantineSelection, Topic, TopicName,
-};
-use weir_client::admin::model::{self, QuarantineChanged, QuarantinePage, QuarantinedMessage};
+use weir_broker::{MAX_QUARANTINE_PAGE, QuarantineItem, QuarantineSelection, Topic};
+use weir_client::admin::model;
+use weir_client::admin::model::{QuarantineChanged, QuarantinePage, QuarantinedMessage};
+use weir_store::{MessagePosition, Position};
+use weir_types::TopicName;
 
 use super::errors::ApiError;
 use super::extractors::QueryParams;

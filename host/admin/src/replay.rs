@@ -18,9 +18,11 @@ use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
-use weir_broker::{Position, Replay, SeekTo, TopicName};
-use weir_extension::{Candidate, ClassName, Source};
+use weir_broker::{Replay, SeekTo};
 use weir_filter::ShadowReplay;
+use weir_registry::{Candidate, Source};
+use weir_store::Position;
+use weir_types::{ClassName, TopicName};
 
 use super::errors::ApiError;
 use super::extensions::{blocking, read_artifact};

@@ -7,7 +7,8 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use serde::{Deserialize, Serialize};
-use weir_broker::{Domain, PolicyScope, RetentionPolicy};
+use weir_broker::{PolicyScope, RetentionPolicy};
+use weir_types::Domain;
 
 use super::Shared;
 use super::errors::ApiError;
@@ -169,7 +170,7 @@ async fn truncate(State(admin): Shared, TopicPath(name): TopicPath) -> Result<St
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn require_persistent(name: &weir_broker::TopicName) -> Result<(), ApiError> {
+fn require_persistent(name: &weir_types::TopicName) -> Result<(), ApiError> {
     match name.domain() {
         Domain::Persistent => Ok(()),
         Domain::NonPersistent => Err(ApiError::new(

@@ -11,9 +11,9 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use weir_broker::{
-    Compatibility, Domain, PolicyScope, Schema, SchemaError, SchemaKind, TopicSchema, key_value,
-};
+use weir_broker::{PolicyScope, TopicSchema};
+use weir_schema::{Compatibility, Schema, SchemaError, SchemaKind, key_value};
+use weir_types::Domain;
 
 use super::Shared;
 use super::errors::ApiError;

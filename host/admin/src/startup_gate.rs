@@ -11,7 +11,8 @@ use axum::response::{IntoResponse, Response};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tower_service::Service as _;
-use weir_broker::{Broker, Listing};
+use weir_broker::Broker;
+use weir_listing::Listing;
 
 use super::errors::ApiError;
 use super::{paths, status};

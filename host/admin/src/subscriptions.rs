@@ -7,9 +7,9 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use serde::Deserialize;
-use weir_broker::{
-    BacklogAnalysis, BrokerError, MessagePosition, Position, SeekTo, SubscriptionStart, Topic, TopicName,
-};
+use weir_broker::{BacklogAnalysis, BrokerError, SeekTo, SubscriptionStart, Topic};
+use weir_store::{MessagePosition, Position};
+use weir_types::TopicName;
 
 use super::errors::ApiError;
 use super::extractors::{PathParams, QueryParams, RequestBody, TopicPath, from_json};

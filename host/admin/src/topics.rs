@@ -10,10 +10,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use weir_broker::{
-    BrokerError, Domain, PublisherStats, SubscriptionStats, TopicInfo, TopicName, TopicStats, average_size,
-    earliest_time,
+    BrokerError, PublisherStats, SubscriptionStats, TopicInfo, TopicStats, average_size, earliest_time,
 };
-use weir_extension::{ListRequest, Mode};
+use weir_types::{Domain, ListRequest, Mode, TopicName};
 
 use super::errors::ApiError;
 use super::extractors::{

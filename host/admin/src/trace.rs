@@ -9,9 +9,10 @@ use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
-use weir_broker::{TopicName, Trace, TraceQuery, TraceRecord};
-use weir_client::admin::model::{self, TraceLine};
-use weir_extension::ClassName;
+use weir_broker::{Trace, TraceQuery, TraceRecord};
+use weir_client::admin::model;
+use weir_client::admin::model::TraceLine;
+use weir_types::{ClassName, TopicName};
 
 use super::Shared;
 use super::errors::ApiError;

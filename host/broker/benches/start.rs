@@ -10,11 +10,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use serde_json::json;
-use weir_broker::{
-    Bindings, Broker, BrokerOptions, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, Index,
-    KeyHash, NamespaceName, Sequence, Store, Workers,
-};
-use weir_extension::Registry;
+use weir_broker::{Broker, BrokerOptions};
+use weir_filter::{Bindings, Workers};
+use weir_listing::Index;
+use weir_pipeline::{DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, KeyHash, Sequence};
+use weir_registry::Registry;
+use weir_store::Store;
+use weir_types::NamespaceName;
 
 /// The allocator that the weir binary uses.
 #[global_allocator]

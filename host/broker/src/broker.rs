@@ -25,10 +25,11 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use weir_filter::{Bindings, NamespaceName, TopicName, Workers};
+use weir_filter::{Bindings, Workers};
 use weir_listing::Index;
 use weir_pipeline::EntryDecoder;
 use weir_store::{Paused, Store};
+use weir_types::{NamespaceName, TopicName};
 
 use self::bindings::restore_bindings;
 use self::metadata::delete_unshared_schemas;

@@ -14,9 +14,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-use weir_filter::{Domain, NamespaceName, TopicName};
 use weir_listing::{Index, Properties};
 use weir_store::{Records, TopicId};
+use weir_types::{Domain, NamespaceName, TopicName};
 
 use crate::clock::now;
 use crate::error::BrokerError;

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
-use weir_filter::TopicName;
 use weir_pipeline::{DecodeError, EntryDecoder, SharedBatch};
 use weir_store::{Position, TopicId, detach};
+use weir_types::TopicName;
 
 /// Capacity of the cache, counting stored bytes, decompressed bytes and views.
 const CACHE_BYTES: u64 = 16 << 20;

@@ -1,8 +1,9 @@
 //! Broker errors, with one variant per distinct response to a client.
 
-use weir_filter::{BindingError, NameError};
+use weir_filter::BindingError;
 use weir_schema::SchemaError;
 use weir_store::StoreError;
+use weir_types::NameError;
 
 /// The error of a broker operation. Each protocol, including REST, maps it to a code in a single function.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -1,6 +1,6 @@
 //! Filter scheduler: keeps busy filters from occupying every CPU and every filter worker.
 //!
-//! Cooperative yielding ([`weir_filter::CpuYielder`]) is not enough when filters saturate all CPUs, and does
+//! Cooperative yielding ([`weir_types::CpuYielder`]) is not enough when filters saturate all CPUs, and does
 //! not help a message that waits for a worker. A subscription is *busy* if it is catching up on a backlog or
 //! its batches are slow, and it then evaluates only while it holds a slot.
 //!

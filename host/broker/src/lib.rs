@@ -83,20 +83,6 @@ pub use stats::{
     ClientOrigin, ConsumerStats, PausedStats, PublisherStats, SubscriptionStats, TopicStats, average_size,
     earliest_time,
 };
-pub use weir_filter::{
-    Binding, BindingError, Bindings, Domain, Messages, NameError, NamespaceName, Row, Target, TopicName,
-    Workers,
-};
-pub use weir_listing::{Index, Listing};
-pub use weir_pipeline::{
-    Chunk, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, FilterStats, KeyHash, MessageHash,
-    PartialBatches, Sequence,
-};
-pub use weir_schema::{Compatibility, Schema, SchemaError, SchemaKind, key_value};
-pub use weir_store::{
-    MessagePosition, Paused, Position, QuarantineRow, ReadPriority, Search, Store, StoreError, StoredEntry,
-};
-pub use weir_threshold::{OffloadThresholds, Status};
 
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! Broker-wide metrics: current totals without topic labels.
 
-use weir_filter::TopicName;
 use weir_pipeline::FilterStats;
+use weir_types::TopicName;
 
 /// A snapshot of broker-wide totals. Subscription totals cover loaded topics only; other topics have no
 /// clients and evaluate nothing.

@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
-use weir_filter::TopicName;
 use weir_store::{Offload, Records, TopicId};
 use weir_threshold::Status;
+use weir_types::TopicName;
 
 use self::policy::OffloadPolicies;
 pub use self::policy::{OffloadPolicy, OffloadRule};

@@ -9,9 +9,9 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use weir_filter::{NamespaceName, TopicName};
 use weir_schema::Compatibility;
 use weir_store::Records;
+use weir_types::{NamespaceName, TopicName};
 
 use crate::error::BrokerError;
 use crate::retention::RetentionPolicy;

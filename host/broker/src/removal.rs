@@ -122,9 +122,9 @@ impl RemovalTask {
 mod tests {
     use std::collections::BTreeMap;
 
-    use weir_filter::TopicName;
     use weir_listing::Index;
     use weir_store::{Options, Position, Store, TopicId};
+    use weir_types::TopicName;
 
     use crate::catalogue::Catalogue;
 

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use weir_filter::{Field, MessageLocation, Messages, ShadowBatch, TopicName, Viewable};
+use weir_filter::{MessageLocation, ShadowBatch, Viewable};
 use weir_pipeline::{
     DecodedMessages, DeliveryTarget, EntryDecoder, FollowingChunks, Indexes, SubscriptionContext,
 };
 use weir_store::Position;
+use weir_types::{Field, Messages, TopicName};
 
 use crate::chunk_scan::scan_for_chunks;
 use crate::error::BrokerError;

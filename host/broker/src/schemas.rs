@@ -7,9 +7,9 @@
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use weir_filter::{NamespaceName, TopicName};
 use weir_schema::{Compatibility, Schema, SchemaError};
 use weir_store::Records;
+use weir_types::{NamespaceName, TopicName};
 
 use crate::clock::now;
 use crate::error::BrokerError;

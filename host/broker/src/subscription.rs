@@ -29,9 +29,9 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
-use weir_filter::CpuYielder;
 use weir_pipeline::{EvaluationPurpose, SubscriptionContext};
 use weir_store::{CursorState, MessagePosition, Position, Search, StoredEntry, row_key_bytes};
+use weir_types::CpuYielder;
 
 pub use self::backlog_analysis::BacklogAnalysis;
 use self::consumer_state::ConsumerState;

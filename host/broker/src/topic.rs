@@ -25,9 +25,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use weir_filter::{Domain, TopicName};
 use weir_pipeline::SubscriptionContext;
 use weir_store::TopicId;
+use weir_types::{Domain, TopicName};
 
 use self::admission::TopicProducers;
 use crate::context::BrokerContext;

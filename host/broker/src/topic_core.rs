@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use weir_filter::{Domain, TopicName};
 use weir_pipeline::{DecodeError, EntryHandle};
 use weir_store::{CursorState, EntryLog, Position, StoredEntry, TopicId};
+use weir_types::{Domain, TopicName};
 
 use self::deduplication::{Deduplicator, delete_snapshot};
 use crate::context::BrokerContext;

@@ -7,7 +7,8 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
-use weir_extension::{ClassName, TopicName, Unavailable, check_config_limits};
+use weir_registry::{Unavailable, check_config_limits};
+use weir_types::{ClassName, TopicName};
 
 /// Maximum number of filters in one binding.
 pub const MAX_FILTERS: usize = 32;

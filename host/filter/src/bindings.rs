@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use weir_extension::{ClassName, ClassUsage, ConfigCheck, Kind, Registry, TopicName, Unavailable};
+use weir_registry::{ClassUsage, ConfigCheck, Registry, Unavailable};
+use weir_types::{ClassName, Kind, TopicName};
 
 use crate::binding::{
     Binding, BindingError, MAX_BINDINGS, MAX_FILTERS, MAX_SUBSCRIPTION_BYTES, Origin, Target,

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
-use weir_extension::{CallFailure, CallFailureKind};
+use weir_types::{CallFailure, CallFailureKind};
 
 /// Consecutive batches in which every message failed individually that open the breaker. One such batch is
 /// enough if the filter has never returned a verdict.
@@ -34,7 +34,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// breaker closes; otherwise the backoff doubles. A different filter version resets the state.
 #[derive(Debug, Default)]
 pub(crate) struct Breaker {
-    /// The [`ConfiguredExtension::id`](weir_extension::ConfiguredExtension::id) that the other fields refer to.
+    /// The [`ConfiguredExtension::id`](weir_registry::ConfiguredExtension::id) that the other fields refer to.
     filter: u64,
     failed_batches: u32,
     messages: usize,

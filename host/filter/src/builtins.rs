@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use weir_extension::{Builtin, CallFailure, CallFailureKind, ClassName, Field};
+use weir_registry::Builtin;
+use weir_types::{CallFailure, CallFailureKind, ClassName, Field};
 
 use crate::sql92::{MAX_SQL92_EXPRESSION, Sql92, Sql92Filter};
 use crate::tag::{TagExpression, TagFilter};
 
-/// Returns `weir.Tag` and `weir.Sql92`, for registration with [`Registry`](weir_extension::Registry).
+/// Returns `weir.Tag` and `weir.Sql92`, for registration with [`Registry`](weir_registry::Registry).
 pub fn builtins() -> Vec<Builtin> {
     vec![tag(), sql92()]
 }
@@ -112,7 +113,8 @@ fn config_error(error: impl std::fmt::Display) -> CallFailure {
 
 #[cfg(test)]
 mod tests {
-    use weir_extension::{Kind, Messages, Registry, Verdict};
+    use weir_registry::Registry;
+    use weir_types::{Kind, Messages, Verdict};
 
     use super::*;
 

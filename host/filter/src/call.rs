@@ -10,7 +10,9 @@ mod row_result;
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_extension::{ConfiguredExtension, LogContext, Messages, Unavailable};
+use weir_registry::{ConfiguredExtension, Unavailable};
+use weir_runtime::LogContext;
+use weir_types::Messages;
 
 pub(crate) use activity::CallActivity;
 use batch_size::BatchSizers;

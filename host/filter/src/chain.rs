@@ -10,10 +10,9 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use serde_json::Value;
-use weir_extension::{
-    ClassName, ConfiguredExtension, Field, Key, Kind, LogContext, Registry, Scope, TopicName, Trial,
-    Unavailable, VersionIdentity,
-};
+use weir_registry::{ConfiguredExtension, Registry, Trial, Unavailable, VersionIdentity};
+use weir_runtime::LogContext;
+use weir_types::{ClassName, Field, Key, Kind, Scope, TopicName};
 
 use crate::binding::{Binding, FilterRef, OnFailure};
 use crate::breaker::SharedBreaker;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use weir_extension::{CallFailure, CallFailureKind, Field, Messages};
+use weir_types::{CallFailure, CallFailureKind, Field, Messages};
 
 /// Cached column indexes of a filter's fields. Recomputed when a batch has a different field list.
 pub(crate) struct ColumnMap {

@@ -13,8 +13,9 @@ mod tests;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use weir_extension::clock::Stopwatch;
-use weir_extension::{Messages, Unavailable};
+use weir_registry::Unavailable;
+use weir_types::Messages;
+use weir_types::clock::Stopwatch;
 
 use crate::call::{FilterCaller, RowResult};
 use crate::chain::{CallableFilter, Evaluation, Paused, Pinned};

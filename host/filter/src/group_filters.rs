@@ -20,10 +20,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::warn;
-use weir_extension::{
-    ClassName, GroupRegistration, Kind, MAX_GROUPS, Reference, RegisterError, RegisterOutcome, Registry,
-    Scope, Source, Unavailable, digest_of,
+use weir_registry::{
+    GroupRegistration, MAX_GROUPS, Reference, RegisterError, RegisterOutcome, Registry, Source, Unavailable,
+    digest_of,
 };
+use weir_types::{ClassName, Kind, Scope};
 
 pub use body::BodyError;
 use locks::GroupLocks;
@@ -338,7 +339,7 @@ impl GroupFilters {
     ///
     /// # Errors
     /// If a registration cannot be removed from disk. Others may already have been removed.
-    pub fn unregister_group(&self, group: &str) -> Result<(), weir_extension::RemoveError> {
+    pub fn unregister_group(&self, group: &str) -> Result<(), weir_registry::RemoveError> {
         let suffix = format!("@{group}");
         self.rejections.lock().retain(|name, _| !name.ends_with(&suffix));
         for info in self.extensions().list() {

@@ -54,8 +54,4 @@ pub use retry::RetryPolicy;
 pub use shadow::{Diff, Difference, MessageLocation, ShadowBatch, ShadowReplay, Shadows, Viewable};
 pub use sql92::Sql92;
 pub use tag::TagExpression;
-pub use weir_extension::{
-    CallFailure, CallFailureKind, ClassName, CpuYielder, DeliveryContext, Domain, Field, Messages, NameError,
-    NamespaceName, Registry, Row, Rows, SharedView, TopicName, Unavailable, VersionIdentity,
-};
 pub use workers::{EvaluationHandle, HungCall, Panicked, Workers};

@@ -1,7 +1,7 @@
 //! Topic patterns of bindings.
 
 use regex::{Regex, RegexBuilder};
-use weir_extension::{Domain, TopicName};
+use weir_types::{Domain, TopicName};
 
 use crate::binding::{BindingError, MAX_PATTERN_BYTES};
 

@@ -19,8 +19,10 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tracing::{error, warn};
-use weir_extension::clock::thread_cpu_time;
-use weir_extension::{Candidate, ClassName, Field, Messages, Registry, in_shadow_mode};
+use weir_registry::{Candidate, Registry};
+use weir_runtime::in_shadow_mode;
+use weir_types::clock::thread_cpu_time;
+use weir_types::{ClassName, Field, Messages};
 
 mod comparison;
 mod cpu_throttle;

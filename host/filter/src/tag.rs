@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use weir_extension::{CallFailure, Field, MessageFilter, Messages, Verdict};
+use weir_types::{CallFailure, Field, MessageFilter, Messages, Verdict};
 
 use crate::column::ColumnMap;
 

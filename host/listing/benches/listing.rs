@@ -15,10 +15,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Runtime;
-use weir_extension::{
-    CHILD_TASK_ENV, ClassName, Limits, NamespaceName, Options, Registry, Source, TopicName, child_main,
-};
-use weir_listing::{Config, Index, ListRequest, Listing, Mode, Query, property_equality};
+use weir_listing::{Config, Index, Listing, Query, property_equality};
+use weir_registry::{Options, Registry, Source};
+use weir_runtime::{CHILD_TASK_ENV, Limits, child_main};
+use weir_types::{ClassName, ListRequest, Mode, NamespaceName, TopicName};
 use weir_units::ByteSize;
 
 /// The allocator that the weir binary uses.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use weir_extension::{ClassName, NamespaceName};
+use weir_types::{ClassName, NamespaceName};
 use weir_units::{ByteSize, duration};
 
 /// Maximum number of custom names, which need not be in the index, that a lister may return in one result.
@@ -16,7 +16,7 @@ use weir_units::{ByteSize, duration};
 pub const MAX_CUSTOM_NAMES: usize = 100_000;
 
 /// Maximum length of a custom name, in bytes. Equal to the limit for topic names.
-pub const MAX_CUSTOM_NAME_BYTES: usize = weir_extension::names::MAX_NAME_BYTES;
+pub const MAX_CUSTOM_NAME_BYTES: usize = weir_types::names::MAX_NAME_BYTES;
 
 /// Maximum number of names that a lister reads from a set in one call.
 pub const MAX_PAGE: usize = 10_000;

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
-use weir_extension::{Mode, NamespaceName, TopicName, Topics};
+use weir_types::{Mode, NamespaceName, TopicName, Topics};
 
 use crate::config::MAX_PAGE;
 use crate::properties::Properties;

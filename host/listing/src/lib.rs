@@ -36,4 +36,3 @@ pub use listing::{
 pub use names::Names;
 pub use properties::Properties;
 pub use property_equality::property_equality;
-pub use weir_extension::{ListRequest, Mode, TopicSet, Topics};

@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, watch};
-use weir_extension::{ListRequest, Mode, NamespaceName, Registry, TopicName};
+use weir_registry::Registry;
+use weir_types::{ListRequest, Mode, NamespaceName, TopicName};
 
 use crate::config::Config;
 use crate::index::Index;

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use weir_extension::{Builtin, CallFailure, ClassName, ListRequest, TopicLister, TopicSet, Topics};
+use weir_registry::Builtin;
+use weir_types::{CallFailure, ClassName, ListRequest, TopicLister, TopicSet, Topics};
 
 /// Lists the topics that have every property of the request with an equal value, or all topics if it has
 /// none.
@@ -17,7 +18,7 @@ impl TopicLister for PropertyEquality {
     }
 }
 
-/// Returns `weir.PropertyEquality`, for registration with [`Registry`](weir_extension::Registry). It has
+/// Returns `weir.PropertyEquality`, for registration with [`Registry`](weir_registry::Registry). It has
 /// no configuration.
 pub fn property_equality() -> Builtin {
     let none = serde_json::json!({ "type": "object", "additionalProperties": false });

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use weir_extension::{DeliveryContext, Messages, TopicName};
+use weir_types::{DeliveryContext, Messages, TopicName};
 
 use crate::decoder::DecodedMessages;
 

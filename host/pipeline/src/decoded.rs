@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use weir_extension::{Field, Messages, Rows, SharedView, TopicName};
+use weir_types::{Field, Messages, Rows, SharedView, TopicName};
 
 use crate::decoder::{DecodeError, DecodedMessages, EntryDecoder};
 

@@ -1,7 +1,7 @@
 //! Entry decoder: the protocol-independent interface through which entries are read.
 
 use bytes::Bytes;
-use weir_extension::{Messages, TopicName};
+use weir_types::{Messages, TopicName};
 
 /// The hash of a key, in Pulsar's range of 65,536 slots.
 pub type KeyHash = u16;

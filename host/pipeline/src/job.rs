@@ -9,8 +9,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use weir_extension::{CpuYielder, Messages};
 use weir_filter::{Evaluation, Failure, OnFailure, Outcome, PauseReason, Paused, Pinned, Worker};
+use weir_types::{CpuYielder, Messages};
 
 use crate::context::SubscriptionContext;
 use crate::decoded::{EntryHandle, FollowingChunks};

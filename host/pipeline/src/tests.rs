@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use weir_extension::{
-    Builtin, CallFailure, CallFailureKind, ClassName, Delay, Field, MessageFilter, Messages, Registry,
-    TopicName, Verdict,
-};
 use weir_filter::{Binding, Bindings, FilterRef, OnFailure, Origin, Outcome, Pinned, Target, Worker};
+use weir_registry::{Builtin, Registry};
+use weir_types::{
+    CallFailure, CallFailureKind, ClassName, Delay, Field, MessageFilter, Messages, TopicName, Verdict,
+};
 
 use crate::*;
 

@@ -1,7 +1,8 @@
 //! Handlers for ACK and REDELIVER_UNACKNOWLEDGED_MESSAGES.
 
 use tracing::{debug, warn};
-use weir_broker::{Ack, AckKind, Position, is_alias};
+use weir_broker::{Ack, AckKind, is_alias};
+use weir_store::Position;
 use weir_wire::pulsar::command::{
     AckType, CommandAck, CommandAckResponse, CommandRedeliverUnacknowledgedMessages, MessageIdData,
 };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use weir_broker::PartialBatches;
+use weir_pipeline::PartialBatches;
 use weir_wire::pulsar::ServerError;
 use weir_wire::pulsar::command::{CommandConnect, FeatureFlags};
 

@@ -9,9 +9,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOwned};
 use weir_broker::{
-    BrokerError, Consumer, ConsumerOptions, Deliveries, Delivery, KeyHash, KeyRanges, Position, SchemaKind,
-    SubscriptionStart, SubscriptionType, TopicName,
+    BrokerError, Consumer, ConsumerOptions, Deliveries, Delivery, KeyRanges, SubscriptionStart,
+    SubscriptionType,
 };
+use weir_pipeline::KeyHash;
+use weir_schema::SchemaKind;
+use weir_store::Position;
+use weir_types::TopicName;
 use weir_wire::pulsar::command::{
     CommandActiveConsumerChange, CommandCloseConsumer, CommandFlow, CommandMessage, CommandSubscribe,
     CommandUnsubscribe, InitialPosition, IntRange, KeySharedMeta, KeySharedMode, MessageIdData, SubType,

@@ -7,13 +7,11 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use murmur3::{murmur3_32, murmur3_x64_128};
-use weir_broker::{
-    Chunk, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, KeyHash, Messages, Sequence,
-    TopicName,
-};
-use weir_extension::{Field, Properties};
 use weir_net::MAX_DECOMPRESSION_RATIO;
-use weir_wire::pulsar::entry::{self, Entry, EntryError, Message, OpenEntry};
+use weir_pipeline::{Chunk, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, KeyHash, Sequence};
+use weir_types::{Field, Messages, Properties, TopicName};
+use weir_wire::pulsar::entry;
+use weir_wire::pulsar::entry::{Entry, EntryError, Message, OpenEntry};
 
 /// Decoder for Pulsar entries.
 pub struct PulsarEntryDecoder {
@@ -231,8 +229,7 @@ fn signed(value: u64) -> i64 {
 mod tests {
     use std::sync::Arc;
 
-    use weir_broker::TopicName;
-    use weir_extension::Cell;
+    use weir_types::{Cell, TopicName};
     use weir_wire::pulsar::command::{CompressionType, KeyValue};
     use weir_wire::pulsar::entry::BatchBuilder;
     use weir_wire::pulsar::{MessageMetadata, SingleMessageMetadata};

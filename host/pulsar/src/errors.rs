@@ -1,8 +1,9 @@
 //! Error mapping for the Pulsar protocol. Every error response gets its code here.
 
-use weir_broker::{BrokerError, StoreError};
-use weir_extension::NameError;
+use weir_broker::BrokerError;
 use weir_listing::ListError;
+use weir_store::StoreError;
+use weir_types::NameError;
 use weir_wire::pulsar::ServerError;
 
 /// Maximum length of an error message. Messages quote the request, so they are truncated to fit a frame at
@@ -141,7 +142,7 @@ fn code(error: &BrokerError) -> ServerError {
 
 #[cfg(test)]
 mod tests {
-    use weir_broker::Paused;
+    use weir_store::Paused;
 
     use super::*;
 
@@ -157,7 +158,7 @@ mod tests {
             (BrokerError::ProducerFenced(text()), ServerError::ProducerFenced),
             (BrokerError::InUse(text()), ServerError::MetadataError),
             (
-                BrokerError::Schema(weir_broker::SchemaError::Incompatible(text())),
+                BrokerError::Schema(weir_schema::SchemaError::Incompatible(text())),
                 ServerError::IncompatibleSchema,
             ),
             (BrokerError::NotAllowed(text()), ServerError::NotAllowedError),
@@ -183,7 +184,7 @@ mod tests {
 
     #[test]
     fn invalid_name_error_quotes_the_name() {
-        let error = weir_extension::TopicName::new("x://y").unwrap_err();
+        let error = weir_types::TopicName::new("x://y").unwrap_err();
         let rejection = RequestError::from(error);
         assert_eq!(rejection.code, ServerError::InvalidTopicName);
         assert!(rejection.text.contains("x://y"), "{}", rejection.text);

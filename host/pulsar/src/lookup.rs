@@ -1,6 +1,7 @@
 //! Handlers for LOOKUP and PARTITIONED_METADATA.
 
-use weir_broker::{BrokerError, TopicName};
+use weir_broker::BrokerError;
+use weir_types::TopicName;
 use weir_wire::pulsar::command::{
     CommandLookupTopic, CommandLookupTopicResponse, CommandPartitionedTopicMetadata,
     CommandPartitionedTopicMetadataResponse, LookupType, MetadataLookupType,

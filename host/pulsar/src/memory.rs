@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::OwnedSemaphorePermit;
-use weir_broker::Listing;
+use weir_listing::Listing;
 
 use weir_net::eviction::BlocksOthers;
 use weir_net::memory::Pool;

@@ -5,9 +5,9 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
-use weir_broker::{
-    AccessMode, Admission, BrokerError, Domain, Producer, ProducerOptions, StoreError, TopicName,
-};
+use weir_broker::{AccessMode, Admission, BrokerError, Producer, ProducerOptions};
+use weir_store::StoreError;
+use weir_types::{Domain, TopicName};
 use weir_wire::pulsar::command::{
     CommandCloseProducer, CommandProducer, CommandProducerSuccess, ProducerAccessMode,
 };

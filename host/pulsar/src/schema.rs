@@ -8,12 +8,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use weir_broker::{Schema, SchemaKind, Topic, TopicName};
-use weir_wire::pulsar::ServerError;
+use weir_broker::Topic;
+use weir_schema::{Schema, SchemaKind};
+use weir_types::TopicName;
 use weir_wire::pulsar::command::{
-    self, CommandGetOrCreateSchema, CommandGetOrCreateSchemaResponse, CommandGetSchema,
-    CommandGetSchemaResponse, KeyValue,
+    CommandGetOrCreateSchema, CommandGetOrCreateSchemaResponse, CommandGetSchema, CommandGetSchemaResponse,
+    KeyValue,
 };
+use weir_wire::pulsar::{ServerError, command};
 
 use super::Service;
 use super::connection::{Connection, ConnectionError};

@@ -1,7 +1,8 @@
 //! Handlers for SEEK, GET_LAST_MESSAGE_ID and CONSUMER_STATS.
 
 use bytes::Bytes;
-use weir_broker::{LastEntry, MessagePosition, SeekTo, TopicBounds};
+use weir_broker::{LastEntry, SeekTo, TopicBounds};
+use weir_store::MessagePosition;
 use weir_wire::pulsar::command::{
     CommandConsumerStats, CommandConsumerStatsResponse, CommandGetLastMessageId,
     CommandGetLastMessageIdResponse, CommandSeek, MessageIdData,

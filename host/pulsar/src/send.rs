@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use weir_broker::{BrokerError, Position, Published};
+use weir_broker::{BrokerError, Published};
+use weir_store::Position;
 use weir_wire::pulsar::command::{CommandSend, CommandSendError, CommandSendReceipt, MessageIdData};
 use weir_wire::pulsar::entry::{Entry, EntryError, verify_checksum};
 use weir_wire::pulsar::{FRAME_PADDING, ServerError};

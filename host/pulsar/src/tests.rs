@@ -13,8 +13,11 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
-use weir_broker::{Bindings, Broker, BrokerOptions, Index, Listing, Store, Workers};
-use weir_extension::Registry;
+use weir_broker::{Broker, BrokerOptions};
+use weir_filter::{Bindings, Workers};
+use weir_listing::{Index, Listing};
+use weir_registry::Registry;
+use weir_store::Store;
 use weir_wire::pulsar::command::{
     AckType, Command, CommandAck, CommandCloseProducer, CommandConnect, CommandFlow,
     CommandGetTopicsOfNamespace, CommandLookupTopic, CommandPartitionedTopicMetadata, CommandPing,

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use tokio_util::task::AbortOnDropHandle;
-use weir_broker::NamespaceName;
-use weir_extension::{ListRequest, Mode};
 use weir_listing::{ListResponse, Names, Query};
+use weir_types::{ListRequest, Mode, NamespaceName};
 use weir_wire::pulsar::ServerError;
 use weir_wire::pulsar::command::{
     CommandGetTopicsOfNamespace, CommandGetTopicsOfNamespaceResponse, TopicsMode,

@@ -18,8 +18,9 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
-use weir_broker::{BrokerError, NamespaceName};
+use weir_broker::BrokerError;
 use weir_listing::{ChangeSignal, Client, ListChange, ListError, ListUpdate, Watch};
+use weir_types::NamespaceName;
 use weir_wire::pulsar::command::{
     CommandWatchTopicList, CommandWatchTopicListClose, CommandWatchTopicListSuccess, CommandWatchTopicUpdate,
 };

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use weir_extension::Field;
 use weir_filter::{
-    Chain, Evaluation, Failure, FilterVersion, Messages, OnFailure, Outcome, Panicked, Paused, Pinned,
-    Worker, Workers,
+    Chain, Evaluation, Failure, FilterVersion, OnFailure, Outcome, Panicked, Paused, Pinned, Worker, Workers,
 };
+use weir_types::{Field, Messages};
 use weir_wire::rocketmq::compression::decompress;
 use weir_wire::rocketmq::{Message, properties};
 

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use weir_extension::ClassName;
 use weir_filter::retry::{Backoff, RetryCause, RetryPolicy};
+use weir_types::ClassName;
 use weir_wire::rocketmq::{Message, properties};
 
 use crate::evaluate::Disposition;

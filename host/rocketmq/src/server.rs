@@ -41,10 +41,9 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, info_span};
-use weir_broker::Workers;
 use weir_broker::decisions::GroupDecisions;
 use weir_broker::queues::Queues;
-use weir_filter::GroupFilters;
+use weir_filter::{GroupFilters, Workers};
 use weir_net::memory::Memory;
 use weir_net::{Acceptor, AdvertisedAddress, Limits, MAX_DECOMPRESSION_RATIO, Metrics};
 

@@ -1,7 +1,7 @@
 //! Value parsers for names and numbers. An invalid value is a usage error, reported without contacting the
 //! server.
 
-use weir_extension::{ClassName, NamespaceName, TopicName};
+use weir_types::{ClassName, NamespaceName, TopicName};
 
 /// Validates a class name.
 ///

@@ -7,7 +7,8 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail};
 use tempfile::{NamedTempFile, TempDir};
-use weir_extension::{Inspection, Limits, Options, Registry};
+use weir_registry::{Inspection, Options, Registry};
+use weir_runtime::Limits;
 
 use crate::config::{ByteSize, MAX_ARTIFACT_SIZE};
 

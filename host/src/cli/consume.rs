@@ -11,7 +11,7 @@ use weir_client::{
     Client, Consumer, ConsumerOptions, DiscoveryOptions, InitialPosition, PatternConsumer, PatternOptions,
     ReceivedMessage, SubType, TopicEvent, TopicListener, TopicsMode,
 };
-use weir_extension::TopicName;
+use weir_types::TopicName;
 
 use super::{Format, GlobalOptions, arguments, key_value, output};
 

@@ -7,7 +7,7 @@ use anyhow::{Context as _, anyhow};
 use clap::Subcommand;
 use serde_json::Value;
 use weir_client::admin::model;
-use weir_extension::Inspection;
+use weir_registry::Inspection;
 use weir_text::json::from_slice;
 
 use super::candidate::Replay;

@@ -2,8 +2,8 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 use weir_client::admin::model::{Binding, Filter as FilterSpec};
-use weir_extension::TopicName;
 use weir_text::needs_escape;
+use weir_types::TopicName;
 
 use super::extension::{confirm, read_config};
 use super::output::{self, Table};

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use weir_client::admin::model::{Decision, MessageDiagnosis};
-use weir_extension::TopicName;
+use weir_types::TopicName;
 
 use super::output::{self, Table};
 use super::{Format, GlobalOptions, arguments};

@@ -3,7 +3,7 @@
 use clap::{ArgGroup, Args, Subcommand};
 use weir_client::QuarantineTarget;
 use weir_client::admin::model::{MessageView, QuarantineChanged, Quarantined, QuarantinedMessage};
-use weir_extension::TopicName;
+use weir_types::TopicName;
 
 use super::output::{self, Table};
 use super::{Format, GlobalOptions, arguments};

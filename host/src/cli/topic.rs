@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 use weir_client::{Admin, Client, TopicsMode};
-use weir_extension::TopicName;
+use weir_types::TopicName;
 
 use super::extension::confirm;
 use super::output::{self, Table};

@@ -3,7 +3,7 @@
 use clap::Args;
 use weir_client::TraceOptions;
 use weir_client::admin::model::{Decision, TraceLine, TraceRecord};
-use weir_extension::TopicName;
+use weir_types::TopicName;
 
 use super::output;
 use super::{Format, GlobalOptions, arguments};

@@ -11,8 +11,8 @@ use std::time::Duration;
 use axum::http::Uri;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
-use weir_extension::{MAX_CONFIG_BYTES, Registry};
 use weir_filter::{Bindings, FilterRef};
+use weir_registry::{MAX_CONFIG_BYTES, Registry};
 use weir_store::OffloadAddress;
 
 use super::{BindingEntry, ByteSize, Config, Limits, Listen, Offload};

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use weir_extension::{ExtensionInfo, RejectedFile};
+use weir_registry::{ExtensionInfo, RejectedFile};
 
 use crate::cli::output;
 use weir_admin::token::Token;

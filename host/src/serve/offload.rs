@@ -2,8 +2,9 @@
 
 use anyhow::Context as _;
 use tracing::{error, info};
-use weir_broker::{OffloadRule, OffloadThresholds, Store};
-use weir_store::OffloadAddress;
+use weir_broker::OffloadRule;
+use weir_store::{OffloadAddress, Store};
+use weir_threshold::OffloadThresholds;
 
 use super::credentials;
 use crate::config::{Config, Offload};

@@ -23,7 +23,7 @@ fn open(home: &Path, change: impl FnOnce(&mut Config)) -> anyhow::Result<Option<
 }
 
 fn unknown_lister(config: &mut Config) {
-    config.listing.class = weir_extension::ClassName::new("demo.None").unwrap();
+    config.listing.class = weir_types::ClassName::new("demo.None").unwrap();
 }
 
 #[test]

@@ -9,10 +9,9 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use tempfile::TempDir;
-use weir_extension::{
-    ClassName, ConfigCheck, ExtensionInfo, Form, Kind, Registry, RejectedFile, WatchOptions, Watcher,
-};
 use weir_filter::FilterRef;
+use weir_registry::{ConfigCheck, ExtensionInfo, Registry, RejectedFile, WatchOptions, Watcher};
+use weir_types::{ClassName, Form, Kind};
 
 use super::{builtins, extensions_dir, options};
 use crate::config::{BindingEntry, Config};

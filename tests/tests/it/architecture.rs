@@ -5,58 +5,45 @@ use std::path::Path;
 
 use weir_tests::workspace as root;
 
-/// Workspace crates that each crate may list in `dependencies` and `build-dependencies`.
-const MAY_USE: &[(&str, &[&str])] = &[
-    ("weir-wire", &[]),
-    ("weir-plugin-derive", &[]),
-    ("weir-plugin-api", &["weir-plugin-derive"]),
-    ("weir-json", &[]),
-    ("weir-extension", &["weir-plugin-api", "weir-json"]),
-    ("weir-units", &[]),
-    ("weir-text", &[]),
-    ("weir-listing", &["weir-extension", "weir-units"]),
-    ("weir-filter", &["weir-extension", "weir-text"]),
-    ("weir-store", &["weir-text", "weir-units"]),
-    ("weir-threshold", &["weir-units"]),
-    ("weir-schema", &[]),
-    ("weir-broker", &["weir-store", "weir-threshold", "weir-schema", "weir-listing", "weir-filter"]),
-    ("weir-gateway", &["weir-wire", "weir-extension", "weir-filter"]),
-    ("weir-client", &["weir-wire", "weir-threshold", "weir-json"]),
-    (
-        "weir",
-        &[
-            "weir-wire",
-            "weir-extension",
-            "weir-listing",
-            "weir-filter",
-            "weir-store",
-            "weir-threshold",
-            "weir-text",
-            "weir-units",
-            "weir-broker",
-            "weir-gateway",
-            "weir-client",
-        ],
-    ),
+/// Third-party crates that only the listed workspace crates may use.
+const CONFINED: &[(&str, &[&str])] = &[
+    ("wasmtime", &["weir-runtime"]),
+    ("abi_stable", &["weir-runtime", "weir-plugin-api"]),
+    ("fjall", &["weir-store"]),
+    ("object_store", &["weir-store"]),
+    ("prost", &["weir-wire"]),
+    ("axum", &["weir-admin"]),
+    ("reqwest", &["weir-client", "weir-store"]),
 ];
 
-/// External crates that each crate must not depend on directly.
-const MUST_NOT_USE: &[(&str, &[&str])] = &[
-    ("weir-wire", &["tokio", "axum", "reqwest", "fjall"]),
-    ("weir-plugin-api", &["tokio", "tracing"]),
-    ("weir-extension", &["tokio", "axum", "prost", "fjall"]),
-    ("weir-listing", &["axum", "prost", "fjall", "wasmtime", "abi_stable"]),
-    ("weir-filter", &["axum", "prost", "fjall", "wasmtime", "abi_stable"]),
-    ("weir-store", &["axum", "prost", "wasmtime", "abi_stable"]),
-    ("weir-units", &["tokio", "axum", "prost", "reqwest", "fjall"]),
-    ("weir-text", &["tokio", "axum", "prost", "reqwest", "fjall"]),
-    ("weir-threshold", &["tokio", "axum", "prost", "reqwest", "fjall", "object_store"]),
-    ("weir-schema", &["tokio", "axum", "prost", "reqwest", "fjall"]),
-    ("weir-broker", &["axum", "prost", "fjall", "wasmtime", "abi_stable", "reqwest"]),
-    ("weir-gateway", &["axum", "fjall", "wasmtime", "abi_stable", "reqwest"]),
-    ("weir-client", &["axum", "fjall", "wasmtime", "abi_stable"]),
-    ("weir", &["wasmtime", "abi_stable", "fjall"]),
+/// Crates that are synchronous, so that a caller can run them on any thread.
+const WITHOUT_TOKIO: &[&str] = &[
+    "weir-json",
+    "weir-pipeline",
+    "weir-plugin-api",
+    "weir-registry",
+    "weir-runtime",
+    "weir-schema",
+    "weir-text",
+    "weir-threshold",
+    "weir-types",
+    "weir-units",
+    "weir-wire",
 ];
+
+/// Reads the code map of `ARCHITECTURE.md`: the workspace crates that each library may depend on.
+fn allowed_dependencies() -> BTreeMap<String, BTreeSet<String>> {
+    let page = std::fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
+    let packages =
+        |cell: &str| Vec::from_iter(cell.split('`').skip(1).step_by(2).map(|name| format!("weir-{name}")));
+    let rows = page.lines().skip_while(|line| *line != "| Crate | Job | May use |").skip(2);
+    let rows = rows.take_while(|line| line.starts_with('|')).map(|line| Vec::from_iter(line.split('|')));
+    rows.flat_map(|cells| {
+        let allowed = BTreeSet::from_iter(packages(cells[3]));
+        packages(cells[1]).into_iter().map(move |package| (package, allowed.clone()))
+    })
+    .collect()
+}
 
 /// Returns the dependencies of each workspace crate by package name, excluding dev-dependencies.
 fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
@@ -99,65 +86,73 @@ fn directories(pattern: &str) -> Vec<std::path::PathBuf> {
 
 #[test]
 fn crates_use_only_allowed_workspace_crates() {
-    let dependencies = dependencies();
-    let rules: BTreeMap<_, _> = MAY_USE.iter().copied().collect();
+    let (mut dependencies, rules) = (dependencies(), allowed_dependencies());
+    assert!(rules.keys().all(|package| dependencies.contains_key(package)), "unknown crate in {rules:?}");
+    dependencies.remove("weir");
+    // Guests, samples and the test harness may use the plugin API, but no host crate.
+    let outside = BTreeSet::from(["weir-plugin-api".to_owned()]);
     for (package, uses) in &dependencies {
-        let internal: BTreeSet<&str> =
-            uses.iter().map(String::as_str).filter(|u| u.starts_with("weir")).collect();
-        let allowed: BTreeSet<&str> = match rules.get(package.as_str()) {
-            Some(allowed) => allowed.iter().copied().collect(),
-            // Guests, samples and the test harness may use the plugin API, but no host crate.
-            None => ["weir-plugin-api"].into(),
-        };
-        let excess: Vec<_> = internal.difference(&allowed).collect();
+        let allowed = rules.get(package).unwrap_or(&outside);
+        let excess = Vec::from_iter(uses.difference(allowed).filter(|name| name.starts_with("weir")));
         assert!(
             excess.is_empty(),
-            "{package} must not depend on {excess:?}; see the dependency rules in ARCHITECTURE.md"
+            "{package} must not depend on {excess:?}; see the code map in ARCHITECTURE.md"
         );
-    }
-    for package in rules.keys() {
-        assert!(dependencies.contains_key(*package), "{package} is in the table but not in the workspace");
     }
 }
 
 #[test]
-fn crates_avoid_banned_external_dependencies() {
-    let dependencies = dependencies();
-    for (package, banned) in MUST_NOT_USE {
-        let uses = &dependencies[*package];
-        let found: Vec<_> = banned.iter().filter(|b| uses.contains(**b)).collect();
-        assert!(found.is_empty(), "{package} must not use {found:?}; see ARCHITECTURE.md");
+fn third_party_crates_stay_confined() {
+    let mut dependencies = dependencies();
+    dependencies.remove("weir-tests");
+    for (package, uses) in &dependencies {
+        for (name, users) in CONFINED {
+            assert!(
+                !uses.contains(*name) || users.contains(&package.as_str()),
+                "{package} must not use {name}"
+            );
+        }
+    }
+    for package in WITHOUT_TOKIO {
+        assert!(!dependencies[*package].contains("tokio"), "{package} must not use tokio");
+    }
+}
+
+/// Returns the path, relative to the workspace, and the text of every source file of the product.
+fn sources() -> Vec<(String, String)> {
+    let mut sources = Vec::new();
+    let mut directories = vec![root().join("host"), root().join("plugin-api"), root().join("plugins")];
+    while let Some(directory) = directories.pop() {
+        for path in std::fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path()) {
+            if path.is_dir() {
+                directories.push(path);
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
+                let name = path.strip_prefix(root()).unwrap().to_string_lossy().into_owned();
+                sources.push((name, std::fs::read_to_string(&path).unwrap()));
+            }
+        }
+    }
+    sources
+}
+
+#[test]
+fn internal_crates_do_not_re_export_each_other() {
+    // These two are public, and their users depend on nothing else.
+    let is_public = |name: &str| name.starts_with("host/client/") || name.starts_with("plugin-api/");
+    for (name, text) in sources().iter().filter(|(name, _)| !is_public(name)) {
+        assert!(!text.contains("pub use weir_"), "{name} re-exports an item of another crate");
     }
 }
 
 #[test]
 fn unsafe_code_is_confined_to_allowed_modules() {
-    let allowed = ["plugin-api/", "host/extension/src/native.rs", "host/extension/src/compiled.rs"];
-    let mut violations = Vec::new();
-    let mut directories = vec![root().join("host"), root().join("plugin-api"), root().join("plugins")];
-    while let Some(directory) = directories.pop() {
-        for entry in std::fs::read_dir(&directory).unwrap().map(Result::unwrap) {
-            let path = entry.path();
-            if path.is_dir() {
-                directories.push(path);
-                continue;
-            }
-            if path.extension().is_none_or(|e| e != "rs") {
-                continue;
-            }
-            let relative_path = path.strip_prefix(root()).unwrap().to_string_lossy().into_owned();
-            let text = std::fs::read_to_string(&path).unwrap();
-            let has_unsafe = text.lines().any(|line| {
-                let code = line.split("//").next().unwrap_or_default();
-                code.contains("unsafe {") || code.contains("unsafe fn") || code.contains("unsafe impl")
-            });
-            if has_unsafe && !allowed.iter().any(|prefix| relative_path.starts_with(prefix)) {
-                violations.push(relative_path);
-            }
-        }
+    let allowed = ["plugin-api/", "host/runtime/src/native/library.rs", "host/runtime/src/compiled.rs"];
+    for (name, text) in
+        sources().iter().filter(|(name, _)| !allowed.iter().any(|prefix| name.starts_with(prefix)))
+    {
+        let mut code = text.lines().map(|line| line.split("//").next().unwrap_or_default());
+        let has_unsafe =
+            code.any(|code| ["unsafe {", "unsafe fn", "unsafe impl"].iter().any(|form| code.contains(form)));
+        assert!(!has_unsafe, "{name} must not contain unsafe code; see ARCHITECTURE.md");
     }
-    assert!(
-        violations.is_empty(),
-        "unsafe code outside the allowed modules: {violations:?}; see ARCHITECTURE.md"
-    );
 }

@@ -5,9 +5,8 @@
 //! namespace's binding a pattern. Setting new classes preserves the binding's failure policy and the filters'
 //! configurations.
 
-use weir_filter::{
-    Binding, BindingError, ClassName, FilterRef, NamespaceName, OnFailure, Origin, Target, TopicName,
-};
+use weir_filter::{Binding, BindingError, FilterRef, OnFailure, Origin, Target};
+use weir_types::{ClassName, NamespaceName, TopicName};
 
 use super::Broker;
 use crate::error::BrokerError;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
-use weir_filter::TopicName;
+use weir_types::TopicName;
 
 use super::BrokerInner;
 use crate::topic::Topic;

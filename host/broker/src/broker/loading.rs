@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use weir_filter::TopicName;
+use weir_types::TopicName;
 
 use super::{Broker, BrokerInner};
 use crate::error::BrokerError;

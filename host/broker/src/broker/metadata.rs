@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use weir_filter::{NamespaceName, TopicName};
+use weir_types::{NamespaceName, TopicName};
 
 use super::{Broker, BrokerInner};
 use crate::catalogue::{Catalogue, TopicInfo};

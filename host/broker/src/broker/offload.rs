@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use weir_filter::TopicName;
 use weir_store::Position;
+use weir_types::TopicName;
 
 use super::{Broker, BrokerInner};
 use crate::context::BrokerContext;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use weir_filter::TopicName;
 use weir_schema::Schema;
+use weir_types::TopicName;
 
 use super::Broker;
 use crate::error::BrokerError;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use weir_filter::TopicName;
+use weir_types::TopicName;
 
 use super::Broker;
 use crate::error::BrokerError;

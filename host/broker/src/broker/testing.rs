@@ -5,7 +5,7 @@ use std::sync::{Arc, mpsc};
 
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
-use weir_filter::TopicName;
+use weir_types::TopicName;
 
 use super::{Broker, BrokerInner, unloaded_maintenance};
 

@@ -9,8 +9,8 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use tokio_util::sync::CancellationToken;
-use weir_filter::TopicName;
 use weir_store::{RolloverCondition, TopicId};
+use weir_types::TopicName;
 
 use super::BrokerInner;
 use crate::clock::now;

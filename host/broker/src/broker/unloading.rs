@@ -1,7 +1,7 @@
 //! Topic unloading. Connected clients are told to reconnect, and find the topic in its persisted state.
 
-use weir_filter::{NamespaceName, TopicName};
 use weir_store::RolloverCondition;
+use weir_types::{NamespaceName, TopicName};
 
 use super::{Broker, BrokerInner};
 use crate::error::BrokerError;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use parking_lot::RwLock;
-use weir_filter::{NamespaceName, TopicName};
 use weir_listing::Index;
 use weir_store::{EntryLog, Records, TopicId};
+use weir_types::{NamespaceName, TopicName};
 
 use super::{
     Catalogue, CatalogueTable, EmptyRecord, FIRST_EPHEMERAL_ID, NAMESPACES, PENDING_DELETIONS,

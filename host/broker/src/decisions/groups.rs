@@ -7,9 +7,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use weir_filter::{FilterVersion, Outcome, TopicName, Worker};
+use weir_filter::{FilterVersion, Outcome, Worker};
 use weir_pipeline::Indexes;
 use weir_store::{MessagePosition, Position};
+use weir_types::TopicName;
 
 use super::{BatchRecord, Decision, DecisionLog, DecisionLogs, OutcomeKind};
 use crate::dry_run::DryRuns;

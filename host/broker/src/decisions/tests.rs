@@ -1,7 +1,7 @@
 use std::time::Duration;
 
-use weir_extension::{CallFailure, CallFailureKind, ClassName};
-use weir_filter::VersionIdentity;
+use weir_registry::VersionIdentity;
+use weir_types::{CallFailure, CallFailureKind, ClassName};
 
 use super::*;
 

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use tokio::sync::mpsc;
-use weir_filter::{ClassName, TopicName};
 use weir_store::MessagePosition;
+use weir_types::{ClassName, TopicName};
 
 use super::{BatchRecord, Decision};
 use crate::error::BrokerError;

@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use weir_filter::TopicName;
 use weir_store::{ReadPriority, Records};
 use weir_threshold::OffloadThresholds;
+use weir_types::TopicName;
 
 use crate::error::BrokerError;
 use crate::policies::{PolicyScope, PolicyTable};

@@ -5,9 +5,10 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
-use weir_filter::{Field, Pinned, Worker};
+use weir_filter::{Pinned, Worker};
 use weir_pipeline::{BatchExtent, EvaluationPurpose, FollowingChunks, Indexes, MessageHash, OutboundEntry};
 use weir_store::{Position, StoredEntry};
+use weir_types::Field;
 
 use super::Subscription;
 use super::evaluate::Evaluator;

@@ -6,8 +6,8 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use weir_filter::ClassName;
 use weir_store::{MessagePosition, Position, QuarantineRow, StoredEntry};
+use weir_types::ClassName;
 
 use super::Subscription;
 use super::dispatch_state::message_status::MessageStatus;

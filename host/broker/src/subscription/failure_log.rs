@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tracing::{debug, warn};
-use weir_filter::{Failure, Outcome, TopicName};
+use weir_filter::{Failure, Outcome};
 use weir_pipeline::Indexes;
 use weir_store::{MessagePosition, Position, QuarantineRow};
+use weir_types::TopicName;
 
 use super::task::TaskTag;
 

@@ -11,8 +11,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use weir_extension::{Builtin, CallFailure, Cell, ClassName, Delay, Field, MessageFilter, Messages, Verdict};
 use weir_filter::OnFailure;
+use weir_registry::Builtin;
+use weir_types::{CallFailure, Cell, ClassName, Delay, Field, MessageFilter, Messages, Verdict};
 
 use super::harness::*;
 use crate::clock::millis;

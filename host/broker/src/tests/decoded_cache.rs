@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use weir_extension::Field;
 use weir_filter::OnFailure;
+use weir_types::Field;
 
 use super::harness::*;
 use crate::*;

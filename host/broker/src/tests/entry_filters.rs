@@ -1,6 +1,7 @@
 //! Tests for Pulsar's filter-related admin operations: entry filter policies and backlog analysis.
 
-use weir_filter::{ClassName, OnFailure};
+use weir_filter::OnFailure;
+use weir_types::ClassName;
 
 use super::harness::*;
 use crate::*;

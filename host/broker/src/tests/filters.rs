@@ -1,9 +1,9 @@
 //! Delivery tests with a filter: messages that are filtered out, rescheduled or make the filter fail, both
 //! unbatched and in batches.
 
-use weir_extension::ClassName;
 use weir_filter::OnFailure;
 use weir_store::RolloverCondition;
+use weir_types::ClassName;
 
 use super::harness::*;
 use crate::delivery_budget::DeliveryBudget;

@@ -27,11 +27,10 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use parking_lot::{Condvar, Mutex};
 use tempfile::TempDir;
-use weir_extension::{
-    Builtin, CallFailure, CallFailureKind, Cell, ClassName, Delay, Field, MessageFilter, Registry, Verdict,
-};
 use weir_filter::{FilterRef, OnFailure, Origin};
+use weir_registry::{Builtin, Registry};
 use weir_store::Options;
+use weir_types::{CallFailure, CallFailureKind, Cell, ClassName, Delay, Field, MessageFilter, Verdict};
 
 use super::consumer_verdicts::regions;
 use crate::delivery_budget::DeliveryBudget;

@@ -1,8 +1,9 @@
 //! Tests for replacing or unbinding a filter while a client holds part of a batch. The verdicts on that batch
 //! remain valid, and the acknowledgement applies to the messages that were delivered.
 
-use weir_extension::{Builtin, CallFailure, Cell, ClassName, Field, MessageFilter, Verdict};
 use weir_filter::OnFailure;
+use weir_registry::Builtin;
+use weir_types::{CallFailure, Cell, ClassName, Field, MessageFilter, Verdict};
 
 use super::harness::*;
 use crate::*;

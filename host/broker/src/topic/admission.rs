@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use tokio::sync::oneshot;
-use weir_filter::TopicName;
 use weir_store::{Records, TopicId};
+use weir_types::TopicName;
 
 use super::producer::{AccessMode, Producer, ProducerInfo};
 use super::{MAX_PRODUCERS, Topic};

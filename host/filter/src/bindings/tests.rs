@@ -1,5 +1,6 @@
 use serde_json::json;
-use weir_extension::{Builtin, CallFailure, MessageFilter, Messages, Verdict};
+use weir_registry::Builtin;
+use weir_types::{CallFailure, MessageFilter, Messages, Verdict};
 
 use super::*;
 use crate::binding::{FilterRef, MAX_PATTERN_BYTES, OnFailure};

@@ -9,8 +9,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use weir_extension::ConfiguredExtension;
-use weir_extension::clock::Stopwatch;
+use weir_registry::ConfiguredExtension;
+use weir_types::clock::Stopwatch;
 
 /// A filter is expensive if two consecutive calls take longer than this. A single slow call may only have
 /// waited for a CPU.

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
-use weir_extension::{ConfiguredExtension, MessageFilter};
+use weir_registry::ConfiguredExtension;
+use weir_types::MessageFilter;
 
 /// Maximum number of cached instances per thread. The least recently used one is evicted.
 const MAX_INSTANCES: usize = 256;

@@ -6,10 +6,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_extension::{
-    BatchStats, CallFailure, CallFailureKind, ConfiguredExtension, LogContext, MessageFilter, Messages,
-    Unavailable, Verdict, take_last_warning, yield_cpu,
-};
+use weir_registry::{BatchStats, ConfiguredExtension, Unavailable};
+use weir_runtime::{LogContext, take_last_warning};
+use weir_types::{CallFailure, CallFailureKind, MessageFilter, Messages, Verdict, yield_cpu};
 
 use super::FilterCaller;
 use super::batch_size::{MAX_CALL_DURATION, TimeBudget};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use weir_extension::{CallFailure, CallFailureKind, Verdict};
+use weir_types::{CallFailure, CallFailureKind, Verdict};
 
 /// One filter's result for one message.
 pub(crate) enum RowResult {

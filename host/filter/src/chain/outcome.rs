@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_extension::{CallFailure, ClassName, ConfiguredExtension, TopicName, Unavailable, VersionIdentity};
+use weir_registry::{ConfiguredExtension, Unavailable, VersionIdentity};
+use weir_types::{CallFailure, ClassName, TopicName};
 
 use super::UNAVAILABLE_RETRY_DELAY;
 

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use weir_extension::{ClassName, ConfiguredExtension, Field, LogContext, Messages, Unavailable};
+use weir_registry::{ConfiguredExtension, Unavailable};
+use weir_runtime::LogContext;
+use weir_types::{ClassName, Field, Messages};
 
 use super::outcome::{PauseReason, Paused};
 use super::{CallableFilter, Chain, FilterVersion, MAX_HUNG_CALLS, ResolvedFilters};

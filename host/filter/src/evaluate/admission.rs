@@ -2,7 +2,8 @@
 
 use std::time::Instant;
 
-use weir_extension::{ConfiguredExtension, Messages};
+use weir_registry::ConfiguredExtension;
+use weir_types::Messages;
 
 use super::batch::Batch;
 use crate::binding::OnFailure;

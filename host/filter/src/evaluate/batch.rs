@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use weir_extension::{ConfiguredExtension, Unavailable};
+use weir_registry::{ConfiguredExtension, Unavailable};
 
 use crate::binding::OnFailure;
 use crate::call::RowResult;

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use weir_extension::{Messages, in_shadow_mode};
+use weir_runtime::in_shadow_mode;
+use weir_types::Messages;
 
 use super::Worker;
 use super::batch::Batch;

@@ -1,7 +1,8 @@
 //! Trial fallback: while a version is on trial, the last good version evaluates the rows that it fails on or
 //! is too slow for.
 
-use weir_extension::{Messages, Unavailable};
+use weir_registry::Unavailable;
+use weir_types::Messages;
 
 use crate::call::{FilterCaller, RowResult, last_failure};
 use crate::chain::CallableFilter;

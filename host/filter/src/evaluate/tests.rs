@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use proptest::prelude::*;
-use weir_extension::{
-    Builtin, CallFailure, CallFailureKind, ClassName, Delay, Field, Kind, MessageFilter, Registry, TopicName,
-    TrialRule, Verdict, VersionIdentity,
+use weir_registry::{Builtin, Registry, TrialRule, VersionIdentity};
+use weir_types::{
+    CallFailure, CallFailureKind, ClassName, Delay, Field, Kind, MessageFilter, TopicName, Verdict,
 };
 
 use super::*;

@@ -15,7 +15,8 @@ use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 use serde_json::json;
-use weir_extension::{ClassName, Reference};
+use weir_registry::Reference;
+use weir_types::ClassName;
 
 /// Base64 with optional padding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(

@@ -8,7 +8,8 @@
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
-use weir_extension::{GroupRegistration, MAX_GROUPS, Scope};
+use weir_registry::{GroupRegistration, MAX_GROUPS};
+use weir_types::Scope;
 
 /// A member that has not resent its version within this time has missed two intervals and no longer counts.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(75);
@@ -165,7 +166,7 @@ fn initial_versions(active: &GroupRegistration, now: Instant) -> Vec<Version> {
 mod tests {
     use std::time::SystemTime;
 
-    use weir_extension::{ClassName, Key};
+    use weir_types::{ClassName, Key};
 
     use super::*;
 

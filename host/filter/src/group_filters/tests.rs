@@ -4,7 +4,9 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
-use weir_extension::{Builtin, Field, Limits, MessageFilter, Messages, Options, Verdict};
+use weir_registry::{Builtin, Options};
+use weir_runtime::Limits;
+use weir_types::{Field, MessageFilter, Messages, Verdict};
 
 use super::*;
 use crate::chain::{Evaluation, Outcome};
@@ -19,10 +21,10 @@ impl MessageFilter for PrefixFilter {
         messages: &Messages<'_>,
         rows: &[u32],
         verdicts: &mut Vec<Verdict>,
-    ) -> Result<(), weir_extension::CallFailure> {
+    ) -> Result<(), weir_types::CallFailure> {
         let key = messages.fields().iter().position(|field| *field == Field::Key).unwrap();
         verdicts.extend(rows.iter().map(|row| match messages.cell(*row, key) {
-            weir_extension::Cell::Text(key) if key.starts_with(&self.0) => Verdict::Accept,
+            weir_types::Cell::Text(key) if key.starts_with(&self.0) => Verdict::Accept,
             _ => Verdict::Reject,
         }));
         Ok(())

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
-use weir_extension::LatencyHistogram;
-use weir_extension::{CallFailure, CallFailureKind, Candidate, ClassName};
+use weir_registry::Candidate;
+use weir_types::{CallFailure, CallFailureKind, ClassName, LatencyHistogram};
 
 use super::MessageLocation;
 use crate::call::{FilterVerdict, RowResult};

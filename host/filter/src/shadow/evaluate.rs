@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
-use weir_extension::{Candidate, ConfiguredExtension, Messages};
+use weir_registry::{Candidate, ConfiguredExtension};
+use weir_types::Messages;
 
 use super::Viewable;
 use crate::call::{FilterCaller, RowResult, last_failure};

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use weir_extension::clock::thread_cpu_time;
-use weir_extension::{Candidate, ConfiguredExtension, Field, Kind, Registry, in_shadow_mode};
+use weir_registry::{Candidate, ConfiguredExtension, Registry};
+use weir_runtime::in_shadow_mode;
+use weir_types::clock::thread_cpu_time;
+use weir_types::{Field, Kind};
 
 use super::comparison::{ComparedVersion, Comparison, Diff, Difference};
 use super::cpu_throttle::CpuThrottle;

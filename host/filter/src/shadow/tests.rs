@@ -5,9 +5,8 @@ use std::time::Instant;
 
 use proptest::prelude::*;
 use serde_json::json;
-use weir_extension::{
-    Builtin, CallFailure, CallFailureKind, Cell, Delay, MessageFilter, Row, TopicName, Verdict,
-};
+use weir_registry::Builtin;
+use weir_types::{CallFailure, CallFailureKind, Cell, Delay, MessageFilter, Row, TopicName, Verdict};
 
 use super::*;
 use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};

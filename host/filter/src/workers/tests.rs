@@ -1,9 +1,8 @@
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use weir_extension::{
-    Builtin, CallFailure, ClassName, MessageFilter, Messages, Registry, TopicName, Verdict,
-};
+use weir_registry::{Builtin, Registry};
+use weir_types::{CallFailure, ClassName, MessageFilter, Messages, TopicName, Verdict};
 
 use super::*;
 use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};

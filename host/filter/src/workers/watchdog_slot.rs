@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use weir_extension::ConfiguredExtension;
-use weir_extension::clock::{Monitor, MonitorTarget};
+use weir_registry::ConfiguredExtension;
+use weir_types::clock::{Monitor, MonitorTarget};
 
 use super::Panicked;
 use crate::call::CallActivity;

@@ -1,7 +1,7 @@
 //! Immutable index segment: the sorted topic names of a namespace, and their metadata.
 
 use roaring::RoaringBitmap;
-use weir_extension::TopicName;
+use weir_types::TopicName;
 
 use super::arena::Arena;
 use super::postings::{Postings, PostingsBuilder};

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use roaring::RoaringBitmap;
-use weir_extension::{Mode, TopicName};
+use weir_types::{Mode, TopicName};
 
 use super::segment::{Segment, TopicMetadata};
 

@@ -27,7 +27,7 @@ fn index(topics: &[(&str, &[(&str, &str)])]) -> Index {
 
 /// Asserts the local names in a set, without the common domain and namespace.
 #[track_caller]
-fn check(topics: &Arc<dyn Topics>, set: &weir_extension::TopicSet, names: &[&str]) {
+fn check(topics: &Arc<dyn Topics>, set: &weir_types::TopicSet, names: &[&str]) {
     let found = topics.names(set, 0, usize::MAX);
     let found: Vec<&str> = found.iter().map(|name| name.rsplit('/').next().unwrap()).collect();
     assert_eq!(found, names);
@@ -184,7 +184,7 @@ fn assert_matches_model(index: &Index, model: &BTreeMap<TopicName, (Option<u32>,
         };
         // A long timeout avoids failures on a busy machine.
         let view = index.view(&namespace(), mode).with_pattern_timeout(Duration::from_secs(600));
-        let names = |set: &weir_extension::TopicSet| {
+        let names = |set: &weir_types::TopicSet| {
             let pages = (0..).step_by(MAX_PAGE).map(|start| view.names(set, start, usize::MAX));
             pages.take_while(|page| !page.is_empty()).flatten().collect::<Vec<_>>()
         };
@@ -312,9 +312,10 @@ async fn topic_added_during_merge_to_empty_segment_is_listed() {
     let entry = index.namespace_or_new(&namespace());
     entry.snapshot.store(Arc::new(merged));
     entry.version.store(3, Ordering::Release);
-    let extensions = weir_extension::Registry::with_builtins(vec![crate::property_equality()]);
+    let extensions = weir_registry::Registry::with_builtins(vec![crate::property_equality()]);
     let listing = crate::Listing::new(extensions, Arc::new(index), crate::Config::default());
-    let request = crate::ListRequest { namespace: namespace(), mode: Mode::All, properties: BTreeMap::new() };
+    let request =
+        weir_types::ListRequest { namespace: namespace(), mode: Mode::All, properties: BTreeMap::new() };
     let answer = listing.list(crate::Query { request, pattern: None, hash: None }).await.unwrap();
     assert_eq!(answer.topics, ["persistent://public/default/b"]);
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use roaring::RoaringBitmap;
-use weir_extension::clock::Stopwatch;
-use weir_extension::{Mode, TopicSet, Topics};
+use weir_types::clock::Stopwatch;
+use weir_types::{Mode, TopicSet, Topics};
 
 use super::snapshot::{Part, Snapshot};
 use crate::config::{MAX_CUSTOM_NAME_BYTES, MAX_CUSTOM_NAMES, MAX_PAGE};

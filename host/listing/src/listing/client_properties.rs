@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use parking_lot::Mutex;
-use weir_extension::{ListRequest, Mode, NamespaceName, TopicName};
+use weir_types::{ListRequest, Mode, NamespaceName, TopicName};
 
 use super::Query;
 use super::error::{ListError, truncate};

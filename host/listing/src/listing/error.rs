@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use weir_extension::{CallFailure, ClassName, Unavailable};
+use weir_registry::Unavailable;
+use weir_types::{CallFailure, ClassName};
 
 /// Reason that a listing failed. A partial list is never returned, because clients unsubscribe from missing
 /// topics.

@@ -15,11 +15,9 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::{JoinError, JoinHandle};
-use weir_extension::clock::{Monitor, MonitorTarget};
-use weir_extension::{
-    BatchStats, CallFailure, CallFailureKind, ClassName, ConfiguredExtension, Kind, ListRequest, Registry,
-    TopicLister, Topics, Trial, Unavailable,
-};
+use weir_registry::{BatchStats, ConfiguredExtension, Registry, Trial, Unavailable};
+use weir_types::clock::{Monitor, MonitorTarget};
+use weir_types::{CallFailure, CallFailureKind, ClassName, Kind, ListRequest, TopicLister, Topics};
 
 use super::CallResult;
 use super::error::ListError;

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use roaring::RoaringBitmap;
-use weir_extension::{
-    BatchStats, ConfiguredExtension, Domain, ListRequest, Mode, TopicName, TopicSet, Topics,
-};
+use weir_registry::{BatchStats, ConfiguredExtension};
+use weir_types::{Domain, ListRequest, Mode, TopicName, TopicSet, Topics};
 
 use super::selection::{Selection, SelectionChunk};
 use crate::index::view::{DOMAINS, MatchTimer, PatternTimeout, View, without_domain};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::OwnedSemaphorePermit;
-use weir_extension::TopicName;
+use weir_types::TopicName;
 
 use super::error::ListError;
 use super::{ListResponse, MAX_INLINE_NAMES};

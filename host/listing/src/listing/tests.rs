@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
 use serde_json::json;
-use weir_extension::{
-    Builtin, CallFailure, CallFailureKind, ClassName, Mode, NamespaceName, TopicLister, TopicName, TopicSet,
-    Topics, TrialRule, Unavailable,
+use weir_registry::{Builtin, TrialRule, Unavailable};
+use weir_types::{
+    CallFailure, CallFailureKind, ClassName, Mode, NamespaceName, TopicLister, TopicName, TopicSet, Topics,
 };
 use weir_units::ByteSize;
 

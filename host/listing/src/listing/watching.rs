@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use weir_extension::ListRequest;
+use weir_types::ListRequest;
 
 use super::error::ListError;
 use super::memory_limiter::MemoryLimiter;

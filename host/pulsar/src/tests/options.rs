@@ -67,7 +67,7 @@ async fn initial_subscription_starts_at_earliest_message() {
     let initial_subscription_name = Some("s".into());
     peer.send(CommandProducer { topic: "t".into(), initial_subscription_name, ..Default::default() }).await;
     assert!(matches!(peer.command().await, Command::ProducerSuccess(_)));
-    let stats = host.broker.stats(&weir_broker::TopicName::new("t").unwrap()).await.unwrap();
+    let stats = host.broker.stats(&weir_types::TopicName::new("t").unwrap()).await.unwrap();
     assert_eq!(stats.subscriptions["s"].msg_backlog, 1);
 }
 

@@ -1,6 +1,6 @@
 //! Tests of consumers that resubscribe after their topic is deleted.
 
-use weir_extension::TopicName;
+use weir_types::TopicName;
 use weir_wire::pulsar::command::{CommandCloseConsumer, CommandUnsubscribe, InitialPosition};
 
 use super::*;

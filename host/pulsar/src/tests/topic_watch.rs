@@ -7,8 +7,8 @@ use weir_client::{
     Client, ClientOptions, ConsumerOptions, DiscoveryOptions, InitialPosition, OutgoingMessage,
     PatternConsumer, PatternOptions, ProducerOptions, TopicEvent, TopicListener,
 };
-use weir_extension::{NamespaceName, TopicName};
 use weir_listing::{Config, Rule};
+use weir_types::{NamespaceName, TopicName};
 use weir_wire::pulsar::command::{
     CommandWatchTopicList, CommandWatchTopicListClose, CommandWatchTopicListSuccess, CommandWatchTopicUpdate,
     KeyValue,

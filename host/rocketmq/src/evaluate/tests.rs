@@ -3,8 +3,9 @@
 use bytes::BytesMut;
 use parking_lot::{Condvar, Mutex};
 use tokio::time::Instant;
-use weir_extension::{Builtin, CallFailure, Cell, ClassName, MessageFilter, Registry, Verdict};
 use weir_filter::{Binding, Bindings, FilterRef, GroupFilters, OnFailure, Origin, Target};
+use weir_registry::{Builtin, Registry};
+use weir_types::{CallFailure, Cell, ClassName, MessageFilter, Verdict};
 
 use super::*;
 

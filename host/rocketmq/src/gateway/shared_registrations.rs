@@ -20,9 +20,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use tracing::{info, warn};
-use weir_extension::digest_of;
 use weir_filter::GroupFilters;
 use weir_filter::group_filters::Upload;
+use weir_registry::digest_of;
 
 /// Interval between scans of the directory.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -246,9 +246,10 @@ mod tests {
     use std::sync::Arc;
 
     use tempfile::TempDir;
-    use weir_extension::{Limits, Options, Registry};
     use weir_filter::group_filters::UploadOutcome;
     use weir_filter::{Bindings, builtins};
+    use weir_registry::{Options, Registry};
+    use weir_runtime::Limits;
 
     use super::*;
 

@@ -225,9 +225,9 @@ fn encode_copy(
 #[cfg(test)]
 mod tests {
     use weir_broker::queues::QueueOptions;
-    use weir_extension::ClassName;
     use weir_filter::Failure;
     use weir_store::{Options, Store};
+    use weir_types::ClassName;
     use weir_wire::rocketmq::properties;
 
     use super::*;

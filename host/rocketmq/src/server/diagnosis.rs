@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use weir_broker::queues::{Queue, QueueTopic};
 use weir_broker::{BrokerError, Decision, OutcomeKind, Reevaluation};
-use weir_extension::ClassName;
 use weir_filter::{Chain, FilterVersion, Worker};
+use weir_types::ClassName;
 use weir_wire::rocketmq::{Message, MessageId, properties};
 
 use super::Service;
@@ -248,7 +248,7 @@ impl Service {
         };
         let (topic, limit) = (topic.to_owned(), self.max_decompressed_size());
         let work = move |worker: &mut Worker| {
-            let dry_run = |worker: &mut Worker, chain: &_, messages: &weir_filter::Messages<'_>, _first| {
+            let dry_run = |worker: &mut Worker, chain: &_, messages: &weir_types::Messages<'_>, _first| {
                 worker.evaluate_dry_run(chain, messages)
             };
             match evaluate(worker, dry_run, &chain.pin(), &topic, &[&message], limit) {

@@ -1,6 +1,7 @@
 //! Error mapping for the RocketMQ protocol. Every error response gets its code here.
 
-use weir_broker::{BrokerError, StoreError};
+use weir_broker::BrokerError;
+use weir_store::StoreError;
 use weir_wire::rocketmq::json::JsonError;
 use weir_wire::rocketmq::message::MessageError;
 use weir_wire::rocketmq::{FieldError, ResponseCode};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use weir_extension::ClassName;
+use weir_types::ClassName;
 use weir_wire::rocketmq::RequestCode;
 use weir_wire::rocketmq::body::{ConsumerData, SubscriptionData};
 use weir_wire::rocketmq::header::Group as GroupHeader;

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use weir_extension::ClassName;
 use weir_filter::sql92::{Sql92, Sql92Error};
 use weir_filter::tag::TagExpression;
+use weir_types::ClassName;
 use weir_wire::rocketmq::body::SubscriptionData;
 use weir_wire::rocketmq::{Message, properties};
 

@@ -13,11 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weir_broker::BrokerError;
 use weir_broker::queues::{Queue, QueueEntry, check_group_name, check_topic_name};
-use weir_broker::{BrokerError, Search};
 use weir_filter::Paused;
 use weir_filter::group_filters::NoGroupFilter;
 use weir_net::GaugeGuard;
+use weir_store::Search;
 use weir_wire::rocketmq::header::{Header, PullMessage, PullResult};
 use weir_wire::rocketmq::{Fields, ResponseCode};
 

@@ -16,8 +16,9 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use tokio::sync::SemaphorePermit;
 use tracing::warn;
+use weir_broker::BrokerError;
 use weir_broker::queues::{Queue, QueueEntry, QueueTopic};
-use weir_broker::{BrokerError, Search};
+use weir_store::Search;
 use weir_wire::rocketmq::header::{Header, QueryMessage, QueryResult};
 use weir_wire::rocketmq::{Frame, Message, properties};
 

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use weir_filter::{Chain, Field, Panicked, PauseReason, Paused, Pinned, Worker};
+use weir_filter::{Chain, Panicked, PauseReason, Paused, Pinned, Worker};
 use weir_pipeline::{BatchResult, EntryHandle, EvaluationPurpose, FollowingChunks, TaskAction, WaitReason};
 use weir_store::{Position, StoredEntry};
+use weir_types::Field;
 
 use super::DispatcherState;
 use super::hung_filter::wait_for_job;

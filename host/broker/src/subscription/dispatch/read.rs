@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use weir_filter::{Chain, Field, Paused, Pinned};
+use weir_filter::{Chain, Paused, Pinned};
 use weir_pipeline::{Chunk, DeliveryMetadata, EntryDecoder, KeyHash};
 use weir_store::{Position, StoredEntry, detach};
+use weir_types::Field;
 
 use crate::clock::millis;
 use crate::error::BrokerError;

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use proptest::sample::select;
-use weir_extension::{CHILD_TASK_ENV, ClassName, Limits, Options, Registry, Source, TopicName, child_main};
+use weir_registry::{Options, Registry, Source};
+use weir_runtime::{CHILD_TASK_ENV, Limits, child_main};
+use weir_types::{ClassName, TopicName};
 
 use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
 use crate::bindings::Bindings;

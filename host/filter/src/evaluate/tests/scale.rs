@@ -4,9 +4,9 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use weir_extension::{
-    Builtin, CallFailure, CallFailureKind, Cell, ClassName, Delay, Field, MessageFilter, Messages, Registry,
-    TopicName, Verdict, VersionIdentity,
+use weir_registry::{Builtin, Registry, VersionIdentity};
+use weir_types::{
+    CallFailure, CallFailureKind, Cell, ClassName, Delay, Field, MessageFilter, Messages, TopicName, Verdict,
 };
 
 use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use weir_extension::{
-    Builtin, CallFailure, CallFailureKind, ClassName, MessageFilter, Messages, Registry, TopicName, Verdict,
-};
+use weir_registry::{Builtin, Registry};
+use weir_types::{CallFailure, CallFailureKind, ClassName, MessageFilter, Messages, TopicName, Verdict};
 
 use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
 use crate::bindings::Bindings;

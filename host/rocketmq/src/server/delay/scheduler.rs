@@ -13,8 +13,8 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 use weir_broker::queues::{Queue, QueueEntry};
-use weir_extension::ClassName;
 use weir_filter::Worker;
+use weir_types::ClassName;
 use weir_wire::rocketmq::{Message, properties};
 
 use super::super::Service;

@@ -2,8 +2,8 @@
 
 use bytes::{BufMut, BytesMut};
 use weir_broker::queues::{Queue, QueueEntry};
-use weir_extension::ClassName;
 use weir_net::memory::Reservation;
+use weir_types::ClassName;
 use weir_wire::rocketmq::{Message, legacy};
 
 use super::{BlockReason, Pull};

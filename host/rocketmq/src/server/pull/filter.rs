@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use weir_extension::ClassName;
 use weir_filter::Worker;
+use weir_types::ClassName;
 use weir_wire::rocketmq::Message;
 
 use super::collect::ScanResult;
