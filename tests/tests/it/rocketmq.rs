@@ -270,7 +270,7 @@ fn topic_listing_shows_queues_and_group_lag() {
     assert_eq!(named[0]["groups"], json!([{ "group": "G", "behind": 3, "offsets": { "0": 2 } }]));
     let output = weir.command(&["rocketmq", "topics", "T"]);
     let output = String::from_utf8(output.stdout).unwrap();
-    assert!(output.ends_with("T           2         5  G           3\n"), "{output:?}");
+    assert!(output.ends_with("T           2         5  G        3\n"), "{output:?}");
     let missing = weir.command(&["rocketmq", "topics", "none"]);
     assert!(String::from_utf8(missing.stderr).unwrap().contains("RocketMQ topic none does not exist"));
 }

@@ -81,7 +81,7 @@ fn unsupported_field_values_are_rejected() {
         (17, topic(json!({ "topic": "SCHEDULE_TOPIC_XXXX" })), b"", "reserved"),
         (SEND, send(json!({ "b": "SCHEDULE_TOPIC_XXXX" })), b"x", "reserved"),
         (SEND, send(json!({ "i": "DELAY\u{1}soon\u{2}" })), b"x", "DELAY is \"soon\""),
-        (SEND, send(json!({ "i": "TRAN_MSG\u{1}true\u{2}" })), b"x", "transactions"),
+        (SEND, send(json!({ "i": "TRAN_MSG\u{1}true\u{2}" })), b"x", "transactional messages"),
         (SEND, send(json!({ "f": 0xc0 })), b"x", "the bits 0xc0"),
         (SEND, send(json!({ "f": 1 })), b"plain", "the body is not valid zlib data"),
         (SEND, send(json!({ "f": ZSTD })), &zstd[..20], "the body is not valid zstd data"),

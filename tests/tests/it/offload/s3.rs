@@ -57,7 +57,8 @@ fn concurrent_trigger_conflicts_and_retry_after_failure_succeeds() {
         objects => Err(objects),
     });
     let log = weir.log().join("\n");
-    assert!(log.contains("offload failed") && !log.contains(SECRET), "{log}");
+    let is_manual_failure = |line: &str| line.contains("offload failed") && !line.contains("automatic");
+    assert!(log.lines().any(is_manual_failure) && !log.contains(SECRET), "{log}");
 }
 
 #[test]
