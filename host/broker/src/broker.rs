@@ -49,6 +49,7 @@ use crate::options::BrokerOptions;
 use crate::policies::TopicPolicies;
 use crate::removal::TopicRemover;
 use crate::schemas::SchemaRegistry;
+use crate::tasks::blocking;
 use crate::topic::Topic;
 use crate::topic_core::TopicLifecycle;
 
@@ -252,9 +253,7 @@ impl Broker {
             }
             change(&inner)
         };
-        tokio::task::spawn_blocking(work)
-            .await
-            .map_err(|_panicked| BrokerError::aborted("a metadata change"))?
+        blocking("a metadata change", work).await
     }
 
     /// Stops accepting entries, closes producers and consumers, and waits until accepted entries are durable

@@ -13,7 +13,6 @@ pub(crate) mod traces;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use weir_filter::{Failure, FilterVersion, Outcome};
@@ -23,7 +22,7 @@ use weir_store::{MessagePosition, Position};
 pub use self::groups::{GroupBatch, GroupDecisions};
 use self::traces::Traces;
 pub use self::traces::{MAX_TRACES, Trace, TraceQuery, TraceRecord};
-use crate::clock::millis;
+use crate::clock;
 
 /// Memory limit for the logs of all subscriptions. It holds about 30 million messages if a tenth of them are
 /// accepted.
@@ -195,7 +194,7 @@ pub(crate) struct BatchRecord {
 impl BatchRecord {
     pub(crate) fn new(filters: &Arc<[FilterVersion]>) -> Self {
         Self {
-            at: millis(SystemTime::now()),
+            at: clock::now(),
             filters: Arc::clone(filters),
             runs: Vec::new(),
             outcomes: Vec::new(),
@@ -335,9 +334,7 @@ impl BatchRecord {
 fn bytes_of(failure: &Failure) -> usize {
     size_of::<Failure>()
         + match failure {
-            Failure::Failed { cause: broke, .. } | Failure::CircuitOpen { cause: broke, .. } => {
-                broke.reason.len()
-            }
+            Failure::Failed { cause, .. } | Failure::CircuitOpen { cause, .. } => cause.reason.len(),
             _ => 0,
         }
 }

@@ -274,12 +274,12 @@ impl SubscriptionSchedule {
         if self.time_slice.is_some() {
             return;
         }
-        let FilterScheduler { restricted: few, full: plenty, contenders: in_line, .. } = topic.scheduler;
+        let FilterScheduler { restricted, full, contenders, .. } = topic.scheduler;
         let uses_restricted_pool =
             topic.has_competing_traffic() && !self.lag.as_ref().is_some_and(is_falling_behind);
-        let pool = if uses_restricted_pool { few } else { plenty };
-        let _contender = Arc::clone(&in_line.0);
-        let rounds = SLOT_WAIT_FACTOR * in_line.get() as f64 / pool.n as f64;
+        let pool = if uses_restricted_pool { restricted } else { full };
+        let _contender = Arc::clone(&contenders.0);
+        let rounds = SLOT_WAIT_FACTOR * contenders.get() as f64 / pool.n as f64;
         let slot_timeout = self.last_time_slice.unwrap_or(INITIAL_TIME_SLICE).mul_f64(rounds);
         let slot = timeout(slot_timeout, Arc::clone(&pool.free).acquire_owned()).await;
         let slot = slot.ok().map(|slot| slot.expect("the semaphore is never closed"));

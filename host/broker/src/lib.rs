@@ -16,7 +16,7 @@
 //! | Layer | Modules |
 //! | --- | --- |
 //! | Basic types | `error`, `clock`, `position`, `limits`, `stats`, `internal_stats`, `metrics` |
-//! | Utilities | `rate_meter`, `failure_log`, `fault_points`, `chunk_scan` |
+//! | Utilities | `tasks`, `rate_meter`, `failure_log`, `fault_points`, `chunk_scan` |
 //! | Memory and CPU | `delivery_budget`, `non_persistent`, `decoded_cache`, `filter_scheduler`, `dry_run` |
 //! | Shared services | `retention`, `policies`, `schemas`, `offload`, `catalogue`, `decisions` |
 //! | Context | `options`, `context`, `topic_core`, `replay_source` |
@@ -53,15 +53,28 @@ pub mod retention;
 pub mod schemas;
 pub mod stats;
 pub mod subscription;
+mod tasks;
 pub mod topic;
 mod topic_core;
 
 pub use broker::{Broker, namespace_target};
 pub use catalogue::TopicInfo;
 pub use decisions::{Decision, OutcomeKind, Trace, TraceQuery, TraceRecord};
+pub use delivery_budget::{ConnectionBudget, Reservation};
+pub use error::BrokerError;
+pub use internal_stats::{InternalCursor, InternalLedger, InternalStats};
+pub use metrics::{BrokerMetrics, SubscriptionFilterStats};
 pub use offload::{OffloadOptions, OffloadPolicy, OffloadRule, OffloadStatus};
 pub use options::BrokerOptions;
+pub use policies::{PolicyScope, TopicPolicy, TopicRule};
 pub use position::{LastEntry, SeekTo, SubscriptionStart, TopicBounds};
+pub use replay_source::{Replay, ReplayBatch};
+pub use retention::{Retention, RetentionPolicy};
+pub use schemas::{MAX_DEFINITION_BYTES, TopicSchema};
+pub use stats::{
+    ClientOrigin, ConsumerStats, PausedStats, PublisherStats, SubscriptionStats, TopicStats, average_size,
+    earliest_time,
+};
 pub use subscription::{
     Ack, AckKind, BacklogAnalysis, ConsumerOptions, Deliveries, Delivery, DeliveryDiagnosis, DeliveryState,
     KeyRanges, QuarantineItem, QuarantineSelection, SubscriptionType, is_alias,
@@ -69,19 +82,6 @@ pub use subscription::{
 pub use topic::{
     AccessMode, Admission, Consumer, MAX_QUARANTINE_PAGE, PositionedEntry, Producer, ProducerOptions,
     Published, QueuedProducer, Reevaluation, Topic,
-};
-
-pub use delivery_budget::{ConnectionBudget, Reservation};
-pub use error::BrokerError;
-pub use internal_stats::{InternalCursor, InternalLedger, InternalStats};
-pub use metrics::{BrokerMetrics, SubscriptionFilterStats};
-pub use policies::{PolicyScope, TopicPolicy, TopicRule};
-pub use replay_source::{Replay, ReplayBatch};
-pub use retention::{Retention, RetentionPolicy};
-pub use schemas::{MAX_DEFINITION_BYTES, TopicSchema};
-pub use stats::{
-    ClientOrigin, ConsumerStats, PausedStats, PublisherStats, SubscriptionStats, TopicStats, average_size,
-    earliest_time,
 };
 pub use weir_filter::{
     Binding, BindingError, Bindings, Domain, Messages, NameError, NamespaceName, Row, Target, TopicName,

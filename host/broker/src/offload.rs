@@ -20,6 +20,7 @@ use weir_threshold::Status;
 use self::policy::OffloadPolicies;
 pub use self::policy::{OffloadPolicy, OffloadRule};
 use crate::error::BrokerError;
+use crate::tasks::sleep_unless_stopped;
 
 /// Offload configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,11 +112,7 @@ pub(crate) async fn clean_object_store(
     stop: CancellationToken,
 ) {
     let mut last_scan: Option<Instant> = None;
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(interval) => {}
-        }
+    while sleep_unless_stopped(interval, &stop).await {
         let Some(offloads) = offloads.upgrade() else { return };
         let is_scan_due = last_scan.is_none_or(|last_scan| last_scan.elapsed() >= scan_interval);
         let stop = stop.clone();

@@ -35,6 +35,7 @@ use crate::catalogue;
 use crate::clock::now;
 use crate::error::BrokerError;
 use crate::retention::Retention;
+use crate::tasks::blocking;
 pub use queue::{Queue, QueueEntry};
 
 /// Maximum length of a topic name in bytes. RocketMQ encodes a message's topic length in one signed byte.
@@ -210,7 +211,7 @@ impl Queues {
     /// Fails if the topic does not exist.
     pub async fn delete(self: &Arc<Self>, name: &str) -> Result<(), BrokerError> {
         let (this, name) = (Arc::clone(self), name.to_owned());
-        let deleted = tokio::task::spawn_blocking(move || {
+        let deleted = blocking("deleting a topic", move || {
             let _guard = this.change_lock.lock();
             let topic = this.topic(&name).ok_or_else(|| BrokerError::TopicNotFound(name.clone()))?;
             let ids: Vec<TopicId> = topic.queues.iter().map(|queue| queue.id()).collect();
@@ -222,9 +223,9 @@ impl Queues {
             this.topics.write().remove(&name);
             deletion.ids.iter().for_each(|id| this.offsets.remove_queue(*id));
             topic.queues.iter().for_each(|queue| queue.close());
-            Ok::<_, BrokerError>(deletion)
+            Ok(deletion)
         });
-        let deletion = deleted.await.map_err(|_panicked| BrokerError::aborted("deleting a topic"))??;
+        let deletion = deleted.await?;
         self.tasks.spawn(expiry::remove(Arc::clone(self), deletion));
         Ok(())
     }
@@ -245,8 +246,7 @@ impl Queues {
             return Ok(topic);
         }
         let (this, name) = (Arc::clone(self), name.to_owned());
-        let created = tokio::task::spawn_blocking(move || this.create_blocking(&name, queues)).await;
-        created.map_err(|_panicked| BrokerError::aborted("creating a topic"))?
+        blocking("creating a topic", move || this.create_blocking(&name, queues)).await
     }
 
     fn create_blocking(&self, name: &str, queues: u32) -> Result<Arc<QueueTopic>, BrokerError> {

@@ -17,6 +17,7 @@ use crate::catalogue::{PendingDeletion, complete_deletion};
 use crate::error::BrokerError;
 use crate::failure_log::FailureSource;
 use crate::subscription::properties::delete_properties;
+use crate::tasks::{blocking, sleep_unless_stopped};
 use crate::topic::admission::delete_producer_state;
 
 /// Delay before a retry after a store failure.
@@ -84,9 +85,8 @@ impl RemovalTask {
                              minute)"
                     );
                 }
-                tokio::select! {
-                    () = self.stop.cancelled() => return,
-                    () = tokio::time::sleep(RETRY_DELAY) => {}
+                if !sleep_unless_stopped(RETRY_DELAY, &self.stop).await {
+                    return;
                 }
             }
             if let Some(summary) = failure_tracker.record_success() {
@@ -112,9 +112,7 @@ impl RemovalTask {
             tracing::debug!(topic = deletion.name, "removed the data of a deleted topic");
             Ok(())
         };
-        tokio::task::spawn_blocking(work)
-            .await
-            .map_err(|_panicked| BrokerError::aborted("removing a deleted topic"))?
+        blocking("removing a deleted topic", work).await
     }
 }
 

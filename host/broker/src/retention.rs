@@ -1,8 +1,8 @@
 //! Ledger retention: decides which ledgers of a topic are still needed.
 //!
 //! A ledger is deleted when every subscription has acknowledged all its messages, none of them is
-//! quarantined, and the retention policy does not retain it. The open ledger is never deleted. `broker/maintenance.rs`
-//! checks the loaded topics periodically.
+//! quarantined, and the retention policy does not retain it. The open ledger is never deleted.
+//! `broker/maintenance.rs` checks the loaded topics periodically.
 
 use std::time::Duration;
 

@@ -21,6 +21,7 @@ use crate::filter_scheduler::{SchedulingContext, TopicSchedule};
 use crate::non_persistent::NonPersistentLog;
 use crate::position::{LastEntry, SeekTo, SubscriptionStart, TopicBounds, before, next};
 use crate::rate_meter::RateMeter;
+use crate::tasks::blocking;
 
 /// The part of a topic that its subscriptions use.
 pub(crate) struct TopicCore {
@@ -130,8 +131,7 @@ impl TopicCore {
         work: impl FnOnce(&Arc<Self>) -> Result<T, BrokerError> + Send + 'static,
     ) -> Result<T, BrokerError> {
         let core = Arc::clone(self);
-        let done = tokio::task::spawn_blocking(move || work(&core)).await;
-        done.map_err(|_panicked| BrokerError::aborted(operation))?
+        blocking(operation, move || work(&core)).await
     }
 
     pub(crate) async fn bounds(self: &Arc<Self>) -> Result<Option<TopicBounds>, BrokerError> {

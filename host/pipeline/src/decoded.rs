@@ -30,8 +30,8 @@ impl SharedBatch {
         Self { view: SharedView::new(decoded.len()), decoded, topic, stored_bytes }
     }
 
-    /// Returns an approximate upper bound of the memory used by the stored bytes, the decompressed bytes and the
-    /// view.
+    /// Returns an approximate upper bound of the memory used by the stored bytes, the decompressed bytes and
+    /// the view.
     pub fn max_bytes(&self) -> usize {
         let decompressed = self.decoded.decompressed_bytes();
         self.stored_bytes + decompressed + self.view.max_bytes(decompressed)

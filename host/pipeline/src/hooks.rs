@@ -10,8 +10,8 @@ use crate::decoder::{DecodeError, EntryDecoder};
 use crate::selection::Selection;
 use crate::task::EntryTask;
 
-/// Supplies decoded entries to a [`Job`](crate::Job), and observes its outcomes. All methods run on the filter
-/// worker's thread.
+/// Supplies decoded entries to a [`Job`](crate::Job), and observes its outcomes. All methods run on the
+/// filter worker's thread.
 pub trait Hooks {
     /// The type by which the caller identifies an entry.
     type Tag;
@@ -55,7 +55,7 @@ pub trait Hooks {
     ) {
     }
 
-    /// Receives the verdicts of the filters that have a shadow-mode candidate, with the entries that they refer
-    /// to.
+    /// Receives the verdicts of the filters that have a shadow-mode candidate, with the entries that they
+    /// refer to.
     fn on_shadow_batches(&mut self, _batches: Vec<ShadowBatch>, _entries: &[Selection<Self::Tag>]) {}
 }

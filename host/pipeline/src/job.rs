@@ -137,7 +137,8 @@ impl<'a, H: Hooks> Job<'a, H> {
         self.batch
     }
 
-    /// Evaluates an entry as a probe; see [`Worker::evaluate_probe`]. An entry that cannot be decoded is ignored.
+    /// Evaluates an entry as a probe; see [`Worker::evaluate_probe`]. An entry that cannot be decoded is
+    /// ignored.
     pub fn probe(self, chain: &Pinned, task: &EntryTask<H::Tag>) {
         let Ok(decoded) = self.hooks.decode(self.decoder, task) else { return };
         if decoded.check_fields_readable(chain.reads()).is_err() {
@@ -198,8 +199,8 @@ impl<'a, H: Hooks> Job<'a, H> {
         SelectedMessages::of(task, decoded, self.decoder)
     }
 
-    /// Prepares messages that need no evaluation. An entry that cannot be reduced is sent whole: that duplicates
-    /// some messages, whereas skipping it would lose some.
+    /// Prepares messages that need no evaluation. An entry that cannot be reduced is sent whole: that
+    /// duplicates some messages, whereas skipping it would lose some.
     fn deliver(&mut self, task: EntryTask<H::Tag>) {
         let accepted = task.action.indexes();
         let outbound = match task.is_sendable_as_stored() {
@@ -361,8 +362,8 @@ impl<'a, H: Hooks> Job<'a, H> {
         }
     }
 
-    /// Handles an entry that cannot be decoded or rewritten. It is delivered or withheld according to the failure
-    /// policy, but never discarded.
+    /// Handles an entry that cannot be decoded or rewritten. It is delivered or withheld according to the
+    /// failure policy, but never discarded.
     fn handle_unreadable(&mut self, chain: &Pinned, task: EntryTask<H::Tag>, error: &DecodeError) {
         let is_delivered = match chain.on_failure() {
             OnFailure::Deliver => true,

@@ -1,5 +1,5 @@
-//! Outbound entries: the bytes that consumers receive for an entry, which are the stored entry, a masked batch
-//! or a rewritten batch.
+//! Outbound entries: the bytes that consumers receive, which are the stored entry, a masked
+//! batch or a rewritten batch.
 
 use std::sync::Arc;
 
@@ -21,7 +21,8 @@ pub enum PartialBatches {
     },
 }
 
-/// The forms in which an entry is prepared. With neither, the stored entry is sent with an `ack_set`, as Pulsar does.
+/// The forms in which an entry is prepared. With neither, the stored entry is sent with an `ack_set`, as
+/// Pulsar does.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BatchForms {
     /// Whether a consumer needs the masked batch.

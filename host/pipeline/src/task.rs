@@ -93,8 +93,8 @@ pub enum WithholdCause {
 }
 
 impl<T> EntryTask<T> {
-    /// Creates a task for a complete entry, without a target consumer. Until `forms` is set, a partly accepted
-    /// batch is sent as stored, with an `ack_set`.
+    /// Creates a task for a complete entry, without a target consumer. Until `forms` is set, a partly
+    /// accepted batch is sent as stored, with an `ack_set`.
     pub fn new(tag: T, bytes: Bytes, messages: u32, action: TaskAction) -> Self {
         Self {
             tag,

@@ -1,8 +1,8 @@
 //! Pipeline tests with a real filter chain, and no broker.
 //!
 //! An entry is its messages' texts joined by commas. `sealed` cannot be decoded, and a batch that contains
-//! `fixed` cannot be rewritten. The filter decides by the text: it rejects `no`, reschedules `later`, fails on
-//! `bad`, takes 10 ms for `slow`, and accepts all others.
+//! `fixed` cannot be rewritten. The filter decides by the text: it rejects `no`, reschedules `later`, fails
+//! on `bad`, takes 10 ms for `slow`, and accepts all others.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use weir_filter::TopicName;
 
 use super::BrokerInner;
+use crate::tasks::sleep_unless_stopped;
 use crate::topic::Topic;
 
 /// Interval between checks. A topic that is inactive at two consecutive checks is deleted. Pulsar:
@@ -18,11 +19,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Periodically deletes inactive topics, until `stop` is cancelled or the broker is dropped.
 pub(super) async fn check_periodically(broker: Weak<BrokerInner>, stop: CancellationToken) {
     let mut inactive = BTreeSet::new();
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(CHECK_INTERVAL) => {}
-        }
+    while sleep_unless_stopped(CHECK_INTERVAL, &stop).await {
         let Some(broker) = broker.upgrade() else { return };
         let work = move || {
             broker.delete_inactive_topics(&mut inactive);

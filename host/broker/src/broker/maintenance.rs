@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use super::BrokerInner;
 use crate::clock::now;
 use crate::retention::Retention;
+use crate::tasks::sleep_unless_stopped;
 
 /// Pulsar: `statsUpdateFrequencyInSecs`, 60 s.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
@@ -19,11 +20,7 @@ pub(super) async fn maintain_loaded_topics(
     retention: Retention,
     stop: CancellationToken,
 ) {
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(retention.check) => {}
-        }
+    while sleep_unless_stopped(retention.check, &stop).await {
         let Some(topics) = broker.upgrade().map(|broker| broker.loaded(None)) else { return };
         let stop = stop.clone();
         let work = move || {
@@ -49,11 +46,7 @@ pub(super) async fn maintain_loaded_topics(
 /// Samples the rates of all loaded topics periodically, until `stop` is cancelled or the broker is dropped.
 pub(super) async fn sample_rates(broker: Weak<BrokerInner>, stop: CancellationToken) {
     let mut sampled_at = Instant::now();
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(SAMPLE_INTERVAL) => {}
-        }
+    while sleep_unless_stopped(SAMPLE_INTERVAL, &stop).await {
         let Some(broker) = broker.upgrade() else { return };
         let elapsed = sampled_at.elapsed();
         sampled_at = Instant::now();

@@ -14,6 +14,7 @@ use crate::error::BrokerError;
 use crate::offload::policy::{OffloadPolicy, OffloadRule};
 use crate::offload::{OffloadStatus, clean_object_store};
 use crate::policies::PolicyScope;
+use crate::tasks::blocking;
 use crate::topic::Topic;
 
 impl Broker {
@@ -64,9 +65,7 @@ impl Broker {
             let policies = broker.context().offloads.policies.table();
             policies.change(&scope, || broker.check_exists(&scope), change)
         };
-        tokio::task::spawn_blocking(work)
-            .await
-            .map_err(|_panicked| BrokerError::aborted("a policy change"))??;
+        blocking("a policy change", work).await?;
         if self.context().offloads.store.address().is_some() {
             self.loaded().iter().for_each(Topic::schedule_auto_offload);
         }

@@ -7,6 +7,7 @@ use weir_filter::TopicName;
 use super::Broker;
 use crate::error::BrokerError;
 use crate::policies::{PolicyScope, TopicPolicy, TopicRule};
+use crate::tasks::blocking;
 
 impl Broker {
     /// Returns the policy of a namespace or topic, which is empty if none is set.
@@ -39,9 +40,7 @@ impl Broker {
             // If this fails, the topic's next maintenance applies the policy.
             broker.loaded().iter().try_for_each(|topic| topic.apply_policies())
         };
-        tokio::task::spawn_blocking(work)
-            .await
-            .map_err(|_panicked| BrokerError::aborted("a policy change"))?
+        blocking("a policy change", work).await
     }
 
     pub(crate) fn check_exists(&self, scope: &PolicyScope) -> Result<(), BrokerError> {

@@ -8,6 +8,7 @@ use weir_schema::Schema;
 use super::Broker;
 use crate::error::BrokerError;
 use crate::schemas::TopicSchema;
+use crate::tasks::blocking;
 
 impl Broker {
     async fn with_schemas<T: Send + 'static>(
@@ -15,8 +16,7 @@ impl Broker {
         work: impl FnOnce(&Self) -> Result<T, BrokerError> + Send + 'static,
     ) -> Result<T, BrokerError> {
         let broker = Arc::clone(self);
-        let work = tokio::task::spawn_blocking(move || work(&broker)).await;
-        work.map_err(|_panicked| BrokerError::aborted("a schema operation"))?
+        blocking("a schema operation", move || work(&broker)).await
     }
 
     /// Returns a topic's schemas, oldest first. The list is empty if the topic does not exist.

@@ -15,6 +15,7 @@ use weir_store::{RolloverCondition, TopicId};
 use super::BrokerInner;
 use crate::clock::now;
 use crate::error::BrokerError;
+use crate::tasks::{blocking, sleep_unless_stopped};
 use crate::topic::Topic;
 
 /// The pause between passes is at least this multiple of the last pass's duration, so the interval grows
@@ -26,12 +27,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(3600);
 
 /// Runs maintenance passes until `stop` is cancelled or the broker is dropped.
 pub(super) async fn run_maintenance(broker: Weak<BrokerInner>, interval: Duration, stop: CancellationToken) {
-    let mut last_duration = Duration::ZERO;
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(interval.max((last_duration * PAUSE_FACTOR).min(MAX_PAUSE))) => {}
-        }
+    let mut pause = interval;
+    while sleep_unless_stopped(pause, &stop).await {
         let started = Instant::now();
         match run_pass(&broker, &stop).await {
             None => return,
@@ -40,7 +37,7 @@ pub(super) async fn run_maintenance(broker: Weak<BrokerInner>, interval: Duratio
                 tracing::warn!(%error, "maintenance of unloaded topics failed; will retry");
             }
         }
-        last_duration = started.elapsed();
+        pause = interval.max((started.elapsed() * PAUSE_FACTOR).min(MAX_PAUSE));
     }
 }
 
@@ -101,8 +98,7 @@ async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce(&BrokerInner) -> Result<T, BrokerError> + Send + 'static,
 ) -> Option<Result<T, BrokerError>> {
     let inner = broker.upgrade()?;
-    let done = tokio::task::spawn_blocking(move || work(&inner)).await;
-    Some(done.unwrap_or_else(|_panicked| Err(BrokerError::aborted("topic maintenance"))))
+    Some(blocking("topic maintenance", move || work(&inner)).await)
 }
 
 impl BrokerInner {

@@ -10,14 +10,14 @@
 //! entry between the chunks.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use weir_pipeline::{FollowingChunks, MessageHash};
 use weir_store::{Position, StoredEntry};
 
 use super::Subscription;
 use crate::chunk_scan::{MAX_ASSEMBLED_BYTES, scan_for_chunks};
-use crate::clock::millis;
+use crate::clock;
 use crate::error::BrokerError;
 use crate::limits::{MAX_READ_BYTES, MAX_READ_ENTRIES};
 
@@ -81,8 +81,8 @@ impl Subscription {
         }
         let since = *incomplete.entry(first.position).or_insert_with(Instant::now);
         let published = self.topic.context.decoder.publish_time(&first.bytes).unwrap_or(0);
-        let is_abandoned = since.elapsed() >= INCOMPLETE_TIMEOUT
-            || published + ABANDONED_AGE_MILLIS < millis(SystemTime::now());
+        let is_abandoned =
+            since.elapsed() >= INCOMPLETE_TIMEOUT || published + ABANDONED_AGE_MILLIS < clock::now();
         Ok(if is_abandoned {
             FollowingChunks::Missing("the producer did not send all chunks of the message")
         } else {

@@ -12,6 +12,7 @@ use crate::error::BrokerError;
 use crate::failure_log::FailureSource;
 use crate::fault_points::FaultPoint;
 use crate::position::SeekTarget;
+use crate::tasks::{blocking, sleep_unless_stopped};
 
 /// Minimum time between cursor writes. Acknowledgements that arrive in between share one write; the first one
 /// after an idle period is written immediately.
@@ -64,7 +65,7 @@ pub(crate) async fn run_writer(subscription: Arc<Subscription>) {
                     }
                     subscription.written.send_modify(|state| state.failed = Some((version, error)));
                     subscription.dirty.notify_one();
-                    pause(&subscription, RETRY_DELAY, stopping).await;
+                    sleep_unless_stopped(RETRY_DELAY, &subscription.stop).await;
                 }
             }
         }
@@ -72,17 +73,7 @@ pub(crate) async fn run_writer(subscription: Arc<Subscription>) {
             subscription.written.send_modify(|state| state.ended = true);
             return;
         }
-        pause(&subscription, WRITE_INTERVAL, stopping).await;
-    }
-}
-
-async fn pause(subscription: &Subscription, duration: Duration, stopping: bool) {
-    if stopping {
-        return;
-    }
-    tokio::select! {
-        () = tokio::time::sleep(duration) => {}
-        () = subscription.stop.cancelled() => {}
+        sleep_unless_stopped(WRITE_INTERVAL, &subscription.stop).await;
     }
 }
 
@@ -159,8 +150,7 @@ pub(crate) async fn move_to(subscription: Arc<Subscription>, target: SeekTarget)
         subscription.dirty.notify_one();
         done
     };
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|_panicked| BrokerError::aborted("a seek"))?
+    blocking("a seek", work).await
 }
 
 impl Subscription {

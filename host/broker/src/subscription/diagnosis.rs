@@ -1,8 +1,6 @@
 //! Delivery diagnosis: reports a message's state on a subscription, and the filter decisions about it.
 
 use std::fmt;
-use std::sync::Arc;
-use std::time::SystemTime;
 
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -10,11 +8,11 @@ use weir_filter::ClassName;
 use weir_store::{MessagePosition, Position, QuarantineRow, StoredEntry};
 
 use super::Subscription;
-use super::dispatch_state::message_status::MessageStatus;
+use super::dispatch_state::message_status::{MessageStatus, SubscriptionStatus};
 use super::dispatch_state::read_progress::StartReason;
 use super::part::is_alias;
-use crate::clock::millis;
-use crate::decisions::{Decision, DecisionLog, OutcomeKind};
+use crate::clock;
+use crate::decisions::{Decision, OutcomeKind};
 use crate::error::BrokerError;
 use crate::position::before;
 use crate::stats::PausedStats;
@@ -139,7 +137,7 @@ impl DeliveryState {
 impl fmt::Display for DeliveryState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let when = |until: &u64, consumers: &usize| {
-            let remaining = until.saturating_sub(millis(SystemTime::now()));
+            let remaining = until.saturating_sub(clock::now());
             let then = if remaining == 0 {
                 "immediately".to_owned()
             } else {
@@ -236,52 +234,48 @@ impl Subscription {
         let index = self.resolve_index(position, entry.as_ref(), index)?;
         let location = MessagePosition { position, index };
         let row = self.quarantine_row(location)?;
-        let (status, subscription_status) = {
+        let (status, SubscriptionStatus { paused, consumers, available_consumers, is_filtered }) = {
             let dispatch_state = self.lock_refreshed_state();
             (dispatch_state.message_status(location, Instant::now()), dispatch_state.subscription_status())
         };
-        let log = self.decision_log();
+        let log = self.decision_log.get();
         let decisions = log.map_or_else(Vec::new, |log| log.find(location, MAX_DECISIONS));
         let last_outcome = decisions.first().map(|decision| decision.outcome);
         let done = match last_outcome {
             Some(OutcomeKind::Rejected) => DeliveryState::Rejected,
             Some(OutcomeKind::Discarded) => DeliveryState::Discarded,
             Some(OutcomeKind::Accepted | OutcomeKind::Delivered) => DeliveryState::Acknowledged,
-            None if !subscription_status.is_filtered => DeliveryState::Acknowledged,
+            None if !is_filtered => DeliveryState::Acknowledged,
             _ => DeliveryState::Completed,
         };
         let state = match (row, status) {
             (Some(row), _) => DeliveryState::Quarantined(row),
             (_, MessageStatus::BeforeStart(_)) if last_outcome.is_some() => done,
-            (_, MessageStatus::Done) => done,
+            (_, MessageStatus::Done | MessageStatus::BeforeStart(StartReason::Resumed)) => done,
             (_, MessageStatus::BeforeStart(StartReason::Created)) => DeliveryState::BeforeInitialPosition,
             (_, MessageStatus::BeforeStart(StartReason::Seek)) => DeliveryState::SkippedBySeek,
-            (_, MessageStatus::BeforeStart(StartReason::Resumed)) => done,
             (_, MessageStatus::Dispatched { consumer, times }) => {
                 DeliveryState::Dispatched { consumer, times }
             }
             (_, MessageStatus::Withheld { until, times }) => {
-                DeliveryState::Withheld { until, times, consumers: subscription_status.consumers }
+                DeliveryState::Withheld { until, times, consumers }
             }
             (_, MessageStatus::Rescheduled { until }) => match self.delayed_until(entry.as_ref()) {
-                Some(until) => DeliveryState::Delayed { until, consumers: subscription_status.consumers },
-                None => DeliveryState::Rescheduled { until, consumers: subscription_status.consumers },
+                Some(until) => DeliveryState::Delayed { until, consumers },
+                None => DeliveryState::Rescheduled { until, consumers },
             },
             (_, MessageStatus::BlockedByKey(first)) => DeliveryState::BlockedByKey(first),
             (_, MessageStatus::Evaluating) => DeliveryState::Evaluating,
-            (_, MessageStatus::Prepared) => {
-                DeliveryState::AwaitingConsumer { consumers: subscription_status.consumers }
+            (_, MessageStatus::Ready | MessageStatus::Unread) if paused.is_some() => {
+                DeliveryState::Paused(paused.unwrap_or_default())
             }
-            (_, MessageStatus::Ready | MessageStatus::Unread) if subscription_status.paused.is_some() => {
-                DeliveryState::Paused(subscription_status.paused.unwrap_or_default())
-            }
-            (_, MessageStatus::Ready) => {
-                DeliveryState::AwaitingConsumer { consumers: subscription_status.consumers }
+            (_, MessageStatus::Ready | MessageStatus::Prepared) => {
+                DeliveryState::AwaitingConsumer { consumers }
             }
             (_, MessageStatus::Unread) => DeliveryState::Unread {
                 before: self.unread_before(position)?,
-                consumers: subscription_status.consumers,
-                available_consumers: subscription_status.available_consumers,
+                consumers,
+                available_consumers,
             },
         };
         let oldest_decision_at = log.and_then(|log| log.oldest_time());
@@ -371,7 +365,7 @@ impl Subscription {
     /// Returns the entry's delivery time, if it is in the future.
     fn delayed_until(&self, entry: Option<&StoredEntry>) -> Option<u64> {
         let at = self.topic.context.decoder.delivery_metadata(&entry?.bytes).deliver_at?;
-        (at > millis(SystemTime::now())).then_some(at)
+        (at > clock::now()).then_some(at)
     }
 
     /// Returns the number of unread messages before `position`.
@@ -380,9 +374,5 @@ impl Subscription {
         let count = |after| self.topic.log.count_after(self.topic.id, after);
         let (all, from) = (count(frontier)?, count(before(position))?);
         Ok(all.messages.saturating_sub(from.messages))
-    }
-
-    fn decision_log(&self) -> Option<&Arc<DecisionLog>> {
-        self.decision_log.get()
     }
 }

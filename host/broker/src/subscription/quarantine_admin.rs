@@ -4,6 +4,7 @@ use bytes::Bytes;
 use weir_store::{MessagePosition, Position, QuarantineRow, StoreError};
 
 use super::Subscription;
+use super::quarantine_state::QuarantineRows;
 use crate::error::BrokerError;
 use crate::position::before;
 
@@ -27,8 +28,6 @@ pub enum QuarantineSelection {
     /// The listed messages. An entry without a batch index selects all of its quarantined messages.
     Messages(Vec<(Position, Option<u32>)>),
 }
-
-type Rows = Vec<(MessagePosition, QuarantineRow)>;
 
 impl Subscription {
     /// Returns the position up to which entries may be deleted, because all are acknowledged and none is
@@ -116,7 +115,7 @@ impl Subscription {
                 }
             }
             QuarantineSelection::Messages(selected) => {
-                let mut rows = Rows::new();
+                let mut rows = Vec::new();
                 for (position, index) in selected {
                     rows.extend(self.entry_rows(*position, *index)?);
                 }
@@ -134,7 +133,11 @@ impl Subscription {
     }
 
     /// Reads a page of rows, including pending changes. The caller must hold `deleted`.
-    fn rows_after(&self, after: Option<MessagePosition>, limit: usize) -> Result<Rows, BrokerError> {
+    fn rows_after(
+        &self,
+        after: Option<MessagePosition>,
+        limit: usize,
+    ) -> Result<QuarantineRows, BrokerError> {
         let (records, topic) = (&self.topic.context.records, self.topic.id);
         let mut from = after;
         loop {
@@ -150,7 +153,7 @@ impl Subscription {
     }
 
     /// Reads the rows of one entry, and fails if there are none. The caller must hold `deleted`.
-    fn entry_rows(&self, position: Position, index: Option<u32>) -> Result<Rows, BrokerError> {
+    fn entry_rows(&self, position: Position, index: Option<u32>) -> Result<QuarantineRows, BrokerError> {
         let read = self.topic.context.records.rows_of_entry(self.topic.id, &self.name, position)?;
         let mut rows = self.state.lock().quarantine().overlay_entry(read, position);
         rows.retain(|(location, _)| index.is_none_or(|index| index == location.index));
@@ -165,6 +168,6 @@ impl Subscription {
     }
 }
 
-fn with_entry_sizes(rows: Rows) -> Vec<(MessagePosition, u32)> {
+fn with_entry_sizes(rows: QuarantineRows) -> Vec<(MessagePosition, u32)> {
     rows.into_iter().map(|(location, row)| (location, row.messages)).collect()
 }

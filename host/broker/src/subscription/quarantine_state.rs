@@ -72,6 +72,9 @@ pub(crate) fn quarantine_row(
     row
 }
 
+/// Quarantine rows, in order.
+pub(crate) type QuarantineRows = Vec<(MessagePosition, QuarantineRow)>;
+
 /// The number of quarantine rows, and their unpersisted changes.
 #[derive(Debug, Default)]
 pub(crate) struct QuarantineState {
@@ -124,40 +127,21 @@ impl QuarantineState {
     /// Applies the pending changes to a page of at most `limit` rows that was read from disk after `after`.
     pub(crate) fn overlay(
         &self,
-        read: Vec<(MessagePosition, QuarantineRow)>,
+        read: QuarantineRows,
         after: Option<MessagePosition>,
         limit: usize,
-    ) -> Vec<(MessagePosition, QuarantineRow)> {
+    ) -> QuarantineRows {
         // Rows after the end of a full page were not read, so ignore the changes there.
         let end = read.last().filter(|_| read.len() >= limit).map(|(last, _)| *last);
-        let mut rows: BTreeMap<MessagePosition, QuarantineRow> = read.into_iter().collect();
-        for (location, (_, row)) in &self.changes {
-            if Some(*location) <= after || end.is_some_and(|end| *location > end) {
-                continue;
-            }
-            match row {
-                Some(row) => rows.insert(*location, row.clone()),
-                None => rows.remove(location),
-            };
-        }
-        rows.into_iter().collect()
+        let is_in_page =
+            |location: MessagePosition| Some(location) > after && end.is_none_or(|end| location <= end);
+        apply_changes(read, self.changes.iter().filter(|(location, _)| is_in_page(**location)))
     }
 
     /// Applies the pending changes to the rows of one entry.
-    pub(crate) fn overlay_entry(
-        &self,
-        read: Vec<(MessagePosition, QuarantineRow)>,
-        position: Position,
-    ) -> Vec<(MessagePosition, QuarantineRow)> {
-        let mut rows: BTreeMap<MessagePosition, QuarantineRow> = read.into_iter().collect();
+    pub(crate) fn overlay_entry(&self, read: QuarantineRows, position: Position) -> QuarantineRows {
         let [first, last] = [0, u32::MAX].map(|index| MessagePosition { position, index });
-        for (location, (_, row)) in self.changes.range(first..=last) {
-            match row {
-                Some(row) => rows.insert(*location, row.clone()),
-                None => rows.remove(location),
-            };
-        }
-        rows.into_iter().collect()
+        apply_changes(read, self.changes.range(first..=last))
     }
 
     /// Handles a seek to `target`: messages from there onwards leave quarantine and are delivered again.
@@ -176,4 +160,18 @@ impl QuarantineState {
             self.changes.insert(location, (version, None));
         }
     }
+}
+
+fn apply_changes<'a>(
+    read: QuarantineRows,
+    changes: impl Iterator<Item = (&'a MessagePosition, &'a (u64, Option<QuarantineRow>))>,
+) -> QuarantineRows {
+    let mut rows: BTreeMap<_, _> = read.into_iter().collect();
+    for (location, (_, row)) in changes {
+        match row {
+            Some(row) => rows.insert(*location, row.clone()),
+            None => rows.remove(location),
+        };
+    }
+    rows.into_iter().collect()
 }

@@ -85,7 +85,8 @@ impl Consumer {
         self.subscription.wake_dispatcher();
     }
 
-    /// Requests redelivery of all unacknowledged entries under a new [epoch](crate::Delivery::consumer_epoch).
+    /// Requests redelivery of all unacknowledged entries under a new
+    /// [epoch](crate::Delivery::consumer_epoch).
     pub fn begin_epoch(&self, epoch: u64) {
         self.subscription.state.lock().begin_epoch(self.id, epoch);
         self.subscription.wake_dispatcher();

@@ -67,13 +67,13 @@ impl Topic {
             let producers = &state.producers;
             let publishers: Vec<_> = producers.connected.values().map(|producer| producer.stats()).collect();
             let (waiting, epoch) = (producers.waiting() as u64, producers.epoch());
-            let before = [&self.core.messages_out_by_removed, &self.core.bytes_out_by_removed];
+            let removed = [&self.core.messages_out_by_removed, &self.core.bytes_out_by_removed];
             (
                 publishers,
                 waiting,
                 epoch,
                 state.subscriptions.clone(),
-                before.map(|sent| sent.load(Ordering::Relaxed)),
+                removed.map(|sent| sent.load(Ordering::Relaxed)),
             )
         };
         let count = move |core: &Arc<TopicCore>| {

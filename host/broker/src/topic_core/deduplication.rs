@@ -89,40 +89,34 @@ struct DeduplicationSnapshot {
 impl DeduplicationState {
     fn store(&mut self, producer: String, last: u64) {
         self.clock += 1;
-        let producer_sequence = self.producers.entry(producer).or_default();
-        producer_sequence.last = producer_sequence.last.max(Some(last));
-        producer_sequence.last_active = self.clock;
+        let tracked = self.producers.entry(producer).or_default();
+        tracked.last = tracked.last.max(Some(last));
+        tracked.last_active = self.clock;
         if self.producers.len() > MAX_TRACKED_PRODUCERS + MAX_TRACKED_PRODUCERS / 10 {
             self.evict_oldest();
         }
     }
 
     fn evict_oldest(&mut self) {
-        let mut times: Vec<u64> =
-            self.producers.values().map(|producer_sequence| producer_sequence.last_active).collect();
+        let mut times: Vec<u64> = self.producers.values().map(|tracked| tracked.last_active).collect();
         times.sort_unstable();
         let cutoff = times[times.len() - MAX_TRACKED_PRODUCERS];
-        self.producers.retain(|_, producer_sequence| {
-            producer_sequence.last_active >= cutoff || producer_sequence.in_flight > 0
-        });
+        self.producers.retain(|_, tracked| tracked.last_active >= cutoff || tracked.in_flight > 0);
     }
 
     /// Replaces `state` with `self`, preserving the in-flight counts, because those appends will still
     /// complete and are waited for.
     fn replace(mut self, state: &mut Self) {
-        for (name, producer_sequence) in std::mem::take(&mut state.producers) {
-            if producer_sequence.in_flight > 0 {
-                self.producers.entry(name).or_default().in_flight = producer_sequence.in_flight;
+        for (name, tracked) in std::mem::take(&mut state.producers) {
+            if tracked.in_flight > 0 {
+                self.producers.entry(name).or_default().in_flight = tracked.in_flight;
             }
         }
         *state = self;
     }
 
     fn snapshot(&self) -> DeduplicationSnapshot {
-        let last = self
-            .producers
-            .iter()
-            .filter_map(|(name, producer_sequence)| Some((name.clone(), producer_sequence.last?)));
+        let last = self.producers.iter().filter_map(|(name, tracked)| Some((name.clone(), tracked.last?)));
         DeduplicationSnapshot { up_to: self.up_to, last: last.collect() }
     }
 }
@@ -145,10 +139,10 @@ impl Deduplicator {
     pub(crate) fn begin_append(&self, producer: &str) {
         let mut state = self.state.lock();
         match state.producers.get_mut(producer) {
-            Some(producer_sequence) => producer_sequence.in_flight += 1,
+            Some(tracked) => tracked.in_flight += 1,
             None => {
-                let producer_sequence = ProducerSequence { in_flight: 1, ..ProducerSequence::default() };
-                state.producers.insert(producer.to_owned(), producer_sequence);
+                let tracked = ProducerSequence { in_flight: 1, ..ProducerSequence::default() };
+                state.producers.insert(producer.to_owned(), tracked);
             }
         }
     }
@@ -171,9 +165,9 @@ impl Deduplicator {
                 self.snapshot_due.notify_one();
             }
         }
-        if let Some(producer_sequence) = state.producers.get_mut(producer) {
-            producer_sequence.in_flight = producer_sequence.in_flight.saturating_sub(1);
-            if producer_sequence.in_flight == 0 {
+        if let Some(tracked) = state.producers.get_mut(producer) {
+            tracked.in_flight = tracked.in_flight.saturating_sub(1);
+            if tracked.in_flight == 0 {
                 self.settled.notify_waiters();
             }
         }

@@ -1,10 +1,14 @@
 //! One round of the dispatcher: reads a batch, plans its tasks, has them evaluated, and applies the results.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_filter::{Chain, Field, Panicked, PauseReason, Paused, Pinned, Worker};
-use weir_pipeline::{BatchResult, EntryHandle, EvaluationPurpose, FollowingChunks, TaskAction, WaitReason};
+use weir_pipeline::{
+    BatchResult, DecodedMessages, EntryHandle, EvaluationPurpose, FollowingChunks, TaskAction, WaitReason,
+};
 use weir_store::{Position, StoredEntry};
 
 use super::DispatcherState;
@@ -70,7 +74,7 @@ pub(super) async fn dispatch_batch(
         chain.as_ref().is_some_and(|chain| chain.reads().iter().any(predicate))
     };
     let reevaluates = reads(Field::is_per_attempt);
-    let (mut tasks, parts, precomputed) = {
+    let (mut tasks, parts, mut precomputed) = {
         let mut state = subscription.state.lock();
         if state.epoch() != epoch {
             return Ok(());
@@ -112,37 +116,7 @@ pub(super) async fn dispatch_batch(
             subscription.stop.run_until_cancelled(dispatcher.schedule.before_evaluation(topic)).await;
         }
     }
-    let needs_evaluation = |task: &EntryTask| matches!(task.action, TaskAction::Evaluate(_));
-    let is_delayed =
-        |task: &mut EntryTask| delays.contains_key(&task.tag.part.position) && needs_evaluation(task);
-    let ChunkLookup { by_position: mut following_chunks, retry_delay: chunk_retry_delay } = following_chunks;
-    let is_incomplete = |task: &mut EntryTask| {
-        matches!(following_chunks.get(&task.tag.part.position), Some(FollowingChunks::Incomplete))
-            && needs_evaluation(task)
-    };
-    let wait = WaitReason::NotEvaluated(chunk_retry_delay);
-    let mut unfinished: Vec<TaskResult> =
-        tasks.extract_if(.., is_incomplete).map(|task| task.wait(&wait)).collect();
-    let is_superseded = |task: &mut EntryTask| {
-        matches!(following_chunks.get(&task.tag.part.position), Some(FollowingChunks::Superseded))
-            && needs_evaluation(task)
-    };
-    unfinished.extend(tasks.extract_if(.., is_superseded).map(EntryTask::reject));
-    let mut decoded = decoded.into_iter().peekable();
-    for task in &mut tasks {
-        let position = task.tag.part.position;
-        task.chunks = following_chunks.remove(&position).unwrap_or_default();
-        while decoded.next_if(|(other, _)| *other < position).is_some() {}
-        task.decoded = decoded.next_if(|(other, _)| *other == position).map(|(_, it)| EntryHandle::Owned(it));
-    }
-    let delayed: Vec<TaskResult> = tasks
-        .extract_if(.., is_delayed)
-        .map(|mut task| {
-            task.tag.is_delayed = true;
-            let delay = delays[&task.tag.part.position];
-            task.wait(&WaitReason::Delayed(delay))
-        })
-        .collect();
+    precomputed.extend(attach_read_data(&mut tasks, decoded, following_chunks, &delays));
     let nothing_to_decode = chain.is_none() && tasks.iter().all(EntryTask::is_sendable_as_stored);
     let batch = if tasks.is_empty() || nothing_to_decode {
         EvaluatedBatch::of(tasks.into_iter().map(EntryTask::accept).collect())
@@ -173,7 +147,7 @@ pub(super) async fn dispatch_batch(
     };
     let EvaluatedBatch { mut result, records, shadow_batches, elapsed } = batch;
     dispatcher.schedule.record_evaluation(result.evaluated.len(), elapsed);
-    result.evaluated.extend(delayed.into_iter().chain(unfinished).chain(precomputed));
+    result.evaluated.extend(precomputed);
     // Record decisions before delivery, so that a consumer which sees a gap can already diagnose it.
     subscription.record_decisions(records);
     apply_batch(subscription, epoch, result, &parts, read_to, &mut reservation);
@@ -185,6 +159,35 @@ pub(super) async fn dispatch_batch(
     cursor::persist_before_sending(subscription)
         .await
         .inspect_err(|_| subscription.state.lock().drop_prepared())
+}
+
+/// Gives each task its decoded entry and following chunks. Removes the tasks that cannot be evaluated now,
+/// and returns their results.
+fn attach_read_data(
+    tasks: &mut Vec<EntryTask>,
+    decoded: Vec<(Position, Box<dyn DecodedMessages>)>,
+    mut chunks: ChunkLookup,
+    delays: &BTreeMap<Position, Duration>,
+) -> Vec<TaskResult> {
+    let mut decoded = decoded.into_iter().peekable();
+    let attach = |task: &mut EntryTask| {
+        let position = task.tag.part.position;
+        task.chunks = chunks.by_position.remove(&position).unwrap_or_default();
+        while decoded.next_if(|(other, _)| *other < position).is_some() {}
+        task.decoded = decoded.next_if(|(other, _)| *other == position).map(|(_, it)| EntryHandle::Owned(it));
+        let lacks_chunks = matches!(task.chunks, FollowingChunks::Incomplete | FollowingChunks::Superseded);
+        matches!(task.action, TaskAction::Evaluate(_)) && (lacks_chunks || delays.contains_key(&position))
+    };
+    let result = |mut task: EntryTask| match task.chunks {
+        FollowingChunks::Incomplete => task.wait(&WaitReason::NotEvaluated(chunks.retry_delay)),
+        FollowingChunks::Superseded => task.reject(),
+        _ => {
+            task.tag.is_delayed = true;
+            let delay = delays[&task.tag.part.position];
+            task.wait(&WaitReason::Delayed(delay))
+        }
+    };
+    tasks.extract_if(.., attach).map(result).collect()
 }
 
 /// Evaluates a batch in one worker job, plus further jobs as long as a job ends in the middle of an entry.

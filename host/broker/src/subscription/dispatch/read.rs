@@ -2,18 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use weir_filter::{Chain, Field, Paused, Pinned};
 use weir_pipeline::{Chunk, DeliveryMetadata, EntryDecoder, KeyHash};
 use weir_store::{Position, StoredEntry, detach};
 
-use crate::clock::millis;
+use crate::clock;
 use crate::error::BrokerError;
 use crate::limits::MAX_READ_BYTES;
 use crate::subscription::Subscription;
 use crate::subscription::chunk_assembly::ChunkLookup;
 use crate::subscription::types::SubscriptionType;
+use crate::tasks::blocking;
 
 /// Maximum bytes per read for a filter that may be failing or hung. Such a batch may be held for a long time,
 /// while other consumers on the connection wait for the memory budget.
@@ -48,7 +49,7 @@ impl BatchMetadata {
         if !is_shared && !is_filtered && !needs_keys {
             return metadata;
         }
-        let now = millis(SystemTime::now());
+        let now = clock::now();
         for StoredEntry { position, bytes, .. } in entries {
             let DeliveryMetadata { deliver_at, chunk } = decoder.delivery_metadata(bytes);
             let delay = deliver_at.filter(|_| is_shared).and_then(|at| at.checked_sub(now));
@@ -122,5 +123,5 @@ pub(super) async fn read_batch(
         }
         Ok(ReadResult::Entries(entries, chain, metadata))
     };
-    tokio::task::spawn_blocking(read).await.map_err(|_panicked| BrokerError::aborted("reading"))?
+    blocking("reading", read).await
 }

@@ -280,7 +280,8 @@ impl ConsumerSet {
         Ok(Some((delivery, consumer)))
     }
 
-    /// Counts the messages that a consumer has acknowledged since it had `unacked_before` unacknowledged ones.
+    /// Counts the messages that a consumer has acknowledged since it had `unacked_before` unacknowledged
+    /// ones.
     pub(super) fn count_acknowledged(&mut self, id: u64, unacked_before: u64) {
         if let Some(consumer) = self.by_id.get_mut(&id) {
             let acknowledged = unacked_before.saturating_sub(consumer.unacked);

@@ -145,8 +145,8 @@ impl DispatchState {
         }
     }
 
-    /// Chooses the active consumer of a Failover subscription. The unacknowledged parts of the previous one go
-    /// to it, in order.
+    /// Chooses the active consumer of a Failover subscription. The unacknowledged parts of the previous one
+    /// go to it, in order.
     fn choose_active(&mut self) {
         for part in self.consumers.choose_active() {
             self.requeue(part, false);

@@ -155,8 +155,8 @@ impl KeyRouter {
         &self.replay_requests
     }
 
-    /// Starts a new set of replay requests. If a consumer is available, it includes the `ready` parts that must
-    /// be read to learn their keys, whichever consumer owns them.
+    /// Starts a new set of replay requests. If a consumer is available, it includes the `ready` parts that
+    /// must be read to learn their keys, whichever consumer owns them.
     pub(super) fn reset_replay_requests(&mut self, ready: &BTreeSet<Part>, has_available_consumer: bool) {
         self.replay_requests.clear();
         if has_available_consumer {

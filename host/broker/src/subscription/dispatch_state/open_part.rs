@@ -59,8 +59,8 @@ pub(super) struct OpenPart {
 /// The state that cumulative acknowledgements need for a part that later entries may have overtaken.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Deferral {
-    /// The [recipient](super::recipients::Recipient::number) that received the part before any higher id, and so cannot
-    /// have dropped it.
+    /// The [recipient](super::recipients::Recipient::number) that received the part before any higher id, and
+    /// so cannot have dropped it.
     pub in_order_at: Option<u64>,
 }
 

@@ -1,7 +1,5 @@
 //! Evaluation outcomes: the state transitions of a part once its messages have verdicts.
 
-use std::time::SystemTime;
-
 use tokio::time::Instant;
 use weir_pipeline::{FilterStats, Indexes, TaskAction, WaitReason, WithholdCause};
 use weir_store::{MessagePosition, Position};
@@ -9,7 +7,7 @@ use weir_store::{MessagePosition, Position};
 use super::chunks::ChunkVerdict;
 use super::open_part::{Deferral, OpenPart, PartState, PreparedPart, WaitingMessage};
 use super::{DispatchState, consumer_verdicts};
-use crate::clock::millis;
+use crate::clock;
 use crate::delivery_budget::{Reservation, cost};
 use crate::subscription::part::Part;
 use crate::subscription::quarantine_state::quarantine_row;
@@ -144,7 +142,7 @@ impl DispatchState {
         before.sort_unstable_by_key(|waiting| waiting.index);
         let mut after: Vec<WaitingMessage> =
             before.iter().filter(|message| !evaluated.contains(message.index)).copied().collect();
-        let (not_evaluated, now_millis) = (after.len(), millis(SystemTime::now()));
+        let (not_evaluated, now_millis) = (after.len(), clock::now());
         let may_suit_another =
             result.only_for_consumer.is_some() && self.consumers.kind() == Some(SubscriptionType::Shared);
         let mut has_quarantined = false;

@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use tokio::time::Instant;
 
+use crate::clock;
 use crate::clock::millis;
 use crate::stats::PausedStats;
 
@@ -103,7 +104,7 @@ impl PauseState {
     pub(super) fn set_read_block(&mut self, reason: Option<String>) {
         self.read_block = reason.map(|reason| match self.read_block.take() {
             Some(existing) if existing.reason == reason => existing,
-            _ => PausedStats { reason, since: millis(SystemTime::now()) },
+            _ => PausedStats { reason, since: clock::now() },
         });
     }
 

@@ -280,6 +280,7 @@ impl DispatchState {
 /// batches.
 fn forms(needed: BatchForms, is_filtered: bool, numbering: &Numbering) -> BatchForms {
     let padded = numbering.may_be_rewritten();
-    // A consumer of a stored entry with an `ack_set` may never complete it if its index acknowledgements are ignored.
+    // A consumer of a stored entry with an `ack_set` may never complete it if its index acknowledgements are
+    // ignored.
     if is_filtered || padded { BatchForms { padded, ..needed } } else { BatchForms::default() }
 }

@@ -138,8 +138,8 @@ impl WaitingCounts {
         if message.withheld_count > 0 { &mut self.withheld } else { &mut self.rescheduled }
     }
 
-    /// Returns why no new entries may be read, if too many messages wait. `withheld` and `quarantined` are the
-    /// configured limits.
+    /// Returns why no new entries may be read, if too many messages wait. `withheld` and `quarantined` are
+    /// the configured limits.
     pub(super) fn read_block_reason(
         &self,
         withheld: usize,
