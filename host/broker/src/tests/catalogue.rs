@@ -8,6 +8,9 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use weir_filter::OnFailure;
 
+use weir_filter::Target;
+use weir_types::{NamespaceName, TopicName};
+
 use super::harness::*;
 use crate::*;
 

@@ -4,6 +4,9 @@
 use bytes::Bytes;
 use weir_filter::OnFailure;
 
+use weir_filter::Target;
+use weir_pipeline::FilterStats;
+
 use super::harness::*;
 use crate::clock::millis;
 use crate::*;

@@ -6,6 +6,9 @@ use std::sync::Arc;
 use weir_filter::OnFailure;
 use weir_types::Field;
 
+use weir_filter::Binding;
+use weir_types::Messages;
+
 use super::harness::*;
 use crate::*;
 

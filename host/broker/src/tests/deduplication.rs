@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use weir_types::TopicName;
+
 use super::harness::*;
 use crate::*;
 

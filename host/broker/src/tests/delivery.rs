@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use weir_store::Position;
+
 use super::harness::*;
 use crate::*;
 

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use weir_filter::OnFailure;
 
+use weir_store::{MessagePosition, Position};
+
 use super::harness::*;
 use crate::*;
 

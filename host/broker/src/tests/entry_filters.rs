@@ -3,6 +3,9 @@
 use weir_filter::OnFailure;
 use weir_types::ClassName;
 
+use weir_filter::{Binding, Target};
+use weir_types::TopicName;
+
 use super::harness::*;
 use crate::*;
 

@@ -5,6 +5,10 @@ use weir_filter::OnFailure;
 use weir_store::RolloverCondition;
 use weir_types::ClassName;
 
+use weir_filter::{Binding, Target};
+use weir_pipeline::FilterStats;
+use weir_store::Position;
+
 use super::harness::*;
 use crate::delivery_budget::DeliveryBudget;
 use crate::*;

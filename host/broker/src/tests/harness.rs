@@ -32,6 +32,15 @@ use weir_registry::{Builtin, Registry};
 use weir_store::Options;
 use weir_types::{CallFailure, CallFailureKind, Cell, ClassName, Delay, Field, MessageFilter, Verdict};
 
+use weir_filter::{Binding, Bindings, Target, Workers};
+use weir_listing::Index;
+use weir_pipeline::{
+    Chunk, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, KeyHash, MessageHash,
+    PartialBatches, Sequence,
+};
+use weir_store::{Position, Store, StoreError};
+use weir_types::{Messages, TopicName};
+
 use super::consumer_verdicts::regions;
 use crate::delivery_budget::DeliveryBudget;
 use crate::fault_points::FaultHook;

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use weir_filter::OnFailure;
 
+use weir_filter::Target;
+
 use super::harness::*;
 use crate::*;
 

@@ -5,6 +5,8 @@ use std::time::Duration;
 use weir_filter::OnFailure;
 use weir_store::{LocalCopy, RolloverCondition};
 
+use weir_store::Position;
+
 use super::harness::*;
 use crate::position::format_position;
 use crate::retention::Retention;

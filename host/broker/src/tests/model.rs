@@ -12,6 +12,10 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use weir_filter::OnFailure;
 
+use weir_filter::Target;
+use weir_pipeline::PartialBatches;
+use weir_store::Position;
+
 use super::harness::*;
 use crate::*;
 

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weir_filter::OnFailure;
 
+use weir_types::TopicName;
+
 use super::harness::*;
 use crate::*;
 

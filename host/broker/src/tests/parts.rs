@@ -2,6 +2,9 @@
 
 use weir_filter::OnFailure;
 
+use weir_filter::Target;
+use weir_store::{MessagePosition, Position};
+
 use super::harness::*;
 use crate::*;
 

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use tokio::time::timeout;
 
+use weir_types::TopicName;
+
 use super::harness::*;
 use crate::*;
 

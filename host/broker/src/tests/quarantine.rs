@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use weir_filter::OnFailure;
 
+use weir_filter::Target;
+use weir_store::Position;
+
 use super::harness::*;
 use crate::*;
 

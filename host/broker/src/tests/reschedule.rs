@@ -3,6 +3,9 @@
 
 use weir_filter::OnFailure;
 
+use weir_filter::Target;
+use weir_store::Position;
+
 use super::harness::*;
 use crate::*;
 

@@ -2,6 +2,8 @@
 
 use weir_filter::OnFailure;
 
+use weir_filter::Target;
+
 use super::harness::*;
 use crate::*;
 

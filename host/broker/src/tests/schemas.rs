@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use weir_schema::{Compatibility, Schema, SchemaError, SchemaKind};
+use weir_types::TopicName;
+
 use super::harness::*;
 use crate::schemas::MAX_DEFINITION_BYTES;
 use crate::*;

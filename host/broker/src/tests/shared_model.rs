@@ -12,6 +12,8 @@ use std::time::Duration;
 use proptest::prelude::*;
 use weir_filter::OnFailure;
 
+use weir_store::Position;
+
 use super::harness::*;
 use crate::*;
 

@@ -6,6 +6,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use weir_pipeline::KeyHash;
+use weir_types::TopicName;
+
 use super::harness::*;
 use crate::*;
 

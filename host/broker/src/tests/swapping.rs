@@ -5,6 +5,9 @@ use weir_filter::OnFailure;
 use weir_registry::Builtin;
 use weir_types::{CallFailure, Cell, ClassName, Field, MessageFilter, Verdict};
 
+use weir_filter::Target;
+use weir_types::{Messages, TopicName};
+
 use super::harness::*;
 use crate::*;
 
