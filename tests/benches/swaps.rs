@@ -106,7 +106,7 @@ impl Clients {
             let publishing = scope.spawn(|| {
                 let progress = sender;
                 publish(producer, sequence, &stop, &|next| {
-                    progress.send(next).expect("the consumer is running")
+                    progress.send(next).expect("the consumer is running");
                 })
             });
             scope.spawn(move || sent.iter().for_each(|next| receive_batch(consumer, next - 1)));

@@ -130,8 +130,11 @@ impl Broker {
         for deleted in pending_deletions.iter().filter(|deletion| deletion.name.contains("://")) {
             delete_unshared_schemas(&catalogue, &schemas, &TopicName::new(&deleted.name)?)?;
         }
-        let budget =
-            DeliveryBudget::new(options.all_deliveries, options.pending_deliveries, read_reservation);
+        let budget = DeliveryBudget::new(
+            options.total_pending_deliveries,
+            options.pending_deliveries,
+            read_reservation,
+        );
         let context = Arc::new(BrokerContext {
             log,
             write_budget: store.write_budget(),

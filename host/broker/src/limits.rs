@@ -56,7 +56,7 @@ pub(crate) fn check_client(
 pub(crate) fn check_subscription_name(name: &str) -> Result<(), BrokerError> {
     if name.is_empty() || name.len() > MAX_SUBSCRIPTION_NAME_BYTES {
         return Err(BrokerError::Invalid(format!(
-            "a subscription's name has 1 to {MAX_SUBSCRIPTION_NAME_BYTES} bytes, this one has {}",
+            "a subscription name must be 1 to {MAX_SUBSCRIPTION_NAME_BYTES} bytes long, but is {}",
             name.len()
         )));
     }

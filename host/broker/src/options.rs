@@ -19,9 +19,9 @@ pub struct BrokerOptions {
     pub max_partitions: u32,
     /// Initial backoff before a message on which a filter failed is evaluated again. It doubles with each
     /// attempt.
-    pub withhold_first_pause: Duration,
+    pub withhold_initial_backoff: Duration,
     /// Maximum backoff for a withheld message.
-    pub withhold_longest_pause: Duration,
+    pub withhold_max_backoff: Duration,
     /// Maximum number of withheld messages per subscription. At the limit, the dispatcher reads no new
     /// entries.
     pub max_withheld: usize,
@@ -35,7 +35,7 @@ pub struct BrokerOptions {
     /// enough for an entry of `max_message_size`, is always allowed.
     pub pending_deliveries: usize,
     /// Memory budget for the pending deliveries of all connections, in bytes.
-    pub all_deliveries: usize,
+    pub total_pending_deliveries: usize,
     /// Retention of acknowledged messages.
     pub retention: Retention,
     /// Offload settings. They apply only if an object store is configured.
@@ -51,13 +51,13 @@ impl Default for BrokerOptions {
             auto_create_topics: true,
             max_message_size: 5 * 1024 * 1024,
             max_partitions: 1_000,
-            withhold_first_pause: Duration::from_secs(1),
-            withhold_longest_pause: Duration::from_secs(60),
+            withhold_initial_backoff: Duration::from_secs(1),
+            withhold_max_backoff: Duration::from_secs(60),
             max_withheld: 1_000,
             quarantine_after: 10,
             max_quarantined: 100_000,
             pending_deliveries: 16 * 1024 * 1024,
-            all_deliveries: 256 * 1024 * 1024,
+            total_pending_deliveries: 256 * 1024 * 1024,
             retention: Retention::default(),
             offload: OffloadOptions::default(),
             rule: TopicRule::default(),

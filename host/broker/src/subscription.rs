@@ -29,6 +29,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
+use weir_filter::retry::{Backoff, RetryPolicy};
 use weir_pipeline::{EvaluationPurpose, SubscriptionContext};
 use weir_store::{CursorState, MessagePosition, Position, Search, StoredEntry, row_key_bytes};
 use weir_types::CpuYielder;
@@ -41,7 +42,6 @@ pub use self::diagnosis::{DeliveryDiagnosis, DeliveryState};
 use self::dispatch_state::consumer_set::ConsumerClosed;
 use self::dispatch_state::delivery_history::PreviousDeliveries;
 use self::dispatch_state::read_progress::StartReason;
-use self::dispatch_state::retry::RetryRule;
 use self::dispatch_state::{DispatchLimits, DispatchState};
 use self::evaluate::Evaluator;
 use self::pause_status::ChainCache;
@@ -126,12 +126,14 @@ impl Subscription {
         const MAX_ROW_KEY_BYTES: usize = 64 << 20;
         let options = &topic.context.options;
         let limits = DispatchLimits {
-            retry: RetryRule {
-                initial_backoff: options.withhold_first_pause,
-                max_backoff: options.withhold_longest_pause,
+            retry: RetryPolicy::new(
                 // A non-durable subscription cannot persist quarantine rows.
-                quarantine_after: if durable { options.quarantine_after } else { 0 },
-            },
+                if durable { options.quarantine_after } else { 0 },
+                Backoff::Exponential {
+                    initial: options.withhold_initial_backoff,
+                    max: options.withhold_max_backoff,
+                },
+            ),
             max_withheld: options.max_withheld,
             max_quarantined: options.max_quarantined.min(MAX_ROW_KEY_BYTES / row_key_bytes(name)),
             is_non_persistent: topic.non_persistent.is_some(),

@@ -45,7 +45,7 @@ fn broker_and_listeners_agree_on_their_default_limits() {
     let (limits, broker) = (Config::default().limits, weir_broker::BrokerOptions::default());
     assert_eq!(limits.max_message_size.bytes(), broker.max_message_size);
     assert_eq!(limits.pending_deliveries.bytes(), broker.pending_deliveries);
-    assert_eq!(limits.total_pending_deliveries.bytes(), broker.all_deliveries);
+    assert_eq!(limits.total_pending_deliveries.bytes(), broker.total_pending_deliveries);
 }
 
 #[test]

@@ -569,9 +569,9 @@ impl Disk {
         }
         (state.failed, state.is_full) = (false, !has_space);
         if has_space {
-            self.health.set_recovered()
+            self.health.set_recovered();
         } else {
-            self.health.set_failed(DISK_FULL, Instant::now() + DISK_FULL_RETRY_INTERVAL)
+            self.health.set_failed(DISK_FULL, Instant::now() + DISK_FULL_RETRY_INTERVAL);
         }
     }
 

@@ -131,7 +131,7 @@ fn check(store: &Store, report: &ChildReport) -> Result<usize, Failure> {
                 assert!(
                     at.ledger < report.deleting,
                     "{at:?} was acknowledged and not trimmed, but is missing"
-                )
+                );
             }
         }
     }

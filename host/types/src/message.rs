@@ -110,12 +110,6 @@ impl Field {
         self.is_per_attempt() || matches!(self, Self::Subscription | Self::SubscriptionProperty(_))
     }
 
-    /// Returns whether the field is read from the stored entry, and so is the same for all subscriptions but
-    /// varies between entries.
-    fn is_in_entry(&self) -> bool {
-        !self.is_in_delivery_context() && *self != Self::Topic
-    }
-
     /// Returns whether the field describes the target consumer.
     pub fn is_consumer_field(&self) -> bool {
         matches!(self, Self::Consumer | Self::ConsumerProperty(_))

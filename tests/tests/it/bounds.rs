@@ -49,7 +49,7 @@ fn client_names_and_properties_are_limited() {
         assert!([kind::PRODUCER_SUCCESS, kind::SUCCESS].contains(&response.kind), "{response:?}");
     }
     let name: &[&str] = &["name", "at most 4096 bytes", "4097"];
-    let subscription: &[&str] = &["subscription's name", "1 to 4096 bytes"];
+    let subscription: &[&str] = &["subscription name", "1 to 4096 bytes"];
     let count: &[&str] = &["properties are limited to 1000 entries", "got 1001 entries"];
     let size: &[&str] = &["65536 bytes", "got 800 entries and "];
     let rejected = [

@@ -351,7 +351,7 @@ fn errors_support_json_output() {
         (&["extension", "show", "demo.None"][..], 1, "demo.None is not registered"),
         (&["topic", "stats", "nowhere"], 1, "not found"),
         (&down, 1, "weir at http://127.0.0.1:1 is unreachable"),
-        (&["consume", "t", "-s", "", "-n", "1"], 1, "subscribing failed: a subscription's name has 1 to"),
+        (&["consume", "t", "-s", "", "-n", "1"], 1, "subscribing failed: a subscription name must be 1 to"),
         (&["produce", "t", "--service-url", "127.0.0.1:1"], 1, "cannot connect to 127.0.0.1:1"),
         (&["config", "check", "/no/such/file.toml"], 1, "cannot read"),
         (&["filter", "bind", "demo.A"], 2, "required arguments"),

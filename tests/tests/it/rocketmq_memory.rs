@@ -117,7 +117,7 @@ fn stalled_clients_are_closed_before_starving_others() {
 #[test]
 fn request_memory_is_bounded_and_buffers_are_released() {
     let fill = |connection: &mut Remoting| {
-        assert_eq!(connection.request(310, &send_header("T", "a", "1"), b"x").code, 0)
+        assert_eq!(connection.request(310, &send_header("T", "a", "1"), b"x").code, 0);
     };
     check_both(fill, |weir, address| {
         let request = frame(br#"{"code":9999,"opaque":1}"#, &vec![0; 5 * MIB]);

@@ -66,11 +66,12 @@ mod quarantine;
 pub(super) mod read_progress;
 mod reading;
 mod recipients;
-pub(super) mod retry;
+mod retry;
 mod stats;
 mod unread;
 
 use tokio::time::Instant;
+use weir_filter::retry::RetryPolicy;
 use weir_pipeline::FilterStats;
 use weir_store::{CursorState, MessagePosition, Position};
 
@@ -83,7 +84,7 @@ use self::open_part::PartState;
 use self::open_parts::OpenParts;
 use self::pausing::PauseState;
 use self::read_progress::{ReadProgress, StartReason};
-use self::retry::{RetryRule, WaitingCounts};
+use self::retry::WaitingCounts;
 use self::unread::UnreadEntries;
 use super::part::Part;
 use super::quarantine_state::QuarantineState;
@@ -104,7 +105,7 @@ pub(crate) enum NextAction {
 /// The configured limits of a subscription.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DispatchLimits {
-    pub retry: RetryRule,
+    pub retry: RetryPolicy<'static>,
     pub max_withheld: usize,
     pub max_quarantined: usize,
     /// Whether the topic is non-persistent, so that a part is complete once it is sent.

@@ -406,8 +406,8 @@ impl Harness {
         let bindings = Arc::new(Bindings::new(Arc::clone(&extensions)));
         let index = Arc::new(Index::default());
         let options = BrokerOptions {
-            withhold_first_pause: PAUSE,
-            withhold_longest_pause: PAUSE * 4,
+            withhold_initial_backoff: PAUSE,
+            withhold_max_backoff: PAUSE * 4,
             max_message_size: 1024 * 1024,
             quarantine_after,
             max_quarantined,

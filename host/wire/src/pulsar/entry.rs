@@ -344,7 +344,7 @@ impl Entry {
         for chunk in std::iter::once(&self).chain(others) {
             match usize::try_from(chunk.metadata_view.chunk) {
                 Ok(index) if index == chunks.len() && chunk_identity(chunk) == chunk_identity(&self) => {
-                    chunks.push(chunk)
+                    chunks.push(chunk);
                 }
                 Ok(index) if index < chunks.len() && chunk_identity(chunk) == chunk_identity(&self) => {}
                 _ => return Err(EntryError::InvalidChunks),

@@ -149,9 +149,11 @@ impl DispatchState {
         for (index, wait) in &result.waits {
             let previous =
                 before.binary_search_by_key(index, |waiting| waiting.index).ok().map(|at| &before[at]);
-            let mut waiting = self.limits.retry.wait(*index, wait, previous, now, now_millis);
+            let mut waiting = super::retry::wait(&self.limits.retry, *index, wait, previous, now, now_millis);
             if may_suit_another && matches!(wait, WaitReason::Reschedule(..)) {
-                self.limits.retry.exempt_from_quarantine(&mut waiting);
+                // A message that was declined for one consumer is not at fault, and may wait for another
+                // indefinitely.
+                waiting.attempts = self.limits.retry.below_limit(waiting.attempts);
                 if try_next_consumer {
                     (waiting.until, waiting.attempts) =
                         (now, previous.map_or(0, |previous| previous.attempts));

@@ -1,103 +1,49 @@
-//! Retries of withheld and rescheduled messages: the backoff, the attempt limit, and the counts of waiting
-//! messages.
-//!
-//! [`RetryRule::backoff`] and [`RetryRule::is_exhausted`] are the whole retry rule.
-
-use std::time::Duration;
+//! Waiting messages of a subscription: the in-memory back end of [`RetryPolicy`], and their counts.
 
 use tokio::time::Instant;
+use weir_filter::retry::{Attempts, Decision, MAX_RESCHEDULE_DELAY, RetryCause, RetryPolicy};
 use weir_pipeline::WaitReason;
 
 use super::open_part::WaitingMessage;
 use crate::subscription::quarantine_state::QuarantineState;
 
-/// Maximum delay by which a filter can reschedule a message.
-const MAX_RESCHEDULE_DELAY: Duration = Duration::from_secs(24 * 60 * 60);
-
 /// Number of rescheduled messages at which no new entries are read.
 const MAX_RESCHEDULED: usize = 100_000;
 
-/// When a message is evaluated again, and when it is quarantined instead.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct RetryRule {
-    pub initial_backoff: Duration,
-    pub max_backoff: Duration,
-    /// Attempts after which a message is quarantined. 0 disables quarantine.
-    pub quarantine_after: u32,
-}
-
-impl RetryRule {
-    /// Returns the backoff for a message that has already waited `times` times.
-    fn backoff(&self, times: u32) -> Duration {
-        self.initial_backoff.saturating_mul(1 << times.min(20)).min(self.max_backoff)
-    }
-
-    /// Returns whether a message has had enough attempts to be quarantined.
-    pub(super) fn is_exhausted(&self, attempts: u32) -> bool {
-        self.quarantine_after > 0 && attempts >= self.quarantine_after
-    }
-
-    /// Keeps the attempt count below the quarantine threshold. A message that was declined for one consumer
-    /// is not at fault, and may wait for another indefinitely.
-    pub(super) fn exempt_from_quarantine(&self, waiting: &mut WaitingMessage) {
-        if self.quarantine_after > 0 {
-            waiting.attempts = waiting.attempts.min(self.quarantine_after - 1);
+/// Returns the state of a message that must wait. `before` is its state from the previous attempt.
+pub(super) fn wait(
+    policy: &RetryPolicy<'_>,
+    index: u32,
+    reason: &WaitReason,
+    before: Option<&WaitingMessage>,
+    now: Instant,
+    now_millis: u64,
+) -> WaitingMessage {
+    let fresh = WaitingMessage::new(index, now);
+    let retried = before.filter(|before| before.since > 0);
+    let history =
+        retried.map(|before| Attempts { counted: before.attempts, backoffs: before.withheld_count });
+    let since = retried.map_or(now_millis, |before| before.since);
+    let evaluated = WaitingMessage { since, was_evaluated: true, ..fresh };
+    let retry = |cause, was_withheld| {
+        let Decision { delay, attempts, .. } = policy.decide(history, cause);
+        let Attempts { counted: attempts, backoffs: withheld_count } = attempts;
+        WaitingMessage { until: now + delay, attempts, withheld_count, was_withheld, ..evaluated }
+    };
+    match reason {
+        WaitReason::NotEvaluated(delay) => {
+            WaitingMessage { until: now + *delay, ..*before.unwrap_or(&fresh) }
         }
-    }
-
-    /// Returns the state of a message that must wait. `before` is its state from the previous attempt.
-    pub(super) fn wait(
-        &self,
-        index: u32,
-        wait: &WaitReason,
-        before: Option<&WaitingMessage>,
-        now: Instant,
-        now_millis: u64,
-    ) -> WaitingMessage {
-        if let WaitReason::NotEvaluated(delay) = wait {
-            return WaitingMessage {
-                until: now + *delay,
-                ..before.copied().unwrap_or(WaitingMessage::new(index, now))
-            };
-        }
-        let before = before.filter(|before| before.since > 0);
-        let (withheld_count, attempts, since) = before
-            .map_or((0, 0, now_millis), |before| (before.withheld_count, before.attempts, before.since));
-        let evaluated = WaitingMessage { since, was_evaluated: true, ..WaitingMessage::new(index, now) };
-        match wait {
-            WaitReason::Delayed(delay) | WaitReason::NotEvaluated(delay) => {
-                WaitingMessage::new(index, now + *delay.min(&MAX_RESCHEDULE_DELAY))
-            }
-            WaitReason::Reschedule(delay, _) => {
-                let attempts = attempts + u32::from(before.is_some());
-                // Always apply a backoff. A message that is due immediately would take precedence over new
-                // entries forever.
-                let until = now + self.backoff(attempts).max(*delay.min(&MAX_RESCHEDULE_DELAY));
-                WaitingMessage { until, attempts, ..evaluated }
-            }
-            WaitReason::Blocked => evaluated,
-            WaitReason::Quarantine(_) => {
-                let until = now + self.max_backoff;
-                WaitingMessage {
-                    until,
-                    withheld_count: withheld_count + 1,
-                    attempts: u32::MAX,
-                    was_withheld: true,
-                    ..evaluated
-                }
-            }
-            WaitReason::Withhold(cause) => {
-                let (until, attempts) =
-                    (now + self.backoff(withheld_count), attempts + u32::from(cause.counts_as_attempt()));
-                WaitingMessage {
-                    until,
-                    withheld_count: withheld_count + 1,
-                    attempts,
-                    was_withheld: true,
-                    ..evaluated
-                }
-            }
-        }
+        WaitReason::Delayed(delay) => WaitingMessage::new(index, now + *delay.min(&MAX_RESCHEDULE_DELAY)),
+        WaitReason::Blocked => evaluated,
+        WaitReason::Reschedule(delay, _) => retry(RetryCause::Rescheduled(*delay), false),
+        WaitReason::Withhold(cause) if cause.counts_as_attempt() => retry(RetryCause::Failed, true),
+        WaitReason::Withhold(_) => retry(RetryCause::NotEvaluated, true),
+        WaitReason::Quarantine(_) => WaitingMessage {
+            until: now + policy.max_delay(),
+            attempts: u32::MAX,
+            ..retry(RetryCause::Failed, true)
+        },
     }
 }
 
@@ -120,17 +66,17 @@ impl WaitingCounts {
         self.rescheduled
     }
 
-    pub(super) fn add(&mut self, messages: &[WaitingMessage], rule: &RetryRule) {
+    pub(super) fn add(&mut self, messages: &[WaitingMessage], policy: &RetryPolicy<'_>) {
         for message in messages {
             *self.counter_of(message) += 1;
-            self.overdue += usize::from(rule.is_exhausted(message.attempts));
+            self.overdue += usize::from(policy.is_exhausted(message.attempts));
         }
     }
 
-    pub(super) fn remove(&mut self, messages: &[WaitingMessage], rule: &RetryRule) {
+    pub(super) fn remove(&mut self, messages: &[WaitingMessage], policy: &RetryPolicy<'_>) {
         for message in messages {
             *self.counter_of(message) -= 1;
-            self.overdue -= usize::from(rule.is_exhausted(message.attempts));
+            self.overdue -= usize::from(policy.is_exhausted(message.attempts));
         }
     }
 
