@@ -11,8 +11,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use weir_filter::{Diff, Shadows};
-use weir_registry::RegisterOutcome;
+use weir_filter::Shadows;
+use weir_model::{Diff, Registered};
 
 use super::errors::ApiError;
 use super::extensions::{ForceParams, blocking};
@@ -46,7 +46,7 @@ async fn promote(
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     QueryParams(ForceParams { force }): QueryParams<ForceParams>,
     _: NoBody,
-) -> Result<Json<RegisterOutcome>, ApiError> {
+) -> Result<Json<Registered>, ApiError> {
     let requester = format!("POST from {peer}");
     Ok(Json(blocking(&admin, move |extensions| extensions.promote(&class, &requester, force)).await??))
 }
@@ -70,16 +70,8 @@ struct OutcomeLabels {
 pub(super) fn metrics(shadows: &Shadows, registry: &mut Registry) {
     let evaluating = Family::<CandidateLabels, Gauge>::default();
     let messages = Family::<OutcomeLabels, Counter>::default();
-    for Diff {
-        class,
-        candidate,
-        state,
-        messages: compared,
-        agreements,
-        skipped,
-        not_evaluated: unreached,
-        ..
-    } in shadows.diffs()
+    for Diff { class, candidate, state, messages: compared, agreements, skipped, unreached, .. } in
+        shadows.diffs()
     {
         let (class, version) = (Label::new(class), Label::new(candidate.version));
         let labels = CandidateLabels { class: class.clone(), version: version.clone() };

@@ -8,11 +8,12 @@ use axum::Json;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, StatusCode, header};
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde::Deserialize;
+use serde_json::{Map, Value};
 use tokio::sync::SemaphorePermit;
 use tracing::debug;
-use weir_registry::{ExtensionInfo, RegisterOutcome, Registry, RejectedFile, RollbackOutcome, Source};
+use weir_model::{MissingClass, Registered, RolledBack};
+use weir_registry::{ExtensionInfo, Registry, RejectedFile, Source};
 use weir_types::{ClassName, Scope};
 
 use super::errors::ApiError;
@@ -58,20 +59,13 @@ async fn rejected_files(State(admin): Shared) -> Result<Json<Vec<RejectedFile>>,
     blocking(&admin, Registry::rejected_files).await.map(Json)
 }
 
-/// A class that is referenced but not registered.
-#[derive(Serialize)]
-struct MissingClass {
-    class: ClassName,
-    reason: String,
-}
-
 /// Lists the unregistered classes that `listing.class` or a binding references, with the consequence of each.
 async fn missing(State(admin): Shared) -> Json<Vec<MissingClass>> {
     let mut missing = Vec::new();
     let lister = &admin.options.lister_class;
     if admin.extensions.info(lister).is_none() {
         let reason = "referenced by listing.class: topic listing fails until it is registered".to_owned();
-        missing.push(MissingClass { class: lister.clone(), reason });
+        missing.push(MissingClass { class: lister.to_string(), reason, other: Map::new() });
     }
     let mut bindings: BTreeMap<ClassName, usize> = BTreeMap::new();
     for binding in admin.bindings.list() {
@@ -86,7 +80,7 @@ async fn missing(State(admin): Shared) -> Json<Vec<MissingClass>> {
             "{name}: delivery to the bound subscriptions is paused until it is registered, unless \
                  the failure policy is deliver"
         );
-        MissingClass { class, reason }
+        MissingClass { class: class.to_string(), reason, other: Map::new() }
     }));
     Json(missing)
 }
@@ -105,9 +99,11 @@ async fn show(
 ) -> Result<Json<ExtensionInfo>, ApiError> {
     let info = match &scope {
         None => admin.extensions.info(&class),
-        Some(_) => {
-            admin.extensions.list().into_iter().find(|info| info.class == class && info.scope == scope)
-        }
+        Some(_) => admin
+            .extensions
+            .list()
+            .into_iter()
+            .find(|info| info.key.class == class && info.summary.scope == scope),
     };
     match info {
         Some(info) => Ok(Json(info)),
@@ -174,13 +170,13 @@ async fn register(
     QueryParams(RegisterParams { force, shadow }): QueryParams<RegisterParams>,
     headers: HeaderMap,
     body: Body,
-) -> Result<(StatusCode, Json<RegisterOutcome>), ApiError> {
+) -> Result<(StatusCode, Json<Registered>), ApiError> {
     if force && shadow {
         return Err(ApiError::bad_request(
             "force does not apply to a candidate; use it when promoting the candidate",
         ));
     }
-    let UploadedArtifact { bytes, crc32, sha256, config, _permit: _place } =
+    let UploadedArtifact { bytes, crc32, sha256, config, _permit } =
         read_artifact(&admin, &headers, body).await?;
     let from = format!("PUT from {peer}");
     let source = Source::Upload { class, bytes, crc32, sha256, config, force, from };
@@ -241,22 +237,15 @@ pub(super) async fn read_artifact<'a>(
     Ok(UploadedArtifact { bytes, crc32, sha256, config, _permit })
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RollbackParams {
-    #[serde(default)]
-    force: bool,
-}
-
 /// Rolls back to the previous version. Returns 409 if none is retained. `?force=true` rolls back even if that
 /// version rejects a binding's configuration.
 async fn rollback(
     State(admin): Shared,
     ClassPath(class): ClassPath,
-    QueryParams(RollbackParams { force }): QueryParams<RollbackParams>,
+    QueryParams(ForceParams { force }): QueryParams<ForceParams>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     _: NoBody,
-) -> Result<Json<RollbackOutcome>, ApiError> {
+) -> Result<Json<RolledBack>, ApiError> {
     let requester = format!("POST from {peer}");
     let rolled_back =
         blocking(&admin, move |extensions| extensions.rollback(&class, &requester, force)).await??;

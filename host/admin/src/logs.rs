@@ -13,7 +13,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
-use weir_runtime::{LogLagged, LogLine, last_lines, lines_after};
+use weir_model::LogLine;
+use weir_runtime::{LogLagged, last_lines, lines_after};
 use weir_types::ClassName;
 
 use super::errors::ApiError;

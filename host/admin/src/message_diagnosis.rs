@@ -4,8 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use serde::Deserialize;
 use weir_broker::{Decision, Reevaluation};
-use weir_client::admin::model;
-use weir_client::admin::model::{FilterVerdict, MessageDiagnosis};
+use weir_model::{FilterVerdict, MessageDiagnosis};
 use weir_types::TopicName;
 
 use super::errors::ApiError;
@@ -98,7 +97,7 @@ async fn diagnose_rocketmq(
 }
 
 /// Converts a decision to its API model.
-pub(super) fn decision_model(decision: &Decision) -> model::Decision {
+pub(super) fn decision_model(decision: &Decision) -> weir_model::Decision {
     let filters = decision.verdicts().map(|(filter, verdict)| {
         let identity = filter.identity.as_deref();
         FilterVerdict {
@@ -108,7 +107,7 @@ pub(super) fn decision_model(decision: &Decision) -> model::Decision {
             said: verdict.to_owned(),
         }
     });
-    model::Decision {
+    weir_model::Decision {
         at: decision.at,
         outcome: decision.outcome.as_str().to_owned(),
         filters: filters.collect(),
@@ -116,7 +115,7 @@ pub(super) fn decision_model(decision: &Decision) -> model::Decision {
     }
 }
 
-fn reevaluation_model(again: Reevaluation) -> model::Reevaluation {
+fn reevaluation_model(again: Reevaluation) -> weir_model::Reevaluation {
     let (decision, reason) = match again {
         Reevaluation::Evaluated(decision) => (Some(decision_model(&decision)), None),
         Reevaluation::Paused(reason) => (None, Some(reason)),
@@ -125,5 +124,5 @@ fn reevaluation_model(again: Reevaluation) -> model::Reevaluation {
         }
         Reevaluation::Deleted => (None, Some("the message is no longer stored".to_owned())),
     };
-    model::Reevaluation { decision, reason }
+    weir_model::Reevaluation { decision, reason }
 }

@@ -23,8 +23,9 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::{Metric, Registry, Unit};
 use weir_broker::{Broker, BrokerMetrics, SubscriptionFilterStats};
+use weir_model::Extension;
 use weir_pipeline::FilterStats;
-use weir_registry::{CallStats, ExtensionInfo, VersionTotals};
+use weir_registry::{CallStats, VersionTotals};
 use weir_runtime::{LoaderMetrics, LogMetrics, log_metrics};
 use weir_types::LatencyHistogram;
 
@@ -45,7 +46,7 @@ struct VersionLabels {
 struct FormLabels {
     class: Label,
     version: Label,
-    form: &'static str,
+    form: Label,
 }
 
 /// Labels for a verdict or failure kind of an extension version.
@@ -275,8 +276,8 @@ fn extensions(extensions: &weir_registry::Registry, registry: &mut Registry) {
 
     let versions = VersionMetrics::default();
     // Skip group registrations: clients choose their class names, so cardinality would be unbounded.
-    let installed = extensions.list().into_iter().filter(|extension| extension.scope.is_none());
-    installed.for_each(|extension| versions.add_active(&extension));
+    let installed = extensions.list().into_iter().filter(|extension| extension.key.is_installed());
+    installed.for_each(|extension| versions.add_active(&extension.summary));
     extensions.totals().into_iter().for_each(|totals| versions.add(totals));
     let sub_registry = registry.sub_registry_with_prefix("weir_extension");
     register_renamed(
@@ -353,10 +354,10 @@ struct VersionMetrics {
 }
 
 impl VersionMetrics {
-    fn add_active(&self, extension: &ExtensionInfo) {
-        let ExtensionInfo { class, version, form, state, .. } = extension;
+    fn add_active(&self, extension: &Extension) {
+        let Extension { class, version, form, state, .. } = extension;
         let labels =
-            FormLabels { class: Label::new(class), version: Label::new(version), form: form.as_str() };
+            FormLabels { class: Label::new(class), version: Label::new(version), form: Label::new(form) };
         self.active.get_or_create(&labels).set(i64::from(state.starts_with("in-force")));
     }
 

@@ -6,8 +6,7 @@ use axum::Json;
 use axum::extract::State;
 use serde::Deserialize;
 use weir_broker::{MAX_QUARANTINE_PAGE, QuarantineItem, QuarantineSelection, Topic};
-use weir_client::admin::model;
-use weir_client::admin::model::{QuarantineChanged, QuarantinePage, QuarantinedMessage};
+use weir_model::{QuarantineChanged, QuarantinePage, QuarantinedMessage};
 use weir_store::{MessagePosition, Position};
 use weir_types::TopicName;
 
@@ -237,9 +236,9 @@ fn id_of(topic: &TopicName, record: &QuarantineItem) -> MessageId {
     MessageId { position, partition: topic.partition(), index: (record.row.messages > 1).then_some(index) }
 }
 
-fn to_model(topic: &TopicName, subscription: &str, record: &QuarantineItem) -> model::Quarantined {
+fn to_model(topic: &TopicName, subscription: &str, record: &QuarantineItem) -> weir_model::Quarantined {
     let row = record.row.clone();
-    model::Quarantined {
+    weir_model::Quarantined {
         topic: topic.to_string(),
         subscription: subscription.to_owned(),
         id: id_of(topic, record).to_string(),
@@ -251,6 +250,6 @@ fn to_model(topic: &TopicName, subscription: &str, record: &QuarantineItem) -> m
         version: row.version,
         sha256: row.sha256,
         reason: row.reason,
-        ..model::Quarantined::default()
+        ..weir_model::Quarantined::default()
     }
 }

@@ -14,12 +14,13 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 use weir_broker::{Replay, SeekTo};
 use weir_filter::ShadowReplay;
+use weir_model::ReplayEvent;
 use weir_registry::{Candidate, Source};
 use weir_store::Position;
 use weir_types::{ClassName, TopicName};
@@ -229,16 +230,21 @@ impl ReplayTask {
             Ok(Some(ended)) => {
                 let (diff, unreadable) = (self.evaluator.diff(), self.replay.unreadable());
                 info!(class = %self.class, messages = diff.messages, agreements = diff.agreements, ended, "replay ended");
-                json!({ "diff": diff, "unreadable": unreadable, "ended": ended })
+                ReplayEvent {
+                    diff: Some(diff),
+                    unreadable: Some(unreadable),
+                    ended: Some(ended),
+                    ..ReplayEvent::default()
+                }
             }
             Ok(None) => {
                 info!(class = %self.class, "replay cancelled: the client disconnected or weir is shutting down");
                 return;
             }
-            Err(reason) => json!({ "error": reason }),
+            Err(reason) => ReplayEvent { error: Some(reason), ..ReplayEvent::default() },
         };
         // The client may have disconnected.
-        let _disconnected = self.lines.blocking_send(format!("{last}\n"));
+        let _disconnected = self.lines.blocking_send(line(&last, 0));
     }
 
     /// Evaluates messages and returns the reason for ending, or `None` if the replay was cancelled.
@@ -257,7 +263,8 @@ impl ReplayTask {
             self.remaining -= rows;
             let rows = u32::try_from(rows).unwrap_or(u32::MAX);
             for difference in self.evaluator.evaluate(&messages, rows, messages.started)? {
-                if self.lines.blocking_send(format!("{}\n", json!({ "difference": difference }))).is_err() {
+                let event = ReplayEvent { difference: Some(difference), ..ReplayEvent::default() };
+                if self.lines.blocking_send(line(&event, 0)).is_err() {
                     return Ok(None);
                 }
             }
@@ -277,9 +284,10 @@ impl ReplayTask {
             }
             if self.last_progress_at.elapsed() >= self.progress_interval {
                 self.last_progress_at = Instant::now();
-                let line = json!({ "judged": self.evaluator.diff().messages });
+                let event =
+                    ReplayEvent { judged: Some(self.evaluator.diff().messages), ..ReplayEvent::default() };
                 // If the buffer is full, the client has lines to read and needs no progress line.
-                drop(self.lines.try_send(format!("{line}{:PADDING_BYTES$}\n", "")));
+                drop(self.lines.try_send(line(&event, PADDING_BYTES)));
             }
             let now = Instant::now();
             let wait = self.evaluator.pause().min(self.deadline.saturating_duration_since(now));
@@ -289,6 +297,12 @@ impl ReplayTask {
             std::thread::park_timeout(wait.min(CANCEL_CHECK_INTERVAL));
         }
     }
+}
+
+/// Formats an event as a line of JSON that ends with `padding` spaces.
+fn line(event: &ReplayEvent, padding: usize) -> String {
+    let json = serde_json::to_string(event).expect("an event contains only strings and numbers");
+    format!("{json}{:padding$}\n", "")
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use axum::Json;
 use axum::extract::State;
 use serde::Deserialize;
 use weir_broker::queues::{QueueTopic, Queues};
-use weir_client::admin::model::{RocketmqGroup, RocketmqQueue, RocketmqTopic};
+use weir_model::{RocketmqGroup, RocketmqQueue, RocketmqTopic};
 
 use super::Shared;
 use super::errors::ApiError;

@@ -10,8 +10,7 @@ use futures_util::stream;
 use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 use weir_broker::{Trace, TraceQuery, TraceRecord};
-use weir_client::admin::model;
-use weir_client::admin::model::TraceLine;
+use weir_model::TraceLine;
 use weir_types::{ClassName, TopicName};
 
 use super::Shared;
@@ -96,7 +95,7 @@ fn line(line: &TraceLine) -> String {
     format!("{}\n", serde_json::to_string(line).expect("a trace line contains only strings and numbers"))
 }
 
-fn to_model(record: &TraceRecord) -> model::TraceRecord {
+fn to_model(record: &TraceRecord) -> weir_model::TraceRecord {
     let TraceRecord { topic, subscription, location: place, is_batched, rocketmq_id, decision } = record;
     let (topic, id) = match rocketmq_id {
         Some(id) => (topic.local().to_owned(), id.clone()),
@@ -106,5 +105,10 @@ fn to_model(record: &TraceRecord) -> model::TraceRecord {
             (topic.to_string(), id.to_string())
         }
     };
-    model::TraceRecord { topic, subscription: subscription.clone(), id, decision: decision_model(decision) }
+    weir_model::TraceRecord {
+        topic,
+        subscription: subscription.clone(),
+        id,
+        decision: decision_model(decision),
+    }
 }

@@ -78,6 +78,9 @@ pub enum Origin {
 }
 
 /// A rule that applies filters to the messages of some topics and subscriptions.
+///
+/// This is the validated and stored form, so it is separate from [`weir_model::Binding`]. The REST API returns
+/// it as it is, and its JSON must stay readable as that type.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Binding {

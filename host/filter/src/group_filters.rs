@@ -20,9 +20,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::warn;
+use weir_model::Registered;
 use weir_registry::{
-    GroupRegistration, MAX_GROUPS, Reference, RegisterError, RegisterOutcome, Registry, Source, Unavailable,
-    digest_of,
+    GroupRegistration, MAX_GROUPS, Reference, RegisterError, Registry, Source, Unavailable, digest_of,
 };
 use weir_types::{ClassName, Kind, Scope};
 
@@ -129,7 +129,7 @@ pub struct Upload {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UploadOutcome {
     /// The uploaded version is active.
-    Active(RegisterOutcome),
+    Active(Registered),
     /// Another version stays active: a member of the group sends it as the successor, or the upload may not replace it.
     Superseded,
 }
@@ -342,9 +342,9 @@ impl GroupFilters {
     pub fn unregister_group(&self, group: &str) -> Result<(), weir_registry::RemoveError> {
         let suffix = format!("@{group}");
         self.rejections.lock().retain(|name, _| !name.ends_with(&suffix));
-        for info in self.extensions().list() {
-            if let Some(topic) = info.scope.as_deref().and_then(|scope| scope.strip_suffix(&suffix)) {
-                self.extensions().remove_from_group(&Scope::of_group(topic, group), &info.class)?;
+        for key in self.extensions().list().into_iter().map(|info| info.key) {
+            if key.scope.group().is_some_and(|scope| scope.ends_with(&suffix)) {
+                self.extensions().remove_from_group(&key.scope, &key.class)?;
             }
         }
         Ok(())

@@ -51,7 +51,7 @@ pub use evaluate::Worker;
 pub use group_filters::GroupFilters;
 pub use pattern::literal;
 pub use retry::RetryPolicy;
-pub use shadow::{Diff, Difference, MessageLocation, ShadowBatch, ShadowReplay, Shadows, Viewable};
+pub use shadow::{MessageLocation, ShadowBatch, ShadowReplay, Shadows, Viewable};
 pub use sql92::Sql92;
 pub use tag::TagExpression;
 pub use workers::{EvaluationHandle, HungCall, Panicked, Workers};

@@ -19,6 +19,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tracing::{error, warn};
+use weir_model::{ComparedVersion, Diff};
 use weir_registry::{Candidate, Registry};
 use weir_runtime::in_shadow_mode;
 use weir_types::clock::thread_cpu_time;
@@ -31,7 +32,6 @@ mod replay;
 #[cfg(test)]
 mod tests;
 
-pub use comparison::{ComparedVersion, Cost, Diff, Difference, FailureKind, VerdictDifference};
 pub use replay::ShadowReplay;
 
 use comparison::Comparison;
@@ -152,7 +152,7 @@ impl Shadows {
     /// Returns the comparison for a class's candidate, or `None` if it has no candidate.
     pub fn diff(&self, class: &ClassName) -> Option<Diff> {
         let candidate = self.extensions.candidate(class)?;
-        let active = self.extensions.info(class)?;
+        let active = self.extensions.info(class)?.summary;
         let shadow = self.all.lock().get(&candidate.id()).cloned();
         let active = ComparedVersion { version: active.version, sha256: active.sha256 };
         Some(match shadow {
@@ -171,7 +171,7 @@ impl Shadows {
     pub fn diffs(&self) -> Vec<Diff> {
         let with_candidate =
             self.extensions.list().into_iter().filter(|extension| extension.candidate.is_some());
-        with_candidate.filter_map(|extension| self.diff(&extension.class)).collect()
+        with_candidate.filter_map(|extension| self.diff(&extension.key.class)).collect()
     }
 
     /// Returns a handle to a class's candidate, for a binding with the given configuration. The first call

@@ -1,7 +1,7 @@
 //! Human-readable view of a stored message.
 
 use bytes::Bytes;
-use weir_client::admin::model::MessageView;
+use weir_model::MessageView;
 use weir_wire::pulsar::entry::Entry;
 
 use super::decoder::decode_error;

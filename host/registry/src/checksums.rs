@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use weir_model::Registered;
 use weir_types::{ClassName, yielding_chunks};
 
 use crate::errors::RegisterError;
-use crate::info::RegisterOutcome;
 
 /// Checksums of an artifact. The CRC32 shows whether a registration has changed, and the SHA-256 is the
 /// artifact's identity.
@@ -40,9 +40,9 @@ impl Checksums {
     }
 
     /// Returns the outcome of registering this artifact as `class`.
-    pub(crate) fn outcome(&self, class: ClassName, unchanged: bool, replaced: bool) -> RegisterOutcome {
-        RegisterOutcome {
-            class,
+    pub(crate) fn outcome(&self, class: &ClassName, unchanged: bool, replaced: bool) -> Registered {
+        Registered {
+            class: class.to_string(),
             crc32: format!("{:08x}", self.crc32),
             sha256: self.sha256.clone(),
             unchanged,

@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
+use weir_model::{Extension, timestamp};
 use weir_types::{Field, Form, Kind};
 
 use crate::candidate::Candidate;
@@ -204,21 +205,29 @@ impl Entry {
             (None, Form::Native) if self.opened.is_ok() => "native",
             (None, _) => "",
         };
+        let summary = Extension {
+            class: key.class.to_string(),
+            scope: key.scope.group().map(str::to_owned),
+            kinds: active.kinds.iter().map(Kind::to_string).collect(),
+            form: active.form.as_str().to_owned(),
+            crc32: if built_in { String::new() } else { format!("{:08x}", active.checksums.crc32) },
+            sha256: active.checksums.sha256.clone(),
+            version: active.version.clone(),
+            source: active.origin.to_string(),
+            state: self.state().to_string(),
+            since: timestamp(active.since),
+            last_error: self.last_error.as_ref().map(|last| last.reason.clone()),
+            last_error_at: self.last_error.as_ref().map(|last| timestamp(last.at)),
+            other: Map::new(),
+        };
         ExtensionInfo {
             code: code.to_owned(),
             code_note: compiled.and_then(|compiled| compiled.note),
-            class: key.class.clone(),
-            scope: key.scope.group().map(str::to_owned),
+            key: key.clone(),
+            summary,
             refers_to: self.refers_to().map(|reference| reference.class.clone()),
-            kinds: active.kinds.clone(),
-            form: active.form,
-            crc32: if built_in { String::new() } else { format!("{:08x}", active.checksums.crc32) },
-            sha256: active.checksums.sha256.clone(),
             size: active.checksums.size,
-            version: active.version.clone(),
             contract: active.contract.clone(),
-            source: active.origin.to_string(),
-            state: self.state().to_string(),
             config: self.config.as_deref().cloned(),
             config_set_by: None,
             grants: Vec::new(),
@@ -228,9 +237,6 @@ impl Entry {
                 .default
                 .as_ref()
                 .map_or_else(|_rejection| Vec::new(), |configured| Field::names(configured.reads())),
-            since: active.since,
-            last_error: self.last_error.as_ref().map(|last| last.reason.clone()),
-            last_error_at: self.last_error.as_ref().map(|last| last.at),
             previous_count: previous.len(),
             previous: previous.iter().map(VersionRecord::info).collect(),
             trial: self.trial.as_deref().map(RunningTrial::info),

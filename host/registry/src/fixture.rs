@@ -10,13 +10,13 @@ use parking_lot::{Condvar, Mutex};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use weir_model::Registered;
 use weir_runtime::{ConfigureError, Description, Limits, LoadedArtifact, OpenError};
 use weir_types::{
     CallFailure, CallFailureKind, ClassName, Field, Form, Kind, MessageFilter, Messages, TopicLister, Verdict,
 };
 
 use crate::errors::RegisterError;
-use crate::info::RegisterOutcome;
 use crate::opener::Opener;
 use crate::options::Options;
 use crate::registry::Registry;
@@ -273,11 +273,11 @@ impl RegistryFixture {
     }
 
     /// Writes a file to the plugin directory and registers it.
-    pub(crate) fn register_file(&self, name: &str, bytes: &[u8]) -> Result<RegisterOutcome, RegisterError> {
+    pub(crate) fn register_file(&self, name: &str, bytes: &[u8]) -> Result<Registered, RegisterError> {
         self.extensions.register(Source::File(self.write(name, bytes)))
     }
 
-    pub(crate) fn upload(&self, class: &str, bytes: &[u8]) -> Result<RegisterOutcome, RegisterError> {
+    pub(crate) fn upload(&self, class: &str, bytes: &[u8]) -> Result<Registered, RegisterError> {
         self.extensions.register(upload(class, bytes))
     }
 
@@ -287,7 +287,7 @@ impl RegistryFixture {
         class: &str,
         bytes: &[u8],
         new_config: Value,
-    ) -> Result<RegisterOutcome, RegisterError> {
+    ) -> Result<Registered, RegisterError> {
         let mut source = upload(class, bytes);
         if let Source::Upload { config, .. } = &mut source {
             *config = Some(new_config);
@@ -330,19 +330,19 @@ pub(crate) fn upload(name: &str, bytes: &[u8]) -> Source {
 pub(crate) fn active_version(extensions: &Registry, name: &str) -> Option<String> {
     let info = extensions.info(&class(name))?;
     let Ok(configured) = extensions.configured(&class(name), Kind::Filter, None) else {
-        return Some(info.state);
+        return Some(info.summary.state);
     };
     let mut verdicts = Vec::new();
     let messages = Messages::new(Arc::clone(configured.reads()));
     let rows: Vec<u32> = (0..100).collect();
     configured.filter().unwrap().evaluate(&messages, &rows, &mut verdicts).unwrap();
     // Another version may have been activated between the two lookups.
-    if extensions.info(&class(name)).is_none_or(|now| now.sha256 != info.sha256) {
+    if extensions.info(&class(name)).is_none_or(|now| now.summary.sha256 != info.summary.sha256) {
         return active_version(extensions, name);
     }
     let rejected = verdicts.iter().filter(|verdict| **verdict == Verdict::Reject).count();
-    assert_eq!(rejected.to_string(), info.version, "the running version is the listed version");
-    Some(info.version)
+    assert_eq!(rejected.to_string(), info.summary.version, "the running version is the listed version");
+    Some(info.summary.version)
 }
 
 /// Waits for registry changes.

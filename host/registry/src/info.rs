@@ -4,57 +4,28 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Map, Value, json};
+use weir_model::{Extension, RefusedFile, timestamp};
 use weir_runtime::Grant;
 use weir_types::{ClassName, Form, Key, Kind, millis};
 
 use crate::reference::Reference;
 use crate::stats::CallStats;
 
-/// The result of [`Registry::register`](crate::Registry::register).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct RegisterOutcome {
-    /// The registered class.
-    pub class: ClassName,
-    /// CRC32 of the artifact, as eight hex digits.
-    pub crc32: String,
-    /// SHA-256 of the artifact, in lower-case hex.
-    pub sha256: String,
-    /// Whether the same artifact was already active, so that nothing was done.
-    pub unchanged: bool,
-    /// Whether a previously active version was replaced.
-    pub replaced: bool,
-    /// Whether a configuration was uploaded with the artifact and is now active.
-    pub configured: bool,
-    /// Whether the artifact was registered as a candidate. If so, the active version is unchanged and the
-    /// other fields refer to the candidate.
-    pub candidate: bool,
-}
-
-/// Status of a registered extension.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// Status of a registered extension: the summary that clients know, and further details.
+#[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ExtensionInfo {
-    /// The class name.
-    pub class: ClassName,
-    /// The RocketMQ group that registered the extension, as `topic@group`. `None` for an installed extension.
-    #[serde(default)]
-    pub scope: Option<String>,
+    /// The registry key.
+    #[serde(skip)]
+    pub key: Key,
+    /// The class, artifact and state.
+    #[serde(flatten)]
+    pub summary: Extension,
     /// For a reference, the installed extension that evaluates the messages.
-    #[serde(default)]
     pub refers_to: Option<ClassName>,
-    /// The extension kinds that it implements.
-    pub kinds: Vec<Kind>,
-    /// The artifact form.
-    pub form: Form,
-    /// CRC32 of the artifact, as eight hex digits. Empty for a built-in.
-    pub crc32: String,
-    /// SHA-256 of the artifact, in lower-case hex. Empty for a built-in.
-    pub sha256: String,
     /// Size of the artifact in bytes. Zero for a built-in.
     pub size: u64,
-    /// The version that the artifact declares.
-    pub version: String,
     /// The contract version that the artifact was built against.
     pub contract: String,
     /// The running code: `winch` or `cranelift` for a component, `native`, or `built-in`. Empty if the
@@ -62,52 +33,31 @@ pub struct ExtensionInfo {
     pub code: String,
     /// Progress of the tier-up from Winch to Cranelift, or the reason why it will not happen.
     pub code_note: Option<String>,
-    /// The file or address that the artifact came from.
-    pub source: String,
-    /// Starts with `in-force` if the extension is active. Otherwise gives the reason why it cannot be called,
-    /// such as `waits for a configuration: …`.
-    pub state: String,
     /// The class configuration, used by bindings without their own. It is active unless `state` reports that
     /// it was rejected. If it is absent, the extension receives `{}`.
-    #[serde(default)]
     pub config: Option<Value>,
     /// The source of `config`: `file` for the configuration file, or `rest` for an upload or REST call.
-    #[serde(default)]
     pub config_set_by: Option<String>,
     /// Names of the message fields that the extension reads with `config`. Empty if it rejects that
     /// configuration.
-    #[serde(default)]
     pub reads: Vec<String>,
     /// Additional capabilities granted in the extension's section of the configuration file.
-    #[serde(default)]
     pub grants: Vec<Grant>,
     /// Time limit per message, in microseconds. `None` for a built-in.
     pub deadline_micros: Option<u64>,
     /// Memory limit per instance, in bytes. `None` unless the extension is a component.
     pub memory_limit: Option<usize>,
-    /// Activation time, in milliseconds since the Unix epoch.
-    #[serde(with = "millis")]
-    pub since: SystemTime,
-    /// The last rejection of an artifact or configuration for this class since activation.
-    pub last_error: Option<String>,
-    /// Time of `last_error`, in milliseconds since the Unix epoch.
-    #[serde(default, with = "millis::option")]
-    pub last_error_at: Option<SystemTime>,
     /// Number of retained previous versions.
     #[serde(rename = "versions-kept")]
     pub previous_count: usize,
     /// The retained previous versions, newest first.
-    #[serde(default)]
     #[serde(rename = "kept")]
     pub previous: Vec<PreviousVersion>,
     /// Progress of the trial, if one is running.
-    #[serde(default)]
     pub trial: Option<TrialInfo>,
     /// The candidate in shadow mode, if any.
-    #[serde(default)]
     pub candidate: Option<CandidateInfo>,
     /// Rolled-back versions, most recent first. They are accepted again only by force.
-    #[serde(default)]
     #[serde(rename = "taken-back")]
     pub rolled_back: Vec<RolledBackVersion>,
     /// Call statistics since startup for all artifacts with this class and version.
@@ -115,7 +65,7 @@ pub struct ExtensionInfo {
 }
 
 /// A previously active version that is retained for rollback.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct PreviousVersion {
     /// SHA-256 of the artifact, in lower-case hex.
@@ -128,14 +78,14 @@ pub struct PreviousVersion {
     #[serde(with = "millis")]
     pub since: SystemTime,
     /// Deactivation time, in milliseconds since the Unix epoch.
-    #[serde(default, with = "millis::option")]
+    #[serde(with = "millis::option")]
     pub until: Option<SystemTime>,
     /// The reason for the deactivation.
     pub reason: String,
 }
 
 /// Progress of a trial.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct TrialInfo {
     /// Messages counted so far: those with a verdict, plus `failed`.
@@ -148,7 +98,6 @@ pub struct TrialInfo {
     pub messages: u64,
     /// Whether the class configuration is on trial. The last good version is then the same artifact with the
     /// previous configuration.
-    #[serde(default)]
     #[serde(rename = "of-configuration")]
     pub is_config_trial: bool,
     /// The version that the last good artifact declares.
@@ -158,7 +107,7 @@ pub struct TrialInfo {
 }
 
 /// Status of a candidate in shadow mode.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct CandidateInfo {
     /// The version that the artifact declares.
@@ -179,12 +128,11 @@ pub struct CandidateInfo {
     /// `judging` while the candidate runs, otherwise `stopped: …` or `not loaded: …`.
     pub state: String,
     /// The configuration uploaded with the candidate.
-    #[serde(default)]
     pub config: Option<Value>,
 }
 
 /// A version that was rolled back.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct RolledBackVersion {
     /// SHA-256 of the artifact, in lower-case hex.
@@ -198,28 +146,10 @@ pub struct RolledBackVersion {
     pub at: SystemTime,
 }
 
-/// The result of [`Registry::rollback`](crate::Registry::rollback).
+/// An inactive file in the plugin directory, with the reason. The registry compares its exact path and time;
+/// its JSON is a [`RefusedFile`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct RollbackOutcome {
-    /// The class.
-    pub class: ClassName,
-    /// SHA-256 of the artifact that is now active.
-    pub sha256: String,
-    /// The version that is now active.
-    pub version: String,
-    /// SHA-256 of the rolled-back artifact, which is accepted again only by force.
-    pub from_sha256: String,
-    /// The version that was rolled back.
-    pub from_version: String,
-    /// Whether the restored version's configuration was restored too, because it rejects the newer one.
-    #[serde(rename = "configuration-too")]
-    pub config_rolled_back: bool,
-}
-
-/// An inactive file in the plugin directory, with the reason.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[serde(into = "RefusedFile")]
 pub struct RejectedFile {
     /// Path of the file.
     pub path: PathBuf,
@@ -227,9 +157,15 @@ pub struct RejectedFile {
     pub class: Option<ClassName>,
     /// The reason why the file is inactive.
     pub reason: String,
-    /// When the file became inactive, in milliseconds since the Unix epoch.
-    #[serde(with = "millis")]
+    /// When the file became inactive.
     pub since: SystemTime,
+}
+
+impl From<RejectedFile> for RefusedFile {
+    fn from(RejectedFile { path, class, reason, since }: RejectedFile) -> Self {
+        let other = Map::from_iter([("class".to_owned(), json!(class))]);
+        Self { path: path.display().to_string(), reason, since: timestamp(since), other }
+    }
 }
 
 /// Metadata of an artifact that was loaded without being registered.

@@ -53,8 +53,8 @@ pub use checksums::digest_of;
 pub use configured::{ConfiguredExtension, VersionIdentity};
 pub use errors::{ConfigError, RegisterError, RemoveError, RollbackError, Unavailable};
 pub use info::{
-    CandidateInfo, ClassConfig, ExtensionInfo, GroupRegistration, Inspection, PreviousVersion,
-    RegisterOutcome, RejectedFile, RollbackOutcome, RolledBackVersion, TrialInfo,
+    CandidateInfo, ClassConfig, ExtensionInfo, GroupRegistration, Inspection, PreviousVersion, RejectedFile,
+    RolledBackVersion, TrialInfo,
 };
 
 pub use operations::config_check::ConfigCheck;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use serde_json::Value;
+use weir_model::{Registered, RolledBack};
 use weir_runtime::{Loader, LoaderMetrics};
 use weir_types::{ClassName, Key, Kind, Scope};
 
@@ -14,9 +15,7 @@ use crate::candidate::Candidate;
 use crate::checksums::Checksums;
 use crate::configured::ConfiguredExtension;
 use crate::errors::{ConfigError, RegisterError, RemoveError, RollbackError, Unavailable};
-use crate::info::{
-    ClassConfig, ExtensionInfo, GroupRegistration, Inspection, RegisterOutcome, RejectedFile, RollbackOutcome,
-};
+use crate::info::{ClassConfig, ExtensionInfo, GroupRegistration, Inspection, RejectedFile};
 use crate::loader::ArtifactLoader;
 use crate::opener::Opener;
 use crate::operations::config_check::ConfigCheck;
@@ -213,7 +212,7 @@ impl Registry {
     /// # Errors
     /// On any error, the active version is unchanged. The error is shown in [`list`](Self::list), or for a
     /// file in [`rejected_files`](Self::rejected_files).
-    pub fn register(&self, source: Source) -> Result<RegisterOutcome, RegisterError> {
+    pub fn register(&self, source: Source) -> Result<Registered, RegisterError> {
         match source {
             Source::File(path) => files::register_file(&self.state, &path),
             Source::Upload { ref class, .. } => {
@@ -237,12 +236,7 @@ impl Registry {
     ///
     /// # Errors
     /// On any error, the active version is unchanged.
-    pub fn rollback(
-        &self,
-        class: &ClassName,
-        by: &str,
-        force: bool,
-    ) -> Result<RollbackOutcome, RollbackError> {
+    pub fn rollback(&self, class: &ClassName, by: &str, force: bool) -> Result<RolledBack, RollbackError> {
         rollback::rollback(&self.state, class, by, force)
     }
 
@@ -306,7 +300,7 @@ impl Registry {
     /// # Errors
     /// Fails like [`register`](Self::register). Also fails if the class has no active version, the upload
     /// equals the active version, or there are too many candidates.
-    pub fn put_candidate(&self, source: Source) -> Result<RegisterOutcome, RegisterError> {
+    pub fn put_candidate(&self, source: Source) -> Result<Registered, RegisterError> {
         candidates::put_candidate(&self.state, source)
     }
 
@@ -324,12 +318,7 @@ impl Registry {
     /// # Errors
     /// Returns [`RegisterError::NoCandidate`], or fails like [`register`](Self::register). The candidate and
     /// the active version are then unchanged.
-    pub fn promote(
-        &self,
-        class: &ClassName,
-        by: &str,
-        force: bool,
-    ) -> Result<RegisterOutcome, RegisterError> {
+    pub fn promote(&self, class: &ClassName, by: &str, force: bool) -> Result<Registered, RegisterError> {
         candidates::promote(&self.state, class, by, force)
     }
 
@@ -356,12 +345,7 @@ impl Registry {
 
     /// Returns the result of registering these bytes if they are already active for the group. Changes
     /// nothing.
-    pub fn already_registered(
-        &self,
-        group: &Scope,
-        class: &ClassName,
-        bytes: &[u8],
-    ) -> Option<RegisterOutcome> {
+    pub fn already_registered(&self, group: &Scope, class: &ClassName, bytes: &[u8]) -> Option<Registered> {
         let key = Key { scope: group.clone(), class: class.clone() };
         // The registration that follows reports any error.
         checks::unchanged(&self.state, &key, &Checksums::of(bytes)).ok().flatten()
@@ -463,7 +447,7 @@ impl Registry {
     pub fn list(&self) -> Vec<ExtensionInfo> {
         let table = self.state.table.load();
         let mut list: Vec<_> = table.entries().map(|entry| status::info_of(&self.state, entry)).collect();
-        list.sort_by(|a, b| (&a.class, &a.scope).cmp(&(&b.class, &b.scope)));
+        list.sort_by(|a, b| (&a.key.class, &a.key.scope).cmp(&(&b.key.class, &b.key.scope)));
         list
     }
 

@@ -40,8 +40,11 @@ fn assert_rejected(fixture: &RegistryFixture, bytes: &[u8], expected: &str) -> R
     assert_eq!(fixture.active_version("demo.F").as_deref(), Some("1"));
     assert_eq!((fixture.artifacts(), fixture.extensions.generation()), (artifacts, generation));
     let info = fixture.extensions.info(&class("demo.F")).unwrap();
-    assert_eq!(info.last_error, Some(error.to_string()), "the rejection is listed");
-    assert!(info.last_error_at.is_some_and(|at| at >= info.since), "the rejection has a timestamp");
+    assert_eq!(info.summary.last_error, Some(error.to_string()), "the rejection is listed");
+    assert!(
+        info.summary.last_error_at.is_some_and(|at| at >= info.summary.since),
+        "the rejection has a timestamp"
+    );
     error
 }
 
@@ -53,9 +56,9 @@ fn new_version_replaces_old_and_clears_last_error() {
     assert!(registered.replaced && !registered.unchanged);
     assert_eq!(fixture.active_version("demo.F").as_deref(), Some("2"));
     let info = fixture.extensions.info(&class("demo.F")).unwrap();
-    assert_eq!((info.last_error, info.previous_count), (None, 1));
-    assert_eq!(info.crc32, registered.crc32);
-    assert_eq!(info.source, "PUT from a test");
+    assert_eq!((info.summary.last_error, info.previous_count), (None, 1));
+    assert_eq!(info.summary.crc32, registered.crc32);
+    assert_eq!(info.summary.source, "PUT from a test");
 }
 
 #[test]
@@ -262,7 +265,7 @@ fn concurrent_registrations_leave_one_consistent_winner() {
     });
     let winner = fixture.active_version("demo.F").unwrap();
     let info = fixture.extensions.info(&class("demo.F")).unwrap();
-    assert_eq!(info.sha256, crate::checksums::Checksums::of(&component("demo.F", &winner)).sha256);
+    assert_eq!(info.summary.sha256, crate::checksums::Checksums::of(&component("demo.F", &winner)).sha256);
     assert_eq!(info.previous_count, 2);
     let (all, _, max_concurrent) = *fixture.opener.opened.lock();
     assert!(all == 64 && max_concurrent <= 4, "{all} loads, {max_concurrent} concurrent");

@@ -13,7 +13,7 @@ mod buffer;
 mod context;
 
 use buffer::LOG_BUFFER;
-pub use buffer::{Level, LogLagged, LogLine, LogMetrics, last_lines, lines_after, log_metrics};
+pub use buffer::{LogLagged, LogMetrics, last_lines, lines_after, log_metrics};
 pub use context::LogContext;
 
 /// Maximum length of a logged message, in bytes. Longer text is truncated.
@@ -89,7 +89,7 @@ pub(crate) fn log(source: &LogSource, level: u8, text: &str) {
     let candidate = IN_SHADOW_MODE.get().then(|| source.for_candidate());
     let source = candidate.as_ref().unwrap_or(source);
     let Some(line) = LOG_BUFFER.append(source, level, text, Instant::now()) else { return };
-    let (class, version, about, text) = (&*line.class, &*line.version, line.about.as_deref(), &line.text);
+    let (class, version, about, text) = (&*source.class, &*source.version, line.about.as_deref(), &line.text);
     match level {
         0 => trace!(class, version, about, "{text}"),
         1 => debug!(class, version, about, "{text}"),

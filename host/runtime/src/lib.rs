@@ -32,7 +32,7 @@ pub use artifact::{
 };
 pub use child::child_main;
 pub use guest_log::{
-    Level, LogContext, LogLagged, LogLine, LogMetrics, in_shadow_mode, last_lines, lines_after, log_metrics,
+    LogContext, LogLagged, LogMetrics, in_shadow_mode, last_lines, lines_after, log_metrics,
     take_last_warning,
 };
 pub use limits::{Grant, Grants, Limits};

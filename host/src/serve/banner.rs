@@ -80,15 +80,9 @@ fn render(info: &BannerInfo<'_>) -> String {
 
 /// Formats the name, form, version and state of each extension in columns.
 fn rows(extensions: &[ExtensionInfo]) -> Vec<String> {
-    let shown = &extensions[..extensions.len().min(MAX_LISTED)];
-    let width = shown.iter().map(|e| e.class.as_str().len()).max().unwrap_or(0);
-    shown
-        .iter()
-        .map(|e| {
-            let form = e.form.as_str();
-            format!("{:width$}  {form:9}  {:8}  {}", e.class.as_str(), e.version, e.state)
-        })
-        .collect()
+    let shown = extensions.iter().take(MAX_LISTED).map(|extension| &extension.summary);
+    let width = shown.clone().map(|e| e.class.len()).max().unwrap_or(0);
+    shown.map(|e| format!("{:width$}  {:9}  {:8}  {}", e.class, e.form, e.version, e.state)).collect()
 }
 
 /// Returns three example commands that can be pasted into another terminal.

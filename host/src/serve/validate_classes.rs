@@ -90,8 +90,7 @@ impl ClassReport {
                 };
                 let fit = extensions.check_config(&class, Some(Kind::Filter), config.as_ref());
                 // An invalid class configuration has already been reported above.
-                if !matches!(&fit, ConfigCheck::Invalid(reason) if class_errors.contains(&rejection_message(reason)))
-                {
+                if !matches!(&fit, ConfigCheck::Invalid(reason) if class_errors.contains(&rejected(reason))) {
                     report.add(key, fit);
                 }
             }
@@ -102,14 +101,14 @@ impl ClassReport {
     fn add(&mut self, key: String, fit: ConfigCheck) {
         match fit {
             ConfigCheck::Valid => {}
-            ConfigCheck::Invalid(reason) => self.invalid.push((key, rejection_message(&reason))),
+            ConfigCheck::Invalid(reason) => self.invalid.push((key, rejected(&reason))),
             ConfigCheck::Unknown(reason) if self.unchecked.contains(&reason) => {}
             ConfigCheck::Unknown(reason) => self.unchecked.push(reason),
         }
     }
 }
 
-fn rejection_message(reason: &str) -> String {
+fn rejected(reason: &str) -> String {
     format!("is invalid: {reason}")
 }
 
@@ -218,8 +217,8 @@ fn take_unchecked_libraries(
         .partition(|file| file.path.extension().is_some_and(|extension| extension == "so"));
     *rejected = others;
     let from_plugin_dir = libraries.into_iter().map(|file| (file.path.display().to_string(), file.reason));
-    let unloaded = known.iter().filter(|e| e.form == Form::Native && e.code.is_empty());
-    let registered = unloaded.map(|e| (e.class.to_string(), e.state.clone()));
+    let unloaded = known.iter().filter(|e| e.summary.form == Form::Native.as_str() && e.code.is_empty());
+    let registered = unloaded.map(|e| (e.summary.class.clone(), e.summary.state.clone()));
     let mount = temp_dir.parent().unwrap_or(temp_dir).display();
     from_plugin_dir
         .chain(registered)
@@ -287,10 +286,10 @@ mod tests {
             reason: "the system cannot load it".to_owned(),
             since: SystemTime::now(),
         };
-        let mut rejection_message = vec![file("plugins/late.so"), file("plugins/page.wasm")];
-        let unchecked = take_unchecked_libraries(&mut rejection_message, &[], Path::new("/tmp/room"));
+        let mut rejected = vec![file("plugins/late.so"), file("plugins/page.wasm")];
+        let unchecked = take_unchecked_libraries(&mut rejected, &[], Path::new("/tmp/room"));
         assert_eq!(
-            rejection_message.iter().map(|file| &*file.path).collect::<Vec<_>>(),
+            rejected.iter().map(|file| &*file.path).collect::<Vec<_>>(),
             [Path::new("plugins/page.wasm")]
         );
         assert!(

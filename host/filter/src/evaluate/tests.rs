@@ -525,7 +525,7 @@ fn on_trial(policy: OnFailure) -> Fixture {
 #[track_caller]
 fn check_trial(fixture: &Fixture, evaluated: u64, failed: u64) {
     let info = fixture.extensions.info(&class(0)).unwrap();
-    assert_eq!(info.version, "new");
+    assert_eq!(info.summary.version, "new");
     assert_eq!(info.trial.map(|trial| (trial.evaluated, trial.failed)), Some((evaluated, failed)));
 }
 

@@ -109,9 +109,9 @@ fn registrations_are_per_group_and_survive_restart() {
     };
     check(&filters);
     let listed = filters.extensions().list();
-    let group_extensions: Vec<_> = listed.iter().filter(|info| info.scope.is_some()).collect();
+    let group_extensions: Vec<_> = listed.iter().filter(|info| info.summary.scope.is_some()).collect();
     assert_eq!(group_extensions.len(), 3);
-    assert_ne!(group_extensions[0].crc32, group_extensions[1].crc32);
+    assert_ne!(group_extensions[0].summary.crc32, group_extensions[1].summary.crc32);
     drop(filters);
     let filters = open(dir.path(), true);
     check(&filters);
@@ -120,7 +120,7 @@ fn registrations_are_per_group_and_survive_restart() {
     assert_eq!(received_keys(&filters, "one", None), "b");
     assert_eq!(received_keys(&filters, "two", None), "b");
     let listed = filters.extensions().list();
-    assert_eq!(listed.iter().filter(|info| info.scope.as_deref() == Some("T@one")).count(), 1);
+    assert_eq!(listed.iter().filter(|info| info.summary.scope.as_deref() == Some("T@one")).count(), 1);
     drop(filters);
     assert_eq!(received_keys(&open(dir.path(), true), "one", None), "b");
 }

@@ -2,11 +2,11 @@
 //! message IDs.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
-use serde::{Deserialize, Serialize};
+use weir_model::{ComparedVersion, Cost, Diff, Difference, FailureKind, VerdictDifference, timestamp};
 use weir_registry::Candidate;
-use weir_types::{CallFailure, CallFailureKind, ClassName, LatencyHistogram};
+use weir_types::{CallFailure, CallFailureKind, LatencyHistogram};
 
 use super::MessageLocation;
 use crate::call::{FilterVerdict, RowResult};
@@ -16,113 +16,6 @@ const MAX_DIFFERENCES: usize = 100;
 
 /// Maximum length of a retained failure reason, in bytes.
 const MAX_REASON_BYTES: usize = 512;
-
-/// Comparison of a candidate with the active version on the same messages.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct Diff {
-    /// The class of both versions.
-    pub class: ClassName,
-    /// The active version.
-    #[serde(rename = "in-force")]
-    pub active: ComparedVersion,
-    /// The candidate.
-    pub candidate: ComparedVersion,
-    /// `judging` while the candidate runs, or `stopped: …` with the reason.
-    pub state: String,
-    /// Start of the comparison, in milliseconds since the Unix epoch.
-    pub since: u64,
-    /// Messages that both versions evaluated. A message counts again each time it is re-evaluated, including
-    /// for another subscription.
-    pub messages: u64,
-    /// Messages for which both versions returned the same result.
-    pub agreements: u64,
-    /// Counts of differing results, by pair of results.
-    pub differences: Vec<VerdictDifference>,
-    /// The candidate's failures by kind. Kinds that never occurred are omitted.
-    pub failures: Vec<FailureKind>,
-    /// Messages that the active version evaluated and the candidate skipped to stay within its CPU budget.
-    pub skipped: u64,
-    /// Messages that the candidate received but did not evaluate, because failures on other messages used up
-    /// the time or they could not be decoded again.
-    #[serde(rename = "unreached")]
-    pub not_evaluated: u64,
-    /// The active version's cost per message, in wall-clock nanoseconds.
-    #[serde(rename = "in-force-cost")]
-    pub active_cost: Cost,
-    /// The candidate's cost per message. The candidate runs at a lower priority.
-    pub candidate_cost: Cost,
-    /// The latest differences, oldest first.
-    pub last: Vec<Difference>,
-}
-
-/// One of the two compared versions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct ComparedVersion {
-    /// The version that the extension declares.
-    pub version: String,
-    /// SHA-256 of the artifact, in lower-case hex.
-    pub sha256: String,
-}
-
-/// A pair of differing results and its message count.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct VerdictDifference {
-    /// The active version's result: `accept`, `reject`, `reschedule` or `broke`.
-    #[serde(rename = "in-force")]
-    pub active: String,
-    /// The candidate's result. Both are `reschedule` if only the delays differ.
-    pub candidate: String,
-    /// Number of messages with this pair of results.
-    pub messages: u64,
-}
-
-/// A candidate's failures of one kind.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct FailureKind {
-    /// `error`, `trap`, `panic`, `deadline`, `memory` or `bad-answer`.
-    pub kind: String,
-    /// Number of messages that failed individually with this kind.
-    pub messages: u64,
-    /// The reason of the latest failure.
-    pub last_reason: String,
-}
-
-/// Cost per message, in nanoseconds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct Cost {
-    /// The mean.
-    pub mean_ns: u64,
-    /// Estimated 99th percentile. Each message is counted at the mean cost of its batch.
-    pub p99_ns: u64,
-}
-
-/// A message for which the two versions returned different results.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct Difference {
-    /// When the difference was found, in milliseconds since the Unix epoch.
-    pub at: u64,
-    /// The topic name, including the partition.
-    pub topic: String,
-    /// The subscription that the message was evaluated for, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub subscription: Option<String>,
-    /// The message ID in client format: `ledger:entry:partition`, plus the batch index for a batched message.
-    pub id: String,
-    /// The active version's result, such as `reschedule in 50 ms`.
-    #[serde(rename = "in-force")]
-    pub active: String,
-    /// The candidate's result.
-    pub candidate: String,
-    /// The failure reason, if the candidate failed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-}
 
 /// Accumulated comparison of two versions.
 #[derive(Clone, Debug, Default)]
@@ -169,11 +62,11 @@ impl Comparison {
             self.last.pop_front();
         }
         self.last.push_back(Difference {
-            at: millis(SystemTime::now()),
+            at: timestamp(SystemTime::now()),
             topic,
             subscription,
             id,
-            active: active.to_string(),
+            in_force: active.to_string(),
             candidate: verdict.to_string(),
             reason,
         });
@@ -200,7 +93,7 @@ impl Comparison {
             p99_ns: costs.percentile_nanos(99),
         };
         let to_difference = |((active, candidate), messages): ((&str, &str), u64)| VerdictDifference {
-            active: active.to_owned(),
+            in_force: active.to_owned(),
             candidate: candidate.to_owned(),
             messages,
         };
@@ -210,29 +103,23 @@ impl Comparison {
             last_reason,
         };
         Diff {
-            class: candidate.class().clone(),
-            active,
+            class: candidate.class().to_string(),
+            in_force: active,
             candidate: ComparedVersion {
                 version: candidate.version().to_owned(),
                 sha256: candidate.sha256().to_owned(),
             },
             state: candidate.state(),
-            since: millis(candidate.since()),
+            since: timestamp(candidate.since()),
             messages: self.messages,
             agreements: self.agreements,
             differences: self.differences.into_iter().map(to_difference).collect(),
             failures: self.failures.into_iter().map(failure).collect(),
             skipped,
-            not_evaluated: self.not_evaluated,
-            active_cost: cost(&self.active),
+            unreached: self.not_evaluated,
+            in_force_cost: cost(&self.active),
             candidate_cost: cost(&self.candidate),
             last: self.last.into(),
         }
     }
-}
-
-fn millis(time: SystemTime) -> u64 {
-    // A time before 1970 means that the clock is not set, and is reported as zero.
-    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

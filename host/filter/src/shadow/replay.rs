@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use weir_model::{ComparedVersion, Diff, Difference};
 use weir_registry::{Candidate, ConfiguredExtension, Registry};
 use weir_runtime::in_shadow_mode;
 use weir_types::clock::thread_cpu_time;
 use weir_types::{Field, Kind};
 
-use super::comparison::{ComparedVersion, Comparison, Diff, Difference};
+use super::comparison::Comparison;
 use super::cpu_throttle::CpuThrottle;
 use super::evaluate::CandidateEvaluator;
 use super::{NICE, Viewable};
@@ -50,7 +51,7 @@ impl ShadowReplay {
         cpu_ppm: u32,
     ) -> Result<Self, String> {
         let class = candidate.class();
-        let info = extensions.info(class).ok_or_else(|| format!("{class} is not registered"))?;
+        let info = extensions.info(class).ok_or_else(|| format!("{class} is not registered"))?.summary;
         let active = extensions.configured(class, Kind::Filter, config).map_err(|error| error.to_string())?;
         let shadow = in_shadow_mode(|| candidate.configured(config))
             .map_err(|reason| format!("cannot configure the candidate: {reason}"))?;

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use proptest::prelude::*;
 use serde_json::json;
+use weir_model::{FailureKind, VerdictDifference};
 use weir_registry::Builtin;
 use weir_types::{CallFailure, CallFailureKind, Cell, Delay, MessageFilter, Row, TopicName, Verdict};
 
@@ -163,7 +164,7 @@ impl Fixture {
 }
 
 fn difference_count(active: &str, candidate: &str, messages: u64) -> VerdictDifference {
-    VerdictDifference { active: active.to_owned(), candidate: candidate.to_owned(), messages }
+    VerdictDifference { in_force: active.to_owned(), candidate: candidate.to_owned(), messages }
 }
 
 #[test]
@@ -173,8 +174,8 @@ fn diff_reports_agreements_and_differences() {
     let mut fixture = Fixture::with_candidate(actions, shadow);
     fixture.evaluate(0..7);
     let diff = fixture.diff(|diff| diff.messages == 7);
-    assert_eq!((diff.active.version.as_str(), diff.candidate.version.as_str()), ("1", "2"));
-    assert_eq!((diff.agreements, diff.skipped, diff.not_evaluated), (4, 0, 0));
+    assert_eq!((diff.in_force.version.as_str(), diff.candidate.version.as_str()), ("1", "2"));
+    assert_eq!((diff.agreements, diff.skipped, diff.unreached), (4, 0, 0));
     let expected = [
         difference_count("accept", "reject", 1),
         difference_count("accept", "reschedule", 1),
@@ -184,7 +185,7 @@ fn diff_reports_agreements_and_differences() {
     let last: Vec<_> = diff
         .last
         .iter()
-        .map(|d| (d.id.as_str(), d.topic.as_str(), d.active.as_str(), d.candidate.as_str()))
+        .map(|d| (d.id.as_str(), d.topic.as_str(), d.in_force.as_str(), d.candidate.as_str()))
         .collect();
     let expected = [
         ("1", "t", "accept", "reject"),
@@ -193,7 +194,7 @@ fn diff_reports_agreements_and_differences() {
     ];
     assert_eq!(last, expected);
     assert_eq!(diff.failures.len(), 1);
-    assert!(diff.active_cost.mean_ns > 0 && diff.candidate_cost.p99_ns > 0, "{diff:?}");
+    assert!(diff.in_force_cost.mean_ns > 0 && diff.candidate_cost.p99_ns > 0, "{diff:?}");
     assert_eq!(diff.state, "judging");
 }
 
@@ -335,7 +336,7 @@ fn queue_is_bounded_by_bytes() {
     let large: Arc<dyn Viewable + Send + Sync> = Arc::new(Large);
     batch.offer(&large);
     assert_eq!(
-        fixture.diff(|diff| diff.not_evaluated == 4).messages,
+        fixture.diff(|diff| diff.unreached == 4).messages,
         0,
         "undecodable messages count as not evaluated"
     );

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use tracing::{info, warn};
+use weir_model::Registered;
 use weir_runtime::in_shadow_mode;
 use weir_types::{ClassName, Form, Key, Kind, Scope};
 
@@ -15,7 +16,6 @@ use crate::candidate::Candidate;
 use crate::checksums::Checksums;
 use crate::entry::Entry;
 use crate::errors::{RegisterError, RemoveError};
-use crate::info::RegisterOutcome;
 use crate::loader::ArtifactLoader;
 use crate::options::{MAX_CANDIDATES, config_key};
 use crate::records::{Origin, StoredCandidate, VersionRecord};
@@ -28,7 +28,7 @@ use crate::version::Version;
 const MAX_ATTEMPTS: usize = 16;
 
 /// Implements [`Registry::put_candidate`](crate::Registry::put_candidate).
-pub(crate) fn put_candidate(state: &State, source: Source) -> Result<RegisterOutcome, RegisterError> {
+pub(crate) fn put_candidate(state: &State, source: Source) -> Result<Registered, RegisterError> {
     let class = match &source {
         Source::Upload { class, .. } => class.clone(),
         Source::File(_) | Source::Group { .. } => {
@@ -65,7 +65,7 @@ pub(crate) fn promote(
     class: &ClassName,
     by: &str,
     force: bool,
-) -> Result<RegisterOutcome, RegisterError> {
+) -> Result<Registered, RegisterError> {
     let missing = || RegisterError::NoCandidate { class: class.clone() };
     let loader = state.loader.as_ref().ok_or_else(missing)?;
     let candidate =
@@ -91,7 +91,7 @@ pub(crate) fn promote(
         config,
         force,
     };
-    let registered = admit(state, loader, &incoming).map_err(|failure| failure.error)?;
+    let (_, registered) = admit(state, loader, &incoming).map_err(|failure| failure.error)?;
     // If the artifact was already active, only its configuration was applied and the candidate still
     // exists.
     delete_candidate(state, loader, class, Some(candidate.stored())).map_err(RegisterError::Store)?;
@@ -115,13 +115,13 @@ fn admit_candidate(
     loader: &ArtifactLoader,
     class: &ClassName,
     incoming: &IncomingArtifact,
-) -> Result<RegisterOutcome, RegisterError> {
+) -> Result<Registered, RegisterError> {
     let IncomingArtifact { bytes, checksums, config, .. } = incoming;
     let entry = entry_for_candidate(state, class)?;
-    let registered = |replaced, unchanged| RegisterOutcome {
+    let registered = |replaced, unchanged| Registered {
         candidate: true,
         configured: config.is_some(),
-        ..checksums.outcome(class.clone(), unchanged, replaced)
+        ..checksums.outcome(class, unchanged, replaced)
     };
     if entry
         .candidate

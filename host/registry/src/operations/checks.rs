@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use serde_json::Value;
+use weir_model::Registered;
 use weir_types::{ClassName, Key, Kind, Scope};
 
 use crate::checksums::Checksums;
 use crate::configured::ConfiguredExtension;
 use crate::errors::{RegisterError, Unavailable};
-use crate::info::RegisterOutcome;
 use crate::records::{Origin, RollbackRecord};
 use crate::schema::{ConfigRejection, check_config_limits, empty_config};
 use crate::source::IncomingArtifact;
@@ -121,7 +121,7 @@ pub(crate) fn unchanged(
     state: &State,
     key: &Key,
     checksums: &Checksums,
-) -> Result<Option<RegisterOutcome>, RegisterError> {
+) -> Result<Option<Registered>, RegisterError> {
     let class = &key.class;
     let Some(entry) = state.table.get(key) else { return Ok(None) };
     if entry.is_built_in() {
@@ -131,7 +131,7 @@ pub(crate) fn unchanged(
     if registered.sha256 == checksums.sha256 {
         // Retry an artifact that failed to load or rejected its configuration.
         let unchanged = entry.opened.is_ok() && entry.is_configured();
-        return Ok(unchanged.then(|| checksums.outcome(class.clone(), true, false)));
+        return Ok(unchanged.then(|| checksums.outcome(class, true, false)));
     }
     registered.check_distinct(checksums, class)?;
     Ok(None)

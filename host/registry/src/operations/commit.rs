@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use tracing::{info, warn};
-use weir_types::{Form, Kind};
+use weir_model::Registered;
+use weir_types::{ClassName, Form, Kind};
 
 use super::checks::{
     check_all_configs, check_class_config, check_not_rolled_back, check_reference, check_source, unchanged,
@@ -12,7 +13,6 @@ use super::checks::{
 use super::config::change_config;
 use crate::entry::Entry;
 use crate::errors::{ConfigError, RegisterError};
-use crate::info::RegisterOutcome;
 use crate::loader::ArtifactLoader;
 use crate::options::GROUP_PREVIOUS_VERSIONS;
 use crate::persistence::{FileRecord, StagedArtifact};
@@ -34,7 +34,7 @@ pub(crate) fn commit(
     form: Form,
     version: &Arc<Version>,
     staged: Option<StagedArtifact>,
-) -> Result<RegisterOutcome, RegisterError> {
+) -> Result<Registered, RegisterError> {
     let IncomingArtifact { bytes, checksums, origin, .. } = incoming;
     let description = version.description();
     let class = &description.class;
@@ -70,18 +70,17 @@ pub(crate) fn commit(
         let old_entry = state.table.get(&key);
         let old_entry = old_entry.as_ref();
         if let Some(registered) = unchanged(state, &key, checksums)? {
-            record_loaded_file(loader, &mut writer, &registered, origin);
+            record_loaded_file(loader, &mut writer, class, &checksums.sha256, origin);
             record_moved_file(loader, &writer, old_entry, origin)?;
             drop(writer);
-            match configure_unchanged(state, registered, incoming.config.as_ref())? {
+            match configure_unchanged(state, class, registered, incoming.config.as_ref())? {
                 Some(registered) => return Ok(registered),
                 None => continue,
             }
         }
         if old_entry.is_some_and(|old_entry| writer.files.was_rejected_before(old_entry, incoming)) {
-            let registered = checksums.outcome(class.clone(), true, false);
-            record_loaded_file(loader, &mut writer, &registered, origin);
-            return Ok(registered);
+            record_loaded_file(loader, &mut writer, class, &checksums.sha256, origin);
+            return Ok(checksums.outcome(class, true, false));
         }
         let trial = old_entry.filter(|_| !incoming.force).and_then(|old_entry| {
             state.trials.version_trial(old_entry, version, &checksums.sha256, config.as_ref())
@@ -134,9 +133,8 @@ pub(crate) fn commit(
             writer.files.class_registered(class);
         }
         let configured = incoming.config.is_some();
-        let registered =
-            RegisterOutcome { configured, ..checksums.outcome(class.clone(), false, old_entry.is_some()) };
-        record_loaded_file(loader, &mut writer, &registered, origin);
+        let registered = Registered { configured, ..checksums.outcome(class, false, old_entry.is_some()) };
+        record_loaded_file(loader, &mut writer, class, &checksums.sha256, origin);
         let mut stale = old_entry.map(|old_entry| old_entry.registration.artifacts()).unwrap_or_default();
         let other = state.table.load().replaced_group_key(&key).and_then(|other| state.table.get(&other));
         if let Some(other) = &other {
@@ -170,12 +168,13 @@ pub(crate) fn commit(
 /// was removed in the meantime, in which case the artifact must be registered as new.
 pub(crate) fn configure_unchanged(
     state: &State,
-    registered: RegisterOutcome,
+    class: &ClassName,
+    registered: Registered,
     config: Option<&Arc<Value>>,
-) -> Result<Option<RegisterOutcome>, RegisterError> {
+) -> Result<Option<Registered>, RegisterError> {
     let Some(config) = config else { return Ok(Some(registered)) };
-    match change_config(state, &registered.class, Some(Arc::clone(config))) {
-        Ok(()) => Ok(Some(RegisterOutcome { configured: true, ..registered })),
+    match change_config(state, class, Some(Arc::clone(config))) {
+        Ok(()) => Ok(Some(Registered { configured: true, ..registered })),
         Err(ConfigError::Missing { .. }) => Ok(None),
         Err(ConfigError::Rejected { class, path, reason }) => {
             Err(RegisterError::ConfigRejected { class, path, reason })
@@ -189,11 +188,12 @@ pub(crate) fn configure_unchanged(
 fn record_loaded_file(
     loader: &ArtifactLoader,
     writer: &mut Writer<'_>,
-    registered: &RegisterOutcome,
+    class: &ClassName,
+    sha256: &str,
     origin: &Origin,
 ) {
     let Origin::File(path) = origin else { return };
-    let record = FileRecord { sha256: registered.sha256.clone(), class: registered.class.clone() };
+    let record = FileRecord { sha256: sha256.to_owned(), class: class.clone() };
     writer.files.record_loaded(path, record);
     writer.clear_file_rejection(path);
     // This is harmless: after a restart, the file is read again and found to be active.

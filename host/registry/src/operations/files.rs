@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use tracing::{debug, info, warn};
+use weir_model::Registered;
 use weir_types::{ClassName, Key, Scope};
 
 use super::checks::check_source;
@@ -11,7 +12,7 @@ use super::register::{admit, still_active_suffix};
 use crate::checksums::Checksums;
 use crate::entry::Entry;
 use crate::errors::{RegisterError, RegisterFailure};
-use crate::info::{RegisterOutcome, RejectedFile};
+use crate::info::RejectedFile;
 use crate::loader::{ArtifactLoader, read_artifact};
 use crate::persistence::FileRecord;
 use crate::plugin_files::{FileRejection, Mismatch};
@@ -19,15 +20,15 @@ use crate::records::{Origin, Registration};
 use crate::source::IncomingArtifact;
 use crate::state::{State, Writer, WriterState};
 
-pub(crate) fn register_file(state: &State, path: &Path) -> Result<RegisterOutcome, RegisterError> {
+pub(crate) fn register_file(state: &State, path: &Path) -> Result<Registered, RegisterError> {
     let loader = state.loader()?;
     let result = load_file(state, loader, path);
     let mut writer = state.lock();
     match result {
-        Ok(registered) => {
+        Ok((class, registered)) => {
             writer.clear_file_rejection(path);
-            writer.clear_last_error(&Key::installed(registered.class.clone()), &registered.sha256);
-            unregister_file_classes(state, loader, writer, path, Some(&registered.class));
+            writer.clear_last_error(&Key::installed(class.clone()), &registered.sha256);
+            unregister_file_classes(state, loader, writer, path, Some(&class));
             Ok(registered)
         }
         Err(RegisterFailure { class, sha256, error }) => {
@@ -92,7 +93,7 @@ fn load_file(
     state: &State,
     loader: &ArtifactLoader,
     path: &Path,
-) -> Result<RegisterOutcome, RegisterFailure> {
+) -> Result<(ClassName, Registered), RegisterFailure> {
     let without_class = |error| RegisterFailure { class: None, sha256: None, error };
     if path.to_str().is_none() {
         return Err(without_class(RegisterError::Rejected("the path is not valid UTF-8".to_owned())));
@@ -106,7 +107,7 @@ fn load_file(
         if state.table.installed(&record.class).is_none() {
             info!(path = %path.display(), class = %record.class, "file not loaded: its class was removed");
         }
-        return Ok(checksums.outcome(record.class.clone(), true, false));
+        return Ok((record.class.clone(), checksums.outcome(&record.class, true, false)));
     }
     let origin = Origin::File(path.to_owned());
     {

@@ -10,13 +10,14 @@ use std::sync::Arc;
 use std::thread;
 
 use tracing::{debug, warn};
-use weir_types::{Field, Key, Scope};
+use weir_model::Registered;
+use weir_types::{ClassName, Field, Key, Scope};
 
 use super::checks::{check_not_rolled_back, unchanged};
 use super::commit::{commit, configure_unchanged};
 use crate::checksums::Checksums;
 use crate::errors::{RegisterError, RegisterFailure};
-use crate::info::{Inspection, RegisterOutcome};
+use crate::info::Inspection;
 use crate::loader::{ArtifactLoader, read_artifact};
 use crate::options::config_key;
 use crate::records::Origin;
@@ -25,14 +26,11 @@ use crate::source::{IncomingArtifact, Source};
 use crate::state::State;
 
 /// Registers an upload under `key`, and records a rejection as its last error.
-pub(crate) fn register_upload(
-    state: &State,
-    key: &Key,
-    source: Source,
-) -> Result<RegisterOutcome, RegisterError> {
+pub(crate) fn register_upload(state: &State, key: &Key, source: Source) -> Result<Registered, RegisterError> {
     state.loader()?;
     let result = prepare_upload(state, source)
-        .and_then(|(loader, incoming)| admit(state, loader, &incoming).map_err(|failure| failure.error));
+        .and_then(|(loader, incoming)| admit(state, loader, &incoming).map_err(|failure| failure.error))
+        .map(|(_, outcome)| outcome);
     let writer = state.lock();
     match &result {
         Ok(outcome) => writer.clear_last_error(key, &outcome.sha256),
@@ -111,12 +109,13 @@ pub(crate) fn still_active_suffix(state: &State, key: Option<&Key>) -> String {
     })
 }
 
-/// Loads, validates and activates a checksummed artifact.
+/// Loads, validates and activates a checksummed artifact. Also returns its class, which a file's name
+/// does not reveal.
 pub(crate) fn admit(
     state: &State,
     loader: &ArtifactLoader,
     incoming: &IncomingArtifact,
-) -> Result<RegisterOutcome, RegisterFailure> {
+) -> Result<(ClassName, Registered), RegisterFailure> {
     let IncomingArtifact { scope, bytes, checksums, origin, declared, config, .. } = incoming;
     let expected = declared.clone().or_else(|| match origin {
         Origin::File(path) => state.lock().files.loaded(path).map(|record| record.class.clone()),
@@ -125,8 +124,9 @@ pub(crate) fn admit(
     let failed = |error| RegisterFailure { class: expected.clone(), sha256: None, error };
     let already_active = || {
         let Some(class) = declared else { return Ok(None) };
-        let outcome = unchanged(state, &incoming.key(class), checksums)?;
-        outcome.map_or(Ok(None), |outcome| configure_unchanged(state, outcome, config.as_ref()))
+        let Some(outcome) = unchanged(state, &incoming.key(class), checksums)? else { return Ok(None) };
+        Ok(configure_unchanged(state, class, outcome, config.as_ref())?
+            .map(|outcome| (class.clone(), outcome)))
     };
     let form = loader.form(bytes, origin, scope).map_err(failed)?;
     if let Some(outcome) = already_active().map_err(failed)? {
@@ -168,9 +168,8 @@ pub(crate) fn admit(
         let (declared, found) = (declared.clone(), class);
         return Err(failed(RegisterError::ClassMismatch { declared, found }));
     }
-    commit(state, loader, incoming, form, &version, staged).map_err(|error| RegisterFailure {
-        class: Some(class),
-        sha256: None,
-        error,
-    })
+    match commit(state, loader, incoming, form, &version, staged) {
+        Ok(outcome) => Ok((class, outcome)),
+        Err(error) => Err(RegisterFailure { class: Some(class), sha256: None, error }),
+    }
 }

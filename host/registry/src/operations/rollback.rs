@@ -8,13 +8,13 @@ use std::time::SystemTime;
 
 use serde_json::Value;
 use tracing::warn;
+use weir_model::RolledBack;
 use weir_types::ClassName;
 
 use super::checks::{check_all_configs, check_class_config};
 use crate::configured::ConfiguredExtension;
 use crate::entry::Entry;
 use crate::errors::{RegisterError, RollbackError};
-use crate::info::RollbackOutcome;
 use crate::persistence::FileRecord;
 use crate::records::{HOST_VERSION, Origin, Registration, RollbackRecord, VersionRecord};
 use crate::schema::{ConfigRejection, empty_config};
@@ -56,7 +56,7 @@ pub(crate) fn rollback(
     class: &ClassName,
     by: &str,
     force: bool,
-) -> Result<RollbackOutcome, RollbackError> {
+) -> Result<RolledBack, RollbackError> {
     loop {
         let entry =
             state.table.installed(class).ok_or_else(|| RollbackError::Missing { class: class.clone() })?;
@@ -91,7 +91,7 @@ pub(crate) fn roll_back_to(
     record: &VersionRecord,
     version: &Arc<Version>,
     cause: &RollbackCause,
-) -> Result<Option<RollbackOutcome>, RollbackError> {
+) -> Result<Option<RolledBack>, RollbackError> {
     let reason = cause.text();
     let loader = state.loader.as_ref().expect("a registry with previous versions has a loader");
     let Registration { key, active, previous, rolled_back, .. } = &entry.registration;
@@ -118,13 +118,13 @@ pub(crate) fn roll_back_to(
         reason: reason.to_owned(),
         at: now,
     };
-    let outcome = RollbackOutcome {
-        class: class.clone(),
+    let outcome = RolledBack {
+        class: class.to_string(),
         sha256: restored_record.checksums.sha256.clone(),
         version: restored_record.version.clone(),
         from_sha256: rolled_back_record.checksums.sha256.clone(),
         from_version: rolled_back_record.version.clone(),
-        config_rolled_back: restored.is_some(),
+        configuration_too: restored.is_some(),
     };
     let older = previous.iter().filter(|previous| previous.checksums.sha256 != outcome.sha256);
     let others = rolled_back.iter().filter(|known| known.checksums.sha256 != outcome.from_sha256);

@@ -23,7 +23,7 @@ pub(crate) fn info_of(state: &State, entry: &Entry) -> ExtensionInfo {
     if let Some(loader) = state.loader.as_ref().filter(|_| !entry.is_built_in()) {
         let Limits { deadline, memory, grants } = loader.options.limits_of(Some(&key.class));
         info.deadline_micros = u64::try_from(deadline.as_micros()).ok();
-        if info.form == Form::Component {
+        if active.form == Form::Component {
             (info.memory_limit, info.grants) = (Some(memory), grants.list());
         }
     }
@@ -36,7 +36,7 @@ pub(crate) fn info_of(state: &State, entry: &Entry) -> ExtensionInfo {
             Kind::Filter,
             reference.config.as_ref(),
         ) {
-            info.state = format!("waits: {unavailable}");
+            info.summary.state = format!("waits: {unavailable}");
         }
     }
     info

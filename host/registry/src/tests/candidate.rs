@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use weir_model::Registered;
 use weir_types::{Kind, Messages, Verdict};
 
 use crate::errors::{RegisterError, RemoveError, Unavailable};
 use crate::fixture::{
     RegistryFixture, artifact, class, component, configurable, native, upload, with_crc_of,
 };
-use crate::info::{CandidateInfo, RegisterOutcome};
+use crate::info::CandidateInfo;
 use crate::options::MAX_CANDIDATES;
 use crate::source::Source;
 
@@ -20,15 +21,11 @@ fn with_version_1() -> RegistryFixture {
     fixture
 }
 
-fn put(fixture: &RegistryFixture, bytes: &[u8]) -> Result<RegisterOutcome, RegisterError> {
+fn put(fixture: &RegistryFixture, bytes: &[u8]) -> Result<Registered, RegisterError> {
     fixture.extensions.put_candidate(upload("demo.F", bytes))
 }
 
-fn put_with(
-    fixture: &RegistryFixture,
-    bytes: &[u8],
-    new_config: Value,
-) -> Result<RegisterOutcome, RegisterError> {
+fn put_with(fixture: &RegistryFixture, bytes: &[u8], new_config: Value) -> Result<Registered, RegisterError> {
     let mut source = upload("demo.F", bytes);
     if let Source::Upload { config, .. } = &mut source {
         *config = Some(new_config);
@@ -36,7 +33,7 @@ fn put_with(
     fixture.extensions.put_candidate(source)
 }
 
-fn promote(fixture: &RegistryFixture, force: bool) -> Result<RegisterOutcome, RegisterError> {
+fn promote(fixture: &RegistryFixture, force: bool) -> Result<Registered, RegisterError> {
     fixture.extensions.promote(&class("demo.F"), "a test", force)
 }
 
@@ -65,7 +62,7 @@ fn assert_rejected(fixture: &RegistryFixture, bytes: &[u8], expected: &str) {
     assert!(error.contains(expected), "{error}");
     assert_eq!((listed_candidate(fixture), fixture.artifacts(), fixture.active_version("demo.F")), before);
     let info = fixture.extensions.info(&class("demo.F")).unwrap();
-    assert_eq!(info.last_error, None, "the active version records no error");
+    assert_eq!(info.summary.last_error, None, "the active version records no error");
 }
 
 #[test]
@@ -122,7 +119,7 @@ fn promotion_is_a_normal_registration() {
         );
         let info = fixture.extensions.info(&class("demo.F")).unwrap();
         assert_eq!((info.previous.len(), info.previous[0].version.as_str()), (1, "1"));
-        assert_eq!(info.source, "PUT from a test, promoted by a test");
+        assert_eq!(info.summary.source, "PUT from a test, promoted by a test");
         assert_eq!(info.trial.unwrap().last_good, "1", "the promoted version is on trial");
         assert!(matches!(promote(&fixture, false).unwrap_err(), RegisterError::NoCandidate { .. }));
         fixture.restart();

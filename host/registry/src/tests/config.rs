@@ -72,7 +72,7 @@ fn configuration_change_swaps_the_table() {
 fn unconfigured_class_serves_bindings_with_their_own_configuration() {
     let fixture = RegistryFixture::new();
     fixture.upload("demo.F", &configurable("demo.F", "1")).unwrap();
-    let state = fixture.extensions.info(&class("demo.F")).unwrap().state;
+    let state = fixture.extensions.info(&class("demo.F")).unwrap().summary.state;
     assert_eq!(state, "waits for a configuration: \"minutes\" is a required property");
     let look_up =
         |config: Option<&Value>| fixture.extensions.configured(&class("demo.F"), Kind::Filter, config);
@@ -136,7 +136,7 @@ fn version_that_rejects_binding_configuration_is_not_activated() {
     let roll_back = |force| fixture.extensions.rollback(&class("demo.F"), "a test", force);
     assert!(roll_back(false).unwrap_err().to_string().contains("rejects the configuration of a binding"));
     roll_back(true).unwrap();
-    assert_eq!(fixture.extensions.info(&class("demo.F")).unwrap().version, "2");
+    assert_eq!(fixture.extensions.info(&class("demo.F")).unwrap().summary.version, "2");
     // A binding that the active version already rejects does not block other versions.
     fixture.upload("demo.F", &configurable("demo.F", "4")).unwrap();
 }
@@ -266,7 +266,7 @@ fn file_configuration_takes_precedence_after_restart() {
             let class_options = ClassOptions { limits: options.limits, config: Some(minutes(n)) };
             options.classes.insert(class("demo.F"), class_options);
         });
-        let state = fixture.extensions.info(&class("demo.F")).unwrap().state;
+        let state = fixture.extensions.info(&class("demo.F")).unwrap().summary.state;
         (fixture.extensions.config(&class("demo.F")).unwrap().config, state)
     };
     assert_eq!(restart(9), (minutes(9), "in-force".to_owned()));

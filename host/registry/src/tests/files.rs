@@ -21,9 +21,9 @@ fn every_content_change_is_activated_including_a_revert() {
         let registered = fixture.register_file("f.so", &native("demo.F", version)).unwrap();
         assert!(!registered.unchanged);
         assert_eq!(fixture.active_version("demo.F").as_deref(), Some(version));
-        assert_eq!(fixture.extensions.info(&class("demo.F")).unwrap().sha256, registered.sha256);
+        assert_eq!(fixture.extensions.info(&class("demo.F")).unwrap().summary.sha256, registered.sha256);
     }
-    assert_eq!(fixture.extensions.info(&class("demo.F")).unwrap().form, Form::Native);
+    assert_eq!(fixture.extensions.info(&class("demo.F")).unwrap().summary.form, Form::Native.as_str());
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn second_file_for_a_class_is_rejected_and_both_are_named() {
     assert!(matches!(error, RegisterError::SourceConflict { .. }));
     let (first, second) = (fixture.plugins().join("f.wasm"), fixture.plugins().join("g.wasm"));
     assert!(error.to_string().contains(first.to_str().unwrap()), "{error}");
-    let last = fixture.extensions.info(&class("demo.F")).unwrap().last_error.unwrap();
+    let last = fixture.extensions.info(&class("demo.F")).unwrap().summary.last_error.unwrap();
     assert_eq!(last, format!("{}: {error}", second.display()), "each file is named once");
     // The same applies to identical bytes, and when an upload has replaced the first file's version.
     assert!(fixture.register_file("g.wasm", &component("demo.F", "1")).is_err());
@@ -277,7 +277,7 @@ fn renamed_file_takes_over_without_a_gap() {
     assert_eq!(fixture.extensions.file_deleted(&from), []);
     assert_eq!(fixture.active_version("demo.F").as_deref(), Some("1"));
     assert_eq!(fixture.extensions.generation(), generation, "nothing was swapped");
-    assert_eq!(fixture.extensions.info(&class("demo.F")).unwrap().source, to.to_str().unwrap());
+    assert_eq!(fixture.extensions.info(&class("demo.F")).unwrap().summary.source, to.to_str().unwrap());
     assert_eq!(fixture.extensions.file_deleted(&to), [class("demo.F")]);
 }
 
@@ -291,14 +291,14 @@ fn rejected_file_is_listed_until_fixed_or_deleted() {
     let listed: Vec<_> = rejected.iter().map(|r| (r.path.file_name().unwrap(), r.class.clone())).collect();
     assert_eq!(listed, [("f.wasm".as_ref(), Some(class("demo.F"))), ("x.wasm".as_ref(), None)]);
     assert!(rejected[1].reason.contains("not an extension"), "{}", rejected[1].reason);
-    let last_error = fixture.extensions.info(&class("demo.F")).unwrap().last_error.unwrap();
+    let last_error = fixture.extensions.info(&class("demo.F")).unwrap().summary.last_error.unwrap();
     assert!(last_error.contains("f.wasm: not an extension"), "{last_error}");
 
     fixture.register_file("f.wasm", &component("demo.F", "1")).unwrap();
     fixture.extensions.file_deleted(&fixture.plugins().join("x.wasm"));
     assert!(fixture.extensions.rejected_files().is_empty());
     assert_eq!(
-        fixture.extensions.info(&class("demo.F")).unwrap().last_error,
+        fixture.extensions.info(&class("demo.F")).unwrap().summary.last_error,
         None,
         "the file is valid again"
     );
@@ -309,7 +309,7 @@ fn file_error_is_cleared_when_the_file_is_fixed_or_deleted() {
     let fixture = with_file();
     fixture.upload("demo.F", &component("demo.F", "2")).unwrap();
     let path = fixture.plugins().join("g.so");
-    let last_error = || fixture.extensions.info(&class("demo.F")).unwrap().last_error;
+    let last_error = || fixture.extensions.info(&class("demo.F")).unwrap().summary.last_error;
     let rejected = || {
         fixture.register_file("g.so", &native("demo.F", "3")).unwrap_err();
         assert!(last_error().unwrap().contains("g.so: "));

@@ -1,10 +1,10 @@
 //! Tests that registrations by RocketMQ groups are isolated from each other and from installed extensions.
 
+use weir_model::Registered;
 use weir_types::{Kind, Scope};
 
 use crate::errors::RegisterError;
 use crate::fixture::{RegistryFixture, class, component, configurable};
-use crate::info::RegisterOutcome;
 use crate::registry::Registry;
 use crate::source::Source;
 
@@ -13,7 +13,7 @@ fn register(
     group: &str,
     name: &str,
     bytes: &[u8],
-) -> Result<RegisterOutcome, RegisterError> {
+) -> Result<Registered, RegisterError> {
     extensions.register(Source::Group {
         group: Scope::of_group("T", group),
         class: class(name),
@@ -51,7 +51,7 @@ fn groups_are_isolated_and_share_identical_artifacts() {
         }
         assert_eq!(group_version(extensions, "f"), None);
         let listed = extensions.list();
-        let scopes: Vec<_> = listed.iter().map(|info| info.scope.as_deref().unwrap_or("-")).collect();
+        let scopes: Vec<_> = listed.iter().map(|info| info.summary.scope.as_deref().unwrap_or("-")).collect();
         assert_eq!(scopes, ["-", "T@a", "T@b", "T@c", "T@d", "T@e"]);
     };
     check(&fixture.extensions);

@@ -73,7 +73,7 @@ fn both_forms_load_accept_configuration_and_survive_restart() {
         };
         let watcher = watch(&fixture);
         let info = fixture.extensions.info(&class("demo.LateFlights")).unwrap();
-        assert!(info.state.starts_with("in-force"), "{name}: {}", info.state);
+        assert!(info.summary.state.starts_with("in-force"), "{name}: {}", info.summary.state);
         assert_eq!(fixture.late_after(Some(&json!({ "minutes": 15 }))), 15, "{name}");
         let result = fixture.extensions.set_config(&class("demo.LateFlights"), json!({ "minutes": "soon" }));
         let message = result.unwrap_err().to_string();
@@ -86,7 +86,11 @@ fn both_forms_load_accept_configuration_and_survive_restart() {
         assert_eq!(fixture.late_after(None), 60, "{name}, after a restart");
         let _watcher = watch(&fixture);
         let after = fixture.extensions.info(&class("demo.LateFlights")).unwrap();
-        assert_eq!((after.sha256, after.state), (info.sha256, "in-force".to_owned()), "{name}");
+        assert_eq!(
+            (after.summary.sha256, after.summary.state),
+            (info.summary.sha256, "in-force".to_owned()),
+            "{name}"
+        );
     }
 }
 
@@ -100,7 +104,7 @@ fn libraries_alternating_at_one_path_are_distinguished() {
         std::fs::write(&path, guest(name)).unwrap();
         let registered = fixture.extensions.register(Source::File(path.clone())).unwrap();
         let info = fixture.extensions.info(&class("demo.Swap")).unwrap();
-        assert_eq!(info.sha256, registered.sha256);
+        assert_eq!(info.summary.sha256, registered.sha256);
         let configured = fixture.extensions.configured(&class("demo.Swap"), Kind::Filter, None).unwrap();
         let numbers: Vec<String> = (0..8).map(|n| n.to_string()).collect();
         let mut messages = Messages::new(Arc::clone(configured.reads()));

@@ -22,7 +22,10 @@ fn registrations_survive_restart() {
     assert_eq!(fixture.active_version("demo.F").as_deref(), Some("2"));
     assert_eq!(fixture.active_version("demo.G").as_deref(), Some("3"));
     let after = fixture.extensions.info(&class("demo.F")).unwrap();
-    assert_eq!((after.sha256, after.previous_count, after.source), (before.sha256, 1, before.source));
+    assert_eq!(
+        (after.summary.sha256, after.previous_count, after.summary.source),
+        (before.summary.sha256, 1, before.summary.source)
+    );
 }
 
 #[test]
@@ -88,7 +91,11 @@ fn class_of_deleted_file_stays_unregistered() {
 #[track_caller]
 fn assert_not_loaded(fixture: &RegistryFixture, expected: &str) {
     let info = fixture.extensions.info(&class("demo.F")).unwrap();
-    assert!(info.state.starts_with("not loaded: ") && info.state.contains(expected), "{}", info.state);
+    assert!(
+        info.summary.state.starts_with("not loaded: ") && info.summary.state.contains(expected),
+        "{}",
+        info.summary.state
+    );
     match fixture.extensions.configured(&class("demo.F"), Kind::Filter, None) {
         Err(Unavailable::Rejected { reason, .. }) => assert!(reason.contains(expected), "{reason}"),
         other => panic!("{:?}", other.err()),

@@ -3,11 +3,11 @@
 use std::fs;
 
 use serde_json::{Value, json};
+use weir_model::{Registered, RolledBack};
 
 use crate::builtin::Builtin;
 use crate::errors::{RegisterError, RollbackError};
 use crate::fixture::{RegistryFixture, artifact, class, component, configurable, native, upload};
-use crate::info::{RegisterOutcome, RollbackOutcome};
 use crate::options::ClassOptions;
 use crate::source::Source;
 
@@ -20,11 +20,11 @@ fn with_versions(versions: &[&str]) -> RegistryFixture {
     fixture
 }
 
-fn roll_back(fixture: &RegistryFixture) -> Result<RollbackOutcome, RollbackError> {
+fn roll_back(fixture: &RegistryFixture) -> Result<RolledBack, RollbackError> {
     fixture.extensions.rollback(&class("demo.F"), "a test", false)
 }
 
-fn force_upload(fixture: &RegistryFixture, bytes: &[u8]) -> Result<RegisterOutcome, RegisterError> {
+fn force_upload(fixture: &RegistryFixture, bytes: &[u8]) -> Result<Registered, RegisterError> {
     let mut source = upload("demo.F", bytes);
     if let Source::Upload { force, .. } = &mut source {
         *force = true;
@@ -48,7 +48,7 @@ fn assert_rejected_as_rolled_back(fixture: &RegistryFixture, bytes: &[u8], versi
         "nothing was loaded"
     );
     let info = fixture.extensions.info(&class("demo.F")).unwrap();
-    assert_eq!(info.last_error, None, "repeated uploads record no error");
+    assert_eq!(info.summary.last_error, None, "repeated uploads record no error");
 }
 
 #[test]
@@ -62,11 +62,11 @@ fn rollback_activates_previous_version_and_survives_restart() {
 
     let rolled_back = roll_back(&fixture).unwrap();
     assert_eq!((rolled_back.version.as_str(), rolled_back.from_version.as_str()), ("2", "3"));
-    assert!(!rolled_back.config_rolled_back);
+    assert!(!rolled_back.configuration_too);
     for _ in 0..2 {
         assert_eq!(fixture.active_version("demo.F").as_deref(), Some("2"));
         let info = fixture.extensions.info(&class("demo.F")).unwrap();
-        assert_eq!((info.sha256.clone(), info.previous_count), (rolled_back.sha256.clone(), 1));
+        assert_eq!((info.summary.sha256.clone(), info.previous_count), (rolled_back.sha256.clone(), 1));
         assert_eq!(info.rolled_back[0].sha256, rolled_back.from_sha256);
         assert_eq!(info.rolled_back[0].reason, "manually rolled back to version 2 (a test)");
         assert_eq!(fixture.artifacts().len(), 2, "the rolled-back artifact is deleted");
@@ -196,7 +196,7 @@ fn file_with_the_previous_version_becomes_its_source_again() {
     fixture.extensions.register(Source::File(path.clone())).unwrap();
     fixture.upload("demo.F", &component("demo.F", "2")).unwrap();
     roll_back(&fixture).unwrap();
-    assert_eq!(fixture.extensions.info(&class("demo.F")).unwrap().source, path.display().to_string());
+    assert_eq!(fixture.extensions.info(&class("demo.F")).unwrap().summary.source, path.display().to_string());
     assert!(fixture.extensions.rejected_files().is_empty());
     fs::remove_file(&path).unwrap();
     assert_eq!(fixture.extensions.file_deleted(&path), [class("demo.F")]);
@@ -231,14 +231,14 @@ fn rollback_restores_configuration_if_the_newer_one_is_rejected() {
     fixture.upload_with("demo.F", &configurable("demo.F", "1"), json!({ "minutes": 5 })).unwrap();
     fixture.upload_with("demo.F", &configurable("demo.F", "2"), json!({ "minutes": 6 })).unwrap();
     fixture.upload_with("demo.F", &requiring_hours("3"), json!({ "hours": 1 })).unwrap();
-    assert!(roll_back(&fixture).unwrap().config_rolled_back);
+    assert!(roll_back(&fixture).unwrap().configuration_too);
     for _ in 0..2 {
         assert_eq!(fixture.active_version("demo.F").as_deref(), Some("2"));
         assert_eq!(fixture.extensions.config(&class("demo.F")).unwrap().config, json!({ "minutes": 6 }));
         fixture.restart();
     }
     assert!(
-        !roll_back(&fixture).unwrap().config_rolled_back,
+        !roll_back(&fixture).unwrap().configuration_too,
         "the current configuration is accepted and retained"
     );
     assert_eq!(fixture.extensions.config(&class("demo.F")).unwrap().config, json!({ "minutes": 6 }));

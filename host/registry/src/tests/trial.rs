@@ -58,7 +58,7 @@ fn lister_trial_is_a_tenth_as_long() {
         let changes = ChangeWaiter::of(&fixture.extensions);
         trial().unwrap().count(answered, failed, Some(&trap()));
         changes.until("the end of the trial", || info().trial.is_none());
-        assert_eq!(info().version, expected_version, "{version}");
+        assert_eq!(info().summary.version, expected_version, "{version}");
     }
     assert!(info().rolled_back[0].reason.starts_with("failed on 1 of its first 10 listings"));
 }
@@ -243,7 +243,7 @@ fn new_version_and_new_configuration_get_consecutive_trials() {
         assert!(!info(&fixture).trial.unwrap().is_config_trial);
         let waiter = changes(&fixture);
         fail_trial(&fixture);
-        waiter.until("the previous version", || info(&fixture).version == "1");
+        waiter.until("the previous version", || info(&fixture).summary.version == "1");
         assert_eq!(config(&fixture), 2, "the new configuration has not failed yet");
         assert!(info(&fixture).trial.unwrap().is_config_trial);
         if configuration_is_bad {
@@ -302,7 +302,7 @@ fn ends_with_configuration(
 ) {
     let changes = ChangeWaiter::of(&fixture.extensions);
     trial(fixture).unwrap().count(verdicts, failed, Some(&trap()));
-    changes.until("the other version", || info(fixture).version == version);
+    changes.until("the other version", || info(fixture).summary.version == version);
     assert_eq!(info(fixture).trial.is_some_and(|trial| trial.is_config_trial), is_on_trial);
 }
 
@@ -326,7 +326,7 @@ fn configuration_trial_outlives_the_version_it_came_with() {
     ends_with(&fixture, 1000, 0, "3");
     set(&fixture, 2);
     fixture.extensions.rollback(&class("demo.F"), "a test", false).unwrap();
-    assert_eq!((info(&fixture).version.as_str(), info(&fixture).config), ("1", Some(minutes(1))));
+    assert_eq!((info(&fixture).summary.version.as_str(), info(&fixture).config), ("1", Some(minutes(1))));
     assert!(info(&fixture).trial.is_none());
 }
 
@@ -352,7 +352,7 @@ fn configuration_that_fails_too_often_is_rolled_back() {
     assert!(others.is_none(), "a binding with its own configuration is not part of the trial");
     ends_with(&fixture, 98, 2, "1");
     assert_eq!((active_id(), fixture.extensions.auto_rollbacks()), (before, 1));
-    let reason = info(&fixture).last_error.unwrap();
+    let reason = info(&fixture).summary.last_error.unwrap();
     let expected = "the configuration was rolled back: failed on 2 of its first 100 messages, which the previous \
          configuration handled";
     assert!(reason.starts_with(expected), "{reason}");

@@ -8,9 +8,9 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tracing::warn;
-use weir_types::{ClassName, millis};
+use weir_model::{LogLine, timestamp};
+use weir_types::ClassName;
 
 use super::{LogContext, LogSource, one_line};
 
@@ -32,49 +32,35 @@ const MAX_CLASSES: usize = 1024;
 
 pub(super) static LOG_BUFFER: LazyLock<LogBuffer> = LazyLock::new(LogBuffer::default);
 
-/// A line logged by an extension.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct LogLine {
-    /// Sequence number among the logged lines of the class, starting at 1.
-    pub number: u64,
-    /// Timestamp, in milliseconds since the Unix epoch.
-    #[serde(with = "millis")]
-    pub at: SystemTime,
-    /// The class that logged the line.
-    pub class: Arc<str>,
-    /// The declared version that logged the line.
-    pub version: Arc<str>,
-    /// `trace`, `debug`, `info`, `warn` or `error`.
-    pub level: Level,
-    /// The topic and subscription whose messages were being evaluated, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub about: Option<Arc<str>>,
-    /// One line without control characters, at most 4 KiB.
-    pub text: String,
+/// A line in the buffer. Unlike a [`LogLine`], it shares its names with other lines, so that they need not
+/// count towards the retention limit.
+#[derive(Clone, Debug)]
+pub(super) struct RetainedLine {
+    number: u64,
+    at: SystemTime,
+    source: LogSource,
+    level: &'static str,
+    pub(super) about: Option<Arc<str>>,
+    pub(super) text: String,
 }
 
-impl LogLine {
+impl RetainedLine {
     /// Returns the size that counts towards the retention limit.
     fn bytes(&self) -> usize {
         self.text.len() + self.about.as_ref().map_or(0, |about| about.len())
     }
-}
 
-/// The severity that an extension assigned to a line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Level {
-    /// Level 0 of the contract.
-    Trace,
-    /// Level 1.
-    Debug,
-    /// Level 2, and standard output.
-    Info,
-    /// Level 3.
-    Warn,
-    /// Level 4 and above, and standard error.
-    Error,
+    fn into_model(self) -> LogLine {
+        LogLine {
+            number: self.number,
+            at: timestamp(self.at),
+            class: self.source.class.to_string(),
+            version: self.source.version.to_string(),
+            level: self.level.to_owned(),
+            about: self.about.as_deref().map(str::to_owned),
+            text: self.text,
+        }
+    }
 }
 
 /// A follower fell behind, and lines were evicted before it read them.
@@ -98,7 +84,7 @@ pub struct LogMetrics {
 
 /// Returns the last `n` lines of a class, oldest first. At most a thousand are retained.
 pub fn last_lines(class: &ClassName, n: usize) -> Vec<LogLine> {
-    LOG_BUFFER.last(class.as_str(), n)
+    LOG_BUFFER.last(class.as_str(), n).into_iter().map(RetainedLine::into_model).collect()
 }
 
 /// Returns the lines of a class after line `number`, oldest first.
@@ -106,7 +92,7 @@ pub fn last_lines(class: &ClassName, n: usize) -> Vec<LogLine> {
 /// # Errors
 /// Fails if some of those lines have already been evicted.
 pub fn lines_after(class: &ClassName, number: u64) -> Result<Vec<LogLine>, LogLagged> {
-    LOG_BUFFER.after(class.as_str(), number)
+    Ok(LOG_BUFFER.after(class.as_str(), number)?.into_iter().map(RetainedLine::into_model).collect())
 }
 
 /// Returns the log counters of all classes, in no particular order.
@@ -131,13 +117,19 @@ struct ClassLog {
     dropped: u64,
     /// Sequence number of the last line.
     last: u64,
-    retained: VecDeque<LogLine>,
+    retained: VecDeque<RetainedLine>,
     bytes: usize,
 }
 
 impl LogBuffer {
     /// Appends a line and returns it for logging. Returns `None` if the class has reached its rate limit.
-    pub(super) fn append(&self, source: &LogSource, level: u8, text: &str, now: Instant) -> Option<LogLine> {
+    pub(super) fn append(
+        &self,
+        source: &LogSource,
+        level: u8,
+        text: &str,
+        now: Instant,
+    ) -> Option<RetainedLine> {
         let mut classes = self.classes.lock();
         if !classes.contains_key(&source.class) {
             evict_if_full(&mut classes);
@@ -151,7 +143,7 @@ impl LogBuffer {
             return None;
         }
         log.lines += 1;
-        Some(log.push(source, Level::of(level), LogContext::current(), one_line(text)).clone())
+        Some(log.push(source, level_name(level), LogContext::current(), one_line(text)).clone())
     }
 
     /// Closes expired windows and reports their dropped lines.
@@ -159,13 +151,13 @@ impl LogBuffer {
         self.classes.lock().iter_mut().for_each(|(class, log)| log.close_window(class, now));
     }
 
-    fn last(&self, class: &str, n: usize) -> Vec<LogLine> {
+    fn last(&self, class: &str, n: usize) -> Vec<RetainedLine> {
         let classes = self.classes.lock();
         let Some(log) = classes.get(class) else { return Vec::new() };
         log.retained.iter().skip(log.retained.len().saturating_sub(n)).cloned().collect()
     }
 
-    fn after(&self, class: &str, number: u64) -> Result<Vec<LogLine>, LogLagged> {
+    fn after(&self, class: &str, number: u64) -> Result<Vec<RetainedLine>, LogLagged> {
         let classes = self.classes.lock();
         let Some(log) = classes.get(class) else { return Ok(Vec::new()) };
         // A number beyond the end means that the class was evicted and recreated, so read from the start.
@@ -225,17 +217,22 @@ impl ClassLog {
             );
             warn!(%class, lines = dropped, "extension exceeded its log rate limit; lines were dropped");
             let host_source = LogSource { class: class.clone(), version: "-".into() };
-            self.push(&host_source, Level::Warn, None, text);
+            self.push(&host_source, "warn", None, text);
         }
     }
 
-    fn push(&mut self, source: &LogSource, level: Level, about: Option<Arc<str>>, text: String) -> &LogLine {
+    fn push(
+        &mut self,
+        source: &LogSource,
+        level: &'static str,
+        about: Option<Arc<str>>,
+        text: String,
+    ) -> &RetainedLine {
         self.last += 1;
-        let line = LogLine {
+        let line = RetainedLine {
             number: self.last,
             at: SystemTime::now(),
-            class: source.class.clone(),
-            version: source.version.clone(),
+            source: source.clone(),
             level,
             about,
             text,
@@ -250,15 +247,13 @@ impl ClassLog {
     }
 }
 
-impl Level {
-    fn of(level: u8) -> Self {
-        match level {
-            0 => Self::Trace,
-            1 => Self::Debug,
-            2 => Self::Info,
-            3 => Self::Warn,
-            _ => Self::Error,
-        }
+fn level_name(level: u8) -> &'static str {
+    match level {
+        0 => "trace",
+        1 => "debug",
+        2 => "info",
+        3 => "warn",
+        _ => "error",
     }
 }
 
@@ -285,10 +280,10 @@ mod tests {
         buffer.close_windows(now + WINDOW);
         buffer.close_windows(now + WINDOW * 2);
         let summary = &buffer.last(A, 1)[0];
-        assert_eq!((summary.number, summary.level), (101, Level::Warn));
+        assert_eq!((summary.number, summary.level), (101, "warn"));
         assert!(summary.text.starts_with("150 lines were not logged"), "{summary:?}");
         let again = buffer.append(&source(), 4, "again", now + WINDOW * 2).unwrap();
-        assert_eq!((again.number, again.level, &*again.version), (102, Level::Error, "1.2"));
+        assert_eq!((again.number, again.level, &*again.source.version), (102, "error", "1.2"));
         let mut metrics = buffer.metrics();
         metrics.sort_by(|a, b| a.class.cmp(&b.class));
         let metrics: Vec<_> = metrics.iter().map(|one| (&*one.class, one.logged, one.dropped)).collect();

@@ -16,22 +16,24 @@ pub struct Diff {
     pub state: String,
     /// The start of the comparison, in milliseconds since the Unix epoch.
     pub since: u64,
-    /// The number of messages that both versions evaluated.
+    /// The number of messages that both versions evaluated. A message counts again each time it is evaluated,
+    /// including for another subscription.
     pub messages: u64,
     /// The number of messages on which both returned the same verdict.
     pub agreements: u64,
     /// The number of messages for each pair of differing verdicts.
     pub differences: Vec<VerdictDifference>,
-    /// The candidate's failures, by kind.
+    /// The candidate's failures, by kind. Kinds that never occurred are omitted.
     pub failures: Vec<FailureKind>,
     /// The number of messages that were not passed to the candidate, because it was behind or had used its
     /// CPU share.
     pub skipped: u64,
-    /// The number of messages that were passed to the candidate but not evaluated.
+    /// The number of messages that were passed to the candidate but not evaluated, because failures on other
+    /// messages used up the time or they could not be decoded again.
     pub unreached: u64,
     /// The active version's evaluation time per message.
     pub in_force_cost: Cost,
-    /// The candidate's evaluation time per message.
+    /// The candidate's evaluation time per message. The candidate runs at a lower priority.
     pub candidate_cost: Cost,
     /// The most recent differences, oldest first.
     pub last: Vec<Difference>,
@@ -53,7 +55,7 @@ pub struct ComparedVersion {
 pub struct VerdictDifference {
     /// The active version's verdict: `accept`, `reject`, `reschedule`, or `broke` for a failure.
     pub in_force: String,
-    /// The candidate's verdict.
+    /// The candidate's verdict. Both are `reschedule` if only the delays differ.
     pub candidate: String,
     /// The number of messages.
     pub messages: u64,
@@ -77,7 +79,7 @@ pub struct FailureKind {
 pub struct Cost {
     /// The mean.
     pub mean_ns: u64,
-    /// The estimated 99th percentile.
+    /// The estimated 99th percentile. Each message is counted at the mean cost of its batch.
     pub p99_ns: u64,
 }
 

@@ -1,0 +1,56 @@
+//! Types for bindings.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// A binding, which attaches a chain of filters to subscriptions. Exactly one of `topic`, `pattern` and
+/// `group` is set.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Binding {
+    /// A single topic, by its base name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+    /// A pattern that selects all matching topics.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pattern: Option<String>,
+    /// A RocketMQ topic and consumer group, as `topic@group`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    /// The subscription. `None` selects all subscriptions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subscription: Option<String>,
+    /// The filters, in evaluation order.
+    pub filters: Vec<Filter>,
+    /// The failure policy for messages on which a filter fails. `None` selects the server's default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_failure: Option<String>,
+    /// Where the binding was defined: `file` or `rest`. Set only in responses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<String>,
+}
+
+/// A filter in a binding.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Filter {
+    /// A class name. The filter uses the class's configuration.
+    Class(String),
+    /// A class with a configuration specific to this binding.
+    Configured {
+        /// The class name.
+        class: String,
+        /// The configuration for this binding.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        config: Option<Value>,
+    },
+}
+
+impl Filter {
+    /// Returns the class name.
+    pub fn class(&self) -> &str {
+        match self {
+            Self::Class(class) | Self::Configured { class, .. } => class,
+        }
+    }
+}
