@@ -14,10 +14,9 @@ use super::Shared;
 use super::auth::Authorized;
 use super::errors::ApiError;
 use super::extractors::{NamespacePath, QueryParams, RequestBody, TopicPath, from_json};
-use super::namespaces::require_namespace;
+use super::lookup::{info, require_namespace};
 use super::no_body::NoBody;
 use super::route_builder::{Api, get};
-use super::topics::info;
 
 /// Description of the request body.
 const BODY: &str = "{\"entryFilterNames\": \"class,class\"}";

@@ -17,6 +17,7 @@ mod extractors;
 mod ledgers;
 mod listener;
 mod logs;
+mod lookup;
 mod message_diagnosis;
 mod message_ttl;
 mod messages;

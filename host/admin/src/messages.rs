@@ -18,8 +18,8 @@ use weir_types::TopicName;
 
 use super::errors::ApiError;
 use super::extractors::{PathParams, QueryParams, RequestBody, TopicPath, from_json};
+use super::lookup::{combine_results, topics};
 use super::route_builder::{Api, get, post, put};
-use super::subscriptions::{combine_results, topics};
 use super::{Admin, Shared};
 
 /// Returns the topic routes, mounted under `/admin/v2/persistent`.

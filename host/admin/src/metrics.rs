@@ -4,6 +4,7 @@
 //! series has a topic or subscription label, except for a limited number of Pulsar's filter series. Class
 //! labels are safe because operators register few classes.
 
+mod candidates;
 mod format;
 
 use std::collections::HashMap;
@@ -30,9 +31,8 @@ use weir_runtime::{LoaderMetrics, LogMetrics, log_metrics};
 use weir_types::LatencyHistogram;
 
 use super::errors::ApiError;
-use super::{MAX_FOLLOWERS, Shared, candidate};
-use format::Format;
-pub(super) use format::Label;
+use super::{MAX_FOLLOWERS, Shared};
+use format::{Format, Label};
 
 /// Labels that identify an extension version.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -91,7 +91,7 @@ pub(super) async fn scrape(State(admin): Shared, headers: HeaderMap) -> Response
         broker(&admin.broker, &mut registry);
         register_filter_metrics(&admin.broker, &mut registry);
         extensions(&admin.extensions, &mut registry);
-        candidate::metrics(admin.bindings.shadows(), &mut registry);
+        candidates::register(admin.bindings.shadows(), &mut registry);
         let followers = MAX_FOLLOWERS - admin.permits.followers.available_permits();
         let help = "Connections that are following an extension log";
         registry.register("weir_log_followers", help, gauge(followers as u64));

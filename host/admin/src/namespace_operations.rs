@@ -16,9 +16,8 @@ use weir_types::{Domain, NamespaceName};
 
 use super::errors::ApiError;
 use super::extractors::{NamespacePath, PathParams, TopicPath};
-use super::namespaces::require_namespace;
+use super::lookup::{info, require_namespace};
 use super::route_builder::{Api, get, post};
-use super::topics::info;
 use super::{Admin, Shared};
 
 /// Returns the namespace routes, mounted under `/admin/v2`.

@@ -15,6 +15,7 @@ use weir_types::{ListRequest, Mode, NamespaceName};
 
 use super::errors::ApiError;
 use super::extractors::{NamespacePath, QueryParams, RequestBody, SinglePathParam, from_json};
+use super::lookup::require_namespace;
 use super::namespace_policies::NamespacePolicies;
 use super::route_builder::{Api, get, put};
 use super::{
@@ -289,12 +290,5 @@ fn listing_response(
             admin.metrics.listings_failed.inc();
             Err(error.into())
         }
-    }
-}
-
-pub(super) fn require_namespace(admin: &Admin, namespace: &NamespaceName) -> Result<(), ApiError> {
-    match admin.broker.has_namespace(namespace) {
-        true => Ok(()),
-        false => Err(ApiError::not_found("Namespace does not exist")),
     }
 }

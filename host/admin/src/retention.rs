@@ -13,9 +13,9 @@ use weir_types::Domain;
 use super::Shared;
 use super::errors::ApiError;
 use super::extractors::{NamespacePath, QueryParams, RequestBody, TopicPath, from_json};
+use super::lookup::topics;
 use super::policies::{AppliedParams, change, json_or_no_content};
 use super::route_builder::{Api, delete, get, post};
-use super::subscriptions::topics;
 use weir_broker::Retention;
 
 const BODY: &str = "{\"retentionTimeInMinutes\": 60, \"retentionSizeInMB\": -1}";

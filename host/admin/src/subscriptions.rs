@@ -1,21 +1,20 @@
 //! Admin routes for subscriptions. On a partitioned topic they apply to all partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use serde::Deserialize;
-use weir_broker::{BacklogAnalysis, BrokerError, SeekTo, SubscriptionStart, Topic};
+use weir_broker::{BacklogAnalysis, BrokerError, SeekTo, SubscriptionStart};
 use weir_store::{MessagePosition, Position};
-use weir_types::TopicName;
 
+use super::Shared;
 use super::errors::ApiError;
 use super::extractors::{PathParams, QueryParams, RequestBody, TopicPath, from_json};
+use super::lookup::{combine_results, topics};
 use super::messages::MessageIdRequest;
 use super::route_builder::{Api, get, post, put};
-use super::{Admin, Shared};
 
 pub(super) fn routes() -> Api {
     let one = put(create, "Create a subscription")
@@ -171,36 +170,4 @@ async fn analyze(
         }
     };
     Ok(Json(admin.broker.topic(&name, false).await?.analyze_backlog(&path.subscription, from).await?))
-}
-
-/// Loads the topic, or each partition of a partitioned topic. With `create`, a missing topic is auto-created
-/// if the configuration allows it.
-pub(super) async fn topics(
-    admin: &Admin,
-    name: &TopicName,
-    create: bool,
-) -> Result<Vec<Arc<Topic>>, ApiError> {
-    let names = match admin.broker.partitions(name, create)? {
-        None => vec![name.clone()],
-        Some(partitions) => (0..partitions).map(|index| name.with_partition(index)).collect(),
-    };
-    let mut topics = Vec::new();
-    for name in names {
-        topics.push(admin.broker.topic(&name, create).await?);
-    }
-    Ok(topics)
-}
-
-/// Combines per-partition results. The operation succeeds if it succeeded on at least one partition and
-/// `is_done` accepts every error as "already done".
-pub(super) fn combine_results(
-    results: Vec<Result<(), BrokerError>>,
-    is_done: fn(&BrokerError) -> bool,
-) -> Result<StatusCode, ApiError> {
-    let any = results.iter().any(Result::is_ok);
-    let mut errors = results.into_iter().filter_map(Result::err);
-    match errors.find(|error| !any || !is_done(error)) {
-        Some(error) => Err(error.into()),
-        None => Ok(StatusCode::NO_CONTENT),
-    }
 }

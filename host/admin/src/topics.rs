@@ -18,7 +18,8 @@ use super::errors::ApiError;
 use super::extractors::{
     NamespacePath, PathParams, QueryParams, RequestBody, RouteDomain, TopicPath, TopicSegment, from_json,
 };
-use super::namespaces::{TopicListResponse, list, list_unfiltered, require_namespace};
+use super::lookup::{info, not_found, require_namespace};
+use super::namespaces::{TopicListResponse, list, list_unfiltered};
 use super::route_builder::{Api, get, put};
 use super::{
     Admin, Shared, deduplication, entry_filters, ledgers, message_ttl, messages, namespace_operations,
@@ -494,20 +495,6 @@ impl Admin {
         };
         SocketAddr::new(ip, self.pulsar.port())
     }
-}
-
-pub(super) fn info(admin: &Admin, name: &TopicName) -> Result<TopicInfo, ApiError> {
-    admin.broker.info(name).ok_or_else(|| match admin.broker.info(&name.base()) {
-        Some(_) => ApiError::conflict(format!(
-            "{name} is a partition of {}; specify the partitioned topic instead",
-            name.base()
-        )),
-        None => not_found(name),
-    })
-}
-
-fn not_found(name: &TopicName) -> ApiError {
-    ApiError::not_found(format!("Topic {name} not found"))
 }
 
 fn json_or_default<T: DeserializeOwned + Default>(body: &[u8], expected: &str) -> Result<T, ApiError> {

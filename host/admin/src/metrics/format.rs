@@ -10,10 +10,10 @@ use prometheus_client::registry::Registry;
 
 /// A label value that is escaped when encoded. Use it for every label that is not a constant.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Label(String);
+pub(super) struct Label(String);
 
 impl Label {
-    pub(crate) fn new(text: impl fmt::Display) -> Self {
+    pub(super) fn new(text: impl fmt::Display) -> Self {
         Self(text.to_string())
     }
 }

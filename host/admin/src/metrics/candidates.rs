@@ -1,0 +1,57 @@
+//! Metrics of candidates in shadow mode.
+
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use weir_filter::Shadows;
+use weir_model::Diff;
+
+use super::format::Label;
+
+/// Metric labels that identify a candidate.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct CandidateLabels {
+    class: Label,
+    version: Label,
+}
+
+/// Metric labels for the outcome of a message offered to a candidate.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OutcomeLabels {
+    class: Label,
+    version: Label,
+    outcome: &'static str,
+}
+
+/// Registers the candidate metrics.
+pub(super) fn register(shadows: &Shadows, registry: &mut Registry) {
+    let evaluating = Family::<CandidateLabels, Gauge>::default();
+    let messages = Family::<OutcomeLabels, Counter>::default();
+    for Diff { class, candidate, state, messages: compared, agreements, skipped, unreached, .. } in
+        shadows.diffs()
+    {
+        let (class, version) = (Label::new(class), Label::new(candidate.version));
+        let labels = CandidateLabels { class: class.clone(), version: version.clone() };
+        evaluating.get_or_create(&labels).set(i64::from(state == "judging"));
+        for (outcome, count) in [
+            ("agreed", agreements),
+            ("differed", compared.saturating_sub(agreements)),
+            ("skipped", skipped),
+            ("unreached", unreached),
+        ] {
+            let labels = OutcomeLabels { class: class.clone(), version: version.clone(), outcome };
+            messages.get_or_create(&labels).inc_by(count);
+        }
+    }
+    let sub_registry = registry.sub_registry_with_prefix("weir_extension_candidate");
+    sub_registry.register(
+        "judging",
+        "1 while the candidate evaluates messages in shadow mode, 0 after it has been stopped",
+        evaluating,
+    );
+    let help = "Messages by outcome: the candidate agreed with or differed from the active version, or did not \
+         evaluate them";
+    sub_registry.register("messages", help, messages);
+}
