@@ -8,6 +8,17 @@
 //!
 //! Source: Pulsar `ServerCnx` and `PulsarHandler`.
 
+mod ack;
+mod consumer;
+mod handshake;
+mod lookup;
+mod producer;
+mod schema;
+mod seek;
+mod send;
+mod topic_list;
+mod watch;
+
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,18 +38,21 @@ use weir_wire::pulsar::{Frame, Limits};
 
 use super::Service;
 use super::client_kind::ClientKind;
-use super::consumer::ConsumerHandle;
-use super::errors::RequestError;
+use super::errors::{ConnectionError, RequestError};
 use super::frames;
 use super::memory::SharedMemory;
-use super::outbox::{Closed, Outbox, outbox};
-use super::producer::ProducerHandle;
+use super::outbox::{Outbox, outbox};
 use super::reader::FrameReader;
 use super::response_queue::ResponseQueue;
 use super::transactions;
-use super::watch::Watcher;
+use consumer::ConsumerHandle;
+use producer::ProducerHandle;
+use watch::Watcher;
 use weir_net::eviction::EvictingSocket;
 use weir_net::memory::Pool;
+
+pub use lookup::check_listener_name;
+pub use seek::last_batch_index;
 
 /// Maximum frame size before the handshake: just enough for a CONNECT with a token.
 const MAX_HANDSHAKE_FRAME: usize = 64 * 1024;
@@ -52,57 +66,43 @@ const MAX_CLOSED_PRODUCERS: usize = 256;
 /// The next connection ID.
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(0);
 
-/// The reason why a connection ends.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum ConnectionError {
-    /// The peer disconnected.
-    #[error(transparent)]
-    Disconnected(#[from] Closed),
-    /// The socket failed.
-    #[error(transparent)]
-    Socket(#[from] std::io::Error),
-    /// The peer violated the protocol.
-    #[error("{0}")]
-    Violation(String),
-}
-
 /// The state of a connection.
-pub(super) struct Connection<'s> {
-    pub(super) service: &'s Arc<Service>,
+struct Connection<'s> {
+    service: &'s Arc<Service>,
     /// The local address that the peer connected to.
-    pub(super) local: SocketAddr,
+    local: SocketAddr,
     /// The client's identity, for topic listings.
-    pub(super) client: Client,
+    client: Client,
     /// The negotiated protocol version.
-    pub(super) protocol: i32,
+    protocol: i32,
     /// The client library.
-    pub(super) kind: ClientKind,
+    kind: ClientKind,
     /// The client's address and version, for statistics.
-    pub(super) origin: ClientOrigin,
+    origin: ClientOrigin,
     /// Whether the CONNECT handshake is complete.
-    pub(super) is_connected: bool,
+    is_connected: bool,
     /// Queue for frames that are sent immediately: pings and messages.
-    pub(super) outbox: Outbox,
+    outbox: Outbox,
     /// Responses to requests, in order.
-    pub(super) responses: ResponseQueue,
+    responses: ResponseQueue,
     /// Send receipts, in order.
-    pub(super) receipts: ResponseQueue,
+    receipts: ResponseQueue,
     /// Acknowledgements that need no response.
-    pub(super) acks: ResponseQueue,
+    acks: ResponseQueue,
     /// GET_LAST_MESSAGE_ID responses, each sent when it is ready.
-    pub(super) last_messages: ResponseQueue,
+    last_messages: ResponseQueue,
     /// Delivery memory budget shared by the connection's consumers.
-    pub(super) share: ConnectionBudget,
+    share: ConnectionBudget,
     /// One permit per byte that is published but not yet durable.
-    pub(super) publish_permits: Arc<Semaphore>,
+    publish_permits: Arc<Semaphore>,
     /// One permit for each of [`MAX_LARGE_REQUESTS`].
     large_requests: Arc<Semaphore>,
     /// Memory reservations for large requests and responses.
-    pub(super) memory: Arc<SharedMemory>,
-    pub(super) producers: HashMap<u64, ProducerHandle>,
-    pub(super) consumers: HashMap<u64, ConsumerHandle>,
+    memory: Arc<SharedMemory>,
+    producers: HashMap<u64, ProducerHandle>,
+    consumers: HashMap<u64, ConsumerHandle>,
     /// Topic list watchers by watcher ID. They end with the connection.
-    pub(super) watchers: HashMap<u64, Watcher>,
+    watchers: HashMap<u64, Watcher>,
     closed_producers: VecDeque<u64>,
 }
 
@@ -268,32 +268,32 @@ impl Connection<'_> {
     }
 
     /// Responds to a request with an error.
-    pub(super) async fn reject(&self, request_id: u64, error: RequestError) -> Result<(), ConnectionError> {
+    async fn reject(&self, request_id: u64, error: RequestError) -> Result<(), ConnectionError> {
         debug!(request_id, code = %error.code, text = error.text, "request rejected");
         Ok(self.responses.push_ready(frames::error(request_id, error.code, error.text)).await?)
     }
 
     /// Waits for a permit for another request with a large response.
-    pub(super) async fn admit_large_request(&self) -> OwnedSemaphorePermit {
+    async fn admit_large_request(&self) -> OwnedSemaphorePermit {
         Arc::clone(&self.large_requests).acquire_owned().await.expect("the semaphore is never closed")
     }
 
     /// Returns whether the connection may open another producer, consumer or watcher.
-    pub(super) fn can_open_handle(&self) -> bool {
+    fn can_open_handle(&self) -> bool {
         self.producers.len() + self.consumers.len() + self.watchers.len()
             < self.service.limits.handles_per_connection
     }
 
     /// Records that a producer was closed, so that its in-flight SENDs are not treated as protocol
     /// violations.
-    pub(super) fn remember_closed(&mut self, producer_id: u64) {
+    fn remember_closed(&mut self, producer_id: u64) {
         if self.closed_producers.len() == MAX_CLOSED_PRODUCERS {
             self.closed_producers.pop_front();
         }
         self.closed_producers.push_back(producer_id);
     }
 
-    pub(super) fn was_closed(&self, producer_id: u64) -> bool {
+    fn was_closed(&self, producer_id: u64) -> bool {
         self.closed_producers.contains(&producer_id)
     }
 

@@ -6,9 +6,25 @@ use weir_store::StoreError;
 use weir_types::NameError;
 use weir_wire::pulsar::ServerError;
 
+use super::outbox::Closed;
+
 /// Maximum length of an error message. Messages quote the request, so they are truncated to fit a frame at
 /// the smallest `limits.max-message-size`.
 const MAX_TEXT_BYTES: usize = 10_000;
+
+/// The reason why a connection ends.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ConnectionError {
+    /// The peer disconnected.
+    #[error(transparent)]
+    Disconnected(#[from] Closed),
+    /// The socket failed.
+    #[error(transparent)]
+    Socket(#[from] std::io::Error),
+    /// The peer violated the protocol.
+    #[error("{0}")]
+    Violation(String),
+}
 
 /// The error response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]

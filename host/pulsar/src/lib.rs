@@ -1,31 +1,21 @@
 //! Pulsar protocol listener for unmodified Java, C++, Python, Go and Rust clients.
 //!
-//! `weir-wire` decodes bytes into frames and commands, and a [`Connection`](connection::Connection) processes
-//! them in order. Each family of commands has a module that turns a command into broker calls and their
-//! result into a response. Only [`errors`] maps failures to protocol error codes.
+//! `weir-wire` decodes bytes into frames and commands, and [`connection`] processes them in order. Each of its
+//! submodules handles a family of commands: it turns a command into broker calls and their result into a
+//! response. Only [`errors`] maps failures to protocol error codes.
 
-mod ack;
 mod client_kind;
 mod connection;
-mod consumer;
 mod decoder;
 mod errors;
 mod frames;
-mod handshake;
-mod lookup;
 mod memory;
 mod message_view;
 mod outbox;
-mod producer;
 mod reader;
 mod response_queue;
 mod rest_entry;
-mod schema;
-mod seek;
-mod send;
-mod topic_list;
 mod transactions;
-mod watch;
 
 #[cfg(test)]
 mod tests;
@@ -41,11 +31,10 @@ use weir_net::memory::Pool;
 use weir_net::{Acceptor, AdvertisedAddress, Limits, Metrics};
 use weir_wire::pulsar::{NO_REQUEST, ServerError};
 
+pub use connection::{check_listener_name, last_batch_index};
 pub use decoder::PulsarEntryDecoder;
-pub use lookup::check_listener_name;
 pub use message_view::view_message;
 pub use rest_entry::as_http;
-pub use seek::last_batch_index;
 
 /// State shared by all connections.
 pub struct Service {

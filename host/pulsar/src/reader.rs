@@ -9,7 +9,7 @@ use tokio::net::tcp::OwnedReadHalf;
 use tokio::time::{Instant, timeout_at};
 use weir_wire::pulsar::{Decoder, Frame, Limits};
 
-use super::connection::ConnectionError;
+use super::errors::ConnectionError;
 use super::memory::{Reservation, SharedMemory};
 use weir_net::eviction::STALL_TIMEOUT;
 use weir_net::memory::SMALL_BUFFER_BYTES;

@@ -10,12 +10,12 @@ use weir_wire::pulsar::command::{
     CommandGetTopicsOfNamespace, CommandGetTopicsOfNamespaceResponse, TopicsMode,
 };
 
-use super::Service;
-use super::connection::{Connection, ConnectionError};
-use super::errors::RequestError;
-use super::frames;
-use super::memory::SharedMemory;
-use super::outbox::OutboundFrame;
+use super::Connection;
+use crate::Service;
+use crate::errors::{ConnectionError, RequestError};
+use crate::frames;
+use crate::memory::SharedMemory;
+use crate::outbox::OutboundFrame;
 
 impl Connection<'_> {
     /// Handles GET_TOPICS_OF_NAMESPACE. The lister runs in its own task, so that sends and acknowledgements

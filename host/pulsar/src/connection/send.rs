@@ -9,11 +9,11 @@ use weir_wire::pulsar::command::{CommandSend, CommandSendError, CommandSendRecei
 use weir_wire::pulsar::entry::{Entry, EntryError, verify_checksum};
 use weir_wire::pulsar::{FRAME_PADDING, ServerError};
 
-use super::connection::{Connection, ConnectionError};
-use super::errors::RequestError;
-use super::frames;
-use super::outbox::{Closed, OutboundFrame};
+use super::Connection;
 use super::producer::ProducerHandle;
+use crate::errors::{ConnectionError, RequestError};
+use crate::frames;
+use crate::outbox::{Closed, OutboundFrame};
 
 /// Maximum number of messages that a batch may declare. Each costs the consumer a permit, and weir a row and
 /// an index when the batch is filtered. Clients limit a batch to 1,000 by default.

@@ -13,11 +13,11 @@ use weir_wire::pulsar::command::{
 };
 use weir_wire::pulsar::{NO_REQUEST, ServerError};
 
-use super::connection::{Connection, ConnectionError};
-use super::errors::RequestError;
-use super::frames;
-use super::outbox::{OutboundFrame, Outbox};
-use super::response_queue::ResponseQueue;
+use super::Connection;
+use crate::errors::{ConnectionError, RequestError};
+use crate::frames;
+use crate::outbox::{OutboundFrame, Outbox};
+use crate::response_queue::ResponseQueue;
 
 /// A producer of this connection, which may still be waiting for exclusive access.
 pub(super) struct ProducerHandle {

@@ -10,11 +10,11 @@ use weir_wire::pulsar::command::{
 use weir_wire::pulsar::entry::Entry;
 use weir_wire::pulsar::{ServerError, ack_set};
 
-use super::client_kind::ClientKind;
-use super::connection::{Connection, ConnectionError};
+use super::Connection;
 use super::consumer::{TargetPosition, target_position};
-use super::errors::RequestError;
-use super::frames;
+use crate::client_kind::ClientKind;
+use crate::errors::{ConnectionError, RequestError};
+use crate::frames;
 
 impl Connection<'_> {
     /// Handles SEEK. The broker first closes the subscription's consumers, and their clients reconnect.

@@ -23,13 +23,13 @@ use weir_wire::pulsar::command::{
 use weir_wire::pulsar::entry::deliverable;
 use weir_wire::pulsar::{NO_REQUEST, ServerError, ack_set};
 
-use super::client_kind::ClientKind;
-use super::connection::{Connection, ConnectionError};
-use super::errors::RequestError;
-use super::frames;
-use super::outbox::{Closed, Outbox};
+use super::Connection;
 use super::producer::too_many_handles;
 use super::schema;
+use crate::client_kind::ClientKind;
+use crate::errors::{ConnectionError, RequestError};
+use crate::frames;
+use crate::outbox::{Closed, Outbox};
 use weir_net::Metrics;
 
 /// The consumer epoch that a client without epoch support may send: −1.

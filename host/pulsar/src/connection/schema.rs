@@ -17,11 +17,11 @@ use weir_wire::pulsar::command::{
 };
 use weir_wire::pulsar::{ServerError, command};
 
-use super::Service;
-use super::connection::{Connection, ConnectionError};
-use super::errors::RequestError;
-use super::frames;
-use super::outbox::OutboundFrame;
+use super::Connection;
+use crate::Service;
+use crate::errors::{ConnectionError, RequestError};
+use crate::frames;
+use crate::outbox::OutboundFrame;
 
 /// Memory reserved for one GET_SCHEMA: the largest definition and its frame.
 const RESPONSE_BYTES: usize = 2 * weir_broker::MAX_DEFINITION_BYTES;

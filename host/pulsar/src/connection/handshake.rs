@@ -4,9 +4,10 @@ use tracing::{debug, info};
 use weir_wire::pulsar::PROTOCOL_VERSION;
 use weir_wire::pulsar::command::{CommandConnect, CommandConnected, FeatureFlags};
 
-use super::client_kind::ClientKind;
-use super::connection::{Connection, ConnectionError};
-use super::frames;
+use super::Connection;
+use crate::client_kind::ClientKind;
+use crate::errors::ConnectionError;
+use crate::frames;
 
 /// Clients log this version, and the C++ client fails without it.
 const SERVER_VERSION: &str = concat!("Pulsar Server (weir ", env!("CARGO_PKG_VERSION"), ")");

@@ -8,10 +8,10 @@ use weir_wire::pulsar::command::{
 };
 use weir_wire::pulsar::{ServerError, ack_set};
 
-use super::connection::{Connection, ConnectionError};
+use super::Connection;
 use super::consumer::NO_EPOCH;
-use super::errors::RequestError;
-use super::frames;
+use crate::errors::{ConnectionError, RequestError};
+use crate::frames;
 
 impl Connection<'_> {
     /// Handles ACK. Responds only if the command has a request ID. An unknown consumer was closed while the

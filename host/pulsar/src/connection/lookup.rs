@@ -7,10 +7,10 @@ use weir_wire::pulsar::command::{
     CommandPartitionedTopicMetadataResponse, LookupType, MetadataLookupType,
 };
 
-use super::connection::{Connection, ConnectionError};
-use super::errors::RequestError;
-use super::frames;
-use super::transactions::COORDINATOR_TOPIC;
+use super::Connection;
+use crate::errors::{ConnectionError, RequestError};
+use crate::frames;
+use crate::transactions::COORDINATOR_TOPIC;
 
 /// Validates the listener name in a lookup. weir has one advertised address and no named listeners.
 ///

@@ -25,14 +25,14 @@ use weir_wire::pulsar::command::{
     CommandWatchTopicList, CommandWatchTopicListClose, CommandWatchTopicListSuccess, CommandWatchTopicUpdate,
 };
 
-use super::Service;
-use super::connection::{Connection, ConnectionError};
-use super::errors::RequestError;
-use super::frames;
-use super::memory::SharedMemory;
-use super::outbox::{Closed, OutboundFrame};
-use super::response_queue::ResponseQueue;
+use super::Connection;
 use super::topic_list::{NAME_OVERHEAD_BYTES, NARROW_REQUEST_ADVICE, check_list_size, plausible_hash};
+use crate::Service;
+use crate::errors::{ConnectionError, RequestError};
+use crate::frames;
+use crate::memory::SharedMemory;
+use crate::outbox::{Closed, OutboundFrame};
+use crate::response_queue::ResponseQueue;
 
 /// The hash in a hint. Real hashes are hexadecimal.
 const HINT_HASH: &str = "unknown";
