@@ -8,6 +8,7 @@ mod arguments;
 mod artifact;
 mod candidate;
 mod config;
+mod config_argument;
 mod consume;
 mod extension;
 mod filter;
@@ -16,7 +17,7 @@ mod logging;
 mod message;
 mod offload;
 mod offload_object;
-pub(crate) mod output;
+mod output;
 mod produce;
 mod quarantine;
 #[cfg(test)]

@@ -9,6 +9,7 @@
 mod document;
 mod env;
 mod load;
+mod registry;
 mod renamed;
 mod validate;
 
@@ -36,6 +37,7 @@ pub(crate) use weir_units::{ByteSize, Percentage};
 
 pub(crate) use env::{foreign as foreign_variables, misspelled_cli_variable};
 pub(crate) use load::{ConfigError, KeyOrigins, LoadedConfig, Sources, is_at_or_below, read};
+pub(crate) use registry::{EXTENSIONS_DIR, builtins, extensions_dir, registry_options};
 pub(crate) use renamed::add_former_names;
 pub(crate) use validate::{MAX_ARTIFACT_SIZE, log_filter};
 

@@ -13,7 +13,7 @@ use weir_client::admin::ReplayOptions;
 use weir_client::admin::model::{ComparedVersion, Cost, Diff, Difference, Extension, Registered};
 
 use super::artifact;
-use super::extension::read_config;
+use super::config_argument::read_config;
 use super::output::{self, Table};
 use super::{Format, GlobalOptions, arguments, stderr_is_terminal};
 

@@ -1,17 +1,15 @@
 //! `weir extension`: commands that manage extensions.
 
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context as _, anyhow};
 use clap::Subcommand;
 use serde_json::Value;
 use weir_client::admin::model;
 use weir_registry::Inspection;
-use weir_text::json::from_slice;
 
 use super::candidate::Replay;
-use super::output::{self, Table};
+use super::config_argument::read_config;
+use super::output::{self, Table, confirm};
 use super::{Format, GlobalOptions, arguments, artifact, candidate, on_runtime};
 
 #[derive(Debug, Subcommand)]
@@ -195,26 +193,6 @@ impl Extension {
                 confirm(global.output, &format!("removed {class}"))
             }),
         }
-    }
-}
-
-/// Parses a configuration given as inline JSON or as the path of a JSON file.
-pub(super) fn read_config(argument: &str) -> anyhow::Result<Value> {
-    if argument.trim_start_matches('\u{feff}').trim_start().starts_with(['{', '[', '"']) {
-        return from_slice(argument.as_bytes()).context("the configuration is not valid JSON");
-    }
-    match weir_text::read(Path::new(argument)) {
-        Ok(text) => from_slice(text.as_bytes()).with_context(|| format!("{argument} is not valid JSON")),
-        Err(error) if error.kind() == ErrorKind::InvalidData => {
-            Err(anyhow!("cannot read {argument}: {error}"))
-        }
-        // A configuration can be any JSON value, such as `5` or `true`.
-        Err(error) => from_slice(argument.as_bytes()).map_err(|_not_json| {
-            anyhow!(
-                "{argument:?} is neither JSON, such as '{{\"minutes\": 30}}', nor a readable file: \
-                     {error}"
-            )
-        }),
     }
 }
 
@@ -463,14 +441,6 @@ fn print_inspection(inspection: &Inspection, format: Format) -> anyhow::Result<(
         table.row([name.to_owned(), value]);
     }
     table.print();
-    Ok(())
-}
-
-/// Prints a confirmation in table format. JSON output has none.
-pub(super) fn confirm(format: Format, text: &str) -> anyhow::Result<()> {
-    if format == Format::Table {
-        output::line(text);
-    }
     Ok(())
 }
 

@@ -5,8 +5,8 @@ use weir_client::admin::model::{Binding, Filter as FilterSpec};
 use weir_text::needs_escape;
 use weir_types::TopicName;
 
-use super::extension::{confirm, read_config};
-use super::output::{self, Table};
+use super::config_argument::read_config;
+use super::output::{self, Table, confirm};
 use super::trace::Trace;
 use super::{Format, GlobalOptions, arguments};
 

@@ -21,7 +21,7 @@ use crate::config::ConfigError;
 
 /// Writes to standard output without escaping. If the reader has closed the pipe (`weir … | head`), the
 /// process exits quietly.
-pub(crate) fn write(text: &str) {
+pub(super) fn write(text: &str) {
     let mut out = std::io::stdout().lock();
     if out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_err() {
         std::process::exit(0);
@@ -31,6 +31,14 @@ pub(crate) fn write(text: &str) {
 /// Writes one line.
 pub(super) fn line(text: &str) {
     write(&format!("{}\n", escape(text)));
+}
+
+/// Prints a confirmation in table format. JSON output has none.
+pub(super) fn confirm(format: Format, text: &str) -> anyhow::Result<()> {
+    if format == Format::Table {
+        line(text);
+    }
+    Ok(())
 }
 
 /// Writes an empty line, then one line.

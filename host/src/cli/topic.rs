@@ -8,8 +8,7 @@ use serde_json::Value;
 use weir_client::{Admin, Client, TopicsMode};
 use weir_types::TopicName;
 
-use super::extension::confirm;
-use super::output::{self, Table};
+use super::output::{self, Table, confirm};
 use super::{Format, GlobalOptions, arguments, filter, key_value, offload};
 
 #[derive(Debug, Subcommand)]

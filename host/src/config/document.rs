@@ -8,7 +8,10 @@ use weir_text::nearest;
 
 use super::Config;
 
-use super::load::defaults;
+/// Returns the default configuration as a document.
+pub(super) fn defaults() -> Table {
+    Table::try_from(Config::default()).expect("the default configuration serializes to TOML")
+}
 
 /// Line numbers of a file, by dotted key.
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@
 //! Other `WEIR_` variables are ignored: tests and supervisors use that prefix, and Kubernetes sets some for
 //! each service named `weir…`.
 
-use super::load::defaults;
+use super::document::defaults;
 use super::renamed::RENAMED;
 
 /// Variables that the CLI reads. They are not configuration keys.

@@ -9,7 +9,7 @@ use serde::Serialize;
 use toml::{Table, Value};
 
 use super::Config;
-use super::document::{KeyLines, describe_error, dotted, parse, parse_toml, remove_invalid};
+use super::document::{KeyLines, defaults, describe_error, dotted, parse, parse_toml, remove_invalid};
 use super::env::{self, VariableKind};
 use super::renamed;
 use super::validate::problems;
@@ -267,8 +267,4 @@ fn set(table: &mut Table, path: &[String], text: &str) -> Result<(), String> {
     }
     level.insert(last.clone(), value);
     Ok(())
-}
-
-pub(super) fn defaults() -> Table {
-    Table::try_from(Config::default()).expect("the default configuration serializes to TOML")
 }

@@ -15,6 +15,7 @@ use weir_filter::{Bindings, FilterRef};
 use weir_registry::{MAX_CONFIG_BYTES, Registry};
 use weir_store::OffloadAddress;
 
+use super::registry::builtins;
 use super::{BindingEntry, ByteSize, Config, Limits, Listen, Offload};
 
 /// Maximum of any duration key: one year. Longer waits have no practical use, and instants several centuries
@@ -475,7 +476,7 @@ fn limits(limits: &Limits, findings: &mut Findings) {
 fn bindings(config: &Config, findings: &mut Findings) {
     // Validate with the same table that `serve` uses. Only built-in classes are known here, because the
     // plugin directory has not been read yet.
-    let table = Bindings::new(Registry::with_builtins(crate::serve::builtins()));
+    let table = Bindings::new(Registry::with_builtins(builtins()));
     let mut seen = Vec::new();
     for (i, entry) in config.bindings.iter().enumerate() {
         let key = format!("bindings[{i}]");

@@ -5,10 +5,8 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use weir_registry::{ExtensionInfo, RejectedFile};
-
-use crate::cli::output;
 use weir_admin::token::Token;
+use weir_registry::{ExtensionInfo, RejectedFile};
 
 /// Maximum number of extensions listed.
 const MAX_LISTED: usize = 8;
@@ -26,11 +24,7 @@ pub(super) struct BannerInfo<'a> {
     pub(super) rejected: &'a [RejectedFile],
 }
 
-pub(super) fn print(info: &BannerInfo<'_>) {
-    output::write(&render(info));
-}
-
-fn render(info: &BannerInfo<'_>) -> String {
+pub(super) fn render(info: &BannerInfo<'_>) -> String {
     let mut text = String::new();
     let mut line = |line: std::fmt::Arguments<'_>| {
         writeln!(text, "{}", weir_text::escape(&line.to_string())).expect("writing to a string cannot fail");

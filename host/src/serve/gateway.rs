@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 use weir_filter::GroupFilters;
 use weir_rocketmq::gateway::{Gateway, Limits, Listeners, Options};
 
-use super::Server;
+use super::server::Server;
 use crate::config::Config;
 use weir_net::Metrics;
 use weir_net::{AdvertisedAddress, MAX_DECOMPRESSION_RATIO};

@@ -13,8 +13,7 @@ use weir_filter::FilterRef;
 use weir_registry::{ConfigCheck, ExtensionInfo, Registry, RejectedFile, WatchOptions, Watcher};
 use weir_types::{ClassName, Form, Kind};
 
-use super::{builtins, extensions_dir, options};
-use crate::config::{BindingEntry, Config};
+use crate::config::{BindingEntry, Config, builtins, extensions_dir, registry_options};
 
 /// Result of validating the referenced classes.
 #[derive(Debug, Default)]
@@ -133,7 +132,8 @@ pub(crate) fn dry_run_startup(config: &Config) -> DryRunReport {
 fn open_copy(config: &Config) -> anyhow::Result<(TempDir, Arc<Registry>)> {
     let temp_dir = TempDir::new().context("cannot create a temporary directory to load extensions")?;
     let registry_dir = extensions_dir(config);
-    let opened = Registry::open_copy(options(config, temp_dir.path().to_owned()), builtins(), &registry_dir);
+    let opened =
+        Registry::open_copy(registry_options(config, temp_dir.path().to_owned()), builtins(), &registry_dir);
     let extensions = opened.with_context(|| format!("cannot inspect {}", registry_dir.display()))?;
     Ok((temp_dir, extensions))
 }

@@ -1,0 +1,54 @@
+//! Registry settings that follow from the configuration, shared by validation, the dry run and startup.
+
+use std::path::PathBuf;
+
+use weir_registry::{ClassOptions, TrialRule};
+
+use super::{Config, Extension};
+
+/// The subdirectory of the data directory that stores registrations.
+pub(crate) const EXTENSIONS_DIR: &str = "extensions";
+
+/// Returns the directory that stores registrations and their artifacts.
+pub(crate) fn extensions_dir(config: &Config) -> PathBuf {
+    config.storage.data.join(EXTENSIONS_DIR)
+}
+
+/// Returns the built-in extensions.
+pub(crate) fn builtins() -> Vec<weir_registry::Builtin> {
+    let mut builtins = weir_filter::builtins();
+    builtins.push(weir_listing::property_equality());
+    builtins
+}
+
+/// Builds the registry options from `[plugins]` and `[extensions]`, for extensions stored in `dir`.
+pub(crate) fn registry_options(config: &Config, dir: PathBuf) -> weir_registry::Options {
+    let limits = |extension: &Extension| weir_runtime::Limits {
+        deadline: extension.deadline,
+        memory: extension.memory.bytes(),
+        grants: extension.grants.iter().copied().collect(),
+    };
+    let allowed = &config.plugins.native_sha256;
+    weir_registry::Options {
+        max_artifact_size: config.plugins.max_artifact_size.0,
+        native_sha256: (!allowed.is_empty())
+            .then(|| allowed.iter().map(|d| d.to_ascii_lowercase()).collect()),
+        tiered_compilation: config.plugins.tiered_compilation,
+        keep_versions: config.plugins.keep_versions,
+        trial: TrialRule {
+            messages: config.plugins.trial_messages,
+            minimum: config.plugins.trial_minimum,
+            max_failures_per_million: config.plugins.trial_max_failure_rate.0,
+        },
+        max_native_libraries: config.plugins.max_native_libraries,
+        classes: config
+            .extensions
+            .iter()
+            .map(|(class, extension)| {
+                let options = ClassOptions { limits: limits(extension), config: extension.config.clone() };
+                (class.clone(), options)
+            })
+            .collect(),
+        ..weir_registry::Options::new(dir, limits(&Extension::default()))
+    }
+}

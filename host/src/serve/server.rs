@@ -1,0 +1,213 @@
+//! Opening of the server's components, from the store up.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::available_parallelism;
+
+use anyhow::{Context, anyhow};
+use tracing::info;
+use weir_admin::token::{self, Token};
+use weir_broker::queues::{QueueOptions, Queues};
+use weir_broker::{Broker, BrokerOptions, Retention, TopicRule};
+use weir_filter::{Binding, Bindings, Shadows, Workers, usage_in};
+use weir_listing::{Index, Listing};
+use weir_pulsar::PulsarEntryDecoder;
+use weir_registry::{ClassUsage, Registry, WatchOptions, Watcher};
+use weir_store::{RolloverPolicy, Store};
+use weir_types::Kind;
+use weir_wire::pulsar::FRAME_PADDING;
+
+use super::startup_dirs::StartupDir;
+use super::{offload, validate_classes};
+use crate::config::{self, Config, EXTENSIONS_DIR, builtins, extensions_dir, registry_options};
+
+/// Entries that weir creates in the data directory. The store comes last because it holds the lock against
+/// other instances.
+const DATA_DIR_ENTRIES: [&str; 3] = [token::FILE_NAME, EXTENSIONS_DIR, STORE_DIR];
+const STORE_DIR: &str = "store";
+
+/// The components of a running server, from the store up to the services that the listeners use.
+pub(super) struct Server {
+    pub(super) broker: Arc<Broker>,
+    pub(super) queues: Arc<Queues>,
+    /// Filter worker threads.
+    pub(super) workers: Arc<Workers>,
+    pub(super) extensions: Arc<Registry>,
+    pub(super) listing: Arc<Listing>,
+    pub(super) bindings: Arc<Bindings>,
+    /// Plugin directory watcher, stopped on drop.
+    _watcher: Watcher,
+}
+
+impl Server {
+    /// Opens all components, starting with the store, and then obtains the token. Blocks. On failure, removes
+    /// weir's files from a newly created data directory.
+    pub(super) fn open(
+        config: &Config,
+        origins: &config::KeyOrigins,
+        loopback: bool,
+        data: &mut StartupDir,
+        gate: &weir_admin::StartupGate,
+    ) -> anyhow::Result<(Self, Option<Token>)> {
+        let dir = &config.plugins.directory;
+        let was_missing = !dir.exists();
+        let plugins = StartupDir::create(dir)
+            .with_context(|| format!("cannot create plugins.directory {}", dir.display()))?;
+        gate.step("opening the store (storage.data)");
+        let store = open_store(config)?;
+        let opened = Self::open_with_store(&store, config, origins, gate, was_missing).and_then(|server| {
+            let token = Token::obtain(config.listen.token_source(), &config.storage.data, loopback)?;
+            Ok((server, token))
+        });
+        match opened {
+            Ok(opened) => {
+                plugins.keep();
+                Ok(opened)
+            }
+            Err(error) => {
+                // The plugin directory may be inside the data directory.
+                drop(plugins);
+                data.discard(&DATA_DIR_ENTRIES);
+                Err(error)
+            }
+        }
+    }
+
+    fn open_with_store(
+        store: &Store,
+        config: &Config,
+        origins: &config::KeyOrigins,
+        gate: &weir_admin::StartupGate,
+        was_missing: bool,
+    ) -> anyhow::Result<Self> {
+        gate.step("loading registered extensions");
+        let extensions = open_extensions(config)?;
+        if was_missing {
+            extensions.directory_was_missing(&config.plugins.directory);
+        }
+        let shadows = Shadows::new(Arc::clone(&extensions), config.plugins.shadow_share.0);
+        let bindings = Arc::new(Bindings::with_shadows(shadows));
+        let class = config.listing.class.clone();
+        let from_file = config.bindings().map_err(|reason| anyhow!(reason))?;
+        let stored = Broker::stored_bindings(store).context("cannot read the stored bindings")?;
+        let opened = Arc::new(AtomicBool::new(false));
+        // Set this before scanning the plugin directory: a file that changed while weir was stopped may no
+        // longer be the kind of extension that its class is used as.
+        extensions.set_usage({
+            let initial_bindings: Vec<Binding> = from_file.iter().chain(&stored).cloned().collect();
+            let (bound, opened, class) = (Arc::downgrade(&bindings), Arc::clone(&opened), class.clone());
+            let configs: Vec<_> = config.listing.config.iter().cloned().collect();
+            move |queried| {
+                if *queried == class {
+                    return Some(ClassUsage { configs: configs.clone(), ..Kind::Lister.into() });
+                }
+                // During startup the bindings are still being added one at a time.
+                if !opened.load(Ordering::Acquire)
+                    && let Some(usage) = usage_in(&initial_bindings, queried)
+                {
+                    return Some(usage);
+                }
+                bound.upgrade()?.usage(queried)
+            }
+        });
+        // Load the plugin directory first, because the lister and bindings with a configuration depend on it.
+        gate.step("loading the plugin directory (plugins.directory)");
+        let watcher = watch(config, &extensions)?;
+        let issues = validate_classes::ClassReport::validate(
+            config,
+            &extensions,
+            validate_classes::Coverage::Complete,
+        )
+        .invalid;
+        if !issues.is_empty() {
+            let issues = issues.into_iter().map(|(key, reason)| origins.issue(key, reason));
+            return Err(config::ConfigError::Invalid(issues.collect()).into());
+        }
+        bindings
+            .put_all(from_file)
+            .map_err(|(i, error)| anyhow!(error).context(format!("bindings[{i}] of the configuration")))?;
+        let index = Arc::new(Index::default());
+        extensions.configured(&class, Kind::Lister, config.listing.config.as_ref()).with_context(|| {
+            format!("cannot start: topic listing is unavailable with listing.class \"{class}\"")
+        })?;
+        let listing =
+            Arc::new(Listing::new(Arc::clone(&extensions), Arc::clone(&index), config.listing.clone()));
+        let threads = match config.limits.filter_threads {
+            0 => available_parallelism().map_or(1, usize::from),
+            threads => threads,
+        };
+        let max_message_size = config.limits.max_message_size.bytes();
+        // Clients apply their size limit to a message or chunk without its headers, so an entry may exceed it
+        // by the frame padding. Anything larger is rejected as an oversized frame.
+        let max_entry = max_message_size + FRAME_PADDING;
+        let options = BrokerOptions {
+            cluster: config.broker.cluster.clone(),
+            auto_create_topics: config.broker.auto_create_topics,
+            max_message_size: max_entry,
+            max_partitions: config.broker.max_partitions,
+            withhold_first_pause: config.broker.withhold_initial_backoff,
+            withhold_longest_pause: config.broker.withhold_max_backoff,
+            max_withheld: config.broker.max_withheld,
+            quarantine_after: config.broker.quarantine_after,
+            max_quarantined: config.broker.max_quarantined,
+            pending_deliveries: config.limits.pending_deliveries.bytes(),
+            all_deliveries: config.limits.total_pending_deliveries.bytes(),
+            retention: config.storage.retention(),
+            offload: offload::options(&config.offload),
+            rule: TopicRule {
+                schema_compatibility: config.broker.schema_compatibility,
+                deduplication: config.broker.deduplication,
+                message_ttl: config.broker.message_ttl,
+                retention: None,
+            },
+        };
+        gate.step("loading topics");
+        offload::open(config, store)?;
+        let decoder = Arc::new(PulsarEntryDecoder::new(max_entry));
+        let workers = Arc::new(Workers::new(threads));
+        let broker =
+            Broker::open(store, index, Arc::clone(&bindings), Arc::clone(&workers), decoder, options)
+                .context("cannot open the broker")?;
+        let queues = QueueOptions {
+            max_queues: config.rocketmq.max_queues,
+            retention: Retention {
+                size: config.rocketmq.retention_size.map(|size| size.0),
+                time: config.rocketmq.retention_time,
+                check: config.storage.retention_check,
+            },
+            ..QueueOptions::default()
+        };
+        let queues = Queues::open(store, queues).context("cannot read the queues of RocketMQ topics")?;
+        opened.store(true, Ordering::Release);
+        info!(directory = %config.storage.data.display(), topics = broker.metrics().topics, "store opened");
+        Ok(Self { broker, queues, workers, extensions, listing, bindings, _watcher: watcher })
+    }
+}
+
+fn open_store(config: &Config) -> anyhow::Result<Store> {
+    let dir = config.storage.data.join(STORE_DIR);
+    let options = weir_store::Options {
+        max_entries_per_ledger: config.storage.max_entries_per_ledger,
+        sync_appends: config.storage.sync,
+    };
+    // The store has already logged any repairs.
+    let (store, _) = Store::open(&dir, options).context("cannot open the store")?;
+    store.set_rollover_policy(RolloverPolicy {
+        max_bytes: config.storage.max_ledger_size.0,
+        max_age: config.storage.max_ledger_age,
+        min_age: config.storage.min_ledger_age,
+    });
+    Ok(store)
+}
+
+fn open_extensions(config: &Config) -> anyhow::Result<Arc<Registry>> {
+    Registry::open(registry_options(config, extensions_dir(config)), builtins())
+        .context("cannot read the registered extensions")
+}
+
+fn watch(config: &Config, extensions: &Arc<Registry>) -> anyhow::Result<Watcher> {
+    let dir = &config.plugins.directory;
+    let options = WatchOptions { poll: config.plugins.poll, ..WatchOptions::default() };
+    let started = Watcher::start(Arc::clone(extensions), dir.clone(), options);
+    started.with_context(|| format!("cannot watch plugins.directory {}", dir.display()))
+}
