@@ -14,7 +14,7 @@
 //! | [`standalone`] | a real Pulsar broker |
 //! | [`stock`] | stock Pulsar clients of every language behind one line protocol |
 //! | [`reference`](mod@reference) | recorded responses of a real Pulsar broker |
-//! | [`written`] | golden files that tests generate and compare |
+//! | [`golden_files`] | golden files that tests generate and compare |
 //! | [`wait`] | polling for a condition with a timeout |
 //! | [`flights`] | the public flights data set |
 //! | [`artifacts`] | extensions built from `plugins/` and `tests/guests/`, and invalid ones |

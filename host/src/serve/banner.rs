@@ -5,10 +5,8 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use weir_registry::{ExtensionInfo, RejectedFile};
-
-use crate::cli::output;
 use weir_admin::token::Token;
+use weir_registry::{ExtensionInfo, RejectedFile};
 
 /// Maximum number of extensions listed.
 const MAX_LISTED: usize = 8;
@@ -26,11 +24,7 @@ pub(super) struct BannerInfo<'a> {
     pub(super) rejected: &'a [RejectedFile],
 }
 
-pub(super) fn print(info: &BannerInfo<'_>) {
-    output::write(&render(info));
-}
-
-fn render(info: &BannerInfo<'_>) -> String {
+pub(super) fn render(info: &BannerInfo<'_>) -> String {
     let mut text = String::new();
     let mut line = |line: std::fmt::Arguments<'_>| {
         writeln!(text, "{}", weir_text::escape(&line.to_string())).expect("writing to a string cannot fail");
@@ -80,15 +74,9 @@ fn render(info: &BannerInfo<'_>) -> String {
 
 /// Formats the name, form, version and state of each extension in columns.
 fn rows(extensions: &[ExtensionInfo]) -> Vec<String> {
-    let shown = &extensions[..extensions.len().min(MAX_LISTED)];
-    let width = shown.iter().map(|e| e.class.as_str().len()).max().unwrap_or(0);
-    shown
-        .iter()
-        .map(|e| {
-            let form = e.form.as_str();
-            format!("{:width$}  {form:9}  {:8}  {}", e.class.as_str(), e.version, e.state)
-        })
-        .collect()
+    let shown = extensions.iter().take(MAX_LISTED).map(|extension| &extension.summary);
+    let width = shown.clone().map(|e| e.class.len()).max().unwrap_or(0);
+    shown.map(|e| format!("{:width$}  {:9}  {:8}  {}", e.class, e.form, e.version, e.state)).collect()
 }
 
 /// Returns three example commands that can be pasted into another terminal.

@@ -19,6 +19,7 @@ const CONFINED: &[(&str, &[&str])] = &[
 /// Crates that are synchronous, so that a caller can run them on any thread.
 const WITHOUT_TOKIO: &[&str] = &[
     "weir-json",
+    "weir-model",
     "weir-pipeline",
     "weir-plugin-api",
     "weir-registry",
