@@ -99,9 +99,9 @@ fn measure() -> Option<bool> {
     println!("{:<24}{:>10}{:>10}", "", "p50", "p99");
     let mut target_met = true;
     for pair @ [alone, _] in rows.as_chunks().0 {
-        for Row { name, p50s: middles, p99s: tails } in pair {
-            let (p50, p99) = (median(middles.iter().copied()), median(tails.iter().copied()));
-            let (p50_ratio, p99_ratio) = (ratio(middles, &alone.p50s), ratio(tails, &alone.p99s));
+        for Row { name, p50s, p99s } in pair {
+            let (p50, p99) = (median(p50s.iter().copied()), median(p99s.iter().copied()));
+            let (p50_ratio, p99_ratio) = (ratio(p50s, &alone.p50s), ratio(p99s, &alone.p99s));
             println!("{name:<24}{p50:>10.0}{p99:>10.0}{p50_ratio:>9.2}x{p99_ratio:>9.2}x");
             target_met &= p99_ratio <= P99_TARGET;
         }

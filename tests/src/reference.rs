@@ -96,10 +96,10 @@ pub fn read(text: &str) -> Vec<Exchange> {
 #[must_use]
 pub fn write(exchanges: &[Exchange]) -> String {
     let mut text = String::new();
-    for Exchange { preamble: before, request: question, pulsar, weir, reason: why } in exchanges {
-        write!(text, "{before}> {question}\npulsar {pulsar}\n").expect("writing to a String cannot fail");
+    for Exchange { preamble, request, pulsar, weir, reason } in exchanges {
+        write!(text, "{preamble}> {request}\npulsar {pulsar}\n").expect("writing to a String cannot fail");
         if !weir.is_empty() {
-            write!(text, "weir   {weir}\nwhy    {why}\n").expect("writing to a String cannot fail");
+            write!(text, "weir   {weir}\nwhy    {reason}\n").expect("writing to a String cannot fail");
         }
     }
     text

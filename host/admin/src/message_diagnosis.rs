@@ -46,7 +46,7 @@ async fn diagnose(
     let topic = topic_of_message(&admin, &topic, &message).await?;
     let diagnose = topic.diagnose(&subscription, message.position, message.index).await?;
     let (position, index) = (diagnose.location.position, message.index);
-    let again = match again {
+    let reevaluation = match again {
         true => Some(topic.reevaluate(&subscription, position, Some(diagnose.location.index)).await?),
         false => None,
     };
@@ -61,7 +61,7 @@ async fn diagnose(
         filters: diagnose.filters.iter().map(ToString::to_string).collect(),
         decisions: diagnose.decisions.iter().map(decision_model).collect(),
         remembered_since: diagnose.oldest_decision_at,
-        again: again.map(reevaluation_model),
+        again: reevaluation.map(reevaluation_model),
     }))
 }
 
@@ -70,7 +70,7 @@ async fn diagnose_rocketmq(
     topic: &TopicName,
     group: String,
     id: String,
-    again: bool,
+    reevaluation: bool,
 ) -> Result<MessageDiagnosis, ApiError> {
     let Some(service) = &admin.rocketmq else {
         return Err(ApiError::not_found(format!(
@@ -80,7 +80,7 @@ async fn diagnose_rocketmq(
     };
     // A RocketMQ topic has no namespace, so its name arrives with the default one.
     let topic = topic.as_str().strip_prefix("persistent://public/default/").unwrap_or(topic.as_str());
-    let Diagnosis { state, reason, filters, decisions, log_start: remembered_since, reevaluation: again } =
+    let Diagnosis { state, reason, filters, decisions, log_start, reevaluation } =
         service.diagnose(topic, &group, &id, again).await?;
     Ok(MessageDiagnosis {
         topic: topic.to_owned(),
@@ -91,8 +91,8 @@ async fn diagnose_rocketmq(
         stored: true,
         filters: filters.iter().map(ToString::to_string).collect(),
         decisions: decisions.iter().map(decision_model).collect(),
-        remembered_since,
-        again: again.map(reevaluation_model),
+        remembered_since: log_start,
+        again: reevaluation.map(reevaluation_model),
     })
 }
 
@@ -115,8 +115,8 @@ pub(super) fn decision_model(decision: &Decision) -> weir_model::Decision {
     }
 }
 
-fn reevaluation_model(again: Reevaluation) -> weir_model::Reevaluation {
-    let (decision, reason) = match again {
+fn reevaluation_model(reevaluation: Reevaluation) -> weir_model::Reevaluation {
+    let (decision, reason) = match reevaluation {
         Reevaluation::Evaluated(decision) => (Some(decision_model(&decision)), None),
         Reevaluation::Paused(reason) => (None, Some(reason)),
         Reevaluation::Unfiltered => {

@@ -120,8 +120,8 @@ fn broker(broker: &Broker, registry: &mut Registry) {
         withheld_messages,
         rescheduled_messages,
         quarantined_messages,
-        blocked_threads: held_threads,
-        pending_delivery_bytes: delivering_bytes,
+        blocked_threads,
+        pending_delivery_bytes,
         topics_to_remove,
         store_failing,
         store_failures,
@@ -150,7 +150,11 @@ fn broker(broker: &Broker, registry: &mut Registry) {
             rescheduled_messages,
         ),
         ("quarantined_messages", "Quarantined messages of loaded topics", quarantined_messages),
-        ("delivering_bytes", "Bytes of entries held in memory for delivery to consumers", delivering_bytes),
+        (
+            "delivering_bytes",
+            "Bytes of entries held in memory for delivery to consumers",
+            pending_delivery_bytes,
+        ),
         (
             "topics_to_remove",
             "Deleted topics whose entries have not yet been removed from disk",
@@ -161,7 +165,7 @@ fn broker(broker: &Broker, registry: &mut Registry) {
         weir.register(name, help, gauge(value));
     }
     let help = "Filter worker threads blocked by a hung extension";
-    register_renamed(weir, "filter_threads_blocked", "judging_threads_held", help, gauge(held_threads));
+    register_renamed(weir, "filter_threads_blocked", "judging_threads_held", help, gauge(blocked_threads));
     for (name, help, value) in [
         ("store_failures", "Failed writes and failed attempts to reopen the store", store_failures),
         ("ledgers_offloaded", "Ledgers offloaded to the object store", ledgers_offloaded),
@@ -215,14 +219,8 @@ fn register_filter_metrics(broker: &Broker, registry: &mut Registry) {
 }
 
 fn extensions(extensions: &weir_registry::Registry, registry: &mut Registry) {
-    let LoaderMetrics {
-        libraries,
-        max_libraries,
-        compilations,
-        compile_time: compiling,
-        cache_hits,
-        damaged,
-    } = extensions.loader_metrics();
+    let LoaderMetrics { libraries, max_libraries, compilations, compile_time, cache_hits, damaged } =
+        extensions.loader_metrics();
     let sub_registry = registry.sub_registry_with_prefix("weir_extension");
     sub_registry.register(
         "native_libraries",
@@ -240,12 +238,12 @@ fn extensions(extensions: &weir_registry::Registry, registry: &mut Registry) {
         "Component compilations, by either compiler",
         counter(compilations),
     );
-    let compiling = seconds(compiling.as_secs_f64());
+    let compile_time = seconds(compile_time.as_secs_f64());
     sub_registry.register_with_unit(
         "compile",
         "Wall-clock time spent compiling components",
         Unit::Seconds,
-        compiling,
+        compile_time,
     );
     register_renamed(
         sub_registry,
@@ -368,24 +366,16 @@ impl VersionMetrics {
             version: version.clone(),
             outcome: Label::new(outcome),
         };
-        let CallStats {
-            calls,
-            accepted,
-            rejected,
-            rescheduled,
-            failed: broke,
-            answered,
-            failed_calls: broken_calls,
-            ..
-        } = &counts;
+        let CallStats { calls, accepted, rejected, rescheduled, failed, answered, failed_calls, .. } =
+            &counts;
         for (outcome, count) in
-            [("accepted", accepted), ("rejected", rejected), ("rescheduled", rescheduled), ("broke", broke)]
+            [("accepted", accepted), ("rejected", rejected), ("rescheduled", rescheduled), ("broke", failed)]
         {
             self.messages.get_or_create(&outcome_labels(outcome)).inc_by(*count);
         }
-        let failed: u64 = broken_calls.values().sum();
+        let failed: u64 = failed_calls.values().sum();
         self.calls.get_or_create(&outcome_labels("answered")).inc_by(calls.saturating_sub(failed));
-        for (kind, count) in broken_calls {
+        for (kind, count) in failed_calls {
             self.calls.get_or_create(&outcome_labels(kind)).inc_by(*count);
         }
         let labels = VersionLabels { class, version };
@@ -394,8 +384,8 @@ impl VersionMetrics {
         for (family, current) in [(&self.instances, counts.instances), (&self.memory, counts.memory)] {
             family.get_or_create(&labels).set(i64::try_from(current).unwrap_or(i64::MAX));
         }
-        let compiling = Duration::from_micros(counts.compile_micros);
-        self.compiling.get_or_create(&labels).inc_by(compiling.as_secs_f64());
+        let compile_time = Duration::from_micros(counts.compile_micros);
+        self.compiling.get_or_create(&labels).inc_by(compile_time.as_secs_f64());
         let histogram = (counts.latencies, Duration::from_micros(counts.micros));
         self.times.get_or_create(&labels).0.get_or_init(|| histogram);
     }

@@ -85,14 +85,12 @@ struct SchemaResponse {
 }
 
 impl SchemaResponse {
-    fn from_stored(
-        TopicSchema { version, registered_at: since, schema }: TopicSchema,
-    ) -> Result<Self, ApiError> {
+    fn from_stored(TopicSchema { version, registered_at, schema }: TopicSchema) -> Result<Self, ApiError> {
         let data = match schema.kind {
             SchemaKind::KeyValue => key_value::to_json(&schema).map_err(invalid)?,
             _ => String::from_utf8_lossy(&schema.data).into_owned(),
         };
-        Ok(Self { version, kind: schema.kind, timestamp: since, data, properties: schema.properties })
+        Ok(Self { version, kind: schema.kind, timestamp: registered_at, data, properties: schema.properties })
     }
 }
 

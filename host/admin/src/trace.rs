@@ -96,12 +96,12 @@ fn line(line: &TraceLine) -> String {
 }
 
 fn to_model(record: &TraceRecord) -> weir_model::TraceRecord {
-    let TraceRecord { topic, subscription, location: place, is_batched, rocketmq_id, decision } = record;
+    let TraceRecord { topic, subscription, location, is_batched, rocketmq_id, decision } = record;
     let (topic, id) = match rocketmq_id {
         Some(id) => (topic.local().to_owned(), id.clone()),
         None => {
-            let index = is_batched.then_some(place.index);
-            let id = MessageId { position: place.position, partition: topic.partition(), index };
+            let index = is_batched.then_some(location.index);
+            let id = MessageId { position: location.position, partition: topic.partition(), index };
             (topic.to_string(), id.to_string())
         }
     };

@@ -109,8 +109,7 @@ impl Connection {
         let Ok(result) = timeout(options.timeout, handshake_future).await else {
             return Err(Error::Timeout { request: "CONNECT", after: options.timeout });
         };
-        let ServerInfo { protocol_version, max_message_size, supports_watchers: offers_watches, is_weir } =
-            result?;
+        let ServerInfo { protocol_version, max_message_size, supports_watchers, is_weir } = result?;
         decoder.set_limits(Limits::client(max_message_size));
 
         let shared = Arc::new(Shared::default());
@@ -132,7 +131,7 @@ impl Connection {
             timeout: options.timeout,
             max_message_size,
             protocol_version,
-            supports_watchers: offers_watches,
+            supports_watchers,
             is_weir,
         })
     }

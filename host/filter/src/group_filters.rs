@@ -184,13 +184,13 @@ pub struct NoGroupFilter {
 impl GroupFilters {
     /// Creates the group filters of one broker. If `uploads` is set, consumers may upload components.
     /// Otherwise they can only refer to installed extensions.
-    pub fn new(bindings: Arc<Bindings>, uploads: bool) -> Arc<Self> {
+    pub fn new(bindings: Arc<Bindings>, allow_uploads: bool) -> Arc<Self> {
         let changed = watch::Sender::new(());
         let notify = changed.clone();
         bindings.extensions().on_change(move || notify.send_modify(|()| {}));
         Arc::new(Self {
             bindings,
-            allow_uploads: uploads,
+            allow_uploads,
             members: Mutex::new(Members::new(Instant::now())),
             locks: GroupLocks::default(),
             chains: Mutex::default(),
@@ -243,12 +243,12 @@ impl GroupFilters {
             return Ok(UploadOutcome::Superseded);
         }
         self.check_not_rejected(name, &version)?;
-        let Upload { predecessors: before, member, from, .. } = upload;
+        let Upload { predecessors, member, from, .. } = upload;
         if read.is_ok()
             && !self.members.lock().record_upload(
                 &scope,
                 &version,
-                before,
+                predecessors,
                 active.as_ref(),
                 *member,
                 Instant::now(),

@@ -95,9 +95,9 @@ impl Sql92 {
             position: text[..error.at].chars().count() + 1,
             reason: error.reason,
         };
-        let parser::ParsedExpression { expression, properties, trailing_input: passed_over } =
+        let parser::ParsedExpression { expression, properties, trailing_input } =
             parser::parse(text).map_err(to_error)?;
-        Ok(Self { expression, properties: properties.into(), trailing_input: passed_over.map(to_error) })
+        Ok(Self { expression, properties: properties.into(), trailing_input: trailing_input.map(to_error) })
     }
 
     /// Returns an error for trailing tokens after the expression, if there are any. RocketMQ ignores them,

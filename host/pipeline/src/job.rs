@@ -313,7 +313,7 @@ impl<'a, H: Hooks> Job<'a, H> {
             // Use the actual message count, not the one that the producer declared.
             selection.task.messages = selection.count();
         }
-        let (mut kept, mut waits) = (0, Vec::new());
+        let (mut retained, mut waits) = (0, Vec::new());
         let is_waiting = |outcome: &Outcome| matches!(outcome, Outcome::Reschedule(_) | Outcome::Withhold(_));
         let is_accepted = |outcome: &Outcome| matches!(outcome, Outcome::Accept | Outcome::Deliver(_));
         let first_waiting =
@@ -330,7 +330,7 @@ impl<'a, H: Hooks> Job<'a, H> {
             self.batch.stats.count(outcome);
             let wait = match outcome {
                 Outcome::Accept | Outcome::Deliver(_) => {
-                    kept += 1;
+                    retained += 1;
                     continue;
                 }
                 Outcome::Reject | Outcome::Discard(_) => continue,
@@ -341,13 +341,14 @@ impl<'a, H: Hooks> Job<'a, H> {
             };
             waits.extend(selection.indexes().stored_index(count(i)).map(|index| (index, wait)));
         }
-        let accepted = match kept {
+        let accepted = match retained {
             0 => None,
             all if all == outcomes.len() => Some(selection.indexes().clone()),
             _ => {
-                let kept = (0..).zip(outcomes).filter(|(i, outcome)| is_accepted(outcome) && !is_blocked(*i));
+                let retained =
+                    (0..).zip(outcomes).filter(|(i, outcome)| is_accepted(outcome) && !is_blocked(*i));
                 Some(Indexes::Only(
-                    kept.filter_map(|(i, _)| selection.indexes().stored_index(count(i))).collect(),
+                    retained.filter_map(|(i, _)| selection.indexes().stored_index(count(i))).collect(),
                 ))
             }
         };

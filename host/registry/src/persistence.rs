@@ -176,7 +176,7 @@ impl RegistryStore {
     /// taken.
     pub(crate) fn stage(&self, sha256: &str, bytes: &[u8]) -> io::Result<StagedArtifact> {
         let mut file = NamedTempFile::new_in(&self.artifacts)?;
-        yielding_chunks(bytes).try_for_each(|piece| file.write_all(piece))?;
+        yielding_chunks(bytes).try_for_each(|chunk| file.write_all(chunk))?;
         file.as_file().sync_all()?;
         Ok(StagedArtifact { file, destination: self.artifacts.join(sha256) })
     }

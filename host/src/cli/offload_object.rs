@@ -44,14 +44,14 @@ fn inspect(path: &Path) -> anyhow::Result<VerifiedObject> {
 }
 
 fn print(verified: &VerifiedObject, format: Format) -> anyhow::Result<()> {
-    let ObjectMetadata { topic, name, ledger, created_at, closed_at, before, contents: holds } =
+    let ObjectMetadata { topic, name, ledger, created_at, closed_at, before, contents } =
         verified.index.metadata();
     let (blocks, bytes) = (verified.index.blocks().len(), verified.index.object_bytes());
     if format == Format::Json {
         return output::json(&json!({
             "topic": name, "topicId": topic.map(|topic| topic.0), "ledgerId": ledger,
             "createdAt": created_at, "closedAt": closed_at,
-            "entries": holds.entries, "messages": holds.messages, "size": holds.bytes,
+            "entries": contents.entries, "messages": contents.messages, "size": contents.bytes,
             "entriesBefore": before.entries, "messagesBefore": before.messages, "sizeBefore": before.bytes,
             "blocks": blocks, "objectSize": bytes, "unpackedSize": verified.uncompressed_bytes, "verified": true,
         }));
@@ -61,9 +61,9 @@ fn print(verified: &VerifiedObject, format: Format) -> anyhow::Result<()> {
         ("topic", name.clone()),
         ("created", output::format_time(*created_at)),
         ("closed", output::format_time(*closed_at)),
-        ("entries", holds.entries.to_string()),
-        ("messages", holds.messages.to_string()),
-        ("size", format!("{} bytes", holds.bytes)),
+        ("entries", contents.entries.to_string()),
+        ("messages", contents.messages.to_string()),
+        ("size", format!("{} bytes", contents.bytes)),
         ("object", format!("{bytes} bytes in {blocks} blocks")),
         ("verified", "all blocks are intact".to_owned()),
     ] {

@@ -243,10 +243,10 @@ impl<'a> Messages<'a> {
 
     /// Clears the batch for reuse with the same fields. Retains its memory and the learned property order.
     pub fn recycle<'b>(self) -> Messages<'b> {
-        let Self { fields, columns, mut payloads, projection: wanted, .. } = self;
+        let Self { fields, columns, mut payloads, projection, .. } = self;
         payloads.clear();
         let columns = columns.into_iter().map(Column::recycle).collect();
-        Messages { fields, rows: 0, columns, payloads, projection: wanted }
+        Messages { fields, rows: 0, columns, payloads, projection }
     }
 
     /// Returns the fields in column order.
@@ -440,12 +440,12 @@ impl<'a> Row<'_, 'a> {
     /// Sets a property. As in Pulsar's clients, the last value for a name wins.
     #[inline]
     pub fn property(&mut self, name: &str, value: &'a str) {
-        let Messages { projection: wanted, columns, rows, .. } = self.messages;
-        if !wanted.may_read(name) {
+        let Messages { projection, columns, rows, .. } = self.messages;
+        if !projection.may_read(name) {
             return;
         }
         // A property can have two columns: as text and as a number.
-        for property in wanted.properties.iter().filter(|property| property.has_name(name.as_bytes())) {
+        for property in projection.properties.iter().filter(|property| property.has_name(name.as_bytes())) {
             columns[usize::from(property.column)].set_last(*rows - 1, value, property.as_number);
         }
     }

@@ -286,8 +286,8 @@ fn filter_list_shows_binding_config() {
 #[test]
 fn errors_state_their_cause_once() {
     let weir = Home::new().start();
-    let folder = weir.home().directory();
-    let html = folder.join("page.wasm");
+    let directory = weir.home().directory();
+    let html = directory.join("page.wasm");
     std::fs::write(&html, "<html>").unwrap();
     let html = html.display().to_string();
     for arguments in [
@@ -379,13 +379,13 @@ fn errors_support_json_output() {
 #[test]
 fn errors_use_cli_terms() {
     let weir = Home::new().start();
-    let folder = weir.home().directory();
-    let page = folder.join("page.wasm");
+    let directory = weir.home().directory();
+    let page = directory.join("page.wasm");
     std::fs::write(&page, "<html>").unwrap();
-    let library = folder.join("library.so");
+    let library = directory.join("library.so");
     std::fs::write(&library, b"\x7fELF").unwrap();
     let (page, library) = (page.display().to_string(), library.display().to_string());
-    let folder = folder.display().to_string();
+    let directory = directory.display().to_string();
     let admin = format!("http://{}", weir.admin);
     for (arguments, code, expected_message) in [
         (&["extension", "register", &page][..], 1, "weir: PAGE: not an extension: found an HTML page"),
@@ -394,7 +394,7 @@ fn errors_use_cli_terms() {
             1,
             "is a native library, which can only be loaded from the plugin directory",
         ),
-        (&["extension", "register", &folder], 1, "is not a regular file; expected a component"),
+        (&["extension", "register", &directory], 1, "is not a regular file; expected a component"),
         (
             &["extension", "show", "demo.None"],
             1,
@@ -446,7 +446,7 @@ fn errors_use_cli_terms() {
             2,
             "weir filter bind <--topic <TOPIC>|--pattern <REGEX>|--group <TOPIC@GROUP>> <CLASS>...",
         ),
-        (&["produce", "t", "--file", &folder], 1, "is a directory, expected a file"),
+        (&["produce", "t", "--file", &directory], 1, "is a directory, expected a file"),
     ] {
         let output = run(&weir, arguments, code);
         assert!(output.stdout.is_empty(), "{output:?}");

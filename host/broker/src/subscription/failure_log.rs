@@ -85,12 +85,12 @@ pub(super) fn log_quarantined<'a>(
     subscription: &str,
     rows: impl Iterator<Item = (MessagePosition, &'a QuarantineRow)>,
 ) {
-    for (MessagePosition { position: at, index }, row) in rows {
+    for (MessagePosition { position, index }, row) in rows {
         let Some(suppressed) = QUARANTINE_LIMIT.lock().take(Instant::now()) else { continue };
-        let QuarantineRow { attempts: times, kind, class, reason, .. } = row;
-        let (ledger, entry) = (at.ledger, at.entry);
+        let QuarantineRow { attempts, kind, class, reason, .. } = row;
+        let (ledger, entry) = (position.ledger, position.entry);
         warn!(
-            %topic, subscription, ledger, entry, index, times, class, kind, reason, suppressed,
+            %topic, subscription, ledger, entry, index, attempts, class, kind, reason, suppressed,
             "quarantined a message"
         );
     }

@@ -429,11 +429,11 @@ impl Harness {
 
     /// Restarts the broker without a graceful shutdown, as after `kill -9`.
     pub(super) async fn restart(self) -> Self {
-        let Self { dir: folder, broker, .. } = self;
+        let Self { dir, broker, .. } = self;
         let (quarantine_after, max_quarantined) =
             (broker.options().quarantine_after, broker.options().max_quarantined);
         drop(broker);
-        Self::open(folder, quarantine_after, max_quarantined, FaultHook::none()).await
+        Self::open(dir, quarantine_after, max_quarantined, FaultHook::none()).await
     }
 
     pub(super) async fn topic(&self, name: &str) -> Arc<Topic> {

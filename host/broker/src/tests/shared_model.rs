@@ -165,19 +165,11 @@ impl World {
     }
 
     async fn restart(self) -> Self {
-        let Self {
-            harness: rig,
-            topic,
-            kind,
-            published,
-            pending: owed,
-            rescheduled: put_off,
-            consumers: holders,
-        } = self;
-        drop((holders, topic));
+        let Self { harness: rig, topic, kind, published, pending, rescheduled, consumers } = self;
+        drop((consumers, topic));
         let harness = rig.restart().await;
         let topic = harness.topic("t").await;
-        Self { harness, topic, kind, published, pending: owed, rescheduled: put_off, consumers: Vec::new() }
+        Self { harness, topic, kind, published, pending, rescheduled, consumers: Vec::new() }
     }
 
     async fn step(&mut self, step: Step) {
@@ -186,22 +178,22 @@ impl World {
             Step::Publish(messages) => self.publish(messages).await,
             Step::Connect { permits } => self.connect(permits).await,
             _ if n == 0 => {}
-            Step::Disconnect { consumer: who } => drop(self.consumers.remove(who % n)),
-            Step::Read { consumer: who, n: max_entries } => {
+            Step::Disconnect { consumer } => drop(self.consumers.remove(consumer % n)),
+            Step::Read { consumer, n: max_entries } => {
                 for _ in 0..max_entries {
-                    if !self.read(who % n).await {
+                    if !self.read(consumer % n).await {
                         break;
                     }
                 }
             }
-            Step::Acknowledge { consumer: who, which } => {
-                let outstanding = &self.consumers[who % n].outstanding;
+            Step::Acknowledge { consumer, which } => {
+                let outstanding = &self.consumers[consumer % n].outstanding;
                 if !outstanding.is_empty() {
                     let at = *outstanding.keys().nth(which % outstanding.len()).unwrap();
-                    self.acknowledge(who % n, at).await;
+                    self.acknowledge(consumer % n, at).await;
                 }
             }
-            Step::Redeliver { consumer: who, which } => self.redeliver(who % n, which),
+            Step::Redeliver { consumer, which } => self.redeliver(consumer % n, which),
             Step::Restart => unreachable!("the caller handles restarts"),
         }
     }

@@ -193,7 +193,7 @@ impl Task {
 
     /// Sends the open batch, if there is one.
     fn flush(&mut self) {
-        let Some(OpenBatch { batch, first, waiters: answers, .. }) = self.open_batch.take() else { return };
+        let Some(OpenBatch { batch, first, waiters, .. }) = self.open_batch.take() else { return };
         let count = batch.len();
         let send = CommandSend {
             producer_id: self.id,
@@ -203,7 +203,7 @@ impl Task {
             ..Default::default()
         };
         let entry = batch.finish(self.metadata(first), self.options.compression);
-        self.send(send, entry, answers, true);
+        self.send(send, entry, waiters, true);
     }
 
     fn metadata(&self, sequence_id: u64) -> MessageMetadata {

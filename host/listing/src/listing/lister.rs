@@ -215,7 +215,7 @@ impl Lister {
         // A request that fails on both versions does not count against the new one.
         let Ok(fallback) = self.call_with_timeout(last_good, input).await else { return Err(error) };
         let failure = match error {
-            ListError::Failed { cause: broke, .. } => broke,
+            ListError::Failed { cause, .. } => cause,
             other => CallFailure { kind: CallFailureKind::Error, reason: other.to_string() },
         };
         trial.count(0, 1, Some(&failure));

@@ -220,8 +220,8 @@ fn unchanged_artifact_applies_uploaded_configuration() {
 #[test]
 fn crash_between_registration_and_configuration_writes_is_recovered() {
     let mut fixture = configured();
-    let folder = fixture.options.directory.join("registrations");
-    let path = std::fs::read_dir(folder).unwrap().next().unwrap().unwrap().path();
+    let directory = fixture.options.directory.join("registrations");
+    let path = std::fs::read_dir(directory).unwrap().next().unwrap().unwrap().path();
     let whole = std::fs::read_to_string(&path).unwrap();
     // Recreate the state after the first write, when the configuration is still embedded in the registration.
     let first = whole.replacen('{', "{ \"config\": { \"minutes\": 9 },", 1);

@@ -119,10 +119,10 @@ fn rewriting_a_file_restores_its_removed_class() {
             let rejected = watched.fixture.extensions.rejected_files();
             assert!(rejected[0].reason.contains("copy the file in again or touch it"), "{rejected:?}");
 
-            let WatcherFixture { fixture: mut bench, watcher, .. } = watched;
+            let WatcherFixture { mut fixture, watcher, .. } = watched;
             watcher.stop();
-            bench.restart();
-            watched = WatcherFixture::over(bench, options);
+            fixture.restart();
+            watched = WatcherFixture::over(fixture, options);
             watched.watcher.rescan();
             assert_eq!(watched.fixture.active_version("demo.F"), None, "a restart does not undo a removal");
             assert_eq!(watched.fixture.extensions.rejected_files().len(), 1);
@@ -355,9 +355,9 @@ fn retried_file_does_not_revert_a_later_upload() {
     watched.fixture.opener.configure_fails.store(false, Ordering::Relaxed);
     watched.fixture.upload("demo.F", &component("demo.F", "2")).unwrap();
     let load_count = watched.load_count();
-    let WatcherFixture { fixture: bench, watcher, .. } = watched;
+    let WatcherFixture { fixture, watcher, .. } = watched;
     watcher.stop();
-    let watched = WatcherFixture::over(bench, options);
+    let watched = WatcherFixture::over(fixture, options);
     assert!(watched.load_count() > load_count, "the file is retried");
     assert_eq!(watched.fixture.active_version("demo.F").as_deref(), Some("2"));
     let rejected = watched.fixture.extensions.rejected_files();

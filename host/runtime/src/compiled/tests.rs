@@ -184,7 +184,7 @@ fn only_cranelift_runs_without_tiered_compilation() {
 /// Winch supports neither tail calls nor garbage collection.
 #[test]
 fn falls_back_to_cranelift_for_features_winch_lacks() {
-    let (compiler, runtime, _folder) = compiler(0);
+    let (compiler, runtime, _directory) = compiler(0);
     for name in ["has-tail-calls", "has-garbage-collection"] {
         let (loaded, tier) = compiler.open(&runtime, &wat_component(name));
         assert_eq!(tier, Tier::Cranelift, "{name}");
@@ -199,7 +199,7 @@ fn falls_back_to_cranelift_for_features_winch_lacks() {
 
 #[test]
 fn validation_error_uses_original_offsets() {
-    let (compiler, runtime, _folder) = compiler(0);
+    let (compiler, runtime, _directory) = compiler(0);
     let long = "nop ".repeat(1000);
     let bytes =
         wat::parse_str(format!("(component (core module (func {long} return) (func i64.popcnt)))")).unwrap();
@@ -210,7 +210,7 @@ fn validation_error_uses_original_offsets() {
 #[test]
 fn component_nesting_is_limited() {
     use wasm_encoder::Encode as _;
-    let (compiler, runtime, _folder) = compiler(0);
+    let (compiler, runtime, _directory) = compiler(0);
     let empty = b"\0asm\x0d\0\x01\0";
     let nested = (0..200).fold(empty.to_vec(), |inner, _| {
         let mut outer = [&empty[..], &[4]].concat();
@@ -230,7 +230,7 @@ fn code_is_usable_when_caching_fails() {
 
 #[test]
 fn small_components_are_compiled_once() {
-    let (compiler, runtime, _folder) = compiler(1 << 20);
+    let (compiler, runtime, _directory) = compiler(1 << 20);
     assert_eq!(compiler.open(&runtime, &wat_component("accepts-everything")).1, Tier::Cranelift);
     assert_eq!(compiler.counts(), [1, 0, 0]);
 }

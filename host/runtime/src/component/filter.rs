@@ -77,12 +77,12 @@ impl MessageFilter for ComponentFilter {
         if rows.is_empty() {
             return Ok(());
         }
-        let Self { instance: made, fields, .. } = self;
-        if made.source.is_superseded()
+        let Self { instance, fields, .. } = self;
+        if instance.source.is_superseded()
             && let Some(optimized) =
-                made.source.tier_up(|code, config| FilterInstance::new(code, config, fields))
+                instance.source.tier_up(|code, config| FilterInstance::new(code, config, fields))
         {
-            *made = optimized;
+            *instance = optimized;
         }
         let FilterInstance { guest, judge, .. } = &mut self.instance;
         let mapping = ColumnMapping::of(&mut self.mapping, &self.fields, messages.fields());

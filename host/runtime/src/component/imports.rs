@@ -197,9 +197,9 @@ fn wasi(
                 instance.func_wrap(
                     name,
                     |mut context: Context<'_>, (to, bytes): (Resource<Stream>, Vec<u8>)| {
-                        let InstanceState { time_budget: allowance, log, .. } = context.data_mut();
+                        let InstanceState { time_budget, log, .. } = context.data_mut();
                         for chunk in bytes.chunks(CHECK_INTERVAL_BYTES) {
-                            allowance.charge(chunk.len())?;
+                            time_budget.charge(chunk.len())?;
                             log.write(stream(&to), chunk);
                         }
                         Ok((WriteResult::Ok(()),))

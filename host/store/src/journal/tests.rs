@@ -50,11 +50,11 @@ impl ClosedStore {
 
     #[track_caller]
     fn check_truncated(&self, bytes: usize) {
-        let (store, RecoveryReport { repairs: repaired, .. }) =
+        let (store, RecoveryReport { repairs, .. }) =
             Store::open(self.dir.path(), Options::default()).unwrap();
         let end = self.ends.last().unwrap();
         assert_eq!(
-            repaired,
+            repairs,
             [format!(
                 "truncated an incomplete, unacknowledged write at the end of journal 0.jnl: bytes \
                      {end} to {}",
@@ -64,9 +64,9 @@ impl ClosedStore {
         assert_eq!(digits(&store), b"012");
         append(&store, b'3');
         drop(store);
-        let (store, RecoveryReport { repairs: repaired, .. }) =
+        let (store, RecoveryReport { repairs, .. }) =
             Store::open(self.dir.path(), Options::default()).unwrap();
-        assert_eq!(repaired, Vec::<String>::new(), "the truncation is reported only once");
+        assert_eq!(repairs, Vec::<String>::new(), "the truncation is reported only once");
         assert_eq!(digits(&store), b"0123");
     }
 

@@ -37,7 +37,7 @@ impl LedgerRow {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let Self { created_at, closed_at, before, contents: holds } = self;
+        let Self { created_at, closed_at, before, contents } = self;
         let mut value = vec![ROW_LAYOUT];
         for number in [
             *created_at,
@@ -45,9 +45,9 @@ impl LedgerRow {
             before.entries,
             before.messages,
             before.bytes,
-            holds.entries,
-            holds.messages,
-            holds.bytes,
+            contents.entries,
+            contents.messages,
+            contents.bytes,
         ] {
             value.extend_from_slice(&number.to_le_bytes());
         }

@@ -149,12 +149,12 @@ fn checksum(header: &[u8], stored: &[u8]) -> u64 {
 pub(super) fn encode_index_and_tail(metadata: &ObjectMetadata, blocks: &[BlockInfo], offset: u64) -> Vec<u8> {
     let mut index =
         Vec::with_capacity(METADATA_BYTES + metadata.name.len() + blocks.len() * BLOCK_INFO_BYTES + 64);
-    let ObjectMetadata { topic, name, ledger, created_at, closed_at, before, contents: holds } = metadata;
+    let ObjectMetadata { topic, name, ledger, created_at, closed_at, before, contents } = metadata;
     let put = |index: &mut Vec<u8>, number: u64| index.extend_from_slice(&number.to_le_bytes());
     for number in [topic.map_or(u64::MAX, |topic| topic.0), *ledger, *created_at, *closed_at] {
         put(&mut index, number);
     }
-    for counts in [before, holds] {
+    for counts in [before, contents] {
         for number in [counts.entries, counts.messages, counts.bytes] {
             put(&mut index, number);
         }

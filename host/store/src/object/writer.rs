@@ -79,8 +79,8 @@ impl Block {
     /// Compresses the block. This is the most expensive step, and it is independent of other blocks, so it
     /// can run in parallel.
     pub(crate) fn compress(self, compression: Compression) -> Result<CompressedBlock, ObjectError> {
-        let Self { bytes, before, through: holds } = self;
-        let (uncompressed, entries) = (to_u32(bytes.len()), holds.entries - before.entries);
+        let Self { bytes, before, through } = self;
+        let (uncompressed, entries) = (to_u32(bytes.len()), through.entries - before.entries);
         let (codec, stored) = codec::compress(bytes, compression)?;
         let header = BlockHeader {
             first_entry: before.entries,
@@ -89,7 +89,7 @@ impl Block {
             uncompressed,
             stored: to_u32(stored.len()),
         };
-        Ok(CompressedBlock { header: header.encode(&stored), stored, before, through: holds })
+        Ok(CompressedBlock { header: header.encode(&stored), stored, before, through })
     }
 }
 

@@ -100,9 +100,9 @@ impl CloudBackend {
             }};
         }
         let (built, prefix) = match &address.kind {
-            AddressKind::S3 { prefix: folder } => (build!(AmazonS3Builder), folder),
-            AddressKind::Google { prefix: folder } => (build!(GoogleCloudStorageBuilder), folder),
-            AddressKind::Azure { prefix: folder } => (build!(MicrosoftAzureBuilder), folder),
+            AddressKind::S3 { prefix } => (build!(AmazonS3Builder), prefix),
+            AddressKind::Google { prefix } => (build!(GoogleCloudStorageBuilder), prefix),
+            AddressKind::Azure { prefix } => (build!(MicrosoftAzureBuilder), prefix),
             AddressKind::Directory(path) => {
                 return Err(format!("{} is a directory, not a cloud address", path.display()));
             }

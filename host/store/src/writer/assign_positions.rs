@@ -102,7 +102,7 @@ impl PositionAssigner {
                 positions.push(Err(StoreError::TopicDeleted(topic)));
                 continue;
             }
-            let TopicAssignment { tail, slice: piece } = match by_topic.entry(topic) {
+            let TopicAssignment { tail, slice } = match by_topic.entry(topic) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => {
                     let tail = match tails.get(&topic) {
@@ -120,9 +120,9 @@ impl PositionAssigner {
             if rollover_policy.is_full(tail.contents(), self.max_entries_per_ledger, age) {
                 rows::put(engine, batch, topic, tail.ledger, &tail.row.closed(now, tail.totals));
                 *tail = open_ledger(engine, batch, topic, &mut next_ledger, now, tail.totals);
-                slices.push(LedgerSlice { is_last: true, ..mem::replace(piece, tail.empty_slice(topic)) });
+                slices.push(LedgerSlice { is_last: true, ..mem::replace(slice, tail.empty_slice(topic)) });
             }
-            piece.entries.push((append.messages, &append.bytes));
+            slice.entries.push((append.messages, &append.bytes));
             positions.push(Ok(Position { ledger: tail.ledger, entry: tail.contents().entries }));
             tail.totals.entries += 1;
             tail.totals.messages += u64::from(append.messages);

@@ -93,8 +93,8 @@ impl Fields {
 
     /// Removes all fields with this name.
     pub fn remove(&mut self, name: &str) {
-        let Self { text, spans: places } = self;
-        places.retain(|[start, middle, _]| text[*start..*middle] != *name);
+        let Self { text, spans } = self;
+        spans.retain(|[start, middle, _]| text[*start..*middle] != *name);
     }
 
     /// Appends `others`, removing existing fields with the same names.

@@ -30,7 +30,7 @@ async fn list_with_retry(listing: &Listing, query: Query) -> ListResponse {
     loop {
         match listing.list(query.clone()).await {
             Ok(answer) => return answer,
-            Err(ListError::Failed { cause: broke, .. }) if broke.kind == CallFailureKind::Deadline => {}
+            Err(ListError::Failed { cause, .. }) if cause.kind == CallFailureKind::Deadline => {}
             Err(other) => panic!("{other}"),
         }
     }

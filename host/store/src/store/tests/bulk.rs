@@ -93,10 +93,10 @@ fn topic_continues_in_a_new_ledger_after_a_failed_bulk_write() {
 
 #[test]
 fn panic_in_a_bulk_write_is_reported_as_a_failure() {
-    let BlockedBulkWrite { store, end, results: answers, _dir: _folder, .. } = BlockedBulkWrite::new();
+    let BlockedBulkWrite { store, end, results, _dir, .. } = BlockedBulkWrite::new();
     // Dropping the sender makes the fault hook panic.
     drop(end);
-    assert!(wait(&answers).unwrap_err().to_string().contains("panicked"));
+    assert!(wait(&results).unwrap_err().to_string().contains("panicked"));
     append(&store, A, b"a", 1).unwrap();
     assert_eq!(read_all(&store, A).len(), 2);
 }

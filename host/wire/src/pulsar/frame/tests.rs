@@ -463,8 +463,8 @@ proptest! {
     fn random_streams_decode_the_same_in_any_split(frames in prop::collection::vec(any_frame(), 1..6), cut in 1_usize..40) {
         let stream = frames.concat();
         let at_once = all_frames([&stream[..]]);
-        let in_pieces = all_frames(stream.chunks(cut));
-        prop_assert_eq!(at_once, in_pieces, "the result must not depend on how the stream is split");
+        let from_fragments = all_frames(stream.chunks(cut));
+        prop_assert_eq!(at_once, from_fragments, "the result must not depend on how the stream is split");
     }
 
     #[test]
