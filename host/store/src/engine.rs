@@ -409,8 +409,8 @@ impl Disk {
         is_due
     }
 
-    /// Detects a deleted or moved data directory. Writes to open files would still succeed, but the data
-    /// would be lost.
+    /// Detects a deleted, moved or replaced data directory. Writes to open files would still succeed, but the
+    /// data would be lost.
     fn verify_directory(&self) -> Result<(), StoreError> {
         let dir = self.dir.parent().unwrap_or(&self.dir);
         let lock_metadata = self.lock.metadata()?;

@@ -105,7 +105,8 @@ impl Queue {
     }
 
     /// Encodes this queue and an offset as a number that is unique across all queues. RocketMQ clients treat
-    /// it as the message's physical offset and send it back.
+    /// it as the message's physical offset and send it back. The low 40 bits hold the offset, and the high
+    /// bits the queue's store id.
     pub fn locator(&self, offset: u64) -> i64 {
         (self.id.0 << OFFSET_BITS | offset & ((1 << OFFSET_BITS) - 1)).cast_signed()
     }

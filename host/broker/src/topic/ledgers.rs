@@ -1,4 +1,7 @@
 //! Ledger statistics and maintenance for a topic.
+//!
+//! Maintenance expires messages before it deletes ledgers. Any state that needs stored entries must be
+//! considered in `TopicCore::delete_unneeded`, as cursors, the quarantine and the deduplication snapshot are.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,6 @@
 //! Manual and automatic offloading of a topic's ledgers to the object store.
+//!
+//! Each run uploads its ledgers one after another.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

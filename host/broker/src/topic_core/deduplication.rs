@@ -5,6 +5,9 @@
 //! therefore exact after a crash, without a write per entry. Ledgers are retained until the snapshot covers
 //! them.
 //!
+//! An entry is a duplicate if its last sequence id is not above the highest one queued for its producer name.
+//! Its receipt has no position, and follows the original's because receipts are sent in order.
+//!
 //! A batch that starts with duplicates and continues with new messages is stored whole. Nothing is lost,
 //! whereas Pulsar drops the new messages.
 //!

@@ -1,4 +1,7 @@
 //! Helpers for storing and reading messages.
+//!
+//! Each queue entry is one message, in the wire format of a pull response. Its queue offset and physical
+//! offset are not known when it is stored, and are written into a copy of the bytes when it is read.
 
 use bytes::{Bytes, BytesMut};
 use weir_broker::BrokerError;
