@@ -116,7 +116,7 @@ pub fn pulsar_admin(version: &str, url: &str) -> Option<Session> {
     Some(Session { script: Script::spawn("pulsar-admin", command) })
 }
 
-/// Starts the schema driver of the stock Java client. `tests/pulsar/java/SchemaRegistry.java` documents its
+/// Starts the schema driver of the stock Java client. `tests/pulsar/java/Schemas.java` documents its
 /// commands.
 ///
 /// # Panics

@@ -136,7 +136,7 @@ fn subscriptions_filter_shared_batches_independently() {
     }
 }
 
-/// Subscriptions share the decoded form of unbatched messages, but each has its own verdicts.
+/// Subscriptions that read the same unbatched messages each get their own verdicts.
 #[test]
 fn subscriptions_filter_shared_unbatched_messages_independently() {
     const TOPIC: &str = "persistent://public/default/siblings";

@@ -150,7 +150,7 @@ pub struct SubscriptionData {
     /// The subscription version, a timestamp. The newest version is active.
     #[serde(default, deserialize_with = "number")]
     pub sub_version: i64,
-    /// The expression type: `TAG` (the default) or `SQL92_PREFIX`.
+    /// The expression type: `TAG` (the default) or `SQL92`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expression_type: Option<String>,
     /// Whether the subscription uses a class filter.

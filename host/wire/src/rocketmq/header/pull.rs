@@ -25,7 +25,7 @@ header! {
         subscription: Option<String> = "subscription",
         /// The subscription version, a timestamp.
         sub_version: i64 = "subVersion",
-        /// The expression type: `TAG` (the default) or `SQL92_PREFIX`.
+        /// The expression type: `TAG` (the default) or `SQL92`.
         expression_type: Option<String> = "expressionType",
         /// Since 5.x: the maximum response size in bytes. The first message is sent regardless of its size.
         max_msg_bytes: Option<i32> = "maxMsgBytes",
