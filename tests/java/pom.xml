@@ -11,7 +11,7 @@
       <artifactId>rocketmq-client</artifactId>
       <version>${rocketmq}</version>
       <exclusions>
-        <!-- Its classifier names a platform and never resolves; TLS is not used here. -->
+        <!-- Its platform classifier never resolves, and the tests do not use TLS. -->
         <exclusion>
           <groupId>io.netty</groupId>
           <artifactId>netty-tcnative</artifactId>

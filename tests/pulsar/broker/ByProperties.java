@@ -9,7 +9,7 @@ import org.apache.pulsar.common.api.proto.CommandGetTopicsOfNamespace.Mode;
 import org.apache.pulsar.common.naming.NamespaceName;
 import org.apache.pulsar.common.naming.TopicName;
 
-/** Lists topics that have every property that is asked for, as the sample of Pulsar's own tests does. */
+/** Lists the topics that have all requested properties, like the sample in Pulsar's own tests. */
 public class ByProperties extends DefaultPulsarResourcesExtended {
     @Override
     public CompletableFuture<List<String>> listTopicOfNamespace(

@@ -4,7 +4,7 @@ import org.apache.pulsar.broker.service.plugin.FilterContext;
 import org.apache.pulsar.common.api.proto.KeyValue;
 import org.apache.pulsar.common.api.proto.MessageMetadata;
 
-/** What the guest urgent-west does, as an entry filter. */
+/** The test filter urgent-west as a Pulsar entry filter. */
 public class UrgentWest implements EntryFilter {
     @Override
     public FilterResult filterEntry(Entry entry, FilterContext context) {

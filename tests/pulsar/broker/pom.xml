@@ -1,4 +1,4 @@
-<!-- A real Pulsar standalone, only to resolve its class path. -->
+<!-- Resolves the class path of a real Pulsar standalone. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>weir.tests</groupId>
@@ -10,7 +10,7 @@
   </properties>
   <dependencyManagement>
     <dependencies>
-      <!-- What the release pins; without it versions clash. -->
+      <!-- The versions that the release pins. Without them, dependencies conflict. -->
       <dependency>
         <groupId>org.apache.pulsar</groupId>
         <artifactId>pulsar</artifactId>

@@ -16,7 +16,7 @@
       <artifactId>pulsar-client-admin</artifactId>
       <version>${pulsar}</version>
     </dependency>
-    <!-- The client of 4.2.4 needs it to encrypt, and does not bring it along. -->
+    <!-- The 4.2.4 client needs this for encryption, but does not include it. -->
     <dependency>
       <groupId>com.github.ben-manes.caffeine</groupId>
       <artifactId>caffeine</artifactId>
