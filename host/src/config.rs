@@ -38,7 +38,7 @@ pub(crate) use weir_units::{ByteSize, Percentage};
 pub(crate) use env::{foreign as foreign_variables, misspelled_cli_variable};
 pub(crate) use load::{ConfigError, KeyOrigins, LoadedConfig, Sources, is_at_or_below, read};
 pub(crate) use registry::{EXTENSIONS_DIR, builtins, extensions_dir, registry_options};
-pub(crate) use renamed::add_former_names;
+pub(crate) use renamed::{to_json, to_toml};
 pub(crate) use validate::{MAX_ARTIFACT_SIZE, log_filter};
 
 /// The complete server configuration.

@@ -1,5 +1,8 @@
 //! Server lifecycle for `weir serve`: bind the listeners, open the components, print the banner, serve and
 //! drain.
+//!
+//! The components are opened in this order: store, stored registrations, plugin directory, class validation,
+//! broker, token. Client connections are served only after that.
 
 mod banner;
 mod credentials;

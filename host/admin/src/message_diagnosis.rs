@@ -70,7 +70,7 @@ async fn diagnose_rocketmq(
     topic: &TopicName,
     group: String,
     id: String,
-    reevaluation: bool,
+    reevaluate: bool,
 ) -> Result<MessageDiagnosis, ApiError> {
     let Some(service) = &admin.rocketmq else {
         return Err(ApiError::not_found(format!(
@@ -81,7 +81,7 @@ async fn diagnose_rocketmq(
     // A RocketMQ topic has no namespace, so its name arrives with the default one.
     let topic = topic.as_str().strip_prefix("persistent://public/default/").unwrap_or(topic.as_str());
     let Diagnosis { state, reason, filters, decisions, log_start, reevaluation } =
-        service.diagnose(topic, &group, &id, again).await?;
+        service.diagnose(topic, &group, &id, reevaluate).await?;
     Ok(MessageDiagnosis {
         topic: topic.to_owned(),
         subscription: group,

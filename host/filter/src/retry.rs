@@ -9,7 +9,7 @@
 //! | failed | counts; the backoff doubles | counts; the next level |
 //! | unreadable | like a failure | quarantined at once |
 //! | not evaluated | the backoff doubles | the next level, up to ten minutes |
-//! | rescheduled | counts, except at first; the requested delay or a longer backoff | the requested delay, rounded up |
+//! | rescheduled | counts from the second time; the requested delay or a longer backoff | the requested delay, rounded up |
 //!
 //! A message is quarantined when the attempts that count reach the limit. RocketMQ's quarantine is the group's
 //! dead-letter queue.

@@ -1,9 +1,11 @@
 //! The accept loop of every client listener.
 
+use std::io::Write as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -57,16 +59,15 @@ impl Acceptor {
             };
             let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
                 self.metrics.rejected.inc();
-                let error = socket.try_write(&self.rejection).err().map(tracing::field::display);
+                // Tokio would not write before it has seen the socket become writable.
+                let written = socket.into_std().and_then(|mut socket| socket.write_all(&self.rejection));
+                let error = written.err().map(tracing::field::display);
                 debug!(%peer, error, "connection limit reached; closing the new connection");
                 continue;
             };
             self.metrics.opened.inc();
-            let (open, connection) = (GaugeGuard::new(&self.metrics.open), serve(socket, peer));
-            self.tasks.spawn(async move {
-                connection.await;
-                drop((open, permit));
-            });
+            let guards = (GaugeGuard::new(&self.metrics.open), permit);
+            self.tasks.spawn(serve(socket, peer).map(|()| drop(guards)));
         }
     }
 
@@ -74,5 +75,36 @@ impl Acceptor {
     pub async fn drain(&self) {
         self.tasks.close();
         self.tasks.wait().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_over_the_limit_receives_the_rejection() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (address, metrics) = (listener.local_addr().unwrap(), ConnectionMetrics::default());
+        let acceptor = Acceptor::new(1, metrics.clone()).with_rejection(b"full");
+        let stop = CancellationToken::new();
+        let serve = |mut socket: TcpStream, _| async move {
+            socket.write_u8(1).await.unwrap();
+            socket.read_to_end(&mut Vec::new()).await.unwrap();
+        };
+        let clients = async {
+            let mut first = TcpStream::connect(address).await.unwrap();
+            assert_eq!(first.read_u8().await.unwrap(), 1);
+            let mut received = Vec::new();
+            TcpStream::connect(address).await.unwrap().read_to_end(&mut received).await.unwrap();
+            assert_eq!(received, b"full");
+            assert_eq!((metrics.open.get(), metrics.opened.get(), metrics.rejected.get()), (1, 1, 1));
+            stop.cancel();
+        };
+        tokio::join!(acceptor.run(listener, &stop, serve), clients);
+        acceptor.drain().await;
+        assert_eq!(metrics.open.get(), 0);
     }
 }

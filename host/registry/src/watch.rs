@@ -340,7 +340,7 @@ impl DirectoryScanner {
         let delay = self.options.retry_delay * 2u32.pow(state.rejections.min(MAX_RETRY_DOUBLINGS));
         state.retry_at = (outcome == LoadOutcome::TransientFailure).then(|| Instant::now() + delay);
         state.rejections += 1;
-        debug!(path = %path.display(), refusals = state.rejections, said = ?outcome, "file is pending; it will be retried when it changes");
+        debug!(path = %path.display(), state.rejections, ?outcome, "file is pending; it will be retried when it changes");
     }
 
     fn handle_missing(&mut self, found: &BTreeMap<PathBuf, FileStamp>, quiet: Duration) {

@@ -51,8 +51,8 @@ pub(crate) fn to_upload(header: RegisterFilterClass, body: Bytes, member: u64, f
 pub(crate) fn register(filters: &GroupFilters, upload: &Upload, declared: i32) -> Result<bool, GroupError> {
     let result = if declared == 0 { filters.register_if_absent(upload) } else { filters.register(upload) };
     let UploadOutcome::Active(registered) = result? else { return Ok(false) };
-    // RocketMQ only compares the checksum with the previous one. 0 means that the client could not compute
-    // it.
+    // The client declares a 31-bit CRC of the upload, or 0 if it could not compute one. A mismatch is only
+    // logged, because RocketMQ does not verify it either: it only compares it with the previous upload's.
     let (declared, actual) = (declared.cast_unsigned(), crc31(&upload.body));
     if !registered.unchanged && declared != 0 && declared != actual {
         let Upload { topic, group, .. } = upload;

@@ -32,8 +32,7 @@ pub(super) enum Config {
         #[arg(long)]
         file_only: bool,
     },
-    /// Print the effective configuration that `serve` would use, with every key. Renamed keys appear under both
-    /// names.
+    /// Print the effective configuration that `serve` would use, with every key.
     #[command(
         after_help = "Example:\n  weir config print --config conf/host.toml --set limits.connections=50"
     )]
@@ -73,11 +72,9 @@ impl Config {
             Self::Check { file, set, file_only } => check(&file, set, file_only, global.output),
             Self::Print(args) => {
                 let (config, _) = args.load(Vec::new())?;
-                let mut table = toml::Table::try_from(config)?;
-                config::add_former_names(&mut table);
                 match global.output {
-                    Format::Table => output::write(&toml::to_string(&table)?),
-                    Format::Json => output::json(&table)?,
+                    Format::Table => output::write(&config::to_toml(&config)?),
+                    Format::Json => output::json(&config::to_json(&config)?)?,
                 }
                 Ok(())
             }

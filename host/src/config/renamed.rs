@@ -1,5 +1,6 @@
-//! Former names of configuration keys. They are released, so every source still accepts them.
+//! Former names of configuration keys and log targets. They are released, so every source still accepts them.
 
+use serde::Serialize;
 use toml::{Table, Value};
 
 /// Section, former name and current name of each renamed key.
@@ -43,13 +44,36 @@ pub(super) fn upgrade(table: &mut Table) -> Vec<(String, String)> {
     conflicts
 }
 
-/// Repeats each renamed key under its former name, for programs that read a printed configuration.
-pub(crate) fn add_former_names(table: &mut Table) {
+/// Formats a configuration as TOML. Renamed keys have their former names, because scripts read and edit this
+/// output. A comment gives the current name.
+pub(crate) fn to_toml(config: &impl Serialize) -> Result<String, toml::ser::Error> {
+    let mut text = toml::to_string(config)?;
     for (section, former, name) in RENAMED {
-        if let Some(Value::Table(keys)) = table.get_mut(section)
-            && let Some(value) = keys.get(name).cloned()
-        {
-            keys.insert(former.to_owned(), value);
+        let key = format!("\n{name} = ");
+        let start = text.find(&format!("\n[{section}]\n")).unwrap_or(0);
+        if let Some(at) = text[start..].find(&key).map(|at| start + at) {
+            text.replace_range(at..at + key.len(), &format!("\n# Standard name: {name}\n{former} = "));
         }
+    }
+    Ok(text)
+}
+
+/// Converts a configuration to JSON, with renamed keys under both names.
+pub(crate) fn to_json(config: &impl Serialize) -> serde_json::Result<serde_json::Value> {
+    let mut json = serde_json::to_value(config)?;
+    for (section, former, name) in RENAMED {
+        json[section][former] = json[section][name].clone();
+    }
+    Ok(json)
+}
+
+/// Returns the log targets that replaced a former one.
+pub(super) fn log_targets(former: &str) -> &'static [&'static str] {
+    match former {
+        "weir_extension" => &["weir_registry", "weir_runtime"],
+        "weir_gateway" | "weir::rocketmq" => &["weir_rocketmq"],
+        "weir::pulsar" => &["weir_pulsar"],
+        "weir::admin" => &["weir_admin"],
+        _ => &[],
     }
 }

@@ -65,12 +65,18 @@ fn former_key_names_work_in_every_source() {
             "{file} {environment:?} {settings:?}"
         );
     }
-    let mut printed = toml::Table::try_from(&expected).unwrap();
-    super::add_former_names(&mut printed);
+}
+
+#[test]
+fn printed_configuration_keeps_the_former_names_and_can_be_edited() {
+    let text = super::to_toml(&Config::default()).unwrap();
+    let (table, json) = (text.parse::<toml::Table>().unwrap(), super::to_json(&Config::default()).unwrap());
     for (section, former, name) in super::renamed::RENAMED {
-        assert_eq!(printed[section][former], printed[section][name]);
+        assert!(table[section].get(former).is_some() && table[section].get(name).is_none(), "{former}");
+        assert!(!json[section][former].is_null() && json[section][former] == json[section][name], "{former}");
     }
-    assert_eq!(load(&printed.to_string(), &[], &[]).unwrap(), expected);
+    let edited = load(&text.replace("judging-threads = 0", "judging-threads = 3"), &[], &[]).unwrap();
+    assert_eq!(edited, load("[limits]\nfilter-threads = 3", &[], &[]).unwrap());
 }
 
 #[test]

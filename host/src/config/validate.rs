@@ -230,9 +230,10 @@ pub(crate) fn log_filter(text: &str) -> Result<EnvFilter, String> {
     });
     let mut filter = text.to_owned();
     for directive in directives.map(str::trim) {
-        // Released configurations name this target. Its code is now in two crates.
-        if let Some(level) = directive.strip_prefix("weir_extension=") {
-            filter.push_str(&format!(",weir_registry={level},weir_runtime={level}"));
+        if let Some((former, level)) = directive.split_once('=') {
+            filter.extend(
+                super::renamed::log_targets(former).iter().map(|target| format!(",{target}={level}")),
+            );
         }
         let level = match directive.rsplit_once('=') {
             // A span directive without a level enables everything in that span.

@@ -1,4 +1,4 @@
-//! Gateway mode: builds the `weir-gateway` listeners and options from the configuration.
+//! Gateway mode: builds the `weir_rocketmq::gateway` listeners and options from the configuration.
 
 use std::sync::Arc;
 

@@ -61,6 +61,8 @@ impl std::fmt::Display for ClassName {
 }
 
 /// The visibility of a registration.
+///
+/// Its `Debug` output is hashed into the names of stored files, so its variants must not be renamed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Scope {

@@ -138,7 +138,7 @@ fn subscriptions_filter_shared_batches_independently() {
 
 /// Subscriptions that read the same unbatched messages each get their own verdicts.
 #[test]
-fn subscriptions_filter_shared_unbatched_messages_independently() {
+fn subscriptions_filter_unbatched_messages_independently() {
     const TOPIC: &str = "persistent://public/default/siblings";
     let Some(weir) = start() else { return };
     let delay = |n: u64| (!n.is_multiple_of(11)).then_some(n * 37 % 101);

@@ -71,7 +71,7 @@ fn pass_trial(
         return Ok(true);
     }
     let version = &entry.registration.active.version;
-    info!(class = %key, version, judged = evaluated, broke = failures, "extension passed its trial");
+    info!(class = %key, version, evaluated, failures, "extension passed its trial");
     if let Ok(version) = &entry.opened {
         trial.warn_on_reject_rate_change(&version.counts());
     }

@@ -230,7 +230,7 @@ pub(crate) fn directory_was_missing(state: &State, directory: &Path) {
     classes.iter().for_each(|class| detach_from_file(state, loader, &writer, class));
 
     if let Err(error) = writer.files.save(&loader.store) {
-        warn!(folder = %directory.display(), %error, "failed to persist that the plugin directory was missing");
+        warn!(directory = %directory.display(), %error, "failed to persist that the plugin directory was missing");
     }
 }
 

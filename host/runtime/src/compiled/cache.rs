@@ -91,7 +91,7 @@ impl CodeCache {
     /// Removes the oldest files in excess of [`MAX_CACHED`].
     pub(super) fn prune(&self) {
         if let Err(error) = self.prune_to(MAX_CACHED) {
-            warn!(folder = %self.directory.display(), %error, "failed to evict cached code");
+            warn!(directory = %self.directory.display(), %error, "failed to evict cached code");
         }
     }
 

@@ -159,29 +159,29 @@ mod tests {
     }
 
     proptest! {
-            #![proptest_config(ProptestConfig::with_cases(64))]
+        #![proptest_config(ProptestConfig::with_cases(64))]
 
-            #[test]
-            fn shared_view_matches_a_private_view(
-                batches in vec(vec(btree_map("[a-e]", "[0-9é]{0,3}", 0..6), 20..70), 1..4),
-                readers in vec((vec(field(), 0..5), any::<bool>()), 1..9),
-            ) {
-                let stored = |batch: Vec<_>| (SharedView::new(batch.len()), StoredMessages(batch, Cell::new(0)));
-                let batches: Vec<_> = batches.into_iter().map(stored).collect();
-                for (fields, is_component) in readers {
-                    let new = if is_component { Messages::for_components } else { Messages::new };
-                    let (mut own, mut seen) = (new(fields.clone().into()), new(fields.clone().into()));
-                    for (shared, stored) in &batches {
-                        stored.append_to(&mut own);
-    shared.append_to(stored, &mut seen);
-                    }
-                    prop_assert_eq!(seen.len(), own.len());
-                    for row in (0..).take(own.len()) {
-                        for column in 0..fields.len() {
-                            prop_assert_eq!(seen.cell(row, column), own.cell(row, column));
-                        }
+        #[test]
+        fn shared_view_matches_a_private_view(
+            batches in vec(vec(btree_map("[a-e]", "[0-9é]{0,3}", 0..6), 20..70), 1..4),
+            readers in vec((vec(field(), 0..5), any::<bool>()), 1..9),
+        ) {
+            let stored = |batch: Vec<_>| (SharedView::new(batch.len()), StoredMessages(batch, Cell::new(0)));
+            let batches: Vec<_> = batches.into_iter().map(stored).collect();
+            for (fields, is_component) in readers {
+                let new = if is_component { Messages::for_components } else { Messages::new };
+                let (mut own, mut seen) = (new(fields.clone().into()), new(fields.clone().into()));
+                for (shared, stored) in &batches {
+                    stored.append_to(&mut own);
+                    shared.append_to(stored, &mut seen);
+                }
+                prop_assert_eq!(seen.len(), own.len());
+                for row in (0..).take(own.len()) {
+                    for column in 0..fields.len() {
+                        prop_assert_eq!(seen.cell(row, column), own.cell(row, column));
                     }
                 }
             }
         }
+    }
 }
