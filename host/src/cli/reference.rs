@@ -22,7 +22,8 @@ fn cell(text: &str) -> String {
 
 fn argument_table<'a>(page: &mut String, arguments: impl Iterator<Item = &'a Arg>) {
     let mut header = "\n| Argument | Default | Description |\n| --- | --- | --- |\n";
-    for argument in arguments.filter(|argument| !argument.is_hide_set() && argument.get_id() != "help") {
+    let is_generated = |argument: &Arg| matches!(argument.get_long(), Some("help" | "version"));
+    for argument in arguments.filter(|argument| !argument.is_hide_set() && !is_generated(argument)) {
         let short = argument.get_short().map(|short| format!("`-{short}`, ")).unwrap_or_default();
         let defaults = argument.get_default_values().iter().filter(|_| argument.get_action().takes_values());
         let default: String = defaults.map(|value| format!("`{}`", value.display())).collect();
