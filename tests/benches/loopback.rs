@@ -2,8 +2,7 @@
 //!
 //! Three release builds of weir run at once: one without a filter, one with a native library, and one with a
 //! component built from the same source. Each round visits all three, so changes in machine speed affect them
-//! equally. Ratios are medians of the per-round ratios. The client's own work dominates every result; the
-//! `judge` benchmark measures the cost of evaluation alone.
+//! equally. Ratios are medians of the per-round ratios. The client's own work dominates every result.
 //!
 //! Run with `make bench`.
 

@@ -1,7 +1,7 @@
 //! Admin HTTP server. It serves the parts of Pulsar's REST API that the CLI, topic listing and `pulsar-admin`
 //! need, weir's own API under `/weir/v1`, and `/metrics`.
 //!
-//! Each group of routes has its own file. As in Pulsar, every error body is `{"reason": "…"}`. The [`errors`]
+//! Each group of routes has its own file. As in Pulsar, every error body is `{"reason": "…"}`. The `errors`
 //! module maps errors to status codes.
 
 mod auth;

@@ -1,7 +1,8 @@
 //! The embedded broker: tenants, namespaces, topics, subscriptions and dispatch.
 //!
 //! This crate has no sockets, frames, protobuf or HTTP. A protocol listener passes it names and bytes,
-//! supplies an [`EntryDecoder`], and receives each [`Delivery`] from a [`Deliveries`] stream.
+//! supplies an [`EntryDecoder`](weir_pipeline::EntryDecoder), and receives each [`Delivery`] from a
+//! [`Deliveries`] stream.
 //!
 //! The path of a message:
 //!

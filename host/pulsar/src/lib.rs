@@ -1,8 +1,8 @@
 //! Pulsar protocol listener for unmodified Java, C++, Python, Go and Rust clients.
 //!
-//! `weir-wire` decodes bytes into frames and commands, and [`connection`] processes them in order. Each of its
+//! `weir-wire` decodes bytes into frames and commands, and `connection` processes them in order. Each of its
 //! submodules handles a family of commands: it turns a command into broker calls and their result into a
-//! response. Only [`errors`] maps failures to protocol error codes.
+//! response. Only `errors` maps failures to protocol error codes.
 
 mod client_kind;
 mod connection;

@@ -1,9 +1,9 @@
 //! RocketMQ protocol listeners: name server, broker, the broker's VIP port for older clients, and filter
 //! server. All share the same handlers.
 //!
-//! `weir-wire` decodes bytes into frames and headers. A [`connection`] reads them in order and runs each
+//! `weir-wire` decodes bytes into frames and headers. A `connection` reads them in order and runs each
 //! request's handler in its own task, so requests do not wait for each other and a long-polling pull blocks
-//! nothing. Only [`errors`] maps failures to response codes.
+//! nothing. Only `errors` maps failures to response codes.
 //!
 //! Reading order: `errors`, `storage` and `peer`; the shared state in `groups`, `delay` and `traffic`; the
 //! request handlers; and `connection`, which dispatches to them.

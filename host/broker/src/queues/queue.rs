@@ -25,7 +25,8 @@ const OFFSET_BITS: u32 = 40;
 pub struct QueueEntry {
     /// The entry's offset.
     pub offset: u64,
-    /// The entry's bytes. They are [borrowed](EntryLog::lend) from the store and should not be held for long.
+    /// The entry's bytes. They are [borrowed](weir_store::EntryLog::read_shared) from the store and should not
+    /// be held for long.
     pub bytes: Bytes,
 }
 
