@@ -209,13 +209,13 @@ mod tests {
     /// A route created outside the builder would be missing from the OpenAPI document.
     #[test]
     fn all_routes_use_the_builder() {
-        let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/admin");
+        let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
         let files = std::fs::read_dir(dir).unwrap().map(|file| file.unwrap().path());
         let makes_routes = files.filter(|file| {
             file.is_file() && std::fs::read_to_string(file).unwrap().contains(concat!("axum::", "routing"))
         });
         let names: Vec<_> = makes_routes.map(|file| file.file_name().unwrap().to_owned()).collect();
-        assert_eq!(names, ["api.rs"]);
+        assert_eq!(names, ["route_builder.rs"]);
     }
 
     #[test]

@@ -292,12 +292,12 @@ const INVALID_SETTINGS: &[(&str, &str)] = &[
     ("plugins.trial-minimum=2000", "is 2000, expected at most plugins.trial-messages, which is 1000"),
     (
         "plugins.trial-max-failure-rate=1",
-        "\"1\" is not a share; expected a number from 0 to 100 and %, as in \"0.5%\"",
+        "\"1\" is not a percentage; expected a number from 0 to 100 followed by %, as in \"0.5%\"",
     ),
-    ("plugins.trial-max-failure-rate=101%", "\"101%\" is not a share"),
-    ("plugins.trial-max-failure-rate=-1%", "\"-1%\" is not a share"),
-    ("plugins.trial-max-failure-rate=1.00001%", "\"1.00001%\" is not a share"),
-    ("plugins.shadow-share=10", "\"10\" is not a share"),
+    ("plugins.trial-max-failure-rate=101%", "\"101%\" is not a percentage"),
+    ("plugins.trial-max-failure-rate=-1%", "\"-1%\" is not a percentage"),
+    ("plugins.trial-max-failure-rate=1.00001%", "\"1.00001%\" is not a percentage"),
+    ("plugins.shadow-share=10", "\"10\" is not a percentage"),
     ("plugins.replay-share=0%", "plugins.replay-share is 0%, expected a positive share"),
     ("plugins.replay-timeout=10ms", "plugins.replay-timeout is 10ms, expected at least 1s"),
     ("listing.class=no class", "contains ' '"),
@@ -366,6 +366,7 @@ const ANY_VALUE: &[(&str, &str)] = &[
     ("broker.deduplication", "a boolean"),
     ("listing.evaluate-patterns", "a boolean"),
     ("listing.watchers", "a boolean"),
+    ("plugins.tiered-compilation", "a boolean"),
 ];
 
 #[test]
