@@ -73,4 +73,5 @@ mod sizes;
 mod stalled_clients;
 mod stock_admin;
 mod storage;
+#[cfg(target_arch = "x86_64")]
 mod tier_up;

@@ -62,3 +62,12 @@ fn optimized_code_activates_under_traffic_and_is_cached() {
     assert!(line("weir_extension_found_compiled_total 1"), "{metrics}");
     assert!(line("weir_extension_native_libraries 0"), "{metrics}");
 }
+
+#[test]
+fn without_tiered_compilation_a_large_component_starts_on_optimized_code() {
+    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
+    let weir = Home::new().set("plugins.tiered-compilation=false").start();
+    let _ = weir.register(CLASS, &filter).ok();
+    assert_eq!(weir.extension(CLASS).unwrap()["code"], "cranelift");
+    assert_eq!(weir.metric("weir_extension_compilations_total"), 1);
+}
