@@ -302,7 +302,7 @@ async fn show(global: &GlobalOptions, class: &str, scope: Option<&str>) -> anyho
         table.row([name.to_owned(), value]);
     }
     for (name, value) in &other {
-        add_rows(name, value, &mut table);
+        add_rows(label(name), value, &mut table);
     }
     table.print();
     Ok(())
@@ -324,6 +324,23 @@ async fn logs(global: &GlobalOptions, class: &str, follow: bool, n: u64) -> anyh
     Ok(())
 }
 
+/// Returns the standard term for a JSON field.
+fn label(field: &str) -> &str {
+    match field {
+        "kept" => "previous",
+        "versions-kept" => "previous versions",
+        "taken-back" => "rolled back",
+        "judged" => "evaluated",
+        "broke" => "failed",
+        "broken-calls" => "failed calls",
+        "last-broke" => "last failure",
+        "passed-alone" => "passed on retry",
+        "calls-away" => "hung calls",
+        "answered" => "listings",
+        field => field,
+    }
+}
+
 /// Adds a row for a scalar, or one for each nested value. For example, `counts` becomes "counts calls",
 /// "counts accepted" and so on.
 fn add_rows(name: &str, value: &Value, table: &mut Table) {
@@ -334,7 +351,7 @@ fn add_rows(name: &str, value: &Value, table: &mut Table) {
     };
     match value {
         Value::Object(values) => {
-            values.iter().for_each(|(key, value)| add_rows(&format!("{name} {key}"), value, table));
+            values.iter().for_each(|(key, value)| add_rows(&format!("{name} {}", label(key)), value, table));
         }
         Value::Array(values) => {
             // Array elements are numbered from 1.
@@ -360,15 +377,13 @@ fn explanation(name: &str) -> Option<&'static str> {
         "size" => "bytes",
         "deadline micros" => "per message",
         "memory limit" => "bytes per instance, components only",
-        "versions kept" => "previous versions available for rollback",
+        "previous versions" => "available for rollback",
         "counts calls" => "since the server started, like all counts",
         "counts messages" => "evaluated",
-        "counts broke" => "messages that failed when evaluated individually",
-        "counts passed alone" => "failed batches whose messages all passed when retried individually",
-        "counts answered" => "listings",
-        "counts last broke" => "most recent failure",
+        "counts failed" => "messages that failed when evaluated individually",
+        "counts passed on retry" => "failed batches whose messages all passed when retried individually",
         "counts late calls" => "exceeded the deadline and could not be interrupted",
-        "counts calls away" => "hung calls, each blocking a thread",
+        "counts hung calls" => "each blocks a thread",
         "counts instances" => "live instances, one per configuration and filter worker thread",
         "counts memory" => "bytes used by all instances, components only",
         "counts compile micros" => "time to compile or load from the cache",
