@@ -15,6 +15,11 @@ pub(crate) enum StateError {
          applied; restore the store, or start with an empty data directory to use it as it is"
     )]
     Replaced { applied: u64, newest: u64 },
+    #[error(
+        "the store has no generations, but instance {instance} has applied generation {generation}; restore the \
+         store, or stop the other instances to start with an empty state"
+    )]
+    Emptied { instance: String, generation: u64 },
     #[error("the state would have {size} bytes; the limit is {limit}")]
     TooLarge { size: usize, limit: u64 },
     #[error("the store overwrites an object despite If-None-Match, so concurrent changes would be lost")]

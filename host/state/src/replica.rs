@@ -144,6 +144,9 @@ impl Replica {
     /// them. On an error, nothing has changed.
     fn apply(&self, mut manifest: Arc<Manifest>) -> io::Result<()> {
         let (extensions, mut applied) = (self.bindings.extensions(), self.applied.lock());
+        if manifest.generation == 0 && applied.last.is_none() {
+            self.ensure_unused()?;
+        }
         if let Some(bindings) = &applied.unshared_bindings {
             manifest = self.join(&manifest, bindings)?;
             applied.unshared_bindings = None;
@@ -178,6 +181,16 @@ impl Replica {
             self.status.send_modify(|status| status.problems = problems);
         }
         Ok(())
+    }
+
+    /// Fails if a live instance has applied a generation. An empty store has then lost its bindings, and following
+    /// it would deliver unfiltered.
+    fn ensure_unused(&self) -> Result<(), StateError> {
+        let ahead = self.instances.others(SystemTime::now())?.into_iter().find_map(|other| {
+            let generation = other.generation.filter(|generation| *generation > 0)?;
+            Some(StateError::Emptied { instance: other.name, generation })
+        });
+        ahead.map_or(Ok(()), Err)
     }
 
     /// Validates the bindings of a generation, and returns the function that activates them all at once.

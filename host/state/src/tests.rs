@@ -487,6 +487,22 @@ fn emptied_store_is_not_followed() {
 }
 
 #[test]
+fn new_instance_does_not_load_an_emptied_store_while_another_is_running() {
+    let store = Store::new();
+    let running = store.instance();
+    running.bind("t").unwrap();
+    running.state.0.instances.report(running.state.instance()).unwrap();
+    fs::remove_dir_all(store.path("generations")).unwrap();
+    let new = store.instance();
+    new.assert_error("the store has no generations, but instance");
+    assert!(new.bind("u").is_err() && new.registry().register(upload(1)).is_err());
+    assert_eq!((new.state.instance().generation, store.count("generations")), (None, 0));
+
+    running.state.0.instances.leave().unwrap();
+    assert_eq!(new.poll().state.instance().generation, Some(0));
+}
+
+#[test]
 fn instance_adds_what_it_had_before_only_when_it_first_joins() {
     let (store, disk) = (Store::new(), TempDir::new().unwrap());
     open_registry(&disk).register(upload(1)).unwrap();
