@@ -66,7 +66,7 @@ soak: guests python pulsar-broker build-for-tests ## kill gateways and brokers a
 	WEIR_SOAK=1 timeout 1h cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --test it -- --nocapture pulsar_gateway::soak
 
 # The other test drivers in Python, Go and Java are not linted.
-LINTED_PYTHON := tests/python/rocketmq_client.py tests/python/gateway_soak.py tests/python/gateway_bench.py
+LINTED_PYTHON := tests/python/rocketmq_client.py $(wildcard tests/python/gateway_*.py)
 LINTED_JAVA := tests/java/Traced.java
 LINTED_PULSAR_JAVA := tests/pulsar/broker/Storage.java
 LINTED_SHELL := tests/promtool/install tests/pulsar/proxy/start $(addprefix tests/pulsar/broker/,common.sh start start-cluster)

@@ -76,6 +76,8 @@ pub mod error {
     pub const METADATA: u64 = 1;
     /// PersistenceError.
     pub const PERSISTENCE: u64 = 2;
+    /// AuthenticationError.
+    pub const AUTHENTICATION: u64 = 3;
     /// ServiceNotReady.
     pub const SERVICE_NOT_READY: u64 = 6;
     /// ChecksumError.

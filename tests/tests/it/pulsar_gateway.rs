@@ -2,6 +2,7 @@
 //!
 //! The tests share one cluster. Each has its own gateway and namespace, and reads backlogs from the cluster.
 
+mod credentials;
 mod driver;
 mod filtering;
 mod lifecycle;

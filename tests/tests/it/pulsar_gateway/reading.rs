@@ -1,9 +1,9 @@
-//! Readers, seeks and compacted reads of filtered topics.
+//! Readers, seeks, compacted reads and table views of filtered topics.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use weir_tests::pulsar_cluster::topic_path;
 use weir_tests::stock::Client;
-use weir_tests::wait;
+use weir_tests::{python, wait};
 
 use super::{Driver, Gateway, JAVA, LATE, OLD_JAVA, accepted, letters, rejected};
 
@@ -103,4 +103,19 @@ fn compacted_read_filters_the_latest_message_of_each_key() {
     assert_eq!(read("\tcompacted=yes"), "BdEf");
     gateway.filtered_topic("t");
     assert_eq!(read("\tcompacted=yes"), "BE");
+}
+
+#[test]
+fn table_view_has_the_latest_accepted_value_of_each_key() {
+    let Some(gateway) = Gateway::start("table-view", LATE, &[]) else { return };
+    let Some([mut java]) = gateway.clients([JAVA]) else { return };
+    let (url, topic) = (gateway.weir.service_url(), gateway.topic("t"));
+    java.subscribe(&topic, "retain", "");
+    let messages = [accepted("A\tkey=1"), accepted("B\tkey=2"), accepted("C\tkey=2"), rejected("d\tkey=1")];
+    java.publish(&topic, "", &messages);
+    let view = || python::start("gateway_table_view.py", &[&url, &topic]).map(|script| script.json());
+    let Some(unfiltered) = view() else { return };
+    assert_eq!(unfiltered, json!({ "1": "d", "2": "C" }));
+    gateway.filtered_topic("t");
+    assert_eq!(view(), Some(json!({ "1": "A", "2": "C" })));
 }
