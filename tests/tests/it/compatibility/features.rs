@@ -387,6 +387,11 @@ fn two_consumers_with(
     t.subscribe(options[0])?;
     let topic = t.topic.clone();
     t.request(&format!("consume\tas=second\ttopic={topic}\tsubscription=s{}", options[1]))?;
+    distribute(t, messages)
+}
+
+/// Sends messages to the open consumers of `two_consumers`, and returns the payloads that each one receives.
+fn distribute(t: &mut TestClient, messages: &[&str]) -> Result<[Vec<String>; 2], FeatureFailure> {
     t.send("", messages)?;
     let mut shares = [Vec::new(), Vec::new()];
     let deadline = Instant::now() + TEST_TIMEOUT;
@@ -408,7 +413,14 @@ const KEYED_MESSAGES: [&str; 8] =
     ["a\tkey=1", "b\tkey=2", "c\tkey=3", "d\tkey=4", "e\tkey=1", "f\tkey=2", "g\tkey=3", "h\tkey=4"];
 
 fn shared(t: &mut TestClient) -> Outcome {
-    let shares = two_consumers(t, "\ttype=shared", &KEYED_MESSAGES)?;
+    let mut shares = two_consumers(t, "\ttype=shared", &KEYED_MESSAGES)?;
+    // Pulsar gives one consumer up to 20 entries that it has read together. Single messages alternate.
+    for payload in ["i", "j", "k", "l"] {
+        if shares.iter().any(Vec::is_empty) {
+            let more = distribute(t, &[payload])?;
+            shares.iter_mut().zip(more).for_each(|(share, more)| share.extend(more));
+        }
+    }
     check_equal("whether a consumer received nothing", &shares.iter().any(Vec::is_empty), &false)?;
     t.wait_for_empty_backlog()
 }
