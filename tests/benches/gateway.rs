@@ -137,7 +137,11 @@ fn measure() -> Option<bool> {
     let cpu = rounds().map(|round| round.2.cpu).sum::<f64>() / rounds().map(|round| round.1.cpu).sum::<f64>();
 
     let mut connections = Vec::new();
-    let [few, many] = [1000, 10_000].map(|count| {
+    // The gateway needs two descriptors for each connection.
+    let descriptors =
+        rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    let most = (descriptors / 2).saturating_sub(100).min(10_000) as usize;
+    let [few, many] = [1000, most].map(|count| {
         connections.resize_with(count, || Connection::open(weir.pulsar));
         weir.resident() as f64 / f64::from(1 << 20)
     });
@@ -168,7 +172,11 @@ fn measure() -> Option<bool> {
             0.9..,
         ),
         report("resident MiB with 1,000 connections", [few].into_iter(), ..=100.0),
-        report("resident MiB with 10,000 connections", [many].into_iter(), ..=10.0 * few),
+        report(
+            &format!("resident MiB with {most} connections"),
+            [many].into_iter(),
+            ..=few * most as f64 / 1e3,
+        ),
     ];
     Some(!results.contains(&false))
 }
