@@ -60,7 +60,8 @@ async fn put(admin: Shared, RequestBody(body): RequestBody) -> ApiResult<StatusC
         on_failure: request.on_failure,
         origin: Origin::Rest,
     };
-    admin.broker.put_binding(binding).await?;
+    let remote = admin.gateway.as_ref().map(|gateway| gateway.filtered_topics()).unwrap_or_default();
+    admin.broker.put_binding_among(binding, remote).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

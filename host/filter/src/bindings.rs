@@ -144,7 +144,7 @@ impl Bindings {
     /// precedence.
     pub fn restore(&self, bindings: impl IntoIterator<Item = Binding>) -> Vec<Result<(), BindingError>> {
         // Another instance may have changed or removed them since they were stored here.
-        if self.store.get().is_some() {
+        if self.is_shared() {
             return bindings.into_iter().map(|_| Ok(())).collect();
         }
         let _guard = self.write_lock.lock();

@@ -63,6 +63,7 @@ use weir_listing::Listing;
 use weir_model::GatewayStatus;
 use weir_net::{Limits, Metrics};
 use weir_state::SharedState;
+use weir_types::TopicName;
 
 pub use admin_listing::AdminListError;
 pub use allow_list::{AllowList, AllowedBroker};
@@ -187,6 +188,11 @@ impl Gateway {
                 .collect(),
             ..GatewayStatus::default()
         }
+    }
+
+    /// Returns the topics on which this instance has filtered a subscription.
+    pub fn filtered_topics(&self) -> Vec<TopicName> {
+        self.subscriptions.all().iter().map(|subscription| subscription.topic.clone()).collect()
     }
 
     /// Returns the age of the oldest topic properties that are cached for listings, or zero.

@@ -2,6 +2,7 @@
 
 use weir_filter::{Binding, BindingError, Bindings, Target};
 use weir_store::{Records, Store};
+use weir_types::TopicName;
 
 use super::{Broker, BrokerInner};
 use crate::error::BrokerError;
@@ -22,7 +23,17 @@ impl Broker {
     /// # Errors
     /// See [`BindingError`]. On error, nothing has changed.
     pub async fn put_binding(&self, binding: Binding) -> Result<(), BrokerError> {
-        self.change(move |inner| inner.put_binding(&binding)).await
+        self.put_binding_among(binding, Vec::new()).await
+    }
+
+    /// Like [`put_binding`](Self::put_binding), but also checks for overlapping patterns on topics of another
+    /// cluster.
+    pub async fn put_binding_among(
+        &self,
+        binding: Binding,
+        remote: Vec<TopicName>,
+    ) -> Result<(), BrokerError> {
+        self.change(move |inner| inner.put_binding(&binding, remote)).await
     }
 
     /// Removes a binding durably and returns whether it existed.
@@ -40,14 +51,19 @@ impl Broker {
 }
 
 impl BrokerInner {
-    fn put_binding(&self, binding: &Binding) -> Result<(), BrokerError> {
+    fn put_binding(&self, binding: &Binding, remote: Vec<TopicName>) -> Result<(), BrokerError> {
         let bindings = &self.context.bindings;
         let key = binding_key(&binding.target, binding.subscription.as_deref());
         let before = bindings.list().into_iter().find(|existing| {
             existing.target == binding.target && existing.subscription == binding.subscription
         });
-        bindings.put(binding.clone(), self.catalogue.names())?;
+        bindings.put(binding.clone(), self.catalogue.names().into_iter().chain(remote))?;
         let Err(error) = self.context.records.put(BINDINGS, &key, binding) else { return Ok(()) };
+        if bindings.is_shared() {
+            // The shared state has the binding, and the local copy is only read when that state is first used.
+            tracing::warn!(key, %error, "cannot store a local copy of a shared binding");
+            return Ok(());
+        }
         // A binding that could not be persisted must not stay active.
         let rollback = match before {
             Some(before) => bindings.restore([before]).into_iter().collect(),

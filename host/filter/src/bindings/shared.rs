@@ -69,6 +69,11 @@ impl Bindings {
         self.store.get_or_init(|| store);
     }
 
+    /// Returns whether a [`BindingStore`] owns the bindings.
+    pub fn is_shared(&self) -> bool {
+        self.store.get().is_some()
+    }
+
     /// Validates the structure of shared bindings, as [`restore`](Self::restore) does for stored ones.
     ///
     /// # Errors

@@ -30,7 +30,7 @@ use crate::errors::RequestError;
 pub(super) const SUBSCRIPTION: &str = "weir-quarantine";
 
 /// The end of the name of a dead-letter topic.
-pub(super) const SUFFIX: &str = "-WEIR-DLQ";
+pub(super) const SUFFIX: &str = TopicName::DEAD_LETTER_SUFFIX;
 
 /// The properties that a dead letter gains. The first three are those of Pulsar's own dead letters.
 pub(super) mod property {

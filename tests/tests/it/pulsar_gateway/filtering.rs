@@ -170,3 +170,24 @@ fn status_counts_the_consumers_of_a_filtered_subscription() {
     drop(python);
     wait_for_consumers(json!(0));
 }
+
+#[test]
+fn second_pattern_for_a_filtered_topic_is_refused() {
+    let Some(gateway) = Gateway::start("overlap", LATE, &[]) else { return };
+    let Some([mut python]) = gateway.clients([Client::Python]) else { return };
+    let bind = |pattern: &str| {
+        let binding = json!({ "pattern": gateway.topic(pattern), "filters": [gateway.class] });
+        gateway.weir.put("/weir/v1/bindings", &binding)
+    };
+    let _ = bind("order.*").ok();
+    let topic = gateway.topic("orders");
+    python.subscribe(&topic, "s", "");
+    python.publish(&topic, "", &letters("aB"));
+    python.consume("s", &["B"]);
+
+    let refused = bind(".*ers");
+    assert_eq!(refused.status, 409, "{refused}");
+    assert!(refused.reason().contains(&topic), "{refused}");
+    python.publish(&topic, "", &letters("cD"));
+    python.consume("s", &["D"]);
+}

@@ -1,6 +1,6 @@
 //! Messages on which the filter fails: withholding, and quarantine in a dead-letter topic.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use weir_tests::stock::Client;
 use weir_tests::wait;
 
@@ -98,4 +98,22 @@ fn quarantine_publishes_the_failing_message_and_delivers_the_rest_of_its_batch()
         let origin = field(".ORIGIN_MESSAGE_ID");
         assert!(origin.starts_with(&format!("{position}:")) && origin.ends_with(":1"), "{letter:?}");
     }
+}
+
+#[test]
+fn patterns_do_not_match_dead_letter_topics() {
+    let Some(gateway) = start("dead-letter-patterns", 1) else { return };
+    let Some([mut python]) = gateway.clients([Client::Python]) else { return };
+    let binding = json!({ "pattern": gateway.topic(".*"), "filters": [gateway.class] });
+    let _ = gateway.weir.put("/weir/v1/bindings", &binding).ok();
+    let topic = gateway.topic("t");
+    python.subscribe(&format!("{topic}-s-WEIR-DLQ"), "letters", "");
+    python.subscribe(&topic, "s", "");
+    python.publish(&topic, "", &MESSAGES);
+    python.consume("s", &["a", "c"]);
+
+    // The filter would fail on the dead letter again.
+    python.consume("letters", &["poison"]);
+    let listed = gateway.weir.get(&format!("/admin/v2/namespaces/{}/topics", gateway.namespace));
+    assert_eq!(listed, json!([topic]));
 }
