@@ -12,6 +12,7 @@ mod load;
 mod object_store;
 mod registry;
 mod renamed;
+mod security;
 mod validate;
 
 #[cfg(test)]
@@ -23,7 +24,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
-use weir_admin::token::TokenSource;
+use weir_auth::admin_token::TokenSource;
 use weir_broker::{BrokerOptions, Retention};
 use weir_filter::{Binding, DEFAULT_SHADOW_CPU_PPM, FilterRef, OnFailure, Origin, Target};
 use weir_net::Limits;
@@ -41,6 +42,7 @@ pub(crate) use load::{ConfigError, KeyOrigins, LoadedConfig, Sources, is_at_or_b
 pub(crate) use object_store::ObjectStoreKeys;
 pub(crate) use registry::{EXTENSIONS_DIR, builtins, extensions_dir, registry_options};
 pub(crate) use renamed::{to_json, to_toml};
+pub(crate) use security::RocketmqTls;
 pub(crate) use validate::{MAX_ARTIFACT_SIZE, log_filter};
 
 /// The complete server configuration.
@@ -49,6 +51,10 @@ pub(crate) use validate::{MAX_ARTIFACT_SIZE, log_filter};
 pub(crate) struct Config {
     /// Listen addresses, the advertised address and the admin token.
     pub(crate) listen: Listen,
+    /// The listeners' certificate.
+    pub(crate) tls: weir_net::tls::TlsConfig,
+    /// Authentication.
+    pub(crate) auth: weir_auth::Config,
     /// The embedded message store.
     pub(crate) storage: Storage,
     /// Tiered storage for older ledgers.
@@ -79,8 +85,14 @@ pub(crate) struct Config {
 pub(crate) struct Listen {
     /// Address for Pulsar clients. Port 0 selects a free port.
     pub(crate) pulsar: String,
+    /// Address for Pulsar clients that use TLS.
+    pub(crate) pulsar_tls: String,
     /// Address of the admin API, `/metrics` and the readiness endpoint.
     pub(crate) admin: String,
+    /// The same with TLS.
+    pub(crate) admin_tls: String,
+    /// Further host names under which browsers may reach the admin API.
+    pub(crate) allowed_hosts: Vec<String>,
     /// Address of the RocketMQ name server. Leave this and `rocketmq-broker` empty to disable RocketMQ.
     pub(crate) rocketmq_name_server: String,
     /// Address of the RocketMQ broker, which also listens two ports lower. Port 0 selects a free port.
@@ -88,9 +100,13 @@ pub(crate) struct Listen {
     /// Address where class filter consumers upload their filter and pull. If empty, they use the broker's
     /// address.
     pub(crate) rocketmq_filter_server: String,
+    /// Whether the RocketMQ addresses accept TLS.
+    pub(crate) rocketmq_tls: RocketmqTls,
     /// `host` or `host:port` that lookups return. If empty, they return the address that the client connected
     /// to.
     pub(crate) advertised: String,
+    /// The same for clients that use TLS. If empty, the host of `advertised` is used.
+    pub(crate) advertised_tls: String,
     /// Admin token, required for registrations if `admin` is not loopback. If empty, it is read from
     /// `token-file`.
     pub(crate) token: String,
@@ -219,11 +235,25 @@ pub(crate) struct Gateway {
     pub(crate) pulsar_allowed_brokers: Vec<String>,
     /// File with the gateway's own token for that cluster.
     pub(crate) pulsar_token_file: PathBuf,
+    /// Whether the gateway connects under its own role and names each client's role to the brokers.
+    pub(crate) pulsar_proxy_role: bool,
+    /// Whether the brokers verify tokens, so that the gateway may take a client's role from a token they accept.
+    pub(crate) pulsar_verifies_tokens: bool,
     /// Interval at which the properties of listed topics are fetched again.
     pub(crate) pulsar_properties_refresh: PropertiesRefresh,
     /// Name servers of an external RocketMQ cluster, each as `host:port`. If set, weir filters for that
     /// cluster's brokers and does not run its own RocketMQ broker.
     pub(crate) rocketmq_name_servers: Vec<String>,
+    /// Whether connections to that cluster use TLS.
+    pub(crate) rocketmq_tls: bool,
+    /// File with the gateway's own access key and secret key for that cluster.
+    pub(crate) rocketmq_credentials_file: PathBuf,
+    /// The authorities of the clusters' certificates. If empty, the system's are trusted.
+    pub(crate) tls_ca_file: PathBuf,
+    /// The certificate that the gateway presents to the clusters.
+    pub(crate) tls_cert_file: PathBuf,
+    /// The private key of that certificate.
+    pub(crate) tls_key_file: PathBuf,
     /// Directory in which several instances share group registrations. Empty disables sharing.
     pub(crate) registrations: PathBuf,
     /// Directory or object store in which several instances share extensions and bindings. Empty disables sharing.
@@ -247,6 +277,14 @@ pub(crate) struct Plugins {
     pub(crate) poll: Duration,
     /// SHA-256 allowlist for native libraries. Empty allows all.
     pub(crate) native_sha256: Vec<String>,
+    /// Public keys of cosign. If there are any, only artifacts that one of them has signed are loaded.
+    pub(crate) trusted_keys: Vec<PathBuf>,
+    /// Maximum classes of one tenant.
+    pub(crate) max_tenant_extensions: usize,
+    /// Maximum memory of all instances of one tenant's components.
+    pub(crate) max_tenant_memory: ByteSize,
+    /// Maximum memory of all instances of all components.
+    pub(crate) max_total_memory: ByteSize,
     /// Maximum loaded native libraries. They are never unloaded, so each new version counts until restart.
     pub(crate) max_native_libraries: usize,
     /// Maximum artifact size.
@@ -351,11 +389,16 @@ impl Default for Listen {
     fn default() -> Self {
         Self {
             pulsar: "127.0.0.1:6650".into(),
+            pulsar_tls: String::new(),
             admin: "127.0.0.1:8080".into(),
+            admin_tls: String::new(),
+            allowed_hosts: Vec::new(),
             rocketmq_name_server: "127.0.0.1:9876".into(),
             rocketmq_broker: "127.0.0.1:10911".into(),
             rocketmq_filter_server: "127.0.0.1:10921".into(),
+            rocketmq_tls: RocketmqTls::default(),
             advertised: String::new(),
+            advertised_tls: String::new(),
             token: String::new(),
             token_file: PathBuf::new(),
         }
@@ -437,6 +480,10 @@ impl Default for Plugins {
             directory: "plugins".into(),
             poll: WatchOptions::default().poll,
             native_sha256: Vec::new(),
+            trusted_keys: Vec::new(),
+            max_tenant_extensions: 20,
+            max_tenant_memory: ByteSize(512 << 20),
+            max_total_memory: ByteSize(8 << 30),
             max_native_libraries: registry.max_native_libraries,
             max_artifact_size: ByteSize(registry.max_artifact_size),
             tiered_compilation: registry.tiered_compilation,

@@ -6,11 +6,14 @@
 
 mod banner;
 mod credentials;
+mod endpoint;
 mod fd_limit;
 mod gateway;
 pub(crate) mod object_store;
 mod offload;
 mod pulsar_gateway;
+mod rocketmq;
+pub(crate) mod security;
 mod server;
 mod shared_state;
 mod signals;
@@ -26,18 +29,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use tokio::net::TcpListener;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 use weir_admin::Admin;
-use weir_admin::token::Token;
-use weir_filter::GroupFilters;
-use weir_net::{AdvertisedAddress, Metrics};
+use weir_auth::admin_token::Token;
+use weir_net::{AdvertisedAddress, Metrics, ServiceUrls};
 use weir_pulsar::Service;
-use weir_rocketmq::server as rocketmq;
 
 use crate::config::{self, Config};
+use endpoint::Endpoint;
+use security::Security;
 use server::Server;
 use shared_state::once_loaded;
 use signals::Signals;
@@ -59,18 +61,26 @@ pub(crate) async fn run(config: Config, origins: config::KeyOrigins, print: fn(&
     // Install the handlers first, so that a signal during startup is also handled.
     let mut signals = Signals::new().context("cannot install signal handlers")?;
     fd_limit::raise_to_maximum();
-    let pulsar_listener = bind("listen.pulsar", &config.listen.pulsar).await?;
-    let admin_listener = bind("listen.admin", &config.listen.admin).await?;
+    let security = Security::open(&config).map_err(|errors| {
+        let issue = |error: weir_net::FileError| {
+            origins.issue(error.key.to_owned(), format!("cannot be used: {}", error.reason))
+        };
+        config::ConfigError::Invalid(errors.into_iter().map(issue).collect())
+    })?;
+    let (listen, tls) = (&config.listen, security.server_tls.as_ref());
+    let (pulsar, pulsar_listeners) =
+        Endpoint::bind("listen.pulsar", [&listen.pulsar, &listen.pulsar_tls], tls).await?;
+    let (admin_endpoint, admin_listeners) =
+        Endpoint::bind("listen.admin", [&listen.admin, &listen.admin_tls], tls).await?;
     let gateway_listeners = gateway::bind(&config).await?;
     let stores_messages = gateway_listeners.is_none() && !config.is_pulsar_gateway();
-    let rocketmq_listeners = if stores_messages { bind_rocketmq(&config).await? } else { None };
+    let rocketmq_listeners = if stores_messages { rocketmq::bind(&config).await? } else { None };
     let name_server = match &gateway_listeners {
         Some(listeners) => listeners.name_server()?,
-        None => rocketmq_listeners.as_ref().map(rocketmq::Listeners::name_server).transpose()?,
+        None => rocketmq_listeners.as_ref().map(weir_rocketmq::server::Listeners::name_server).transpose()?,
     };
-    let pulsar_address = pulsar_listener.local_addr()?;
-    let admin_address = admin_listener.local_addr()?;
-    let loopback = admin_address.ip().is_loopback();
+    // With authentication, nobody needs an admin token that has not been asked for.
+    let loopback = admin_endpoint.is_loopback() || config.authenticates();
     // Report an invalid token file before creating anything.
     Token::find(config.listen.token_source(), &config.storage.data, loopback)?;
     let mut data = StartupDir::create(&config.storage.data)
@@ -79,13 +89,14 @@ pub(crate) async fn run(config: Config, origins: config::KeyOrigins, print: fn(&
     let (stop_clients, stop_admin) = (CancellationToken::new(), CancellationToken::new());
     let gate = weir_admin::StartupGate::new();
     let serving =
-        weir_admin::serve(admin_listener, config.limits.clone(), Arc::clone(&gate), stop_admin.clone());
+        weir_admin::serve(admin_listeners, config.limits.clone(), Arc::clone(&gate), stop_admin.clone());
     let mut admin_task = tokio::spawn(serving);
-    info!(admin = %admin_address, "starting");
+    info!(admin = %admin_endpoint.first(), "starting");
+    config.exposure_warnings().iter().for_each(|warning| warn!("{warning}"));
     let opening = {
         let (config, gate) = (config.clone(), Arc::clone(&gate));
         tokio::task::spawn_blocking(move || {
-            let opened = Server::open(&config, &origins, loopback, &mut data, &gate)?;
+            let opened = Server::open(&config, &origins, security, loopback, &mut data, &gate)?;
             data.keep();
             anyhow::Ok(opened)
         })
@@ -102,12 +113,20 @@ pub(crate) async fn run(config: Config, origins: config::KeyOrigins, print: fn(&
 
     let state = server.shared_state.as_ref();
     let metrics = Metrics::default();
-    let advertised = AdvertisedAddress::new(&config.listen.advertised, pulsar_address.port());
+    let advertised = AdvertisedAddress::new(&config.listen.advertised, pulsar.first().port());
+    let urls = ServiceUrls {
+        plain: pulsar.plain.map(|_| advertised.clone()),
+        tls: pulsar.tls.map(|address| match listen.advertised_tls.as_str() {
+            "" => advertised.with_port(address.port()),
+            configured => AdvertisedAddress::new(configured, address.port()),
+        }),
+    };
     let service = Arc::new(Service {
         broker: Arc::clone(&server.broker),
         listing: Arc::clone(&server.listing),
         limits: config.limits.clone(),
-        advertised: advertised.clone(),
+        urls: urls.clone(),
+        authenticator: Arc::clone(&server.security.authenticator),
         metrics: metrics.clone(),
     });
     let gateway = gateway_listeners.map(|listeners| {
@@ -119,28 +138,9 @@ pub(crate) async fn run(config: Config, origins: config::KeyOrigins, print: fn(&
     let rocketmq_clients = match rocketmq_listeners {
         None => gateway,
         Some(listeners) => {
-            let port = listeners.broker()?.port();
-            let advertised = advertised.with_port(port);
-            let filter_server = listeners.filter_server()?;
-            let uploads = config.rocketmq.upload.is_allowed(listeners.are_loopback()?);
-            let options = rocketmq::ServiceOptions {
-                filter_server: filter_server.map(|address| advertised.with_port(address.port())),
-                max_attempts: config.broker.quarantine_after,
-                limits: config.limits.clone(),
-                max_filter_size: config.plugins.max_artifact_size.bytes(),
-                config: config.rocketmq.clone(),
-                auto_create_topics: config.broker.auto_create_topics,
-                cluster: config.broker.cluster.clone(),
-                advertised,
-                port,
-                metrics: metrics.clone(),
-                decisions: server.broker.group_decisions(),
-            };
-            let filters = GroupFilters::new(Arc::clone(&server.bindings), uploads);
-            let (queues, workers) = (Arc::clone(&server.queues), Arc::clone(&server.workers));
-            let service = Arc::new(rocketmq::Service::new(queues, filters, workers, options));
+            let service = rocketmq::service(&server, &config, &advertised, &metrics, &listeners)?;
             rocketmq_service = Some(Arc::clone(&service));
-            let serving = rocketmq::serve(listeners, service, stop_clients.clone());
+            let serving = weir_rocketmq::server::serve(listeners, service, stop_clients.clone());
             Some(tokio::spawn(once_loaded(state, &stop_clients, serving)))
         }
     };
@@ -155,9 +155,11 @@ pub(crate) async fn run(config: Config, origins: config::KeyOrigins, print: fn(&
         bindings: Arc::clone(&server.bindings),
         shared_state: server.shared_state.clone(),
         options: admin_options(&config),
-        token: token.clone(),
+        authenticator: Arc::clone(&server.security.authenticator),
+        audit: server.audit.clone(),
         advertised,
-        pulsar: pulsar_address,
+        urls,
+        pulsar: pulsar.first(),
         metrics,
         permits: weir_admin::Permits::default(),
         stop: stop_admin.clone(),
@@ -166,17 +168,18 @@ pub(crate) async fn run(config: Config, origins: config::KeyOrigins, print: fn(&
 
     let clients = match pulsar_gateway {
         // The gateway refuses clients, with the reason, until the state is loaded.
-        Some(gateway) => tokio::spawn(gateway.serve(pulsar_listener, stop_clients.clone())),
+        Some(gateway) => tokio::spawn(gateway.serve(pulsar_listeners, stop_clients.clone())),
         None => {
-            let serving = weir_pulsar::serve(pulsar_listener, service, stop_clients.clone());
+            let serving = weir_pulsar::serve(pulsar_listeners, service, stop_clients.clone());
             tokio::spawn(once_loaded(state, &stop_clients, serving))
         }
     };
     admin.ready.store(true, Ordering::Relaxed);
     weir_admin::open(&gate, Arc::clone(&admin));
     print(&banner::render(&banner::BannerInfo {
-        pulsar: pulsar_address,
-        admin: admin_address,
+        pulsar,
+        admin: admin_endpoint,
+        authenticates: config.authenticates(),
         rocketmq: name_server,
         cluster: &config.gateway.pulsar_service_url,
         data: absolute(&config.storage.data),
@@ -231,6 +234,7 @@ fn admin_options(config: &Config) -> weir_admin::Options {
     let config::Offload { to, endpoint, region, .. } = config.offload.clone();
     weir_admin::Options {
         limits: config.limits.clone(),
+        allowed_hosts: config.listen.allowed_hosts.clone(),
         cluster: config.broker.cluster.clone(),
         auto_create_topics: config.broker.auto_create_topics,
         retention: config.storage.retention(),
@@ -240,33 +244,6 @@ fn admin_options(config: &Config) -> weir_admin::Options {
         replay_share: config.plugins.replay_share,
         replay_timeout: config.plugins.replay_timeout,
     }
-}
-
-async fn bind_rocketmq(config: &Config) -> anyhow::Result<Option<rocketmq::Listeners>> {
-    let (name_server, broker) = (&config.listen.rocketmq_name_server, &config.listen.rocketmq_broker);
-    if name_server.is_empty() {
-        return Ok(None);
-    }
-    let filter_server = &config.listen.rocketmq_filter_server;
-    let bound = rocketmq::Listeners::bind(name_server, broker, filter_server).await;
-    bound.map(Some).map_err(|(key, address, error)| {
-        let second_port_note =
-            if key == "listen.rocketmq-broker" { " (the broker also listens two ports lower)" } else { "" };
-        anyhow::Error::from(error).context(format!(
-            "{key}: cannot listen on {address}{second_port_note}; is another weir or RocketMQ running? \
-             (choose another address with --set {key}=HOST:PORT, or disable RocketMQ by leaving \
-             both listen.rocketmq-name-server and listen.rocketmq-broker empty)"
-        ))
-    })
-}
-
-async fn bind(key: &str, address: &str) -> anyhow::Result<TcpListener> {
-    TcpListener::bind(address).await.with_context(|| {
-        format!(
-            "{key}: cannot listen on {address}; is another weir running? (choose another address with \
-             --set {key}=HOST:PORT)"
-        )
-    })
 }
 
 fn absolute(path: &Path) -> PathBuf {

@@ -1,6 +1,8 @@
 """What the scripts share: the client, and lines of JSON on both sides."""
 
 import json
+import os
+import pathlib
 import sys
 
 import _pulsar
@@ -18,7 +20,18 @@ COMPRESSION = {
 def client(url):
     """A client that logs only what is wrong; not on standard output, which is for the test."""
     logger = pulsar.FileLogger(pulsar.LoggerLevel.Error, "/dev/stderr")
-    return pulsar.Client(url, logger=logger, operation_timeout_seconds=30)
+    return pulsar.Client(url, logger=logger, operation_timeout_seconds=30, **login())
+
+
+def login():
+    """The client's options for the login in the environment."""
+    authority, token, certificate, key = (os.getenv(f"LOGIN_{name}_FILE") for name in ("CA", "TOKEN", "CERT", "KEY"))
+    options = {"tls_trust_certs_file_path": authority, "tls_validate_hostname": True} if authority else {}
+    if token:
+        options["authentication"] = pulsar.AuthenticationToken(lambda: pathlib.Path(token).read_text())
+    elif certificate:
+        options["authentication"] = pulsar.AuthenticationTLS(certificate, key)
+    return options
 
 
 def look_for_topics_every(seconds):

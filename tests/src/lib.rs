@@ -11,6 +11,7 @@
 //! | [`java`] | line-based drivers for stock RocketMQ clients |
 //! | [`cluster`] | a real RocketMQ name server and broker |
 //! | [`s3`] | a real S3 server, and a proxy that can stall or cut connections to it |
+//! | [`security`] | certificates, keys and tokens |
 //! | [`standalone`] | a real Pulsar broker |
 //! | [`pulsar_cluster`] | a real Pulsar cluster with two brokers, and weir as its gateway |
 //! | [`stock`] | stock Pulsar clients of every language behind one line protocol |
@@ -38,6 +39,7 @@ pub mod python;
 pub mod reference;
 pub mod rocketmq;
 pub mod s3;
+pub mod security;
 pub mod standalone;
 pub mod stock;
 pub mod wait;

@@ -31,6 +31,7 @@ use std::process::Command;
 
 use crate::java::class_path;
 use crate::python::{self, Script};
+use crate::security::Login;
 use crate::wait::TEST_TIMEOUT;
 
 /// A stock client and its version.
@@ -77,6 +78,12 @@ impl Client {
     /// Panics if it fails to start.
     #[must_use]
     pub fn start(self, service_url: &str) -> Option<Session> {
+        self.start_as(service_url, &Login::default())
+    }
+
+    /// Like [`start`](Self::start), with TLS and credentials. The Rust driver ignores them.
+    #[must_use]
+    pub fn start_as(self, service_url: &str, login: &Login) -> Option<Session> {
         let mut command = match self {
             Self::Java(version) => java(&format!("java-{version}"), "Client")?,
             Self::Python => {
@@ -87,7 +94,7 @@ impl Client {
             Self::Go => Command::new(built("go")?),
             Self::Rust => Command::new(built("rust")?),
         };
-        command.arg(service_url);
+        login.apply(command.arg(service_url));
         Some(Session { script: Script::spawn(&self.title(), command) })
     }
 }
@@ -113,8 +120,14 @@ pub fn admin(url: &str) -> Option<Session> {
 /// Panics if it fails to start.
 #[must_use]
 pub fn pulsar_admin(version: &str, url: &str) -> Option<Session> {
+    pulsar_admin_as(version, url, &Login::default())
+}
+
+/// Like [`pulsar_admin`], with TLS and credentials.
+#[must_use]
+pub fn pulsar_admin_as(version: &str, url: &str, login: &Login) -> Option<Session> {
     let mut command = java(&format!("tools-{version}"), "Tool")?;
-    command.arg(url);
+    login.apply(command.arg(url));
     Some(Session { script: Script::spawn("pulsar-admin", command) })
 }
 

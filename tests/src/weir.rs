@@ -33,6 +33,8 @@ pub struct Home {
     environment: Vec<(String, String)>,
     config: Option<PathBuf>,
     open_files: Option<u32>,
+    /// The token of the harness's requests and commands.
+    token: Option<String>,
 }
 
 impl Home {
@@ -44,13 +46,27 @@ impl Home {
     pub fn new() -> Self {
         let directory = tempfile::tempdir().expect("the test directory is created");
         fs::create_dir(directory.path().join("plugins")).expect("the plugin directory is created");
-        Self { directory, settings: Vec::new(), environment: Vec::new(), config: None, open_files: None }
+        Self {
+            directory,
+            settings: Vec::new(),
+            environment: Vec::new(),
+            config: None,
+            open_files: None,
+            token: None,
+        }
     }
 
     /// Adds a setting, such as `limits.connections=3`.
     #[must_use]
     pub fn set(mut self, setting: &str) -> Self {
         self.settings.push(setting.to_owned());
+        self
+    }
+
+    /// Makes the harness send this token with its commands, and with requests that have no other.
+    #[must_use]
+    pub fn acting_with(mut self, token: &str) -> Self {
+        self.token = Some(token.to_owned());
         self
     }
 
@@ -217,8 +233,8 @@ impl Home {
                     let address =
                         |scheme: &str| line.split(scheme).nth(1).and_then(|rest| rest.trim().parse().ok());
                     match line.split_whitespace().next() {
-                        Some("pulsar") => pulsar = address("pulsar://"),
-                        Some("admin") => admin = address("http://"),
+                        Some("pulsar") => pulsar = pulsar.or(address("://")),
+                        Some("admin") => admin = admin.or(address("://")),
                         Some("rocketmq") => rocketmq = address("rocketmq"),
                         _ => {}
                     }
@@ -437,7 +453,10 @@ impl Weir {
         headers: &[(&str, &str)],
         body: &[u8],
     ) -> std::io::Result<HttpResponse> {
-        http::call(self.admin, method, path, headers, body)
+        let own = self.home().token.as_ref().map(|token| format!("Bearer {token}"));
+        let own = own.as_deref().filter(|_| headers.iter().all(|(name, _)| *name != "Authorization"));
+        let headers: Vec<_> = headers.iter().copied().chain(own.map(|own| ("Authorization", own))).collect();
+        http::call(self.admin, method, path, &headers, body)
     }
 
     /// Sends a request to the admin API.
@@ -603,7 +622,8 @@ impl Weir {
         command
             .args(arguments)
             .env("WEIR_URL", format!("http://{}", self.admin))
-            .env("WEIR_SERVICE_URL", self.service_url());
+            .env("WEIR_SERVICE_URL", self.service_url())
+            .envs(self.home().token.as_ref().map(|token| ("WEIR_TOKEN", token)));
         command
     }
 }

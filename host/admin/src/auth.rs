@@ -31,10 +31,14 @@ impl FromRequestParts<Shared> for Authorized {
 }
 
 fn check(admin: &Admin, headers: &HeaderMap) -> ApiResult<()> {
-    let Some(token) = &admin.token else { return Ok(()) };
+    if !admin.authenticator.has_admin_token() {
+        return Ok(());
+    }
     let header = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     let reason = match header.and_then(bearer) {
-        Some(offered) if token.matches(offered) => return Ok(()),
+        Some(offered) if admin.authenticator.authenticate_admin(offered, [127, 0, 0, 1].into()).is_ok() => {
+            return Ok(());
+        }
         Some(_) => "invalid admin token",
         None => {
             "changing extensions, bindings or configurations requires the admin token \

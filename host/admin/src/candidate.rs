@@ -2,8 +2,6 @@
 //!
 //! Candidates are registered and removed through the extension routes with `?shadow=true`.
 
-use std::net::SocketAddr;
-
 use axum::Json;
 use axum::extract::ConnectInfo;
 use weir_model::{Diff, Registered};
@@ -12,6 +10,7 @@ use weir_types::ClassName;
 use super::errors::{ApiError, ApiResult};
 use super::extensions::blocking;
 use super::extractors::{ForceParams, NoBody, QueryParams};
+use super::listener::Peer;
 use super::route_builder::{Api, get, post};
 use super::{Shared, replay};
 
@@ -36,7 +35,7 @@ async fn diff(admin: Shared, class: ClassName) -> ApiResult<Json<Diff>> {
 async fn promote(
     admin: Shared,
     class: ClassName,
-    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
     QueryParams(ForceParams { force }): QueryParams<ForceParams>,
     _: NoBody,
 ) -> ApiResult<Json<Registered>> {

@@ -39,10 +39,10 @@ mod schemas;
 mod startup_gate;
 mod status;
 mod subscriptions;
-pub mod token;
 mod topics;
 mod trace;
 mod unsupported;
+mod upload;
 mod upload_config;
 
 use std::net::SocketAddr;
@@ -54,32 +54,32 @@ use axum::Router;
 use axum::extract::{ConnectInfo, DefaultBodyLimit, Request};
 use axum::middleware::{self, Next};
 use axum::response::Response;
-use axum::serve::ListenerExt as _;
-use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
+use weir_auth::{AuditLog, Authenticator};
 use weir_broker::queues::Queues;
 use weir_broker::{Broker, Retention};
 use weir_filter::Bindings;
 use weir_listing::Listing;
 use weir_net::memory::Pool;
-use weir_net::{AdvertisedAddress, Limits, Metrics};
+use weir_net::{AdvertisedAddress, Limits, Listener, Metrics, ServiceUrls};
 use weir_registry::Registry;
 use weir_state::SharedState;
 use weir_types::{ClassName, Domain};
 use weir_units::{ByteSize, Percentage};
 
 use errors::ApiError;
-use listener::LimitedListener;
+use listener::{LimitedListener, Peer};
 use route_builder::{Api, get};
 pub use startup_gate::StartupGate;
-use token::Token;
 
 /// The configuration values that the admin API applies or reports.
 pub struct Options {
     /// `[limits]`.
     pub limits: Limits,
+    /// `listen.allowed-hosts`.
+    pub allowed_hosts: Vec<String>,
     /// `broker.cluster`.
     pub cluster: String,
     /// `broker.auto-create-topics`.
@@ -128,10 +128,14 @@ pub struct Admin {
     pub rocketmq: Option<Arc<weir_rocketmq::server::Service>>,
     /// Settings from the configuration.
     pub options: Options,
-    /// Bearer token required for registrations, or `None` if they need no authentication.
-    pub token: Option<Token>,
-    /// The address that lookups return.
+    /// Identifies clients.
+    pub authenticator: Arc<Authenticator>,
+    /// Where changes are recorded.
+    pub audit: AuditLog,
+    /// The address that identifies this broker.
     pub advertised: AdvertisedAddress,
+    /// The addresses that lookups return.
+    pub urls: ServiceUrls,
     /// Local address of the Pulsar listener.
     pub pulsar: SocketAddr,
     /// The counters of the listeners.
@@ -190,21 +194,20 @@ impl std::ops::Deref for Shared {
 /// # Errors
 /// Fails if the listener fails.
 pub async fn serve(
-    listener: TcpListener,
+    listeners: Vec<Listener>,
     limits: Limits,
     start: Arc<StartupGate>,
     stop: CancellationToken,
 ) -> std::io::Result<()> {
     let listener =
-        LimitedListener::new(listener, limits.admin_connections, limits.admin_idle, start.blocks_others());
+        LimitedListener::new(listeners, limits.admin_connections, limits.admin_idle, start.blocks_others());
     let service = Router::new()
         .fallback(startup_gate::handle)
         .layer(middleware::from_fn(log))
         .layer(middleware::from_fn(drain_body::drain_unread_body))
         .with_state(start);
-    let service = service.into_make_service_with_connect_info::<SocketAddr>();
-    // Axum provides the peer address of a custom listener only through its `tap_io` wrapper.
-    axum::serve(listener.tap_io(|_peer| ()), service).with_graceful_shutdown(stop.cancelled_owned()).await
+    let service = service.into_make_service_with_connect_info::<Peer>();
+    axum::serve(listener, service).with_graceful_shutdown(stop.cancelled_owned()).await
 }
 
 /// Opens the startup gate so that requests reach the admin routes.
@@ -268,7 +271,7 @@ async fn method_not_allowed(request: Request) -> ApiError {
     ))
 }
 
-async fn log(ConnectInfo(peer): ConnectInfo<SocketAddr>, request: Request, next: Next) -> Response {
+async fn log(ConnectInfo(peer): ConnectInfo<Peer>, request: Request, next: Next) -> Response {
     let (method, path) = (request.method().clone(), request.uri().path().to_owned());
     let response = next.run(request).await;
     debug!(%peer, %method, path, status = response.status().as_u16(), "admin request");

@@ -1,4 +1,4 @@
-//! Admin listener with a connection limit and an idle timeout.
+//! Admin listener with TLS, a connection limit and an idle timeout.
 //!
 //! The HTTP layer limits the size of headers and bodies. This module limits the number of connections and
 //! closes those that transfer almost no data.
@@ -10,60 +10,123 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use axum::serve::Listener;
+use axum::extract::connect_info::Connected;
+use axum::serve::IncomingStream;
+use futures_util::future::select_all;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep};
+use tracing::{debug, info, warn};
 use weir_net::eviction::{BlocksOthers, EvictingSocket};
+use weir_net::{Listener, Socket};
 
 /// Minimum bytes that a peer must send and receive, in total, per `limits.admin-idle` interval. This is about
 /// one small request and its response, and more than one byte per second.
 const MIN_PROGRESS_BYTES: u64 = 256;
 
-/// A listener that limits concurrent connections. Further connections wait in the kernel's accept queue.
+/// Pause after a failed `accept`, for example when there are too many open files.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The client of a connection. It is displayed as its address.
+#[derive(Clone, Debug)]
+pub(super) struct Peer {
+    pub(super) address: SocketAddr,
+    /// The address that it connected to.
+    pub(super) local: SocketAddr,
+    pub(super) is_tls: bool,
+    /// Its verified certificate.
+    pub(super) certificate: Option<Arc<[u8]>>,
+}
+
+impl std::fmt::Display for Peer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.address.fmt(f)
+    }
+}
+
+impl Connected<IncomingStream<'_, LimitedListener>> for Peer {
+    fn connect_info(stream: IncomingStream<'_, LimitedListener>) -> Self {
+        stream.remote_addr().clone()
+    }
+}
+
+/// Listeners that share a limit on concurrent connections. Further connections wait in the kernel's accept queue.
 pub(super) struct LimitedListener {
-    listener: TcpListener,
+    listeners: Vec<Listener>,
     permits: Arc<Semaphore>,
     idle: Duration,
     blocks_others: BlocksOthers,
+    handshakes: JoinSet<Option<(Socket, Peer, OwnedSemaphorePermit)>>,
 }
 
 impl LimitedListener {
     /// Creates a listener for at most `connections` connections, each of which is closed after `idle` without
-    /// progress.
+    /// progress. `listeners` must not be empty.
     pub(super) fn new(
-        listener: TcpListener,
+        listeners: Vec<Listener>,
         connections: usize,
         idle: Duration,
         blocks_others: BlocksOthers,
     ) -> Self {
         let permits = Arc::new(Semaphore::new(connections.min(Semaphore::MAX_PERMITS)));
-        Self { listener, permits, idle, blocks_others }
+        Self { listeners, permits, idle, blocks_others, handshakes: JoinSet::new() }
     }
 }
 
-impl Listener for LimitedListener {
-    type Io = AdminConnection;
-    type Addr = SocketAddr;
+/// Waits for a permit and a connection, and returns the connection's handshake.
+async fn accept_any(
+    listeners: &[Listener],
+    permits: &Arc<Semaphore>,
+) -> impl Future<Output = Option<(Socket, Peer, OwnedSemaphorePermit)>> + use<> {
+    let permit = Arc::clone(permits).acquire_owned().await.expect("the semaphore is never closed");
+    let (tcp, address, encryption) = loop {
+        let accepts: Vec<_> = listeners.iter().map(|listener| Box::pin(listener.tcp.accept())).collect();
+        match select_all(accepts).await {
+            (Ok((tcp, address)), index, _) => break (tcp, address, listeners[index].encryption.clone()),
+            (Err(error), ..) => warn!(%error, "cannot accept an admin connection"),
+        }
+        tokio::time::sleep(ACCEPT_PAUSE).await;
+    };
+    async move {
+        let log = |error: &io::Error| match weir_net::tls::is_refusal(error) {
+            true => info!(peer = %address, reason = %error, "TLS handshake failed"),
+            false => debug!(peer = %address, %error, "the connection closed before it could be served"),
+        };
+        let socket = encryption.accept(tcp).await.inspect_err(log).ok()?;
+        let (local, certificate) = (socket.local_addr().ok()?, socket.peer_certificate().map(Arc::from));
+        let peer = Peer { address, local, is_tls: socket.is_tls(), certificate };
+        Some((socket, peer, permit))
+    }
+}
 
-    async fn accept(&mut self) -> (AdminConnection, SocketAddr) {
-        let permit = Arc::clone(&self.permits).acquire_owned().await.expect("the semaphore is never closed");
-        // Axum sleeps and retries if `accept` fails.
-        let (socket, peer) = Listener::accept(&mut self.listener).await;
+impl axum::serve::Listener for LimitedListener {
+    type Io = AdminConnection;
+    type Addr = Peer;
+
+    async fn accept(&mut self) -> (AdminConnection, Peer) {
+        let (socket, peer, permit) = loop {
+            tokio::select! {
+                Some(ended) = self.handshakes.join_next() => match ended {
+                    Ok(Some(established)) => break established,
+                    Ok(None) | Err(_) => {}
+                },
+                handshake = accept_any(&self.listeners, &self.permits) => drop(self.handshakes.spawn(handshake)),
+            }
+        };
         let socket = EvictingSocket::new(socket, Arc::clone(&self.blocks_others));
         let idle_timer = Box::pin(tokio::time::sleep(self.idle));
         (AdminConnection { socket, idle: self.idle, idle_timer, transferred: 0, _permit: permit }, peer)
     }
 
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
+    fn local_addr(&self) -> io::Result<Peer> {
+        Err(io::Error::other("there can be several local addresses"))
     }
 }
 
 /// A connection that times out unless it makes progress.
 pub(super) struct AdminConnection {
-    socket: EvictingSocket<TcpStream>,
+    socket: EvictingSocket<Socket>,
     idle: Duration,
     /// Fires when the peer must have transferred [`MIN_PROGRESS_BYTES`].
     idle_timer: Pin<Box<Sleep>>,
@@ -125,7 +188,11 @@ impl AsyncWrite for AdminConnection {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().socket).poll_flush(cx)
+        let this = self.get_mut();
+        match Pin::new(&mut this.socket).poll_flush(cx) {
+            Poll::Pending => this.pending_or_timeout(cx),
+            flushed @ Poll::Ready(_) => flushed,
+        }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,7 +1,6 @@
 //! Admin routes for tenants and namespaces.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 use axum::Json;
 use axum::extract::ConnectInfo;
@@ -16,6 +15,7 @@ use weir_types::{ListRequest, Mode, NamespaceName};
 
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{ForceParams, PathNames, QueryParams, RequestBody, from_json};
+use super::listener::Peer;
 use super::lookup::require_namespace;
 use super::namespace_policies::NamespacePolicies;
 use super::route_builder::{Api, get, put};
@@ -208,7 +208,7 @@ struct TopicsParams {
 /// ([`properties::parse`]).
 async fn topics(
     admin: Shared,
-    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
     headers: HeaderMap,
     namespace: NamespaceName,
     QueryParams(TopicsParams { mode, properties, include_system_topic }): QueryParams<TopicsParams>,
@@ -219,9 +219,14 @@ async fn topics(
         return list_unfiltered(&admin, namespace, mode, &properties).await;
     }
     let version = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
-    let client =
-        Client { connection: NO_CONNECTION, peer: peer.ip().to_string(), version: version.to_owned() };
-    let query = Query { request: ListRequest { namespace, mode, properties }, pattern: None, hash: None };
+    let client = Client {
+        connection: NO_CONNECTION,
+        peer: peer.address.ip().to_string(),
+        version: version.to_owned(),
+        role: None,
+    };
+    let query =
+        Query { request: ListRequest { namespace, mode, properties, role: None }, pattern: None, hash: None };
     match &admin.gateway {
         Some(gateway) => listing_response(&admin, gateway.list(Some(&client), query).await),
         None => listing_response(&admin, admin.listing.list_for(&client, query).await),

@@ -4,7 +4,6 @@
 //! disconnects, weir shuts down, or the time limit expires. It does not deliver or acknowledge messages, and
 //! does not affect metrics.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -27,9 +26,11 @@ use weir_store::Position;
 use weir_types::{ClassName, TopicName};
 
 use super::errors::{ApiError, ApiResult};
-use super::extensions::{blocking, read_artifact};
+use super::extensions::blocking;
 use super::extractors::QueryParams;
+use super::listener::Peer;
 use super::ndjson::{self, KEEP_ALIVE_BYTES, line};
+use super::upload::read_artifact;
 use super::{Admin, MAX_REPLAYS, Shared};
 
 /// Number of messages to evaluate if the request has no `count` parameter.
@@ -116,7 +117,7 @@ struct ReplayTask {
 pub(super) async fn replay(
     admin: Shared,
     class: ClassName,
-    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
     QueryParams(params): QueryParams<ReplayParams>,
     headers: HeaderMap,
     body: Body,
@@ -179,7 +180,7 @@ async fn open(
 async fn candidate(
     admin: &Admin,
     class: &ClassName,
-    peer: SocketAddr,
+    peer: Peer,
     headers: &HeaderMap,
     body: Body,
 ) -> ApiResult<Arc<Candidate>> {

@@ -127,7 +127,7 @@ async fn topics(
     if params.include_system_topic {
         return list_unfiltered(&admin, namespace, mode, &properties).await;
     }
-    list(&admin, ListRequest { namespace, mode, properties }).await
+    list(&admin, ListRequest { namespace, mode, properties, role: None }).await
 }
 
 #[derive(Deserialize)]

@@ -75,6 +75,9 @@ pub struct ClientOrigin {
     pub address: String,
     /// The version string that the client sent when it connected.
     pub client_version: String,
+    /// The authenticated role, for filters.
+    #[serde(skip)]
+    pub role: Option<std::sync::Arc<str>>,
 }
 
 /// Statistics of a connected producer.

@@ -99,7 +99,7 @@ impl QueryKind {
             properties.insert("env".to_owned(), format!("env-{}", round % 5));
             properties.insert("region".to_owned(), format!("region-{}", round * 7 % 20));
         }
-        let request = ListRequest { namespace: namespace(), mode: Mode::Persistent, properties };
+        let request = ListRequest { namespace: namespace(), mode: Mode::Persistent, properties, role: None };
         let pattern = self.pattern.map(|pattern| format!("persistent://{NAMESPACE}/{pattern}"));
         Query { request, pattern, hash: None }
     }

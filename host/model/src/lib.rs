@@ -5,6 +5,7 @@
 //! Types that are displayed to operators keep unknown fields from a newer server in `other`. The remaining
 //! types ignore them.
 
+mod audit;
 mod binding;
 mod candidate;
 mod diagnosis;
@@ -15,6 +16,7 @@ mod rocketmq;
 
 use std::time::SystemTime;
 
+pub use audit::AuditRecord;
 pub use binding::{Binding, Filter};
 pub use candidate::{ComparedVersion, Cost, Diff, Difference, FailureKind, ReplayEvent, VerdictDifference};
 pub use diagnosis::{Decision, FilterVerdict, MessageDiagnosis, Reevaluation, TraceLine, TraceRecord};

@@ -10,12 +10,52 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
 use crate::metrics::{ConnectionMetrics, GaugeGuard};
+use crate::socket::Socket;
+use crate::tls::{Encryption, is_refusal};
 
 /// Pause after a failed `accept`, for example when there are too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// A bound address, and whether its clients use TLS.
+pub struct Listener {
+    /// The listening socket.
+    pub tcp: TcpListener,
+    /// Whether clients use TLS.
+    pub encryption: Encryption,
+}
+
+impl From<TcpListener> for Listener {
+    fn from(tcp: TcpListener) -> Self {
+        Self { tcp, encryption: Encryption::Off }
+    }
+}
+
+/// An accepted connection before its TLS handshake.
+pub struct Incoming {
+    tcp: TcpStream,
+    encryption: Encryption,
+    stop: CancellationToken,
+    metrics: ConnectionMetrics,
+}
+
+impl Incoming {
+    /// Performs the handshake, if there is one. Returns the connection and its local address, or logs why not.
+    pub async fn establish(self) -> Option<(Socket, SocketAddr)> {
+        let accepted = self.stop.run_until_cancelled(self.encryption.accept(self.tcp)).await?;
+        match accepted.and_then(|socket| socket.local_addr().map(|local| (socket, local))) {
+            Ok(established) => return Some(established),
+            Err(error) if is_refusal(&error) => {
+                self.metrics.protocol_errors.inc();
+                info!(reason = %error, "TLS handshake failed");
+            }
+            Err(error) => debug!(%error, "the connection closed before it could be served"),
+        }
+        None
+    }
+}
 
 /// Accepts the connections of one or more listeners under a common limit, and runs a task for each.
 pub struct Acceptor {
@@ -33,22 +73,37 @@ impl Acceptor {
         Self { permits, tasks: TaskTracker::new(), metrics, rejection: Vec::new() }
     }
 
-    /// Sends `frame` to each connection that exceeds the limit, if that is possible without waiting.
+    /// Sends `frame` to each plain connection that exceeds the limit, if that is possible without waiting.
     #[must_use]
     pub fn with_rejection(self, frame: &[u8]) -> Self {
         Self { rejection: frame.to_vec(), ..self }
     }
 
-    /// Spawns `serve` for each connection to `listener`. Closes the listener when `stop` is cancelled.
+    /// Spawns `serve` for each connection to any of `listeners`. Closes them when `stop` is cancelled.
     pub async fn run<F>(
         &self,
-        listener: TcpListener,
+        listeners: impl IntoIterator<Item = Listener>,
         stop: &CancellationToken,
-        serve: impl Fn(TcpStream, SocketAddr) -> F,
+        serve: impl Fn(Incoming, SocketAddr) -> F,
     ) where
         F: Future<Output = ()> + Send + 'static,
     {
-        while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
+        let mut loops = Vec::new();
+        for listener in listeners {
+            loops.push(self.accept(listener, stop, &serve));
+        }
+        futures_util::future::join_all(loops).await;
+    }
+
+    async fn accept<F>(
+        &self,
+        listener: Listener,
+        stop: &CancellationToken,
+        serve: &impl Fn(Incoming, SocketAddr) -> F,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        while let Some(accepted) = stop.run_until_cancelled(listener.tcp.accept()).await {
             let (socket, peer) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
@@ -59,15 +114,19 @@ impl Acceptor {
             };
             let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
                 self.metrics.rejected.inc();
+                let rejection =
+                    if matches!(listener.encryption, Encryption::Off) { &*self.rejection } else { &[] };
                 // Tokio would not write before it has seen the socket become writable.
-                let written = socket.into_std().and_then(|mut socket| socket.write_all(&self.rejection));
+                let written = socket.into_std().and_then(|mut socket| socket.write_all(rejection));
                 let error = written.err().map(tracing::field::display);
                 debug!(%peer, error, "connection limit reached; closing the new connection");
                 continue;
             };
             self.metrics.opened.inc();
             let guards = (GaugeGuard::new(&self.metrics.open), permit);
-            self.tasks.spawn(serve(socket, peer).map(|()| drop(guards)));
+            let (encryption, metrics) = (listener.encryption.clone(), self.metrics.clone());
+            let incoming = Incoming { tcp: socket, encryption, stop: stop.clone(), metrics };
+            self.tasks.spawn(serve(incoming, peer).map(|()| drop(guards)));
         }
     }
 
@@ -90,7 +149,8 @@ mod tests {
         let (address, metrics) = (listener.local_addr().unwrap(), ConnectionMetrics::default());
         let acceptor = Acceptor::new(1, metrics.clone()).with_rejection(b"full");
         let stop = CancellationToken::new();
-        let serve = |mut socket: TcpStream, _| async move {
+        let serve = |incoming: Incoming, _| async move {
+            let (mut socket, _) = incoming.establish().await.unwrap();
             socket.write_u8(1).await.unwrap();
             socket.read_to_end(&mut Vec::new()).await.unwrap();
         };
@@ -103,7 +163,7 @@ mod tests {
             assert_eq!((metrics.open.get(), metrics.opened.get(), metrics.rejected.get()), (1, 1, 1));
             stop.cancel();
         };
-        tokio::join!(acceptor.run(listener, &stop, serve), clients);
+        tokio::join!(acceptor.run([listener.into()], &stop, serve), clients);
         acceptor.drain().await;
         assert_eq!(metrics.open.get(), 0);
     }

@@ -34,6 +34,27 @@ impl AdvertisedAddress {
     }
 }
 
+/// The addresses that Pulsar lookups return. A listener that is off has none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServiceUrls {
+    /// The address of `listen.pulsar`.
+    pub plain: Option<AdvertisedAddress>,
+    /// The address of `listen.pulsar-tls`.
+    pub tls: Option<AdvertisedAddress>,
+}
+
+impl ServiceUrls {
+    /// Returns the `pulsar://` URL for a client that connected to `local`.
+    pub fn plain_url(&self, local: SocketAddr) -> Option<String> {
+        self.plain.as_ref().map(|address| format!("pulsar://{}", address.address(local)))
+    }
+
+    /// Returns the `pulsar+ssl://` URL for a client that connected to `local`.
+    pub fn tls_url(&self, local: SocketAddr) -> Option<String> {
+        self.tls.as_ref().map(|address| format!("pulsar+ssl://{}", address.address(local)))
+    }
+}
+
 /// Returns the host of `host:port`, or `None` if there is no port.
 fn without_port(address: &str) -> Option<&str> {
     let (host, port) = address.rsplit_once(':')?;

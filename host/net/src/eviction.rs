@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedWriteHalf;
 use tokio::time::{Instant, Sleep};
 
 /// How long a peer may make no progress while it holds memory that other connections wait for.
@@ -29,22 +28,10 @@ pub struct EvictingSocket<S> {
     stalled: Option<Pin<Box<Sleep>>>,
 }
 
-/// A TCP connection, or its writing half.
+/// A connection, or its writing half.
 pub trait Tcp {
-    /// Returns the connection.
-    fn stream(&self) -> &TcpStream;
-}
-
-impl Tcp for TcpStream {
-    fn stream(&self) -> &TcpStream {
-        self
-    }
-}
-
-impl Tcp for OwnedWriteHalf {
-    fn stream(&self) -> &TcpStream {
-        self.as_ref()
-    }
+    /// Returns the TCP connection, unless TLS lies between.
+    fn plain(&self) -> Option<&TcpStream>;
 }
 
 impl<S: Tcp> EvictingSocket<S> {
@@ -53,12 +40,13 @@ impl<S: Tcp> EvictingSocket<S> {
         Self { socket, blocks_others, stalled: None }
     }
 
-    fn check(
+    /// `force` tries the blocked operation once more.
+    fn check<T>(
         &mut self,
         cx: &mut Context<'_>,
-        bytes: &[io::IoSlice<'_>],
-        written: Poll<io::Result<usize>>,
-    ) -> Poll<io::Result<usize>> {
+        written: Poll<io::Result<T>>,
+        force: impl Fn(&TcpStream) -> Option<T>,
+    ) -> Poll<io::Result<T>> {
         if written.is_ready() {
             self.stalled = None;
             return written;
@@ -68,7 +56,7 @@ impl<S: Tcp> EvictingSocket<S> {
             if (self.blocks_others)() {
                 // The kernel reports a socket as writable only when much of its buffer is free, but accepts
                 // bytes sooner.
-                if let Ok(written) = rustix::io::writev(self.socket.stream(), bytes) {
+                if let Some(written) = self.socket.plain().and_then(&force) {
                     self.stalled = None;
                     return Poll::Ready(Ok(written));
                 }
@@ -92,7 +80,7 @@ impl<S: AsyncWrite + Tcp + Unpin> AsyncWrite for EvictingSocket<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.socket).poll_write(cx, bytes);
-        this.check(cx, &[io::IoSlice::new(bytes)], written)
+        this.check(cx, written, |tcp| rustix::io::write(tcp, bytes).ok())
     }
 
     fn poll_write_vectored(
@@ -102,7 +90,7 @@ impl<S: AsyncWrite + Tcp + Unpin> AsyncWrite for EvictingSocket<S> {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.socket).poll_write_vectored(cx, bytes);
-        this.check(cx, bytes, written)
+        this.check(cx, written, |tcp| rustix::io::writev(tcp, bytes).ok())
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -110,7 +98,9 @@ impl<S: AsyncWrite + Tcp + Unpin> AsyncWrite for EvictingSocket<S> {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().socket).poll_flush(cx)
+        let this = self.get_mut();
+        let flushed = Pin::new(&mut this.socket).poll_flush(cx);
+        this.check(cx, flushed, |_| None)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -123,12 +113,13 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
+    use crate::Socket;
     use crate::memory::Pool;
 
-    async fn connection() -> (TcpStream, TcpStream) {
+    async fn connection() -> (Socket, TcpStream) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let far = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        (listener.accept().await.unwrap().0, far)
+        (listener.accept().await.unwrap().0.into(), far)
     }
 
     #[tokio::test]

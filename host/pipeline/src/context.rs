@@ -66,4 +66,6 @@ pub struct ConsumerIdentity {
     pub name: String,
     /// The consumer's metadata.
     pub metadata: BTreeMap<String, String>,
+    /// The authenticated role of its connection, if any.
+    pub role: Option<Arc<str>>,
 }

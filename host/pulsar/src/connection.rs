@@ -25,14 +25,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 use weir_broker::{ClientOrigin, ConnectionBudget};
 use weir_listing::Client;
+use weir_net::{Incoming, ReadHalf};
 use weir_wire::pulsar::command::{Command, CommandPing, CommandPong};
 use weir_wire::pulsar::{Frame, Limits, ServerError};
 
@@ -108,17 +107,17 @@ struct Connection<'s> {
 }
 
 /// Serves a connection until it ends.
-pub(super) async fn run(socket: TcpStream, service: &Arc<Service>, budget: Pool, stop: CancellationToken) {
-    // Responses are small and latency-sensitive, so disable Nagle's algorithm.
-    let local = match socket.set_nodelay(true).and_then(|()| socket.local_addr()) {
-        Ok(local) => local,
-        Err(error) => return debug!(%error, "the connection closed before it could be served"),
-    };
-    // If the peer has already disconnected, the first read detects it.
-    let peer = socket.peer_addr().map(|peer| peer.ip().to_string()).unwrap_or_default();
-    let address = socket.peer_addr().map(|peer| format!("/{peer}")).unwrap_or_default();
-    let origin = ClientOrigin { address, client_version: String::new() };
-    let client = Client { connection: next_id(), peer, version: String::new() };
+pub(super) async fn run(
+    incoming: Incoming,
+    peer: SocketAddr,
+    service: &Arc<Service>,
+    budget: Pool,
+    stop: CancellationToken,
+) {
+    let Some((socket, local)) = incoming.establish().await else { return };
+    let origin = ClientOrigin { address: format!("/{peer}"), client_version: String::new(), role: None };
+    let client =
+        Client { connection: next_id(), peer: peer.ip().to_string(), version: String::new(), role: None };
     let limits = &service.limits;
     let (reader, writer_half) = socket.into_split();
     let (outbox, writer) = outbox(limits.pending_output.bytes(), limits.keep_alive.saturating_mul(2));
@@ -197,7 +196,7 @@ pub(super) async fn run(socket: TcpStream, service: &Arc<Service>, budget: Pool,
 }
 
 impl Connection<'_> {
-    async fn read(&mut self, socket: OwnedReadHalf, liveness: &Liveness) -> Result<(), ConnectionError> {
+    async fn read(&mut self, socket: ReadHalf, liveness: &Liveness) -> Result<(), ConnectionError> {
         let limits = Limits::server(self.service.limits.max_message_size.bytes());
         let first = Limits { frame: limits.frame.min(MAX_HANDSHAKE_FRAME), ..limits };
         let mut reader = FrameReader::new(socket, first, Arc::clone(&self.memory));

@@ -53,7 +53,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, info_span};
@@ -61,7 +60,7 @@ use weir_broker::{Broker, BrokerMetrics, SubscriptionFilterStats};
 use weir_filter::{Bindings, Workers};
 use weir_listing::Listing;
 use weir_model::GatewayStatus;
-use weir_net::{Limits, Metrics};
+use weir_net::{Limits, Listener, Metrics};
 use weir_state::SharedState;
 use weir_types::TopicName;
 
@@ -159,13 +158,13 @@ impl Gateway {
     }
 
     /// Accepts connections until `stop` is cancelled, then waits for the open ones to drain.
-    pub async fn serve(self: Arc<Self>, listener: TcpListener, stop: CancellationToken) {
+    pub async fn serve(self: Arc<Self>, listeners: Vec<Listener>, stop: CancellationToken) {
         let acceptor = crate::acceptor(&self.limits, &self.metrics);
         let serve = |socket, peer| {
             connection::run(socket, peer, Arc::clone(&self), stop.clone())
                 .instrument(info_span!("pulsar", %peer))
         };
-        acceptor.run(listener, &stop, serve).await;
+        acceptor.run(listeners, &stop, serve).await;
         acceptor.drain().await;
     }
 
@@ -188,6 +187,14 @@ impl Gateway {
                 .collect(),
             ..GatewayStatus::default()
         }
+    }
+
+    /// Returns the cluster's grants for a scope. A scope that does not exist has none.
+    pub async fn grants(
+        &self,
+        _scope: &weir_types::access::GrantScope,
+    ) -> Result<Arc<weir_types::access::Grants>, weir_broker::BrokerError> {
+        Err(weir_broker::BrokerError::Cluster("TODO".to_owned()))
     }
 
     /// Returns the topics on which this instance has filtered a subscription.

@@ -25,13 +25,13 @@ mod tests;
 
 use std::sync::Arc;
 
-use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, info_span};
+use weir_auth::Authenticator;
 use weir_broker::Broker;
 use weir_listing::Listing;
 use weir_net::memory::Pool;
-use weir_net::{Acceptor, AdvertisedAddress, Limits, Metrics};
+use weir_net::{Acceptor, Limits, Listener, Metrics, ServiceUrls};
 use weir_wire::pulsar::{NO_REQUEST, ServerError};
 
 pub use connection::{check_listener_name, last_batch_index};
@@ -47,23 +47,25 @@ pub struct Service {
     pub listing: Arc<Listing>,
     /// Resource limits for peers.
     pub limits: Limits,
-    /// The address that lookups return.
-    pub advertised: AdvertisedAddress,
+    /// The addresses that lookups return.
+    pub urls: ServiceUrls,
+    /// Identifies clients.
+    pub authenticator: Arc<Authenticator>,
     /// The metrics to update.
     pub metrics: Metrics,
 }
 
 /// Accepts connections until `stop` is cancelled, then waits for open connections to send their in-flight
 /// responses.
-pub async fn serve(listener: TcpListener, service: Arc<Service>, stop: CancellationToken) {
+pub async fn serve(listeners: Vec<Listener>, service: Arc<Service>, stop: CancellationToken) {
     let acceptor = acceptor(&service.limits, &service.metrics);
     let pool = Pool::default();
-    let serve = |socket, peer| {
+    let serve = |incoming, peer| {
         let (service, pool, stop) = (Arc::clone(&service), pool.clone(), stop.clone());
-        async move { connection::run(socket, &service, pool, stop).await }
+        async move { connection::run(incoming, peer, &service, pool, stop).await }
             .instrument(info_span!("pulsar", %peer))
     };
-    acceptor.run(listener, &stop, serve).await;
+    acceptor.run(listeners, &stop, serve).await;
     acceptor.drain().await;
 }
 

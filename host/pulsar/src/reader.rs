@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use tokio::io::AsyncReadExt as _;
-use tokio::net::tcp::OwnedReadHalf;
 use tokio::time::{Instant, timeout_at};
 use weir_wire::pulsar::{Decoder, Frame, Limits};
 
 use super::errors::ConnectionError;
 use super::memory::{Reservation, SharedMemory};
+use weir_net::ReadHalf;
 use weir_net::eviction::STALL_TIMEOUT;
 use weir_net::memory::SMALL_BUFFER_BYTES;
 
@@ -22,7 +22,7 @@ const LENGTH_BYTES: usize = 4;
 
 /// The receiving half of a connection.
 pub(super) struct FrameReader {
-    socket: OwnedReadHalf,
+    socket: ReadHalf,
     decoder: Decoder,
     buffer: BytesMut,
     memory: Arc<SharedMemory>,
@@ -31,7 +31,7 @@ pub(super) struct FrameReader {
 }
 
 impl FrameReader {
-    pub(super) fn new(socket: OwnedReadHalf, limits: Limits, memory: Arc<SharedMemory>) -> Self {
+    pub(super) fn new(socket: ReadHalf, limits: Limits, memory: Arc<SharedMemory>) -> Self {
         Self { socket, decoder: Decoder::new(limits), buffer: BytesMut::new(), memory, reservation: None }
     }
 

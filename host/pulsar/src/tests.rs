@@ -28,7 +28,7 @@ use weir_wire::pulsar::{Decoder, Frame, Limits as FrameLimits, ServerError, entr
 
 use super::{PulsarEntryDecoder, Service, serve};
 use weir_net::Metrics;
-use weir_net::{AdvertisedAddress, Limits};
+use weir_net::{AdvertisedAddress, Limits, ServiceUrls};
 use weir_units::ByteSize;
 
 /// Timeout for any expected event.
@@ -60,11 +60,18 @@ impl Host {
         let broker = Broker::open(&store, index, bindings, workers, decoder, options).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let advertised = AdvertisedAddress::new("", address.port());
-        let service =
-            Service { broker: Arc::clone(&broker), listing, limits, advertised, metrics: Metrics::default() };
+        let urls = ServiceUrls { plain: Some(AdvertisedAddress::new("", address.port())), tls: None };
+        let authenticator = Arc::default();
+        let service = Service {
+            broker: Arc::clone(&broker),
+            listing,
+            limits,
+            urls,
+            authenticator,
+            metrics: Metrics::default(),
+        };
         let stop = CancellationToken::new();
-        tokio::spawn(serve(listener, Arc::new(service), stop.clone()));
+        tokio::spawn(serve(vec![listener.into()], Arc::new(service), stop.clone()));
         Self { address, broker, stop, _dir: dir }
     }
 

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::AsyncReadExt;
-use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
+use weir_net::ReadHalf;
 use weir_net::memory::{PROGRESS_BYTES, Reservation, STALL_TIMEOUT, Share, with_guard};
 use weir_wire::rocketmq::frame::DecodeError;
 use weir_wire::rocketmq::{Decoder, Frame, RequestCode};
@@ -54,7 +54,7 @@ pub(crate) enum OversizedRequest {
 
 /// Reads complete frames from a socket. Not cancel-safe: a cancelled read leaves it unusable.
 pub(crate) struct FrameReader {
-    socket: OwnedReadHalf,
+    socket: ReadHalf,
     buffer: BytesMut,
     decoder: Decoder,
     memory: Share,
@@ -80,7 +80,7 @@ impl RawFrame {
 
 impl FrameReader {
     /// Creates a reader that reserves the size of each frame in `memory`.
-    pub(crate) fn new(socket: OwnedReadHalf, decoder: Decoder, memory: Share) -> Self {
+    pub(crate) fn new(socket: ReadHalf, decoder: Decoder, memory: Share) -> Self {
         Self { socket, buffer: BytesMut::new(), decoder, memory }
     }
 

@@ -201,7 +201,7 @@ impl Gateway {
             relay::run(socket, peer, target.clone(), Arc::clone(&self), self.stop.clone())
                 .instrument(info_span!("rocketmq", %peer))
         };
-        self.acceptor.run(listener, &closed, serve).await;
+        self.acceptor.run([listener.into()], &closed, serve).await;
     }
 
     /// Connects to the client's name server or broker. Returns `None` if it is unreachable.

@@ -234,7 +234,7 @@ pub async fn serve(listeners: Listeners, service: Arc<Service>, stop: Cancellati
         async move { connection::run(socket, peer, &service, stop).await }
             .instrument(info_span!("rocketmq", %peer))
     };
-    let accept = |listener| acceptor.run(listener, &stop, serve);
+    let accept = |listener: TcpListener| acceptor.run([listener.into()], &stop, serve);
     let [name_server, broker, vip] = [listeners.name_server, listeners.broker, listeners.vip].map(accept);
     let filter_server = async {
         if let Some(listener) = listeners.filter_server {

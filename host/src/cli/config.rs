@@ -8,8 +8,9 @@ use serde_json::json;
 use super::{Format, GlobalOptions, env_var, output};
 use crate::config::{self, ConfigError, KeyOrigins, LoadedConfig, Sources, is_at_or_below};
 use crate::serve::object_store::check_credentials_file;
+use crate::serve::security::Security;
 use crate::serve::validate_classes::{DryRunReport, dry_run_startup};
-use weir_admin::token::Token;
+use weir_auth::admin_token::Token;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Config {
@@ -28,11 +29,11 @@ pub(super) enum Config {
         /// Override a key of the file, as with `weir serve`. Can be repeated.
         #[arg(long = "set", value_name = "KEY=VALUE")]
         set: Vec<String>,
-        /// Check only the file, without opening extensions, the token file or the credentials file.
+        /// Check only the file, without opening extensions, certificates, keys or credentials.
         #[arg(long)]
         file_only: bool,
     },
-    /// Print the effective configuration that `serve` would use, with every key.
+    /// Print the effective configuration that `serve` would use, with every key. The admin token is hidden.
     #[command(
         after_help = "Example:\n  weir config print --config conf/host.toml --set limits.connections=50"
     )]
@@ -71,7 +72,7 @@ impl Config {
         match self {
             Self::Check { file, set, file_only } => check(&file, set, file_only, global.output),
             Self::Print(args) => {
-                let (config, _) = args.load(Vec::new())?;
+                let config = args.load(Vec::new())?.0.without_secrets();
                 match global.output {
                     Format::Table => output::write(&config::to_toml(&config)?),
                     Format::Json => output::json(&config::to_json(&config)?)?,
@@ -96,6 +97,11 @@ fn check(file: &Path, settings: Vec<String>, file_only: bool, format: Format) ->
                 check_credentials_file(&config.state_store()),
             ),
         ];
+        for error in Security::open(&config).err().into_iter().flatten() {
+            if !issues.iter().any(|issue| issue.key == error.key) {
+                issues.push(origins.issue(error.key.to_owned(), format!("cannot be used: {}", error.reason)));
+            }
+        }
         for (key, address_key, checked) in secrets {
             let already_reported = issues.iter().any(|issue| issue.key == key || issue.key == address_key);
             if let (Err(error), false) = (checked, already_reported) {
@@ -124,11 +130,17 @@ fn check(file: &Path, settings: Vec<String>, file_only: bool, format: Format) ->
         return Err(ConfigError::Invalid(issues).into());
     }
     let display_path = file.display().to_string();
+    let warnings = config.exposure_warnings();
     match format {
-        Format::Json => output::json(&as_json(&display_path, dry_run.as_ref())),
+        Format::Json => {
+            let mut json = as_json(&display_path, dry_run.as_ref());
+            json["warnings"] = json!(warnings);
+            output::json(&json)
+        }
         Format::Table => {
             output::line(&format!("{display_path} is valid"));
             print(dry_run.as_ref());
+            warnings.iter().for_each(|warning| output::line(&format!("warning: {warning}")));
             Ok(())
         }
     }

@@ -39,6 +39,7 @@ pub(super) fn problems(config: &Config) -> Vec<(String, String)> {
     listen(&config.listen, config.is_gateway(), &mut findings);
     paths(config, &mut findings);
     directories(config, &mut findings);
+    super::security::validate(config, &mut findings);
 
     let storage = &config.storage;
     findings.number("storage.max-entries-per-ledger", storage.max_entries_per_ledger, 1..=u64::MAX);
@@ -234,7 +235,9 @@ pub(crate) fn log_filter(text: &str) -> Result<EnvFilter, String> {
 fn listen(listen: &Listen, is_gateway: bool, findings: &mut Findings) {
     let addresses = [
         ("listen.pulsar", &listen.pulsar),
+        ("listen.pulsar-tls", &listen.pulsar_tls),
         ("listen.admin", &listen.admin),
+        ("listen.admin-tls", &listen.admin_tls),
         ("listen.rocketmq-name-server", &listen.rocketmq_name_server),
         ("listen.rocketmq-broker", &listen.rocketmq_broker),
         ("listen.rocketmq-filter-server", &listen.rocketmq_filter_server),
@@ -251,8 +254,10 @@ fn listen(listen: &Listen, is_gateway: bool, findings: &mut Findings) {
         || "is empty, expected host:port because gateway.rocketmq-name-servers is set".to_owned(),
     );
     let enabled = addresses.into_iter().filter(|(key, address)| {
-        // Empty RocketMQ addresses disable those listeners.
-        !(key.starts_with("listen.rocketmq") && address.is_empty())
+        // An empty address disables its listener, but Pulsar and the admin API need one of their two.
+        !address.is_empty()
+            || *key == "listen.pulsar" && listen.pulsar_tls.is_empty()
+            || *key == "listen.admin" && listen.admin_tls.is_empty()
     });
     for (key, address) in enabled {
         findings.require(key, host_and_port(address).is_some(), || {
@@ -331,7 +336,7 @@ fn conflicts((host_a, port): (&str, u16), (host_b, other_port): (&str, u16)) -> 
 }
 
 /// Returns whether `text` is `host`, `host:port`, or an IPv6 address with or without brackets.
-fn is_host(text: &str) -> bool {
+pub(super) fn is_host(text: &str) -> bool {
     let bracketed = |host: &str| {
         let inside = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         inside.is_some_and(|inside| inside.parse::<Ipv6Addr>().is_ok())
@@ -539,14 +544,14 @@ fn bindings(config: &Config, findings: &mut Findings) {
 }
 
 #[derive(Default)]
-struct Findings(Vec<(String, String)>);
+pub(super) struct Findings(Vec<(String, String)>);
 
 impl Findings {
-    fn add(&mut self, key: &str, reason: String) {
+    pub(super) fn add(&mut self, key: &str, reason: String) {
         self.0.push((key.to_owned(), reason));
     }
 
-    fn require(&mut self, key: &str, condition: bool, reason: impl FnOnce() -> String) {
+    pub(super) fn require(&mut self, key: &str, condition: bool, reason: impl FnOnce() -> String) {
         if !condition {
             self.add(key, reason());
         }
@@ -566,15 +571,15 @@ impl Findings {
         }
     }
 
-    fn number(&mut self, key: &str, value: u64, range: RangeInclusive<u64>) {
+    pub(super) fn number(&mut self, key: &str, value: u64, range: RangeInclusive<u64>) {
         self.within(key, &value, &range, ToString::to_string);
     }
 
-    fn count(&mut self, key: &str, value: usize, range: RangeInclusive<u64>) {
+    pub(super) fn count(&mut self, key: &str, value: usize, range: RangeInclusive<u64>) {
         self.number(key, value as u64, range);
     }
 
-    fn size(&mut self, key: &str, value: ByteSize, range: RangeInclusive<ByteSize>) {
+    pub(super) fn size(&mut self, key: &str, value: ByteSize, range: RangeInclusive<ByteSize>) {
         self.within(key, &value, &range, ToString::to_string);
     }
 

@@ -5,16 +5,20 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use weir_admin::token::Token;
+use weir_auth::admin_token::Token;
 use weir_registry::{ExtensionInfo, RejectedFile};
+
+use super::endpoint::Endpoint;
 
 /// Maximum number of extensions listed.
 const MAX_LISTED: usize = 8;
 
 /// Contents of the startup banner.
 pub(super) struct BannerInfo<'a> {
-    pub(super) pulsar: SocketAddr,
-    pub(super) admin: SocketAddr,
+    pub(super) pulsar: Endpoint,
+    pub(super) admin: Endpoint,
+    /// Whether Pulsar and admin clients must authenticate.
+    pub(super) authenticates: bool,
     /// Address of the RocketMQ name server, if enabled.
     pub(super) rocketmq: Option<SocketAddr>,
     /// The Pulsar cluster behind the gateway, or empty.
@@ -32,8 +36,16 @@ pub(super) fn render(info: &BannerInfo<'_>) -> String {
         writeln!(text, "{}", weir_text::escape(&line.to_string())).expect("writing to a string cannot fail");
     };
     line(format_args!("weir {}", env!("CARGO_PKG_VERSION")));
-    line(format_args!("pulsar   pulsar://{}", info.pulsar));
-    line(format_args!("admin    http://{}", info.admin));
+    for (name, scheme, address) in [
+        ("pulsar", "pulsar", info.pulsar.plain),
+        ("admin", "http", info.admin.plain),
+        ("pulsar", "pulsar+ssl", info.pulsar.tls),
+        ("admin", "https", info.admin.tls),
+    ] {
+        if let Some(address) = address {
+            line(format_args!("{name:8} {scheme}://{address}"));
+        }
+    }
     if let Some(name_server) = info.rocketmq {
         line(format_args!("rocketmq {name_server}"));
     }
@@ -42,7 +54,9 @@ pub(super) fn render(info: &BannerInfo<'_>) -> String {
     }
     line(format_args!("data     {}", info.data.display()));
     line(format_args!("plugins  {}", info.plugins.display()));
-    if let Some(token) = info.token {
+    if info.authenticates {
+        line(format_args!("auth     clients need a token (--token, WEIR_TOKEN) or a certificate"));
+    } else if let Some(token) = info.token {
         match &token.generated_file {
             Some(file) => {
                 line(format_args!(
@@ -90,14 +104,14 @@ fn commands(info: &BannerInfo<'_>) -> [String; 3] {
         true => SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), address.port()),
         false => address,
     };
-    let mut url = String::new();
-    if info.admin.port() != 8080 || !info.admin.ip().is_loopback() {
-        url = format!(" --url http://{}", reachable(info.admin));
-    }
-    let mut service = String::new();
-    if info.pulsar.port() != 6650 || !info.pulsar.ip().is_loopback() {
-        service = format!(" --service-url pulsar://{}", reachable(info.pulsar));
-    }
+    let option = |name: &str, endpoint: Endpoint, [plain, tls]: [&str; 2], default_port| match endpoint.plain
+    {
+        Some(address) if address.port() == default_port && address.ip().is_loopback() => String::new(),
+        Some(address) => format!(" --{name} {plain}://{}", reachable(address)),
+        None => format!(" --{name} {tls}://{}", reachable(endpoint.first())),
+    };
+    let url = option("url", info.admin, ["http", "https"], 8080);
+    let service = option("service-url", info.pulsar, ["pulsar", "pulsar+ssl"], 6650);
     [
         format!("weir extension list{url}"),
         format!(
@@ -117,8 +131,9 @@ mod tests {
 
     fn info<'a>(pulsar: &str, admin: &str, token: Option<&'a Token>) -> BannerInfo<'a> {
         BannerInfo {
-            pulsar: pulsar.parse().unwrap(),
-            admin: admin.parse().unwrap(),
+            pulsar: Endpoint { plain: pulsar.parse().ok(), tls: None },
+            admin: Endpoint { plain: admin.parse().ok(), tls: None },
+            authenticates: false,
             rocketmq: Some("127.0.0.1:9876".parse().unwrap()),
             cluster: "",
             data: "/d".into(),

@@ -6,7 +6,8 @@ use std::thread::available_parallelism;
 
 use anyhow::{Context, anyhow};
 use tracing::info;
-use weir_admin::token::{self, Token};
+use weir_auth::AuditLog;
+use weir_auth::admin_token::{self, Token};
 use weir_broker::queues::{QueueOptions, Queues};
 use weir_broker::{Broker, BrokerOptions, Retention, TopicRule};
 use weir_filter::{Binding, Bindings, Shadows, Workers, usage_in};
@@ -19,6 +20,7 @@ use weir_types::Kind;
 use weir_wire::pulsar::FRAME_PADDING;
 
 use super::offload;
+use super::security::{AUDIT_DIR, Security, open_audit_log};
 use super::shared_state;
 use super::startup_dirs::StartupDir;
 use super::validate_classes::{ClassReport, Coverage};
@@ -26,7 +28,8 @@ use crate::config::{self, Config, EXTENSIONS_DIR, builtins, extensions_dir, regi
 
 /// Entries that weir creates in the data directory. The store comes last because it holds the lock against
 /// other instances.
-const DATA_DIR_ENTRIES: [&str; 4] = [token::FILE_NAME, EXTENSIONS_DIR, shared_state::STATE_DIR, STORE_DIR];
+const DATA_DIR_ENTRIES: [&str; 5] =
+    [admin_token::FILE_NAME, AUDIT_DIR, EXTENSIONS_DIR, shared_state::STATE_DIR, STORE_DIR];
 const STORE_DIR: &str = "store";
 
 /// The components of a running server, from the store up to the services that the listeners use.
@@ -38,6 +41,8 @@ pub(super) struct Server {
     pub(super) listing: Arc<Listing>,
     pub(super) bindings: Arc<Bindings>,
     pub(super) shared_state: Option<SharedState>,
+    pub(super) security: Security,
+    pub(super) audit: AuditLog,
     /// Plugin directory watcher, stopped on drop.
     _watcher: Watcher,
 }
@@ -48,6 +53,7 @@ impl Server {
     pub(super) fn open(
         config: &Config,
         origins: &config::KeyOrigins,
+        security: Security,
         loopback: bool,
         data: &mut StartupDir,
         gate: &weir_admin::StartupGate,
@@ -58,10 +64,14 @@ impl Server {
             .with_context(|| format!("cannot create plugins.directory {}", dir.display()))?;
         gate.step("opening the store (storage.data)");
         let store = open_store(config)?;
-        let opened = Self::open_with_store(&store, config, origins, gate, was_missing).and_then(|server| {
-            let token = Token::obtain(config.listen.token_source(), &config.storage.data, loopback)?;
-            Ok((server, token))
-        });
+        let opened =
+            Self::open_with_store(&store, config, origins, security, gate, was_missing).and_then(|server| {
+                let token = Token::obtain(config.listen.token_source(), &config.storage.data, loopback)?;
+                if let Some(token) = &token {
+                    server.security.authenticator.set_admin_token(token.clone());
+                }
+                Ok((server, token))
+            });
         match opened {
             Ok(opened) => {
                 plugins.keep();
@@ -80,9 +90,11 @@ impl Server {
         store: &Store,
         config: &Config,
         origins: &config::KeyOrigins,
+        security: Security,
         gate: &weir_admin::StartupGate,
         was_missing: bool,
     ) -> anyhow::Result<Self> {
+        let audit = open_audit_log(config)?;
         gate.step("loading registered extensions");
         let extensions = Registry::open(registry_options(config, extensions_dir(config)), builtins())
             .context("cannot read the registered extensions")?;
@@ -184,7 +196,18 @@ impl Server {
         let queues = Queues::open(store, queues).context("cannot read the queues of RocketMQ topics")?;
         opened.store(true, Ordering::Release);
         info!(directory = %config.storage.data.display(), topics = broker.metrics().topics, "store opened");
-        Ok(Self { broker, queues, workers, extensions, listing, bindings, shared_state, _watcher: watcher })
+        Ok(Self {
+            broker,
+            queues,
+            workers,
+            extensions,
+            listing,
+            bindings,
+            shared_state,
+            security,
+            audit,
+            _watcher: watcher,
+        })
     }
 }
 

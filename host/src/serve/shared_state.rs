@@ -25,19 +25,28 @@ pub(super) fn start(
     bindings: &Arc<Bindings>,
     stored: Vec<Binding>,
 ) -> anyhow::Result<Option<SharedState>> {
-    if config.gateway.state.is_empty() {
-        return Ok(None);
-    }
-    let address = config.gateway.state.parse()?;
-    let bucket =
-        Bucket::open(&address, &variables(&address, &config.state_store())?).context("gateway.state")?;
+    let Some(bucket) = bucket(config)? else { return Ok(None) };
     let directory = config.storage.data.join(STATE_DIR);
     let options =
         weir_state::Options { bucket, directory, bindings: Arc::clone(bindings), unshared_bindings: stored };
     let state = SharedState::start(options).context("cannot keep the shared state in storage.data")?;
     let instance = state.instance();
-    info!(state = %address, instance = instance.name, generation = instance.generation, "sharing is enabled");
+    info!(
+        state = config.gateway.state,
+        instance = instance.name,
+        generation = instance.generation,
+        "sharing is enabled"
+    );
     Ok(Some(state))
+}
+
+/// Returns the store of `gateway.state`, if it is set, without contacting it.
+pub(super) fn bucket(config: &Config) -> anyhow::Result<Option<Bucket>> {
+    if config.gateway.state.is_empty() {
+        return Ok(None);
+    }
+    let address = config.gateway.state.parse()?;
+    Ok(Some(Bucket::open(&address, &variables(&address, &config.state_store())?).context("gateway.state")?))
 }
 
 /// Runs a listener once the state has been loaded, because it would deliver unfiltered without the bindings. Clients

@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::NamespaceName;
+
 /// The name of an extension: letters, digits and `._-$`, at most [`ClassName::MAX_BYTES`] long.
+///
+/// A class that a tenant owns is named `CLASS@TENANT`, so that tenants cannot collide with each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct ClassName(Arc<str>);
@@ -26,12 +30,29 @@ impl ClassName {
                 text.len()
             ));
         }
-        match text.chars().find(|c| !is_allowed(*c)) {
+        let (base, tenant) = text.split_once('@').map_or((text, None), |(base, tenant)| (base, Some(tenant)));
+        let is_tenant = |name: &str| !name.contains('/') && NamespaceName::new(&format!("{name}/n")).is_ok();
+        if base.is_empty() || !tenant.is_none_or(is_tenant) {
+            return Err(format!(
+                "class name {text:?} is invalid; expected CLASS, or CLASS@TENANT for a tenant's class"
+            ));
+        }
+        match base.chars().find(|c| !is_allowed(*c)) {
             Some(bad) => Err(format!(
                 "class name {text:?} contains {bad:?}; only letters, digits and ._-$ are allowed"
             )),
             None => Ok(Self(text.into())),
         }
+    }
+
+    /// Returns the tenant that owns the class, or `None` if it is installed for everyone.
+    pub fn tenant(&self) -> Option<&str> {
+        Some(self.0.split_once('@')?.1)
+    }
+
+    /// Returns the name without its tenant. This is the name that the artifact declares.
+    pub fn base(&self) -> &str {
+        self.0.split_once('@').map_or(&self.0, |(base, _)| base)
     }
 
     /// Returns the name as a string.

@@ -8,6 +8,7 @@
 //! 3. [`message`]: the columnar view of a batch, and the fields that a filter can read.
 //! 4. The two traits: [`filter`] and [`lister`].
 
+pub mod access;
 mod class;
 pub mod clock;
 mod cpu_yield;

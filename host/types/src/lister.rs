@@ -32,6 +32,9 @@ pub struct ListRequest {
     pub mode: Mode,
     /// The client's properties, sorted by key. May be empty.
     pub properties: BTreeMap<String, String>,
+    /// The client's authenticated role, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role: Option<std::sync::Arc<str>>,
 }
 
 /// Answers listing requests. An instance belongs to one worker of the lister pool.

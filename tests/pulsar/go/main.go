@@ -102,9 +102,21 @@ var verbs = map[string]func(request) (string, error){
 	"close": shut,
 }
 
+// clientOptions returns the options for the URL in the arguments and the login in the environment.
+func clientOptions() pulsar.ClientOptions {
+	options := pulsar.ClientOptions{URL: os.Args[1], Logger: log.DefaultNopLogger()}
+	options.TLSTrustCertsFilePath, options.TLSValidateHostname = os.Getenv("LOGIN_CA_FILE"), true
+	if token := os.Getenv("LOGIN_TOKEN_FILE"); token != "" {
+		options.Authentication = pulsar.NewAuthenticationTokenFromFile(token)
+	} else if certificate := os.Getenv("LOGIN_CERT_FILE"); certificate != "" {
+		options.Authentication = pulsar.NewAuthenticationTLS(certificate, os.Getenv("LOGIN_KEY_FILE"))
+	}
+	return options
+}
+
 func main() {
 	var err error
-	client, err = pulsar.NewClient(pulsar.ClientOptions{URL: os.Args[1], Logger: log.DefaultNopLogger()})
+	client, err = pulsar.NewClient(clientOptions())
 	if err != nil {
 		panic(err)
 	}

@@ -13,6 +13,8 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import org.apache.pulsar.client.api.AuthenticationFactory;
+import org.apache.pulsar.client.api.ClientBuilder;
 import org.apache.pulsar.client.api.CompressionType;
 import org.apache.pulsar.client.api.Consumer;
 import org.apache.pulsar.client.api.ConsumerBuilder;
@@ -60,7 +62,7 @@ public class Client {
 
     public static void main(String[] arguments) throws Exception {
         url = arguments[0];
-        client = PulsarClient.builder().serviceUrl(url).build();
+        client = builder().build();
         BufferedReader lines = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = lines.readLine(); line != null; line = lines.readLine()) {
             String answer;
@@ -184,10 +186,27 @@ public class Client {
         }
     }
 
+    /** A builder with the login in the environment. */
+    static ClientBuilder builder() throws Exception {
+        ClientBuilder builder = PulsarClient.builder().serviceUrl(url);
+        String authority = System.getenv("LOGIN_CA_FILE");
+        String token = System.getenv("LOGIN_TOKEN_FILE");
+        String certificate = System.getenv("LOGIN_CERT_FILE");
+        if (authority != null) {
+            builder.tlsTrustCertsFilePath(authority).enableTlsHostnameVerification(true);
+        }
+        if (token != null) {
+            builder.authentication("org.apache.pulsar.client.impl.auth.AuthenticationToken", "file://" + token);
+        } else if (certificate != null) {
+            builder.authentication(AuthenticationFactory.TLS(certificate, System.getenv("LOGIN_KEY_FILE")));
+        }
+        return builder;
+    }
+
     /** A separate client, because one with transactions enabled fails to start if the server has none. */
     static PulsarClient transactionalClient() throws Exception {
         if (transactionalClient == null) {
-            transactionalClient = PulsarClient.builder().serviceUrl(url).enableTransaction(true).build();
+            transactionalClient = builder().enableTransaction(true).build();
         }
         return transactionalClient;
     }

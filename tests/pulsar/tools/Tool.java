@@ -23,6 +23,21 @@ public class Tool extends PulsarAdminTool {
         System.setErr(System.out);
         Properties properties = new Properties();
         properties.setProperty("webServiceUrl", arguments[0]);
+        String authority = System.getenv("LOGIN_CA_FILE");
+        String token = System.getenv("LOGIN_TOKEN_FILE");
+        String certificate = System.getenv("LOGIN_CERT_FILE");
+        if (authority != null) {
+            properties.setProperty("tlsTrustCertsFilePath", authority);
+            properties.setProperty("tlsEnableHostnameVerification", "true");
+        }
+        if (token != null) {
+            properties.setProperty("authPlugin", "org.apache.pulsar.client.impl.auth.AuthenticationToken");
+            properties.setProperty("authParams", "file://" + token);
+        } else if (certificate != null) {
+            properties.setProperty("authPlugin", "org.apache.pulsar.client.impl.auth.AuthenticationTls");
+            properties.setProperty(
+                    "authParams", "tlsCertFile:" + certificate + ",tlsKeyFile:" + System.getenv("LOGIN_KEY_FILE"));
+        }
         Tool tool = new Tool(properties);
         BufferedReader lines = new BufferedReader(new InputStreamReader(System.in, UTF_8));
         for (String line = lines.readLine(); line != null; line = lines.readLine()) {

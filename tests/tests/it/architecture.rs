@@ -13,7 +13,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("object_store", &["weir-store"]),
     ("prost", &["weir-wire"]),
     ("axum", &["weir-admin"]),
-    ("reqwest", &["weir-client", "weir-pulsar", "weir-store"]),
+    ("reqwest", &["weir-auth", "weir-client", "weir-oci", "weir-pulsar", "weir-store"]),
 ];
 
 /// Crates that are synchronous, so that a caller can run them on any thread.

@@ -3,7 +3,6 @@
 //! The tests share one cluster. Each has its own gateway and namespace, and reads backlogs from the cluster.
 
 mod credentials;
-mod driver;
 mod filtering;
 mod lifecycle;
 mod reading;
@@ -20,7 +19,7 @@ use weir_tests::pulsar_cluster::PulsarCluster;
 use weir_tests::stock::Client;
 use weir_tests::weir::Weir;
 
-use driver::Driver;
+use crate::driver::Driver;
 
 /// Receives masked batches.
 const JAVA: Client = Client::Java("4.2.4");

@@ -64,7 +64,11 @@ impl ConsumerState {
             batches: options.partial_batches,
             never_acks_masked: options.never_acks_masked,
             last_flow: None,
-            identity: Arc::new(ConsumerIdentity { name: options.consumer_name, metadata: options.metadata }),
+            identity: Arc::new(ConsumerIdentity {
+                name: options.consumer_name,
+                metadata: options.metadata,
+                role: None,
+            }),
             epoch: options.consumer_epoch,
             connected_at: SystemTime::now(),
             accepts_any_schema: options.accepts_any_schema,

@@ -314,8 +314,12 @@ async fn topic_added_during_merge_to_empty_segment_is_listed() {
     entry.version.store(3, Ordering::Release);
     let extensions = weir_registry::Registry::with_builtins(vec![crate::property_equality()]);
     let listing = crate::Listing::new(extensions, Arc::new(index), crate::Config::default());
-    let request =
-        weir_types::ListRequest { namespace: namespace(), mode: Mode::All, properties: BTreeMap::new() };
+    let request = weir_types::ListRequest {
+        namespace: namespace(),
+        mode: Mode::All,
+        properties: BTreeMap::new(),
+        role: None,
+    };
     let answer = listing.list(crate::Query { request, pattern: None, hash: None }).await.unwrap();
     assert_eq!(answer.topics, ["persistent://public/default/b"]);
 }

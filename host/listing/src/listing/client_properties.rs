@@ -29,6 +29,8 @@ pub struct Client {
     pub peer: String,
     /// The version string that the client reports.
     pub version: String,
+    /// The authenticated role, if any.
+    pub role: Option<std::sync::Arc<str>>,
 }
 
 impl Client {
@@ -252,7 +254,10 @@ impl ClientRegistry {
         // As with a listing by name, rules do not apply.
         let properties =
             if name.is_some() { sent } else { self.effective_properties(rules, client, &namespace, sent) };
-        Ok(WatchRequest { request: ListRequest { namespace, mode: Mode::Persistent, properties }, pattern })
+        Ok(WatchRequest {
+            request: ListRequest { namespace, mode: Mode::Persistent, properties, role: client.role.clone() },
+            pattern,
+        })
     }
 
     /// Returns the properties that the client sent when listing this namespace and pattern, on this

@@ -73,7 +73,7 @@ fn listing_with(
 fn query(mode: Mode, pairs: &[(&str, &str)]) -> Query {
     let namespace = NamespaceName::new("public/default").unwrap();
     Query {
-        request: ListRequest { namespace, mode, properties: properties(pairs) },
+        request: ListRequest { namespace, mode, properties: properties(pairs), role: None },
         pattern: None,
         hash: None,
     }

@@ -78,8 +78,8 @@ impl Connection<'_> {
         });
         match name {
             Ok(()) => {
-                let address = self.service.advertised.address(self.local);
-                response.broker_service_url = Some(format!("pulsar://{address}"));
+                response.broker_service_url = self.service.urls.plain_url(self.local);
+                response.broker_service_url_tls = self.service.urls.tls_url(self.local);
                 response.response = Some(LookupType::Connect as i32);
                 response.authoritative = Some(true);
                 response.proxy_through_service_url = Some(false);

@@ -24,10 +24,11 @@ impl Connection<'_> {
         request: CommandGetTopicsOfNamespace,
     ) -> Result<(), ConnectionError> {
         let (request_id, has_pattern) = (request.request_id, request.topics_pattern.is_some());
-        let query = match query(request) {
+        let mut query = match query(request) {
             Ok(query) => query,
             Err(rejection) => return self.reject(request_id, rejection).await,
         };
+        query.request.role.clone_from(&self.client.role);
         let permit = self.admit_large_request().await;
         let prepared = self.service.listing.prepare_for(&self.client, query);
         let prepared = AbortOnDropHandle::new(tokio::spawn(prepared));
@@ -63,6 +64,7 @@ pub(crate) async fn finish(
     Ok(result)
 }
 
+/// Converts a request. The caller adds the role.
 pub(crate) fn query(request: CommandGetTopicsOfNamespace) -> Result<Query, RequestError> {
     let number = request.mode.unwrap_or_default();
     let mode = match TopicsMode::try_from(number) {
@@ -73,7 +75,12 @@ pub(crate) fn query(request: CommandGetTopicsOfNamespace) -> Result<Query, Reque
     };
     let namespace = NamespaceName::new(&request.namespace)?;
     Ok(Query {
-        request: ListRequest { namespace, mode, properties: frames::properties(request.properties) },
+        request: ListRequest {
+            namespace,
+            mode,
+            properties: frames::properties(request.properties),
+            role: None,
+        },
         pattern: request.topics_pattern,
         hash: plausible_hash(request.topics_hash),
     })

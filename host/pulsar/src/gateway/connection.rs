@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 use weir_listing::Client;
 use weir_net::memory::SMALL_BUFFER_BYTES;
+use weir_net::{Incoming, Socket};
 use weir_state::SharedState;
 use weir_wire::pulsar::command::{Command, CommandConnect, CommandError, CommandPing};
 use weir_wire::pulsar::{Frame, Limits, NO_REQUEST};
@@ -35,11 +36,12 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Serves a connection until it ends.
 pub(super) async fn run(
-    mut socket: TcpStream,
+    incoming: Incoming,
     peer: SocketAddr,
     gateway: Arc<Gateway>,
     stop: CancellationToken,
 ) {
+    let Some((mut socket, _local)) = incoming.establish().await else { return };
     match serve(&mut socket, peer, &gateway, &stop).await {
         Ok(()) => debug!("closed"),
         Err(ConnectionError::Violation(reason)) => {
@@ -51,12 +53,11 @@ pub(super) async fn run(
 }
 
 async fn serve(
-    socket: &mut TcpStream,
+    socket: &mut Socket,
     peer: SocketAddr,
     gateway: &Arc<Gateway>,
     stop: &CancellationToken,
 ) -> Result<(), ConnectionError> {
-    socket.set_nodelay(true)?;
     let mut from_client = Inbound::new(HANDSHAKE_LIMITS);
     let handshake = timeout(gateway.limits.handshake_timeout, read_connect(socket, &mut from_client));
     let Some(connect) = stop.run_until_cancelled(handshake).await else { return Ok(()) };
@@ -77,6 +78,7 @@ async fn serve(
         }
     };
     let client = Client {
+        role: None,
         connection: crate::connection::next_id(),
         peer: peer.ip().to_string(),
         version: connect.client_version.chars().take(100).collect(),
@@ -91,7 +93,7 @@ async fn serve(
 
 /// Returns the client's CONNECT, or `None` if it disconnects first, as a health check does.
 async fn read_connect(
-    socket: &mut TcpStream,
+    socket: &mut Socket,
     inbound: &mut Inbound,
 ) -> Result<Option<CommandConnect>, ConnectionError> {
     while inbound.read(socket).await? {
@@ -124,14 +126,15 @@ async fn connect_to_broker(
 /// Relays frames until a peer disconnects. After `stop`, no further requests are read, and the connection ends
 /// once the broker has answered all sends.
 async fn pump(
-    client: &mut TcpStream,
+    client: &mut Socket,
     broker: &mut TcpStream,
     mut from_client: Inbound,
     relay: &mut Relay,
     gateway: &Gateway,
     stop: &CancellationToken,
 ) -> Result<(), ConnectionError> {
-    let ((mut client_in, mut client_out), (mut broker_in, mut broker_out)) = (client.split(), broker.split());
+    let ((mut client_in, mut client_out), (mut broker_in, mut broker_out)) =
+        (tokio::io::split(client), broker.split());
     let (mut from_broker, limits) = (Inbound::new(BROKER_LIMITS), &gateway.limits);
     let mut keep_alive = tokio::time::interval_at(Instant::now() + limits.keep_alive, limits.keep_alive);
     keep_alive.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -213,7 +216,10 @@ fn reserve<'g>(
 
 /// Writes the remaining frames and closes the connection in an orderly way. Closing with unread input would
 /// reset it, and the peer could lose those frames.
-async fn close(socket: &mut TcpStream, outbound: &mut Outbound) {
+async fn close(
+    socket: &mut (impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin),
+    outbound: &mut Outbound,
+) {
     let close = async {
         outbound.flush(socket).await?;
         socket.shutdown().await?;

@@ -151,6 +151,7 @@ impl Filtered {
             gateway.subscriptions.get_or_create(&consumer.topic, &request.subscription, &gateway.broker);
         subscription.consumers.lock().insert(consumer.serial, ConsumerStatus::default());
         let identity = ConsumerIdentity {
+            role: None,
             name: request.consumer_name().to_owned(),
             metadata: properties(request.metadata.clone()),
         };

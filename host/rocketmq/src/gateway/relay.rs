@@ -16,13 +16,13 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 use weir_filter::group_filters::GroupError;
+use weir_net::Incoming;
 use weir_net::outbox::{Closed, OutboundFrame, Outbox, outbox};
 use weir_types::ClassName;
 use weir_wire::rocketmq::body::Heartbeat;
@@ -90,16 +90,13 @@ struct Relay {
 
 /// Serves a client until its connection or the upstream connection ends.
 pub(super) async fn run(
-    socket: TcpStream,
+    incoming: Incoming,
     peer: SocketAddr,
     target: Target,
     gateway: Arc<Gateway>,
     stop: CancellationToken,
 ) {
-    let local = match socket.set_nodelay(true).and_then(|()| socket.local_addr()) {
-        Ok(local) => local,
-        Err(error) => return debug!(%error, "the connection closed before it could be served"),
-    };
+    let Some((socket, local)) = incoming.establish().await else { return };
     let limits = &gateway.options.limits;
     let (reader, writer_half) = socket.into_split();
     let decoder = Decoder { max_frame: limits.frame, ..Decoder::default() };

@@ -114,7 +114,7 @@ impl Upstream {
         let socket = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.map_err(timed_out)??;
         socket.set_nodelay(true)?;
         let local = socket.local_addr()?;
-        let (reader, writer_half) = socket.into_split();
+        let (reader, writer_half) = weir_net::Socket::from(socket).into_split();
         let (outbox, writer) = outbox(limits.pending_output, limits.idle_timeout);
         let writer = writer.with_stall_detection(memory.clone());
         let closed = CancellationToken::new();

@@ -9,14 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 use weir_net::outbox::outbox;
+use weir_net::{Incoming, ReadHalf};
 use weir_wire::rocketmq::frame::DecodeError;
 use weir_wire::rocketmq::{Decoder, Frame, RequestCode};
 
@@ -38,16 +37,12 @@ const STOP_GRACE: Duration = Duration::from_millis(250);
 
 /// Serves a connection until it ends.
 pub(super) async fn run(
-    socket: TcpStream,
+    incoming: Incoming,
     remote: SocketAddr,
     service: &Arc<Service>,
     stop: CancellationToken,
 ) {
-    // Responses are small and latency-sensitive, so disable Nagle's algorithm.
-    let local = match socket.set_nodelay(true).and_then(|()| socket.local_addr()) {
-        Ok(local) => local,
-        Err(error) => return debug!(%error, "the connection closed before it could be served"),
-    };
+    let Some((socket, local)) = incoming.establish().await else { return };
     let limits = &service.options.limits;
     let idle = limits.keep_alive.saturating_mul(IDLE_KEEP_ALIVES);
     let (reader, writer_half) = socket.into_split();
@@ -99,7 +94,7 @@ pub(super) async fn run(
 impl Peer {
     async fn read(
         self: &Arc<Self>,
-        socket: OwnedReadHalf,
+        socket: ReadHalf,
         idle: Duration,
         requests: &TaskTracker,
     ) -> Result<(), ReadError> {

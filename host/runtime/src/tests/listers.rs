@@ -62,7 +62,7 @@ fn list(
     let properties: BTreeMap<String, String> =
         properties.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
     let namespace = NamespaceName::new("a/b").unwrap();
-    let set = lister.answer(&ListRequest { namespace, mode: Mode::All, properties }, &topics)?;
+    let set = lister.answer(&ListRequest { namespace, mode: Mode::All, properties, role: None }, &topics)?;
     let letters: String = topics.names(&set, 0, 10).iter().filter_map(|name| name.chars().last()).collect();
     Ok(set.names.iter().fold(letters, |all, name| format!("{all} {name}")))
 }

@@ -46,11 +46,16 @@ impl Bucket {
     /// Fails if the variables are invalid or incomplete.
     pub fn open(address: &OffloadAddress, variables: &[(String, String)]) -> Result<Self, AddressError> {
         if let AddressKind::Directory(path) = &address.kind {
-            return Ok(Self(Backend::Directory(Directory(path.clone()))));
+            return Ok(Self::directory(path.clone()));
         }
         let cloud = CloudBucket::open(address, variables);
         let cloud = cloud.map_err(|reason| AddressError { to: address.to_string(), reason })?;
         Ok(Self(Backend::Cloud(Box::new(cloud))))
+    }
+
+    /// Uses an existing directory.
+    pub fn directory(path: PathBuf) -> Self {
+        Self(Backend::Directory(Directory(path)))
     }
 
     /// Returns whether this is a cloud store, where a listing costs much more than a read.

@@ -1,7 +1,7 @@
 use super::*;
 
 fn client(connection: u64, version: &str) -> Client {
-    Client { connection, peer: "10.0.0.1".to_owned(), version: version.to_owned() }
+    Client { connection, peer: "10.0.0.1".to_owned(), version: version.to_owned(), role: None }
 }
 
 fn namespace() -> NamespaceName {
@@ -13,8 +13,12 @@ fn properties(pairs: &[(&str, &str)]) -> Properties {
 }
 
 fn query(pattern: &str, pairs: &[(&str, &str)]) -> Query {
-    let request =
-        ListRequest { namespace: namespace(), mode: Mode::Persistent, properties: properties(pairs) };
+    let request = ListRequest {
+        namespace: namespace(),
+        mode: Mode::Persistent,
+        properties: properties(pairs),
+        role: None,
+    };
     Query { request, pattern: Some(pattern.to_owned()), hash: None }
 }
 

@@ -3,7 +3,12 @@
 use super::*;
 
 fn java() -> Client {
-    Client { connection: 1, peer: "10.0.0.1".to_owned(), version: "Pulsar-Java-v4.2.4".to_owned() }
+    Client {
+        connection: 1,
+        peer: "10.0.0.1".to_owned(),
+        version: "Pulsar-Java-v4.2.4".to_owned(),
+        role: None,
+    }
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ fn index(groups: &[&[&str]]) -> Arc<Index> {
 }
 
 fn client() -> Client {
-    Client { connection: 1, peer: "host".to_owned(), version: "Pulsar-CPP".to_owned() }
+    Client { connection: 1, peer: "host".to_owned(), version: "Pulsar-CPP".to_owned(), role: None }
 }
 
 async fn list_in(listing: &Listing, index: &Arc<Index>, query: Query) -> Vec<String> {

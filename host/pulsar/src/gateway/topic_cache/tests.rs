@@ -22,7 +22,7 @@ fn namespace() -> NamespaceName {
 }
 
 fn request_to(cache: &TopicCache, port: u16, mode: Mode) -> NamesRequest {
-    let request = ListRequest { namespace: namespace(), mode, properties: BTreeMap::new() };
+    let request = ListRequest { namespace: namespace(), mode, properties: BTreeMap::new(), role: None };
     cache.request(&request, ([127, 0, 0, 1], port).into())
 }
 

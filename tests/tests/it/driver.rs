@@ -1,5 +1,6 @@
 //! A stock client whose failures fail the test. [`weir_tests::stock`] documents the commands and options.
 
+use weir_tests::security::Login;
 use weir_tests::stock::{Client, Fields, Session};
 use weir_tests::wait::TEST_TIMEOUT;
 
@@ -14,8 +15,12 @@ pub(super) struct Driver {
 
 impl Driver {
     pub(super) fn start(client: Client, service_url: &str) -> Option<Self> {
+        Self::start_as(client, service_url, &Login::default())
+    }
+
+    pub(super) fn start_as(client: Client, service_url: &str, login: &Login) -> Option<Self> {
         let name = client.title().chars().filter(char::is_ascii_alphanumeric).collect();
-        Some(Self { session: client.start(service_url)?, name })
+        Some(Self { session: client.start_as(service_url, login)?, name })
     }
 
     #[track_caller]

@@ -1,0 +1,65 @@
+//! Reads an uploaded artifact and its headers.
+
+use axum::body::{Body, to_bytes};
+use axum::http::{HeaderMap, StatusCode, header};
+use tokio::sync::SemaphorePermit;
+use weir_registry::Source;
+use weir_types::ClassName;
+
+use super::Admin;
+use super::errors::{ApiError, ApiResult};
+use super::upload_config::UploadConfig;
+
+/// Reads an artifact and the metadata in its headers. Hold the upload permit while the artifact is in memory.
+///
+/// An oversized body is rejected by its declared length before it is buffered. Any bytes that the client
+/// still sends are discarded so that it receives the error (see `drain_body.rs`).
+pub(super) async fn read_artifact<'a>(
+    admin: &'a Admin,
+    class: ClassName,
+    force: bool,
+    from: String,
+    headers: &HeaderMap,
+    body: Body,
+) -> ApiResult<(Source, SemaphorePermit<'a>)> {
+    let limit = admin.options.max_artifact_size;
+    let declared_len =
+        header_text(headers, header::CONTENT_LENGTH.as_str())?.and_then(|length| length.parse::<u64>().ok());
+    let upload_config = UploadConfig::from_headers(headers, admin.options.limits.admin_body.0)?;
+    let artifact = declared_len.map(|declared_len| declared_len.saturating_sub(upload_config.prefix_len()));
+    if let Some(declared_len) = artifact.filter(|declared_len| *declared_len > limit.0) {
+        return Err(ApiError::too_large("the artifact", declared_len, limit.0, "plugins.max-artifact-size"));
+    }
+    let crc32 = match header_text(headers, "x-weir-crc32")? {
+        None => None,
+        Some(hex) => Some(u32::from_str_radix(hex, 16).map_err(|error| {
+            ApiError::bad_request(format!("X-Weir-Crc32 is {hex:?}, expected up to 8 hex digits: {error}"))
+        })?),
+    };
+    let sha256 = header_text(headers, "x-weir-sha256")?.map(str::to_ascii_lowercase);
+    let permit = admin.permits.uploads.acquire().await.map_err(|_never_closed| ApiError::unavailable())?;
+    let max_body_len =
+        usize::try_from(limit.0.saturating_add(upload_config.prefix_len())).unwrap_or(usize::MAX);
+    let mut bytes = to_bytes(body, max_body_len).await.map_err(|error| match declared_len {
+        // The request declared no length, so reading may have stopped at the limit.
+        None => ApiError::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            format!("the artifact is unreadable or larger than {limit} (plugins.max-artifact-size): {error}"),
+        ),
+        Some(_) => ApiError::bad_request(format!("cannot read the artifact: {error}")),
+    })?;
+    let config = upload_config.take(&mut bytes)?;
+    if bytes.is_empty() && (config.is_some() || crc32.is_some() || sha256.is_some()) {
+        let reason = "X-Weir-Config, X-Weir-Crc32 and X-Weir-Sha256 require a component in the request body";
+        return Err(ApiError::bad_request(reason));
+    }
+    Ok((Source::Upload { class, bytes, crc32, sha256, config, force, from }, permit))
+}
+
+fn header_text<'h>(headers: &'h HeaderMap, name: &str) -> ApiResult<Option<&'h str>> {
+    match headers.get(name).map(|value| value.to_str()) {
+        None => Ok(None),
+        Some(Ok(header_text)) => Ok(Some(header_text.trim())),
+        Some(Err(_)) => Err(ApiError::bad_request(format!("the {name} header is not valid text"))),
+    }
+}

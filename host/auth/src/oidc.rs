@@ -1,0 +1,174 @@
+//! The signing keys of OpenID Connect issuers. They are fetched at first use, and again as the issuer rotates them.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
+use jsonwebtoken::{AlgorithmFamily, DecodingKey};
+use parking_lot::Mutex;
+use reqwest::{Certificate, Client, Url};
+use serde_json::Value;
+use tracing::{info, warn};
+use weir_net::{FileError, KeyFile};
+
+use crate::Config;
+use crate::authenticator::AuthError;
+use crate::token::Unverified;
+
+/// Age at which keys are fetched again, so that a withdrawn key stops working.
+const REFRESH_AGE: Duration = Duration::from_secs(300);
+
+/// Age at which keys are dropped while the issuer is unreachable.
+const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
+
+/// Minimum interval between fetches, because any client can name an unknown key.
+const FETCH_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Time allowed for each request. Two must fit in a client's handshake.
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+const MAX_DOCUMENT_BYTES: usize = 1 << 20;
+
+/// Checks that keys can be fetched from a URL without being forged on the way.
+///
+/// # Errors
+/// Fails unless it uses HTTPS or names a loopback address.
+pub fn check_issuer_url(text: &str) -> Result<Url, &'static str> {
+    let is_loopback = |host: &str| {
+        host == "localhost"
+            || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    };
+    let is_safe = |url: &Url| {
+        url.scheme() == "https" || url.scheme() == "http" && url.host_str().is_some_and(is_loopback)
+    };
+    Url::parse(text)
+        .ok()
+        .filter(is_safe)
+        .ok_or("expected an https:// URL; http:// is allowed only for loopback")
+}
+
+pub(crate) struct Issuer {
+    pub(crate) url: String,
+    http: Client,
+    /// The keys, and when they were fetched.
+    keys: Mutex<Option<(Vec<Jwk>, Instant)>>,
+    /// When the last fetch ended. Locked during a fetch.
+    attempted: Arc<tokio::sync::Mutex<Option<Instant>>>,
+}
+
+impl Issuer {
+    /// Creates the configured issuers without contacting them.
+    pub(crate) fn all(config: &Config) -> Result<Vec<Arc<Self>>, FileError> {
+        if config.oidc_issuers.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut builder = Client::builder().timeout(TIMEOUT).redirect(reqwest::redirect::Policy::none());
+        if let Some(file) = KeyFile::read("auth.oidc-ca-file", &config.oidc_ca_file)? {
+            for der in weir_net::tls::certificates(&file)? {
+                builder = builder
+                    .add_root_certificate(Certificate::from_der(&der).map_err(|error| file.error(error))?);
+            }
+        }
+        let http = builder.build().map_err(|error| FileError {
+            key: "auth.oidc-ca-file",
+            path: config.oidc_ca_file.clone(),
+            reason: with_causes(&error),
+        })?;
+        let issuer = |url: &String| {
+            Arc::new(Self {
+                url: url.clone(),
+                http: http.clone(),
+                keys: Mutex::default(),
+                attempted: Arc::default(),
+            })
+        };
+        Ok(config.oidc_issuers.iter().map(issuer).collect())
+    }
+
+    /// Returns the key that a token names.
+    pub(crate) async fn key(self: &Arc<Self>, token: &Unverified<'_>) -> Result<DecodingKey, AuthError> {
+        if token.algorithm.family() == AlgorithmFamily::Hmac {
+            return Err(AuthError::invalid("an issuer's token must not be signed with a shared secret"));
+        }
+        if self.find(token, REFRESH_AGE).is_none() {
+            // The fetch outlives a client that disconnects, so that it always counts against the interval.
+            let fetch = tokio::spawn(Arc::clone(self).refresh());
+            if self.find(token, MAX_AGE).is_none() {
+                let _finished = fetch.await;
+            }
+        }
+        self.find(token, MAX_AGE).ok_or_else(|| match &*self.keys.lock() {
+            Some((_, fetched)) if fetched.elapsed() < MAX_AGE => {
+                AuthError::unacceptable("the issuer has no key with the token's ID and algorithm")
+            }
+            _ => AuthError::Unavailable(format!("cannot get the keys of the issuer {}", self.url)),
+        })
+    }
+
+    fn find(&self, token: &Unverified<'_>, max_age: Duration) -> Option<DecodingKey> {
+        let keys = self.keys.lock();
+        let (keys, _) = keys.as_ref().filter(|(_, fetched)| fetched.elapsed() < max_age)?;
+        let algorithm = format!("{:?}", token.algorithm);
+        let fits = |key: &&Jwk| {
+            // OpenID Connect requires an ID only if there are several keys.
+            (key.common.key_id == token.key_id || token.key_id.is_none() && keys.len() == 1)
+                && key.common.key_algorithm.as_ref().is_none_or(|own| own.to_string() == algorithm)
+                && key.common.public_key_use != Some(PublicKeyUse::Encryption)
+        };
+        keys.iter().filter(fits).find_map(|key| DecodingKey::from_jwk(key).ok())
+    }
+
+    async fn refresh(self: Arc<Self>) {
+        let mut attempted = self.attempted.lock().await;
+        if attempted.is_some_and(|at| at.elapsed() < FETCH_INTERVAL) {
+            return;
+        }
+        match self.fetch().await {
+            Ok(keys) => {
+                info!(issuer = self.url, keys = keys.len(), "fetched the keys of an OpenID Connect issuer");
+                *self.keys.lock() = Some((keys, Instant::now()));
+            }
+            Err(reason) => {
+                warn!(issuer = self.url, reason, "cannot fetch the keys of an OpenID Connect issuer")
+            }
+        }
+        *attempted = Some(Instant::now());
+    }
+
+    async fn fetch(&self) -> Result<Vec<Jwk>, String> {
+        let discovery = format!("{}/.well-known/openid-configuration", self.url.trim_end_matches('/'));
+        let metadata = self.get(&discovery).await?;
+        if metadata["issuer"] != self.url.as_str() {
+            return Err(format!(
+                "it calls itself {}; auth.oidc-issuers must match exactly",
+                metadata["issuer"]
+            ));
+        }
+        let set = self.get(metadata["jwks_uri"].as_str().ok_or("its metadata has no jwks_uri")?).await?;
+        let keys = set["keys"].as_array().ok_or("its key set has no keys")?;
+        // A key of an unknown type must not make the others unusable.
+        Ok(keys.iter().filter_map(|key| serde_json::from_value(key.clone()).ok()).collect())
+    }
+
+    async fn get(&self, url: &str) -> Result<Value, String> {
+        let checked = check_issuer_url(url).map_err(|reason| format!("{url}: {reason}"))?;
+        let mut response = self.http.get(checked).send().await.map_err(|error| with_causes(&error))?;
+        if !response.status().is_success() {
+            return Err(format!("{url} returned {}", response.status()));
+        }
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(|error| with_causes(&error))? {
+            body.extend_from_slice(&chunk);
+            if body.len() > MAX_DOCUMENT_BYTES {
+                return Err(format!("{url} returned more than {MAX_DOCUMENT_BYTES} bytes"));
+            }
+        }
+        serde_json::from_slice(&body).map_err(|error| format!("{url} did not return JSON: {error}"))
+    }
+}
+
+fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
+    let chain = std::iter::successors(Some(error), |error| error.source());
+    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}

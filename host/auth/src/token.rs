@@ -1,0 +1,113 @@
+//! JSON Web Tokens: creating them, and reading the role from a valid one.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
+use serde_json::{Map, Value, json};
+
+use crate::authenticator::{AuthError, checked_role};
+use crate::keys::SigningKey;
+use crate::{Config, provider};
+
+type Claims = Map<String, Value>;
+
+/// Creates a token for `role`, as `pulsar tokens create` does.
+///
+/// # Errors
+/// Fails if the role is invalid, or signing fails.
+pub fn create_token(
+    key: &SigningKey,
+    role: &str,
+    expires: Option<SystemTime>,
+    audience: Option<&str>,
+) -> Result<String, String> {
+    provider::install();
+    let mut claims = json!({ "sub": checked_role(role)? });
+    if let Some(expires) = expires {
+        claims["exp"] = json!(weir_model::timestamp(expires) / 1000);
+    }
+    if let Some(audience) = audience {
+        claims["aud"] = json!(audience);
+    }
+    jsonwebtoken::encode(&Header::new(key.algorithm), &claims, &key.key).map_err(|error| error.to_string())
+}
+
+/// A token whose signature has not been checked.
+pub(crate) struct Unverified<'a> {
+    text: &'a str,
+    pub(crate) algorithm: Algorithm,
+    pub(crate) key_id: Option<String>,
+    claims: Claims,
+}
+
+/// The role of a token, and when the token expires.
+pub(crate) type Subject = (Arc<str>, Option<SystemTime>);
+
+impl<'a> Unverified<'a> {
+    pub(crate) fn parse(text: &'a str) -> Result<Self, AuthError> {
+        if text.ends_with('.') {
+            return Err(AuthError::invalid("the token is not signed"));
+        }
+        // The parser's errors can quote the token.
+        let token = jsonwebtoken::dangerous::insecure_decode::<Claims>(text).map_err(|_may_quote| {
+            AuthError::invalid("the token is not a JWT that is signed with HMAC, RSA, P-256 or P-384")
+        })?;
+        Ok(Self { text, algorithm: token.header.alg, key_id: token.header.kid.clone(), claims: token.claims })
+    }
+
+    pub(crate) fn issuer(&self) -> Option<&str> {
+        self.claims.get("iss")?.as_str()
+    }
+
+    /// Checks the signature and the claims. `required` names the standard claims that must be present.
+    pub(crate) fn verify(
+        &self,
+        key: &DecodingKey,
+        required: &[&str],
+        config: &Config,
+    ) -> Result<Subject, AuthError> {
+        provider::install();
+        let mut rules = Validation::new(self.algorithm);
+        rules.set_required_spec_claims(required);
+        (rules.leeway, rules.validate_nbf, rules.validate_aud) = (0, true, !config.audiences.is_empty());
+        if rules.validate_aud {
+            rules.set_audience(&config.audiences);
+            rules.required_spec_claims.insert("aud".to_owned());
+        }
+        let Err(error) = jsonwebtoken::decode::<Claims>(self.text, key, &rules) else {
+            return self.subject(config);
+        };
+        // The claims are checked after the signature.
+        Err(match error.kind() {
+            ErrorKind::ExpiredSignature => AuthError::unacceptable("the token has expired"),
+            ErrorKind::ImmatureSignature => AuthError::unacceptable("the token is not valid yet"),
+            ErrorKind::InvalidAudience => {
+                AuthError::unacceptable("the token's audience is not in auth.audiences")
+            }
+            ErrorKind::MissingRequiredClaim(claim) | ErrorKind::InvalidClaimFormat(claim) => {
+                AuthError::unacceptable(format!("the token has no valid {claim:?} claim"))
+            }
+            ErrorKind::InvalidAlgorithm => AuthError::invalid(format!(
+                "the token is signed with {:?}, which does not fit the key",
+                self.algorithm
+            )),
+            _ => AuthError::invalid("the token's signature does not match the key"),
+        })
+    }
+
+    /// Of an array of roles, the first counts, as in Pulsar.
+    pub(crate) fn subject(&self, config: &Config) -> Result<Subject, AuthError> {
+        let claim = &config.role_claim;
+        let role = self.claims.get(claim).and_then(|role| role.get(0).unwrap_or(role).as_str());
+        let role =
+            role.ok_or_else(|| AuthError::unacceptable(format!("the token has no {claim:?} claim")))?;
+        // A token is valid throughout the second that `exp` names.
+        let seconds =
+            self.claims.get("exp").and_then(Value::as_f64).map(|seconds| seconds.round().max(0.0) + 1.0);
+        let expires =
+            seconds.and_then(|it| SystemTime::UNIX_EPOCH.checked_add(Duration::try_from_secs_f64(it).ok()?));
+        Ok((checked_role(role).map_err(AuthError::unacceptable)?, expires))
+    }
+}

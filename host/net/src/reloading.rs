@@ -1,0 +1,156 @@
+//! Values that follow their files, such as certificates and keys.
+
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tracing::{info, warn};
+
+/// Minimum interval between two reads of the files.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Maximum size of a file. A bundle of all public certificate authorities has a quarter of this.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// A file that cannot be used. The reason never quotes its contents.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{key} {}: {reason}", path.display())]
+pub struct FileError {
+    /// The configuration key that names the file.
+    pub key: &'static str,
+    /// The path of the file.
+    pub path: PathBuf,
+    /// What is wrong with it.
+    pub reason: String,
+}
+
+/// A file that a configuration key names, with its contents.
+#[derive(Clone, PartialEq, Eq)]
+pub struct KeyFile {
+    key: &'static str,
+    path: PathBuf,
+    /// The contents.
+    pub bytes: Vec<u8>,
+}
+
+impl KeyFile {
+    /// Reads a file. Returns `None` if `path` is empty, which means that the key is not set.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable, empty or too large.
+    pub fn read(key: &'static str, path: &Path) -> Result<Option<Self>, FileError> {
+        if path.as_os_str().is_empty() {
+            return Ok(None);
+        }
+        let mut file = Self { key, path: path.to_owned(), bytes: Vec::new() };
+        let read =
+            std::fs::File::open(path).and_then(|it| it.take(MAX_FILE_BYTES + 1).read_to_end(&mut file.bytes));
+        match read {
+            Err(error) => Err(file.error(format!("cannot read the file: {error}"))),
+            Ok(0) => Err(file.error("the file is empty")),
+            Ok(size) if size as u64 > MAX_FILE_BYTES => Err(file.error("the file is larger than 1 MiB")),
+            Ok(_) => Ok(Some(file)),
+        }
+    }
+
+    /// Decodes the contents as text, in whichever encoding an editor saved them.
+    ///
+    /// # Errors
+    /// Fails if they are not text.
+    pub fn text(&self) -> Result<String, FileError> {
+        weir_text::decode(&self.bytes).map(String::from).map_err(|error| self.error(error))
+    }
+
+    /// Returns an error about this file.
+    pub fn error(&self, reason: impl std::fmt::Display) -> FileError {
+        FileError { key: self.key, path: self.path.clone(), reason: reason.to_string() }
+    }
+}
+
+type Parse<T> = Box<dyn Fn(&[Option<KeyFile>]) -> Result<T, FileError> + Send + Sync>;
+
+/// A value that is parsed again when its files change. If the new contents are invalid, as they are halfway
+/// through a rotation, the previous value stays in use.
+pub struct Reloading<T> {
+    paths: Vec<(&'static str, PathBuf)>,
+    parse: Parse<T>,
+    state: Mutex<State<T>>,
+}
+
+struct State<T> {
+    value: Arc<T>,
+    /// The result of the last read, so that each change is parsed and logged once.
+    files: Result<Vec<Option<KeyFile>>, FileError>,
+    checked: Instant,
+}
+
+impl<T> Reloading<T> {
+    /// Reads and parses the files, each given as its configuration key and path.
+    ///
+    /// # Errors
+    /// Fails if a file is unreadable, or `parse` fails.
+    pub fn open<const N: usize>(
+        paths: [(&'static str, &Path); N],
+        parse: impl Fn([Option<&KeyFile>; N]) -> Result<T, FileError> + Send + Sync + 'static,
+    ) -> Result<Self, FileError> {
+        let paths = Vec::from(paths.map(|(key, path)| (key, path.to_owned())));
+        let parse: Parse<T> = Box::new(move |files| parse(std::array::from_fn(|i| files[i].as_ref())));
+        let files = read_all(&paths)?;
+        let state = State { value: Arc::new(parse(&files)?), files: Ok(files), checked: Instant::now() };
+        Ok(Self { paths, parse, state: Mutex::new(state) })
+    }
+
+    /// Returns the current value. At most once a second, it first reads the files.
+    pub fn get(&self) -> Arc<T> {
+        let mut state = self.state.lock();
+        if state.checked.elapsed() >= CHECK_INTERVAL {
+            self.reload(&mut state);
+        }
+        Arc::clone(&state.value)
+    }
+
+    fn reload(&self, state: &mut State<T>) {
+        let files = read_all(&self.paths);
+        state.checked = Instant::now();
+        if files == state.files {
+            return;
+        }
+        match files.as_ref().map_err(Clone::clone).and_then(|files| (self.parse)(files)) {
+            Ok(value) => {
+                let keys: Vec<_> = files.iter().flatten().flatten().map(|file| file.key).collect();
+                info!(keys = keys.join(", "), "reloaded changed files");
+                state.value = Arc::new(value);
+            }
+            Err(error) => warn!(%error, "cannot reload a changed file; its previous contents stay in use"),
+        }
+        state.files = files;
+    }
+}
+
+fn read_all(paths: &[(&'static str, PathBuf)]) -> Result<Vec<Option<KeyFile>>, FileError> {
+    paths.iter().map(|(key, path)| KeyFile::read(key, path)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_or_missing_file_keeps_the_previous_value() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("number");
+        std::fs::write(&path, "1").unwrap();
+        let number = Reloading::open([("test.number", &path)], |[file]| {
+            let file = file.unwrap();
+            file.text()?.parse::<u32>().map_err(|error| file.error(error))
+        });
+        let number = number.unwrap();
+        for (contents, expected) in [(Some("2"), 2), (Some("two"), 2), (None, 2), (Some("3"), 3)] {
+            contents.map_or_else(|| std::fs::remove_file(&path), |text| std::fs::write(&path, text)).unwrap();
+            number.reload(&mut number.state.lock());
+            assert_eq!(*number.get(), expected, "{contents:?}");
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! TLS for listeners and for connections to a cluster. Certificates follow their files.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::pki_types::pem::{self, PemObject as _};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::WebPkiClientVerifier;
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use crate::reloading::{FileError, KeyFile, Reloading};
+use crate::socket::{Socket, Transport};
+
+/// The first byte of a TLS handshake. As the first byte of a frame, it would declare 369 MB.
+const HANDSHAKE_RECORD: u8 = 0x16;
+
+const DEFAULT_VERSIONS: &str = "ring supports the default protocol versions";
+
+/// The `[tls]` section. An empty path is not set.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct TlsConfig {
+    /// The listeners' certificate, followed by its intermediates.
+    pub cert_file: PathBuf,
+    /// The private key of that certificate.
+    pub key_file: PathBuf,
+    /// The authorities whose client certificates are accepted.
+    pub client_ca_file: PathBuf,
+}
+
+/// The listeners' certificate and the authorities of their clients. Cheap to clone.
+#[derive(Clone)]
+pub struct ServerTls {
+    config: Arc<Reloading<ServerConfig>>,
+    handshake_timeout: Duration,
+}
+
+impl ServerTls {
+    /// Loads the files. Returns `None` unless both a certificate and a key are configured.
+    ///
+    /// # Errors
+    /// Fails if a file is unreadable or invalid, or if the key does not belong to the certificate.
+    pub fn open(section: &TlsConfig, handshake_timeout: Duration) -> Result<Option<Self>, FileError> {
+        let TlsConfig { cert_file, key_file, client_ca_file } = section;
+        if cert_file.as_os_str().is_empty() || key_file.as_os_str().is_empty() {
+            return Ok(None);
+        }
+        let files = [
+            ("tls.cert-file", &**cert_file),
+            ("tls.key-file", key_file),
+            ("tls.client-ca-file", client_ca_file),
+        ];
+        let config = Reloading::open(files, |[chain, key, client_authorities]| {
+            let (chain, key) = chain.zip(key).expect("both paths are set");
+            let verifier = match client_authorities {
+                None => WebPkiClientVerifier::no_client_auth(),
+                // As in Pulsar, clients with tokens and with certificates share a port.
+                Some(file) => {
+                    WebPkiClientVerifier::builder_with_provider(authorities(file)?.into(), provider())
+                        .allow_unauthenticated()
+                        .build()
+                        .map_err(|error| file.error(error))?
+                }
+            };
+            ServerConfig::builder_with_provider(provider())
+                .with_safe_default_protocol_versions()
+                .expect(DEFAULT_VERSIONS)
+                .with_client_cert_verifier(verifier)
+                .with_single_cert(certificates(chain)?, private_key(key)?)
+                .map_err(|error| pair_error(&error, chain, key))
+        })?;
+        Ok(Some(Self { config: Arc::new(config), handshake_timeout }))
+    }
+}
+
+/// Whether a listener's clients use TLS.
+#[derive(Clone, Default)]
+pub enum Encryption {
+    /// Never.
+    #[default]
+    Off,
+    /// If they start with a TLS handshake.
+    Optional(ServerTls),
+    /// Always.
+    Required(ServerTls),
+}
+
+impl Encryption {
+    /// Performs the handshake of an accepted connection, if there is one.
+    ///
+    /// # Errors
+    /// Fails if the handshake fails or times out, or the peer disconnects. See [`is_refusal`].
+    pub async fn accept(&self, tcp: TcpStream) -> io::Result<Socket> {
+        // Responses are small and latency-sensitive, so disable Nagle's algorithm.
+        tcp.set_nodelay(true)?;
+        let (Self::Optional(tls) | Self::Required(tls)) = self else { return Ok(tcp.into()) };
+        let handshake = async {
+            let mut first = [0];
+            match (tcp.peek(&mut first).await?, first, self) {
+                (0, ..) => Err(io::ErrorKind::UnexpectedEof.into()),
+                (_, [HANDSHAKE_RECORD], _) => {
+                    TlsAcceptor::from(tls.config.get()).accept(Transport(tcp)).await.map(Socket::encrypted)
+                }
+                (.., Self::Optional(_)) => Ok(tcp.into()),
+                _ => Err(io::Error::other("the client does not use TLS, which this address requires")),
+            }
+        };
+        tokio::time::timeout(tls.handshake_timeout, handshake).await.unwrap_or_else(|_elapsed| {
+            Err(io::Error::new(io::ErrorKind::TimedOut, "no handshake within limits.handshake-timeout"))
+        })
+    }
+}
+
+/// Returns whether an error of [`Encryption::accept`] is worth logging. Health checks just connect and disconnect.
+pub fn is_refusal(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::TimedOut | io::ErrorKind::Other)
+}
+
+/// The authorities that a gateway trusts, and its own certificate. Cheap to clone.
+#[derive(Clone)]
+pub struct ClientTls(Arc<Reloading<ClientConfig>>);
+
+impl ClientTls {
+    /// Loads the files of the `gateway.tls-*` keys. Without `ca_file`, the system's authorities are trusted. Without
+    /// `cert_file` and `key_file`, no certificate is presented.
+    ///
+    /// # Errors
+    /// Fails if a file is unreadable or invalid, or if the key does not belong to the certificate.
+    pub fn open(ca_file: &Path, cert_file: &Path, key_file: &Path) -> Result<Self, FileError> {
+        let files = [
+            ("gateway.tls-ca-file", ca_file),
+            ("gateway.tls-cert-file", cert_file),
+            ("gateway.tls-key-file", key_file),
+        ];
+        let config = Reloading::open(files, |[trusted, chain, key]| {
+            let builder = ClientConfig::builder_with_provider(provider())
+                .with_safe_default_protocol_versions()
+                .expect(DEFAULT_VERSIONS)
+                .with_root_certificates(trusted.map_or_else(|| Ok(system_authorities()), authorities)?);
+            let Some((chain, key)) = chain.zip(key) else { return Ok(builder.with_no_client_auth()) };
+            builder
+                .with_client_auth_cert(certificates(chain)?, private_key(key)?)
+                .map_err(|error| pair_error(&error, chain, key))
+        })?;
+        Ok(Self(Arc::new(config)))
+    }
+
+    /// Returns the current settings, for HTTP clients. The pointer changes when the files do.
+    pub fn config(&self) -> Arc<ClientConfig> {
+        self.0.get()
+    }
+
+    /// Performs the handshake, and verifies that the server's certificate is valid for `host`, a name or an IP address.
+    ///
+    /// # Errors
+    /// Fails if the handshake fails.
+    pub async fn connect(&self, host: &str, tcp: TcpStream) -> io::Result<Socket> {
+        let name =
+            ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(io::Error::other)?;
+        TlsConnector::from(self.config()).connect(name, Transport(tcp)).await.map(Socket::encrypted)
+    }
+}
+
+fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// Parses the PEM certificates of a file.
+///
+/// # Errors
+/// Fails if there is none, or one is malformed.
+pub fn certificates(file: &KeyFile) -> Result<Vec<CertificateDer<'static>>, FileError> {
+    let expected = || file.error("expected a PEM certificate (\"-----BEGIN CERTIFICATE-----\")");
+    let text = pem_text(file).ok_or_else(expected)?;
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    found.ok().filter(|found| !found.is_empty()).ok_or_else(expected)
+}
+
+fn private_key(file: &KeyFile) -> Result<PrivateKeyDer<'static>, FileError> {
+    let text = pem_text(file).unwrap_or_default();
+    // The parser's errors can quote the file.
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_may_quote: pem::Error| {
+        file.error(match text.contains("ENCRYPTED") {
+            true => "the key is encrypted; decrypt it with `openssl pkey`",
+            false => "expected a PEM private key (\"-----BEGIN PRIVATE KEY-----\")",
+        })
+    })
+}
+
+/// Returns the text of a file without the indentation that pasting adds, or `None` if it is not text.
+pub fn pem_text(file: &KeyFile) -> Option<String> {
+    Some(
+        file.text()
+            .ok()?
+            .split(['\r', '\n'])
+            .map(str::trim)
+            .filter(|line| !line.is_empty())
+            .collect::<Vec<_>>()
+            .join("\n"),
+    )
+}
+
+fn authorities(file: &KeyFile) -> Result<RootCertStore, FileError> {
+    let mut store = RootCertStore::empty();
+    for certificate in certificates(file)? {
+        store.add(certificate).map_err(|error| file.error(error))?;
+    }
+    Ok(store)
+}
+
+fn system_authorities() -> RootCertStore {
+    let mut store = RootCertStore::empty();
+    store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    store
+}
+
+fn pair_error(error: &rustls::Error, chain: &KeyFile, key: &KeyFile) -> FileError {
+    match error {
+        rustls::Error::InconsistentKeys(_) => key.error("the key does not belong to the first certificate"),
+        rustls::Error::InvalidCertificate(reason) => {
+            chain.error(format!("invalid certificate ({reason}); it must be X.509 version 3"))
+        }
+        other => key.error(other),
+    }
+}

@@ -1,0 +1,55 @@
+//! The plain and TLS listeners of one protocol.
+
+use std::net::SocketAddr;
+
+use anyhow::Context as _;
+use tokio::net::TcpListener;
+use weir_net::Listener;
+use weir_net::tls::{Encryption, ServerTls};
+
+/// The bound addresses of a protocol. The configuration requires at least one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Endpoint {
+    pub(super) plain: Option<SocketAddr>,
+    pub(super) tls: Option<SocketAddr>,
+}
+
+impl Endpoint {
+    /// Binds the addresses of `key` and of the same key with `-tls`, unless they are empty.
+    pub(super) async fn bind(
+        key: &str,
+        [plain, encrypted]: [&str; 2],
+        tls: Option<&ServerTls>,
+    ) -> anyhow::Result<(Self, Vec<Listener>)> {
+        let (mut endpoint, mut listeners) = (Self { plain: None, tls: None }, Vec::new());
+        if !plain.is_empty() {
+            let tcp = bind(key, plain).await?;
+            endpoint.plain = Some(tcp.local_addr()?);
+            listeners.push(tcp.into());
+        }
+        if let Some(tls) = tls.filter(|_| !encrypted.is_empty()) {
+            let tcp = bind(&format!("{key}-tls"), encrypted).await?;
+            endpoint.tls = Some(tcp.local_addr()?);
+            listeners.push(Listener { tcp, encryption: Encryption::Required(tls.clone()) });
+        }
+        Ok((endpoint, listeners))
+    }
+
+    /// Returns the plain address, or else the one with TLS.
+    pub(super) fn first(self) -> SocketAddr {
+        self.plain.or(self.tls).expect("the configuration has been validated")
+    }
+
+    pub(super) fn is_loopback(self) -> bool {
+        self.plain.iter().chain(&self.tls).all(|address| address.ip().is_loopback())
+    }
+}
+
+async fn bind(key: &str, address: &str) -> anyhow::Result<TcpListener> {
+    TcpListener::bind(address).await.with_context(|| {
+        format!(
+            "{key}: cannot listen on {address}; is another weir running? (choose another address with \
+             --set {key}=HOST:PORT)"
+        )
+    })
+}

@@ -1,0 +1,59 @@
+//! Loads the certificates and keys that the configuration names.
+
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use weir_auth::{AuditLog, Authenticator};
+use weir_net::FileError;
+use weir_net::tls::{ClientTls, ServerTls};
+use weir_store::Bucket;
+
+use super::shared_state;
+use crate::config::Config;
+
+/// What the listeners and gateways need to secure their connections.
+#[derive(Clone)]
+pub(crate) struct Security {
+    /// `[tls]`, if it has a certificate.
+    pub(super) server_tls: Option<ServerTls>,
+    /// `gateway.tls-*`, in gateway mode.
+    pub(super) client_tls: Option<ClientTls>,
+    pub(super) authenticator: Arc<Authenticator>,
+}
+
+impl Security {
+    /// Loads the files.
+    ///
+    /// # Errors
+    /// Returns every file that cannot be used.
+    pub(crate) fn open(config: &Config) -> Result<Self, Vec<FileError>> {
+        let gateway = &config.gateway;
+        let client_tls = (config.is_gateway() || config.is_pulsar_gateway())
+            .then(|| ClientTls::open(&gateway.tls_ca_file, &gateway.tls_cert_file, &gateway.tls_key_file));
+        match (
+            ServerTls::open(&config.tls, config.limits.handshake_timeout),
+            client_tls.transpose(),
+            Authenticator::open(config.auth.clone(), config.accepts_certificates()),
+        ) {
+            (Ok(server_tls), Ok(client_tls), Ok(authenticator)) => {
+                Ok(Self { server_tls, client_tls, authenticator: Arc::new(authenticator) })
+            }
+            (server, client, keys) => {
+                Err([server.err(), client.err(), keys.err()].into_iter().flatten().collect())
+            }
+        }
+    }
+}
+
+/// The subdirectory of the data directory that holds the audit log, unless it is in `gateway.state`.
+pub(super) const AUDIT_DIR: &str = "audit";
+
+/// Opens the audit log. Instances that share their extensions also share their log. Blocks.
+pub(super) fn open_audit_log(config: &Config) -> anyhow::Result<AuditLog> {
+    if let Some(shared) = shared_state::bucket(config)? {
+        return Ok(AuditLog::new(shared));
+    }
+    let directory = config.storage.data.join(AUDIT_DIR);
+    std::fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
+    Ok(AuditLog::new(Bucket::directory(directory)))
+}
