@@ -1,51 +1,144 @@
-//! Token authentication for changes to extensions, bindings and configurations. It applies only if the server
-//! has a token.
+//! Middleware that authenticates each request and checks the permission of its route.
+//!
+//! While authentication is off, every client may do everything, except that an admin token guards the changes to
+//! extensions and bindings, their configurations, and the audit log.
 
-use axum::extract::{FromRequestParts, Request};
+use axum::extract::{ConnectInfo, FromRequestParts as _, MatchedPath, Request};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse as _, Response};
+use serde::Deserialize;
+use weir_auth::{Caller, Credentials};
+use weir_types::access::Permission;
+use weir_types::{ClassName, NamespaceName, TopicName};
 
+use super::Shared;
+use super::access::Access;
 use super::errors::{ApiError, ApiResult};
-use super::{Admin, Shared};
+use super::extractors::{PathNames, QueryParams};
+use super::listener::Peer;
+use super::permissions::{self, Need};
 
-/// Middleware that requires the token for every method except GET and HEAD.
-pub(super) async fn require_token_for_writes(admin: Shared, request: Request, next: Next) -> Response {
-    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-    match check(&admin, request.headers()) {
-        Err(error) if !is_read => error.into_response(),
-        _ => next.run(request).await,
+pub(super) async fn guard(
+    admin: Shared,
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let (mut parts, body) = request.into_parts();
+    let route = parts.extensions.get::<MatchedPath>().cloned();
+    let route = route.as_ref().map(MatchedPath::as_str);
+    match authorize(admin, peer, route, &mut parts).await {
+        Ok(access) => drop(parts.extensions.insert(access)),
+        Err(error) => return error.into_response(),
     }
+    let is_change = !parts.method.is_safe() && route.is_some_and(|route| !route.ends_with("/analyzeBacklog"));
+    let response = next.run(Request::from_parts(parts, body));
+    if !is_change {
+        return response.await;
+    }
+    // In its own task, so that a client cannot keep a change out of the audit log by disconnecting.
+    tokio::spawn(response).await.unwrap_or_else(|error| {
+        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the operation was aborted: {error}"))
+            .into_response()
+    })
 }
 
-/// Extractor that requires the token. Used by the few routes of Pulsar's API that change extensions, bindings
-/// or configurations.
-pub(super) struct Authorized;
-
-impl FromRequestParts<Shared> for Authorized {
-    type Rejection = ApiError;
-    async fn from_request_parts(parts: &mut Parts, admin: &Shared) -> ApiResult<Self> {
-        check(admin, &parts.headers).map(|()| Self)
+async fn authorize(admin: Shared, peer: Peer, route: Option<&str>, parts: &mut Parts) -> ApiResult<Access> {
+    if !admin.authenticator.is_enabled() {
+        return check_admin_token(admin, peer, route.unwrap_or_default(), parts);
     }
-}
-
-fn check(admin: &Admin, headers: &HeaderMap) -> ApiResult<()> {
-    if !admin.authenticator.has_admin_token() {
-        return Ok(());
-    }
-    let header = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let reason = match header.and_then(bearer) {
-        Some(offered) if admin.authenticator.authenticate_admin(offered, [127, 0, 0, 1].into()).is_ok() => {
-            return Ok(());
-        }
-        Some(_) => "invalid admin token",
-        None => {
-            "changing extensions, bindings or configurations requires the admin token \
-                 (\"Authorization: Bearer TOKEN\")"
+    // A path without a route only learns that it is unsupported.
+    let need =
+        route.map_or(Need::Role, |route| permissions::need(&parts.method, route).unwrap_or(Need::Superuser));
+    let caller = match need {
+        Need::Nothing => Caller { is_superuser: false, ..Caller::UNRESTRICTED },
+        _ => {
+            let credentials =
+                Credentials { token: token(&parts.headers), certificate: peer.certificate.as_deref() };
+            admin.authenticator.authenticate(credentials, peer.address.ip()).await?
         }
     };
-    Err(ApiError::new(StatusCode::UNAUTHORIZED, reason))
+    let access = Access { admin, peer, caller, sees_configs: true };
+    if !access.caller.is_superuser
+        && let Some(permission) = permission(need, &access, parts).await?
+    {
+        access.require(&permission).await?;
+    }
+    Ok(access)
+}
+
+/// Fills in the names that a need refers to. They are parsed by the extractors that the handlers use.
+async fn permission(need: Need, access: &Access, parts: &mut Parts) -> ApiResult<Option<Permission>> {
+    #[derive(Deserialize)]
+    struct TopicParam {
+        topic: Option<TopicName>,
+    }
+    let admin = &access.admin;
+    let owner = |tenant: Option<&str>| {
+        tenant.map_or(Permission::Superuser, |it| Permission::TenantAdmin(it.to_owned()))
+    };
+    Ok(Some(match need {
+        Need::Nothing | Need::Role | Need::OwnTenants => return Ok(None),
+        Need::Metrics
+            if admin.authenticator.config().metrics_roles.iter().any(|it| it == access.caller.name()) =>
+        {
+            return Ok(None);
+        }
+        Need::Metrics | Need::Superuser => Permission::Superuser,
+        Need::TenantAdmin => {
+            Permission::TenantAdmin(PathNames::from_request_parts(parts, admin).await?.tenant)
+        }
+        Need::ClassOwner => owner(ClassName::from_request_parts(parts, admin).await?.tenant()),
+        Need::TopicOwner => {
+            let QueryParams(TopicParam { topic }) = QueryParams::from_request_parts(parts, admin).await?;
+            owner(topic.map(|topic| topic.namespace()).as_ref().map(NamespaceName::tenant))
+        }
+        Need::List => Permission::List(NamespaceName::from_request_parts(parts, admin).await?),
+        Need::Lookup | Need::Produce | Need::Consume => {
+            let names = PathNames::from_request_parts(parts, admin).await?;
+            // The layer that marks a route's domain runs later.
+            let is_non_persistent = parts.uri.path().starts_with("/admin/v2/non-persistent/");
+            let topic = names.topic_in(match names.domain.as_str() {
+                "" if is_non_persistent => "non-persistent",
+                "" => "persistent",
+                named => named,
+            })?;
+            match need {
+                Need::Lookup => Permission::Lookup(topic),
+                Need::Produce => Permission::Produce(topic),
+                _ => Permission::Consume(topic, Some(names.subscription).filter(|name| !name.is_empty())),
+            }
+        }
+    }))
+}
+
+fn check_admin_token(admin: Shared, peer: Peer, route: &str, parts: &Parts) -> ApiResult<Access> {
+    let mut access = Access { admin, peer, caller: Caller::UNRESTRICTED, sees_configs: true };
+    let authenticator = &access.admin.authenticator;
+    // Pulsar's clients may send other tokens to Pulsar's routes.
+    let is_own_route = route.starts_with("/weir/") || route.ends_with("/entryFilters");
+    if !authenticator.has_admin_token() || !is_own_route {
+        return Ok(access);
+    }
+    let is_guarded = !parts.method.is_safe() || route.ends_with("/config") || route.ends_with("/audit");
+    match token(&parts.headers).map(|token| authenticator.authenticate_admin(token, access.peer.address.ip()))
+    {
+        Some(Ok(caller)) => access.caller = caller,
+        _ if !is_guarded => access.sees_configs = false,
+        Some(Err(error)) => return Err(error.into()),
+        None => {
+            let reason = "changing extensions or bindings, and reading configurations or the audit log, requires the \
+                 admin token (\"Authorization: Bearer TOKEN\")";
+            return Err(ApiError::new(StatusCode::UNAUTHORIZED, reason));
+        }
+    }
+    Ok(access)
+}
+
+fn token(headers: &HeaderMap) -> Option<&str> {
+    bearer(headers.get(header::AUTHORIZATION)?.to_str().ok()?)
 }
 
 /// Returns the token of an `Authorization` header, or `None` for a scheme other than `Bearer`. Schemes are

@@ -4,12 +4,18 @@ use axum::Json;
 use axum::http::StatusCode;
 use serde::Deserialize;
 use weir_filter::{Binding, FilterRef, OnFailure, Origin, Target};
-use weir_types::TopicName;
+use weir_model::AuditRecord;
+use weir_types::{ClassName, TopicName};
 
-use super::Shared;
+use super::access::Access;
+use super::audit;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{NoBody, QueryParams, RequestBody, from_json};
+use super::ownership::{check_use, tenant_of};
 use super::route_builder::{Api, get};
+
+/// Maximum number of bindings that a tenant's admins may create, so that one tenant cannot use up all.
+const MAX_TENANT_BINDINGS: usize = 1000;
 
 pub(super) fn routes() -> Api {
     let methods = get(list, "List bindings")
@@ -44,13 +50,67 @@ struct BindingRequest {
     on_failure: OnFailure,
 }
 
-async fn list(admin: Shared) -> Json<Vec<Binding>> {
-    Json(admin.bindings.list())
+async fn list(access: Access) -> ApiResult<Json<Vec<Binding>>> {
+    let mut bindings = visible(&access).await?;
+    if !access.sees_configs {
+        bindings.iter_mut().flat_map(|binding| &mut binding.filters).for_each(|filter| filter.config = None);
+    }
+    Ok(Json(bindings))
+}
+
+/// Returns the bindings of the caller's tenants.
+pub(super) async fn visible(access: &Access) -> ApiResult<Vec<Binding>> {
+    access.own(access.admin.bindings.list(), |binding| tenant_of(&binding.target)).await
+}
+
+/// Checks that the caller may bind these classes to a target.
+pub(super) async fn check(
+    access: &Access,
+    (target, subscription): (&Target, Option<&str>),
+    classes: &[ClassName],
+) -> ApiResult<()> {
+    let tenant = tenant_of(target);
+    access.require_owner(tenant.as_deref()).await.map_err(|error| match (target, &tenant) {
+        (Target::Pattern(_), None) => {
+            let reason = format!("{}, unless the pattern starts with the literal text TENANT/", error.reason);
+            ApiError { reason, ..error }
+        }
+        _ => error,
+    })?;
+    classes.iter().try_for_each(|class| check_use(class, tenant.as_deref()))?;
+    let is_other = |it: &&Binding| (&it.target, it.subscription.as_deref()) != (target, subscription);
+    let others = || {
+        access
+            .admin
+            .bindings
+            .list()
+            .iter()
+            .filter(is_other)
+            .filter(|it| tenant_of(&it.target) == tenant)
+            .count()
+    };
+    if !access.caller.is_superuser && !classes.is_empty() && others() >= MAX_TENANT_BINDINGS {
+        return Err(ApiError::conflict(format!("a tenant may have at most {MAX_TENANT_BINDINGS} bindings")));
+    }
+    Ok(())
+}
+
+/// Returns the audit record of a binding. `classes` is empty if it was removed.
+pub(super) fn record((target, subscription): (&Target, Option<&str>), classes: &[ClassName]) -> AuditRecord {
+    let subscription =
+        subscription.map_or("all subscriptions".to_owned(), |name| format!("subscription {name:?}"));
+    let parts = [subscription].into_iter().chain(classes.iter().map(ToString::to_string));
+    let name = match target {
+        Target::Topic(topic) => topic.as_str(),
+        Target::Pattern(text) | Target::Group(text) => text,
+    };
+    let detail = Some(parts.collect::<Vec<_>>().join(", "));
+    AuditRecord { target: name.to_owned(), tenant: tenant_of(target), detail, ..AuditRecord::default() }
 }
 
 /// Creates a binding, or replaces the one with the same target and subscription. The binding is active and
 /// persisted before the response is sent.
-async fn put(admin: Shared, RequestBody(body): RequestBody) -> ApiResult<StatusCode> {
+async fn put(access: Access, RequestBody(body): RequestBody) -> ApiResult<StatusCode> {
     let expected = "a binding such as {\"topic\": \"…\", \"subscription\": \"…\", \"filters\": [\"class\"]}";
     let request: BindingRequest = from_json(&body, expected)?;
     let binding = Binding {
@@ -60,21 +120,29 @@ async fn put(admin: Shared, RequestBody(body): RequestBody) -> ApiResult<StatusC
         on_failure: request.on_failure,
         origin: Origin::Rest,
     };
-    let remote = admin.gateway.as_ref().map(|gateway| gateway.filtered_topics()).unwrap_or_default();
-    admin.broker.put_binding_among(binding, remote).await?;
+    let classes: Vec<ClassName> = binding.filters.iter().map(|filter| filter.class.clone()).collect();
+    let key = (&binding.target, binding.subscription.as_deref());
+    check(&access, key, &classes).await?;
+    let record = AuditRecord { sha256: audit::digest(&body), ..record(key, &classes) };
+    let remote = access.admin.gateway.as_ref().map(|gateway| gateway.filtered_topics()).unwrap_or_default();
+    access.admin.broker.put_binding_among(binding, remote).await?;
+    access.audit("binding.set", record).await;
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn remove(
-    admin: Shared,
+    access: Access,
     QueryParams(selector): QueryParams<BindingSelector>,
     _: NoBody,
 ) -> ApiResult<StatusCode> {
     let target = target(selector.topic, selector.pattern, selector.group)?;
-    match admin.broker.remove_binding(&target, selector.subscription.as_deref()).await? {
-        true => Ok(StatusCode::NO_CONTENT),
-        false => Err(ApiError::not_found(format!("no such binding for {target}"))),
+    let key = (&target, selector.subscription.as_deref());
+    check(&access, key, &[]).await?;
+    if !access.admin.broker.remove_binding(key.0, key.1).await? {
+        return Err(ApiError::not_found(format!("no such binding for {target}")));
     }
+    access.audit("binding.remove", record(key, &[])).await;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 fn target(topic: Option<TopicName>, pattern: Option<String>, group: Option<String>) -> ApiResult<Target> {

@@ -3,16 +3,15 @@
 //! Candidates are registered and removed through the extension routes with `?shadow=true`.
 
 use axum::Json;
-use axum::extract::ConnectInfo;
-use weir_model::{Diff, Registered};
+use weir_model::{AuditRecord, Diff, Registered};
 use weir_types::ClassName;
 
+use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extensions::blocking;
 use super::extractors::{ForceParams, NoBody, QueryParams};
-use super::listener::Peer;
 use super::route_builder::{Api, get, post};
-use super::{Shared, replay};
+use super::{Shared, audit, replay};
 
 pub(super) fn routes() -> Api {
     let replay = post(replay::replay, "Replay stored messages through the candidate and the active version")
@@ -35,10 +34,13 @@ async fn diff(admin: Shared, class: ClassName) -> ApiResult<Json<Diff>> {
 async fn promote(
     admin: Shared,
     class: ClassName,
-    ConnectInfo(peer): ConnectInfo<Peer>,
+    access: Access,
     QueryParams(ForceParams { force }): QueryParams<ForceParams>,
     _: NoBody,
 ) -> ApiResult<Json<Registered>> {
-    let requester = format!("POST from {peer}");
-    Ok(Json(blocking(&admin, move |extensions| extensions.promote(&class, &requester, force)).await??))
+    let (requester, record) = (format!("POST from {}", access.peer), audit::of_class(&class));
+    let promoted =
+        blocking(&admin, move |extensions| extensions.promote(&class, &requester, force)).await??;
+    access.audit("candidate.promote", AuditRecord { sha256: Some(promoted.sha256.clone()), ..record }).await;
+    Ok(Json(promoted))
 }

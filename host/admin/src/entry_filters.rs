@@ -6,15 +6,16 @@ use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use weir_broker::{PolicyScope, namespace_target};
 use weir_filter::Target;
+use weir_model::AuditRecord;
 use weir_types::{ClassName, TopicName};
 
-use super::auth::Authorized;
+use super::access::Access;
 use super::errors::ApiResult;
 use super::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use super::lookup::{info, require_namespace};
 use super::policies::json_or_no_content;
 use super::route_builder::{Api, get};
-use super::{Admin, Shared};
+use super::{Admin, Shared, audit, bindings};
 
 const BODY: &str = "{\"entryFilterNames\": \"class,class\"}";
 
@@ -105,24 +106,34 @@ async fn get_for_namespace(
 
 async fn set(
     admin: Shared,
-    _: Authorized,
+    access: Access,
     scope: PolicyScope,
     _: QueryParams<RoutingParams>,
     RequestBody(body): RequestBody,
 ) -> ApiResult<StatusCode> {
     let target = target(&admin, &scope)?;
     let EntryFilters { entry_filter_names } = from_json(&body, BODY)?;
-    admin.broker.set_entry_filters(target, &entry_filter_names.unwrap_or_default()).await?;
+    let names = entry_filter_names.unwrap_or_default();
+    // The broker rejects the invalid names.
+    let classes: Vec<ClassName> =
+        names.split(',').filter_map(|name| ClassName::new(name.trim()).ok()).collect();
+    bindings::check(&access, (&target, None), &classes).await?;
+    let record = AuditRecord { sha256: audit::digest(&body), ..bindings::record((&target, None), &classes) };
+    admin.broker.set_entry_filters(target, &names).await?;
+    access.audit("binding.set", record).await;
     Ok(StatusCode::NO_CONTENT)
 }
 
 async fn remove(
     admin: Shared,
-    _: Authorized,
+    access: Access,
     scope: PolicyScope,
     _: QueryParams<RoutingParams>,
     _: NoBody,
 ) -> ApiResult<StatusCode> {
-    admin.broker.remove_entry_filters(&target(&admin, &scope)?).await?;
+    let target = target(&admin, &scope)?;
+    if admin.broker.remove_entry_filters(&target).await? {
+        access.audit("binding.remove", bindings::record((&target, None), &[])).await;
+    }
     Ok(StatusCode::NO_CONTENT)
 }

@@ -5,6 +5,7 @@ use axum::body::to_bytes;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
+use weir_auth::{AuthError, RateLimited};
 use weir_broker::BrokerError;
 use weir_filter::BindingError;
 use weir_listing::ListError;
@@ -19,13 +20,15 @@ use weir_types::NameError;
 pub(super) struct ApiError {
     pub(super) status: StatusCode,
     pub(super) reason: String,
+    /// The value of `Retry-After`, in seconds.
+    pub(super) retry_after: Option<u64>,
 }
 
 pub(super) type ApiResult<T> = Result<T, ApiError>;
 
 impl ApiError {
     pub(super) fn new(status: StatusCode, reason: impl Into<String>) -> Self {
-        Self { status, reason: reason.into() }
+        Self { status, reason: reason.into(), retry_after: None }
     }
 
     pub(super) fn bad_request(reason: impl Into<String>) -> Self {
@@ -63,7 +66,27 @@ impl IntoResponse for ApiError {
             let challenge = header::HeaderValue::from_static("Bearer realm=\"weir\"");
             response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
         }
+        if let Some(seconds) = self.retry_after {
+            response.headers_mut().insert(header::RETRY_AFTER, seconds.into());
+        }
         response
+    }
+}
+
+impl From<RateLimited> for ApiError {
+    fn from(limited: RateLimited) -> Self {
+        let retry_after = Some(limited.retry_seconds());
+        Self { retry_after, ..Self::new(StatusCode::TOO_MANY_REQUESTS, limited.to_string()) }
+    }
+}
+
+impl From<AuthError> for ApiError {
+    fn from(error: AuthError) -> Self {
+        match error {
+            AuthError::Limited(limited) => limited.into(),
+            AuthError::Unavailable(reason) => Self::new(StatusCode::SERVICE_UNAVAILABLE, reason),
+            other => Self::new(StatusCode::UNAUTHORIZED, other.to_string()),
+        }
     }
 }
 

@@ -5,21 +5,19 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::body::Body;
-use axum::extract::ConnectInfo;
 use axum::http::{HeaderMap, StatusCode};
 use serde::Deserialize;
-use serde_json::{Map, Value};
-use tracing::debug;
-use weir_model::{MissingClass, Registered, RolledBack};
+use serde_json::{Map, Value, json};
+use weir_model::{AuditRecord, Extension, MissingClass, Registered, RolledBack};
 use weir_registry::{ExtensionInfo, Registry, RejectedFile};
 use weir_types::{ClassName, Scope};
 
+use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{ForceParams, NoBody, QueryParams, RequestBody, from_json};
-use super::listener::Peer;
 use super::route_builder::{Api, get, post};
 use super::upload::read_artifact;
-use super::{Admin, Shared};
+use super::{Admin, Shared, audit, bindings};
 
 pub(super) fn routes() -> Api {
     let extension = get(show, "Get an extension")
@@ -48,24 +46,53 @@ pub(super) fn routes() -> Api {
         .route("/missing", get(missing, "List classes that are referenced but not registered"))
 }
 
-async fn list(admin: Shared) -> Json<Vec<ExtensionInfo>> {
-    Json(admin.extensions.list())
+/// Lists the classes of the caller's tenants in full, and the installed ones, which every tenant may bind, in brief.
+async fn list(access: Access) -> ApiResult<Json<Vec<Value>>> {
+    let is_brief = |info: &ExtensionInfo| !access.caller.is_superuser && is_for_everyone(info);
+    let (brief, full): (Vec<_>, Vec<_>) = access.admin.extensions.list().into_iter().partition(is_brief);
+    let full = access.own(full, |info| info.key.class.tenant().map(str::to_owned)).await?;
+    Ok(Json(brief.into_iter().chain(full).map(|info| view(&access, info)).collect()))
 }
 
-async fn rejected_files(admin: Shared) -> ApiResult<Json<Vec<RejectedFile>>> {
-    blocking(&admin, Registry::rejected_files).await.map(Json)
+fn is_for_everyone(info: &ExtensionInfo) -> bool {
+    info.key.is_installed() && info.key.class.tenant().is_none()
+}
+
+/// Returns what the caller may see of an extension. The errors and statistics of an installed class can quote any
+/// tenant's messages.
+fn view(access: &Access, mut info: ExtensionInfo) -> Value {
+    if !access.caller.is_superuser && is_for_everyone(&info) {
+        let state = info.summary.state.split(':').next().unwrap_or_default().to_owned();
+        return json!(Extension {
+            state,
+            source: String::new(),
+            last_error: None,
+            last_error_at: None,
+            ..info.summary
+        });
+    }
+    if !access.sees_configs {
+        info.config = None;
+        info.candidate.iter_mut().for_each(|candidate| candidate.config = None);
+    }
+    json!(info)
+}
+
+/// The plugin directory belongs to no tenant.
+async fn rejected_files(access: Access) -> ApiResult<Json<Vec<RejectedFile>>> {
+    access.own(blocking(&access.admin, Registry::rejected_files).await?, |_| None).await.map(Json)
 }
 
 /// Lists the unregistered classes that `listing.class` or a binding references, with the consequence of each.
-async fn missing(admin: Shared) -> Json<Vec<MissingClass>> {
+async fn missing(admin: Shared, access: Access) -> ApiResult<Json<Vec<MissingClass>>> {
     let mut missing = Vec::new();
     let lister = &admin.options.lister_class;
-    if admin.extensions.info(lister).is_none() {
+    if access.caller.is_superuser && admin.extensions.info(lister).is_none() {
         let reason = "referenced by listing.class: topic listing fails until it is registered".to_owned();
         missing.push(MissingClass { class: lister.to_string(), reason, other: Map::new() });
     }
     let mut bindings: BTreeMap<ClassName, usize> = BTreeMap::new();
-    for binding in admin.bindings.list() {
+    for binding in bindings::visible(&access).await? {
         let classes: BTreeSet<ClassName> = binding.filters.into_iter().map(|filter| filter.class).collect();
         classes.into_iter().for_each(|class| *bindings.entry(class).or_default() += 1);
     }
@@ -79,7 +106,7 @@ async fn missing(admin: Shared) -> Json<Vec<MissingClass>> {
         );
         MissingClass { class: class.to_string(), reason, other: Map::new() }
     }));
-    Json(missing)
+    Ok(Json(missing))
 }
 
 /// Query parameters of `/extensions/{class}`. Each method accepts only those that its route declares.
@@ -95,9 +122,13 @@ struct ExtensionParams {
 
 async fn show(
     admin: Shared,
+    access: Access,
     class: ClassName,
     QueryParams(ExtensionParams { scope, .. }): QueryParams<ExtensionParams>,
-) -> ApiResult<Json<ExtensionInfo>> {
+) -> ApiResult<Json<Value>> {
+    if scope.is_some() || class.tenant().is_some() {
+        access.require_owner(class.tenant().filter(|_| scope.is_none())).await?;
+    }
     let info = match &scope {
         None => admin.extensions.info(&class),
         Some(_) => admin
@@ -106,7 +137,8 @@ async fn show(
             .into_iter()
             .find(|info| info.key.class == class && info.summary.scope == scope),
     };
-    info.map(Json).ok_or_else(|| ApiError::not_found(format!("{class} is not registered")))
+    info.map(|info| Json(view(&access, info)))
+        .ok_or_else(|| ApiError::not_found(format!("{class} is not registered")))
 }
 
 /// Registers the component in the request body. Returns 201 for a new class, and 200 if a version was
@@ -121,7 +153,7 @@ async fn show(
 async fn register(
     admin: Shared,
     class: ClassName,
-    ConnectInfo(peer): ConnectInfo<Peer>,
+    access: Access,
     QueryParams(ExtensionParams { force, shadow, .. }): QueryParams<ExtensionParams>,
     headers: HeaderMap,
     body: Body,
@@ -131,16 +163,19 @@ async fn register(
             "force does not apply to a candidate; use it when promoting the candidate",
         ));
     }
-    let from = format!("PUT from {peer}");
+    access.admit_upload()?;
+    let (from, record) = (format!("PUT from {}", access.peer), audit::of_class(&class));
     let (source, _permit) = read_artifact(&admin, class, force, from, &headers, body).await?;
     let registered = blocking(&admin, move |extensions| match shadow {
         false => extensions.register(source),
         true => extensions.put_candidate(source),
     });
     let registered = registered.await??;
-    // The registry has already logged any change.
-    debug!(class = %registered.class, crc32 = registered.crc32, %peer, candidate = registered.candidate,
-        unchanged = registered.unchanged, configured = registered.configured, "extension registered through the REST API");
+    if !registered.unchanged || registered.configured {
+        let detail = registered.configured.then(|| "with a configuration".to_owned());
+        let action = if shadow { "candidate.register" } else { "extension.register" };
+        access.audit(action, AuditRecord { sha256: Some(registered.sha256.clone()), detail, ..record }).await;
+    }
     let status = match registered.unchanged || registered.replaced {
         true => StatusCode::OK,
         false => StatusCode::CREATED,
@@ -154,17 +189,23 @@ async fn rollback(
     admin: Shared,
     class: ClassName,
     QueryParams(ForceParams { force }): QueryParams<ForceParams>,
-    ConnectInfo(peer): ConnectInfo<Peer>,
+    access: Access,
     _: NoBody,
 ) -> ApiResult<Json<RolledBack>> {
-    let requester = format!("POST from {peer}");
-    Ok(Json(blocking(&admin, move |extensions| extensions.rollback(&class, &requester, force)).await??))
+    let (requester, record) = (format!("POST from {}", access.peer), audit::of_class(&class));
+    let rolled_back =
+        blocking(&admin, move |extensions| extensions.rollback(&class, &requester, force)).await??;
+    let (sha256, detail) =
+        (Some(rolled_back.sha256.clone()), Some(format!("from {}", rolled_back.from_sha256)));
+    access.audit("extension.rollback", AuditRecord { sha256, detail, ..record }).await;
+    Ok(Json(rolled_back))
 }
 
 /// Removes an extension. `?shadow=true` removes only its candidate, and `?scope=TOPIC@GROUP` removes that
 /// group's registration.
 async fn remove(
     admin: Shared,
+    access: Access,
     class: ClassName,
     QueryParams(ExtensionParams { force, shadow, scope }): QueryParams<ExtensionParams>,
     _: NoBody,
@@ -174,12 +215,22 @@ async fn remove(
             "shadow and scope are mutually exclusive: a RocketMQ group cannot have a candidate",
         ));
     }
+    if scope.is_some() {
+        access.require_owner(None).await?;
+    }
+    let active = admin.extensions.info(&class).filter(|_| !shadow && scope.is_none());
+    let record = AuditRecord {
+        sha256: active.map(|info| info.summary.sha256),
+        detail: scope.as_ref().map(|group| format!("of {group}")),
+        ..audit::of_class(&class)
+    };
     let removed = blocking(&admin, move |extensions| match scope {
         Some(group) => extensions.remove_from_group(&Scope::Group(group), &class),
         None if shadow => extensions.remove_candidate(&class),
         None => extensions.remove(&class, force),
     });
     removed.await??;
+    access.audit(if shadow { "candidate.remove" } else { "extension.remove" }, record).await;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -194,16 +245,21 @@ async fn config(admin: Shared, class: ClassName) -> ApiResult<Json<Value>> {
 
 async fn set_config(
     admin: Shared,
+    access: Access,
     class: ClassName,
     RequestBody(body): RequestBody,
 ) -> ApiResult<StatusCode> {
     let config: Value = from_json(&body, "a JSON configuration")?;
+    let record = AuditRecord { sha256: audit::digest(&body), ..audit::of_class(&class) };
     blocking(&admin, move |extensions| extensions.set_config(&class, config)).await??;
+    access.audit("config.set", record).await;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn clear_config(admin: Shared, class: ClassName, _: NoBody) -> ApiResult<StatusCode> {
+async fn clear_config(admin: Shared, access: Access, class: ClassName, _: NoBody) -> ApiResult<StatusCode> {
+    let record = audit::of_class(&class);
     blocking(&admin, move |extensions| extensions.clear_config(&class)).await??;
+    access.audit("config.remove", record).await;
     Ok(StatusCode::NO_CONTENT)
 }
 

@@ -27,6 +27,7 @@ pub(super) struct PathNames {
     namespace: String,
     pub(super) topic: String,
     pub(super) subscription: String,
+    pub(super) role: String,
     class: String,
 }
 

@@ -2,11 +2,14 @@
 //! need, weir's own API under `/weir/v1`, and `/metrics`.
 //!
 //! Each group of routes has its own file. As in Pulsar, every error body is `{"reason": "…"}`. The `errors`
-//! module maps errors to status codes.
+//! module maps errors to status codes, and `permissions` says who may call each route.
 
+mod access;
+mod audit;
 mod auth;
 mod bindings;
 mod brokers;
+mod browser_guard;
 mod candidate;
 mod drain_body;
 mod entry_filters;
@@ -14,6 +17,7 @@ mod errors;
 mod extensions;
 mod extractors;
 mod gateway;
+mod grants;
 mod listener;
 mod logs;
 mod lookup;
@@ -25,7 +29,9 @@ mod namespace_policies;
 mod namespaces;
 mod ndjson;
 mod offload;
+mod ownership;
 mod paths;
+mod permissions;
 mod policies;
 mod properties;
 mod quarantine;
@@ -155,6 +161,8 @@ pub struct Permits {
     /// Clients that follow extension logs.
     followers: Arc<Semaphore>,
     replays: Arc<Semaphore>,
+    /// Each read of the audit log uses a blocking thread.
+    audit_reads: Arc<Semaphore>,
 }
 
 impl Default for Permits {
@@ -163,6 +171,7 @@ impl Default for Permits {
             uploads: Semaphore::new(MAX_UPLOADS),
             followers: Arc::new(Semaphore::new(MAX_FOLLOWERS)),
             replays: Arc::new(Semaphore::new(MAX_REPLAYS)),
+            audit_reads: Arc::new(Semaphore::new(MAX_AUDIT_READS)),
         }
     }
 }
@@ -175,6 +184,9 @@ const MAX_FOLLOWERS: usize = 16;
 
 /// Maximum concurrent replays. Each uses a thread.
 const MAX_REPLAYS: usize = 2;
+
+/// Maximum concurrent reads of the audit log. Further ones wait.
+const MAX_AUDIT_READS: usize = 2;
 
 /// The router's state. As a type of this crate, it lets [`extractors`] be implemented for types of other crates.
 #[derive(Clone)]
@@ -219,8 +231,7 @@ pub fn open(start: &StartupGate, admin: Arc<Admin>) {
 
 fn router(admin: Shared, budget: Pool) -> Router {
     let body_limit = admin.options.limits.admin_body.bytes();
-    let require_token = middleware::from_fn_with_state(admin.clone(), auth::require_token_for_writes);
-    let api = all_routes(extension_routes().map(|routes| routes.route_layer(require_token)));
+    let api = all_routes();
     let operations: Arc<[route_builder::Operation]> = api.operations.as_slice().into();
     let response_limits = Arc::new(responses::ResponseLimits::new(&operations, budget));
     api.with_openapi()
@@ -230,11 +241,13 @@ fn router(admin: Shared, budget: Pool) -> Router {
         .layer(middleware::from_fn_with_state(response_limits, responses::limit))
         .layer(middleware::from_fn_with_state(operations, query_validation::validate_query))
         .layer(middleware::from_fn_with_state(admin.clone(), gateway::refuse_broker_routes))
+        .layer(middleware::from_fn_with_state(admin.clone(), auth::guard))
+        .layer(middleware::from_fn_with_state(admin.clone(), browser_guard::guard))
         .layer(middleware::map_response(errors::to_json_error))
         .with_state(admin)
 }
 
-/// Returns weir's extension management routes. The mutating ones may require a token.
+/// Returns weir's extension management routes.
 fn extension_routes() -> Api {
     extensions::routes()
         .merge(candidate::routes())
@@ -245,11 +258,12 @@ fn extension_routes() -> Api {
         .merge(trace::routes())
 }
 
-fn all_routes(extension_routes: Api) -> Api {
+fn all_routes() -> Api {
     Api::new()
         .nest(
             "/weir/v1",
-            extension_routes
+            extension_routes()
+                .merge(audit::routes())
                 .merge(status::routes())
                 .merge(gateway::routes())
                 .merge(rocketmq::routes())

@@ -32,8 +32,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug)]
 pub(super) struct Peer {
     pub(super) address: SocketAddr,
-    /// The address that it connected to.
-    pub(super) local: SocketAddr,
+    /// The address that its listener is bound to.
+    pub(super) listener: SocketAddr,
     pub(super) is_tls: bool,
     /// Its verified certificate.
     pub(super) certificate: Option<Arc<[u8]>>,
@@ -80,22 +80,23 @@ async fn accept_any(
     permits: &Arc<Semaphore>,
 ) -> impl Future<Output = Option<(Socket, Peer, OwnedSemaphorePermit)>> + use<> {
     let permit = Arc::clone(permits).acquire_owned().await.expect("the semaphore is never closed");
-    let (tcp, address, encryption) = loop {
+    let (tcp, address, listener) = loop {
         let accepts: Vec<_> = listeners.iter().map(|listener| Box::pin(listener.tcp.accept())).collect();
         match select_all(accepts).await {
-            (Ok((tcp, address)), index, _) => break (tcp, address, listeners[index].encryption.clone()),
+            (Ok((tcp, address)), index, _) => break (tcp, address, &listeners[index]),
             (Err(error), ..) => warn!(%error, "cannot accept an admin connection"),
         }
         tokio::time::sleep(ACCEPT_PAUSE).await;
     };
+    let (listener, encryption) = (listener.tcp.local_addr(), listener.encryption.clone());
     async move {
         let log = |error: &io::Error| match weir_net::tls::is_refusal(error) {
             true => info!(peer = %address, reason = %error, "TLS handshake failed"),
             false => debug!(peer = %address, %error, "the connection closed before it could be served"),
         };
         let socket = encryption.accept(tcp).await.inspect_err(log).ok()?;
-        let (local, certificate) = (socket.local_addr().ok()?, socket.peer_certificate().map(Arc::from));
-        let peer = Peer { address, local, is_tls: socket.is_tls(), certificate };
+        let (listener, certificate) = (listener.ok()?, socket.peer_certificate().map(Arc::from));
+        let peer = Peer { address, listener, is_tls: socket.is_tls(), certificate };
         Some((socket, peer, permit))
     }
 }
@@ -107,9 +108,8 @@ impl axum::serve::Listener for LimitedListener {
     async fn accept(&mut self) -> (AdminConnection, Peer) {
         let (socket, peer, permit) = loop {
             tokio::select! {
-                Some(ended) = self.handshakes.join_next() => match ended {
-                    Ok(Some(established)) => break established,
-                    Ok(None) | Err(_) => {}
+                Some(ended) = self.handshakes.join_next() => if let Ok(Some(established)) = ended {
+                    break established;
                 },
                 handshake = accept_any(&self.listeners, &self.permits) => drop(self.handshakes.spawn(handshake)),
             }

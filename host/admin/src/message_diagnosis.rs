@@ -8,6 +8,7 @@ use weir_pulsar::gateway::Gateway;
 use weir_rocketmq::server::{Diagnosis, is_message_id as is_rocketmq_id};
 use weir_types::TopicName;
 
+use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::QueryParams;
 use super::quarantine::{MessageId, topic_of_message};
@@ -36,10 +37,13 @@ struct DiagnosisParams {
 
 async fn diagnose(
     admin: Shared,
+    access: Access,
     QueryParams(params): QueryParams<DiagnosisParams>,
 ) -> ApiResult<Json<MessageDiagnosis>> {
     let DiagnosisParams { topic, subscription, message, again } = params;
     if is_rocketmq_id(&message) {
+        // RocketMQ topics are named as if they were in public/default, but belong to no tenant.
+        access.require_owner(None).await?;
         return diagnose_rocketmq(&admin, &topic, subscription, message, again).await.map(Json);
     }
     let message: MessageId = message.parse().map_err(ApiError::bad_request)?;

@@ -34,18 +34,10 @@ pub(super) fn namespace_routes() -> Api {
         )
         .route("/bundles", get(bundles, "Get the bundles of a namespace (always one)"))
         .route("/replication", get(clusters, "Get the replication clusters of a namespace"))
-        .route(
-            "/permissions",
-            get(permissions, "Get namespace permissions (always empty: roles are not supported)"),
-        )
 }
 
 pub(super) fn topic_routes() -> Api {
     Api::new()
-        .route(
-            "/permissions",
-            get(topic_permissions, "Get topic permissions (always empty: roles are not supported)"),
-        )
         .route(
             "/createMissedPartitions",
             post(missed_partitions, "Create missing partitions (no effect: all partitions always exist)"),
@@ -118,16 +110,6 @@ async fn bundles(admin: Shared, namespace: NamespaceName) -> ApiResult<Json<Valu
 async fn clusters(admin: Shared, namespace: NamespaceName) -> ApiResult<Json<Vec<String>>> {
     require_namespace(&admin, &namespace)?;
     Ok(Json(vec![admin.options.cluster.clone()]))
-}
-
-async fn permissions(admin: Shared, namespace: NamespaceName) -> ApiResult<Json<Value>> {
-    require_namespace(&admin, &namespace)?;
-    Ok(Json(json!({})))
-}
-
-async fn topic_permissions(admin: Shared, name: TopicName) -> ApiResult<Json<Value>> {
-    info(&admin, &name.base())?;
-    Ok(Json(json!({})))
 }
 
 async fn missed_partitions(admin: Shared, name: TopicName) -> ApiResult<StatusCode> {

@@ -2,15 +2,18 @@
 //!
 //! Source: Pulsar's `Policies`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use weir_broker::{OffloadPolicy, PolicyScope, TopicPolicy};
 use weir_types::NamespaceName;
+use weir_types::access::{Action, GrantScope, Grants};
 
+use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::from_json;
+use super::grants::{self, SubscriptionAuthMode};
 use super::{Admin, offload, policies, retention, schemas};
 
 /// Fields that distribute a namespace over brokers. They are ignored because there is only one broker.
@@ -28,7 +31,6 @@ const CLIENT_DEFAULTS: &[(&str, &str)] = &[
     ("migrated", "false"),
     ("schema_auto_update_compatibility_strategy", "\"Full\""),
     ("schema_validation_enforced", "false"),
-    ("subscription_auth_mode", "\"None\""),
 ];
 
 /// Initial policies of a new namespace, in their stored form.
@@ -36,11 +38,23 @@ const CLIENT_DEFAULTS: &[(&str, &str)] = &[
 pub(super) struct NamespacePolicies {
     topics: TopicPolicy,
     offload: OffloadPolicy,
+    grants: Grants,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct AuthPolicies {
+    namespace_auth: BTreeMap<String, BTreeSet<Action>>,
+    subscription_auth_roles: BTreeMap<String, BTreeSet<String>>,
+    /// The grants of topics, which a new namespace does not have yet.
+    destination_auth: BTreeMap<String, Value>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Policies {
+    auth_policies: Option<AuthPolicies>,
+    subscription_auth_mode: Option<SubscriptionAuthMode>,
     retention_policies: Option<retention::RetentionPolicies>,
     message_ttl_in_seconds: Option<i64>,
     #[serde(rename = "deduplicationEnabled")]
@@ -99,15 +113,34 @@ impl NamespacePolicies {
             deletion_lag_millis: policy.offload_deletion_lag_ms.or(offload.deletion_lag_millis),
             ..offload
         };
-        Ok(Self { topics, offload })
+        let auth = policy.auth_policies.unwrap_or_default();
+        if !auth.destination_auth.is_empty() {
+            return Err(ApiError::unsupported(
+                "cannot create a namespace with auth_policies.destination_auth: create its topics first, then grant \
+                 permissions on them",
+            ));
+        }
+        let grants = Grants {
+            actions: auth.namespace_auth,
+            subscriptions: auth.subscription_auth_roles,
+            subscription_prefix: policy.subscription_auth_mode == Some(SubscriptionAuthMode::Prefix),
+            ..Grants::default()
+        };
+        Ok(Self { topics, offload, grants })
     }
 
     /// Persists the policies for a namespace.
     ///
     /// # Errors
     /// Fails if the disk write fails.
-    pub(super) async fn persist(self, admin: &Admin, target: PolicyScope) -> ApiResult<()> {
-        let Self { topics, offload } = self;
+    pub(super) async fn persist(self, access: &Access, namespace: NamespaceName) -> ApiResult<()> {
+        let (Self { topics, offload, grants: initial }, admin) = (self, &access.admin);
+        let target = PolicyScope::Namespace(namespace.clone());
+        if initial != Grants::default() {
+            let what = ("grant.set", json!(initial).to_string());
+            grants::change(access, GrantScope::Namespace(namespace), what, move |grants| *grants = initial)
+                .await?;
+        }
         if topics != TopicPolicy::default() {
             admin.broker.change_topic_policy(target.clone(), move |policy| *policy = topics).await?;
         }
@@ -122,6 +155,7 @@ impl NamespacePolicies {
     /// # Errors
     /// Fails if the namespace does not exist.
     pub(super) fn show(admin: &Admin, namespace: NamespaceName) -> ApiResult<Value> {
+        let grants = admin.broker.grants(&GrantScope::Namespace(namespace.clone()));
         let target = PolicyScope::Namespace(namespace);
         let (policy, offload) = (admin.broker.topic_policy(&target)?, admin.broker.offload_policy(&target)?);
         let mut policies = json!({
@@ -135,6 +169,14 @@ impl NamespacePolicies {
             "offload_deletion_lag_ms": offload.deletion_lag_millis,
             "offload_policies": offload::OffloadPolicies::show(admin, &offload),
         });
+        if *grants != Grants::default() {
+            policies["subscription_auth_mode"] = json!(SubscriptionAuthMode::of(&grants));
+            policies["auth_policies"] = json!(AuthPolicies {
+                namespace_auth: grants.actions.clone(),
+                subscription_auth_roles: grants.subscriptions.clone(),
+                destination_auth: BTreeMap::new(),
+            });
+        }
         if let Value::Object(policies) = &mut policies {
             policies.retain(|_, policy| !policy.is_null());
         }

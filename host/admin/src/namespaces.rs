@@ -1,35 +1,36 @@
 //! Admin routes for tenants and namespaces.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
-use axum::extract::ConnectInfo;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use weir_broker::{BrokerError, PolicyScope};
+use weir_broker::BrokerError;
 use weir_listing::{Client, ListResponse, Names, Query};
 use weir_net::memory::with_guard;
+use weir_types::access::GrantScope;
 use weir_types::{ListRequest, Mode, NamespaceName};
 
+use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{ForceParams, PathNames, QueryParams, RequestBody, from_json};
-use super::listener::Peer;
 use super::lookup::require_namespace;
 use super::namespace_policies::NamespacePolicies;
 use super::route_builder::{Api, get, put};
 use super::{
-    Admin, Shared, entry_filters, namespace_operations, offload, policies, properties, retention, schemas,
+    Admin, Shared, entry_filters, grants, namespace_operations, offload, policies, properties, retention,
+    schemas,
 };
 
-const TENANT_BODY: &str = "{\"allowedClusters\": [\"…\"]}";
+const TENANT_BODY: &str = "{\"adminRoles\": [\"…\"], \"allowedClusters\": [\"…\"]}";
 
 pub(super) fn routes() -> Api {
     let tenant = get(tenant, "Get a tenant")
         .put(create_tenant, "Create a tenant")
         .body(TENANT_BODY)
-        .post(update_tenant, "Update the allowed clusters of a tenant (only the local cluster is valid)")
+        .post(update_tenant, "Replace the admin roles of a tenant (only the local cluster is valid)")
         .body(TENANT_BODY)
         .delete(delete_tenant, "Delete a tenant that has no namespaces")
         .query(&["force"]);
@@ -43,12 +44,14 @@ pub(super) fn routes() -> Api {
         .route("/topics", topics.query(&["mode", "properties", "includeSystemTopic"]))
         .route("/unload", put(unload, "Unload the topics of a namespace; their clients reconnect"))
         .merge(namespace_operations::namespace_routes())
+        .merge(grants::namespace_routes())
         .merge(offload::namespace_routes())
         .merge(entry_filters::namespace_routes())
         .merge(schemas::namespace_routes())
         .merge(policies::namespace_routes())
         .merge(retention::namespace_routes());
     Api::new()
+        .merge(grants::bulk_routes())
         .route("/tenants", get(tenants, "List tenants"))
         .route("/tenants/{tenant}", tenant)
         .route("/namespaces/{tenant}", get(namespaces, "List the namespaces of a tenant"))
@@ -63,19 +66,21 @@ pub(super) fn all_topics_routes() -> Api {
     Api::new().route("/topics/{tenant}/{namespace}", methods)
 }
 
-async fn get_all_topics(admin: Shared, namespace: NamespaceName) -> ApiResult<TopicListResponse> {
-    require_namespace(&admin, &namespace)?;
-    list_unfiltered(&admin, namespace, Mode::All, &BTreeMap::new()).await
+async fn get_all_topics(access: Access, namespace: NamespaceName) -> ApiResult<TopicListResponse> {
+    require_namespace(&access.admin, &namespace)?;
+    list_unfiltered(&access, namespace, Mode::All, &BTreeMap::new()).await
 }
 
 /// Lists all topics, including system topics, without calling the lister. A caller that requests system
 /// topics is an administrator and sees all other topics too.
 pub(super) async fn list_unfiltered(
-    admin: &Admin,
+    access: &Access,
     namespace: NamespaceName,
     mode: Mode,
     properties: &BTreeMap<String, String>,
 ) -> ApiResult<TopicListResponse> {
+    access.require_owner(Some(namespace.tenant())).await?;
+    let admin = &access.admin;
     if !properties.is_empty() {
         return Err(ApiError::bad_request(
             "includeSystemTopic lists all topics and cannot be combined with properties",
@@ -95,26 +100,35 @@ async fn tenant(admin: Shared, path: PathNames) -> ApiResult<Json<Value>> {
     if !admin.broker.tenants().contains(&path.tenant) {
         return Err(ApiError::not_found("Tenant does not exist"));
     }
-    Ok(Json(json!({ "adminRoles": [], "allowedClusters": [admin.options.cluster] })))
+    let grants = admin.broker.grants(&GrantScope::Tenant(path.tenant));
+    Ok(Json(json!({ "adminRoles": grants.admins, "allowedClusters": [admin.options.cluster] })))
 }
 
 async fn create_tenant(
-    admin: Shared,
+    access: Access,
     path: PathNames,
     RequestBody(body): RequestBody,
 ) -> ApiResult<StatusCode> {
-    check_clusters(&admin, &body)?;
-    admin.broker.create_tenant(&path.tenant).await?;
-    Ok(StatusCode::NO_CONTENT)
+    let admins = read_tenant(&access.admin, &body)?;
+    access.admin.broker.create_tenant(&path.tenant).await?;
+    set_admins(&access, path.tenant, admins).await
 }
 
 async fn update_tenant(
-    admin: Shared,
+    access: Access,
     path: PathNames,
     RequestBody(body): RequestBody,
 ) -> ApiResult<StatusCode> {
-    check_clusters(&admin, &body)?;
-    tenant(admin, path).await.map(|_| StatusCode::NO_CONTENT)
+    let admins = read_tenant(&access.admin, &body)?;
+    if !access.admin.broker.tenants().contains(&path.tenant) {
+        return Err(ApiError::not_found("Tenant does not exist"));
+    }
+    set_admins(&access, path.tenant, admins).await
+}
+
+async fn set_admins(access: &Access, tenant: String, admins: BTreeSet<String>) -> ApiResult<StatusCode> {
+    let what = ("grant.set", format!("admin roles: {}", json!(admins)));
+    grants::change(access, GrantScope::Tenant(tenant), what, move |grants| grants.admins = admins).await
 }
 
 async fn delete_tenant(
@@ -126,25 +140,26 @@ async fn delete_tenant(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Validates the clusters in a tenant's request body. Its roles are not supported. An empty body means the
-/// local cluster.
-fn check_clusters(admin: &Admin, body: &[u8]) -> ApiResult<()> {
+/// Validates the clusters in a tenant's request body, and returns its admin roles. An empty body means the local
+/// cluster and no admins.
+fn read_tenant(admin: &Admin, body: &[u8]) -> ApiResult<BTreeSet<String>> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct TenantInfo {
         #[serde(default)]
         allowed_clusters: Vec<String>,
+        admin_roles: Option<BTreeSet<String>>,
     }
     if body.trim_ascii().is_empty() {
-        return Ok(());
+        return Ok(BTreeSet::new());
     }
-    let TenantInfo { allowed_clusters } = from_json(body, TENANT_BODY)?;
+    let TenantInfo { allowed_clusters, admin_roles } = from_json(body, TENANT_BODY)?;
     let reject = |reason| Err(ApiError::new(StatusCode::PRECONDITION_FAILED, reason));
     if allowed_clusters.is_empty() {
         return reject("Clusters cannot be empty or blank");
     }
     match allowed_clusters.iter().all(|cluster| *cluster == admin.options.cluster) {
-        true => Ok(()),
+        true => Ok(admin_roles.unwrap_or_default()),
         false => reject("Clusters do not exist"),
     }
 }
@@ -171,13 +186,13 @@ async fn show_policies(admin: Shared, namespace: NamespaceName) -> ApiResult<Jso
 
 async fn create_namespace(
     admin: Shared,
+    access: Access,
     namespace: NamespaceName,
     RequestBody(body): RequestBody,
 ) -> ApiResult<StatusCode> {
-    let target = PolicyScope::Namespace(namespace.clone());
     let initial_policies = NamespacePolicies::read(&admin, &body)?;
     admin.broker.create_namespace(&namespace).await?;
-    initial_policies.persist(&admin, target).await?;
+    initial_policies.persist(&access, namespace).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -208,7 +223,7 @@ struct TopicsParams {
 /// ([`properties::parse`]).
 async fn topics(
     admin: Shared,
-    ConnectInfo(peer): ConnectInfo<Peer>,
+    access: Access,
     headers: HeaderMap,
     namespace: NamespaceName,
     QueryParams(TopicsParams { mode, properties, include_system_topic }): QueryParams<TopicsParams>,
@@ -216,33 +231,32 @@ async fn topics(
     let properties = properties::parse(&properties).map_err(ApiError::bad_request)?;
     require_namespace(&admin, &namespace)?;
     if include_system_topic {
-        return list_unfiltered(&admin, namespace, mode, &properties).await;
+        return list_unfiltered(&access, namespace, mode, &properties).await;
     }
-    let version = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
-    let client = Client {
-        connection: NO_CONNECTION,
-        peer: peer.address.ip().to_string(),
-        version: version.to_owned(),
-        role: None,
-    };
-    let query =
-        Query { request: ListRequest { namespace, mode, properties, role: None }, pattern: None, hash: None };
-    match &admin.gateway {
-        Some(gateway) => listing_response(&admin, gateway.list(Some(&client), query).await),
-        None => listing_response(&admin, admin.listing.list_for(&client, query).await),
-    }
+    let client = client(&access, &headers);
+    list(&admin, Some(client), ListRequest { namespace, mode, properties, role: access.caller.role }).await
 }
 
-/// Placeholder connection ID. REST listings have no pattern, so no per-connection state is stored.
-const NO_CONNECTION: u64 = u64::MAX;
+/// Returns the client that listing rules are matched against.
+pub(super) fn client(access: &Access, headers: &HeaderMap) -> Client {
+    /// REST listings have no pattern, so no per-connection state is stored.
+    const NO_CONNECTION: u64 = u64::MAX;
+    let version = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
+    let (peer, role) = (access.peer.address.ip().to_string(), access.caller.role.clone());
+    Client { connection: NO_CONNECTION, peer, version: version.to_owned(), role }
+}
 
-/// Lists topics through the same code path as the binary protocol. The caller supplies its own properties, so
-/// listing rules do not apply.
-pub(super) async fn list(admin: &Admin, request: ListRequest) -> ApiResult<TopicListResponse> {
+/// Lists topics through the same code path as the binary protocol. Listing rules apply only with a `client`.
+pub(super) async fn list(
+    admin: &Admin,
+    client: Option<Client>,
+    request: ListRequest,
+) -> ApiResult<TopicListResponse> {
     let query = Query { request, pattern: None, hash: None };
-    match &admin.gateway {
-        Some(gateway) => listing_response(admin, gateway.list(None, query).await),
-        None => listing_response(admin, admin.listing.list(query).await),
+    match (&admin.gateway, &client) {
+        (Some(gateway), client) => listing_response(admin, gateway.list(client.as_ref(), query).await),
+        (None, Some(client)) => listing_response(admin, admin.listing.list_for(client, query).await),
+        (None, None) => listing_response(admin, admin.listing.list(query).await),
     }
 }
 

@@ -46,10 +46,13 @@ pub(super) const KNOWN_PARAMS: &[&str] = &[
     "pattern",
     "perPartition",
     "properties",
+    "role",
     "sample",
     "scope",
     "shadow",
+    "since",
     "subscription",
+    "target",
     "topic",
 ];
 

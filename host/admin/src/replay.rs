@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
-use axum::extract::ConnectInfo;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use futures_util::{StreamExt as _, stream};
@@ -25,11 +24,13 @@ use weir_registry::{Candidate, Source};
 use weir_store::Position;
 use weir_types::{ClassName, TopicName};
 
+use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extensions::blocking;
 use super::extractors::QueryParams;
 use super::listener::Peer;
 use super::ndjson::{self, KEEP_ALIVE_BYTES, line};
+use super::ownership::check_use;
 use super::upload::read_artifact;
 use super::{Admin, MAX_REPLAYS, Shared};
 
@@ -117,17 +118,19 @@ struct ReplayTask {
 pub(super) async fn replay(
     admin: Shared,
     class: ClassName,
-    ConnectInfo(peer): ConnectInfo<Peer>,
+    access: Access,
     QueryParams(params): QueryParams<ReplayParams>,
     headers: HeaderMap,
     body: Body,
 ) -> ApiResult<Response> {
     let name = TopicName::new(&params.topic)?;
+    check_use(&class, Some(name.namespace().tenant()))?;
+    access.admit_upload()?;
     let permit = Arc::clone(&admin.permits.replays).try_acquire_owned().map_err(|_no_permits| {
         let reason = format!("too many replays are running (the limit is {MAX_REPLAYS})");
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason)
     })?;
-    let candidate = candidate(&admin, &class, peer, &headers, body).await?;
+    let candidate = candidate(&admin, &class, access.peer, &headers, body).await?;
     let config = binding_config(&admin, &name, params.subscription.as_deref(), &class)?;
     let replay = open(&admin, &name, params.subscription, params.from).await?;
     let share = admin.options.replay_share.0;

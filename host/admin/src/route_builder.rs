@@ -190,7 +190,7 @@ fn tag(path: &str) -> &str {
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::super::{all_routes, extension_routes, query_validation};
+    use super::super::{all_routes, query_validation};
     use super::*;
 
     /// A route created outside the builder would be missing from the OpenAPI document.
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn openapi_document_lists_operations_and_parameters() {
-        let operations = all_routes(extension_routes()).operations;
+        let operations = all_routes().operations;
         let page = document(&operations);
         assert_eq!(
             page["paths"].as_object().unwrap().values().flat_map(|path| path.as_object().unwrap()).count(),

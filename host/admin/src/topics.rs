@@ -12,16 +12,18 @@ use weir_broker::{
     earliest_time,
 };
 use weir_pulsar::check_listener_name;
+use weir_types::access::Permission;
 use weir_types::{Domain, ListRequest, Mode, NamespaceName, TopicName};
 
+use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{ForceParams, PathNames, QueryParams, RequestBody, from_json};
 use super::lookup::{info, not_found, partitioned_metadata, require_namespace};
-use super::namespaces::{TopicListResponse, list, list_unfiltered};
+use super::namespaces::{TopicListResponse, client, list, list_unfiltered};
 use super::route_builder::{Api, get, put};
 use super::{
-    Admin, Shared, brokers, entry_filters, messages, namespace_operations, offload, policies, properties,
-    retention, subscriptions,
+    Admin, Shared, brokers, entry_filters, grants, messages, namespace_operations, offload, policies,
+    properties, retention, subscriptions,
 };
 
 /// The name of the only bundle of a namespace.
@@ -76,6 +78,7 @@ pub(super) fn routes(domain: Domain) -> Api {
         .route("/properties", properties)
         .route("/unload", put(unload, "Unload a topic; its clients reconnect"))
         .merge(subscriptions::routes())
+        .merge(grants::topic_routes())
         .merge(messages::routes())
         .merge(namespace_operations::topic_routes())
         .merge(offload::topic_routes())
@@ -107,6 +110,8 @@ struct ListParams {
 /// listed individually.
 async fn topics(
     admin: Shared,
+    access: Access,
+    headers: HeaderMap,
     Extension(domain): Extension<Domain>,
     namespace: NamespaceName,
     QueryParams(params): QueryParams<ListParams>,
@@ -125,9 +130,12 @@ async fn topics(
         Domain::NonPersistent => Mode::NonPersistent,
     };
     if params.include_system_topic {
-        return list_unfiltered(&admin, namespace, mode, &properties).await;
+        return list_unfiltered(&access, namespace, mode, &properties).await;
     }
-    list(&admin, ListRequest { namespace, mode, properties, role: None }).await
+    // Listing rules would hide topics from the tools of those who manage them.
+    let is_admin = access.has(&Permission::TenantAdmin(namespace.tenant().to_owned())).await?;
+    let client = (!is_admin).then(|| client(&access, &headers));
+    list(&admin, client, ListRequest { namespace, mode, properties, role: access.caller.role }).await
 }
 
 #[derive(Deserialize)]
@@ -434,6 +442,7 @@ async fn lookup(
     admin: Shared,
     path: PathNames,
     QueryParams(params): QueryParams<LookupParams>,
+    Access { peer, .. }: Access,
     headers: HeaderMap,
 ) -> ApiResult<Json<Value>> {
     let name = path.topic_in(&path.domain)?;
@@ -442,27 +451,37 @@ async fn lookup(
     for name in headers.get_all("X-Pulsar-ListenerName") {
         check_listener_name(&String::from_utf8_lossy(name.as_bytes())).map_err(ApiError::bad_request)?;
     }
-    let address = admin.pulsar_address();
-    let host = brokers::host(&headers);
-    let url = format!("pulsar://{address}");
-    Ok(Json(json!({
-        "brokerId": address,
+    let (local, host) = (admin.local_pulsar_address(), brokers::host(&headers));
+    let (url, tls_url) = (admin.urls.plain_url(local), admin.urls.tls_url(local));
+    let mut answer = json!({
+        "brokerId": admin.pulsar_address(),
         "brokerUrl": url,
         "nativeUrl": url,
-        "httpUrl": format!("http://{host}"),
-        "brokerUrlSsl": "",
-    })))
+        "brokerUrlSsl": tls_url.as_deref().unwrap_or_default(),
+    });
+    match peer.is_tls {
+        true => answer["httpUrlTls"] = json!(format!("https://{host}")),
+        false => answer["httpUrl"] = json!(format!("http://{host}")),
+    }
+    if let Some(tls_url) = tls_url {
+        answer["brokerUrlTls"] = json!(tls_url);
+    }
+    Ok(Json(answer))
 }
 
 impl Admin {
     /// Returns the `host:port` of the Pulsar listener that lookups report.
     pub(super) fn pulsar_address(&self) -> String {
-        // The address of the listener as seen from this machine.
+        self.advertised.address(self.local_pulsar_address())
+    }
+
+    /// Returns the address of the Pulsar listener as seen from this machine.
+    fn local_pulsar_address(&self) -> SocketAddr {
         let mut local = SocketAddr::new(self.pulsar.ip(), self.pulsar.port());
         if local.ip().is_unspecified() {
             local.set_ip(std::net::Ipv4Addr::LOCALHOST.into());
         }
-        self.advertised.address(local)
+        local
     }
 }
 

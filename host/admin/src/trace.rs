@@ -11,6 +11,7 @@ use weir_broker::{Trace, TraceQuery, TraceRecord};
 use weir_model::TraceLine;
 use weir_types::{ClassName, TopicName};
 
+use super::access::Access;
 use super::errors::ApiResult;
 use super::extractors::QueryParams;
 use super::message_diagnosis::decision_model;
@@ -36,11 +37,21 @@ struct TraceParams {
 
 /// Streams newline-delimited JSON. Each line is a `decision`, or the number of decisions `lost` because the
 /// client read too slowly. An initial line of spaces signals that tracing has started.
-async fn trace(admin: Shared, QueryParams(params): QueryParams<TraceParams>) -> ApiResult<Response> {
+async fn trace(
+    admin: Shared,
+    access: Access,
+    QueryParams(params): QueryParams<TraceParams>,
+) -> ApiResult<Response> {
     let TraceParams { topic, subscription, class, sample } = params;
     let trace = admin.broker.trace(TraceQuery { topic, subscription, class, sample })?;
     let keep_alive_interval = ndjson::keep_alive_interval(&admin);
-    let follower = Follower { trace, keep_alive_interval, stop: admin.stop.clone(), started: false };
+    let follower = Follower {
+        trace,
+        keep_alive_interval,
+        stop: admin.stop.clone(),
+        started: false,
+        shows_rocketmq: access.caller.is_superuser,
+    };
     let lines = stream::unfold(follower, |mut follower| async move {
         let text = follower.next().await?;
         Some((Ok::<_, std::convert::Infallible>(text), follower))
@@ -53,6 +64,8 @@ struct Follower {
     keep_alive_interval: Duration,
     stop: CancellationToken,
     started: bool,
+    /// RocketMQ topics are named as if they were in public/default, but belong to no tenant.
+    shows_rocketmq: bool,
 }
 
 impl Follower {
@@ -65,8 +78,16 @@ impl Follower {
         if lost > 0 {
             return Some(ndjson::line(&TraceLine { lost: Some(lost), decision: None }, 0));
         }
+        let visible = async {
+            loop {
+                match self.trace.next().await {
+                    Some(record) if record.rocketmq_id.is_some() && !self.shows_rocketmq => {}
+                    other => return other,
+                }
+            }
+        };
         tokio::select! {
-            record = self.trace.next() => {
+            record = visible => {
                 let decision = Some(to_model(&record?));
                 Some(ndjson::line(&TraceLine { lost: None, decision }, 0))
             }

@@ -130,7 +130,7 @@ impl Issuer {
                 *self.keys.lock() = Some((keys, Instant::now()));
             }
             Err(reason) => {
-                warn!(issuer = self.url, reason, "cannot fetch the keys of an OpenID Connect issuer")
+                warn!(issuer = self.url, reason, "cannot fetch the keys of an OpenID Connect issuer");
             }
         }
         *attempted = Some(Instant::now());

@@ -2,6 +2,7 @@
 
 mod bindings;
 mod entry_filters;
+mod grants;
 mod inactive_topics;
 mod loading;
 mod maintenance;
@@ -43,6 +44,7 @@ use crate::dry_run::DryRuns;
 use crate::error::BrokerError;
 use crate::fault_points::FaultHook;
 use crate::filter_scheduler::FilterScheduler;
+use crate::grants::GrantTable;
 use crate::limits::{MAX_READ_BYTES, MAX_READ_ENTRIES};
 use crate::non_persistent::InboxMemory;
 use crate::offload::OffloadManager;
@@ -66,6 +68,7 @@ pub struct Broker {
 
 struct BrokerInner {
     catalogue: Catalogue,
+    grants: GrantTable,
     context: Arc<BrokerContext>,
     removal: TopicRemover,
     /// Serializes metadata changes. Held across disk I/O, on blocking threads.
@@ -123,6 +126,8 @@ impl Broker {
         let exists = |key: &str| catalogue.exists(key);
         let (offloads, closed) = OffloadManager::open(store.offload(), &records, &options.offload, exists)?;
         let policies = PolicyTable::open(records.clone(), options.rule, exists)?;
+        let grants =
+            GrantTable::open(records.clone(), |scope| grants::check_exists(&catalogue, scope).is_ok())?;
         let schemas = SchemaRegistry::new(records.clone());
         // The process may have exited after deleting a topic but before deleting its schemas.
         for deleted in pending_deletions.iter().filter(|deletion| deletion.name.contains("://")) {
@@ -169,6 +174,7 @@ impl Broker {
         );
         let inner = Arc::new(BrokerInner {
             catalogue,
+            grants,
             context: Arc::clone(&context),
             removal,
             change_lock: Mutex::new(()),

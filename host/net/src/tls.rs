@@ -166,6 +166,7 @@ impl ClientTls {
     }
 }
 
+#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but aws-lc takes minutes to compile")]
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

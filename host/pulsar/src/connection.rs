@@ -16,6 +16,7 @@ mod producer;
 mod schema;
 mod seek;
 mod send;
+mod session;
 pub(crate) mod topic_list;
 mod watch;
 
@@ -43,9 +44,10 @@ use super::memory::SharedMemory;
 use super::outbox::{Outbox, outbox};
 use super::reader::FrameReader;
 use super::response_queue::ResponseQueue;
-use super::transactions;
+use super::{permissions, transactions};
 use consumer::ConsumerHandle;
 use producer::ProducerHandle;
+use session::Session;
 use watch::Watcher;
 use weir_net::eviction::EvictingSocket;
 use weir_net::memory::Pool;
@@ -72,6 +74,10 @@ struct Connection<'s> {
     service: &'s Arc<Service>,
     /// The local address that the peer connected to.
     local: SocketAddr,
+    peer: SocketAddr,
+    /// The peer's verified certificate.
+    certificate: Option<Vec<u8>>,
+    session: &'s Session,
     /// The client's identity, for topic listings.
     client: Client,
     /// The negotiated protocol version.
@@ -119,6 +125,7 @@ pub(super) async fn run(
     let client =
         Client { connection: next_id(), peer: peer.ip().to_string(), version: String::new(), role: None };
     let limits = &service.limits;
+    let (certificate, session) = (socket.peer_certificate().map(Vec::from), Session::default());
     let (reader, writer_half) = socket.into_split();
     let (outbox, writer) = outbox(limits.pending_output.bytes(), limits.keep_alive.saturating_mul(2));
     let (responses, response_task) = ResponseQueue::new(limits.pending_requests, outbox.clone());
@@ -140,6 +147,9 @@ pub(super) async fn run(
     let mut connection = Connection {
         service,
         local,
+        peer,
+        certificate,
+        session: &session,
         client,
         protocol: 0,
         kind: ClientKind::default(),
@@ -164,12 +174,16 @@ pub(super) async fn run(
         biased;
         result = &mut writing => { written = Some(result); Ok(()) }
         () = stop.cancelled() => Ok(()),
+        reason = session.watch(service, outbox.clone()) => Err(ConnectionError::Unauthorized(reason.to_owned())),
         reason = liveness.watch(limits, outbox) => Err(ConnectionError::Violation(reason.to_owned())),
         ended = connection.read(reader, &liveness) => ended,
     };
     match &ended {
         Ok(()) => debug!("closed"),
         Err(ConnectionError::Disconnected(_) | ConnectionError::Socket(_)) => debug!("the peer disconnected"),
+        Err(ConnectionError::Unauthorized(reason)) => {
+            info!(role = connection.client.role.as_deref(), %reason, "closing the connection");
+        }
         Err(ConnectionError::Violation(reason)) => {
             service.metrics.pulsar.protocol_errors.inc();
             info!(%reason, "closing the connection");
@@ -227,16 +241,26 @@ impl Connection<'_> {
             return self.connect(connect).await;
         }
         self.require_handshake(command.name())?;
+        let lease = match self.session.authorize(self.service, &command) {
+            Ok(lease) => lease,
+            Err(error) => {
+                return Ok(self
+                    .responses
+                    .push_ready(frames::simple(permissions::refusal(&command, error)))
+                    .await?);
+            }
+        };
         match command {
             Command::Ping(_) => Ok(self.outbox.send(frames::simple(CommandPong {})).await?),
             // Receiving the frame has already updated the liveness state.
-            Command::Pong(_) | Command::AuthResponse(_) => Ok(()),
+            Command::Pong(_) => Ok(()),
+            Command::AuthResponse(response) => self.refresh(response).await,
             Command::PartitionedTopicMetadata(request) => self.partitions(request).await,
             Command::LookupTopic(request) => self.lookup(&request).await,
             Command::GetTopicsOfNamespace(request) => self.list_topics(request).await,
-            Command::Producer(request) => self.add_producer(request).await,
+            Command::Producer(request) => self.add_producer(request, lease).await,
             Command::CloseProducer(request) => self.close_producer(request).await,
-            Command::Subscribe(request) => self.subscribe(request).await,
+            Command::Subscribe(request) => self.subscribe(request, lease).await,
             Command::Flow(request) => self.flow(&request),
             Command::Ack(request) => self.acknowledge(request).await,
             Command::RedeliverUnacknowledgedMessages(request) => {
@@ -250,7 +274,7 @@ impl Connection<'_> {
             Command::ConsumerStats(request) => self.consumer_stats(request).await,
             Command::GetSchema(request) => self.schema(request).await,
             Command::GetOrCreateSchema(request) => self.register_schema(request).await,
-            Command::WatchTopicList(request) => self.watch_topics(request).await,
+            Command::WatchTopicList(request) => self.watch_topics(request, lease).await,
             Command::WatchTopicListClose(request) => self.close_watch(request).await,
             other => match transactions::error_response(&other) {
                 Some(response) => Ok(self.responses.push_ready(frames::simple(response)).await?),

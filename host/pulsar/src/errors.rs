@@ -22,6 +22,9 @@ pub(super) enum ConnectionError {
     /// The peer violated the protocol.
     #[error("{0}")]
     Violation(String),
+    /// The peer's credentials or permissions do not allow it to continue.
+    #[error("{0}")]
+    Unauthorized(String),
 }
 
 /// The error response to a request.

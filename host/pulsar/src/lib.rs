@@ -15,6 +15,7 @@ pub mod gateway;
 mod memory;
 mod message_view;
 mod outbox;
+mod permissions;
 mod reader;
 mod response_queue;
 mod rest_entry;

@@ -14,6 +14,7 @@ fn open(home: &Path, change: impl FnOnce(&mut Config)) -> anyhow::Result<Option<
     let (_server, token) = Server::open(
         &config,
         &config::KeyOrigins::default(),
+        Security::open(&config).unwrap(),
         false,
         &mut data,
         &weir_admin::StartupGate::new(),
@@ -56,9 +57,16 @@ fn failed_startup_keeps_foreign_files_in_a_new_data_directory() {
     // Simulate a file copied in during startup.
     fs::create_dir(artifact.parent().unwrap()).unwrap();
     fs::write(&artifact, "<html>").unwrap();
-    Server::open(&config, &config::KeyOrigins::default(), true, &mut data, &weir_admin::StartupGate::new())
-        .err()
-        .unwrap();
+    Server::open(
+        &config,
+        &config::KeyOrigins::default(),
+        Security::open(&config).unwrap(),
+        true,
+        &mut data,
+        &weir_admin::StartupGate::new(),
+    )
+    .err()
+    .unwrap();
     drop(data);
     let remaining = |dir: &str| {
         let entries = fs::read_dir(home.path().join(dir)).unwrap();

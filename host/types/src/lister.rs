@@ -34,7 +34,7 @@ pub struct ListRequest {
     pub properties: BTreeMap<String, String>,
     /// The client's authenticated role, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub role: Option<std::sync::Arc<str>>,
+    pub role: Option<Arc<str>>,
 }
 
 /// Answers listing requests. An instance belongs to one worker of the lister pool.

@@ -50,12 +50,12 @@ impl Broker {
         self.put_binding(binding).await
     }
 
-    /// Removes the entry filters of `target`. It is not an error if there are none.
+    /// Removes the entry filters of `target`, and returns whether there were any.
     ///
     /// # Errors
     /// See [`remove_binding`](Self::remove_binding).
-    pub async fn remove_entry_filters(&self, target: &Target) -> Result<(), BrokerError> {
-        self.remove_binding(target, None).await.map(|_existed| ())
+    pub async fn remove_entry_filters(&self, target: &Target) -> Result<bool, BrokerError> {
+        self.remove_binding(target, None).await
     }
 }
 

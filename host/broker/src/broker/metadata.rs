@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use weir_types::access::GrantScope;
 use weir_types::{NamespaceName, TopicName};
 
 use super::{Broker, BrokerInner};
@@ -34,7 +35,11 @@ impl Broker {
     /// Fails if the tenant does not exist or has namespaces.
     pub async fn delete_tenant(&self, tenant: &str) -> Result<(), BrokerError> {
         let tenant = tenant.to_owned();
-        self.change(move |inner| inner.catalogue.delete_tenant(&tenant)).await
+        self.change(move |inner| {
+            inner.catalogue.delete_tenant(&tenant)?;
+            inner.grants.delete(&GrantScope::Tenant(tenant))
+        })
+        .await
     }
 
     /// Returns the namespaces of a tenant, sorted.
@@ -67,6 +72,7 @@ impl Broker {
         let namespace = namespace.clone();
         self.change(move |inner| {
             inner.catalogue.delete_namespace(&namespace)?;
+            inner.grants.delete(&GrantScope::Namespace(namespace.clone()))?;
             inner.context.schemas.purge_namespace(&namespace)?;
             inner.delete_policies(&PolicyScope::Namespace(namespace))
         })
@@ -210,7 +216,8 @@ impl BrokerInner {
         if let Some(pending_deletion) = deleted? {
             self.removal.add(pending_deletion);
         }
-        // After a crash at this point, the next start deletes the schemas and policies.
+        // After a crash at this point, the next start deletes the grants, schemas and policies.
+        self.grants.delete(&GrantScope::Topic(base.clone()))?;
         delete_unshared_schemas(&self.catalogue, &self.context.schemas, base)?;
         self.delete_policies(&PolicyScope::Topic(base.clone()))
     }

@@ -25,6 +25,7 @@ use weir_wire::pulsar::{NO_REQUEST, ServerError, ack_set};
 
 use super::Connection;
 use super::schema;
+use super::session::Lease;
 use crate::client_kind::ClientKind;
 use crate::errors::{ConnectionError, RequestError};
 use crate::frames;
@@ -52,6 +53,7 @@ pub(super) struct ConsumerHandle {
     close_notified: CancellationToken,
     /// Set when the client itself requested the close, so that it gets no CLOSE_CONSUMER.
     closed_by_client: Arc<AtomicBool>,
+    _lease: Lease,
 }
 
 impl ConsumerHandle {
@@ -69,7 +71,11 @@ impl ConsumerHandle {
 }
 
 impl Connection<'_> {
-    pub(super) async fn subscribe(&mut self, request: CommandSubscribe) -> Result<(), ConnectionError> {
+    pub(super) async fn subscribe(
+        &mut self,
+        request: CommandSubscribe,
+        lease: Lease,
+    ) -> Result<(), ConnectionError> {
         let (id, request_id) = (request.consumer_id, request.request_id);
         if self.consumers.get(&id).is_some_and(|existing| !existing.consumer.is_closed()) {
             return Ok(self.responses.push_ready(frames::success(request_id)).await?);
@@ -77,7 +83,7 @@ impl Connection<'_> {
         // Keep the closed consumer until its replacement exists: a reader's subscription lives only as long
         // as its consumers, and the broker closes them on a seek.
         let closed = self.consumers.remove(&id);
-        let handle = match self.new_consumer(request, closed.as_ref()).await {
+        let handle = match self.new_consumer(request, closed.as_ref(), lease).await {
             Ok(handle) => handle,
             Err(error) => {
                 self.consumers.extend(closed.map(|closed| (id, closed)));
@@ -97,6 +103,7 @@ impl Connection<'_> {
         &self,
         request: CommandSubscribe,
         previous: Option<&ConsumerHandle>,
+        lease: Lease,
     ) -> Result<ConsumerHandle, RequestError> {
         let kind = match request.sub_type() {
             SubType::Exclusive => SubscriptionType::Exclusive,
@@ -189,6 +196,7 @@ impl Connection<'_> {
             delivery_task,
             close_notified: notified,
             closed_by_client,
+            _lease: lease,
         })
     }
 

@@ -14,6 +14,7 @@ use weir_wire::pulsar::command::{
 use weir_wire::pulsar::{NO_REQUEST, ServerError};
 
 use super::Connection;
+use super::session::Lease;
 use crate::errors::{ConnectionError, RequestError};
 use crate::frames;
 use crate::outbox::{OutboundFrame, Outbox};
@@ -27,6 +28,7 @@ pub(super) struct ProducerHandle {
     /// The task that waits for exclusive access and then for the broker to close the producer, and notifies
     /// the client of each.
     watch_task: JoinHandle<()>,
+    _lease: Lease,
 }
 
 /// The data of a PRODUCER_SUCCESS response.
@@ -61,6 +63,7 @@ impl ProducerHandle {
         (id, request_id): (u64, u64),
         responses: &ResponseQueue,
         outbox: Outbox,
+        lease: Lease,
     ) -> Self {
         let slot = Arc::new(OnceLock::new());
         let queued = match admitted {
@@ -90,7 +93,7 @@ impl ProducerHandle {
                 CommandCloseProducer { producer_id: id, request_id: NO_REQUEST, ..Default::default() };
             let _closed = outbox.send(frames::simple(closed)).await;
         });
-        Self { producer: slot, response, watch_task }
+        Self { producer: slot, response, watch_task, _lease: lease }
     }
 
     /// Returns the broker's producer, or `None` while it waits for access and after the broker has closed it.
@@ -112,7 +115,11 @@ impl ProducerHandle {
 }
 
 impl Connection<'_> {
-    pub(super) async fn add_producer(&mut self, request: CommandProducer) -> Result<(), ConnectionError> {
+    pub(super) async fn add_producer(
+        &mut self,
+        request: CommandProducer,
+        lease: Lease,
+    ) -> Result<(), ConnectionError> {
         let (id, request_id) = (request.producer_id, request.request_id);
         if let Some(existing) = self.producers.get(&id) {
             if let Some(producer) = existing.sender().filter(|producer| !producer.has_failed()) {
@@ -137,8 +144,14 @@ impl Connection<'_> {
         };
         let response = ProducerResponse { name: name.to_owned(), schema_version };
         self.responses.push_ready(response.frame(request_id, ready)).await?;
-        let handle =
-            ProducerHandle::new(admitted, response, (id, request_id), &self.responses, self.outbox.clone());
+        let handle = ProducerHandle::new(
+            admitted,
+            response,
+            (id, request_id),
+            &self.responses,
+            self.outbox.clone(),
+            lease,
+        );
         self.producers.insert(id, handle);
         Ok(())
     }

@@ -25,6 +25,7 @@ use weir_wire::pulsar::command::{
 };
 
 use super::Connection;
+use super::session::Lease;
 use super::topic_list::{NAME_OVERHEAD_BYTES, NARROW_REQUEST_ADVICE, check_list_size, plausible_hash};
 use crate::Service;
 use crate::errors::{ConnectionError, RequestError};
@@ -45,6 +46,7 @@ pub(super) struct Watcher {
     /// Set while the next WATCH_TOPIC_LIST with this ID must be rejected, which makes the client request a
     /// listing.
     must_list: Arc<AtomicBool>,
+    _lease: Lease,
 }
 
 impl Connection<'_> {
@@ -53,6 +55,7 @@ impl Connection<'_> {
     pub(super) async fn watch_topics(
         &mut self,
         request: CommandWatchTopicList,
+        lease: Lease,
     ) -> Result<(), ConnectionError> {
         let CommandWatchTopicList { request_id, watcher_id, namespace, topics_pattern, topics_hash } =
             request;
@@ -78,7 +81,7 @@ impl Connection<'_> {
         };
         let (slot_sender, response_slot) = oneshot::channel();
         let task = AbortOnDropHandle::new(tokio::spawn(task.run(namespace, topics_pattern, response_slot)));
-        self.watchers.insert(watcher_id, Watcher { task, must_list });
+        self.watchers.insert(watcher_id, Watcher { task, must_list, _lease: lease });
         let response = async move {
             let _permit = permit;
             let (respond, response) = oneshot::channel();

@@ -1,0 +1,240 @@
+//! Pulsar's routes for the grants of namespaces, topics and subscriptions.
+//!
+//! Source of paths and formats: Pulsar's `Namespaces` and `PersistentTopics`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::Json;
+use axum::http::StatusCode;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use weir_broker::PolicyScope;
+use weir_model::AuditRecord;
+use weir_types::access::{Action, GrantScope, Grants};
+use weir_types::{NamespaceName, TopicName};
+
+use super::access::Access;
+use super::errors::ApiResult;
+use super::extractors::{NoBody, PathNames, RequestBody, from_json};
+use super::lookup::{info, require_namespace};
+use super::route_builder::{Api, delete, get, post};
+use super::{Admin, Shared};
+
+const ACTIONS: &str = "a list of actions such as [\"produce\", \"consume\"]";
+const ROLES: &str = "a list of roles";
+const MODE: &str = "\"None\" or \"Prefix\"";
+const TOPIC_GRANTS: &str = "a list such as [{\"topic\": \"…\", \"role\": \"…\", \"actions\": [\"consume\"]}]";
+
+pub(super) fn topic_routes() -> Api {
+    let role = post(grant, "Replace the actions of a role")
+        .body(ACTIONS)
+        .delete(revoke, "Revoke all actions of a role");
+    Api::new()
+        .route(
+            "/permissions",
+            get(show, "Get the actions of each role; a topic's include those of its namespace"),
+        )
+        .route("/permissions/{role}", role)
+}
+
+pub(super) fn namespace_routes() -> Api {
+    let restrict = post(restrict, "Replace the roles that may use a subscription").body(ROLES);
+    let mode = get(show_mode, "Get whether a subscription's name must start with its consumer's role")
+        .post(set_mode, "Set whether a subscription's name must start with its consumer's role")
+        .body(MODE);
+    topic_routes()
+        .route(
+            "/permissions/subscription",
+            get(show_subscriptions, "Get the roles that may use each subscription"),
+        )
+        .route("/permissions/subscription/{subscription}", restrict)
+        .route(
+            "/permissions/{subscription}/{role}",
+            delete(unlist, "Remove a role from those of a subscription"),
+        )
+        .route("/subscriptionAuthMode", mode)
+}
+
+pub(super) fn bulk_routes() -> Api {
+    Api::new()
+        .route(
+            "/namespaces/grantPermissionsOnTopics",
+            post(grant_many, "Grant actions on topics").body(TOPIC_GRANTS),
+        )
+        .route(
+            "/namespaces/revokePermissionsOnTopics",
+            post(revoke_many, "Revoke roles on topics").body(TOPIC_GRANTS),
+        )
+}
+
+/// Source: Pulsar's `SubscriptionAuthMode`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum SubscriptionAuthMode {
+    #[default]
+    None,
+    Prefix,
+}
+
+impl SubscriptionAuthMode {
+    pub(super) fn of(grants: &Grants) -> Self {
+        if grants.subscription_prefix { Self::Prefix } else { Self::None }
+    }
+}
+
+/// Changes the grants of a scope, and records the change if there is one.
+pub(super) async fn change(
+    access: &Access,
+    scope: GrantScope,
+    (action, detail): (&str, String),
+    change: impl FnOnce(&mut Grants) + Send + 'static,
+) -> ApiResult<StatusCode> {
+    let (target, tenant) = match &scope {
+        GrantScope::Tenant(tenant) => (tenant.clone(), tenant.clone()),
+        GrantScope::Namespace(namespace) => (namespace.to_string(), namespace.tenant().to_owned()),
+        GrantScope::Topic(topic) => (topic.to_string(), topic.namespace().tenant().to_owned()),
+    };
+    if access.admin.broker.change_grants(scope, change).await? {
+        let record =
+            AuditRecord { target, tenant: Some(tenant), detail: Some(detail), ..AuditRecord::default() };
+        access.audit(action, record).await;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+fn scope_of(scope: PolicyScope) -> GrantScope {
+    match scope {
+        PolicyScope::Namespace(namespace) => GrantScope::Namespace(namespace),
+        PolicyScope::Topic(topic) => GrantScope::Topic(topic.base()),
+    }
+}
+
+fn of_namespace(admin: &Admin, namespace: NamespaceName) -> ApiResult<Grants> {
+    require_namespace(admin, &namespace)?;
+    Ok(Grants::clone(&admin.broker.grants(&GrantScope::Namespace(namespace))))
+}
+
+async fn show(admin: Shared, scope: PolicyScope) -> ApiResult<Json<BTreeMap<String, BTreeSet<Action>>>> {
+    let topic = match scope {
+        PolicyScope::Namespace(namespace) => return Ok(Json(of_namespace(&admin, namespace)?.actions)),
+        PolicyScope::Topic(topic) => info(&admin, &topic.base())?.name,
+    };
+    let mut actions = of_namespace(&admin, topic.namespace())?.actions;
+    for (role, own) in &admin.broker.grants(&GrantScope::Topic(topic)).actions {
+        actions.entry(role.clone()).or_default().extend(own);
+    }
+    Ok(Json(actions))
+}
+
+async fn set_actions(
+    access: &Access,
+    scope: GrantScope,
+    role: String,
+    actions: BTreeSet<Action>,
+) -> ApiResult<StatusCode> {
+    let what = ("grant.set", format!("role {role:?}: {}", json!(actions)));
+    change(access, scope, what, move |grants| drop(grants.actions.insert(role, actions))).await
+}
+
+async fn remove_role(access: &Access, scope: GrantScope, role: String) -> ApiResult<StatusCode> {
+    let what = ("grant.revoke", format!("role {role:?}"));
+    change(access, scope, what, move |grants| drop(grants.actions.remove(&role))).await
+}
+
+async fn grant(
+    access: Access,
+    scope: PolicyScope,
+    path: PathNames,
+    RequestBody(body): RequestBody,
+) -> ApiResult<StatusCode> {
+    set_actions(&access, scope_of(scope), path.role, from_json(&body, ACTIONS)?).await
+}
+
+async fn revoke(access: Access, scope: PolicyScope, path: PathNames, _: NoBody) -> ApiResult<StatusCode> {
+    remove_role(&access, scope_of(scope), path.role).await
+}
+
+async fn show_subscriptions(
+    admin: Shared,
+    namespace: NamespaceName,
+) -> ApiResult<Json<BTreeMap<String, BTreeSet<String>>>> {
+    Ok(Json(of_namespace(&admin, namespace)?.subscriptions))
+}
+
+async fn restrict(
+    access: Access,
+    namespace: NamespaceName,
+    PathNames { subscription, .. }: PathNames,
+    RequestBody(body): RequestBody,
+) -> ApiResult<StatusCode> {
+    let roles: BTreeSet<String> = from_json(&body, ROLES)?;
+    let what = ("grant.set", format!("subscription {subscription:?}: {}", json!(roles)));
+    let replace = move |grants: &mut Grants| drop(grants.subscriptions.insert(subscription, roles));
+    change(&access, GrantScope::Namespace(namespace), what, replace).await
+}
+
+/// As in Pulsar, removing the last role opens the subscription to all roles with `consume`.
+async fn unlist(
+    access: Access,
+    namespace: NamespaceName,
+    PathNames { subscription, role, .. }: PathNames,
+    _: NoBody,
+) -> ApiResult<StatusCode> {
+    let what = ("grant.revoke", format!("subscription {subscription:?}: role {role:?}"));
+    change(&access, GrantScope::Namespace(namespace), what, move |grants| {
+        if grants
+            .subscriptions
+            .get_mut(&subscription)
+            .is_some_and(|roles| roles.remove(&role) && roles.is_empty())
+        {
+            grants.subscriptions.remove(&subscription);
+        }
+    })
+    .await
+}
+
+async fn show_mode(admin: Shared, namespace: NamespaceName) -> ApiResult<Json<SubscriptionAuthMode>> {
+    Ok(Json(SubscriptionAuthMode::of(&of_namespace(&admin, namespace)?)))
+}
+
+async fn set_mode(
+    access: Access,
+    namespace: NamespaceName,
+    RequestBody(body): RequestBody,
+) -> ApiResult<StatusCode> {
+    let mode = from_json::<Option<SubscriptionAuthMode>>(&body, MODE)?.unwrap_or_default();
+    let what = ("grant.set", format!("subscription auth mode {mode:?}"));
+    let set = move |grants: &mut Grants| grants.subscription_prefix = mode == SubscriptionAuthMode::Prefix;
+    change(&access, GrantScope::Namespace(namespace), what, set).await
+}
+
+#[derive(Deserialize)]
+struct TopicGrant {
+    topic: TopicName,
+    role: String,
+    #[serde(default)]
+    actions: BTreeSet<Action>,
+}
+
+/// Parses the body and checks every item, so that a refusal changes nothing.
+async fn read_many(access: &Access, body: &[u8]) -> ApiResult<Vec<TopicGrant>> {
+    let items: Vec<TopicGrant> = from_json(body, TOPIC_GRANTS)?;
+    for TopicGrant { topic, .. } in &items {
+        access.require_owner(Some(topic.namespace().tenant())).await?;
+        info(&access.admin, &topic.base())?;
+    }
+    Ok(items)
+}
+
+async fn grant_many(access: Access, RequestBody(body): RequestBody) -> ApiResult<StatusCode> {
+    for TopicGrant { topic, role, actions } in read_many(&access, &body).await? {
+        set_actions(&access, GrantScope::Topic(topic.base()), role, actions).await?;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn revoke_many(access: Access, RequestBody(body): RequestBody) -> ApiResult<StatusCode> {
+    for TopicGrant { topic, role, .. } in read_many(&access, &body).await? {
+        remove_role(&access, GrantScope::Topic(topic.base()), role).await?;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
