@@ -1,1 +1,367 @@
-//! Tests.
+//! Pulsar's permission model on the embedded broker, compared with a real Pulsar cluster.
+
+use ring::hmac;
+use serde_json::{Value, json};
+use weir_tests::http::{self, HttpResponse};
+use weir_tests::pulsar::{Connection, Fields, Received, kind};
+use weir_tests::pulsar_cluster::PulsarCluster;
+use weir_tests::reference::BrokerAddresses;
+use weir_tests::security::{SUPERUSER, Secrets, jwt};
+use weir_tests::stock::{self, Client, DriverError};
+use weir_tests::wait;
+use weir_tests::weir::{Home, Weir};
+
+use crate::driver::Driver;
+
+/// The key in tests/pulsar/broker/cluster.conf.
+const CLUSTER_KEY: &[u8] = b"a key for weir's test cluster...";
+
+const AUTHORIZATION_ERROR: u64 = 4;
+
+/// The roles of [`TABLE`], by their letters.
+const ROLES: [(char, &str); 6] = [
+    ('o', "owner"),      // an admin of the tenant
+    ('p', "producer"),   // produce on the namespace
+    ('c', "consumer"),   // consume on the namespace
+    ('l', "listed"),     // consume on the namespace, and the only role of the subscription `private`
+    ('t', "topic-only"), // produce and consume on the topic
+    ('n', "nobody"),
+];
+
+/// Each operation, and the roles that may perform it. A superuser may perform all.
+///
+/// `~` is the tenant, `@` the namespace and `#` the topic. A refused change must leave the next role's
+/// outcome as it is, so an allowed operation may fail for another reason.
+const TABLE: &[(&str, &str)] = &[
+    ("LOOKUP", "opclt"),
+    ("PARTITIONS", "opclt"),
+    ("PRODUCE", "opt"),
+    ("SUBSCRIBE open", "oclt"),
+    ("SUBSCRIBE private", "ol"),
+    ("LIST", "opcl"),
+    ("WATCH", "opcl"),
+    ("GET /admin/v2/clusters", "opcltn"),
+    ("GET /admin/v2/tenants", ""),
+    ("GET /admin/v2/tenants/~", ""),
+    ("GET /admin/v2/brokers/leaderBroker", ""),
+    ("GET /admin/v2/namespaces/~", "o"),
+    ("PUT /admin/v2/namespaces/~/new {}", "o"),
+    ("GET /admin/v2/namespaces/@", "o"),
+    ("GET /admin/v2/namespaces/@/topics", "opcl"),
+    ("GET /admin/v2/namespaces/@/retention", "o"),
+    ("GET /admin/v2/namespaces/@/entryFilters", "o"),
+    ("POST /admin/v2/namespaces/@/messageTTL 3600", "o"),
+    ("GET /admin/v2/namespaces/@/permissions", "o"),
+    ("POST /admin/v2/namespaces/@/permissions/other [\"consume\"]", "o"),
+    ("GET /admin/v2/persistent/@", "opcl"),
+    ("PUT /admin/v2/persistent/@/new {}", "o"),
+    ("DELETE /admin/v2/persistent/@/new", "o"),
+    ("GET /lookup/v2/topic/persistent/#", "opclt"),
+    ("GET /admin/v2/persistent/#/partitions", "opclt"),
+    ("GET /admin/v2/persistent/#/stats", "opclt"),
+    ("GET /admin/v2/persistent/#/internalStats", "opclt"),
+    ("GET /admin/v2/persistent/#/properties", "opclt"),
+    ("PUT /admin/v2/persistent/#/properties {\"a\":\"b\"}", "o"),
+    ("GET /admin/v2/persistent/#/permissions", "o"),
+    ("POST /admin/v2/persistent/#/permissions/other [\"consume\"]", "o"),
+    ("GET /admin/v2/persistent/#/subscriptions", "oclt"),
+    ("GET /admin/v2/persistent/#/lastMessageId", "oclt"),
+    ("GET /admin/v2/persistent/#/examinemessage?initialPosition=earliest&messagePosition=1", "oclt"),
+    ("PUT /admin/v2/persistent/#/subscription/made {\"ledgerId\":-1,\"entryId\":-1}", "oclt"),
+    ("POST /admin/v2/persistent/#/subscription/open/skip_all", "oclt"),
+    ("POST /admin/v2/persistent/#/subscription/private/skip_all", "ol"),
+    ("POST /admin/v2/persistent/#/subscription/private/resetcursor/1", "ol"),
+    ("GET /admin/v2/schemas/#/schema", "opclt"),
+    ("POST /admin/v2/schemas/#/schema {\"type\":\"STRING\",\"schema\":\"\",\"properties\":{}}", "opt"),
+    ("DELETE /admin/v2/persistent/#/truncate", "o"),
+];
+
+/// weir or a real broker.
+struct Server<'a> {
+    addresses: BrokerAddresses,
+    token: &'a dyn Fn(&str) -> String,
+    tenant: String,
+}
+
+impl Server<'_> {
+    fn expand(&self, text: &str) -> String {
+        text.replace('#', "@/secret-name").replace('@', "~/shop").replace('~', &self.tenant)
+    }
+
+    /// Follows a real cluster's redirects to its other broker.
+    fn call(&self, role: &str, line: &str) -> HttpResponse {
+        let line = self.expand(line);
+        let mut words = line.splitn(3, ' ');
+        let (method, path, body) =
+            (words.next().unwrap(), words.next().unwrap(), words.next().unwrap_or_default());
+        let authorization = format!("Bearer {}", (self.token)(role));
+        let headers = [("Content-Type", "application/json"), ("Authorization", &authorization)];
+        let mut response = http::call(self.addresses.admin, method, path, &headers, body.as_bytes()).unwrap();
+        while let (307, Some(location)) = (response.status, &response.location) {
+            let location = location.strip_prefix("http://").unwrap();
+            let (address, path) = location.split_at(location.find('/').unwrap());
+            response = http::call(address.parse().unwrap(), method, path, &headers, body.as_bytes()).unwrap();
+        }
+        response
+    }
+
+    fn set_up(&self, cluster: &str) {
+        for line in [
+            &format!(
+                "PUT /admin/v2/tenants/~ {}",
+                json!({ "adminRoles": ["owner"], "allowedClusters": [cluster] })
+            ),
+            "PUT /admin/v2/namespaces/@ {}",
+            "PUT /admin/v2/persistent/# {}",
+            "PUT /admin/v2/persistent/#/subscription/open {\"ledgerId\":-1,\"entryId\":-1}",
+            "PUT /admin/v2/persistent/#/subscription/private {\"ledgerId\":-1,\"entryId\":-1}",
+            "POST /admin/v2/namespaces/@/permissions/producer [\"produce\"]",
+            "POST /admin/v2/namespaces/@/permissions/consumer [\"consume\"]",
+            "POST /admin/v2/namespaces/@/permissions/listed [\"consume\"]",
+            "POST /admin/v2/namespaces/@/permissions/subscription/private [\"listed\"]",
+            "POST /admin/v2/persistent/#/permissions/topic-only [\"produce\",\"consume\"]",
+        ] {
+            wait::until(line, || match self.call(SUPERUSER, line) {
+                response if response.status < 300 => Ok(()),
+                response => Err(response.to_string()),
+            });
+        }
+    }
+
+    /// Returns the text of the refusal, if the role is refused.
+    fn refusal(&self, role: &str, operation: &str) -> Option<String> {
+        if operation.contains('/') {
+            let response = self.call(role, operation);
+            return [401, 403].contains(&response.status).then(|| response.to_string());
+        }
+        let (topic, namespace) = (self.expand("persistent://#"), self.expand("@"));
+        let mut connection = connect(self.addresses, &(self.token)(role));
+        let mut ask = |command, fields| {
+            connection.send(command, fields);
+            connection.read()
+        };
+        // Each response type has the error's code and text in other fields.
+        let (response, code, text): (Received, _, _) =
+            match operation.split_once(' ').unwrap_or((operation, "")) {
+                ("LOOKUP", _) => (ask(kind::LOOKUP, Fields::new().bytes(1, &topic).int(2, 1)), 6, 7),
+                ("PARTITIONS", _) => {
+                    (ask(kind::PARTITIONED_METADATA, Fields::new().bytes(1, &topic).int(2, 1)), 4, 5)
+                }
+                ("LIST", _) => {
+                    (ask(kind::GET_TOPICS_OF_NAMESPACE, Fields::new().int(1, 1).bytes(2, &namespace)), 2, 3)
+                }
+                ("WATCH", _) => {
+                    let watch = Fields::new().int(1, 1).int(2, 1).bytes(3, &namespace);
+                    (ask(kind::WATCH_TOPIC_LIST, watch.bytes(4, self.expand("persistent://@/.*"))), 2, 3)
+                }
+                ("PRODUCE", _) => (connection.producer(&topic, 1, 1), 2, 3),
+                (_, subscription) => (connection.subscribe(&topic, subscription, 1, 1), 2, 3),
+            };
+        let (code, text) = if response.kind == kind::ERROR { (2, 3) } else { (code, text) };
+        let has_error = [kind::ERROR, kind::LOOKUP_RESPONSE, kind::PARTITIONED_METADATA_RESPONSE]
+            .contains(&response.kind);
+        (has_error && response.body.int(code) == Some(AUTHORIZATION_ERROR)).then(|| response.body.text(text))
+    }
+
+    /// Returns the rows in which the server differs from [`TABLE`], and the text of all refusals.
+    fn differences(&self) -> (Vec<String>, String) {
+        let (mut differences, mut refusals) = (Vec::new(), String::new());
+        for (operation, expected) in TABLE {
+            let mut allowed = String::new();
+            for (letter, role) in ROLES {
+                match self.refusal(role, operation) {
+                    None => allowed.push(letter),
+                    Some(text) => refusals += &text,
+                }
+            }
+            assert_eq!(self.refusal(SUPERUSER, operation), None, "{operation}");
+            differences.extend(
+                (allowed != *expected).then(|| format!("{operation}: {allowed}, expected {expected}")),
+            );
+        }
+        (differences, refusals)
+    }
+}
+
+fn connect(addresses: BrokerAddresses, token: &str) -> Connection {
+    let mut connection = Connection::raw(addresses.pulsar);
+    connection.send(
+        kind::CONNECT,
+        Fields::new().bytes(1, "weir-tests").bytes(3, token).int(4, 21).bytes(5, "token"),
+    );
+    assert_eq!(connection.read().kind, kind::CONNECTED);
+    connection
+}
+
+fn addresses(weir: &Weir) -> BrokerAddresses {
+    BrokerAddresses { pulsar: weir.pulsar, admin: weir.admin }
+}
+
+#[test]
+fn roles_may_do_what_the_table_says_also_after_a_restart() {
+    let secrets = Secrets::new();
+    let token = |role: &str| secrets.token(role);
+    let server =
+        |weir: &Weir| Server { addresses: addresses(weir), token: &token, tenant: "acme".to_owned() };
+    let weir = secrets.secure(Home::new()).start();
+    server(&weir).set_up("standalone");
+    let weir = weir.kill().start();
+    let (differences, refusals) = server(&weir).differences();
+    assert!(differences.is_empty(), "{differences:#?}");
+    assert!(refusals.contains("is not authorized") && !refusals.contains("secret-name"), "{refusals}");
+}
+
+#[test]
+fn real_pulsar_agrees_with_the_table() {
+    let Some(cluster) = PulsarCluster::shared() else { return };
+    let key = hmac::Key::new(hmac::HMAC_SHA256, CLUSTER_KEY);
+    let sign = |message: &[u8]| hmac::sign(&key, message).as_ref().to_vec();
+    let token = |role: &str| jwt(&json!({ "alg": "HS256" }), &json!({ "sub": role }), sign);
+    let tenant = format!("roles-{}", std::process::id());
+    let server = Server { addresses: cluster.brokers[0], token: &token, tenant };
+    server.set_up(cluster.get("/admin/v2/clusters")[0].as_str().unwrap());
+    let (differences, _) = server.differences();
+    assert!(differences.is_empty(), "{differences:#?}");
+}
+
+#[test]
+fn revocation_closes_only_the_connections_that_use_the_grant() {
+    let secrets = Secrets::new();
+    let weir = secrets.secure(Home::new()).start();
+    let token = |role: &str| secrets.token(role);
+    let server = Server { addresses: addresses(&weir), token: &token, tenant: "acme".to_owned() };
+    server.set_up("standalone");
+    let topic = server.expand("persistent://#");
+    let [mut producer, mut consumer, mut watcher, mut owner] =
+        ["producer", "consumer", "listed", "owner"].map(|role| connect(server.addresses, &token(role)));
+    assert_eq!(producer.producer(&topic, 1, 1).kind, kind::PRODUCER_SUCCESS);
+    assert_eq!(owner.producer(&topic, 1, 1).kind, kind::PRODUCER_SUCCESS);
+    assert_eq!(consumer.subscribe(&topic, "open", 1, 1).kind, kind::SUCCESS);
+    let watch = Fields::new().int(1, 1).int(2, 1).bytes(3, "acme/shop").bytes(4, "persistent://acme/shop/.*");
+    watcher.send(kind::WATCH_TOPIC_LIST, watch);
+    assert_eq!(watcher.read().kind, kind::WATCH_TOPIC_LIST_SUCCESS);
+
+    for (mut connection, change) in [
+        (consumer, "POST /admin/v2/namespaces/@/permissions/subscription/open [\"listed\"]"),
+        (watcher, "DELETE /admin/v2/namespaces/@/permissions/listed"),
+        (producer, "POST /admin/v2/namespaces/@/permissions/producer [\"consume\"]"),
+        (owner, "POST /admin/v2/tenants/~ {\"adminRoles\":[],\"allowedClusters\":[\"standalone\"]}"),
+    ] {
+        connection.send(kind::PING, Fields::new());
+        assert_eq!(connection.read().kind, kind::PONG, "before {change}");
+        let _ = server.call(SUPERUSER, change).ok();
+        connection.until_closed();
+    }
+    weir.wait_for_log("was revoked");
+}
+
+#[test]
+fn grants_end_with_their_topic_namespace_and_tenant() {
+    let secrets = Secrets::new();
+    let weir = secrets.secure(Home::new()).start();
+    let token = |role: &str| secrets.token(role);
+    let server = Server { addresses: addresses(&weir), token: &token, tenant: "acme".to_owned() };
+    server.set_up("standalone");
+    let paths = ["persistent/#", "namespaces/@", "tenants/~"];
+    let deletions = paths.iter().map(|path| format!("DELETE /admin/v2/{path}"));
+    for line in deletions.chain(paths.iter().rev().map(|path| format!("PUT /admin/v2/{path}"))) {
+        let _ = server.call(SUPERUSER, &line).ok();
+    }
+    let weir = weir.kill().start();
+    assert_eq!(weir.get("/admin/v2/persistent/acme/shop/secret-name/permissions"), json!({}));
+    assert_eq!(weir.get("/admin/v2/tenants/acme")["adminRoles"], json!([]));
+}
+
+#[test]
+fn proxy_cannot_lend_its_role_to_another_principal() {
+    let secrets = Secrets::new();
+    let weir = secrets.secure(Home::new()).start();
+    let mut connection = Connection::raw(weir.pulsar);
+    let connect =
+        Fields::new().bytes(1, "proxy").bytes(3, secrets.token(SUPERUSER)).int(4, 21).bytes(5, "token");
+    connection.send(kind::CONNECT, connect.bytes(7, "someone"));
+    let responses = connection.until_closed();
+    assert_eq!(Vec::from_iter(responses.iter().map(|it| it.body.int(2))), [Some(AUTHORIZATION_ERROR)]);
+}
+
+#[test]
+fn pulsar_admin_manages_grants_that_a_stock_client_uses() {
+    let secrets = Secrets::new();
+    let weir = secrets.secure(Home::new()).start();
+    let tenant = json!({ "adminRoles": ["owner"], "allowedClusters": ["standalone"] });
+    let _ = weir.put("/admin/v2/tenants/acme", &tenant).ok();
+    let login = secrets.certificate_login("owner");
+    let Some(mut tool) = stock::pulsar_admin_as("4.0.8", &weir.tls_url("https"), &login) else { return };
+    let mut run = |command: &str| tool.request(command).map(|reply| reply.unwrap()["printed"].clone());
+    for (command, printed) in [
+        ("namespaces create acme/shop", ""),
+        ("topics create acme/shop/t", ""),
+        ("namespaces grant-permission acme/shop --role app@example.com --actions produce", ""),
+        ("topics grant-permission acme/shop/t --role app@example.com --actions consume", ""),
+        ("namespaces permissions acme/shop", "app@example.com [produce]"),
+        ("topics permissions acme/shop/t", "consume"),
+        ("namespaces grant-subscription-permission acme/shop --subscription s --roles x,y", ""),
+        ("namespaces revoke-subscription-permission acme/shop --subscription s --role x", ""),
+        ("namespaces subscription-permission acme/shop", "s [y]"),
+        ("namespaces set-subscription-auth-mode acme/shop -m Prefix", ""),
+        ("namespaces get-subscription-auth-mode acme/shop", "Prefix"),
+        ("namespaces policies acme/shop", "app@example.com"),
+        ("topics list acme/shop", "acme/shop/t"),
+    ] {
+        let outcome = run(command);
+        assert!(outcome.as_ref().is_ok_and(|output| output.contains(printed)), "{command}: {outcome:?}");
+    }
+    let refused = run("namespaces create public/mine");
+    assert!(
+        matches!(&refused, Err(DriverError::Error(text)) if text.contains("is not authorized")),
+        "{refused:?}"
+    );
+
+    let (topic, login) = ("persistent://acme/shop/t", secrets.token_login("app@example.com"));
+    let Some(mut app) = Driver::start_as(Client::Python, &weir.tls_url("pulsar+ssl"), &login) else { return };
+    let refused = app.session.request(&format!("consume\tas=other\ttopic={topic}\tsubscription=other"));
+    assert!(
+        matches!(&refused, Err(DriverError::Error(text)) if text.contains("Authorization")),
+        "{refused:?}"
+    );
+    app.subscribe(topic, "app@example.com-1", "");
+    app.publish(topic, "", &["granted"]);
+    app.consume("app@example.com-1", &["granted"]);
+
+    run("topics revoke-permission acme/shop/t --role app@example.com").unwrap();
+    wait::until("the consumer to be disconnected", || {
+        match &weir.stats("acme/shop/t")["subscriptions"]["app@example.com-1"]["consumers"] {
+            Value::Array(consumers) if consumers.is_empty() => Ok(()),
+            consumers => Err(consumers.clone()),
+        }
+    });
+}
+
+#[test]
+fn grants_can_come_with_a_namespace_and_for_many_topics() {
+    let secrets = Secrets::new();
+    let weir = secrets.secure(Home::new()).start();
+    let _ = weir
+        .put("/admin/v2/tenants/acme", &json!({ "adminRoles": ["owner"], "allowedClusters": ["standalone"] }))
+        .ok();
+    let policies = json!({ "auth_policies": { "namespace_auth": { "app": ["produce"] } } });
+    let _ = weir.put("/admin/v2/namespaces/acme/shop", &policies).ok();
+    for topic in ["acme/shop/t", "public/default/t"] {
+        let _ = weir.call("PUT", &format!("/admin/v2/persistent/{topic}"), b"").ok();
+    }
+    let post = |verb: &str, topics: &[&str]| {
+        let items =
+            topics.iter().map(|topic| json!({ "topic": topic, "role": "app", "actions": ["consume"] }));
+        let path = format!("/admin/v2/namespaces/{verb}PermissionsOnTopics");
+        let response = weir.call_as(
+            &secrets.token("owner"),
+            "POST",
+            &path,
+            Value::from_iter(items).to_string().as_bytes(),
+        );
+        (response.status, weir.get("/admin/v2/persistent/acme/shop/t/permissions")["app"].clone())
+    };
+    assert_eq!(post("grant", &["acme/shop/t", "public/default/t"]), (403, json!(["produce"])));
+    assert_eq!(post("grant", &["acme/shop/t"]), (204, json!(["produce", "consume"])));
+    assert_eq!(post("revoke", &["acme/shop/t"]), (204, json!(["produce"])));
+}
