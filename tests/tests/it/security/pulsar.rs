@@ -42,7 +42,7 @@ const TABLE: &[(&str, &str)] = &[
     ("WATCH", "opcl"),
     ("GET /admin/v2/clusters", "opcltn"),
     ("GET /admin/v2/tenants", ""),
-    ("GET /admin/v2/tenants/~", ""),
+    ("GET /admin/v2/tenants/~", "o"),
     ("GET /admin/v2/brokers/leaderBroker", ""),
     ("GET /admin/v2/namespaces/~", "o"),
     ("PUT /admin/v2/namespaces/~/new {}", "o"),
