@@ -9,6 +9,7 @@
 //! | Module | Purpose |
 //! | --- | --- |
 //! | `allow_list`, `cluster` | Which brokers may be reached, and connecting to them |
+//! | `credentials`, `login` | What brokers are told about the gateway and its clients, and authenticating those |
 //! | `stream`, `memory` | Relaying bytes, and accounting for held entries |
 //! | `side_connection`, `reader`, `rest`, `lookup` | The gateway's own requests to the cluster |
 //! | `acks`, `queue` | Acknowledgements, held entries and permits of a filtered consumer, without I/O |
@@ -17,7 +18,7 @@
 //! | `listing`, `admin_listing` | Listings for clients and for the admin API |
 //! | `consumer`, `relay`, `connection` | A consumer, the protocol state of a connection, and its sockets |
 //! | `stored`, `cursor`, `backlog` | Reading the cluster's entries, acknowledgements and dead letters for operators |
-//! | `tools`, `quarantine`, `diagnosis` | The operator's requests |
+//! | `tools`, `quarantine`, `diagnosis`, `grants` | The operator's requests, and the cluster's grants that allow them |
 
 mod acks;
 mod admin_listing;
@@ -26,11 +27,14 @@ mod backlog;
 mod cluster;
 mod connection;
 mod consumer;
+mod credentials;
 mod cursor;
 mod dead_letter;
 mod diagnosis;
 mod evaluation;
+mod grants;
 mod listing;
+mod login;
 mod lookup;
 mod memory;
 mod quarantine;
@@ -48,7 +52,6 @@ mod topic_cache;
 mod topic_properties;
 mod topic_table;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -56,6 +59,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, info_span};
+use weir_auth::Authenticator;
 use weir_broker::{Broker, BrokerMetrics, SubscriptionFilterStats};
 use weir_filter::{Bindings, Workers};
 use weir_listing::Listing;
@@ -68,8 +72,11 @@ pub use admin_listing::AdminListError;
 pub use allow_list::{AllowList, AllowedBroker};
 pub use backlog::Origin;
 use cluster::Cluster;
-pub use cluster::ServiceUrl;
+pub use cluster::{ClusterTls, ServiceUrl};
+pub use credentials::OwnIdentity;
+use credentials::Presenter;
 pub use diagnosis::Diagnosis;
+use grants::GrantCache;
 pub use quarantine::PageStart;
 pub use rest::AdminUrl;
 use rest::Rest;
@@ -90,8 +97,14 @@ pub struct Options {
     pub admin_url: Option<AdminUrl>,
     /// `gateway.pulsar-allowed-brokers`.
     pub allowed_brokers: AllowList,
-    /// `gateway.pulsar-token-file`.
-    pub token_file: Option<PathBuf>,
+    /// The gateway's own credentials.
+    pub identity: OwnIdentity,
+    /// `gateway.tls-*`.
+    pub tls: ClusterTls,
+    /// Authenticates clients, if it is on.
+    pub authenticator: Arc<Authenticator>,
+    /// `gateway.pulsar-verifies-tokens`.
+    pub brokers_verify_tokens: bool,
     /// `gateway.pulsar-properties-refresh`.
     pub properties_refresh: Duration,
     /// Resource limits for peers.
@@ -114,6 +127,8 @@ pub struct Options {
 pub struct Gateway {
     cluster: Arc<Cluster>,
     rest: Arc<Rest>,
+    logins: Arc<login::Policy>,
+    grants: GrantCache,
     topics: Arc<TopicCache>,
     limits: Limits,
     metrics: Metrics,
@@ -136,12 +151,18 @@ impl Gateway {
     /// Creates a gateway. It does not contact the cluster until it is used.
     pub fn new(options: Options) -> Arc<Self> {
         let cluster =
-            Arc::new(Cluster::new(options.service_url, options.allowed_brokers, options.token_file));
+            Arc::new(Cluster::new(options.service_url, options.allowed_brokers, options.identity, options.tls));
         let rest = Arc::new(Rest::new(Arc::clone(&cluster), options.admin_url));
         Arc::new(Self {
             topics: TopicCache::new(options.properties_refresh, topic_properties::fetcher(Arc::clone(&rest))),
             rest,
             cluster,
+            logins: Arc::new(login::Policy {
+                authenticator: options.authenticator,
+                brokers_verify_tokens: options.brokers_verify_tokens,
+                refresh_timeout: options.limits.handshake_timeout,
+            }),
+            grants: GrantCache::default(),
             decoder: PulsarEntryDecoder::new(options.limits.max_message_size.bytes()),
             limits: options.limits,
             metrics: options.metrics,
@@ -170,7 +191,7 @@ impl Gateway {
 
     /// Returns the reason why the cluster cannot be reached, if it cannot.
     pub async fn cluster_error(&self) -> Option<String> {
-        self.cluster.connect_to_any().await.err().map(|error| error.text)
+        self.cluster.connect_to_any(Presenter::Gateway).await.err().map(|error| error.text)
     }
 
     /// Returns this instance's connections and filtered subscriptions.
@@ -187,14 +208,6 @@ impl Gateway {
                 .collect(),
             ..GatewayStatus::default()
         }
-    }
-
-    /// Returns the cluster's grants for a scope. A scope that does not exist has none.
-    pub async fn grants(
-        &self,
-        _scope: &weir_types::access::GrantScope,
-    ) -> Result<Arc<weir_types::access::Grants>, weir_broker::BrokerError> {
-        Err(weir_broker::BrokerError::Cluster("TODO".to_owned()))
     }
 
     /// Returns the topics on which this instance has filtered a subscription.

@@ -70,13 +70,9 @@ impl Gateway {
         &self,
         request: &ListRequest,
     ) -> Result<(NamesRequest, CommandGetTopicsOfNamespaceResponse), RequestError> {
-        let (credentials, broker) =
-            (self.cluster.own_credentials().await?, self.cluster.connect_to_any().await?);
-        let address = broker
-            .socket
-            .peer_addr()
-            .map_err(|error| unavailable(format!("the broker disconnected: {error}")))?;
-        let request = self.topics.request(request, address);
+        let credentials = self.cluster.own_credentials().await?;
+        let broker = self.cluster.connect_to_any(credentials.presenter).await?;
+        let request = self.topics.request(request, broker.address);
         match SideConnection::open(broker, &credentials).await?.request(request.command(0)).await? {
             Command::GetTopicsOfNamespaceResponse(response) => Ok((request, response)),
             other => Err(unexpected(&other)),

@@ -7,20 +7,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpStream;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 use weir_listing::Client;
 use weir_net::memory::SMALL_BUFFER_BYTES;
-use weir_net::{Incoming, Socket};
+use weir_net::{Incoming, ReadHalf, Socket, WriteHalf};
 use weir_state::SharedState;
 use weir_wire::pulsar::command::{Command, CommandConnect, CommandError, CommandPing};
-use weir_wire::pulsar::{Frame, Limits, NO_REQUEST};
+use weir_wire::pulsar::{Frame, Limits, NO_REQUEST, ServerError};
 
 use super::Gateway;
 use super::cluster::{BrokerSocket, unavailable};
+use super::login::{Login, Refresh};
 use super::relay::Relay;
 use super::stream::{BROKER_LIMITS, Inbound, Outbound, Route};
 use crate::errors::{ConnectionError, RequestError};
@@ -41,8 +41,8 @@ pub(super) async fn run(
     gateway: Arc<Gateway>,
     stop: CancellationToken,
 ) {
-    let Some((mut socket, _local)) = incoming.establish().await else { return };
-    match serve(&mut socket, peer, &gateway, &stop).await {
+    let Some((socket, _local)) = incoming.establish().await else { return };
+    match serve(socket, peer, &gateway, &stop).await {
         Ok(()) => debug!("closed"),
         Err(ConnectionError::Violation(reason)) => {
             gateway.metrics.pulsar.protocol_errors.inc();
@@ -53,41 +53,41 @@ pub(super) async fn run(
 }
 
 async fn serve(
-    socket: &mut Socket,
+    mut socket: Socket,
     peer: SocketAddr,
     gateway: &Arc<Gateway>,
     stop: &CancellationToken,
 ) -> Result<(), ConnectionError> {
     let mut from_client = Inbound::new(HANDSHAKE_LIMITS);
-    let handshake = timeout(gateway.limits.handshake_timeout, read_connect(socket, &mut from_client));
+    let handshake = timeout(gateway.limits.handshake_timeout, read_connect(&mut socket, &mut from_client));
     let Some(connect) = stop.run_until_cancelled(handshake).await else { return Ok(()) };
     let connect = connect.map_err(|_elapsed| violation("no CONNECT within the handshake timeout"))?;
     let Some(connect) = connect? else { return Ok(()) };
-    let mut broker = match connect_to_broker(gateway, &connect).await {
-        Ok(broker) => broker,
-        Err(error) => {
-            info!(reason = error.text, "refusing a connection");
-            let mut to_client = Outbound::default();
-            to_client.send(CommandError {
-                request_id: NO_REQUEST,
-                error: error.code.into(),
-                message: error.text,
-            });
-            close(socket, &mut to_client).await;
-            return Ok(());
-        }
-    };
     let client = Client {
         role: None,
         connection: crate::connection::next_id(),
         peer: peer.ip().to_string(),
         version: connect.client_version.chars().take(100).collect(),
     };
-    info!(client = client.version, "connected");
-    let mut relay = Relay::new(Arc::clone(gateway), connect, client, broker.socket.peer_addr()?);
-    let ended = pump(socket, &mut broker.socket, from_client, &mut relay, gateway, stop).await;
+    let admitted = admit(gateway, connect, socket.peer_certificate(), peer).await;
+    let mut client_socket = socket.into_split();
+    let (login, broker) = match admitted {
+        Ok(admitted) => admitted,
+        Err(error) => {
+            let mut to_client = Outbound::default();
+            refuse(&mut to_client, error);
+            close(&mut client_socket, &mut to_client).await;
+            return Ok(());
+        }
+    };
+    let mut relay = Relay::new(Arc::clone(gateway), login, client, broker.address);
+    let mut broker_socket = broker.socket.into_split();
+    let ended = pump(&mut client_socket, &mut broker_socket, from_client, &mut relay, gateway, stop).await;
     // The last acknowledgements, receipts and errors still matter to the side that remains.
-    tokio::join!(close(&mut broker.socket, &mut relay.to_broker), close(socket, &mut relay.to_client));
+    tokio::join!(
+        close(&mut broker_socket, &mut relay.to_broker),
+        close(&mut client_socket, &mut relay.to_client)
+    );
     ended
 }
 
@@ -109,32 +109,44 @@ async fn read_connect(
     Ok(None)
 }
 
-async fn connect_to_broker(
+/// Authenticates a client, and connects to the broker that it asks for.
+async fn admit(
     gateway: &Gateway,
-    connect: &CommandConnect,
-) -> Result<BrokerSocket, RequestError> {
+    connect: CommandConnect,
+    certificate: Option<&[u8]>,
+    peer: SocketAddr,
+) -> Result<(Login, BrokerSocket), RequestError> {
+    let target = connect.proxy_to_broker_url().to_owned();
+    let login = gateway.logins.admit(&gateway.cluster, connect, certificate, peer.ip()).await?;
+    let presenter = login.credentials.presenter;
     // Without its bindings, this instance would deliver unfiltered.
-    if let Some(reason) = gateway.shared_state.as_ref().and_then(SharedState::unready_reason) {
-        return Err(unavailable(format!("the gateway is not ready: {reason}")));
+    let broker = match gateway.shared_state.as_ref().and_then(SharedState::unready_reason) {
+        Some(reason) => Err(unavailable(format!("the gateway is not ready: {reason}"))),
+        None if target.is_empty() => gateway.cluster.connect_to_any(presenter).await,
+        None => gateway.cluster.connect_to(&target, presenter).await,
+    };
+    Ok((login, broker?))
+}
+
+/// Tells a client why its connection is about to close.
+fn refuse(to_client: &mut Outbound, error: RequestError) {
+    // The authenticator has logged these, within its rate limit.
+    if error.code != ServerError::AuthenticationError {
+        info!(reason = error.text, "refusing a connection");
     }
-    match connect.proxy_to_broker_url() {
-        "" => gateway.cluster.connect_to_any().await,
-        broker => gateway.cluster.connect_to(broker).await,
-    }
+    to_client.send(CommandError { request_id: NO_REQUEST, error: error.code.into(), message: error.text });
 }
 
 /// Relays frames until a peer disconnects. After `stop`, no further requests are read, and the connection ends
 /// once the broker has answered all sends.
 async fn pump(
-    client: &mut Socket,
-    broker: &mut TcpStream,
+    (client_in, client_out): &mut (ReadHalf, WriteHalf),
+    (broker_in, broker_out): &mut (ReadHalf, WriteHalf),
     mut from_client: Inbound,
     relay: &mut Relay,
     gateway: &Gateway,
     stop: &CancellationToken,
 ) -> Result<(), ConnectionError> {
-    let ((mut client_in, mut client_out), (mut broker_in, mut broker_out)) =
-        (tokio::io::split(client), broker.split());
     let (mut from_broker, limits) = (Inbound::new(BROKER_LIMITS), &gateway.limits);
     let mut keep_alive = tokio::time::interval_at(Instant::now() + limits.keep_alive, limits.keep_alive);
     keep_alive.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -160,9 +172,9 @@ async fn pump(
             false => has_room(to_client, to_broker) && !relay.memory.must_wait(),
         };
         tokio::select! {
-            written = relay.to_client.write(&mut client_out), if relay.to_client.is_writable() => written?,
-            written = relay.to_broker.write(&mut broker_out), if relay.to_broker.is_writable() => written?,
-            is_open = from_client.read(&mut client_in), if reads_client => {
+            written = relay.to_client.write(client_out), if relay.to_client.is_writable() => written?,
+            written = relay.to_broker.write(broker_out), if relay.to_broker.is_writable() => written?,
+            is_open = from_client.read(client_in), if reads_client => {
                 if !is_open? {
                     return Ok(());
                 }
@@ -171,13 +183,21 @@ async fn pump(
                 relay.read_client(&mut from_client)?;
                 reserve(gateway, from_client.collecting(), &mut large_frame)?;
             }
-            is_open = from_broker.read(&mut broker_in), if reads_broker => {
+            is_open = from_broker.read(broker_in), if reads_broker => {
                 if !is_open? {
                     return Ok(());
                 }
                 relay.read_broker(&mut from_broker)?;
             }
             Some(event) = relay.jobs.join_next() => relay.handle(event.map_err(|error| violation(&format!("a job failed: {error}")))?)?,
+            refresh = relay.login.next() => match refresh {
+                Ok(Refresh::ToClient(challenge)) => relay.to_client.send(challenge),
+                Ok(Refresh::ToBroker(response)) => relay.to_broker.send(response),
+                Err(error) => {
+                    refuse(&mut relay.to_client, error);
+                    return Ok(());
+                }
+            },
             _ = keep_alive.tick() => {
                 silent_intervals += 1;
                 match silent_intervals {
@@ -216,14 +236,11 @@ fn reserve<'g>(
 
 /// Writes the remaining frames and closes the connection in an orderly way. Closing with unread input would
 /// reset it, and the peer could lose those frames.
-async fn close(
-    socket: &mut (impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin),
-    outbound: &mut Outbound,
-) {
+async fn close((reader, writer): &mut (ReadHalf, WriteHalf), outbound: &mut Outbound) {
     let close = async {
-        outbound.flush(socket).await?;
-        socket.shutdown().await?;
-        tokio::io::copy(socket, &mut tokio::io::sink()).await
+        outbound.flush(writer).await?;
+        writer.shutdown().await?;
+        tokio::io::copy(reader, &mut tokio::io::sink()).await
     };
     // The peer may be gone already.
     let _ = timeout(CLOSE_TIMEOUT, close).await;

@@ -16,10 +16,11 @@ use weir_filter::{Chain, RetryPolicy};
 use weir_pipeline::{ConsumerIdentity, EntryDecoder as _, PartialBatches};
 use weir_types::{Domain, TopicName};
 use weir_wire::pulsar::command::{
-    CommandConnect, CommandFlow, CommandRedeliverUnacknowledgedMessages, CommandSubscribe, SubType,
+    CommandFlow, CommandRedeliverUnacknowledgedMessages, CommandSubscribe, SubType,
 };
 
 use super::acks::{Acks, individual, whole};
+use super::credentials::Credentials;
 use super::evaluation::Evaluator;
 use super::memory::Memory;
 use super::queue::{Evaluated, Queue, Received, Rules};
@@ -47,6 +48,7 @@ pub(super) struct Consumer {
     pub(super) topic: TopicName,
     pub(super) form: PartialBatches,
     request: Box<CommandSubscribe>,
+    role: Option<Arc<str>>,
     /// The generation of the bindings when they were last consulted.
     generation: Option<u64>,
     /// The permits that the broker has, while the consumer is not filtered.
@@ -82,7 +84,7 @@ pub(super) enum ConsumerEvent {
 }
 
 impl Consumer {
-    pub(super) fn new(mut request: CommandSubscribe, client: ClientKind) -> Result<Self, RequestError> {
+    pub(super) fn new(mut request: CommandSubscribe, client: ClientKind, role: Option<Arc<str>>) -> Result<Self, RequestError> {
         // Bindings cannot be matched against a name that weir cannot parse.
         let topic = TopicName::new(&request.topic)?;
         let form = client.partial_batches(&properties(request.metadata.clone()), !request.durable())?;
@@ -94,6 +96,7 @@ impl Consumer {
             topic,
             form,
             request: Box::new(request),
+            role,
             generation: None,
             relayed_permits: 0,
             filtered: None,
@@ -151,7 +154,7 @@ impl Filtered {
             gateway.subscriptions.get_or_create(&consumer.topic, &request.subscription, &gateway.broker);
         subscription.consumers.lock().insert(consumer.serial, ConsumerStatus::default());
         let identity = ConsumerIdentity {
-            role: None,
+            role: consumer.role.clone(),
             name: request.consumer_name().to_owned(),
             metadata: properties(request.metadata.clone()),
         };
@@ -199,7 +202,7 @@ impl Filtered {
 
     /// Returns a search for the last deliverable message, and the generations that it holds for. Returns `None` if
     /// no filter applies.
-    pub(super) fn search(&mut self, credentials: &CommandConnect) -> Option<(Search, (u64, u64))> {
+    pub(super) fn search(&mut self, credentials: &Credentials) -> Option<(Search, (u64, u64))> {
         self.notice_changes(Instant::now());
         let (evaluator, chain) = (Arc::clone(&self.evaluator), self.chain.clone()?);
         let search = Search {

@@ -2,6 +2,9 @@
 //!
 //! Each one is sent to the broker without its pattern and properties, so that the broker authorizes it and returns
 //! all names. The response is then built as in the embedded broker.
+//!
+//! The request to the broker has an id that the gateway never repeats. A client could reuse its own ids, and so have
+//! the answer for one namespace taken as permission to see the cached topics of another.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -31,6 +34,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The listings of one connection.
 pub(super) struct Listings {
     broker: SocketAddr,
+    /// The id of the last request to the broker. Ids count down, away from those of clients.
+    last_id: u64,
     /// One permit for each of [`MAX_PENDING_BYTES`].
     pending: Arc<Semaphore>,
     /// One permit, held from building a response until it has been written.
@@ -39,7 +44,10 @@ pub(super) struct Listings {
 
 /// A listing that waits for the broker's response.
 pub(super) struct PendingListing {
-    request_id: u64,
+    /// The id of the client's request.
+    pub(super) request_id: u64,
+    /// The id of the request to the broker.
+    pub(super) own_id: u64,
     query: AcceptedQuery,
     has_pattern: bool,
     names: NamesRequest,
@@ -55,9 +63,11 @@ pub(super) enum ListingEvent {
 }
 
 impl Listings {
-    pub(super) fn new(broker: SocketAddr) -> Self {
+    /// Creates the listings of a connection to `broker`. Their requests have ids below `ids_below`.
+    pub(super) fn new(broker: SocketAddr, ids_below: u64) -> Self {
         Self {
             broker,
+            last_id: ids_below,
             pending: Arc::new(Semaphore::new(MAX_PENDING_BYTES)),
             responding: Arc::new(Semaphore::new(1)),
         }
@@ -65,7 +75,7 @@ impl Listings {
 
     /// Accepts a client's request, whose frame has `bytes` bytes.
     pub(super) fn begin(
-        &self,
+        &mut self,
         gateway: &Gateway,
         client: &Client,
         request: CommandGetTopicsOfNamespace,
@@ -79,18 +89,21 @@ impl Listings {
             RequestError::new(ServerError::TooManyRequests, text)
         })?;
         let (request_id, has_pattern) = (request.request_id, request.topics_pattern.is_some());
-        let query = gateway.listing.accept(Some(client), topic_list::query(request)?).inspect_err(|_| {
+        let mut query = topic_list::query(request)?;
+        query.request.role.clone_from(&client.role);
+        let query = gateway.listing.accept(Some(client), query).inspect_err(|_| {
             gateway.metrics.listings_failed.inc();
         })?;
         let names = gateway.topics.request(query.request(), self.broker);
-        Ok(Box::new(PendingListing { request_id, query, has_pattern, names, memory }))
+        self.last_id -= 1;
+        Ok(Box::new(PendingListing { request_id, own_id: self.last_id, query, has_pattern, names, memory }))
     }
 
     /// Takes the broker's response, and returns the job that builds the client's.
     pub(super) fn complete(
         &self,
         gateway: &Arc<Gateway>,
-        PendingListing { request_id, query, has_pattern, names, memory }: PendingListing,
+        PendingListing { request_id, query, has_pattern, names, memory, .. }: PendingListing,
         response: CommandGetTopicsOfNamespaceResponse,
         max_frame_bytes: usize,
     ) -> impl Future<Output = ListingEvent> + Send + use<> {
@@ -114,7 +127,7 @@ impl Listings {
 impl PendingListing {
     /// Returns the frame for the broker.
     pub(super) fn frame(&self) -> Bytes {
-        frames::simple(self.names.command(self.request_id)).head
+        frames::simple(self.names.command(self.own_id)).head
     }
 }
 

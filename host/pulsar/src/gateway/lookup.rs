@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use weir_wire::pulsar::command::{
-    CommandConnect, CommandLookupTopic, CommandLookupTopicResponse, LookupType,
+    CommandLookupTopic, CommandLookupTopicResponse, LookupType,
 };
 
 use super::cluster::{Cluster, unavailable};
-use super::side_connection::follow_redirects;
+use super::credentials::Credentials;
+use super::side_connection::{follow_redirects, named_broker};
 use crate::errors::RequestError;
 
 /// Time allowed for the redirects of one lookup. Clients wait 30 seconds.
@@ -16,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(25);
 /// Turns a broker's response into the one for the client.
 pub(super) async fn complete(
     cluster: &Cluster,
-    credentials: &CommandConnect,
+    credentials: &Credentials,
     request: CommandLookupTopic,
     response: CommandLookupTopicResponse,
 ) -> CommandLookupTopicResponse {
@@ -25,7 +26,7 @@ pub(super) async fn complete(
         let response = follow_redirects(cluster, credentials, request, response).await?;
         if response.response() == LookupType::Connect {
             // Connecting checks this too, but clients show the reason only for a lookup.
-            cluster.check(response.broker_service_url()).await?;
+            cluster.allowed.resolve(named_broker(cluster, &response)?).await?;
         }
         Ok::<_, RequestError>(response)
     };
@@ -33,12 +34,10 @@ pub(super) async fn complete(
         .await
         .unwrap_or_else(|_| Err(unavailable("the lookup timed out")))
     {
-        Ok(response) => CommandLookupTopicResponse {
-            proxy_through_service_url: Some(true),
-            // A client behind a load balancer that terminates TLS reads this field.
-            broker_service_url_tls: response.broker_service_url.clone(),
-            ..response
-        },
+        Ok(mut response) => {
+            cluster.url.align(&mut response.broker_service_url, &mut response.broker_service_url_tls);
+            CommandLookupTopicResponse { proxy_through_service_url: Some(true), ..response }
+        }
         Err(error) => CommandLookupTopicResponse {
             request_id,
             response: Some(LookupType::Failed.into()),

@@ -183,7 +183,7 @@ impl Gateway {
         topic: &TopicName,
     ) -> Result<BTreeSet<String>, RequestError> {
         let credentials = self.cluster.own_credentials().await?;
-        let mut connection = SideConnection::open(self.cluster.connect_to_any().await?, &credentials).await?;
+        let mut connection = SideConnection::to_any(&self.cluster, &credentials).await?;
         let namespace = topic.namespace().to_string();
         let request = CommandGetTopicsOfNamespace { namespace, ..CommandGetTopicsOfNamespace::default() };
         match connection.request(request).await? {

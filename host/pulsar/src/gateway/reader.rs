@@ -6,12 +6,13 @@ use std::time::{Duration, SystemTime};
 use weir_store::Position;
 use weir_types::TopicName;
 use weir_wire::pulsar::command::{
-    Command, CommandCloseConsumer, CommandConnect, CommandFlow, CommandGetLastMessageId, CommandSubscribe,
+    Command, CommandCloseConsumer, CommandFlow, CommandGetLastMessageId, CommandSubscribe,
     MessageIdData, SubType,
 };
 
 use super::acks::{position, whole};
 use super::cluster::Cluster;
+use super::credentials::Credentials;
 use super::queue::Received;
 use super::side_connection::{SideConnection, unexpected};
 use crate::errors::RequestError;
@@ -33,7 +34,7 @@ impl Reader {
     /// require them to begin with the role.
     pub(super) async fn connect(
         cluster: &Cluster,
-        credentials: &CommandConnect,
+        credentials: &Credentials,
         topic: &TopicName,
         name: &str,
         reads_compacted: bool,

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 use weir_listing::Client;
 use weir_pipeline::PartialBatches;
 use weir_wire::pulsar::command::{
-    Command, CommandAck, CommandAuthResponse, CommandCloseConsumer, CommandCloseProducer, CommandConnect,
+    Command, CommandAck, CommandAuthChallenge, CommandAuthResponse, CommandCloseConsumer, CommandCloseProducer, CommandConnect,
     CommandConnected, CommandError, CommandFlow, CommandGetLastMessageId, CommandGetLastMessageIdResponse,
     CommandGetTopicsOfNamespace, CommandGetTopicsOfNamespaceResponse, CommandLookupTopic,
     CommandLookupTopicResponse, CommandMessage, CommandSeek, CommandSend, CommandSendError,
@@ -24,6 +24,7 @@ use weir_wire::pulsar::{Frame, Limits, NO_REQUEST, ServerError, entry};
 use super::acks::{Acks, position};
 use super::consumer::{Consumer, ConsumerEvent};
 use super::listing::{self, ListingEvent, Listings, PendingListing};
+use super::login::Login;
 use super::memory::Memory;
 use super::queue::{Received, unacked};
 use super::stream::{Inbound, Outbound, Route};
@@ -59,12 +60,13 @@ enum Request {
 /// The state of one connection.
 pub(super) struct Relay {
     gateway: Arc<Gateway>,
-    /// The client's CONNECT with its latest credentials.
-    credentials: CommandConnect,
+    pub(super) login: Login,
     kind: ClientKind,
+    /// It has a role only once the broker has accepted it.
     client: Client,
     /// The limits for the client's frames, once the broker has accepted it.
     pub(super) client_limits: Option<Limits>,
+    /// The requests by the ids that the broker sees.
     requests: HashMap<u64, Request>,
     /// The number of requests that a job will answer.
     answering: usize,
@@ -85,16 +87,15 @@ impl Relay {
     /// Starts to relay a connection by forwarding its CONNECT.
     pub(super) fn new(
         gateway: Arc<Gateway>,
-        connect: CommandConnect,
+        login: Login,
         client: Client,
         broker: SocketAddr,
     ) -> Self {
-        let credentials = CommandConnect { proxy_to_broker_url: None, ..connect };
         let mut to_broker = Outbound::default();
-        to_broker.send(credentials.clone());
+        to_broker.send(login.credentials.connect.clone());
         Self {
-            kind: ClientKind::of(&credentials),
-            credentials,
+            kind: ClientKind::of(&login.credentials.connect),
+            login,
             client,
             client_limits: None,
             requests: HashMap::new(),
@@ -102,7 +103,7 @@ impl Relay {
             consumers: HashMap::new(),
             changed: HashSet::new(),
             side_connections: Arc::new(Semaphore::new(MAX_SIDE_CONNECTIONS)),
-            listings: Listings::new(broker),
+            listings: Listings::new(broker, OWN_REQUEST),
             unconfirmed: 0,
             memory: Arc::new(Memory::new(Arc::clone(&gateway.held_bytes), &gateway.limits)),
             jobs: JoinSet::new(),
@@ -160,9 +161,7 @@ impl Relay {
 
     fn client_command(&mut self, command: Command, bytes: &[u8]) {
         match command {
-            Command::AuthResponse(CommandAuthResponse { response: Some(data), .. }) => {
-                self.credentials.auth_data = data.auth_data;
-            }
+            Command::AuthResponse(response) => return self.login.receive(response),
             Command::LookupTopic(lookup) => {
                 return self.request(lookup.request_id, Ok(Request::Lookup(Box::new(lookup))), bytes);
             }
@@ -178,7 +177,7 @@ impl Relay {
             Command::Subscribe(subscribe) => {
                 let request_id = subscribe.request_id;
                 let consumer =
-                    Consumer::new(subscribe, self.kind).and_then(|consumer| self.check_id(consumer));
+                    Consumer::new(subscribe, self.kind, self.client.role.clone()).and_then(|consumer| self.check_id(consumer));
                 return self.request(request_id, consumer.map(Request::Subscribe), bytes);
             }
             Command::Unsubscribe(request) => {
@@ -276,6 +275,10 @@ impl Relay {
     /// Forwards a request and remembers it until the broker responds.
     fn request(&mut self, request_id: u64, request: Result<Request, RequestError>, bytes: &[u8]) {
         let limit = self.gateway.limits.handles_per_connection;
+        let id_at_broker = match &request {
+            Ok(Request::Listing(listing)) => listing.own_id,
+            _ => request_id,
+        };
         let error = match request {
             Ok(Request::Subscribe(_)) if self.consumers.len() >= limit => RequestError::not_allowed(format!(
                 "too many consumers on this connection; the limit is {limit}"
@@ -284,11 +287,11 @@ impl Relay {
                 ServerError::TooManyRequests,
                 format!("too many pending requests; the limit is {limit}"),
             ),
-            Ok(_) if self.requests.contains_key(&request_id) => {
-                RequestError::not_allowed(format!("request id {request_id} is in use"))
+            Ok(_) if self.requests.contains_key(&id_at_broker) => {
+                RequestError::not_allowed(format!("request id {id_at_broker} is in use"))
             }
             Ok(request) => {
-                self.requests.insert(request_id, request);
+                self.requests.insert(id_at_broker, request);
                 return self.to_broker.forward(bytes);
             }
             Err(error) => error,
@@ -322,7 +325,9 @@ impl Relay {
                     self.unconfirmed = self.unconfirmed.saturating_sub(1);
                     Route::Relay
                 }
-                CommandCloseConsumer::TYPE
+                CommandAuthChallenge::TYPE
+                | CommandCloseConsumer::TYPE
+                | CommandCloseProducer::TYPE
                 | CommandConnected::TYPE
                 | CommandError::TYPE
                 | CommandGetLastMessageIdResponse::TYPE
@@ -366,7 +371,10 @@ impl Relay {
 
     fn broker_command(&mut self, command: Command, bytes: &[u8]) {
         match command {
+            Command::AuthChallenge(_) => self.login.broker_challenged(),
             Command::Connected(mut connected) => {
+                self.client.role.clone_from(&self.login.role);
+                info!(client = self.client.version, role = self.client.role.as_deref(), "connected");
                 let max_message_size = connected.max_message_size.and_then(|size| usize::try_from(size).ok());
                 self.client_limits = Some(max_message_size.map_or_else(Limits::default, Limits::server));
                 // Scalable topics would pass unfiltered. Re-encoding also clears the flags that weir does not know.
@@ -392,13 +400,26 @@ impl Relay {
                 }
                 _ => {}
             },
-            Command::Error(CommandError { request_id, .. }) => {
-                if let Some(Request::Subscribe(consumer)) = self.requests.remove(&request_id) {
-                    self.release_id(consumer.id);
-                }
+            Command::Error(error) if self.client_limits.is_none() => {
+                info!(reason = error.message, "the broker refused the connection");
             }
-            Command::CloseConsumer(CommandCloseConsumer { consumer_id, .. }) => {
-                self.consumers.remove(&consumer_id);
+            Command::Error(error) => match self.requests.remove(&error.request_id) {
+                Some(Request::Subscribe(consumer)) => self.release_id(consumer.id),
+                Some(Request::Listing(listing)) => {
+                    return self.to_client.send(CommandError { request_id: listing.request_id, ..error });
+                }
+                _ => {}
+            },
+            Command::CloseConsumer(mut close) => {
+                self.consumers.remove(&close.consumer_id);
+                let url = &self.gateway.cluster.url;
+                url.align(&mut close.assigned_broker_service_url, &mut close.assigned_broker_service_url_tls);
+                return self.to_client.send(close);
+            }
+            Command::CloseProducer(mut close) => {
+                let url = &self.gateway.cluster.url;
+                url.align(&mut close.assigned_broker_service_url, &mut close.assigned_broker_service_url_tls);
+                return self.to_client.send(close);
             }
             Command::TopicMigrated(migrated) => return self.migrated(&migrated),
             Command::LookupTopicResponse(response) => {
@@ -406,7 +427,7 @@ impl Relay {
                 let Some(Request::Lookup(request)) = self.requests.remove(&response.request_id) else {
                     return;
                 };
-                let (gateway, credentials) = (Arc::clone(&self.gateway), self.credentials.clone());
+                let (gateway, credentials) = (Arc::clone(&self.gateway), self.login.credentials.clone());
                 return self.answer(async move {
                     (lookup::complete(&gateway.cluster, &credentials, *request, response).await.into(), None)
                 });
@@ -461,7 +482,7 @@ impl Relay {
         let search = |consumer: &mut Consumer| {
             Some((
                 consumer.serial,
-                consumer.filtered(&self.gateway, &self.memory)?.search(&self.credentials)?,
+                consumer.filtered(&self.gateway, &self.memory)?.search(&self.login.credentials)?,
             ))
         };
         let Some((serial, (search, generations))) = consumer.and_then(search) else {

@@ -1,14 +1,20 @@
 //! Client for the cluster's admin REST API, with the gateway's own credentials.
 
+use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use reqwest::{StatusCode, Url, header};
+use parking_lot::Mutex;
+use reqwest::{Client, StatusCode, Url, header};
+use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
 use weir_types::TopicName;
 
+use super::allow_list::AllowList;
 use super::cluster::{Cluster, unavailable};
+use super::credentials::TOKEN_METHOD;
 use crate::errors::RequestError;
 
 /// Time allowed for each request.
@@ -19,7 +25,10 @@ const MAX_REDIRECTS: usize = 10;
 
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
-/// The `http://` URL of a cluster's admin API.
+/// Number of HTTP clients at which all are discarded.
+const MAX_CLIENTS: usize = 256;
+
+/// The `http://` or `https://` URL of a cluster's admin API.
 #[derive(Clone, Debug)]
 pub struct AdminUrl(Url);
 
@@ -27,31 +36,27 @@ impl FromStr for AdminUrl {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match Url::parse(text) {
-            Ok(url) if url.scheme() == "http" && url.query().is_none() && url.password().is_none() => {
-                Ok(Self(url))
-            }
-            Ok(url) if url.scheme() == "https" => {
-                Err("TLS to the brokers is not supported; use their http:// URL")
-            }
-            _ => Err("expected http://host:port"),
-        }
+        let is_valid = |url: &Url| {
+            matches!(url.scheme(), "http" | "https") && url.query().is_none() && url.password().is_none()
+        };
+        Url::parse(text).ok().filter(is_valid).map(Self).ok_or("expected http://host:port or https://host:port")
     }
 }
+
+/// The host of a redirect, and the allowed address that it must resolve to.
+type Pinned = (String, SocketAddr);
 
 /// The cluster's admin API.
 pub(super) struct Rest {
     cluster: Arc<Cluster>,
     url: Option<AdminUrl>,
-    http: reqwest::Client,
+    /// The client for the configured URL and one for each redirect's host, with the TLS settings that they have.
+    clients: Mutex<HashMap<Option<Pinned>, (Arc<ClientConfig>, Client)>>,
 }
 
 impl Rest {
     pub(super) fn new(cluster: Arc<Cluster>, url: Option<AdminUrl>) -> Self {
-        // Redirects are followed here, so that the allow list applies. A web proxy must not see the token.
-        let http = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
-        let http = http.timeout(TIMEOUT).tls_built_in_root_certs(false).build();
-        Self { cluster, url, http: http.expect("a client without certificates can be built") }
+        Self { cluster, url, clients: Mutex::default() }
     }
 
     /// Gets the resource at these path segments below a topic. Returns `None` if it does not exist.
@@ -78,21 +83,28 @@ impl Rest {
         url.set_query(query);
         let target = url.to_string();
         let failed = |cause: &dyn std::fmt::Display| unavailable(format!("GET {target} failed: {cause}"));
-        let (token, mut host) = (self.cluster.token().await?, None);
+        let identity = &self.cluster.identity;
+        let (token, mut pinned) = (identity.token().await?, None);
         for _ in 0..=MAX_REDIRECTS {
-            let mut request = self.http.get(url.clone());
+            let client = self.client(pinned.take()).map_err(|error| failed(root_cause(&error)))?;
+            let mut request = client.get(url.clone());
             if let Some(token) = &token {
                 request = request.bearer_auth(token);
+                // Otherwise the broker could choose the certificate, which may have another role.
+                if identity.has_certificate {
+                    request = request.header("X-Pulsar-Auth-Method-Name", TOKEN_METHOD);
+                }
             }
-            if let Some(host) = &host {
-                request = request.header(header::HOST, host);
+            if let Some(principal) = identity.principal() {
+                request = request.header("X-Original-Principal", principal);
             }
             let response = request.send().await.map_err(|error| failed(root_cause(&error)))?;
             let status = response.status();
             let location = response.headers().get(header::LOCATION).and_then(|value| value.to_str().ok());
             if let Some(next) = location.filter(|_| status.is_redirection()).and_then(|to| url.join(to).ok())
             {
-                (url, host) = self.checked(next).await.map(|(url, host)| (url, Some(host)))?;
+                pinned = Some(check_redirect(&self.cluster.allowed, &url, &next).await?);
+                url = next;
                 continue;
             }
             let body = read_body(response).await.map_err(|cause| failed(&cause))?;
@@ -111,14 +123,35 @@ impl Rest {
         Err(failed(&"too many redirects"))
     }
 
-    /// Replaces the host of a redirect by an allowed address of it. Also returns the original `host:port`.
-    async fn checked(&self, mut url: Url) -> Result<(Url, String), RequestError> {
-        let host =
-            format!("{}:{}", url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or(80));
-        let address = self.cluster.allowed.resolve(&host).await?[0];
-        url.set_ip_host(address.ip()).map_err(|()| unavailable(format!("invalid redirect to {host}")))?;
-        Ok((url, host))
+    fn client(&self, pinned: Option<Pinned>) -> reqwest::Result<Client> {
+        let tls = self.cluster.tls.own.config();
+        let mut clients = self.clients.lock();
+        if let Some((_, client)) = clients.get(&pinned).filter(|(used, _)| Arc::ptr_eq(used, &tls)) {
+            return Ok(client.clone());
+        }
+        // Redirects are followed here, so that the allow list applies. A web proxy must not see the token.
+        let mut builder = Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
+        // The URL keeps its host, because the certificate is verified against that.
+        if let Some((host, address)) = &pinned {
+            builder = builder.resolve(host, *address);
+        }
+        let client = builder.timeout(TIMEOUT).use_preconfigured_tls(ClientConfig::clone(&tls)).build()?;
+        if clients.len() >= MAX_CLIENTS {
+            clients.clear();
+        }
+        clients.insert(pinned, (tls, client.clone()));
+        Ok(client)
     }
+}
+
+/// Checks that a redirect keeps TLS and leads to an allowed broker.
+async fn check_redirect(allowed: &AllowList, from: &Url, to: &Url) -> Result<Pinned, RequestError> {
+    let host = to.host_str().unwrap_or_default();
+    let broker = format!("{host}:{}", to.port_or_known_default().unwrap_or(80));
+    if from.scheme() == "https" && to.scheme() != "https" {
+        return Err(unavailable(format!("the admin API redirects to {broker} without TLS")));
+    }
+    Ok((host.to_owned(), allowed.resolve(&broker).await?[0]))
 }
 
 pub(super) fn encode(text: &str) -> String {
@@ -141,4 +174,22 @@ async fn read_body(mut response: reqwest::Response) -> Result<Vec<u8>, String> {
 
 fn root_cause<'e>(error: &'e (dyn std::error::Error + 'static)) -> &'e (dyn std::error::Error + 'static) {
     std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn redirect_must_keep_tls_and_be_allowed() {
+        let allowed: AllowList = ["127.0.0.1:8443".parse().unwrap()].into_iter().collect();
+        let from = Url::parse("https://127.0.0.1:1").unwrap();
+        let check = async |to: &str| check_redirect(&allowed, &from, &Url::parse(to).unwrap()).await;
+        let pinned = ("localhost".to_owned(), "127.0.0.1:8443".parse().unwrap());
+        assert_eq!(check("https://localhost:8443/a").await, Ok(pinned));
+        for (to, reason) in [("http://localhost:8443", "without TLS"), ("https://localhost", "allowed-brokers")] {
+            let text = check(to).await.unwrap_err().text;
+            assert!(text.contains(reason), "{text}");
+        }
+    }
 }

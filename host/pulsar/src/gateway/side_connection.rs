@@ -5,12 +5,13 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use weir_types::TopicName;
 use weir_wire::pulsar::command::{
-    Command, CommandConnect, CommandLookupTopic, CommandLookupTopicResponse, CommandMessage, CommandPong,
+    Command, CommandLookupTopic, CommandLookupTopicResponse, CommandMessage, CommandPong,
     LookupType,
 };
 use weir_wire::pulsar::{Decoder, Frame, frame};
 
 use super::cluster::{BrokerSocket, Cluster, unavailable};
+use super::credentials::Credentials;
 use super::stream::BROKER_LIMITS;
 use crate::errors::RequestError;
 
@@ -23,12 +24,13 @@ pub(super) struct SideConnection {
 }
 
 impl SideConnection {
+    /// Sends CONNECT on a connection that was made for these credentials.
     pub(super) async fn open(
         broker: BrokerSocket,
-        credentials: &CommandConnect,
+        credentials: &Credentials,
     ) -> Result<Self, RequestError> {
         let mut connection = Self { broker, buffer: BytesMut::new() };
-        match connection.request(credentials.clone()).await {
+        match connection.request(credentials.connect.clone()).await {
             Ok(Command::Connected(_)) => Ok(connection),
             Ok(other) => Err(unexpected(&other)),
             // A client's token may have expired and be refreshed soon, so let it retry.
@@ -38,15 +40,30 @@ impl SideConnection {
         }
     }
 
+    /// Connects to a broker of the service URL.
+    pub(super) async fn to_any(cluster: &Cluster, credentials: &Credentials) -> Result<Self, RequestError> {
+        Self::open(cluster.connect_to_any(credentials.presenter).await?, credentials).await
+    }
+
+    /// Connects to the broker that a lookup has named.
+    async fn to_named(
+        cluster: &Cluster,
+        credentials: &Credentials,
+        response: &CommandLookupTopicResponse,
+    ) -> Result<Self, RequestError> {
+        let broker = named_broker(cluster, response)?;
+        Self::open(cluster.connect_to(broker, credentials.presenter).await?, credentials).await
+    }
+
     /// Connects to the broker that owns a topic.
     pub(super) async fn to_owner(
         cluster: &Cluster,
-        credentials: &CommandConnect,
+        credentials: &Credentials,
         topic: &TopicName,
     ) -> Result<Self, RequestError> {
         let request = CommandLookupTopic { topic: topic.to_string(), ..CommandLookupTopic::default() };
         let response =
-            Self::open(cluster.connect_to_any().await?, credentials).await?.lookup(&request).await?;
+            Self::to_any(cluster, credentials).await?.lookup(&request).await?;
         let owner = follow_redirects(cluster, credentials, request, response).await?;
         if owner.response() == LookupType::Failed {
             return Err(RequestError::new(
@@ -54,7 +71,7 @@ impl SideConnection {
                 format!("cannot look up {topic}: {}", owner.message()),
             ));
         }
-        Self::open(cluster.connect_to(owner.broker_service_url()).await?, credentials).await
+        Self::to_named(cluster, credentials, &owner).await
     }
 
     async fn lookup(
@@ -105,7 +122,8 @@ impl SideConnection {
     async fn write(&mut self, command: &Command, entry: &[u8]) -> Result<(), RequestError> {
         let mut bytes = BytesMut::new();
         frame::encode_with_payload(command, entry, &mut bytes);
-        self.broker.socket.write_all(&bytes).await.map_err(|error| lost(&error))
+        self.broker.socket.write_all(&bytes).await.map_err(|error| lost(&error))?;
+        self.broker.socket.flush().await.map_err(|error| lost(&error))
     }
 
     /// Returns the next frame that is not a mere notification. Turns error responses into errors.
@@ -138,7 +156,7 @@ impl SideConnection {
 /// Clients would follow a redirect directly, even if it tells them to use the proxy.
 pub(super) async fn follow_redirects(
     cluster: &Cluster,
-    credentials: &CommandConnect,
+    credentials: &Credentials,
     mut request: CommandLookupTopic,
     mut response: CommandLookupTopicResponse,
 ) -> Result<CommandLookupTopicResponse, RequestError> {
@@ -147,13 +165,20 @@ pub(super) async fn follow_redirects(
             return Ok(response);
         }
         request.authoritative = response.authoritative;
-        let broker = cluster.connect_to(response.broker_service_url()).await?;
-        response = SideConnection::open(broker, credentials).await?.lookup(&request).await?;
+        response = SideConnection::to_named(cluster, credentials, &response).await?.lookup(&request).await?;
     }
     Err(unavailable(format!(
         "the lookup of {} was redirected more than {MAX_REDIRECTS} times",
         request.topic
     )))
+}
+
+/// Returns the `host:port` at which the gateway reaches the broker that a lookup has named.
+pub(super) fn named_broker<'r>(
+    cluster: &Cluster,
+    response: &'r CommandLookupTopicResponse,
+) -> Result<&'r str, RequestError> {
+    cluster.url.broker(response.broker_service_url(), response.broker_service_url_tls())
 }
 
 /// Returns the error for a response of the wrong type.

@@ -10,7 +10,7 @@ use std::pin::{Pin, pin};
 use std::task::Poll;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use weir_wire::pulsar::frame::{self, Header};
 use weir_wire::pulsar::{Command, DecodeError, Decoder, Frame, Limits};
 
@@ -49,6 +49,8 @@ pub(super) struct Outbound {
     /// Like `own`, for frames that hold resources until they are written.
     guarded: Vec<Bytes>,
     is_inside_frame: bool,
+    /// Whether TLS may still hold bytes that have been written.
+    is_unflushed: bool,
 }
 
 impl Inbound {
@@ -150,15 +152,27 @@ impl Outbound {
         self.queued_bytes + self.own.len() + self.guarded.iter().map(Bytes::len).sum::<usize>()
     }
 
-    /// Returns whether there are bytes that can be written now.
+    /// Returns whether there are bytes that can be written or flushed now.
     pub(super) fn is_writable(&self) -> bool {
-        self.queued_bytes > 0 || (self.len() > 0 && !self.is_inside_frame)
+        self.queued_bytes > 0 || self.is_unflushed || (self.len() > 0 && !self.is_inside_frame)
     }
 
-    /// Writes some of the bytes. Cancel safe.
+    /// Writes some of the bytes, and flushes after the last. Cancel safe.
     pub(super) async fn write(&mut self, socket: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
-        const MAX_SLICES: usize = 32;
         self.queue_own();
+        if self.queued_bytes > 0 {
+            self.write_queued(socket).await?;
+            self.is_unflushed = true;
+        }
+        if self.queued_bytes == 0 {
+            socket.flush().await?;
+            self.is_unflushed = false;
+        }
+        Ok(())
+    }
+
+    async fn write_queued(&mut self, socket: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+        const MAX_SLICES: usize = 32;
         let mut written = poll_fn(|context| -> Poll<io::Result<usize>> {
             let mut slices = [IoSlice::new(&[]); MAX_SLICES];
             slices.iter_mut().zip(&self.queue).for_each(|(slice, bytes)| *slice = IoSlice::new(bytes));
@@ -261,6 +275,19 @@ mod tests {
             assert_eq!(others, frames(&input), "pieces of {piece}");
             assert_eq!(pings.len(), input.len().div_ceil(piece));
         }
+    }
+
+    #[tokio::test]
+    async fn interrupted_flush_is_resumed() {
+        let (near, mut far) = tokio::io::duplex(1);
+        let (mut socket, mut outbound) = (tokio::io::BufWriter::new(near), Outbound::default());
+        outbound.forward(b"frame");
+        let first_poll = poll_fn(|context| Poll::Ready(pin!(outbound.write(&mut socket)).poll(context)));
+        assert!(first_poll.await.is_pending());
+        assert!(outbound.len() == 0 && outbound.is_writable());
+        let mut received = [0; 5];
+        tokio::try_join!(outbound.flush(&mut socket), far.read_exact(&mut received)).unwrap();
+        assert_eq!((&received, outbound.is_writable()), (b"frame", false));
     }
 
     #[test]

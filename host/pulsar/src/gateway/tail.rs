@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 use weir_filter::Chain;
 use weir_pipeline::{EntryDecoder as _, EvaluationPurpose, PartialBatches};
 use weir_store::Position;
-use weir_wire::pulsar::command::{CommandConnect, CommandGetLastMessageIdResponse, MessageIdData};
+use weir_wire::pulsar::command::{CommandGetLastMessageIdResponse, MessageIdData};
 use weir_wire::pulsar::entry::Entry;
 
 use super::acks::{position, whole};
 use super::cluster::unavailable;
+use super::credentials::Credentials;
 use super::evaluation::Evaluator;
 use super::memory::Shortage;
 use super::queue::{Queue, Received, Rules, Work};
@@ -46,7 +47,7 @@ pub(super) struct Search {
     pub(super) evaluator: Arc<Evaluator>,
     pub(super) chain: Arc<Chain>,
     pub(super) rules: Rules,
-    pub(super) credentials: CommandConnect,
+    pub(super) credentials: Credentials,
     /// An earlier result with the same filters. Only later entries are read.
     pub(super) known: Option<Tail>,
 }
