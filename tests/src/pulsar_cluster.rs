@@ -3,15 +3,18 @@
 //! Topics are named in full, such as `persistent://public/default/flights`.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::OnceLock;
 
 use parking_lot::Mutex;
-use serde_json::Value;
+use ring::hmac;
+use serde_json::{Value, json};
 
 use crate::http::{self, HttpResponse};
 use crate::python::Script;
 use crate::reference::BrokerAddresses;
+use crate::security::{jwt, setting};
 use crate::weir::Home;
 use crate::{is_available, target, wait, workspace};
 
@@ -19,12 +22,19 @@ use crate::{is_available, target, wait, workspace};
 /// `tests/pulsar/broker/start-cluster` prints.
 pub const CLUSTER: &str = "WEIR_TESTS_CLUSTER";
 
+/// The secret key with which the brokers verify tokens.
+pub const TOKEN_KEY: &[u8] = b"a key for weir's test cluster...";
+
 const MAX_REDIRECTS: usize = 10;
 
 /// A running Pulsar cluster.
 pub struct PulsarCluster {
     /// The two brokers. Gateways are configured with the first.
     pub brokers: [BrokerAddresses; 2],
+    /// Their addresses with TLS.
+    pub tls_brokers: [BrokerAddresses; 2],
+    /// The directory with the certificates.
+    directory: PathBuf,
     /// The start script, unless the cluster was already running. It stops the cluster when its stdin closes,
     /// which happens however this process ends.
     script: Option<Mutex<Script>>,
@@ -40,7 +50,7 @@ impl PulsarCluster {
     pub fn shared() -> Option<&'static Self> {
         static SHARED: OnceLock<Option<PulsarCluster>> = OnceLock::new();
         let cluster = SHARED.get_or_init(|| match std::env::var(CLUSTER) {
-            Ok(addresses) => Some(Self { brokers: parse_brokers(&addresses), script: None }),
+            Ok(line) => Some(Self::parse(&line)),
             Err(_unset) => Self::start(),
         });
         cluster.as_ref()
@@ -54,14 +64,46 @@ impl PulsarCluster {
         let mut command = Command::new(workspace().join("tests/pulsar/broker/start-cluster"));
         command.arg(directory);
         let script = Script::spawn("start-cluster", command);
-        let brokers = parse_brokers(&script.line().expect("the Pulsar cluster starts"));
-        Some(Self { brokers, script: Some(Mutex::new(script)) })
+        let cluster = Self::parse(&script.line().expect("the Pulsar cluster starts"));
+        Some(Self { script: Some(Mutex::new(script)), ..cluster })
+    }
+
+    /// Parses the line that the start script prints.
+    fn parse(line: &str) -> Self {
+        let mut words = line.trim().splitn(9, ' ');
+        let mut address = || {
+            let parsed = words.next().and_then(|word| word.parse().ok());
+            parsed.unwrap_or_else(|| panic!("expected eight addresses and a directory, got {line:?}"))
+        };
+        let [brokers, tls_brokers] =
+            [[(); 2]; 2].map(|pair| pair.map(|()| BrokerAddresses { pulsar: address(), admin: address() }));
+        let directory = words.next().expect("a directory follows the addresses").into();
+        Self { brokers, tls_brokers, directory, script: None }
     }
 
     /// Returns the settings of a gateway that may connect to both brokers.
     #[must_use]
     pub fn gateway(&self) -> Home {
         gateway(self.brokers[0], &self.brokers)
+    }
+
+    /// Returns the settings of a gateway that may connect to both brokers, but only with TLS.
+    #[must_use]
+    pub fn tls_gateway(&self) -> Home {
+        let [seed, _] = self.tls_brokers;
+        gateway(seed, &self.tls_brokers)
+            .set(&format!("gateway.pulsar-service-url=pulsar+ssl://{}", seed.pulsar))
+            .set(&format!("gateway.pulsar-admin-url=https://{}", seed.admin))
+            .set(&setting("gateway.tls-ca-file", &self.directory.join("ca.pem")))
+    }
+
+    /// Like [`tls_gateway`](Self::tls_gateway), with the certificate of a superuser: `admin`, or the proxy role
+    /// `proxy`.
+    #[must_use]
+    pub fn certified_gateway(&self, role: &str) -> Home {
+        self.tls_gateway()
+            .set(&setting("gateway.tls-cert-file", &self.directory.join(format!("{role}.pem"))))
+            .set(&setting("gateway.tls-key-file", &self.directory.join(format!("{role}.key"))))
     }
 
     /// Kills a broker with SIGKILL. This disturbs every test that is using the cluster. The broker's topics
@@ -240,6 +282,13 @@ pub fn gateway(seed: BrokerAddresses, allowed: &[BrokerAddresses]) -> Home {
         .set(&format!("gateway.pulsar-allowed-brokers={}", Value::from_iter(allowed)))
 }
 
+/// Returns a token with these claims that the brokers accept.
+#[must_use]
+pub fn sign(claims: &Value) -> String {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, TOKEN_KEY);
+    jwt(&json!({ "alg": "HS256" }), claims, |message| hmac::sign(&key, message).as_ref().to_vec())
+}
+
 /// Returns a topic's path in Pulsar's admin API.
 #[must_use]
 pub fn topic_path(topic: &str) -> String {
@@ -248,15 +297,4 @@ pub fn topic_path(topic: &str) -> String {
 
 fn lookup_path(topic: &str) -> String {
     format!("/lookup/v2/topic/{}", topic.replace("://", "/"))
-}
-
-fn parse_brokers(line: &str) -> [BrokerAddresses; 2] {
-    let addresses: Result<Vec<SocketAddr>, _> = line.split_whitespace().map(str::parse).collect();
-    let Ok(&[pulsar_0, admin_0, pulsar_1, admin_1]) = addresses.as_deref() else {
-        panic!("expected the Pulsar and admin addresses of two brokers, got {line:?}");
-    };
-    [
-        BrokerAddresses { pulsar: pulsar_0, admin: admin_0 },
-        BrokerAddresses { pulsar: pulsar_1, admin: admin_1 },
-    ]
 }

@@ -150,8 +150,12 @@ pub struct Gateway {
 impl Gateway {
     /// Creates a gateway. It does not contact the cluster until it is used.
     pub fn new(options: Options) -> Arc<Self> {
-        let cluster =
-            Arc::new(Cluster::new(options.service_url, options.allowed_brokers, options.identity, options.tls));
+        let cluster = Arc::new(Cluster::new(
+            options.service_url,
+            options.allowed_brokers,
+            options.identity,
+            options.tls,
+        ));
         let rest = Arc::new(Rest::new(Arc::clone(&cluster), options.admin_url));
         Arc::new(Self {
             topics: TopicCache::new(options.properties_refresh, topic_properties::fetcher(Arc::clone(&rest))),

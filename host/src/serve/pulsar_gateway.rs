@@ -13,7 +13,11 @@ use crate::config::Config;
 const VALIDATED: &str = "the configuration has been validated";
 
 /// Returns the gateway, or `None` if Pulsar clients use the embedded broker.
-pub(super) fn create(server: &Server, config: &Config, metrics: &Metrics) -> Result<Option<Arc<Gateway>>, FileError> {
+pub(super) fn create(
+    server: &Server,
+    config: &Config,
+    metrics: &Metrics,
+) -> Result<Option<Arc<Gateway>>, FileError> {
     if !config.is_pulsar_gateway() {
         return Ok(None);
     }

@@ -43,8 +43,7 @@ impl FromStr for ServiceUrl {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const EXPECTED: &str =
-            "expected pulsar://host:port or pulsar+ssl://host:port, with further host:port pairs after commas";
+        const EXPECTED: &str = "expected pulsar://host:port or pulsar+ssl://host:port, with further host:port pairs after commas";
         let is_tls = text.starts_with(TLS_SCHEME);
         let address = |text: &str| {
             let (host, port) = split_port(text.trim())?;
@@ -64,7 +63,9 @@ impl ServiceUrl {
     pub(super) fn broker<'u>(&self, plain: &'u str, tls: &'u str) -> Result<&'u str, RequestError> {
         let (url, scheme) = if self.is_tls { (tls, TLS_SCHEME) } else { (plain, PLAIN_SCHEME) };
         without_scheme(url).ok_or_else(|| {
-            unavailable(format!("a broker has no {scheme} address, which gateway.pulsar-service-url requires"))
+            unavailable(format!(
+                "a broker has no {scheme} address, which gateway.pulsar-service-url requires"
+            ))
         })
     }
 

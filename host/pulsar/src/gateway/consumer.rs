@@ -84,7 +84,11 @@ pub(super) enum ConsumerEvent {
 }
 
 impl Consumer {
-    pub(super) fn new(mut request: CommandSubscribe, client: ClientKind, role: Option<Arc<str>>) -> Result<Self, RequestError> {
+    pub(super) fn new(
+        mut request: CommandSubscribe,
+        client: ClientKind,
+        role: Option<Arc<str>>,
+    ) -> Result<Self, RequestError> {
         // Bindings cannot be matched against a name that weir cannot parse.
         let topic = TopicName::new(&request.topic)?;
         let form = client.partial_batches(&properties(request.metadata.clone()), !request.durable())?;

@@ -12,7 +12,7 @@ use crate::errors::RequestError;
 pub(super) const TOKEN_METHOD: &str = "token";
 
 /// Pulsar's name for authentication with the certificate of the TLS handshake.
-pub(super) const TLS_METHOD: &str = "tls";
+const TLS_METHOD: &str = "tls";
 
 /// The method that clients without credentials name.
 pub(super) const NO_METHOD: &str = "none";

@@ -126,12 +126,18 @@ impl From<Document> for Fetched {
 }
 
 fn with_actions(actions: Actions) -> Grants {
-    let known = |names: Vec<Value>| names.into_iter().filter_map(|name| Action::deserialize(name).ok()).collect();
-    Grants { actions: actions.into_iter().map(|(role, names)| (role, known(names))).collect(), ..Grants::default() }
+    let known =
+        |names: Vec<Value>| names.into_iter().filter_map(|name| Action::deserialize(name).ok()).collect();
+    Grants {
+        actions: actions.into_iter().map(|(role, names)| (role, known(names))).collect(),
+        ..Grants::default()
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -145,6 +151,24 @@ mod tests {
         assert!(Arc::ptr_eq(&first, &cache.answer("first", start + MAX_AGE / 2)));
         assert!(!Arc::ptr_eq(&first, &cache.answer("first", start + MAX_AGE)));
         assert_eq!(cache.0.lock().len(), 1);
+    }
+
+    #[test]
+    fn reads_the_policies_of_a_namespace() {
+        let policies = json!({
+            "auth_policies": {
+                "namespace_auth": { "a": ["consume", "future"] },
+                "destination_auth": { "persistent://t/n/x": { "b": ["produce"] } },
+                "subscription_auth_roles": { "s": ["a"] },
+            },
+            "subscription_auth_mode": "Prefix",
+            "deleted": false,
+        });
+        let Fetched { own, topics } = Document::deserialize(policies).unwrap().into();
+        let grants = |json| Arc::new(Grants::deserialize::<Value>(json).unwrap());
+        let expected = json!({ "actions": { "a": ["consume"] }, "subscriptions": { "s": ["a"] }, "subscription-prefix": true });
+        assert_eq!(own, grants(expected));
+        assert_eq!(topics["persistent://t/n/x"], grants(json!({ "actions": { "b": ["produce"] } })));
     }
 
     #[test]

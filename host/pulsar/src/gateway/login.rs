@@ -15,13 +15,13 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use tokio::time::{Sleep, sleep};
 use weir_auth::{AuthError, Authenticator, Caller};
-use weir_wire::pulsar::command::{AuthData, CommandAuthChallenge, CommandAuthResponse, CommandConnect, FeatureFlags};
+use weir_wire::pulsar::command::{
+    AuthData, CommandAuthChallenge, CommandAuthResponse, CommandConnect, FeatureFlags,
+};
 use weir_wire::pulsar::{PROTOCOL_VERSION, ServerError};
 
 use super::cluster::Cluster;
-use super::credentials::{
-    Credentials, NO_METHOD, OWN_PRINCIPAL, Presenter, TLS_METHOD, TOKEN_METHOD, VERSION,
-};
+use super::credentials::{Credentials, NO_METHOD, OWN_PRINCIPAL, Presenter, TOKEN_METHOD, VERSION};
 use crate::errors::RequestError;
 
 /// The challenge that makes a client fetch a new token.
@@ -78,13 +78,14 @@ impl Policy {
         let token = (connect.auth_method_name() == TOKEN_METHOD).then(|| text(connect.auth_data()));
         if !self.authenticator.is_enabled() {
             // Brokers ignore the data of a method that they do not know, so only this one proves a role.
-            let claimed = token.filter(|token| self.brokers_verify_tokens && !self.is_admin_token(token));
+            let claimed =
+                token.filter(|token| self.brokers_verify_tokens && !self.authenticator.is_admin_token(token));
             let role = claimed.and_then(|token| self.authenticator.unverified_role(&token));
             connect.auth_data = connect.auth_data.map(|data| self.without_admin_token(data));
             let credentials = Credentials { presenter: Presenter::Client, connect };
             return Ok(self.login(Caller { role, ..Caller::UNRESTRICTED }, credentials, peer));
         }
-        let certificate = certificate.filter(|_| connect.auth_method_name() == TLS_METHOD);
+        let certificate = certificate.filter(|_| token.is_none());
         let presented = weir_auth::Credentials { token: token.as_deref(), certificate };
         let caller = self.verify(presented, peer).await.map_err(|error| refusal(&error))?;
         let credentials = match (cluster.identity.is_proxy, certificate) {
@@ -117,19 +118,18 @@ impl Policy {
 
     async fn verify(&self, presented: weir_auth::Credentials<'_>, peer: IpAddr) -> Result<Caller, AuthError> {
         let caller = self.authenticator.authenticate(presented, peer).await?;
-        if self.authenticator.is_enabled() && presented.token.is_some_and(|token| self.is_admin_token(token)) {
-            let reason = "the admin token is valid only for weir's admin API; the cluster needs a role's token";
+        if self.authenticator.is_enabled()
+            && presented.token.is_some_and(|token| self.authenticator.is_admin_token(token))
+        {
+            let reason =
+                "the admin token is valid only for weir's admin API; the cluster needs a role's token";
             return Err(self.unacceptable(peer, reason));
         }
         Ok(caller)
     }
 
-    fn is_admin_token(&self, token: &str) -> bool {
-        self.authenticator.is_admin_token(token.trim())
-    }
-
     fn without_admin_token(&self, data: Bytes) -> Bytes {
-        if self.is_admin_token(&text(&data)) { Bytes::from_static(WITHHELD) } else { data }
+        if self.authenticator.is_admin_token(&text(&data)) { Bytes::from_static(WITHHELD) } else { data }
     }
 
     /// Logs a failure that the authenticator cannot detect.
@@ -177,7 +177,9 @@ impl Login {
         timer.await;
         let flags = self.credentials.connect.feature_flags.as_ref();
         if self.is_challenged || !flags.is_some_and(FeatureFlags::supports_auth_refresh) {
-            return Err(self.policy.refuse(self.peer, "the token has expired, and the client has not replaced it"));
+            return Err(self
+                .policy
+                .refuse(self.peer, "the token has expired, and the client has not replaced it"));
         }
         (self.is_challenged, self.timer) = (true, Some(Box::pin(sleep(self.policy.refresh_timeout))));
         Ok(Refresh::ToClient(CommandAuthChallenge {
@@ -245,8 +247,9 @@ fn expiry_timer(caller: &Caller) -> Option<Pin<Box<Sleep>>> {
     Some(Box::pin(sleep(caller.expires?.duration_since(SystemTime::now()).unwrap_or_default())))
 }
 
+/// Decodes a token. One that a client has read from a file may end with a line break.
 fn text(data: &[u8]) -> String {
-    String::from_utf8_lossy(data).into_owned()
+    String::from_utf8_lossy(data).trim().to_owned()
 }
 
 fn refusal(error: &AuthError) -> RequestError {

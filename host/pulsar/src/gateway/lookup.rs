@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use weir_wire::pulsar::command::{
-    CommandLookupTopic, CommandLookupTopicResponse, LookupType,
-};
+use weir_wire::pulsar::command::{CommandLookupTopic, CommandLookupTopicResponse, LookupType};
 
 use super::cluster::{Cluster, unavailable};
 use super::credentials::Credentials;

@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 use weir_store::Position;
 use weir_types::TopicName;
 use weir_wire::pulsar::command::{
-    Command, CommandCloseConsumer, CommandFlow, CommandGetLastMessageId, CommandSubscribe,
-    MessageIdData, SubType,
+    Command, CommandCloseConsumer, CommandFlow, CommandGetLastMessageId, CommandSubscribe, MessageIdData,
+    SubType,
 };
 
 use super::acks::{position, whole};

@@ -11,12 +11,12 @@ use tracing::{debug, info, warn};
 use weir_listing::Client;
 use weir_pipeline::PartialBatches;
 use weir_wire::pulsar::command::{
-    Command, CommandAck, CommandAuthChallenge, CommandAuthResponse, CommandCloseConsumer, CommandCloseProducer, CommandConnect,
-    CommandConnected, CommandError, CommandFlow, CommandGetLastMessageId, CommandGetLastMessageIdResponse,
-    CommandGetTopicsOfNamespace, CommandGetTopicsOfNamespaceResponse, CommandLookupTopic,
-    CommandLookupTopicResponse, CommandMessage, CommandSeek, CommandSend, CommandSendError,
-    CommandSendReceipt, CommandSubscribe, CommandSuccess, CommandTopicMigrated, CommandUnsubscribe,
-    CommandWatchTopicList, ResourceType,
+    Command, CommandAck, CommandAuthChallenge, CommandAuthResponse, CommandCloseConsumer,
+    CommandCloseProducer, CommandConnect, CommandConnected, CommandError, CommandFlow,
+    CommandGetLastMessageId, CommandGetLastMessageIdResponse, CommandGetTopicsOfNamespace,
+    CommandGetTopicsOfNamespaceResponse, CommandLookupTopic, CommandLookupTopicResponse, CommandMessage,
+    CommandSeek, CommandSend, CommandSendError, CommandSendReceipt, CommandSubscribe, CommandSuccess,
+    CommandTopicMigrated, CommandUnsubscribe, CommandWatchTopicList, ResourceType,
 };
 use weir_wire::pulsar::frame::Header;
 use weir_wire::pulsar::{Frame, Limits, NO_REQUEST, ServerError, entry};
@@ -85,12 +85,7 @@ pub(super) struct Relay {
 
 impl Relay {
     /// Starts to relay a connection by forwarding its CONNECT.
-    pub(super) fn new(
-        gateway: Arc<Gateway>,
-        login: Login,
-        client: Client,
-        broker: SocketAddr,
-    ) -> Self {
+    pub(super) fn new(gateway: Arc<Gateway>, login: Login, client: Client, broker: SocketAddr) -> Self {
         let mut to_broker = Outbound::default();
         to_broker.send(login.credentials.connect.clone());
         Self {
@@ -176,8 +171,8 @@ impl Relay {
             }
             Command::Subscribe(subscribe) => {
                 let request_id = subscribe.request_id;
-                let consumer =
-                    Consumer::new(subscribe, self.kind, self.client.role.clone()).and_then(|consumer| self.check_id(consumer));
+                let consumer = Consumer::new(subscribe, self.kind, self.client.role.clone())
+                    .and_then(|consumer| self.check_id(consumer));
                 return self.request(request_id, consumer.map(Request::Subscribe), bytes);
             }
             Command::Unsubscribe(request) => {

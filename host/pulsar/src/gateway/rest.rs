@@ -39,7 +39,11 @@ impl FromStr for AdminUrl {
         let is_valid = |url: &Url| {
             matches!(url.scheme(), "http" | "https") && url.query().is_none() && url.password().is_none()
         };
-        Url::parse(text).ok().filter(is_valid).map(Self).ok_or("expected http://host:port or https://host:port")
+        Url::parse(text)
+            .ok()
+            .filter(is_valid)
+            .map(Self)
+            .ok_or("expected http://host:port or https://host:port")
     }
 }
 
@@ -187,7 +191,9 @@ mod tests {
         let check = async |to: &str| check_redirect(&allowed, &from, &Url::parse(to).unwrap()).await;
         let pinned = ("localhost".to_owned(), "127.0.0.1:8443".parse().unwrap());
         assert_eq!(check("https://localhost:8443/a").await, Ok(pinned));
-        for (to, reason) in [("http://localhost:8443", "without TLS"), ("https://localhost", "allowed-brokers")] {
+        for (to, reason) in
+            [("http://localhost:8443", "without TLS"), ("https://localhost", "allowed-brokers")]
+        {
             let text = check(to).await.unwrap_err().text;
             assert!(text.contains(reason), "{text}");
         }

@@ -5,8 +5,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use weir_types::TopicName;
 use weir_wire::pulsar::command::{
-    Command, CommandLookupTopic, CommandLookupTopicResponse, CommandMessage, CommandPong,
-    LookupType,
+    Command, CommandLookupTopic, CommandLookupTopicResponse, CommandMessage, CommandPong, LookupType,
 };
 use weir_wire::pulsar::{Decoder, Frame, frame};
 
@@ -25,10 +24,7 @@ pub(super) struct SideConnection {
 
 impl SideConnection {
     /// Sends CONNECT on a connection that was made for these credentials.
-    pub(super) async fn open(
-        broker: BrokerSocket,
-        credentials: &Credentials,
-    ) -> Result<Self, RequestError> {
+    pub(super) async fn open(broker: BrokerSocket, credentials: &Credentials) -> Result<Self, RequestError> {
         let mut connection = Self { broker, buffer: BytesMut::new() };
         match connection.request(credentials.connect.clone()).await {
             Ok(Command::Connected(_)) => Ok(connection),
@@ -62,8 +58,7 @@ impl SideConnection {
         topic: &TopicName,
     ) -> Result<Self, RequestError> {
         let request = CommandLookupTopic { topic: topic.to_string(), ..CommandLookupTopic::default() };
-        let response =
-            Self::to_any(cluster, credentials).await?.lookup(&request).await?;
+        let response = Self::to_any(cluster, credentials).await?.lookup(&request).await?;
         let owner = follow_redirects(cluster, credentials, request, response).await?;
         if owner.response() == LookupType::Failed {
             return Err(RequestError::new(
