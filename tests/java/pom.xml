@@ -11,7 +11,7 @@
       <artifactId>rocketmq-client</artifactId>
       <version>${rocketmq}</version>
       <exclusions>
-        <!-- Its platform classifier never resolves, and the tests do not use TLS. -->
+        <!-- Its platform classifier never resolves, and the JDK provides TLS. -->
         <exclusion>
           <groupId>io.netty</groupId>
           <artifactId>netty-tcnative</artifactId>
@@ -19,6 +19,25 @@
       </exclusions>
     </dependency>
   </dependencies>
+  <profiles>
+    <profile>
+      <!-- The hook that signs requests. The newest client includes it. -->
+      <id>acl</id>
+      <activation>
+        <property>
+          <name>rocketmq</name>
+          <value>4.9.8</value>
+        </property>
+      </activation>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.rocketmq</groupId>
+          <artifactId>rocketmq-acl</artifactId>
+          <version>${rocketmq}</version>
+        </dependency>
+      </dependencies>
+    </profile>
+  </profiles>
   <build>
     <pluginManagement>
       <plugins>

@@ -7,11 +7,12 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::java::NameServer;
 use crate::rocketmq::Remoting;
+use crate::security::Secrets;
 use crate::wait::until;
 
 /// Process names, also used for their configuration and log files.
@@ -26,11 +27,18 @@ const SMALL_JVM_OPTIONS: &[&str] = &["-XX:TieredStopAtLevel=1", "-XX:+UseSerialG
 /// Request codes.
 const CREATE_TOPIC: i64 = 17;
 const GET_CLUSTER_INFO: i64 = 106;
+const CREATE_USER: i64 = 3001;
+const CREATE_ACL: i64 = 3006;
+
+/// The name and password of the superuser of a cluster with ACL.
+const SUPERUSER: (&str, &str) = ("root", "root-password");
 
 /// A running cluster. Killed when dropped.
 pub struct Cluster {
     jars: PathBuf,
     options: Vec<String>,
+    /// Further lines of the brokers' configuration.
+    broker_settings: String,
     directory: TempDir,
     name_server: SocketAddr,
     /// The broker's address.
@@ -91,6 +99,55 @@ impl Cluster {
     /// Panics if it fails to start.
     #[must_use]
     pub fn start_with(version: &str, options: &[&str]) -> Option<Self> {
+        Self::launch(version, options, String::new())
+    }
+
+    /// Starts a 5.4.0 cluster whose broker has ACL turned on. Its servers also accept TLS, with the server
+    /// certificate of `secrets`.
+    ///
+    /// # Panics
+    /// Panics if it fails to start.
+    #[must_use]
+    pub fn start_secured(secrets: &Secrets) -> Option<Self> {
+        let certificate = format!("-Dtls.server.certPath={}", secrets.path("server.pem").display());
+        let key = format!("-Dtls.server.keyPath={}", secrets.path("server.key").display());
+        let options = [SMALL_JVM_OPTIONS, &["-Dtls.test.mode.enable=false", &certificate, &key]].concat();
+        let (package, superuser) =
+            ("org.apache.rocketmq.auth", json!({ "username": SUPERUSER.0, "password": SUPERUSER.1 }));
+        let settings = format!(
+            "authenticationEnabled=true\nauthorizationEnabled=true\ninitAuthenticationUser={superuser}\n\
+             authenticationMetadataProvider={package}.authentication.provider.LocalAuthenticationMetadataProvider\n\
+             authorizationMetadataProvider={package}.authorization.provider.LocalAuthorizationMetadataProvider\n"
+        );
+        Self::launch("5.4.0", &options, settings)
+    }
+
+    /// Connects to the broker of a [secured](Self::start_secured) cluster as its superuser.
+    #[must_use]
+    pub fn as_superuser(&self) -> Remoting {
+        Remoting::connect(self.broker).signing(SUPERUSER.0, SUPERUSER.1)
+    }
+
+    /// Creates a user of a [secured](Self::start_secured) cluster, with actions such as `Pub` on resources such as
+    /// `Topic:T`.
+    ///
+    /// # Panics
+    /// Panics if the broker refuses.
+    pub fn create_user(&self, name: &str, password: &str, rights: &[(&str, &[&str])]) {
+        let entry = |(resource, actions): &(&str, &[&str])| json!({ "resource": resource, "actions": actions, "decision": "Allow" });
+        let (subject, entries) = (format!("User:{name}"), rights.iter().map(entry).collect::<Value>());
+        let user = json!({ "username": name, "password": password, "userType": "Normal" });
+        let acl = json!({ "subject": subject, "policies": [{ "entries": entries }] });
+        for (code, fields, body) in [
+            (CREATE_USER, json!({ "username": name }), user),
+            (CREATE_ACL, json!({ "subject": subject }), acl),
+        ] {
+            let created = self.as_superuser().request(code, &fields, body.to_string().as_bytes());
+            assert_eq!(created.code, 0, "{created:?}");
+        }
+    }
+
+    fn launch(version: &str, options: &[&str], broker_settings: String) -> Option<Self> {
         let jars = crate::target().join("rocketmq").join(version);
         if !crate::is_available(&jars.join(".ready"), "rocketmq") {
             return None;
@@ -98,8 +155,16 @@ impl Cluster {
         let directory = tempfile::tempdir().expect("the cluster directory is created");
         let (name_server, broker) = (free(), free());
         let options = options.iter().map(|option| (*option).to_owned()).collect();
-        let mut cluster =
-            Self { jars, options, directory, name_server, broker, running: Vec::new(), topics: 0 };
+        let mut cluster = Self {
+            jars,
+            options,
+            broker_settings,
+            directory,
+            name_server,
+            broker,
+            running: Vec::new(),
+            topics: 0,
+        };
         cluster.run(NAME_SERVER, "namesrv.NamesrvStartup", &format!("listenPort={}\n", name_server.port()));
         cluster.start_broker();
         Some(cluster)
@@ -145,9 +210,10 @@ impl Cluster {
              listenPort={port}\nhaListenPort={}\nnamesrvAddr={}\nstorePathRootDir={store}\n\
              storePathCommitLog={store}/commitlog\nmapedFileSizeCommitLog=67108864\n\
              mappedFileSizeCommitLog=67108864\nenablePropertyFilter=true\ndiskMaxUsedSpaceRatio=95\n\
-             brokerFastFailureEnable=false\nosPageCacheBusyTimeOutMills=60000\n",
+             brokerFastFailureEnable=false\nosPageCacheBusyTimeOutMills=60000\n{}",
             port + 1,
-            self.name_server
+            self.name_server,
+            self.broker_settings
         );
         self.run(name, "broker.BrokerStartup", &config);
         self.wait_for_name_server(address, true);

@@ -5,6 +5,8 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use base64::Engine as _;
+use ring::hmac;
 use serde_json::{Map, Value, json};
 
 use crate::wait::TEST_TIMEOUT;
@@ -13,6 +15,8 @@ use crate::wait::TEST_TIMEOUT;
 pub struct Remoting {
     /// Client version sent in requests. The default corresponds to 4.9.8.
     pub version: i64,
+    /// The access key and the secret key that requests are signed with.
+    pub account: Option<(String, String)>,
     socket: TcpStream,
     next: i64,
     /// Responses that were read but not yet claimed, by request ID.
@@ -79,7 +83,20 @@ impl Remoting {
         let socket = TcpStream::connect(address)?;
         socket.set_read_timeout(Some(TEST_TIMEOUT))?;
         socket.set_nodelay(true)?;
-        Ok(Self { version: 401, socket, next: 1, unclaimed: BTreeMap::new(), server_requests: Vec::new() })
+        Ok(Self {
+            version: 401,
+            account: None,
+            socket,
+            next: 1,
+            unclaimed: BTreeMap::new(),
+            server_requests: Vec::new(),
+        })
+    }
+
+    /// Signs all further requests.
+    #[must_use]
+    pub fn signing(self, access_key: &str, secret_key: &str) -> Self {
+        Self { account: Some((access_key.to_owned(), secret_key.to_owned())), ..self }
     }
 
     /// Writes raw bytes.
@@ -92,7 +109,11 @@ impl Remoting {
     pub fn send(&mut self, code: i64, fields: &Value, body: &[u8]) -> i64 {
         let opaque = self.next;
         self.next += 1;
-        let fields: Map<String, Value> = fields.as_object().cloned().unwrap_or_default();
+        let mut fields: Map<String, Value> = fields.as_object().cloned().unwrap_or_default();
+        if let Some((access_key, secret_key)) = &self.account {
+            fields.insert("AccessKey".to_owned(), json!(access_key));
+            fields.insert("Signature".to_owned(), json!(signature(secret_key, &fields, body)));
+        }
         let header = json!({
             "code": code, "flag": 0, "language": "JAVA", "opaque": opaque, "version": self.version, "extFields": fields,
         });
@@ -171,6 +192,17 @@ impl Remoting {
             self.server_requests.push(response);
         }
     }
+}
+
+/// Signs the values of the fields, in the order of their names, and the body.
+fn signature(secret_key: &str, fields: &Map<String, Value>, body: &[u8]) -> String {
+    let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret_key.as_bytes());
+    let mut context = hmac::Context::with_key(&key);
+    for value in BTreeMap::from_iter(fields).into_values() {
+        context.update(value.as_str().map_or_else(|| value.to_string(), str::to_owned).as_bytes());
+    }
+    context.update(body);
+    base64::prelude::BASE64_STANDARD.encode(context.sign())
 }
 
 /// Builds the header of a send request (310) with a tag and a property `n` equal to the body.

@@ -97,7 +97,7 @@ impl RetryRule {
             GroupError::Register(RegisterError::Rejected(_)) => {
                 Self::After(now + (took * BACKOFF_FACTOR).max(MIN_BACKOFF))
             }
-            GroupError::Register(_) => Self::Always,
+            GroupError::Register(_) | GroupError::Limited(_) => Self::Always,
         }
     }
 
@@ -162,6 +162,9 @@ pub enum GroupError {
     /// The same upload was rejected earlier, for this reason.
     #[error("{0}")]
     PreviouslyRejected(String),
+    /// The sender has reached its rate limit.
+    #[error("{0}")]
+    Limited(String),
 }
 
 /// A group has no filter, so nothing is delivered to it.
@@ -206,19 +209,22 @@ impl GroupFilters {
     /// # Errors
     /// See [`GroupError`]. The active version is unchanged.
     pub fn register(&self, upload: &Upload) -> Result<UploadOutcome, GroupError> {
-        self.register_with(upload, true)
+        self.register_with(upload, true, || Ok(()))
     }
 
-    /// As [`register`](Self::register), for an upload that declares the checksum 0: it never replaces the group's
-    /// registration. Source: RocketMQ 4.2 `FilterClassManager.registerFilterClass`.
+    /// As [`register`](Self::register). Unless `may_replace` is set, an existing registration stays active.
+    ///
+    /// `admit` may refuse an upload before it is loaded. It is not called for the versions that consumers resend: the
+    /// active one, those that it superseded, and the one that was rejected last.
     ///
     /// # Errors
-    /// As `register`, if the group has no registration.
-    pub fn register_if_absent(&self, upload: &Upload) -> Result<UploadOutcome, GroupError> {
-        self.register_with(upload, false)
-    }
-
-    fn register_with(&self, upload: &Upload, may_replace: bool) -> Result<UploadOutcome, GroupError> {
+    /// As `register`, and [`GroupError::Limited`] with the error of `admit`.
+    pub fn register_with(
+        &self,
+        upload: &Upload,
+        may_replace: bool,
+        admit: impl FnOnce() -> Result<(), String>,
+    ) -> Result<UploadOutcome, GroupError> {
         let scope = Scope::of_group(&upload.topic, &upload.group);
         let name = scope.group().unwrap_or_default();
         let class = ClassName::new(&upload.class).map_err(GroupError::Class)?;
@@ -226,6 +232,7 @@ impl GroupFilters {
             true => body::artifact(&upload.body, &class).map_err(GroupError::from),
             false => Ok(body::reference(&upload.body, &class)),
         };
+        let read = read.and_then(|bytes| check_no_tenant_class(&class, &bytes).map(|()| bytes));
         let version = format!("{class} {}", digest_of(read.as_ref().unwrap_or(&upload.body)));
         // A reference is always retried, because its target may have been installed since.
         let is_reference = read.as_ref().is_ok_and(|bytes| Reference::is_reference(bytes));
@@ -267,6 +274,11 @@ impl GroupFilters {
             return Ok(UploadOutcome::Superseded);
         }
         self.check_not_rejected(name, &version)?;
+        let is_resent = active.as_ref().is_some_and(|active| members::name(active) == version)
+            || self.rejections.lock().get(name).is_some_and(|rejection| rejection.version == version);
+        if !is_resent {
+            admit().map_err(GroupError::Limited)?;
+        }
         let outcome = read.and_then(|bytes| {
             let source = Source::Group { group: scope.clone(), class, bytes, from: from.clone() };
             Ok(UploadOutcome::Active(self.extensions().register(source)?))
@@ -340,16 +352,21 @@ impl GroupFilters {
         }
     }
 
-    /// Removes the group's own registrations on all topics.
+    /// Removes the group's own registrations on all topics. Calls `removed` with the class and `topic@group` of each.
     ///
     /// # Errors
     /// If a registration cannot be removed from disk. Others may already have been removed.
-    pub fn unregister_group(&self, group: &str) -> Result<(), weir_registry::RemoveError> {
+    pub fn unregister_group(
+        &self,
+        group: &str,
+        removed: impl Fn(&ClassName, &str),
+    ) -> Result<(), weir_registry::RemoveError> {
         let suffix = format!("@{group}");
         self.rejections.lock().retain(|name, _| !name.ends_with(&suffix));
         for key in self.extensions().list().into_iter().map(|info| info.key) {
-            if key.scope.group().is_some_and(|scope| scope.ends_with(&suffix)) {
+            if let Some(scope) = key.scope.group().filter(|scope| scope.ends_with(&suffix)) {
                 self.extensions().remove_from_group(&key.scope, &key.class)?;
+                removed(&key.class, scope);
             }
         }
         Ok(())
@@ -441,7 +458,7 @@ impl GroupFilters {
         }
         missing.insert(name.to_owned(), class.clone());
         warn!(group = name, %class, "delivery to the group is paused: the filter class that its consumers specify is not \
-             installed");
+             installed for everyone");
     }
 
     fn binding(
@@ -464,7 +481,7 @@ impl GroupFilters {
         }
         let is_installed = |class: &&ClassName| {
             let status = self.extensions().check_available(class, Kind::Filter, None);
-            !matches!(status, Err(Unavailable::Missing { .. }))
+            class.tenant().is_none() && !matches!(status, Err(Unavailable::Missing { .. }))
         };
         if let Some(installed) = named.filter(is_installed) {
             return Ok((single_filter_binding(installed), None));
@@ -475,13 +492,33 @@ impl GroupFilters {
                 (Some(rejection), _) => format!("the upload from its consumers was rejected: {rejection}"),
                 (None, Some(class)) => {
                     self.log_missing_class(name, class);
-                    format!("{NOT_UPLOADED}, and the class they specify, {class}, is not installed")
+                    match class.tenant() {
+                        Some(_) => tenant_class_reason(class),
+                        None => {
+                            format!("{NOT_UPLOADED}, and the class they specify, {class}, is not installed")
+                        }
+                    }
                 }
                 (None, None) => NOT_UPLOADED.to_owned(),
             };
             NoGroupFilter { group: name.to_owned(), reason, retry_after: None }
         })
     }
+}
+
+/// Refuses an upload that is named like the class of a Pulsar tenant, or refers to one. A group has no tenant.
+fn check_no_tenant_class(class: &ClassName, bytes: &[u8]) -> Result<(), GroupError> {
+    // The registry reports a malformed reference.
+    let parse = || Reference::parse(&String::from_utf8_lossy(bytes)).ok();
+    let target = Reference::is_reference(bytes).then(parse).flatten().map(|reference| reference.class);
+    match target.iter().chain([class]).find(|class| class.tenant().is_some()) {
+        Some(class) => Err(GroupError::Class(tenant_class_reason(class))),
+        None => Ok(()),
+    }
+}
+
+fn tenant_class_reason(class: &ClassName) -> String {
+    format!("{class} names a class of a Pulsar tenant, which RocketMQ groups cannot use")
 }
 
 #[cfg(test)]

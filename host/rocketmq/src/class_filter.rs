@@ -1,14 +1,16 @@
 //! Class filter registration (request 302), used by both weir's own broker and the gateway.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tracing::info;
 use weir_filter::GroupFilters;
 use weir_filter::group_filters::{GroupError, Upload, UploadOutcome};
+use weir_model::AuditRecord;
 use weir_wire::rocketmq::crc31;
 use weir_wire::rocketmq::header::RegisterFilterClass;
+
+use crate::acl::{Requester, Security};
 
 /// Maximum number of concurrent filter registrations. Each occupies a blocking thread until the filter is
 /// compiled, and other work needs those threads too.
@@ -29,14 +31,14 @@ pub(crate) fn remaining_grace_period(version: i32, started_at: Instant) -> Optio
 
 /// Builds the upload from a consumer's request. `member` is the consumer's connection ID; see
 /// [`Upload::member`].
-pub(crate) fn to_upload(header: RegisterFilterClass, body: Bytes, member: u64, from: SocketAddr) -> Upload {
+pub(crate) fn to_upload(header: RegisterFilterClass, body: Bytes, member: u64, from: &Requester) -> Upload {
     Upload {
         topic: header.topic,
         group: header.consumer_group,
         class: header.class_name,
         body,
         member,
-        from: format!("RocketMQ client {from}"),
+        from: format!("RocketMQ client {}", from.address),
         predecessors: Vec::new(),
     }
 }
@@ -44,21 +46,53 @@ pub(crate) fn to_upload(header: RegisterFilterClass, body: Bytes, member: u64, f
 /// Registers a consumer's filter, given its declared checksum. Consumers repeat the request every 30 seconds.
 /// Returns whether this filter is active: another member of the group may have uploaded a successor.
 ///
+/// Only an upload that is new counts against the rate limit, and only one that changes the filter is audited.
+///
 /// Blocks while a component is compiled; do not call it on an async thread.
 ///
 /// # Errors
 /// When the filter is rejected. The active filter is then unchanged.
-pub(crate) fn register(filters: &GroupFilters, upload: &Upload, declared: i32) -> Result<bool, GroupError> {
-    let result = if declared == 0 { filters.register_if_absent(upload) } else { filters.register(upload) };
-    let UploadOutcome::Active(registered) = result? else { return Ok(false) };
+pub(crate) fn register(
+    filters: &GroupFilters,
+    security: &Security,
+    requester: &Requester,
+    upload: &Upload,
+    declared: i32,
+) -> Result<bool, GroupError> {
+    let admit = || {
+        let admitted = security.authenticator.admit_upload(requester.access_key(), requester.address.ip());
+        admitted.map_err(|limited| limited.to_string())
+    };
+    // Source: RocketMQ 4.2 `FilterClassManager.registerFilterClass`.
+    let may_replace = declared != 0;
+    let UploadOutcome::Active(registered) = filters.register_with(upload, may_replace, admit)? else {
+        return Ok(false);
+    };
+    if registered.unchanged {
+        return Ok(true);
+    }
+    let Upload { topic, group, .. } = upload;
+    let record = audit_record(requester, "extension.register", registered.class, &format!("{topic}@{group}"));
+    security.audit.record_blocking(AuditRecord { sha256: Some(registered.sha256), ..record });
     // The client declares a 31-bit CRC of the upload, or 0 if it could not compute one. A mismatch is only
     // logged, because RocketMQ does not verify it either: it only compares it with the previous upload's.
     let (declared, actual) = (declared.cast_unsigned(), crc31(&upload.body));
-    if !registered.unchanged && declared != 0 && declared != actual {
-        let Upload { topic, group, .. } = upload;
+    if declared != 0 && declared != actual {
         info!(topic, group, declared, actual, "the declared checksum of a filter does not match its content");
     }
     Ok(true)
+}
+
+/// Returns the record of a change to the class of `scope`, which is `TOPIC@GROUP`.
+pub(crate) fn audit_record(requester: &Requester, action: &str, class: String, scope: &str) -> AuditRecord {
+    AuditRecord {
+        role: requester.access_key().map(str::to_owned),
+        source: requester.address.to_string(),
+        action: action.to_owned(),
+        target: class,
+        detail: Some(format!("RocketMQ group {scope}")),
+        ..AuditRecord::default()
+    }
 }
 
 /// Returns the response remark for a registration, or `None` if the uploaded filter is active.

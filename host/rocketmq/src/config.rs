@@ -53,7 +53,7 @@ pub enum UploadPolicy {
     Always,
     /// Never allowed.
     Never,
-    /// Allowed only if remote clients cannot connect, because a RocketMQ registration carries no token.
+    /// Allowed only if remote clients cannot connect.
     Loopback,
 }
 

@@ -2,7 +2,8 @@
 //!
 //! An *oversized* request exceeds the frame size limit. Filter registrations are still accepted. Any other
 //! oversized request is discarded and answered with an error. This applies only to connections that have
-//! already sent a valid request. On other connections, an oversized length prefix is a protocol error.
+//! already sent a valid request, and a valid signature if there are accounts. On other connections, an oversized
+//! length prefix is a protocol error.
 
 use std::io;
 use std::sync::Arc;

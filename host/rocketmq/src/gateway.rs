@@ -11,6 +11,7 @@
 //!
 //! | Module | Purpose |
 //! | --- | --- |
+//! | `connector` | TLS to the cluster, and signatures on weir's own requests |
 //! | `upstream` | Connection to a name server or broker |
 //! | `shared_registrations` | Filter registrations in a directory that several instances share |
 //! | `broker_proxies` | Broker discovery and the proxy address of each broker |
@@ -20,6 +21,7 @@
 
 mod broker_proxies;
 mod broker_session;
+mod connector;
 mod relay;
 mod retry;
 mod shared_registrations;
@@ -39,13 +41,15 @@ use tokio_util::task::TaskTracker;
 use tracing::{Instrument, debug, error, info_span};
 use weir_filter::{GroupFilters, Workers};
 use weir_net::memory::Memory;
-use weir_net::{Acceptor, Metrics};
+use weir_net::{Acceptor, Listener, Metrics};
 
+use crate::acl::Security;
 use crate::evaluate::Evaluator;
 pub use crate::evaluate::VerdictObserver;
 use crate::{class_filter, frames};
 pub use broker_proxies::Listeners;
 use broker_proxies::{BrokerProxies, Target};
+pub use connector::Connector;
 use shared_registrations::SharedRegistrations;
 use upstream::{DedicatedConnection, Upstream, UpstreamReader};
 
@@ -87,6 +91,10 @@ impl Limits {
 pub struct Options {
     /// The cluster's name servers as `host:port`. The first reachable one is used.
     pub name_servers: Vec<String>,
+    /// How weir connects to them and to the brokers.
+    pub connector: Arc<Connector>,
+    /// TLS and access control for clients.
+    pub security: Security,
     /// Resource limits for peers.
     pub limits: Limits,
     /// Maps a local listen address to the address that is advertised to clients.
@@ -192,7 +200,7 @@ impl Gateway {
         }
     }
 
-    async fn accept(self: Arc<Self>, listener: TcpListener, target: Target) {
+    async fn accept(self: Arc<Self>, tcp: TcpListener, target: Target) {
         let closed = match &target {
             Target::NameServer => self.stop.clone(),
             Target::Broker(proxy) => proxy.closed.clone(),
@@ -201,7 +209,8 @@ impl Gateway {
             relay::run(socket, peer, target.clone(), Arc::clone(&self), self.stop.clone())
                 .instrument(info_span!("rocketmq", %peer))
         };
-        self.acceptor.run([listener.into()], &closed, serve).await;
+        let encryption = self.options.security.encryption.clone();
+        self.acceptor.run([Listener { tcp, encryption }], &closed, serve).await;
     }
 
     /// Connects to the client's name server or broker. Returns `None` if it is unreachable.
@@ -211,7 +220,9 @@ impl Gateway {
             Target::Broker(proxy) => vec![proxy.broker_address()],
         };
         for address in addresses {
-            match Upstream::connect(&address, &self.options.limits, &self.memory).await {
+            match Upstream::connect(&self.options.connector, &address, &self.options.limits, &self.memory)
+                .await
+            {
                 Ok(connected) => return Some(connected),
                 Err(error) => debug!(address, %error, "cannot connect to the upstream server"),
             }
@@ -223,7 +234,7 @@ impl Gateway {
     async fn name_server(&self) -> io::Result<DedicatedConnection> {
         let mut last_error = io::Error::new(io::ErrorKind::NotFound, "no name server is configured");
         for address in &self.options.name_servers {
-            match Upstream::connect_dedicated(address, &self.options.limits).await {
+            match Upstream::connect_dedicated(address, &self.options).await {
                 Ok(connected) => return Ok(connected),
                 Err(error) => last_error = error,
             }

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`config`] | The `[rocketmq]` section of the configuration |
 //! | `frames` | Reading requests within a memory budget |
+//! | [`acl`] | Signatures, accounts and the rights that each request needs |
 //! | `class_filter` | Registration of class filters by consumers |
 //! | `pull` | Limits and response codes of pulls |
 //! | `evaluate` | Evaluation of stored messages with a group's filter |
@@ -11,6 +12,7 @@
 //! | [`gateway`] | Filter server and proxy for real brokers. It stores no messages |
 //! | [`server`] | The embedded name server and broker |
 
+pub mod acl;
 mod class_filter;
 pub mod config;
 mod evaluate;

@@ -43,8 +43,9 @@ use weir_broker::decisions::GroupDecisions;
 use weir_broker::queues::{QueueTopic, Queues};
 use weir_filter::{GroupFilters, Workers};
 use weir_net::memory::Memory;
-use weir_net::{Acceptor, AdvertisedAddress, Limits, MAX_DECOMPRESSION_RATIO, Metrics};
+use weir_net::{Acceptor, AdvertisedAddress, Limits, Listener, MAX_DECOMPRESSION_RATIO, Metrics};
 
+use crate::acl::Security;
 use crate::config::RocketmqConfig;
 use crate::evaluate::Evaluator;
 use crate::{class_filter, frames};
@@ -109,6 +110,8 @@ pub struct ServiceOptions {
     pub metrics: Metrics,
     /// The log of class filter verdicts.
     pub decisions: GroupDecisions,
+    /// TLS and access control.
+    pub security: Security,
 }
 
 impl Service {
@@ -234,7 +237,10 @@ pub async fn serve(listeners: Listeners, service: Arc<Service>, stop: Cancellati
         async move { connection::run(socket, peer, &service, stop).await }
             .instrument(info_span!("rocketmq", %peer))
     };
-    let accept = |listener: TcpListener| acceptor.run([listener.into()], &stop, serve);
+    let accept = |tcp: TcpListener| {
+        let encryption = service.options.security.encryption.clone();
+        acceptor.run([Listener { tcp, encryption }], &stop, serve)
+    };
     let [name_server, broker, vip] = [listeners.name_server, listeners.broker, listeners.vip].map(accept);
     let filter_server = async {
         if let Some(listener) = listeners.filter_server {

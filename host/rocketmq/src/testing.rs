@@ -1,6 +1,6 @@
 //! Test fixtures.
 
-use weir_wire::rocketmq::Message;
+use weir_wire::rocketmq::{Fields, Frame, Message, RequestCode};
 
 /// Returns a message of topic `T` without properties.
 pub(crate) fn message(body: &[u8]) -> Message<'_> {
@@ -21,4 +21,11 @@ pub(crate) fn message(body: &[u8]) -> Message<'_> {
         topic: "T",
         properties: "",
     }
+}
+
+/// Returns a request with any code.
+pub(crate) fn request(code: i32, fields: &[(&str, &str)], body: &str) -> Frame {
+    let mut request = Frame::request(RequestCode::HeartBeat, 1, Fields::new());
+    fields.iter().for_each(|(name, value)| request.fields.push(name, value));
+    Frame { code, body: body.to_owned().into(), ..request }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 use weir_filter::GroupFilters;
-use weir_rocketmq::gateway::{Gateway, Limits, Listeners, Options};
+use weir_rocketmq::gateway::{Connector, Gateway, Limits, Listeners, Options};
 
 use super::server::Server;
 use crate::config::Config;
@@ -53,8 +53,11 @@ pub(super) fn serve(
     let filters = GroupFilters::new(Arc::clone(&server.bindings), uploads);
     let (limits, advertised) = (&config.limits, advertised.clone());
     let max_message_size = limits.max_message_size.bytes();
+    let tls = server.security.client_tls.clone().filter(|_| config.gateway.rocketmq_tls);
     let options = Options {
         name_servers: config.gateway.rocketmq_name_servers.clone(),
+        connector: Arc::new(Connector::new(tls, server.security.rocketmq_credentials.clone())),
+        security: server.security.for_rocketmq(config, &server.audit),
         limits: Limits {
             connections: limits.connections,
             pulls: limits.handles_per_connection,

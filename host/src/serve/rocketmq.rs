@@ -52,6 +52,7 @@ pub(super) fn service(
         port,
         metrics: metrics.clone(),
         decisions: server.broker.group_decisions(),
+        security: server.security.for_rocketmq(config, &server.audit),
     };
     let filters = GroupFilters::new(Arc::clone(&server.bindings), uploads);
     let (queues, workers) = (Arc::clone(&server.queues), Arc::clone(&server.workers));

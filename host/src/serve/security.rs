@@ -5,11 +5,12 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use weir_auth::{AuditLog, Authenticator};
 use weir_net::FileError;
-use weir_net::tls::{ClientTls, ServerTls};
+use weir_net::tls::{ClientTls, Encryption, ServerTls};
+use weir_rocketmq::acl;
 use weir_store::Bucket;
 
 use super::shared_state;
-use crate::config::Config;
+use crate::config::{Config, RocketmqTls};
 
 /// What the listeners and gateways need to secure their connections.
 #[derive(Clone)]
@@ -19,6 +20,9 @@ pub(crate) struct Security {
     /// `gateway.tls-*`, in gateway mode.
     pub(super) client_tls: Option<ClientTls>,
     pub(super) authenticator: Arc<Authenticator>,
+    rocketmq_accounts: Option<acl::Accounts>,
+    /// The gateway's own key for RocketMQ brokers.
+    pub(super) rocketmq_credentials: Option<acl::Credentials>,
 }
 
 impl Security {
@@ -34,13 +38,40 @@ impl Security {
             ServerTls::open(&config.tls, config.limits.handshake_timeout),
             client_tls.transpose(),
             Authenticator::open(config.auth.clone(), config.accepts_certificates()),
+            acl::Accounts::open(&config.auth.rocketmq_accounts_file),
+            acl::Credentials::open(&gateway.rocketmq_credentials_file),
         ) {
-            (Ok(server_tls), Ok(client_tls), Ok(authenticator)) => {
-                Ok(Self { server_tls, client_tls, authenticator: Arc::new(authenticator) })
+            (
+                Ok(server_tls),
+                Ok(client_tls),
+                Ok(authenticator),
+                Ok(rocketmq_accounts),
+                Ok(rocketmq_credentials),
+            ) => {
+                let authenticator = Arc::new(authenticator);
+                Ok(Self { server_tls, client_tls, authenticator, rocketmq_accounts, rocketmq_credentials })
             }
-            (server, client, keys) => {
-                Err([server.err(), client.err(), keys.err()].into_iter().flatten().collect())
+            (server, client, keys, accounts, credentials) => {
+                let errors = [server.err(), client.err(), keys.err(), accounts.err(), credentials.err()];
+                Err(errors.into_iter().flatten().collect())
             }
+        }
+    }
+
+    /// Returns what the RocketMQ listeners need.
+    pub(super) fn for_rocketmq(&self, config: &Config, audit: &AuditLog) -> acl::Security {
+        let tls = self.server_tls.clone();
+        acl::Security {
+            encryption: match config.listen.rocketmq_tls {
+                RocketmqTls::Disabled => Encryption::Off,
+                RocketmqTls::Permissive => tls.map_or(Encryption::Off, Encryption::Optional),
+                RocketmqTls::Enforcing => {
+                    Encryption::Required(tls.expect("the configuration has been validated"))
+                }
+            },
+            accounts: self.rocketmq_accounts.clone(),
+            authenticator: Arc::clone(&self.authenticator),
+            audit: audit.clone(),
         }
     }
 }

@@ -41,7 +41,7 @@ fn letter(class: &str, letter: &'static str) -> Builtin {
 
 fn open(dir: &Path, uploads: bool) -> Arc<GroupFilters> {
     let mut builtins = crate::builtins();
-    builtins.extend([letter("demo.A", "a"), letter("demo.B", "b")]);
+    builtins.extend([letter("demo.A", "a"), letter("demo.B", "b"), letter("demo.A@acme", "a")]);
     let extensions = Registry::open(Options::new(dir.to_owned(), Limits::default()), builtins).unwrap();
     GroupFilters::new(Arc::new(Bindings::new(extensions)), uploads)
 }
@@ -254,8 +254,55 @@ fn upload_without_checksum_never_replaces_registration() {
         ("p.F", "public class F { }", false),
         ("p.F", "weir:class=demo.A", true),
     ] {
-        let outcome = filters.register_if_absent(&upload("G", class, body)).unwrap();
+        let outcome = filters.register_with(&upload("G", class, body), false, || Ok(())).unwrap();
         assert_eq!(matches!(outcome, UploadOutcome::Active(_)), is_active, "{class} {body}");
         assert_eq!(received_keys(&filters, "G", None), "a ab");
     }
+}
+
+#[test]
+fn class_of_a_tenant_cannot_be_uploaded_named_or_referenced() {
+    use base64::Engine as _;
+    let reason = "demo.A@acme names a class of a Pulsar tenant, which RocketMQ groups cannot use";
+    let encoded = base64::prelude::BASE64_STANDARD.encode("weir:class=demo.A@acme");
+    for uploads in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let filters = open(dir.path(), uploads);
+        assert_eq!(received_keys(&filters, "G", Some("demo.A@acme")), reason);
+        let cases = [
+            ("demo.A@acme", ""),
+            ("demo.A@acme", "sql92:key = 'a'"),
+            ("demo.A@acme", "(component)"),
+            ("my.F", " weir:class=demo.A@acme {}"),
+        ];
+        for (class, body) in cases.into_iter().chain(uploads.then_some(("my.F", &*encoded))) {
+            assert_eq!(
+                filters.register(&upload("G", class, body)).unwrap_err().to_string(),
+                reason,
+                "{body}"
+            );
+        }
+        assert!(!filters.has_registration("T", "G"));
+    }
+}
+
+#[test]
+fn only_new_versions_need_admission() {
+    let dir = tempfile::tempdir().unwrap();
+    let filters = open(dir.path(), true);
+    let send = |member, body: &str, admitted: bool| {
+        let admit = || if admitted { Ok(()) } else { Err("limited".to_owned()) };
+        filters.register_with(&Upload { member, ..upload("G", "my.F", body) }, true, admit)
+    };
+    let [old, new, missing] = ["weir:class=demo.A", "weir:class=demo.B", "weir:class=demo.C"];
+    send(1, old, true).unwrap();
+    assert!(matches!(send(2, new, false), Err(GroupError::Limited(_))));
+    assert!(matches!(send(1, old, false), Ok(UploadOutcome::Active(_))));
+    assert_eq!(received_keys(&filters, "G", None), "a");
+    send(2, new, true).unwrap();
+    assert_eq!(send(1, old, false).unwrap(), UploadOutcome::Superseded);
+    for admitted in [true, false] {
+        assert!(matches!(send(3, missing, admitted), Err(GroupError::Register(_))));
+    }
+    assert_eq!(received_keys(&filters, "G", None), "b");
 }

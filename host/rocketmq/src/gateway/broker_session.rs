@@ -45,7 +45,7 @@ impl Gateway {
                     id,
                     address = current_address,
                     reason,
-                    "broker is unreachable; retrying"
+                    "broker is unreachable or refuses weir; retrying"
                 );
                 logged_reason = reason;
             }
@@ -58,7 +58,7 @@ impl Gateway {
 
     /// Runs one session and returns the reason why it ended.
     async fn run_session(self: &Arc<Self>, proxy: &Arc<BrokerProxy>, address: &str) -> String {
-        let connection = match Upstream::connect_dedicated(address, &self.options.limits).await {
+        let connection = match Upstream::connect_dedicated(address, &self.options).await {
             Ok(connection) => connection,
             Err(error) => return error.to_string(),
         };

@@ -3,6 +3,8 @@
 //! Frames are forwarded unchanged and in order in both directions, because brokers identify clients by their
 //! connections and send requests over them. Three kinds of request are intercepted: filter registrations,
 //! pulls with a class filter, and route queries, whose responses must contain weir's addresses.
+//!
+//! With accounts, weir checks each request first. Forwarded requests keep their client's signature.
 
 mod pull;
 mod queue_hints;
@@ -35,6 +37,7 @@ use self::queue_hints::QueueHints;
 use super::Gateway;
 use super::broker_proxies::{BrokerProxy, Target};
 use super::upstream::{Upstream, UpstreamReader};
+use crate::acl::{Guard, Refusal, Requester};
 use crate::class_filter::{register, remark, to_upload};
 use crate::frames::{FrameReader, OversizedRequest, RawFrame, ReadError, try_decode};
 
@@ -158,6 +161,7 @@ impl Relay {
         mut first: Option<Bytes>,
     ) -> Result<(), ReadError> {
         let limits = &self.gateway.options.limits;
+        let mut guard = Guard::new(&self.gateway.options.security, self.peer);
         let mut has_valid_request = false;
         loop {
             let next = match first.take() {
@@ -170,31 +174,28 @@ impl Relay {
             let bytes = match next {
                 Ok(Some(bytes)) => bytes,
                 Ok(None) => return Ok(()),
-                Err(ReadError::Violation(DecodeError::FrameTooLarge { .. })) if has_valid_request => {
+                Err(ReadError::Violation(DecodeError::FrameTooLarge { .. }))
+                    if has_valid_request && guard.is_authenticated() =>
+                {
                     let read = frames.read_oversized(limits.filter, &self.gateway.oversized_permits);
                     let Ok(oversized) = timeout(limits.idle_timeout, read).await else { break };
-                    self.handle_oversized(oversized?).await;
+                    self.handle_oversized(oversized?, &mut guard).await;
                     continue;
                 }
                 Err(ended) => return Err(ended),
             };
-            let request = try_decode(&bytes).filter(|frame| !frame.is_response());
-            has_valid_request |= request.is_some();
-            if let Some(mut request) = request
-                && let Some(intercepted) = self.intercept(&request)
-            {
-                let mut retained = bytes.len();
-                if let Intercepted::Pull(_) = intercepted {
-                    // The pull may wait a long time, so drop its body.
-                    retained -= request.body.len();
-                    request.body = Bytes::new();
+            // What cannot be decoded cannot be checked.
+            let frame =
+                if self.has_accounts() { Some(Decoder::read(bytes.clone())?) } else { try_decode(&bytes) };
+            let handled = match frame {
+                Some(request) if !request.is_response() => {
+                    has_valid_request = true;
+                    self.handle(request, bytes, &mut guard).await
                 }
-                drop(bytes);
-                let permits =
-                    u32::try_from((1 + retained / BYTES_PER_PERMIT).min(limits.pulls)).unwrap_or(u32::MAX);
-                let permits = Arc::clone(&self.request_permits).acquire_many_owned(permits).await;
-                self.start(intercepted, request, permits.expect("the semaphore is never closed"));
-            } else if self.upstream.forward(bytes).await.is_err() {
+                Some(response) => self.forward(&response, bytes).await,
+                None => self.upstream.forward(bytes).await,
+            };
+            if handled.is_err() {
                 return Ok(());
             }
         }
@@ -202,18 +203,68 @@ impl Relay {
         Ok(())
     }
 
+    fn has_accounts(&self) -> bool {
+        self.gateway.options.security.accounts.is_some()
+    }
+
+    /// Refuses, starts or forwards a request, which was decoded from `bytes`.
+    async fn handle(
+        self: &Arc<Self>,
+        mut request: Frame,
+        bytes: Bytes,
+        guard: &mut Guard<'_>,
+    ) -> Result<(), Closed> {
+        let requester = match guard.check(&request).await {
+            Ok(requester) => requester,
+            Err(refusal) => return send(&self.client, &request, refusal_response(&request, &refusal)).await,
+        };
+        let Some(intercepted) = self.intercept(&request) else { return self.forward(&request, bytes).await };
+        let mut retained = bytes.len();
+        if let Intercepted::Pull(_) = intercepted {
+            // The pull may wait a long time, so drop its body.
+            retained -= request.body.len();
+            request.body = Bytes::new();
+        }
+        drop(bytes);
+        let permits = (1 + retained / BYTES_PER_PERMIT).min(self.gateway.options.limits.pulls);
+        let permits = u32::try_from(permits).unwrap_or(u32::MAX);
+        let permits = Arc::clone(&self.request_permits).acquire_many_owned(permits).await;
+        self.start(intercepted, request, requester, permits.expect("the semaphore is never closed"));
+        Ok(())
+    }
+
+    /// Forwards a frame, which was decoded from `bytes`.
+    async fn forward(&self, frame: &Frame, bytes: Bytes) -> Result<(), Closed> {
+        if !self.has_accounts() {
+            return self.upstream.forward(bytes).await;
+        }
+        // The broker's JSON parser accepts other spellings of a name than weir's, so it gets the header as weir has
+        // checked it. The signature covers only the values, and stays valid.
+        let mut head = BytesMut::new();
+        match encode_head(frame, frame.body.len(), &mut head) {
+            Ok(()) => {
+                self.upstream.forward(OutboundFrame { head: head.freeze(), body: frame.body.clone() }).await
+            }
+            Err(_too_large) if frame.is_response() => Ok(()),
+            Err(error) => send(&self.client, frame, error_response(frame, error.to_string())).await,
+        }
+    }
+
     /// Handles an oversized request. These are never forwarded.
-    async fn handle_oversized(self: &Arc<Self>, oversized: OversizedRequest) {
-        let (request, remark) = match (oversized, &self.target) {
+    async fn handle_oversized(self: &Arc<Self>, oversized: OversizedRequest, guard: &mut Guard<'_>) {
+        let (response, request) = match (oversized, &self.target) {
             (OversizedRequest::Filter(request, permit), Target::Broker(_)) => {
-                return self.start(Intercepted::Register, request, permit);
+                match guard.check(&request).await {
+                    Ok(requester) => return self.start(Intercepted::Register, request, requester, permit),
+                    Err(refusal) => (refusal_response(&request, &refusal), request),
+                }
             }
             (OversizedRequest::Filter(request, _), Target::NameServer) => {
-                (request, "filters cannot be registered with a name server".to_owned())
+                (error_response(&request, "filters cannot be registered with a name server"), request)
             }
-            (OversizedRequest::Rejected(request, remark), _) => (request, remark),
+            (OversizedRequest::Rejected(request, remark), _) => (error_response(&request, remark), request),
         };
-        let _closed = send(&self.client, &request, error_response(&request, remark)).await;
+        let _closed = send(&self.client, &request, response).await;
     }
 
     async fn read_upstream(&self, mut upstream_reader: UpstreamReader) -> Result<(), ReadError> {
@@ -281,11 +332,17 @@ impl Relay {
         filter_class.get(&(topic.to_owned(), group.to_owned())).cloned()
     }
 
-    fn start(self: &Arc<Self>, intercepted: Intercepted, request: Frame, permit: OwnedSemaphorePermit) {
+    fn start(
+        self: &Arc<Self>,
+        intercepted: Intercepted,
+        request: Frame,
+        requester: Requester,
+        permit: OwnedSemaphorePermit,
+    ) {
         let relay = Arc::clone(self);
         self.requests.spawn(async move {
             let response = match intercepted {
-                Intercepted::Register => relay.register(&request).await,
+                Intercepted::Register => relay.register(&request, requester).await,
                 Intercepted::Route(code) => relay.route(code, &request).await,
                 Intercepted::Pull(proxy) => relay.pull(&proxy, &request).await,
             };
@@ -296,16 +353,17 @@ impl Relay {
         });
     }
 
-    async fn register(&self, request: &Frame) -> Frame {
+    async fn register(&self, request: &Frame, requester: Requester) -> Frame {
         let header = match RegisterFilterClass::read(&request.fields) {
             Ok(header) => header,
             Err(error) => return error_response(request, error.to_string()),
         };
         let _permit = self.gateway.registration_permits.acquire().await;
         let (gateway, declared) = (Arc::clone(&self.gateway), header.class_crc);
-        let upload = to_upload(header, request.body.clone(), self.id, self.peer);
+        let upload = to_upload(header, request.body.clone(), self.id, &requester);
         let registered = tokio::task::spawn_blocking(move || {
-            let is_active = register(&gateway.filters, &upload, declared)?;
+            let is_active =
+                register(&gateway.filters, &gateway.options.security, &requester, &upload, declared)?;
             if let Some(shared) = gateway.shared.as_ref().filter(|_| is_active) {
                 shared.put(&upload, &gateway.filters);
             }
@@ -313,6 +371,7 @@ impl Relay {
         });
         match registered.await {
             Ok(Ok(is_active)) => request.response(ResponseCode::Success, remark(is_active)),
+            Ok(Err(GroupError::Limited(remark))) => request.response(ResponseCode::SystemBusy, Some(remark)),
             Ok(Err(error)) => error_response(request, error.to_string()),
             Err(panicked) => error_response(request, format!("the request was aborted: {panicked}")),
         }
@@ -360,7 +419,11 @@ async fn send(client: &Outbox, request: &Frame, response: Frame) -> Result<(), C
     client.send(OutboundFrame { head: head.freeze(), body: response.body }).await
 }
 
-/// Builds an error response. All errors use the same code, because clients only check for success.
+fn refusal_response(request: &Frame, refusal: &Refusal) -> Frame {
+    request.response(ResponseCode::NoPermission, Some(refusal.to_string()))
+}
+
+/// Builds an error response. Errors other than refusals use the same code, because clients only check for success.
 fn error_response(request: &Frame, remark: impl Into<String>) -> Frame {
     let remark = remark.into();
     debug!(request = request.code, remark, "request rejected");

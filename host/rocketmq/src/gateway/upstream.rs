@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -19,11 +18,8 @@ use weir_net::outbox::{Closed, OutboundFrame, Outbox, outbox};
 use weir_wire::rocketmq::frame::encode_head;
 use weir_wire::rocketmq::{Decoder, Fields, Frame, MAX_FRAME, RequestCode};
 
-use super::Limits;
+use super::{Connector, Limits, Options};
 use crate::frames::{FrameReader, ReadError, try_decode};
-
-/// Connect timeout. RocketMQ: `connectTimeoutMillis`.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time allowed for writing forwarded frames after the connection ends. Clients commit their offsets last.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -78,6 +74,7 @@ pub(super) enum RequestError {
 /// The sending half of an upstream connection.
 pub(super) struct Upstream {
     pub(super) local: SocketAddr,
+    connector: Arc<Connector>,
     outbox: Outbox,
     /// Pending requests by request ID. Locked only briefly.
     pending: Mutex<HashMap<i32, ResponseSlot>>,
@@ -106,20 +103,20 @@ impl Drop for UpstreamReader {
 impl Upstream {
     /// Connects to `host:port`.
     pub(super) async fn connect(
+        connector: &Arc<Connector>,
         address: &str,
         limits: &Limits,
         memory: &Memory,
     ) -> io::Result<(Arc<Self>, UpstreamReader)> {
-        let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "timed out while connecting");
-        let socket = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.map_err(timed_out)??;
-        socket.set_nodelay(true)?;
+        let socket = connector.connect(address).await?;
         let local = socket.local_addr()?;
-        let (reader, writer_half) = weir_net::Socket::from(socket).into_split();
+        let (reader, writer_half) = socket.into_split();
         let (outbox, writer) = outbox(limits.pending_output, limits.idle_timeout);
         let writer = writer.with_stall_detection(memory.clone());
         let closed = CancellationToken::new();
         let upstream = Arc::new(Self {
             local,
+            connector: Arc::clone(connector),
             outbox,
             pending: Mutex::default(),
             next_id: AtomicI32::new(0),
@@ -146,15 +143,20 @@ impl Upstream {
     }
 
     /// Opens a connection for weir's own requests only. Any other frame from the server is discarded.
-    pub(super) async fn connect_dedicated(address: &str, limits: &Limits) -> io::Result<DedicatedConnection> {
+    pub(super) async fn connect_dedicated(
+        address: &str,
+        options: &Options,
+    ) -> io::Result<DedicatedConnection> {
+        let Options { connector, limits, .. } = options;
         // Use separate budgets, because clients that have exhausted theirs depend on this connection.
-        let (upstream, mut upstream_reader) = Self::connect(address, limits, &limits.memory()).await?;
+        let (upstream, mut upstream_reader) =
+            Self::connect(connector, address, limits, &limits.memory()).await?;
         let reader = tokio::spawn(async move { while let Ok(Some(_)) = upstream_reader.next().await {} });
         Ok(DedicatedConnection { upstream, _reader: AbortOnDropHandle::new(reader) })
     }
 
-    /// Forwards a frame unchanged.
-    pub(super) async fn forward(&self, frame: Bytes) -> Result<(), Closed> {
+    /// Forwards a client's frame.
+    pub(super) async fn forward(&self, frame: impl Into<OutboundFrame>) -> Result<(), Closed> {
         self.outbox.send(frame).await
     }
 
@@ -170,13 +172,20 @@ impl Upstream {
         sent?.response(response_timeout).await
     }
 
-    /// Sends a request. The response to a speculative request is dropped if it is large or memory is short, so it never
-    /// takes the memory that another response is waiting for.
-    pub(super) async fn send(
+    /// Like [`send`](Self::send), for a request that weir has built or rewritten. It gets weir's ID and signature.
+    pub(super) async fn send_own(
         &self,
-        request: &Frame,
+        request: &mut Frame,
         is_speculative: bool,
     ) -> Result<PendingRequest<'_>, RequestError> {
+        request.opaque = self.next_request_id();
+        self.connector.sign(request);
+        self.send(request, is_speculative).await
+    }
+
+    /// Sends a request. The response to a speculative request is dropped if it is large or memory is short, so it never
+    /// takes the memory that another response is waiting for.
+    async fn send(&self, request: &Frame, is_speculative: bool) -> Result<PendingRequest<'_>, RequestError> {
         let mut head = BytesMut::new();
         encode_head(request, request.body.len(), &mut head).map_err(|_sizes| RequestError::TooLarge)?;
         let (sender, receiver) = oneshot::channel();
@@ -188,7 +197,7 @@ impl Upstream {
     }
 
     /// Returns an ID for one of weir's own requests. It is negative, because clients use no negative IDs.
-    pub(super) fn next_request_id(&self) -> i32 {
+    fn next_request_id(&self) -> i32 {
         !(self.next_id.fetch_add(1, Ordering::Relaxed) & i32::MAX)
     }
 
@@ -200,7 +209,8 @@ impl Upstream {
         body: Bytes,
         response_timeout: Duration,
     ) -> Result<Frame, RequestError> {
-        let request = Frame { body, ..Frame::request(code, self.next_request_id(), fields) };
+        let mut request = Frame { body, ..Frame::request(code, self.next_request_id(), fields) };
+        self.connector.sign(&mut request);
         self.call(&request, response_timeout).await
     }
 }
@@ -226,6 +236,9 @@ impl UpstreamReader {
                 }
                 return Ok(Some(raw.into_bytes()));
             };
+            if frame.opaque < 0 {
+                self.upstream.connector.report_refusal(&frame);
+            }
             let (size, mut reservation) = (raw.bytes.len(), raw.reservation);
             if slot.is_speculative && reservation.is_some() {
                 reservation = self.prefetch.try_reserve(size).filter(|_| size <= MAX_PREFETCH_BYTES);

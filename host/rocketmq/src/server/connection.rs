@@ -22,6 +22,7 @@ use weir_wire::rocketmq::{Decoder, Frame, RequestCode};
 use super::Service;
 use super::errors::{ErrorKind, RequestError};
 use super::peer::{Peer, Permits, Response};
+use crate::acl::{Guard, Requester};
 use crate::frames::{FrameReader, OversizedRequest, RawFrame, ReadError};
 
 /// Allowance for the frame header on top of the maximum message size.
@@ -105,14 +106,19 @@ impl Peer {
         // One permit per request in progress.
         let request_permits = Arc::new(Semaphore::new(limits.pending_requests));
         let idle_error = |_elapsed| ReadError::Idle(idle);
+        let mut guard = Guard::new(&self.service.options.security, self.remote);
         let mut has_valid_request = false;
         loop {
             let next = timeout(idle, frames.next()).await.map_err(idle_error)?;
             let RawFrame { bytes, reservation } = match next {
                 Ok(Some(raw)) => raw,
                 Ok(None) => return Ok(()),
-                Err(ReadError::Violation(DecodeError::FrameTooLarge { .. })) if has_valid_request => {
-                    timeout(idle, self.read_oversized(&mut frames, requests)).await.map_err(idle_error)??;
+                Err(ReadError::Violation(DecodeError::FrameTooLarge { .. }))
+                    if has_valid_request && guard.is_authenticated() =>
+                {
+                    timeout(idle, self.read_oversized(&mut frames, &mut guard, requests))
+                        .await
+                        .map_err(idle_error)??;
                     continue;
                 }
                 Err(ended) => return Err(ended),
@@ -126,21 +132,25 @@ impl Peer {
             let permit =
                 Arc::clone(&request_permits).acquire_owned().await.expect("the semaphore is never closed");
             let permits = Permits { request: Some(permit), long_poll: None, frame: reservation };
-            self.start(frame, permits, requests).await;
+            match guard.check(&frame).await {
+                Ok(requester) => self.start(frame, requester, permits, requests).await,
+                Err(refusal) => self.respond(&frame, Err(refusal.into()), Some(permits)).await,
+            }
         }
     }
 
     async fn read_oversized(
         self: &Arc<Self>,
         frames: &mut FrameReader,
+        guard: &mut Guard<'_>,
         requests: &TaskTracker,
     ) -> Result<(), ReadError> {
         let service = &self.service;
         match frames.read_oversized(service.options.max_filter_size, &service.oversized_permits).await? {
             OversizedRequest::Filter(frame, permit) => {
-                let peer = Arc::clone(self);
+                let (peer, requester) = (Arc::clone(self), guard.check(&frame).await);
                 requests.spawn(async move {
-                    let result = peer.register_class(&frame).await;
+                    let result = async { peer.register_class(&frame, requester?).await }.await;
                     peer.respond(&frame, result, None).await;
                     drop(permit);
                 });
@@ -153,7 +163,13 @@ impl Peer {
     }
 
     /// Starts the handler for a request. Sent messages are appended to their queue before this returns.
-    async fn start(self: &Arc<Self>, mut frame: Frame, mut permits: Permits, requests: &TaskTracker) {
+    async fn start(
+        self: &Arc<Self>,
+        mut frame: Frame,
+        requester: Requester,
+        mut permits: Permits,
+        requests: &TaskTracker,
+    ) {
         let peer = Arc::clone(self);
         match RequestCode::of(frame.code) {
             Some(
@@ -178,7 +194,7 @@ impl Peer {
             }
             code => requests.spawn(async move {
                 let result = match code {
-                    Some(code) => peer.handle(code, &frame).await,
+                    Some(code) => peer.handle(code, &frame, requester).await,
                     None => Err(RequestError::unsupported(frame.code)),
                 };
                 peer.respond(&frame, result, Some(permits)).await;
@@ -186,7 +202,12 @@ impl Peer {
         };
     }
 
-    async fn handle(self: &Arc<Self>, code: RequestCode, frame: &Frame) -> Result<Response, RequestError> {
+    async fn handle(
+        self: &Arc<Self>,
+        code: RequestCode,
+        frame: &Frame,
+        requester: Requester,
+    ) -> Result<Response, RequestError> {
         match code {
             RequestCode::GetRouteInfoByTopic => self.route(frame),
             RequestCode::GetBrokerClusterInfo => Ok(self.cluster(frame)),
@@ -194,9 +215,9 @@ impl Peer {
             RequestCode::UpdateAndCreateTopic => self.create_topic(frame).await,
             RequestCode::HeartBeat => self.heartbeat(frame).await,
             RequestCode::UnregisterClient => self.unregister(frame).await,
-            RequestCode::RegisterMessageFilterClass => self.register_class(frame).await,
-            RequestCode::ConsumerSendMsgBack => self.send_back(frame).await,
-            RequestCode::DeleteTopicInBroker => self.delete_topic(frame).await,
+            RequestCode::RegisterMessageFilterClass => self.register_class(frame, requester).await,
+            RequestCode::ConsumerSendMsgBack => self.send_back(frame, &requester).await,
+            RequestCode::DeleteTopicInBroker => self.delete_topic(frame, &requester).await,
             // Deleting the topic in the broker already removed it from the name server.
             RequestCode::DeleteTopicInNameServer => Ok(Response::success()),
             // Admin tools send this when they delete a topic. There is nothing to delete, because weir
@@ -222,7 +243,7 @@ impl Peer {
             RequestCode::GetConsumerRunningInfo => self.running_info(frame).await,
             RequestCode::GetConsumerConnectionList => self.connections(frame),
             RequestCode::InvokeBrokerToResetOffset => self.reset_offsets(frame).await,
-            RequestCode::DeleteSubscriptionGroup => self.delete_group(frame).await,
+            RequestCode::DeleteSubscriptionGroup => self.delete_group(frame, requester).await,
             RequestCode::GetAllTopicConfig => Ok(self.all_topic_configs()),
             RequestCode::GetTopicsByCluster => self.topics_of_cluster(frame),
             RequestCode::GetSystemTopicListFromNameServer | RequestCode::GetSystemTopicListFromBroker => {

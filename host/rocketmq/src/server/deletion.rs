@@ -1,4 +1,4 @@
-//! Deletion of topics and groups. The requests carry no token, so they are accepted from loopback addresses only.
+//! Deletion of topics and groups. Without accounts, the requests are accepted from loopback addresses only.
 
 use std::sync::Arc;
 
@@ -12,13 +12,19 @@ use super::delay;
 use super::errors::{ErrorKind, RequestError};
 use super::peer::{Peer, Response};
 use super::storage::blocking;
+use crate::acl::Requester;
+use crate::class_filter::audit_record;
 use crate::retry_properties::{DLQ_PREFIX, RETRY_PREFIX};
 
 impl Peer {
     /// Deletes a topic with its messages (request 215).
-    pub(super) async fn delete_topic(&self, frame: &Frame) -> Result<Response, RequestError> {
+    pub(super) async fn delete_topic(
+        &self,
+        frame: &Frame,
+        requester: &Requester,
+    ) -> Result<Response, RequestError> {
         let Topic { topic } = Topic::read(&frame.fields)?;
-        self.check_loopback("topics")?;
+        check_may_delete(requester, "topics")?;
         if topic == delay::TOPIC {
             let remark = format!("cannot delete {topic}: it holds the delayed messages of all topics");
             return Err(RequestError::new(ErrorKind::Forbidden, remark));
@@ -36,10 +42,14 @@ impl Peer {
     /// Deletes a group's class filters and subscriptions, and its offsets if requested (request 207).
     ///
     /// As in RocketMQ, members that are still connected recreate the group.
-    pub(super) async fn delete_group(&self, frame: &Frame) -> Result<Response, RequestError> {
+    pub(super) async fn delete_group(
+        &self,
+        frame: &Frame,
+        requester: Requester,
+    ) -> Result<Response, RequestError> {
         let DeleteGroup { group_name: group, clean_offset, remove_offset } =
             DeleteGroup::read(&frame.fields)?;
-        self.check_loopback("groups")?;
+        check_may_delete(&requester, "groups")?;
         check_group_name(&group)?;
         let with_offsets = clean_offset == Some(true) || remove_offset == Some(true);
         let (service, name) = (Arc::clone(&self.service), group.clone());
@@ -47,7 +57,10 @@ impl Peer {
             if with_offsets {
                 service.queues.delete_offsets(&name)?;
             }
-            Ok(service.filters.unregister_group(&name))
+            Ok(service.filters.unregister_group(&name, |class, scope| {
+                let record = audit_record(&requester, "extension.remove", class.to_string(), scope);
+                service.options.security.audit.record_blocking(record);
+            }))
         };
         let failed = |error| format!("cannot remove a class filter of {group}: {error}");
         blocking(delete).await?.map_err(|error| RequestError::new(ErrorKind::Unavailable, failed(error)))?;
@@ -58,15 +71,15 @@ impl Peer {
         info!(group, with_offsets, by = %self.remote, "group deleted");
         Ok(Response::success())
     }
+}
 
-    fn check_loopback(&self, what: &str) -> Result<(), RequestError> {
-        if self.remote.ip().to_canonical().is_loopback() {
-            return Ok(());
-        }
-        let remark = format!(
-            "{what} can be deleted only from the broker's own machine, because this request carries \
-                 no token"
-        );
-        Err(RequestError::new(ErrorKind::Forbidden, remark))
+fn check_may_delete(requester: &Requester, what: &str) -> Result<(), RequestError> {
+    if requester.is_admin() || requester.address.ip().to_canonical().is_loopback() {
+        return Ok(());
     }
+    let remark = format!(
+        "{what} can be deleted only from the broker's own machine, or by an admin of \
+         auth.rocketmq-accounts-file"
+    );
+    Err(RequestError::new(ErrorKind::Forbidden, remark))
 }

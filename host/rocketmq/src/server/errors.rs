@@ -2,10 +2,13 @@
 
 use weir_broker::BrokerError;
 use weir_filter::Panicked;
+use weir_filter::group_filters::GroupError;
 use weir_store::StoreError;
 use weir_wire::rocketmq::json::JsonError;
 use weir_wire::rocketmq::message::MessageError;
 use weir_wire::rocketmq::{FieldError, ResponseCode};
+
+use crate::acl::Refusal;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RequestError {
@@ -102,6 +105,19 @@ impl From<JsonError> for RequestError {
 impl From<MessageError> for RequestError {
     fn from(error: MessageError) -> Self {
         Self::new(ErrorKind::InvalidMessage, error.to_string())
+    }
+}
+
+impl From<Refusal> for RequestError {
+    fn from(refusal: Refusal) -> Self {
+        Self::new(ErrorKind::Forbidden, refusal.to_string())
+    }
+}
+
+impl From<GroupError> for RequestError {
+    fn from(error: GroupError) -> Self {
+        let is_limited = matches!(error, GroupError::Limited(_));
+        Self::new(if is_limited { ErrorKind::Busy } else { ErrorKind::InvalidRequest }, error.to_string())
     }
 }
 

@@ -19,6 +19,7 @@ use weir_wire::rocketmq::{Frame, RequestCode};
 use super::errors::{ErrorKind, RequestError};
 use super::message_selector::CompiledExpression;
 use super::peer::{CLIENT_REQUEST_TIMEOUT, Peer, Response};
+use crate::acl::Requester;
 use crate::class_filter::{register, remark, to_upload};
 use crate::retry_properties::RETRY_PREFIX;
 
@@ -123,16 +124,21 @@ impl Peer {
     }
 
     /// Handles a filter registration (request 302), which consumers repeat every 30 seconds.
-    pub(super) async fn register_class(&self, frame: &Frame) -> Result<Response, RequestError> {
+    pub(super) async fn register_class(
+        &self,
+        frame: &Frame,
+        requester: Requester,
+    ) -> Result<Response, RequestError> {
         let header = RegisterFilterClass::read(&frame.fields)?;
         check_topic_name(&header.topic)?;
         check_group_name(&header.consumer_group)?;
         let _permit = self.service.registration_permits.acquire().await;
-        let (filters, declared) = (Arc::clone(&self.service.filters), header.class_crc);
-        let upload = to_upload(header, frame.body.clone(), self.id, self.remote);
-        let registered = tokio::task::spawn_blocking(move || register(&filters, &upload, declared));
-        let registered = registered.await.map_err(|panicked| RequestError::internal(&panicked))?;
-        let is_active = registered.map_err(|error| RequestError::invalid(error.to_string()))?;
+        let (service, declared) = (Arc::clone(&self.service), header.class_crc);
+        let upload = to_upload(header, frame.body.clone(), self.id, &requester);
+        let registered = tokio::task::spawn_blocking(move || {
+            register(&service.filters, &service.options.security, &requester, &upload, declared)
+        });
+        let is_active = registered.await.map_err(|panicked| RequestError::internal(&panicked))??;
         Ok(Response { remark: remark(is_active), ..Response::success() })
     }
 

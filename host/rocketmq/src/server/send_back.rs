@@ -8,6 +8,7 @@ use super::delay::{DivertedMessage, MAX_RECONSUME_TIMES};
 use super::errors::RequestError;
 use super::peer::{Peer, Response};
 use super::traffic::Event;
+use crate::acl::Requester;
 use crate::retry::Destination;
 use crate::retry_properties::RETRY_PREFIX;
 
@@ -16,12 +17,18 @@ const FIRST_RETRY_LEVEL: usize = 3;
 
 impl Peer {
     /// Handles a message that a consumer sends back: schedules its redelivery or dead-letters it.
-    pub(super) async fn send_back(&self, frame: &Frame) -> Result<Response, RequestError> {
+    pub(super) async fn send_back(
+        &self,
+        frame: &Frame,
+        requester: &Requester,
+    ) -> Result<Response, RequestError> {
         let header = SendBack::read(&frame.fields)?;
         check_group_name(&header.group)?;
         let service = &self.service;
         let (entry, _reservation) = self.read_by_locator(header.offset).await?;
         let message = Message::decode(&mut &entry.bytes[..])?;
+        // The group can read the copy, and the offset may be that of any topic.
+        requester.check_subscribe(message.topic)?;
 
         let mut properties = properties::without(message.properties, properties::DELAY);
         if properties::get(&properties, properties::RETRY_TOPIC).is_none() {

@@ -34,8 +34,8 @@ macro_rules! codes {
 }
 
 codes! {
-    /// The type of a request. Requests that weir neither sends nor serves are not listed. Their frames still
-    /// decode, because a header stores the code as a number.
+    /// The type of a request. Only those that weir sends, serves or checks rights for are listed. The frames of
+    /// others still decode, because a header stores the code as a number.
     RequestCode {
         /// Sends a message, with long header field names.
         SendMessage = 10,
@@ -59,6 +59,8 @@ codes! {
         UnregisterClient = 35,
         /// Returns a message that a consumer failed to process, for a delayed redelivery.
         ConsumerSendMsgBack = 36,
+        /// Commits or rolls back a transactional message.
+        EndTransaction = 37,
         GetConsumerListByGroup = 38,
         NotifyConsumerIdsChanged = 40,
         LockBatchMq = 41,
@@ -101,6 +103,10 @@ codes! {
         ViewBrokerStatsData = 315,
         /// Sends a batch of messages, with the header of `SendMessageV2`.
         SendBatchMessage = 320,
+        /// Replies to a request message, with the header of `SendMessage`.
+        SendReplyMessage = 324,
+        /// Replies to a request message, with the header of `SendMessageV2`.
+        SendReplyMessageV2 = 325,
         GetAllProducerInfo = 328,
         /// Queries the topics in which a group has offsets.
         QueryTopicsByConsumer = 343,

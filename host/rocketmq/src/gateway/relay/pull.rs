@@ -211,10 +211,9 @@ impl Relay {
     /// the broker does not return them; the next attempt then proceeds without a probe.
     async fn fetch_newest(&self, pull: &Pull<'_>) -> Option<Vec<Bytes>> {
         let mut request = pull.upstream_request(Duration::ZERO);
-        request.opaque = self.upstream.next_request_id();
         request.fields.set(PullMessage::QUEUE_OFFSET, pull.offset_range.1 - 1);
         let response =
-            self.upstream.send(&request, true).await.ok()?.response(RESPONSE_TIMEOUT).await.ok()?;
+            self.upstream.send_own(&mut request, true).await.ok()?.response(RESPONSE_TIMEOUT).await.ok()?;
         split_messages(response.body).ok()
     }
 
@@ -234,9 +233,8 @@ impl Relay {
             if pull.has_scanned() && !suspend.is_zero() { suspend } else { suspend + RESPONSE_TIMEOUT };
         let (mut pending, mut request) = (Vec::new(), pull.upstream_request(suspend));
         for index in 0..pull.prefetch_count(enough) {
-            request.opaque = self.upstream.next_request_id();
             request.fields.set(PullMessage::QUEUE_OFFSET, offset + index * batch_size);
-            pending.push(self.upstream.send(&request, index > 0).await);
+            pending.push(self.upstream.send_own(&mut request, index > 0).await);
         }
         let reject = |remark: String| error_response(pull.request, remark);
         let invalid = |error: &dyn Error| reject(format!("invalid response from the broker: {error}"));
@@ -415,7 +413,7 @@ impl<'a> Pull<'a> {
     }
 
     /// Builds the pull that a filter server would send: it subscribes to all messages and commits no offset.
-    /// The caller sets the request ID and the start offset.
+    /// The caller sets the start offset.
     fn upstream_request(&self, suspend: Duration) -> Frame {
         let suspends = if suspend.is_zero() { 0 } else { PullMessage::SUSPEND };
         let header = PullMessage {

@@ -1,7 +1,7 @@
 use std::future::Future;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use weir_wire::rocketmq::frame::encode;
 
 use super::*;
@@ -40,7 +40,7 @@ async fn connected<S: Future<Output = ()> + Send + 'static>(
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move { server(listener.accept().await.unwrap().0).await });
-    Upstream::connect(&address, &limits(), &limits().memory()).await.unwrap()
+    Upstream::connect(&Arc::default(), &address, &limits(), &limits().memory()).await.unwrap()
 }
 
 /// Reads `n` requests from a socket.
