@@ -17,6 +17,8 @@ static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 /// What all configurations of a version share.
 #[derive(Clone)]
 pub(crate) struct VersionCode {
+    /// The registered name. For a tenant's class, that is the declared name and the tenant.
+    pub class: ClassName,
     pub loaded: Arc<dyn LoadedArtifact>,
     pub identity: Arc<VersionIdentity>,
     /// Limits for native code, whose calls cannot be interrupted. Overruns are only counted.
@@ -104,7 +106,7 @@ impl ConfiguredExtension {
     pub(crate) fn new(code: VersionCode, config: String, fields: Arc<[Field]>) -> Self {
         Self {
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
-            class: code.loaded.description().class.clone(),
+            class: code.class.clone(),
             code,
             config,
             fields,

@@ -75,6 +75,29 @@ pub enum RegisterError {
         /// The class that the artifact declares.
         found: ClassName,
     },
+    /// The artifact declares a name with a tenant.
+    #[error(
+        "the artifact declares class {0}, but a declared name cannot contain @; declare {base}, and name the tenant \
+         when you upload it (weir extension register FILE --tenant TENANT)",
+        base = .0.base()
+    )]
+    DeclaresTenant(ClassName),
+    /// A RocketMQ group used the name of a tenant's class for its own registration.
+    #[error(
+        "{0} is the name of a tenant's class, which a RocketMQ group cannot use; choose a name without @"
+    )]
+    TenantClassInGroup(ClassName),
+    /// The tenant has as many classes as it may have.
+    #[error(
+        "tenant {tenant} may have at most {limit} classes (plugins.max-tenant-extensions); remove one, or ask the \
+         operator to raise the limit"
+    )]
+    TenantLimitReached {
+        /// The tenant.
+        tenant: String,
+        /// The maximum number of classes.
+        limit: usize,
+    },
     /// A file declares a class whose active version is an upload that all instances share.
     #[error(
         "class {0} was uploaded to the shared state (gateway.state), which takes precedence over a file; upload \

@@ -43,10 +43,10 @@ impl ArtifactLoader {
         }
         let version =
             self.open(&bytes, sha256, *form, origin, Some(class)).map_err(|error| error.to_string())?;
-        if version.description().class == *class {
+        if version.class() == class {
             Ok(version)
         } else {
-            Err(format!("the stored artifact now declares class {}", version.description().class))
+            Err(format!("the stored artifact now declares class {}", version.class()))
         }
     }
 
@@ -101,7 +101,7 @@ impl ArtifactLoader {
     ) -> Result<Version, RegisterError> {
         let limits = self.options.limits_of(expected);
         let mut advisory_limits = None;
-        let loaded = match form {
+        let (loaded, class) = match form {
             Form::Reference => {
                 let text = std::str::from_utf8(bytes)
                     .map_err(|error| format!("the reference is not valid UTF-8: {error}"));
@@ -111,15 +111,16 @@ impl ArtifactLoader {
             }
             Form::Component => {
                 let loaded = self.opener.component(bytes, sha256, limits)?;
-                let class_limits = self.options.limits_of(Some(&loaded.description().class));
+                let class = registered_name(&loaded.description().class, expected)?;
+                let class_limits = self.options.limits_of(Some(&class));
                 // The class is known only now. Reloading with its limits is cheap, because the code is
                 // cached.
                 if class_limits == limits {
-                    loaded
+                    (loaded, class)
                 } else {
                     let reloaded = self.opener.component(bytes, sha256, class_limits)?;
                     reloaded.cost().add_compile_time_of(&loaded.cost());
-                    reloaded
+                    (reloaded, class)
                 }
             }
             Form::Native | Form::BuiltIn => {
@@ -130,11 +131,27 @@ impl ArtifactLoader {
                     return Err(RegisterError::NativeOverSocket);
                 };
                 let loaded = self.opener.native(bytes, sha256, from)?;
-                advisory_limits = Some(self.options.limits_of(Some(&loaded.description().class)));
-                loaded
+                let class = registered_name(&loaded.description().class, None)?;
+                advisory_limits = Some(self.options.limits_of(Some(&class)));
+                (loaded, class)
             }
         };
-        Version::new(loaded, sha256, advisory_limits).map_err(RegisterError::Rejected)
+        let version = Version::new(loaded, sha256, advisory_limits).map_err(RegisterError::Rejected)?;
+        Ok(version.registered_as(class))
+    }
+}
+
+/// Returns the name under which an artifact that declares `declared` is registered. Only a request can name a tenant.
+fn registered_name(declared: &ClassName, expected: Option<&ClassName>) -> Result<ClassName, RegisterError> {
+    if declared.tenant().is_some() {
+        return Err(RegisterError::DeclaresTenant(declared.clone()));
+    }
+    match expected.filter(|expected| expected.tenant().is_some()) {
+        None => Ok(declared.clone()),
+        Some(expected) if expected.base() == declared.as_str() => Ok(expected.clone()),
+        Some(expected) => {
+            Err(RegisterError::ClassMismatch { declared: expected.clone(), found: declared.clone() })
+        }
     }
 }
 

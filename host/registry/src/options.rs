@@ -38,6 +38,8 @@ pub struct Options {
     pub max_artifact_size: u64,
     /// Allow list of native library digests, in lower-case hex. `None` allows all libraries.
     pub native_sha256: Option<BTreeSet<String>>,
+    /// Maximum number of classes of one tenant. Zero refuses every upload to a tenant's class. Default: 20.
+    pub max_tenant_extensions: usize,
     /// Number of previous versions to retain. Default: 3.
     pub keep_versions: usize,
     /// The rule for automatic rollback of a new version. Requires a retained previous version.
@@ -71,6 +73,7 @@ impl Default for Options {
             directory: defaults.directory,
             max_artifact_size: 64 << 20,
             native_sha256: None,
+            max_tenant_extensions: 20,
             keep_versions: 3,
             trial: TrialRule::default(),
             concurrent_loads: 2,

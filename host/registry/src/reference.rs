@@ -29,12 +29,17 @@ impl Reference {
     /// Parses a reference.
     ///
     /// # Errors
-    /// Returns a message if the prefix, class name or configuration is invalid.
+    /// Returns a message if the prefix, class name or configuration is invalid, or the class is a tenant's.
     pub fn parse(text: &str) -> Result<Self, String> {
         let expected = || format!("expected {PREFIX}NAME, optionally followed by a JSON configuration");
         let rest = text.trim().strip_prefix(PREFIX).ok_or_else(expected)?;
         let (class, config) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
         let class = ClassName::new(class).map_err(|reason| format!("{reason}; {}", expected()))?;
+        if class.tenant().is_some() {
+            return Err(format!(
+                "{class} is the name of a tenant's class, which cannot be used by reference"
+            ));
+        }
         let config = match config.trim() {
             "" => None,
             json => Some(serde_json::from_str(json).map_err(|error| {
@@ -89,6 +94,7 @@ mod tests {
         for (text, reason) in [
             ("weir:class=", "a class name must have 1 to 255 characters"),
             ("weir:class=a/b", "class name \"a/b\" contains '/'"),
+            ("weir:class=a@acme", "a@acme is the name of a tenant's class"),
             ("weir:class=a {", "the configuration of a is not valid JSON"),
             ("weir:klass=a", "expected weir:class=NAME"),
         ] {

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use weir_types::{Form, Key};
+use weir_types::{ClassName, Form, Key};
 
 use crate::entry::Entry;
 use crate::plugin_files::PluginFiles;
@@ -21,7 +21,7 @@ use crate::records::{
 /// The shared registrations and configurations: at most one for each installed class and each RocketMQ group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<SharedExtension>", into = "Vec<SharedExtension>")]
-pub struct SharedExtensions(BTreeMap<String, SharedExtension>);
+pub struct SharedExtensions(BTreeMap<SharedName, SharedExtension>);
 
 /// The shared part of one registration. The serde names are the stored format.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -57,9 +57,19 @@ pub(crate) struct Target {
 /// Results of trials that took effect on this instance and are not in the shared state yet.
 pub struct TrialOutcomes(pub(crate) Vec<Local>);
 
-/// Returns the name under which a key is shared. A group has one registration, whatever its class.
-pub(crate) fn shared_name(key: &Key) -> &str {
-    key.scope.group().unwrap_or(key.class.as_str())
+/// The name under which a key is shared. `A@B` can be both a tenant's class and a topic's group.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum SharedName {
+    Class(ClassName),
+    /// A group has one registration, whatever its class.
+    Group(String),
+}
+
+pub(crate) fn shared_name(key: &Key) -> SharedName {
+    match key.scope.group() {
+        None => SharedName::Class(key.class.clone()),
+        Some(group) => SharedName::Group(group.to_owned()),
+    }
 }
 
 impl SharedExtensions {
@@ -81,7 +91,7 @@ impl SharedExtensions {
     }
 
     pub(crate) fn get(&self, key: &Key) -> Option<&SharedExtension> {
-        self.0.get(shared_name(key))
+        self.0.get(&shared_name(key))
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
@@ -90,8 +100,8 @@ impl SharedExtensions {
 
     pub(crate) fn set(&mut self, key: &Key, extension: Option<SharedExtension>) {
         match extension {
-            Some(extension) => self.0.insert(shared_name(key).to_owned(), extension),
-            None => self.0.remove(shared_name(key)),
+            Some(extension) => self.0.insert(shared_name(key), extension),
+            None => self.0.remove(&shared_name(key)),
         };
     }
 }

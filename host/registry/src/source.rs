@@ -17,7 +17,7 @@ pub enum Source {
     File(PathBuf),
     /// An artifact uploaded through the REST API. Only components are accepted.
     Upload {
-        /// The class named in the request. The artifact must declare the same class.
+        /// The class named in the request. The artifact must declare the same class, without the tenant.
         class: ClassName,
         /// The artifact.
         bytes: Bytes,

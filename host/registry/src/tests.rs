@@ -21,6 +21,7 @@ mod groups;
 mod guests;
 mod restart;
 mod rollback;
+mod tenants;
 mod trial;
 
 /// Returns a registry with version 1 of `demo.F` active.

@@ -37,7 +37,8 @@ impl Version {
         let version = loaded.description().version.clone();
         let identity = Arc::new(VersionIdentity { version, sha256: sha256.to_owned() });
         let counters = Arc::new(VersionCounters::new(loaded.cost()));
-        let code = VersionCode { loaded, identity, advisory_limits, counters };
+        let class = loaded.description().class.clone();
+        let code = VersionCode { class, loaded, identity, advisory_limits, counters };
         Ok(Self { code, refers_to: None, schema, configured: ConfigCache::default() })
     }
 
@@ -45,6 +46,17 @@ impl Version {
     pub(crate) fn of_reference(class: ClassName, target: Reference, sha256: &str) -> Result<Self, String> {
         let loaded = Arc::new(target.placeholder(class));
         Ok(Self { refers_to: Some(target), ..Self::new(loaded, sha256, None)? })
+    }
+
+    /// Replaces the declared class name with the registered one.
+    pub(crate) fn registered_as(mut self, class: ClassName) -> Self {
+        self.code.class = class;
+        self
+    }
+
+    /// Returns the registered name, which includes the tenant.
+    pub(crate) fn class(&self) -> &ClassName {
+        &self.code.class
     }
 
     pub(crate) fn description(&self) -> &Description {

@@ -55,8 +55,7 @@ struct VersionTotal {
 impl VersionMetrics {
     /// Includes an artifact's counters in the totals. Call this before the artifact can be called.
     pub(crate) fn enroll(&self, version: &Version) {
-        let description = version.description();
-        self.enroll_as(&description.class, &description.version, &version.code.counters);
+        self.enroll_as(version.class(), &version.description().version, &version.code.counters);
     }
 
     /// As [`enroll`](Self::enroll), for an artifact that a RocketMQ group uploaded.

@@ -5,11 +5,12 @@ use std::io::{Read as _, Write as _};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use tempfile::{NamedTempFile, TempDir};
 use weir_registry::{Inspection, Options, Registry};
 use weir_runtime::Limits;
 
+use super::arguments;
 use crate::config::{ByteSize, MAX_ARTIFACT_SIZE};
 
 /// Loads an artifact in this process, using a temporary directory, and returns its metadata.
@@ -37,6 +38,17 @@ pub(super) fn class_of(bytes: &[u8], file: &Path) -> anyhow::Result<String> {
     let mut copy = NamedTempFile::new().context("cannot create a temporary file to inspect the artifact")?;
     copy.write_all(bytes).with_context(|| format!("cannot write {}", copy.path().display()))?;
     Ok(inspect_as(file, copy.path())?.class.to_string())
+}
+
+/// Returns the name of a class for `--tenant`.
+pub(super) fn full_name(class: String, tenant: Option<&str>) -> anyhow::Result<String> {
+    match (tenant, class.split_once('@')) {
+        (None, _) => Ok(class),
+        (Some(tenant), Some((_, named))) if tenant == named => Ok(class),
+        (Some(tenant), Some(_)) => bail!("{class} is not a class of tenant {tenant} (--tenant)"),
+        (Some(tenant), None) => arguments::class(&format!("{class}@{tenant}"))
+            .map_err(|reason| anyhow!("invalid --tenant: {reason}")),
+    }
 }
 
 /// Reads an artifact for upload from a file or a pipe. An artifact that no server would accept is neither

@@ -25,6 +25,9 @@ pub(super) struct Replay {
     /// Class name.
     #[arg(value_parser = arguments::class)]
     class: String,
+    /// Use this tenant's class, CLASS@TENANT.
+    #[arg(long)]
+    tenant: Option<String>,
     /// Topic whose stored messages are evaluated: a non-partitioned topic or a single partition.
     #[arg(long, value_parser = arguments::topic)]
     topic: String,
@@ -106,6 +109,7 @@ pub(super) async fn diff(global: &GlobalOptions, class: &str) -> anyhow::Result<
 
 impl Replay {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        let class = artifact::full_name(self.class, self.tenant.as_deref())?;
         let bytes = self.file.as_deref().map(artifact::read).transpose()?;
         let config = self.config.as_deref().filter(|_| bytes.is_some()).map(read_config).transpose()?;
         let options = ReplayOptions {
@@ -115,7 +119,7 @@ impl Replay {
             count: self.count,
         };
         let component = bytes.map(|bytes| (bytes.into(), config.as_ref()));
-        let mut lines = global.admin()?.replay(&self.class, &options, component).await?;
+        let mut lines = global.admin()?.replay(&class, &options, component).await?;
         let style = ProgressStyle::with_template("{bar:30} {pos} of up to {len} messages, {per_sec}")?;
         let progress = ProgressBar::new(options.count).with_style(style);
         while let Some(line) = lines.next().await? {

@@ -55,6 +55,9 @@ pub(super) enum Extension {
         /// Class name to register. Defaults to the class that the component declares.
         #[arg(long, value_parser = arguments::class)]
         class: Option<String>,
+        /// Register it for this tenant only, as the class CLASS@TENANT.
+        #[arg(long)]
+        tenant: Option<String>,
         /// Configuration: inline JSON or the path of a JSON file. It is activated atomically with the
         /// component.
         #[arg(long, value_name = "FILE|JSON")]
@@ -154,10 +157,11 @@ impl Extension {
             Self::Diff { class } => candidate::diff(global, &class).await,
             Self::Promote { class, force } => candidate::promote(global, &class, force).await,
             Self::Replay(replay) => replay.run(global).await,
-            Self::Register { file, class, config, force, shadow } => {
+            Self::Register { file, class, tenant, config, force, shadow } => {
                 let bytes = artifact::read(&file)?;
                 let config = config.as_deref().map(read_config).transpose()?;
                 let class = class.map_or_else(|| artifact::class_of(&bytes, &file), Ok)?;
+                let class = artifact::full_name(class, tenant.as_deref())?;
                 match shadow {
                     true => candidate::register(global, &class, bytes, config.as_ref()).await,
                     false => register(global, &class, bytes, config.as_ref(), force).await,

@@ -34,6 +34,7 @@ pub(crate) fn registry_options(config: &Config, dir: PathBuf) -> weir_registry::
         native_sha256: (!allowed.is_empty())
             .then(|| allowed.iter().map(|d| d.to_ascii_lowercase()).collect()),
         tiered_compilation: config.plugins.tiered_compilation,
+        max_tenant_extensions: config.plugins.max_tenant_extensions,
         keep_versions: config.plugins.keep_versions,
         trial: TrialRule {
             messages: config.plugins.trial_messages,

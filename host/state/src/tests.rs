@@ -240,6 +240,27 @@ fn every_kind_of_change_reaches_running_and_new_instances() {
 }
 
 #[test]
+fn tenants_class_is_shared_beside_a_group_of_the_same_name() {
+    let store = Store::new();
+    let (a, b) = (store.instance(), store.instance());
+    let owned = ClassName::new(&format!("{CLASS}@acme")).unwrap();
+    let mut source = upload(1);
+    if let Source::Upload { class, .. } = &mut source {
+        class.clone_from(&owned);
+    }
+    a.registry().register(source).unwrap();
+    let (group, bytes) = (Scope::of_group(CLASS, "acme"), artifact(2).into());
+    a.registry()
+        .register(Source::Group { group: group.clone(), class: class(), bytes, from: "a test".into() })
+        .unwrap();
+    b.poll().assert_error("");
+    let configured = b.registry().configured(&owned, Kind::Filter, None).unwrap();
+    assert_eq!((configured.class(), &configured.identity().sha256), (&owned, &digest_of(&artifact(1))));
+    assert_eq!(b.registry().group_registration(&group).unwrap().sha256, digest_of(&artifact(2)));
+    assert!(b.registry().info(&class()).is_none());
+}
+
+#[test]
 fn unrelated_generation_leaves_chains_trials_and_candidates_alone() {
     let store = Store::new();
     let (a, b) = (store.instance(), store.instance());

@@ -83,7 +83,7 @@ impl Adoption<'_> {
     fn targets(&self, generation: u64, shared: &SharedExtensions) -> Vec<(Local, Target)> {
         let writer = self.state.lock();
         let mut keys = local_keys(self.state, &writer);
-        keys.extend(shared.keys().map(|key| (shared_name(key).to_owned(), key.clone())));
+        keys.extend(shared.keys().map(|key| (shared_name(key), key.clone())));
         // This instance may have changed some of them since the generation was read.
         let mut published = self.sharing.published.lock();
         published.retain(|_, published| *published > generation);
@@ -196,12 +196,12 @@ impl Adoption<'_> {
         if let Some(version) = loaded {
             return Ok(version);
         }
-        let failure = self.sharing.load_failures.lock().get(sha256).map(|(_, reason)| reason.clone());
+        let failure = self.sharing.load_failures.lock().get(&name).map(|(_, reason)| reason.clone());
         if let Some(reason) = self.unavailable.get(sha256).cloned().or(failure) {
             return Err(reason);
         }
         let version = self.state.reopen(key, record).inspect_err(|reason| {
-            self.sharing.load_failures.lock().insert(sha256.clone(), (Instant::now(), reason.clone()));
+            self.sharing.load_failures.lock().insert(name.clone(), (Instant::now(), reason.clone()));
         })?;
         self.loaded.borrow_mut().insert(name, Arc::clone(&version));
         Ok(version)

@@ -1,8 +1,9 @@
 //! Checks of a version against the current state of the registry. They change nothing.
 
+use std::collections::HashSet;
+
 use serde_json::Value;
 use weir_model::Registered;
-use weir_runtime::Description;
 use weir_types::{ClassName, Key, Kind, Scope};
 
 use crate::checksums::Checksums;
@@ -17,17 +18,34 @@ use crate::version::Version;
 
 /// Checks that an artifact declares the class that it was uploaded as.
 pub(crate) fn check_class(version: &Version, declared: &ClassName) -> Result<(), RegisterError> {
-    match &version.description().class {
+    match version.class() {
         found if found == declared => Ok(()),
         found => Err(RegisterError::ClassMismatch { declared: declared.clone(), found: found.clone() }),
     }
 }
 
 pub(crate) fn check_kind(version: &Version, expected: Kind) -> Result<(), RegisterError> {
-    let Description { class, kinds, .. } = version.description();
+    let (class, kinds) = (version.class(), &version.description().kinds);
     match version.implements(expected) {
         true => Ok(()),
         false => Err(RegisterError::WrongKind { class: class.clone(), expected, found: kinds.clone() }),
+    }
+}
+
+/// Checks that a tenant may have `class`. A class also counts if it has only a configuration, and a tenant that is
+/// above a lowered limit can still update its classes.
+pub(crate) fn check_tenant_limit(
+    state: &State,
+    writer: &Writer<'_>,
+    class: &ClassName,
+) -> Result<(), RegisterError> {
+    let Some(tenant) = class.tenant() else { return Ok(()) };
+    let (limit, table) = (state.loader()?.options.max_tenant_extensions, state.table.load());
+    let classes = table.entries().map(|entry| entry.class()).chain(writer.configs.keys());
+    let owned: HashSet<&ClassName> = classes.filter(|class| class.tenant() == Some(tenant)).collect();
+    match owned.len() < limit || (limit > 0 && owned.contains(class)) {
+        true => Ok(()),
+        false => Err(RegisterError::TenantLimitReached { tenant: tenant.to_owned(), limit }),
     }
 }
 
@@ -89,7 +107,7 @@ pub(crate) fn check_class_config(
     version: &Version,
     config: Option<&Value>,
 ) -> Result<ConfigResult, RegisterError> {
-    let class = &version.description().class;
+    let class = version.class();
     match version.configured_or_empty(config) {
         Err(rejection) if rejection.crashed => Err(RegisterError::Crashed(rejection.reason)),
         Err(rejection) if rejection.call_failed => Err(RegisterError::Rejected(rejection.reason)),

@@ -10,7 +10,7 @@ use weir_types::{ClassName, Form, Kind};
 use super::MAX_ATTEMPTS;
 use super::checks::{
     check_all_configs, check_class_config, check_kind, check_not_rolled_back, check_reference, check_source,
-    unchanged,
+    check_tenant_limit, unchanged,
 };
 use super::config::change_config;
 use super::publish::{When, publish, publish_artifact, replaces_file};
@@ -38,7 +38,7 @@ pub(crate) fn commit(
     let IncomingArtifact { bytes, checksums, origin, .. } = incoming;
     let (sha256, store) = (&checksums.sha256, &loader.store);
     let description = version.description();
-    let class = &description.class;
+    let class = version.class();
     let key = incoming.key(class);
     let expected = if key.is_installed() { state.used_as(class) } else { Some(Kind::Filter) };
     expected.map_or(Ok(()), |expected| check_kind(version, expected))?;
@@ -65,6 +65,7 @@ pub(crate) fn commit(
         }
         check_not_rolled_back(state, class, incoming, config.as_deref())?;
         check_source(state, &writer, &key, origin)?;
+        check_tenant_limit(state, &writer, class)?;
         let old_entry = state.table.get(&key);
         let old_entry = old_entry.as_ref();
         if let Some(registered) = unchanged(state, &key, checksums)?

@@ -18,7 +18,7 @@ use weir_types::Key;
 
 use super::MAX_ATTEMPTS;
 use crate::records::{Origin, Registration};
-use crate::shared::{Local, SharedExtension, SharedExtensions, TrialOutcomes, shared_name};
+use crate::shared::{Local, SharedExtension, SharedExtensions, SharedName, TrialOutcomes, shared_name};
 use crate::source::IncomingArtifact;
 use crate::state::{State, Writer};
 
@@ -39,8 +39,8 @@ pub trait ExtensionStore: Send + Sync {
 pub(crate) struct Sharing {
     store: Weak<dyn ExtensionStore>,
     /// The generation in which this instance last changed a class or group, until it has adopted that generation.
-    pub published: Mutex<HashMap<String, u64>>,
-    /// When and why an artifact last failed to load, by digest.
+    pub published: Mutex<HashMap<SharedName, u64>>,
+    /// When and why an artifact last failed to load, by class and digest.
     pub load_failures: Mutex<HashMap<String, (Instant, String)>>,
 }
 
@@ -79,7 +79,7 @@ impl Sharing {
             shared.set(&local.key, new);
             Ok(())
         })?;
-        self.published.lock().insert(shared_name(&local.key).to_owned(), generation);
+        self.published.lock().insert(shared_name(&local.key), generation);
         Ok(())
     }
 }
@@ -166,11 +166,11 @@ pub(crate) fn local(state: &State, writer: &Writer<'_>, key: &Key) -> Local {
 }
 
 /// Returns the key of every class and group that has a registration or a configuration, by its shared name.
-pub(crate) fn local_keys(state: &State, writer: &Writer<'_>) -> HashMap<String, Key> {
+pub(crate) fn local_keys(state: &State, writer: &Writer<'_>) -> HashMap<SharedName, Key> {
     let table = state.table.load();
     let registered = table.entries().map(|entry| entry.registration.key.clone());
     let keys = registered.chain(writer.configs.keys().cloned().map(Key::installed));
-    keys.map(|key| (shared_name(&key).to_owned(), key)).collect()
+    keys.map(|key| (shared_name(&key), key)).collect()
 }
 
 pub(crate) fn shared_extensions(state: &State) -> SharedExtensions {

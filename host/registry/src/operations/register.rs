@@ -13,7 +13,7 @@ use tracing::{debug, warn};
 use weir_model::Registered;
 use weir_types::{ClassName, Field, Key, Scope};
 
-use super::checks::{check_class, check_new_config, check_not_rolled_back, unchanged};
+use super::checks::{check_class, check_new_config, check_not_rolled_back, check_tenant_limit, unchanged};
 use super::commit::{commit, configure_unchanged};
 use super::publish::{is_outdated, replaces_file};
 use crate::checksums::Checksums;
@@ -57,6 +57,9 @@ pub(crate) fn prepare_upload(
         Source::Upload { class, bytes, crc32, sha256, config, force, from } => {
             (Scope::Installed, class, bytes, crc32, sha256, config, force, from)
         }
+        Source::Group { class, .. } if class.tenant().is_some() => {
+            return Err(RegisterError::TenantClassInGroup(class));
+        }
         Source::Group { group, class, bytes, from } => (group, class, bytes, None, None, None, false, from),
         Source::File(_) => {
             return Err(RegisterError::Rejected("expected an upload, but the source is a file".to_owned()));
@@ -64,6 +67,10 @@ pub(crate) fn prepare_upload(
     };
     let checksums = loader.verify_upload(&bytes, crc32, sha256.as_deref())?;
     check_new_config(&class, config.as_ref())?;
+    if class.tenant().is_some() {
+        // The commit checks again, but by then the artifact has been compiled.
+        check_tenant_limit(state, &state.lock(), &class)?;
+    }
     let (origin, config) = (Origin::Upload(from), config.map(Arc::new));
     if config.is_some() && state.set_by_file(&class) {
         return Err(RegisterError::ConfigSetByFile(class));
@@ -160,7 +167,7 @@ pub(crate) fn admit(
     if let Some(declared) = declared {
         check_class(&version, declared).map_err(failed)?;
     }
-    let class = version.description().class.clone();
+    let class = version.class().clone();
     match commit(state, loader, incoming, form, &version, staged) {
         Ok(outcome) => Ok((class, outcome)),
         Err(error) => Err(RegisterFailure { class: Some(class), sha256: None, error }),
