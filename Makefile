@@ -53,7 +53,7 @@ test-crate: guests ## run the unit tests of one crate (CRATE=broker [FILTER=curs
 	cargo test --locked -p weir $(FOR_TESTS) $(if $(filter weir,$(CRATE)),--bins,-p weir-$(CRATE:weir-%=%) --lib) -- $(FILTER)
 
 .PHONY: test
-test: fmt lint deny clippy doc guests python java rocketmq go s3 azure promtool pulsar-clients pulsar-broker build-for-tests ## install the test dependencies, then run all checks and tests
+test: fmt lint deny clippy doc guests python java rocketmq go s3 azure promtool oci pulsar-clients pulsar-broker build-for-tests ## install the test dependencies, then run all checks and tests
 	cargo test --locked --workspace --no-fail-fast $(WITHOUT_GUESTS) $(FOR_TESTS)
 
 .PHONY: test-full
@@ -69,7 +69,7 @@ soak: guests python pulsar-broker build-for-tests ## kill gateways and brokers a
 LINTED_PYTHON := tests/python/rocketmq_client.py $(wildcard tests/python/gateway_*.py)
 LINTED_JAVA := tests/java/Traced.java
 LINTED_PULSAR_JAVA := tests/pulsar/broker/Storage.java
-LINTED_SHELL := tests/promtool/install tests/pulsar/proxy/start $(addprefix tests/pulsar/broker/,common.sh start start-cluster)
+LINTED_SHELL := tests/oci/install tests/promtool/install tests/pulsar/proxy/start $(addprefix tests/pulsar/broker/,common.sh start start-cluster)
 
 .PHONY: lint
 lint: $(TOOLS)/linters/.ready $(TARGET)/java/5.4.0/.ready pulsar-broker ## lint the non-Rust code
@@ -181,6 +181,14 @@ promtool: $(TOOLS)/bin/promtool ## install Prometheus' promtool, for tests of /m
 $(TOOLS)/bin/promtool:
 	tests/promtool/install $(abspath $@)
 
+OCI_TOOLS := $(TOOLS)/bin/cosign $(TOOLS)/bin/docker-registry
+
+.PHONY: oci
+oci: $(OCI_TOOLS) ## install cosign and a real OCI registry, for tests of signed distribution
+
+$(OCI_TOOLS):
+	tests/oci/install $(abspath $@)
+
 # Stock Pulsar clients, each built once into a small driver program for the tests: the newest Java client, an
 # old one, Go, and the Rust crate, which has its own lock file. Also `pulsar-admin`. The `python` target
 # installs the Python client.
@@ -254,7 +262,7 @@ bench-rocketmq: guests rocketmq ## compare weir with RocketMQ's own filter serve
 
 # Uses the same package selection as `make test`, so that wasmtime is built only once. A missed target fails
 # the run after all results have been printed.
-BENCHES := register append archive object listing loopback many neighbour siblings start swaps
+BENCHES := register append archive object listing loopback many neighbour siblings start swaps tenants tls
 
 .PHONY: bench
 bench: bench-guests python s3 ## run the benchmarks, which report ratios measured within one run
