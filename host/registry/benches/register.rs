@@ -34,6 +34,7 @@ fn to_first_verdict(extensions: &Registry, class: &ClassName, bytes: &[u8]) -> D
         bytes: bytes.to_vec().into(),
         crc32: None,
         sha256: None,
+        signature: None,
         config: None,
         force: false,
         from: "a benchmark".into(),

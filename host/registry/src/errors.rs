@@ -32,6 +32,12 @@ pub enum RegisterError {
     /// The native library with this digest is not on the configured allow list.
     #[error("native library with sha256 {0} is not listed in plugins.native-sha256")]
     NativeNotAllowed(String),
+    /// Signatures are required and the artifact has none. The text is the remedy.
+    #[error("the artifact is not signed, and plugins.trusted-keys requires a signature; {0}")]
+    Unsigned(String),
+    /// Signatures are required and that of the artifact is not valid.
+    #[error("the artifact has no valid signature (plugins.trusted-keys): {0}")]
+    BadSignature(String),
     /// The artifact cannot be loaded or violates the contract.
     #[error("{0}")]
     Rejected(String),

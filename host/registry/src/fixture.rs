@@ -317,6 +317,7 @@ pub(crate) fn upload(name: &str, bytes: &[u8]) -> Source {
         bytes: bytes.to_vec().into(),
         crc32: None,
         sha256: None,
+        signature: None,
         config: None,
         force: false,
         from: "PUT from a test".into(),

@@ -3,8 +3,8 @@
 //!
 //! Reading order, bottom-up:
 //!
-//! 1. Vocabulary: `options`, `errors`, `schema`, `reference`, `stats`, `info` and `checksums`.
-//! 2. Stored data: `records` and `persistence`; `source` for what arrives.
+//! 1. Vocabulary: `options`, `errors`, `schema`, `reference`, `stats`, `info`, `checksums` and `audit`.
+//! 2. Stored data: `records` and `persistence`; `source` and `signatures` for what arrives.
 //! 3. A loaded version: `configured`, `config_cache` and `version`; `builtin` for those built into weir.
 //! 4. What lookups read: `candidate`, `trial`, `entry` and `table`.
 //! 5. The parts that own state: `loader` (with `opener` and `load_permits`), `plugin_files`, `crashes`,
@@ -13,6 +13,7 @@
 //! 6. `operations`: one module for each kind of change.
 //! 7. The entry points: [`Registry`], and [`Watcher`] for the plugin directory.
 
+mod audit;
 mod builtin;
 mod candidate;
 mod checksums;
@@ -36,6 +37,7 @@ mod reference;
 mod registry;
 mod schema;
 mod shared;
+mod signatures;
 mod source;
 mod state;
 mod stats;
@@ -48,6 +50,7 @@ mod version;
 mod version_metrics;
 mod watch;
 
+pub use audit::AuditHook;
 pub use builtin::Builtin;
 pub use candidate::Candidate;
 pub use checksums::digest_of;
@@ -65,6 +68,7 @@ pub use reference::Reference;
 pub use registry::Registry;
 pub use schema::{MAX_CONFIG_BYTES, check_config_limits};
 pub use shared::{SharedExtensions, TrialOutcomes};
+pub use signatures::{MAX_SIGNATURE_BYTES, SignatureVerifier};
 pub use source::Source;
 pub use state::ClassUsage;
 pub use stats::{BatchStats, CallStats};

@@ -1,4 +1,4 @@
-//! The artifact loader, which checks the size, checksums and form of an artifact and loads it as a version.
+//! The artifact loader, which checks the size, checksums, form and signature of an artifact and loads it as a version.
 
 use std::fs::{File, Metadata};
 use std::io::{self, Read as _};
@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustix::fs::OFlags;
-use weir_types::{ClassName, Form, Scope};
+use weir_types::{ClassName, Form, Key, Scope};
 
 use crate::checksums::Checksums;
 use crate::errors::RegisterError;
@@ -17,6 +17,8 @@ use crate::options::Options;
 use crate::persistence::RegistryStore;
 use crate::records::{Origin, VersionRecord};
 use crate::reference::Reference;
+use crate::signatures::bundle_path;
+use crate::source::IncomingArtifact;
 use crate::version::Version;
 
 pub(crate) struct ArtifactLoader {
@@ -33,14 +35,16 @@ impl ArtifactLoader {
     }
 
     /// Loads a stored version from disk.
-    pub(crate) fn reopen(&self, class: &ClassName, record: &VersionRecord) -> Result<Version, String> {
-        let VersionRecord { checksums, form, origin, .. } = record;
+    pub(crate) fn reopen(&self, key: &Key, record: &VersionRecord) -> Result<Version, String> {
+        let (class, VersionRecord { checksums, form, origin, signature, .. }) = (&key.class, record);
         let sha256 = &checksums.sha256;
         let bytes = self.store.artifact(sha256);
         let bytes = bytes.map_err(|error| format!("cannot read the stored artifact {sha256}: {error}"))?;
         if Checksums::of(&bytes) != *checksums {
             return Err(format!("the stored artifact {sha256} is corrupt: its digest does not match"));
         }
+        self.check_signature(&bytes, *form, signature.as_deref(), origin, &key.scope)
+            .map_err(|error| error.to_string())?;
         let version =
             self.open(&bytes, sha256, *form, origin, Some(class)).map_err(|error| error.to_string())?;
         if version.class() == class {
@@ -77,6 +81,40 @@ impl ArtifactLoader {
         }
     }
 
+    /// Returns the form of an artifact if its origin and its signature allow it to be loaded.
+    pub(crate) fn check_incoming(&self, incoming: &IncomingArtifact) -> Result<Form, RegisterError> {
+        let IncomingArtifact { scope, bytes, origin, signature, .. } = incoming;
+        let form = self.form(bytes, origin, scope)?;
+        self.check_signature(bytes, form, signature.as_deref(), origin, scope)?;
+        Ok(form)
+    }
+
+    /// Checks the signature if one is required. A reference needs none, because it has no code.
+    fn check_signature(
+        &self,
+        bytes: &[u8],
+        form: Form,
+        signature: Option<&str>,
+        origin: &Origin,
+        scope: &Scope,
+    ) -> Result<(), RegisterError> {
+        let Some(verifier) = self.options.verifier.as_ref().filter(|_| form != Form::Reference) else {
+            return Ok(());
+        };
+        if let Some(signature) = signature {
+            return verifier.verify(bytes, signature).map_err(RegisterError::BadSignature);
+        }
+        Err(RegisterError::Unsigned(match (scope, origin) {
+            (Scope::Group(_), _) => {
+                "a RocketMQ consumer cannot send one, so install the signed component and send weir:class=NAME".to_owned()
+            }
+            (_, Origin::File(path) | Origin::Detached(path)) => {
+                format!("put its cosign bundle in {}", bundle_path(path).display())
+            }
+            _ => "sign it with cosign, and register it from oci:// or with --signature BUNDLE".to_owned(),
+        }))
+    }
+
     /// Detects the artifact form and checks that it is allowed from this origin.
     pub(crate) fn form(&self, bytes: &[u8], origin: &Origin, scope: &Scope) -> Result<Form, RegisterError> {
         const ELF: &[u8] = b"\x7fELF";
@@ -90,7 +128,8 @@ impl ArtifactLoader {
         self.opener.sniff(bytes).map_err(RegisterError::NotAnArtifact)
     }
 
-    /// Loads an artifact with the limits of its class and validates its description.
+    /// Loads an artifact with the limits of its class and validates its description. To run, it must first pass
+    /// [`check_incoming`](Self::check_incoming).
     pub(crate) fn open(
         &self,
         bytes: &[u8],

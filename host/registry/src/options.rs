@@ -2,10 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use serde_json::Value;
 use weir_runtime::{ChildCommand, Limits, LoaderOptions};
 use weir_types::{ClassName, Kind};
+
+use crate::audit::AuditHook;
+use crate::signatures::SignatureVerifier;
 
 /// Maximum number of candidates across all classes. Each has its own thread and instances.
 pub(crate) const MAX_CANDIDATES: usize = 16;
@@ -38,6 +42,10 @@ pub struct Options {
     pub max_artifact_size: u64,
     /// Allow list of native library digests, in lower-case hex. `None` allows all libraries.
     pub native_sha256: Option<BTreeSet<String>>,
+    /// If set, an artifact is loaded only if this accepts its signature.
+    pub verifier: Option<Arc<dyn SignatureVerifier>>,
+    /// Receives the changes that no request causes.
+    pub audit: AuditHook,
     /// Maximum number of classes of one tenant. Zero refuses every upload to a tenant's class. Default: 20.
     pub max_tenant_extensions: usize,
     /// Number of previous versions to retain. Default: 3.
@@ -73,6 +81,8 @@ impl Default for Options {
             directory: defaults.directory,
             max_artifact_size: 64 << 20,
             native_sha256: None,
+            verifier: None,
+            audit: AuditHook::default(),
             max_tenant_extensions: 20,
             keep_versions: 3,
             trial: TrialRule::default(),

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,10 @@ pub(crate) struct VersionRecord {
     pub version: String,
     pub kinds: Vec<Kind>,
     pub contract: String,
+    /// The evidence of the artifact's signatures. It is verified whenever the artifact is loaded, if keys are trusted
+    /// by then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signature: Option<Arc<str>>,
     /// Set for a previous version.
     #[serde(rename = "left", default, skip_serializing_if = "Option::is_none")]
     pub deactivation: Option<Deactivation>,
@@ -207,6 +212,7 @@ impl VersionRecord {
             version: description.version.clone(),
             kinds: description.kinds.clone(),
             contract: description.contract.clone(),
+            signature: None,
             deactivation: None,
         }
     }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::Value;
-use weir_types::{ClassName, Key, Scope};
+use weir_runtime::Description;
+use weir_types::{ClassName, Form, Key, Scope};
 
 use crate::checksums::Checksums;
-use crate::records::Origin;
+use crate::records::{Origin, VersionRecord};
 
 /// The source of an artifact.
 #[derive(Clone, Debug)]
@@ -25,6 +26,8 @@ pub enum Source {
         crc32: Option<u32>,
         /// The SHA-256 declared in the request (`X-Weir-Sha256`), in hex. Verified if present.
         sha256: Option<String>,
+        /// The evidence of the artifact's signatures, of at most [`MAX_SIGNATURE_BYTES`](crate::MAX_SIGNATURE_BYTES).
+        signature: Option<String>,
         /// New configuration for the class. It is validated with the artifact, and both are activated or
         /// neither. `None` keeps the current configuration.
         config: Option<Value>,
@@ -54,6 +57,7 @@ pub(crate) struct IncomingArtifact {
     pub bytes: Bytes,
     pub checksums: Checksums,
     pub origin: Origin,
+    pub signature: Option<Arc<str>>,
     /// The class named in the request.
     pub declared: Option<ClassName>,
     /// The configuration uploaded with the artifact.
@@ -67,5 +71,11 @@ impl IncomingArtifact {
     /// Returns the registry key for this artifact as `class`.
     pub(crate) fn key(&self, class: &ClassName) -> Key {
         Key { scope: self.scope.clone(), class: class.clone() }
+    }
+
+    /// Returns the record of this artifact as a version that is registered now.
+    pub(crate) fn record(&self, description: &Description, form: Form) -> VersionRecord {
+        let record = VersionRecord::new(description, self.checksums.clone(), form, self.origin.clone());
+        VersionRecord { signature: self.signature.clone(), ..record }
     }
 }

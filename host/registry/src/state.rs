@@ -169,7 +169,7 @@ impl State {
     /// Loads a stored version from disk and adds its counters to the totals.
     pub(crate) fn reopen(&self, key: &Key, record: &VersionRecord) -> Result<Arc<Version>, String> {
         let loader = self.loader.as_ref().expect("a registry with stored registrations has a loader");
-        let version = loader.reopen(&key.class, record)?;
+        let version = loader.reopen(key, record)?;
         self.enroll(key, &version);
         Ok(Arc::new(version))
     }

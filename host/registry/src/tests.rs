@@ -13,6 +13,7 @@ use crate::fixture::{
 use crate::source::Source;
 use crate::stats::BatchStats;
 
+mod audit;
 mod candidate;
 mod config;
 mod files;
@@ -21,6 +22,7 @@ mod groups;
 mod guests;
 mod restart;
 mod rollback;
+mod signatures;
 mod tenants;
 mod trial;
 
@@ -158,6 +160,7 @@ fn declared_checksums_are_verified() {
             bytes,
             crc32: declared_crc,
             sha256,
+            signature: None,
             config,
             force,
             from,

@@ -2,7 +2,7 @@
 //!
 //! File system events only trigger a scan, and the scan determines what has changed. A lost event, a network
 //! mount without events, a replaced directory or a changed link target therefore costs at most one polling
-//! interval. A scan costs one `stat` per file.
+//! interval. A scan costs two `stat` calls per artifact: one for it and one for its signature.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsStr;
@@ -20,6 +20,7 @@ use notify::{RecommendedWatcher, RecursiveMode, Watcher as _};
 use tracing::{debug, error, info, warn};
 
 use crate::registry::Registry;
+use crate::signatures::bundle_path;
 use load_tasks::{LoadOutcome, LoadResult, LoadTasks};
 
 mod load_tasks;
@@ -95,13 +96,20 @@ struct DirectoryScanner {
 
 struct FileState {
     /// The last observed stamp, and when it was first observed.
-    stamp: FileStamp,
+    stamp: ArtifactStamp,
     since: Instant,
     /// Whether the file has been submitted with this stamp.
     tried: bool,
     retry_at: Option<Instant>,
     /// Number of consecutive rejections.
     rejections: u32,
+}
+
+/// The state of an artifact and of its signature. A change to either makes the artifact load again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct ArtifactStamp {
+    artifact: FileStamp,
+    bundle: Option<FileStamp>,
 }
 
 /// File metadata that changes with every modification: a write updates the change time, and a replacement
@@ -275,7 +283,7 @@ impl DirectoryScanner {
         }
     }
 
-    fn scan_file(&mut self, path: &Path, stamp: FileStamp, quiet: Duration) {
+    fn scan_file(&mut self, path: &Path, stamp: ArtifactStamp, quiet: Duration) {
         let now = Instant::now();
         let fresh = || FileState { stamp, since: now, tried: false, retry_at: None, rejections: 0 };
         let before = self.files.get(path).map(|state| state.stamp);
@@ -326,7 +334,7 @@ impl DirectoryScanner {
         debug!(path = %path.display(), state.rejections, ?outcome, "file is pending; it will be retried when it changes");
     }
 
-    fn handle_missing(&mut self, found: &BTreeMap<PathBuf, FileStamp>, quiet: Duration) {
+    fn handle_missing(&mut self, found: &BTreeMap<PathBuf, ArtifactStamp>, quiet: Duration) {
         let now = Instant::now();
         let mut missing = HashMap::new();
         for path in self.registry.known_files() {
@@ -347,7 +355,7 @@ impl DirectoryScanner {
 
 /// Lists the artifacts in a directory. Links are followed, because a mounted volume updates its files by
 /// swapping an intermediate link.
-fn list(directory: &Path) -> io::Result<BTreeMap<PathBuf, FileStamp>> {
+fn list(directory: &Path) -> io::Result<BTreeMap<PathBuf, ArtifactStamp>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
@@ -356,7 +364,8 @@ fn list(directory: &Path) -> io::Result<BTreeMap<PathBuf, FileStamp>> {
             && let Ok(metadata) = fs::metadata(&path)
             && metadata.is_file()
         {
-            found.insert(path, FileStamp::of(&metadata));
+            let bundle = fs::metadata(bundle_path(&path)).ok().as_ref().map(FileStamp::of);
+            found.insert(path, ArtifactStamp { artifact: FileStamp::of(&metadata), bundle });
         }
     }
     Ok(found)

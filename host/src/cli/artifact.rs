@@ -1,4 +1,4 @@
-//! Artifact reading and local inspection for CLI commands.
+//! Artifacts for CLI commands: reading, pulling, pushing and local inspection.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
@@ -6,12 +6,21 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail};
+use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempDir};
-use weir_registry::{Inspection, Options, Registry};
+use weir_oci::{Reference, docker_config_path};
+use weir_registry::{Inspection, MAX_SIGNATURE_BYTES, Options, Registry};
 use weir_runtime::Limits;
 
-use super::arguments;
+use super::{Format, arguments, output};
 use crate::config::{ByteSize, MAX_ARTIFACT_SIZE};
+
+/// A component to upload.
+pub(super) struct Component {
+    pub(super) bytes: Vec<u8>,
+    /// The evidence of its signatures, which the server verifies.
+    pub(super) signature: Option<String>,
+}
 
 /// Loads an artifact in this process, using a temporary directory, and returns its metadata.
 ///
@@ -35,9 +44,13 @@ fn inspect_as(display_path: &Path, file: &Path) -> anyhow::Result<Inspection> {
 /// Returns the class that an artifact declares. It inspects the bytes to be uploaded, because `file` may have
 /// changed since it was read, or may be a pipe.
 pub(super) fn class_of(bytes: &[u8], file: &Path) -> anyhow::Result<String> {
+    Ok(inspect_bytes(bytes, file)?.class.to_string())
+}
+
+fn inspect_bytes(bytes: &[u8], file: &Path) -> anyhow::Result<Inspection> {
     let mut copy = NamedTempFile::new().context("cannot create a temporary file to inspect the artifact")?;
     copy.write_all(bytes).with_context(|| format!("cannot write {}", copy.path().display()))?;
-    Ok(inspect_as(file, copy.path())?.class.to_string())
+    inspect_as(file, copy.path())
 }
 
 /// Returns the name of a class for `--tenant`.
@@ -51,12 +64,66 @@ pub(super) fn full_name(class: String, tenant: Option<&str>) -> anyhow::Result<S
     }
 }
 
+/// Reads a component from a file, or pulls it if `source` starts with `oci://`. `bundle` takes the place of the
+/// signatures in the registry.
+pub(super) async fn fetch(source: &Path, bundle: Option<&Path>, format: Format) -> anyhow::Result<Component> {
+    let signature = bundle.map(read_bundle).transpose()?;
+    let Some(reference) = source.to_str().filter(|source| source.starts_with(Reference::SCHEME)) else {
+        return Ok(Component { bytes: read(source)?, signature });
+    };
+    let reference = Reference::parse(reference).map_err(|reason| anyhow!(reason))?;
+    let pulled = weir_oci::pull(&reference, docker_config_path().as_deref(), MAX_ARTIFACT_SIZE.0).await;
+    let pulled = pulled.with_context(|| format!("cannot pull {reference}"))?;
+    if format == Format::Table {
+        let signed =
+            if pulled.signature.is_some() { "with its signatures" } else { "which has no signature" };
+        output::note(&format!("pulled {}, {signed}", pulled.pinned));
+    }
+    Ok(Component { bytes: pulled.component, signature: signature.or(pulled.signature) })
+}
+
+/// Checks that a file is an extension, and publishes it.
+pub(super) async fn push(file: &Path, reference: &str, format: Format) -> anyhow::Result<()> {
+    let reference = Reference::parse(reference).map_err(|reason| anyhow!(reason))?;
+    let bytes = read(file)?;
+    let Inspection { class, version, sha256, .. } = inspect_bytes(&bytes, file)?;
+    let pushed =
+        weir_oci::push(&reference, docker_config_path().as_deref(), &bytes, class.as_str(), &version).await;
+    let image = pushed.with_context(|| format!("cannot push to {reference}"))?.image();
+    if format == Format::Json {
+        return output::json(
+            &json!({ "class": class, "version": version, "sha256": sha256, "image": image }),
+        );
+    }
+    output::line(&format!("pushed version {version} of {class} to {reference}"));
+    output::line(&format!("to sign it: cosign sign --key cosign.key {image}"));
+    Ok(())
+}
+
+/// Reads the file of `--signature`. Only a JSON object is sent, so that a private key is not uploaded by mistake.
+fn read_bundle(file: &Path) -> anyhow::Result<String> {
+    let mut text = String::new();
+    File::open(file)
+        .and_then(|opened| opened.take(MAX_SIGNATURE_BYTES + 1).read_to_string(&mut text))
+        .with_context(|| format!("cannot read {} (--signature)", file.display()))?;
+    if text.len() as u64 > MAX_SIGNATURE_BYTES
+        || !serde_json::from_str::<Value>(&text).is_ok_and(|json| json.is_object())
+    {
+        bail!(
+            "{} is not a cosign bundle; expected the JSON file that cosign sign-blob --bundle writes, of at most \
+             {MAX_SIGNATURE_BYTES} bytes",
+            file.display()
+        );
+    }
+    Ok(text)
+}
+
 /// Reads an artifact for upload from a file or a pipe. An artifact that no server would accept is neither
 /// uploaded nor loaded.
 ///
 /// # Errors
 /// Fails if the artifact is unreadable, too large, a native library, or not a file or pipe.
-pub(super) fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
+fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
     let bytes = read_up_to(MAX_ARTIFACT_SIZE, file)?;
     if bytes.starts_with(b"\x7fELF") {
         bail!(

@@ -11,7 +11,7 @@ use serde_json::Value;
 use weir_client::admin::ReplayOptions;
 use weir_client::admin::model::{ComparedVersion, Cost, Diff, Difference, Extension, Registered};
 
-use super::artifact;
+use super::artifact::{self, Component};
 use super::config_argument::read_config;
 use super::output::{self, Table};
 use super::{Format, GlobalOptions, arguments};
@@ -44,9 +44,12 @@ pub(super) struct Replay {
     /// Evaluate with the registered candidate of the class (the default without --file).
     #[arg(long, conflicts_with = "file")]
     candidate: bool,
-    /// Evaluate with this component instead of the candidate. It is not stored.
+    /// Evaluate with this component, a file or oci://REGISTRY/NAME:TAG, instead of the candidate. It is not stored.
     #[arg(long, value_name = "ARTIFACT")]
     file: Option<PathBuf>,
+    /// Signature of --file: the file that cosign sign-blob --bundle writes.
+    #[arg(long, value_name = "BUNDLE", requires = "file")]
+    signature: Option<PathBuf>,
     /// Configuration for --file: inline JSON or the path of a JSON file.
     #[arg(long, value_name = "FILE|JSON", requires = "file")]
     config: Option<String>,
@@ -65,10 +68,13 @@ pub(super) fn list_note(extension: &Extension) -> Option<String> {
 pub(super) async fn register(
     global: &GlobalOptions,
     class: &str,
-    bytes: Vec<u8>,
+    Component { bytes, signature }: Component,
     config: Option<&Value>,
 ) -> anyhow::Result<()> {
-    let registered = global.admin()?.register_candidate(class, bytes.into(), config).await?;
+    let registered = global
+        .admin()?
+        .register_candidate_with_signature(class, bytes.into(), signature.as_deref(), config)
+        .await?;
     if global.output == Format::Json {
         return output::json(&registered);
     }
@@ -110,7 +116,13 @@ pub(super) async fn diff(global: &GlobalOptions, class: &str) -> anyhow::Result<
 impl Replay {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let class = artifact::full_name(self.class, self.tenant.as_deref())?;
-        let bytes = self.file.as_deref().map(artifact::read).transpose()?;
+        let (bytes, signature) = match &self.file {
+            Some(file) => {
+                let component = artifact::fetch(file, self.signature.as_deref(), global.output).await?;
+                (Some(component.bytes), component.signature)
+            }
+            None => (None, None),
+        };
         let config = self.config.as_deref().filter(|_| bytes.is_some()).map(read_config).transpose()?;
         let options = ReplayOptions {
             topic: self.topic,
@@ -119,7 +131,8 @@ impl Replay {
             count: self.count,
         };
         let component = bytes.map(|bytes| (bytes.into(), config.as_ref()));
-        let mut lines = global.admin()?.replay(&class, &options, component).await?;
+        let mut lines =
+            global.admin()?.replay_with_signature(&class, &options, component, signature.as_deref()).await?;
         let style = ProgressStyle::with_template("{bar:30} {pos} of up to {len} messages, {per_sec}")?;
         let progress = ProgressBar::new(options.count).with_style(style);
         while let Some(line) = lines.next().await? {

@@ -7,6 +7,7 @@ use serde_json::Value;
 use weir_client::admin::model;
 use weir_registry::Inspection;
 
+use super::artifact::Component;
 use super::candidate::Replay;
 use super::config_argument::read_config;
 use super::output::{self, Table, confirm, or_dash};
@@ -46,12 +47,15 @@ pub(super) enum Extension {
     },
     /// Register a component with the running server, replacing the active version of its class.
     #[command(
-        after_help = "Example:\n  weir extension register plugins/late-flights.wasm --config '{\"minutes\": 30}'"
+        after_help = "Examples:\n  weir extension register plugins/late-flights.wasm --config '{\"minutes\": 30}'\n  weir extension register oci://registry.example.com/filters/late-flights:1.0 --tenant acme"
     )]
     Register {
-        /// Component file, or a pipe such as /dev/stdin. Native libraries can only be loaded from the plugin
-        /// directory.
+        /// Component file, a pipe such as /dev/stdin, or oci://REGISTRY/NAME:TAG, which is pulled with its
+        /// signatures. Native libraries can only be loaded from the plugin directory.
         file: PathBuf,
+        /// Signature of the component: the file that cosign sign-blob --bundle writes.
+        #[arg(long, value_name = "BUNDLE")]
+        signature: Option<PathBuf>,
         /// Class name to register. Defaults to the class that the component declares.
         #[arg(long, value_parser = arguments::class)]
         class: Option<String>,
@@ -69,6 +73,17 @@ pub(super) enum Extension {
         /// Register as a candidate, which runs in shadow mode and does not affect delivery.
         #[arg(long, conflicts_with = "force")]
         shadow: bool,
+    },
+    /// Publish a component to an OCI registry. Credentials come from Docker's config.json.
+    #[command(
+        after_help = "Example:\n  weir extension push plugins/late-flights.wasm oci://registry.example.com/filters/late-flights:1.0"
+    )]
+    Push {
+        /// Component file.
+        file: PathBuf,
+        /// Where to publish it.
+        #[arg(value_name = "oci://REGISTRY/NAME:TAG")]
+        reference: String,
     },
     /// Compare the candidate of a class with the active version: agreements, differences and cost.
     #[command(after_help = "Example:\n  weir extension diff demo.LateFlights -o json")]
@@ -157,14 +172,15 @@ impl Extension {
             Self::Diff { class } => candidate::diff(global, &class).await,
             Self::Promote { class, force } => candidate::promote(global, &class, force).await,
             Self::Replay(replay) => replay.run(global).await,
-            Self::Register { file, class, tenant, config, force, shadow } => {
-                let bytes = artifact::read(&file)?;
+            Self::Push { file, reference } => artifact::push(&file, &reference, global.output).await,
+            Self::Register { file, signature, class, tenant, config, force, shadow } => {
+                let component = artifact::fetch(&file, signature.as_deref(), global.output).await?;
                 let config = config.as_deref().map(read_config).transpose()?;
-                let class = class.map_or_else(|| artifact::class_of(&bytes, &file), Ok)?;
+                let class = class.map_or_else(|| artifact::class_of(&component.bytes, &file), Ok)?;
                 let class = artifact::full_name(class, tenant.as_deref())?;
                 match shadow {
-                    true => candidate::register(global, &class, bytes, config.as_ref()).await,
-                    false => register(global, &class, bytes, config.as_ref(), force).await,
+                    true => candidate::register(global, &class, component, config.as_ref()).await,
+                    false => register(global, &class, component, config.as_ref(), force).await,
                 }
             }
             Self::Rollback { class, force } => roll_back(global, &class, force).await,
@@ -386,11 +402,14 @@ fn explanation(name: &str) -> Option<&'static str> {
 async fn register(
     global: &GlobalOptions,
     class: &str,
-    bytes: Vec<u8>,
+    Component { bytes, signature }: Component,
     config: Option<&Value>,
     force: bool,
 ) -> anyhow::Result<()> {
-    let registered = global.admin()?.register(class, bytes.into(), config, force).await?;
+    let registered = global
+        .admin()?
+        .register_with_signature(class, bytes.into(), signature.as_deref(), config, force)
+        .await?;
     if global.output == Format::Json {
         return output::json(&registered);
     }

@@ -1,8 +1,12 @@
 //! Registry settings that follow from the configuration, shared by validation, the dry run and startup.
 
+use std::fs;
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use weir_registry::{ClassOptions, TrialRule};
+use weir_net::FileError;
+use weir_oci::TrustedKeys;
+use weir_registry::{ClassOptions, SignatureVerifier, TrialRule};
 
 use super::{Config, Extension};
 
@@ -21,15 +25,42 @@ pub(crate) fn builtins() -> Vec<weir_registry::Builtin> {
     builtins
 }
 
+/// The verifier for `plugins.trusted-keys`.
+#[derive(Debug)]
+struct CosignVerifier(TrustedKeys);
+
+impl SignatureVerifier for CosignVerifier {
+    fn verify(&self, artifact: &[u8], signature: &str) -> Result<(), String> {
+        self.0.verify(artifact, signature).map_err(|error| error.to_string())
+    }
+}
+
+/// Reads `plugins.trusted-keys`. Returns `None` if signatures are not required.
+fn verifier(paths: &[PathBuf]) -> Result<Option<Arc<dyn SignatureVerifier>>, FileError> {
+    if paths.is_empty() {
+        return Ok(None);
+    }
+    let mut keys = TrustedKeys::default();
+    for path in paths {
+        let added = fs::read(path).map_err(|error| error.to_string()).and_then(|pem| keys.add_pem(&pem));
+        added.map_err(|reason| FileError { key: "plugins.trusted-keys", path: path.clone(), reason })?;
+    }
+    Ok(Some(Arc::new(CosignVerifier(keys))))
+}
+
 /// Builds the registry options from `[plugins]` and `[extensions]`, for extensions stored in `dir`.
-pub(crate) fn registry_options(config: &Config, dir: PathBuf) -> weir_registry::Options {
+///
+/// # Errors
+/// Fails if a file of `plugins.trusted-keys` cannot be used.
+pub(crate) fn registry_options(config: &Config, dir: PathBuf) -> Result<weir_registry::Options, FileError> {
     let limits = |extension: &Extension| weir_runtime::Limits {
         deadline: extension.deadline,
         memory: extension.memory.bytes(),
         grants: extension.grants.iter().copied().collect(),
     };
     let allowed = &config.plugins.native_sha256;
-    weir_registry::Options {
+    Ok(weir_registry::Options {
+        verifier: verifier(&config.plugins.trusted_keys)?,
         max_artifact_size: config.plugins.max_artifact_size.0,
         native_sha256: (!allowed.is_empty())
             .then(|| allowed.iter().map(|d| d.to_ascii_lowercase()).collect()),
@@ -51,5 +82,5 @@ pub(crate) fn registry_options(config: &Config, dir: PathBuf) -> weir_registry::
             })
             .collect(),
         ..weir_registry::Options::new(dir, limits(&Extension::default()))
-    }
+    })
 }

@@ -13,7 +13,7 @@ use weir_broker::{Broker, BrokerOptions, Retention, TopicRule};
 use weir_filter::{Binding, Bindings, Shadows, Workers, usage_in};
 use weir_listing::{Index, Listing};
 use weir_pulsar::PulsarEntryDecoder;
-use weir_registry::{ClassUsage, Registry, WatchOptions, Watcher};
+use weir_registry::{AuditHook, ClassUsage, Registry, WatchOptions, Watcher};
 use weir_state::SharedState;
 use weir_store::{RolloverPolicy, Store};
 use weir_types::Kind;
@@ -96,8 +96,11 @@ impl Server {
     ) -> anyhow::Result<Self> {
         let audit = open_audit_log(config)?;
         gate.step("loading registered extensions");
-        let extensions = Registry::open(registry_options(config, extensions_dir(config)), builtins())
-            .context("cannot read the registered extensions")?;
+        let mut options = registry_options(config, extensions_dir(config))?;
+        let log = audit.clone();
+        options.audit = AuditHook::new(move |record| log.record_blocking(record));
+        let extensions =
+            Registry::open(options, builtins()).context("cannot read the registered extensions")?;
         if was_missing {
             extensions.directory_was_missing(&config.plugins.directory);
         }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use tempfile::TempDir;
 use weir_filter::FilterRef;
+use weir_net::FileError;
 use weir_registry::{ConfigCheck, ExtensionInfo, Registry, RejectedFile, WatchOptions, Watcher};
 use weir_types::{ClassName, Form, Kind};
 
@@ -113,17 +114,22 @@ fn rejected(reason: &str) -> String {
 /// in the plugin directory. The data and plugin directories are only read, so a running server may be using
 /// them.
 ///
-/// Nothing is checked if the temporary directory cannot be created or the stored registrations are
-/// unreadable.
+/// Nothing is checked if the temporary directory cannot be created, the stored registrations are unreadable, or
+/// a trusted key is invalid. Only the last is an error.
 pub(crate) fn dry_run_startup(config: &Config) -> DryRunReport {
     match open_copy(config) {
         Ok((temp_dir, extensions)) => check_extensions(config, temp_dir.path(), &extensions),
-        Err(error) => DryRunReport {
-            not_checked: vec![format!(
-                "classes, and the configurations of extensions and bindings: {error:#}"
-            )],
-            ..DryRunReport::default()
-        },
+        Err(error) => {
+            let mut report = DryRunReport::default();
+            if let Some(FileError { key, path, reason }) = error.downcast_ref() {
+                let reason = format!("cannot be used: {}: {reason}", path.display());
+                report.class_report.invalid.push(((*key).to_owned(), reason));
+            }
+            report
+                .not_checked
+                .push(format!("classes, and the configurations of extensions and bindings: {error:#}"));
+            report
+        }
     }
 }
 
@@ -131,7 +137,7 @@ fn open_copy(config: &Config) -> anyhow::Result<(TempDir, Arc<Registry>)> {
     let temp_dir = TempDir::new().context("cannot create a temporary directory to load extensions")?;
     let registry_dir = extensions_dir(config);
     let opened =
-        Registry::open_copy(registry_options(config, temp_dir.path().to_owned()), builtins(), &registry_dir);
+        Registry::open_copy(registry_options(config, temp_dir.path().to_owned())?, builtins(), &registry_dir);
     let extensions = opened.with_context(|| format!("cannot inspect {}", registry_dir.display()))?;
     Ok((temp_dir, extensions))
 }

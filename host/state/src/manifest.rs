@@ -12,7 +12,7 @@ use crate::error::StateError;
 
 /// Version of the format. Raise it for every new field, because an older instance would drop the field when it
 /// writes the next generation.
-const FORMAT: u64 = 1;
+const FORMAT: u64 = 2;
 
 /// Maximum size of a generation. Each of 10,000 groups or bindings can have several kilobytes.
 pub(crate) const MAX_BYTES: u64 = 64 << 20;

@@ -196,7 +196,16 @@ fn artifact(version: u64) -> Vec<u8> {
 
 fn upload(version: u64) -> Source {
     let (bytes, from) = (artifact(version).into(), "a test".to_owned());
-    Source::Upload { class: class(), bytes, crc32: None, sha256: None, config: None, force: false, from }
+    Source::Upload {
+        class: class(),
+        bytes,
+        crc32: None,
+        sha256: None,
+        signature: None,
+        config: None,
+        force: false,
+        from,
+    }
 }
 
 fn topic(name: &str) -> TopicName {
@@ -258,6 +267,8 @@ fn tenants_class_is_shared_beside_a_group_of_the_same_name() {
     assert_eq!((configured.class(), &configured.identity().sha256), (&owned, &digest_of(&artifact(1))));
     assert_eq!(b.registry().group_registration(&group).unwrap().sha256, digest_of(&artifact(2)));
     assert!(b.registry().info(&class()).is_none());
+    let groups = GroupFilters::new(Arc::clone(&b.bindings), true);
+    assert!(groups.chain("T", "G", Some(&owned)).is_err(), "a consumer cannot name a tenant's class");
 }
 
 #[test]
@@ -474,7 +485,7 @@ fn unusable_generation_is_named_and_the_last_good_one_stays() {
     for (content, expected) in [
         ("{".to_owned(), "00003.json is corrupt"),
         (good, "it contains generation 2"),
-        (r#"{"format":2}"#.to_owned(), "has format 2, which a newer weir wrote"),
+        (r#"{"format":3}"#.to_owned(), "has format 3, which a newer weir wrote"),
         (next.replace(r#""form":"component""#, r#""form":"native""#), "is not an uploaded component"),
         (next.replace(&digest_of(&artifact(1)), "../name"), "has an invalid SHA-256"),
         (next.replace(r#"[{"class":"demo.A"}]"#, "[]"), "a binding needs at least one filter"),

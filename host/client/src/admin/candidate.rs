@@ -36,8 +36,22 @@ impl Admin {
         bytes: Bytes,
         config: Option<&Value>,
     ) -> Result<Registered, AdminError> {
+        self.register_candidate_with_signature(class, bytes, None, config).await
+    }
+
+    /// Like [`register_candidate`](Self::register_candidate), with a signature.
+    ///
+    /// # Errors
+    /// Same as `register_candidate` and [`register_with_signature`](Self::register_with_signature).
+    pub async fn register_candidate_with_signature(
+        &self,
+        class: &str,
+        bytes: Bytes,
+        signature: Option<&str>,
+        config: Option<&Value>,
+    ) -> Result<Registered, AdminError> {
         let call = self.call(Method::PUT, &extension(class), &[("shadow", "true")]);
-        self.fetch_json(artifact(call, bytes, config)).await
+        self.fetch_json(artifact(call, bytes, signature, config)).await
     }
 
     /// Removes the candidate of a class.
@@ -82,6 +96,20 @@ impl Admin {
         options: &ReplayOptions,
         component: Option<(Bytes, Option<&Value>)>,
     ) -> Result<Lines<ReplayEvent>, AdminError> {
+        self.replay_with_signature(class, options, component, None).await
+    }
+
+    /// Like [`replay`](Self::replay), with the signature of `component`.
+    ///
+    /// # Errors
+    /// Same as `replay` and [`register_with_signature`](Self::register_with_signature).
+    pub async fn replay_with_signature(
+        &self,
+        class: &str,
+        options: &ReplayOptions,
+        component: Option<(Bytes, Option<&Value>)>,
+        signature: Option<&str>,
+    ) -> Result<Lines<ReplayEvent>, AdminError> {
         let [a, b, c] = EXTENSIONS;
         let count = options.count.to_string();
         let from = if options.from.is_empty() { "earliest" } else { &options.from };
@@ -89,7 +117,7 @@ impl Admin {
         query.extend(options.subscription.as_deref().map(|subscription| ("subscription", subscription)));
         let mut call = self.call(Method::POST, &[a, b, c, class, "replay"], &query);
         if let Some((bytes, config)) = component {
-            call = artifact(call, bytes, config);
+            call = artifact(call, bytes, signature, config);
         }
         self.lines_with_timeout(call, REGISTER_TIMEOUT).await
     }

@@ -115,8 +115,24 @@ impl Admin {
         config: Option<&Value>,
         force: bool,
     ) -> Result<Registered, AdminError> {
+        self.register_with_signature(class, artifact, None, config, force).await
+    }
+
+    /// Like [`register`](Self::register), with the content of the file that `cosign sign-blob --bundle` writes. The
+    /// server stores it with the version.
+    ///
+    /// # Errors
+    /// Same as `register`. Also 422 if the server has trusted keys and none of them has signed the component.
+    pub async fn register_with_signature(
+        &self,
+        class: &str,
+        artifact: Bytes,
+        signature: Option<&str>,
+        config: Option<&Value>,
+        force: bool,
+    ) -> Result<Registered, AdminError> {
         let call = self.call(Method::PUT, &extension(class), force_query(force));
-        self.fetch_json(self::artifact(call, artifact, config)).await
+        self.fetch_json(self::artifact(call, artifact, signature, config)).await
     }
 
     /// Removes an extension. With `force`, removes it even if bindings use it.
@@ -229,9 +245,18 @@ impl Admin {
     }
 }
 
-/// Sets a component as the request body. The configuration goes in a header, or precedes the component in the
-/// body if it is too long for one.
-pub(super) fn artifact(mut call: Call, artifact: Bytes, config: Option<&Value>) -> Call {
+/// Sets a component as the request body, after its signature. The configuration goes in a header, or precedes both
+/// if it is too long for one.
+pub(super) fn artifact(
+    mut call: Call,
+    mut artifact: Bytes,
+    signature: Option<&str>,
+    config: Option<&Value>,
+) -> Call {
+    if let Some(signature) = signature {
+        call.headers.push(("X-Weir-Signature-Bytes", signature.len().to_string()));
+        artifact = [signature.as_bytes(), &artifact].concat().into();
+    }
     call.timeout = REGISTER_TIMEOUT;
     call.headers.push(("Content-Type", "application/wasm".to_owned()));
     let in_header = config.map(ascii_json);

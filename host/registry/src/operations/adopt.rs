@@ -16,7 +16,7 @@ use weir_types::Key;
 
 use super::publish::{Sharing, local, local_keys};
 use super::restore::{load_entry, restore_candidate};
-use crate::checksums::Checksums;
+use crate::checksums::{Checksums, digest_of};
 use crate::entry::Entry;
 use crate::loader::ArtifactLoader;
 use crate::records::{Registration, VersionRecord};
@@ -44,7 +44,7 @@ struct Adoption<'a> {
     sharing: &'a Sharing,
     /// The reasons why artifacts could not be fetched, by digest.
     unavailable: HashMap<String, String>,
-    /// The versions loaded so far, by class and digest. Groups share them.
+    /// The versions loaded so far, by class, digest and signature. Groups share them.
     loaded: RefCell<HashMap<String, Arc<Version>>>,
 }
 
@@ -186,7 +186,9 @@ impl Adoption<'_> {
 
     fn open(&self, key: &Key, old: Option<&Entry>, record: &VersionRecord) -> Result<Arc<Version>, String> {
         let sha256 = &record.checksums.sha256;
-        let name = format!("{} {} {sha256}", key.is_installed(), key.class);
+        // A version that failed for its signature is loaded as soon as it has another.
+        let signature = digest_of(record.signature.as_deref().unwrap_or_default().as_bytes());
+        let name = format!("{} {} {sha256} {signature}", key.is_installed(), key.class);
         let active = old.filter(|old| old.sha256() == sha256).and_then(|old| old.opened.clone().ok());
         let last_good = old.and_then(|old| old.trial.as_ref()).map(|trial| &trial.last_good);
         let loaded = active

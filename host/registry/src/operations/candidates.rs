@@ -20,7 +20,7 @@ use crate::entry::Entry;
 use crate::errors::{RegisterError, RemoveError};
 use crate::loader::ArtifactLoader;
 use crate::options::MAX_CANDIDATES;
-use crate::records::{Origin, StoredCandidate, VersionRecord};
+use crate::records::{Origin, StoredCandidate};
 use crate::schema::empty_config;
 use crate::source::{IncomingArtifact, Source};
 use crate::state::State;
@@ -81,6 +81,7 @@ pub(crate) fn promote(
         bytes: bytes.into(),
         checksums: record.checksums.clone(),
         origin: Origin::Upload(format!("{}, promoted by {by}", record.origin)),
+        signature: record.signature.clone(),
         declared: Some(class.clone()),
         config,
         force,
@@ -117,7 +118,11 @@ fn admit_candidate(
         ..checksums.outcome(class, unchanged, replaced)
     };
     let config = config.as_deref();
-    if entry.candidate.as_ref().is_some_and(|candidate| candidate.matches(&checksums.sha256, config)) {
+    let is_same = |candidate: &Arc<Candidate>| {
+        candidate.matches(&checksums.sha256, config)
+            && candidate.stored.record.signature == incoming.signature
+    };
+    if entry.candidate.as_ref().is_some_and(is_same) {
         return Ok(registered(false, true));
     }
     check_differs(&entry, checksums, config)?;
@@ -173,8 +178,8 @@ fn open_candidate(
     class: &ClassName,
     incoming: &IncomingArtifact,
 ) -> Result<Arc<Version>, RegisterError> {
-    let IncomingArtifact { scope, bytes, checksums, origin, .. } = incoming;
-    let form = loader.form(bytes, origin, scope)?;
+    let IncomingArtifact { bytes, checksums, origin, .. } = incoming;
+    let form = loader.check_incoming(incoming)?;
     let permit = loader.permits.acquire();
     let version = in_shadow_mode(|| loader.open(bytes, &checksums.sha256, form, origin, Some(class)))?;
     drop(permit);
@@ -217,9 +222,7 @@ fn check_differs(entry: &Entry, checksums: &Checksums, config: Option<&Value>) -
 }
 
 fn new_candidate(entry: &Entry, incoming: &IncomingArtifact, version: Arc<Version>) -> Arc<Candidate> {
-    let IncomingArtifact { checksums, origin, .. } = incoming;
-    let record =
-        VersionRecord::new(version.description(), checksums.clone(), Form::Component, origin.clone());
+    let record = incoming.record(version.description(), Form::Component);
     let stored = StoredCandidate { record, config: incoming.config.as_deref().cloned() };
     Candidate::new(entry.class().clone(), stored, Ok(version), entry.config.as_ref())
 }

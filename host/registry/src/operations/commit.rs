@@ -19,7 +19,7 @@ use crate::errors::{ConfigError, RegisterError};
 use crate::loader::ArtifactLoader;
 use crate::options::GROUP_PREVIOUS_VERSIONS;
 use crate::persistence::{FileRecord, StagedArtifact};
-use crate::records::{Deactivation, Origin, Registration, VersionRecord};
+use crate::records::{Deactivation, Origin, Registration};
 use crate::source::IncomingArtifact;
 use crate::state::{State, Writer};
 use crate::trial::RunningTrial;
@@ -87,7 +87,7 @@ pub(crate) fn commit(
             .filter(|_| !incoming.force)
             .and_then(|old_entry| state.trials.version_trial(old_entry, version, sha256, config.as_ref()));
         let last_good = trial.as_deref().and_then(RunningTrial::last_good_digest);
-        let record = VersionRecord::new(description, checksums.clone(), form, origin.clone());
+        let record = incoming.record(description, form);
         let previous = old_entry.map_or_else(Vec::new, |old_entry| {
             let reason = format!("replaced by version {} from {origin}", record.version);
             let config = old_entry.good_config().as_deref().cloned();
@@ -154,6 +154,12 @@ pub(crate) fn commit(
             table.put(entry);
         });
         info!(class = %key, version = description.version, sha256, %origin, "extension activated");
+        // A file also repairs a stored version that failed to load, which changes nothing.
+        if matches!(origin, Origin::File(_)) && old_entry.is_none_or(|old_entry| old_entry.sha256() != sha256)
+        {
+            let detail = format!("version {}", description.version);
+            loader.options.audit.record("extension.register", &key, &origin.to_string(), sha256, detail);
+        }
         if let Some(reason) = forced_rejection {
             warn!(class = %key, reason, "extension was activated by force but rejects the configuration of a binding");
         }

@@ -1,6 +1,7 @@
 //! Files in the plugin directory: loading them, tracking rejections, and handling their deletion.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use tracing::{debug, info, warn};
@@ -17,6 +18,7 @@ use crate::loader::{ArtifactLoader, read_artifact};
 use crate::persistence::FileRecord;
 use crate::plugin_files::{FileRejection, Mismatch};
 use crate::records::{Origin, Registration};
+use crate::signatures::read_bundle;
 use crate::source::IncomingArtifact;
 use crate::state::{State, Writer, WriterState};
 
@@ -130,8 +132,14 @@ fn load_file(
             })?;
         }
     }
+    let signature = match read_bundle(path) {
+        Ok(signature) => signature.map(Arc::from),
+        Err(_not_needed) if loader.options.verifier.is_none() => None,
+        Err(error) => return Err(RegisterFailure { class: None, sha256: Some(checksums.sha256), error }),
+    };
     let (scope, bytes, declared, config) = (Scope::Installed, bytes.into(), None, None);
-    let incoming = IncomingArtifact { scope, bytes, checksums, origin, declared, config, force: false };
+    let incoming =
+        IncomingArtifact { scope, bytes, checksums, origin, signature, declared, config, force: false };
     admit(state, loader, &incoming).map_err(|failure| {
         let sha256 = &incoming.checksums.sha256;
         let mut failure = RegisterFailure { sha256: Some(sha256.clone()), ..failure };
@@ -262,6 +270,10 @@ fn unregister_file_classes(
             table.remove(&registration.key);
         }
     });
+    for Registration { key, active, .. } in &removed {
+        let (source, detail) = (path.display().to_string(), format!("version {}", active.version));
+        loader.options.audit.record("extension.remove", key, &source, &active.checksums.sha256, detail);
+    }
     removed.into_iter().map(|registration| registration.key.class).collect()
 }
 

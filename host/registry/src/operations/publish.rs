@@ -40,7 +40,7 @@ pub(crate) struct Sharing {
     store: Weak<dyn ExtensionStore>,
     /// The generation in which this instance last changed a class or group, until it has adopted that generation.
     pub published: Mutex<HashMap<SharedName, u64>>,
-    /// When and why an artifact last failed to load, by class and digest.
+    /// When and why an artifact last failed to load, by class, digest and signature.
     pub load_failures: Mutex<HashMap<String, (Instant, String)>>,
 }
 

@@ -1,22 +1,24 @@
 //! Registration, from raw bytes to an active version.
 //!
-//! An artifact is read within the size limit and checksummed. Unless it is already active, its form is
-//! detected and it is loaded and described. Its class, kinds, schema and configurations are then validated,
+//! An artifact is read within the size limit and checksummed. Its form and signature are checked. Unless
+//! it is already active, it is loaded and described. Its class, kinds, schema and configurations are then validated,
 //! it is persisted, and the table is swapped. An error before the swap leaves the registry unchanged.
 
+use std::io;
 use std::panic::resume_unwind;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 use weir_model::Registered;
 use weir_types::{ClassName, Field, Key, Scope};
 
 use super::checks::{check_class, check_new_config, check_not_rolled_back, check_tenant_limit, unchanged};
 use super::commit::{commit, configure_unchanged};
-use super::publish::{is_outdated, replaces_file};
+use super::publish::{When, is_outdated, publish, replaces_file};
 use crate::checksums::Checksums;
+use crate::entry::Entry;
 use crate::errors::{RegisterError, RegisterFailure};
 use crate::info::Inspection;
 use crate::loader::{ArtifactLoader, read_artifact};
@@ -27,9 +29,11 @@ use crate::state::State;
 /// Registers an upload under `key`, and records a rejection as its last error.
 pub(crate) fn register_upload(state: &State, key: &Key, source: Source) -> Result<Registered, RegisterError> {
     state.loader()?;
-    let result = prepare_upload(state, source)
-        .and_then(|(loader, incoming)| admit(state, loader, &incoming).map_err(|failure| failure.error))
-        .map(|(_, outcome)| outcome);
+    let result = prepare_upload(state, source).and_then(|(loader, incoming)| {
+        let (_, outcome) = admit(state, loader, &incoming).map_err(|failure| failure.error)?;
+        replace_signature(state, loader, key, &incoming).map_err(RegisterError::Store)?;
+        Ok(outcome)
+    });
     let writer = state.lock();
     match &result {
         Ok(outcome) => writer.clear_last_error(key, &outcome.sha256),
@@ -47,20 +51,45 @@ pub(crate) fn register_upload(state: &State, key: &Key, source: Source) -> Resul
     result
 }
 
+/// Stores the signature that came with an artifact that was already active. Operators do that before they trust
+/// their first key, or another one.
+fn replace_signature(
+    state: &State,
+    loader: &ArtifactLoader,
+    key: &Key,
+    incoming: &IncomingArtifact,
+) -> io::Result<()> {
+    let IncomingArtifact { signature: signature @ Some(_), checksums, .. } = incoming else { return Ok(()) };
+    let writer = state.lock();
+    let has_another = |entry: &Arc<Entry>| {
+        entry.sha256() == checksums.sha256 && entry.registration.active.signature != *signature
+    };
+    let Some(entry) = state.table.get(key).filter(has_another) else { return Ok(()) };
+    let mut entry = Entry::clone(&entry);
+    entry.registration.active.signature.clone_from(signature);
+    publish(state, &writer, &mut entry.registration, entry.config.as_deref(), When::Now)?;
+    loader.store.write_registration(&entry.registration)?;
+    writer.edit(|table| table.put(entry));
+    info!(class = %key, sha256 = checksums.sha256, "stored a new signature for the active version");
+    Ok(())
+}
+
 /// Validates the size, declared checksums and configuration limits of an upload.
 pub(crate) fn prepare_upload(
     state: &State,
     source: Source,
 ) -> Result<(&ArtifactLoader, IncomingArtifact), RegisterError> {
     let loader = state.loader()?;
-    let (scope, class, bytes, crc32, sha256, config, force, from) = match source {
-        Source::Upload { class, bytes, crc32, sha256, config, force, from } => {
-            (Scope::Installed, class, bytes, crc32, sha256, config, force, from)
+    let (scope, class, bytes, crc32, sha256, signature, config, force, from) = match source {
+        Source::Upload { class, bytes, crc32, sha256, signature, config, force, from } => {
+            (Scope::Installed, class, bytes, crc32, sha256, signature.map(Arc::from), config, force, from)
         }
         Source::Group { class, .. } if class.tenant().is_some() => {
             return Err(RegisterError::TenantClassInGroup(class));
         }
-        Source::Group { group, class, bytes, from } => (group, class, bytes, None, None, None, false, from),
+        Source::Group { group, class, bytes, from } => {
+            (group, class, bytes, None, None, None, None, false, from)
+        }
         Source::File(_) => {
             return Err(RegisterError::Rejected("expected an upload, but the source is a file".to_owned()));
         }
@@ -75,7 +104,10 @@ pub(crate) fn prepare_upload(
     if config.is_some() && state.set_by_file(&class) {
         return Err(RegisterError::ConfigSetByFile(class));
     }
-    Ok((loader, IncomingArtifact { scope, bytes, checksums, origin, declared: Some(class), config, force }))
+    Ok((
+        loader,
+        IncomingArtifact { scope, bytes, checksums, origin, signature, declared: Some(class), config, force },
+    ))
 }
 
 pub(crate) fn inspect(state: &State, path: &Path) -> Result<Inspection, RegisterError> {
@@ -118,7 +150,7 @@ pub(crate) fn admit(
     loader: &ArtifactLoader,
     incoming: &IncomingArtifact,
 ) -> Result<(ClassName, Registered), RegisterFailure> {
-    let IncomingArtifact { scope, bytes, checksums, origin, declared, config, .. } = incoming;
+    let IncomingArtifact { bytes, checksums, origin, declared, config, .. } = incoming;
     let expected = declared.clone().or_else(|| match origin {
         Origin::File(path) => state.lock().files.loaded(path).map(|record| record.class.clone()),
         Origin::Detached(_) | Origin::Upload(_) | Origin::BuiltIn => None,
@@ -131,7 +163,7 @@ pub(crate) fn admit(
         Ok(configure_unchanged(state, class, outcome, config.as_ref())?
             .map(|outcome| (class.clone(), outcome)))
     };
-    let form = loader.form(bytes, origin, scope).map_err(failed)?;
+    let form = loader.check_incoming(incoming).map_err(failed)?;
     if let Some(outcome) = already_active().map_err(failed)? {
         return Ok(outcome);
     }
