@@ -137,6 +137,9 @@ pub struct Fields {
     len: usize,
     /// Properties that are named by the configuration. Their slots follow those of `declared`.
     configured: Vec<(Named, Box<str>)>,
+    /// Whether the role is read, in the last slot. It is not a [`Field`], because a new variant would break
+    /// extensions that match on that enum.
+    role: bool,
 }
 
 impl Fields {
@@ -145,7 +148,8 @@ impl Fields {
     pub const MAX: usize = 32;
 
     /// The empty list, for a filter whose verdict does not depend on the message.
-    pub const NONE: Self = Self { declared: [Field::Key; Self::MAX], len: 0, configured: Vec::new() };
+    pub const NONE: Self =
+        Self { declared: [Field::Key; Self::MAX], len: 0, configured: Vec::new(), role: false };
 
     /// Creates a list with one property, read as text.
     pub const fn property(name: &'static str) -> Self {
@@ -186,6 +190,20 @@ impl Fields {
         self
     }
 
+    /// Adds the consumer's authenticated role, which [`Message::role`](crate::Message::role) returns. As with
+    /// [`Field::Consumer`], the filter is then called on every delivery attempt.
+    ///
+    /// ```
+    /// use weir_plugin_api::Fields;
+    ///
+    /// const READS: Fields = Fields::property("owner").and_role();
+    /// ```
+    #[must_use]
+    pub const fn and_role(mut self) -> Self {
+        self.role = true;
+        self
+    }
+
     /// Adds a property whose name comes from the configuration, read as text. Use it in
     /// [`MessageFilter::reads`](crate::MessageFilter::reads).
     #[must_use]
@@ -219,12 +237,24 @@ impl Fields {
     /// Returns whether `others` is a prefix of this list, so that its fields have the same slots in both.
     pub(crate) fn begins_with(&self, others: &Self) -> bool {
         let declared = self.declared[..self.len].starts_with(&others.declared[..others.len]);
-        declared && self.configured.starts_with(&others.configured)
+        declared && self.configured.starts_with(&others.configured) && (self.role || !others.role)
     }
 
     /// Returns the number of fields.
+    #[cfg(any(target_family = "wasm", test))]
     pub(crate) fn len(&self) -> usize {
-        self.len + self.configured.len()
+        self.len + self.configured.len() + usize::from(self.role)
+    }
+
+    /// Returns the number of declared fields, which have the first slots.
+    pub(crate) fn n_declared(&self) -> usize {
+        self.len
+    }
+
+    /// Returns the slot of the role.
+    #[inline(always)]
+    pub(crate) fn slot_of_role(&self) -> Option<usize> {
+        self.role.then_some(self.len + self.configured.len())
     }
 
     /// Returns the declared fields, indexed by slot.
@@ -267,6 +297,9 @@ impl Fields {
         }
         for (named, name) in &self.configured {
             push_named(&mut json, *named, name);
+        }
+        if self.role {
+            push_pair(&mut json, "field", "role", "}");
         }
         json.push(']');
         json
@@ -375,6 +408,16 @@ mod tests {
         assert!(READS.and(Field::Topic).and_configured("tail").begins_with(&READS));
         assert!(!Fields::property("delay").begins_with(&READS));
         assert!(!Fields::property("carrier").and_property("delay").and(Field::Key).begins_with(&READS));
+    }
+
+    #[test]
+    fn role_has_the_last_slot() {
+        let declared = Fields::NONE.and_role().and(Field::Key);
+        let reads = declared.clone().and_configured("role");
+        assert_eq!((READS.slot_of_role(), reads.slot_of_role()), (None, Some(2)));
+        assert_eq!((reads.n_declared(), reads.len()), (1, 3));
+        assert_eq!(reads.to_json(), r#"[{"field":"key"},{"property":"role"},{"field":"role"}]"#);
+        assert!(reads.begins_with(&declared) && !Fields::of(Field::Key).begins_with(&declared));
     }
 
     #[test]

@@ -37,7 +37,8 @@ use crate::verdict::Error;
 ///
 /// A client's properties are untrusted input. Pass them to [`Topics::with_property`], which compares them
 /// literally, or to a database as bound parameters. Never interpolate them into a pattern or an SQL
-/// statement: the value `.*` would match every team.
+/// statement: the value `.*` would match every team. To decide by who the client is, use
+/// [`Request::role`].
 ///
 /// Each instance belongs to one of the host's workers and is called from one thread at a time. Treat its
 /// state as a cache. A lister can block, for example on a database query, because listers have their own
@@ -75,6 +76,9 @@ pub struct Request {
     pub mode: Mode,
     /// The properties that the client sent. They are untrusted and can be empty.
     pub properties: BTreeMap<String, String>,
+    /// The client's authenticated role, or `None` if authentication is off. No property can supply it.
+    #[serde(default)]
+    pub role: Option<String>,
 }
 
 /// The topic domains that a listing covers.

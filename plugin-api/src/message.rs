@@ -185,6 +185,18 @@ impl<'a> Message<'a> {
         self.row.text(self.named(Named::ConsumerProperty, name))
     }
 
+    /// Returns the authenticated role of the consumer that would receive the message. Unlike the consumer's
+    /// name and properties, the client cannot choose it.
+    ///
+    /// Returns `None` if authentication is off or there is no consumer, as in a backlog analysis.
+    ///
+    /// # Panics
+    /// Panics if the role is not declared with [`Fields::and_role`].
+    #[inline(always)]
+    pub fn role(&self) -> Option<&'a str> {
+        self.row.text(Place::Added(self.reads.slot_of_role().unwrap_or_else(|| undeclared("and_role()"))))
+    }
+
     /// Returns the number of times that a consumer has received the message and requested redelivery.
     ///
     /// # Panics

@@ -9,6 +9,8 @@ use serde_json::Value;
 use weir_types::{ClassName, NamespaceName};
 use weir_units::{ByteSize, duration};
 
+use crate::listing::Client;
+
 /// Maximum number of custom names, which need not be in the index, that a lister may return in one result.
 ///
 /// Indexed topics are returned as ranks and cost one bit each. A custom name costs its length plus a tree
@@ -76,7 +78,7 @@ pub struct Config {
     pub max_properties: usize,
     /// Maximum length of a request property's key or value, in bytes. Default: 4096.
     pub max_property_length: usize,
-    /// Rules that supply properties for clients that send none. Default: [].
+    /// Rules that supply properties for a role, or for clients that send none. Default: [].
     pub rules: Vec<Rule>,
 }
 
@@ -106,10 +108,15 @@ impl Default for Config {
     }
 }
 
-/// `[[listing.rules]]`: properties for clients that send none. The first matching rule applies.
+/// `[[listing.rules]]`: properties for a role, or for clients that send none. The first matching rule with a
+/// role applies, and otherwise the first matching rule without one.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Rule {
+    /// The client's authenticated role. If set, the rule also applies to a client that sends properties, and
+    /// replaces those with the same names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
     /// The requested namespace. If unset, any namespace matches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<NamespaceName>,
@@ -129,7 +136,8 @@ impl Rule {
     /// later.
     pub fn covers(&self, other: &Self) -> bool {
         let version = self.client_version.as_deref();
-        self.namespace.as_ref().is_none_or(|own| other.namespace.as_ref() == Some(own))
+        self.role == other.role
+            && self.namespace.as_ref().is_none_or(|own| other.namespace.as_ref() == Some(own))
             && version.is_none_or(|own| {
                 other.client_version.as_ref().is_some_and(|other_version| other_version.starts_with(own))
             })
@@ -139,8 +147,9 @@ impl Rule {
                 .all(|(key, value)| other.subscription_properties.get(key) == Some(value))
     }
 
-    pub(crate) fn matches(&self, client_version: &str, namespace: &NamespaceName) -> bool {
-        self.namespace.as_ref().is_none_or(|own| own == namespace)
-            && self.client_version.as_deref().is_none_or(|own| client_version.starts_with(own))
+    pub(crate) fn matches(&self, client: &Client, namespace: &NamespaceName) -> bool {
+        self.role.as_deref().is_none_or(|own| client.role.as_deref() == Some(own))
+            && self.namespace.as_ref().is_none_or(|own| own == namespace)
+            && self.client_version.as_deref().is_none_or(|own| client.version.starts_with(own))
     }
 }

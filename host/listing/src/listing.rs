@@ -199,17 +199,23 @@ impl Listing {
         self.prepare(self.index(), self.accept(None, query)?).await?.finish().await
     }
 
-    /// Checks a query against the limits. With a client, also applies the rules and records the query, as
-    /// [`list_for`](Self::list_for) describes.
+    /// Checks a query against the limits. With a client, also takes its role, applies the rules and records
+    /// the query, as [`list_for`](Self::list_for) describes. Without one, only the rules for the request's role
+    /// apply.
     ///
     /// # Errors
     /// If the query's properties exceed the limits. It is then not recorded.
-    pub fn accept(&self, client: Option<&Client>, query: Query) -> Result<AcceptedQuery, ListError> {
+    pub fn accept(&self, client: Option<&Client>, mut query: Query) -> Result<AcceptedQuery, ListError> {
         let Inner { config, clients, .. } = &*self.inner;
         self.inner.check(&query.request)?;
         let named = client.and_then(|_| client_properties::named_topic(&query));
         let query = match (client, &named) {
-            (None, _) => query,
+            (None, _) => {
+                let ListRequest { namespace, properties, role, .. } = &mut query.request;
+                let client = Client { role: role.clone(), ..Client::default() };
+                properties.extend(clients.role_properties(&config.rules, &client, namespace));
+                query
+            }
             (Some(client), Some(name)) => {
                 clients.record_listing_by_name(client, name);
                 query
@@ -265,7 +271,7 @@ impl Listing {
         self.inner.build_response(lister_result, None, None, &self.inner.memory).await
     }
 
-    /// Like [`list`](Self::list), for a specific client. If it sends no properties, those of a matching rule
+    /// Like [`list`](Self::list), for a specific client. The properties of a matching rule
     /// apply. Its properties are recorded for its watches before this function returns, and thus before its
     /// next request or disconnection.
     ///
@@ -482,6 +488,11 @@ impl Inner {
         }
     }
 
+    /// Removes the role if the lister is known to ignore it, so that all roles share its calls and watches.
+    fn for_lister(&self, request: ListRequest) -> ListRequest {
+        ListRequest { role: request.role.filter(|_| !self.lister.is_builtin()), ..request }
+    }
+
     /// Joins an equal lister call in flight, or starts one.
     fn join(
         self: &Arc<Self>,
@@ -490,7 +501,8 @@ impl Inner {
         lister: Arc<ActiveLister>,
     ) -> Result<watch::Receiver<Option<CallResult>>, ListError> {
         let (version, address) = (index.version(&request.namespace), Arc::as_ptr(&index).addr());
-        let key = CallKey { request: Arc::new(request), lister: lister.lister.id(), index: address, version };
+        let request = Arc::new(self.for_lister(request));
+        let key = CallKey { request, lister: lister.lister.id(), index: address, version };
         let mut in_flight = self.in_flight.lock();
         if let Some(outcome) = in_flight.get(&key) {
             return Ok(outcome.clone());

@@ -44,6 +44,7 @@ impl SubscriptionContext {
             subscription: self.subscription.as_deref(),
             properties: &self.properties,
             consumer: identity.map(|identity| (identity.name.as_str(), &identity.metadata)),
+            role: identity.and_then(|identity| identity.role.as_deref()),
             redelivery_count: target.redelivery_count,
         };
         messages.fill_delivery_context(rows, &context);
@@ -59,7 +60,7 @@ pub struct DeliveryTarget {
     pub redelivery_count: u32,
 }
 
-/// The name and metadata that a consumer supplied.
+/// A consumer, as filters see it.
 #[derive(Debug)]
 pub struct ConsumerIdentity {
     /// The consumer name.

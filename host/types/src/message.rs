@@ -59,6 +59,8 @@ pub enum Field {
     Consumer,
     /// A property of that consumer, by name. Text.
     ConsumerProperty(Arc<str>),
+    /// The authenticated role of that consumer. Text; missing if authentication is off.
+    Role,
     /// The number of times that a consumer requested redelivery. i64.
     RedeliveryCount,
     /// The decompressed payload. Bytes.
@@ -81,7 +83,7 @@ impl std::fmt::Display for Field {
 
 impl Field {
     /// The non-property fields and their names in the contract.
-    pub const NAMED: [(&'static str, Self); 11] = [
+    pub const NAMED: [(&'static str, Self); 12] = [
         ("key", Self::Key),
         ("ordering-key", Self::OrderingKey),
         ("topic", Self::Topic),
@@ -91,6 +93,7 @@ impl Field {
         ("sequence-id", Self::SequenceId),
         ("subscription", Self::Subscription),
         ("consumer", Self::Consumer),
+        ("role", Self::Role),
         ("redelivery-count", Self::RedeliveryCount),
         ("payload", Self::Payload),
     ];
@@ -124,7 +127,7 @@ impl Field {
 
     /// Returns whether the field describes the target consumer.
     pub fn is_consumer_field(&self) -> bool {
-        matches!(self, Self::Consumer | Self::ConsumerProperty(_))
+        matches!(self, Self::Consumer | Self::ConsumerProperty(_) | Self::Role)
     }
 
     /// Returns the type of the field's cells.
@@ -137,7 +140,8 @@ impl Field {
             | Self::Subscription
             | Self::SubscriptionProperty(_)
             | Self::Consumer
-            | Self::ConsumerProperty(_) => CellKind::Text,
+            | Self::ConsumerProperty(_)
+            | Self::Role => CellKind::Text,
             Self::Number(_)
             | Self::PublishTime
             | Self::EventTime

@@ -94,7 +94,7 @@ impl<F: MessageFilter> Filter<F> {
         if answer.len() < n {
             answer.resize(n, 0);
         }
-        let declared = batch.declared(Ready::<F>::READS.len());
+        let declared = batch.declared(Ready::<F>::READS.n_declared());
         let (mut first, codes) = (0, &mut answer[..n]);
         'rows: loop {
             // SAFETY: the previous iteration found all of its rows, so `first` is at most the length.

@@ -110,7 +110,7 @@ impl<F: MessageFilter> Filter for Guarded<Ready<F>> {
         // Catch once per batch instead of per message, because a panic invalidates all of the batch's
         // verdicts.
         let outcome = catch_unwind(AssertUnwindSafe(|| {
-            let declared = batch.declared(Ready::<F>::READS.len());
+            let declared = batch.declared(Ready::<F>::READS.n_declared());
             for (row, verdict) in batch.messages(&declared).zip(verdicts) {
                 let message = Message::new(row, Ready::<F>::READS, reads);
                 let (code, delay) = encode(filter.judge(&message));

@@ -4,6 +4,9 @@
 //! With the rule `{ property = "team" }`, a client that connects with `team=red` sees the topics with the
 //! property `team=red`. A client without a `team` property sees no topics if the rule is `required`;
 //! otherwise the rule is skipped.
+//!
+//! Clients choose their own properties. With `role_property = "owner"`, a client sees only the topics whose
+//! property `owner` is its authenticated role, which it cannot choose.
 
 use weir_plugin_api::{Config, Error, Request, Set, TopicLister, Topics, export};
 
@@ -13,6 +16,9 @@ struct TenantLister {
     /// The rules. A topic is visible only if it satisfies all of them.
     #[config(default)]
     rules: Vec<Rule>,
+    /// The name of a topic property that must equal the client's authenticated role. If it is set, a client
+    /// without a role sees no topics.
+    role_property: Option<String>,
 }
 
 /// A property that must have the same value on the client and the topic.
@@ -37,7 +43,11 @@ impl TopicLister for TenantLister {
     }
 
     fn answer<'t>(&mut self, request: &Request, topics: &Topics<'t>) -> Result<Set<'t>, Error> {
-        let mut visible = topics.all();
+        let mut visible = match (&self.role_property, &request.role) {
+            (None, _) => topics.all(),
+            (Some(property), Some(role)) => topics.with_property(property, role),
+            (Some(_), None) => return topics.named::<&str>(&[]),
+        };
         for rule in &self.rules {
             let topic_property = rule.topic_property.as_ref().unwrap_or(&rule.property);
             match request.properties.get(&rule.property) {

@@ -60,15 +60,15 @@ pub(crate) struct ConsumerState {
 impl ConsumerState {
     pub(crate) fn new(options: ConsumerOptions, wake: Arc<Notify>) -> Self {
         Self {
-            origin: options.origin,
             batches: options.partial_batches,
             never_acks_masked: options.never_acks_masked,
             last_flow: None,
             identity: Arc::new(ConsumerIdentity {
                 name: options.consumer_name,
                 metadata: options.metadata,
-                role: None,
+                role: options.origin.role.clone(),
             }),
+            origin: options.origin,
             epoch: options.consumer_epoch,
             connected_at: SystemTime::now(),
             accepts_any_schema: options.accepts_any_schema,

@@ -5,6 +5,9 @@
 //! namespace and pattern, or those of a rule. After a reconnect, a client watches without listing first. If
 //! its version cannot send properties, it has none. Otherwise they are unknown until it lists, and the watch
 //! is rejected.
+//!
+//! A rule that names a role also overrides what the client sends. Nothing that is recorded for one role is
+//! used for another.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -138,7 +141,9 @@ impl ConnectionState {
 
     /// Returns whether this connection appears to belong to the same client.
     fn is_same_client(&self, client: &Client) -> bool {
-        self.client.peer == client.peer && self.client.version == client.version
+        self.client.peer == client.peer
+            && self.client.version == client.version
+            && self.client.role == client.role
     }
 }
 
@@ -149,20 +154,38 @@ impl ClientRegistry {
         MutexGuard::map(self.connections.lock(), |all| all.entry(client.connection).or_insert_with(new))
     }
 
-    /// Returns the client's own properties or, if it sent none, those of the first matching rule.
+    /// Returns the properties for the lister. The first matching rule for the client's role overrides those
+    /// that it sent. Without such a rule, a client that sent none gets those of the first matching rule.
     fn effective_properties(
         &self,
         rules: &[Rule],
         client: &Client,
         namespace: &NamespaceName,
-        sent: Properties,
+        mut sent: Properties,
     ) -> Properties {
-        if !sent.is_empty() {
-            return sent;
-        }
+        sent.extend(self.role_properties(rules, client, namespace));
+        if sent.is_empty() { self.first_rule_properties(rules.iter(), client, namespace) } else { sent }
+    }
+
+    /// Returns the properties of the first matching rule that names the client's role, if any.
+    pub(super) fn role_properties(
+        &self,
+        rules: &[Rule],
+        client: &Client,
+        namespace: &NamespaceName,
+    ) -> Properties {
+        self.first_rule_properties(rules.iter().filter(|rule| rule.role.is_some()), client, namespace)
+    }
+
+    fn first_rule_properties<'r>(
+        &self,
+        rules: impl Iterator<Item = &'r Rule>,
+        client: &Client,
+        namespace: &NamespaceName,
+    ) -> Properties {
         let is_subscribed =
             |wanted: &Properties| wanted.is_empty() || self.has_subscription_with(client, wanted);
-        let mut matching = rules.iter().filter(|rule| rule.matches(&client.version, namespace));
+        let mut matching = rules.filter(|rule| rule.matches(client, namespace));
         let rule = matching.find(|rule| is_subscribed(&rule.subscription_properties));
         rule.map(|rule| rule.properties.clone()).unwrap_or_default()
     }
@@ -190,7 +213,7 @@ impl ClientRegistry {
         }
     }
 
-    /// Records a listing request, and fills in a rule's properties if it has none.
+    /// Records a listing request, and applies the rules to it.
     pub(super) fn record_listing(
         &self,
         rules: &[Rule],
@@ -205,7 +228,7 @@ impl ClientRegistry {
             self.state(client).record_properties(&request, pattern);
         }
         let properties = self.effective_properties(rules, client, &request.namespace, request.properties);
-        Query { request: ListRequest { properties, ..request }, pattern, hash }
+        Query { request: ListRequest { properties, role: client.role.clone(), ..request }, pattern, hash }
     }
 
     /// Records that a client listed one topic by name, without properties. It may watch the same pattern
@@ -252,8 +275,11 @@ impl ClientRegistry {
         };
         let (namespace, pattern) = list;
         // As with a listing by name, rules do not apply.
-        let properties =
-            if name.is_some() { sent } else { self.effective_properties(rules, client, &namespace, sent) };
+        let properties = if name.is_some() && sent.is_empty() {
+            sent
+        } else {
+            self.effective_properties(rules, client, &namespace, sent)
+        };
         Ok(WatchRequest {
             request: ListRequest { namespace, mode: Mode::Persistent, properties, role: client.role.clone() },
             pattern,
@@ -261,8 +287,8 @@ impl ClientRegistry {
     }
 
     /// Returns the properties that the client sent when listing this namespace and pattern, on this
-    /// connection or else on others with the same host and version. `name` is the digest of the name that the
-    /// pattern quotes, if any.
+    /// connection or else on others with the same host, version and role. `name` is the digest of the name
+    /// that the pattern quotes, if any.
     ///
     /// # Errors
     /// If the listings had different properties, or if there was none, as after a reconnect.

@@ -32,7 +32,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// A client's request to watch a topic list.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct WatchRequest {
-    /// Namespace, mode and properties, as for a listing.
+    /// Namespace, mode, properties and role, as for a listing.
     pub request: ListRequest,
     /// A regular expression that the names must match, in Java's dialect, as the client sent it.
     pub pattern: String,
@@ -165,6 +165,7 @@ impl Inner {
 
     /// Joins an equal watch, or starts one.
     fn join_watch(self: &Arc<Self>, request: WatchRequest) -> watch::Receiver<WatchState> {
+        let request = WatchRequest { request: self.for_lister(request.request), ..request };
         let mut watches = self.watches.lock();
         if let Some(sender) = watches.get(&request).and_then(Weak::upgrade) {
             return sender.subscribe();

@@ -77,7 +77,8 @@ impl BatchEncoder {
                 | Field::Subscription
                 | Field::SubscriptionProperty(_)
                 | Field::Consumer
-                | Field::ConsumerProperty(_) => CellSource::Shared,
+                | Field::ConsumerProperty(_)
+                | Field::Role => CellSource::Shared,
                 _ => CellSource::Cells,
             },
             row_estimate: 16,

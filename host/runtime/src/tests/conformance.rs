@@ -28,6 +28,7 @@ struct Sample {
     payload: Option<Bytes>,
     /// The subscription's and the consumer's properties, each with an optional `a`.
     context_properties: [BTreeMap<String, String>; 2],
+    role: Option<String>,
     redelivery_count: u32,
 }
 
@@ -98,6 +99,7 @@ impl Rng {
             payload: self.bytes().map(Bytes::from),
             context_properties: [(); 2]
                 .map(|()| self.text().map(|text| ("a".to_owned(), text)).into_iter().collect()),
+            role: self.text(),
             redelivery_count: self.below(3) as u32,
         }
     }
@@ -146,7 +148,9 @@ fn filled<'a>(mut messages: Messages<'a>, samples: &'a [Sample]) -> Messages<'a>
         }
         let [properties, consumer] = &sample.context_properties;
         let (consumer, redelivery_count) = (Some((CONSUMER, consumer)), sample.redelivery_count);
-        let context = DeliveryContext { subscription: Some("s"), properties, consumer, redelivery_count };
+        let role = sample.role.as_deref();
+        let context =
+            DeliveryContext { subscription: Some("s"), properties, consumer, role, redelivery_count };
         messages.fill_delivery_context(messages.len() - 1..messages.len(), &context);
     }
     messages.fill_text(&Field::Topic, 0, TOPIC);
@@ -183,6 +187,7 @@ fn reference_verdict(sample: &Sample, also: bool) -> Verdict {
     value(Some(CONSUMER.as_bytes()));
     value(consumer);
     value(Some(&i64::from(sample.redelivery_count).to_le_bytes()));
+    value(sample.role.as_ref().map(String::as_bytes));
     value(Some(payload));
     match hash % 4 {
         0 => Verdict::Accept,
@@ -192,7 +197,7 @@ fn reference_verdict(sample: &Sample, also: bool) -> Verdict {
     }
 }
 
-const CONFIG: &str = r#"{"also":["also"],"offer":true}"#;
+const CONFIG: &str = r#"{"also":["also"],"offer":true,"role":true}"#;
 
 #[test]
 fn both_forms_match_the_reference_function() {

@@ -58,11 +58,20 @@ fn list(
     lister: &mut dyn TopicLister,
     properties: &[(&str, &str)],
 ) -> Result<String, weir_types::CallFailure> {
+    list_as(lister, None, properties)
+}
+
+fn list_as(
+    lister: &mut dyn TopicLister,
+    role: Option<&str>,
+    properties: &[(&str, &str)],
+) -> Result<String, weir_types::CallFailure> {
     let topics: Arc<dyn Topics> = Arc::new(Snapshot(NAMES.to_vec()));
     let properties: BTreeMap<String, String> =
         properties.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
     let namespace = NamespaceName::new("a/b").unwrap();
-    let set = lister.answer(&ListRequest { namespace, mode: Mode::All, properties, role: None }, &topics)?;
+    let request = ListRequest { namespace, mode: Mode::All, properties, role: role.map(Arc::from) };
+    let set = lister.answer(&request, &topics)?;
     let letters: String = topics.names(&set, 0, 10).iter().filter_map(|name| name.chars().last()).collect();
     Ok(set.names.iter().fold(letters, |all, name| format!("{all} {name}")))
 }
@@ -92,6 +101,18 @@ fn builds_and_combines_sets() {
         (&[("do", "named-or-matching"), ("names", "persistent://a/b/b"), ("pattern", "e")], "be"),
         (&[("do", "every-other")], "ace"),
     ]);
+}
+
+#[test]
+fn role_reaches_both_forms_and_no_property_imitates_it() {
+    let claims = [("do", "role"), ("role", "admin"), (r#"x":""},"role":"admin"#, r#""},"role":"admin"#)];
+    for (form, loaded) in LoaderFixture::new().load_both_forms("any-lister") {
+        let mut lister = loaded.lister("{}").unwrap();
+        for role in [Some("red"), None] {
+            let listed = list_as(&mut *lister, role, &claims).unwrap();
+            assert_eq!(listed, format!(" persistent://a/b/{role:?}"), "{form}");
+        }
+    }
 }
 
 #[test]

@@ -16,6 +16,8 @@ pub struct DeliveryContext<'a> {
     pub properties: &'a BTreeMap<String, String>,
     /// The consumer's name and properties, or `None` if there is no target consumer.
     pub consumer: Option<(&'a str, &'a BTreeMap<String, String>)>,
+    /// The consumer's authenticated role, if any.
+    pub role: Option<&'a str>,
     /// The number of redelivery requests for the messages.
     pub redelivery_count: u32,
 }
@@ -35,6 +37,7 @@ impl<'a> Messages<'a> {
                 Field::SubscriptionProperty(name) => property(context.properties, name),
                 Field::Consumer => context.consumer.map(|(consumer, _)| Slot::text(consumer)),
                 Field::ConsumerProperty(name) => context.consumer.and_then(|(_, all)| property(all, name)),
+                Field::Role => context.role.map(Slot::text),
                 Field::RedeliveryCount => Some(Slot::number(context.redelivery_count.into())),
                 _ => None,
             };

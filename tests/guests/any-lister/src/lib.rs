@@ -49,6 +49,7 @@ impl TopicLister for AnyLister {
                 topics.named(&names.into_iter().step_by(2).collect::<Vec<_>>())
             }
             "mode" => topics.named(&[format!("persistent://{}/{:?}", request.namespace, request.mode)]),
+            "role" => topics.named(&[format!("persistent://{}/{:?}", request.namespace, request.role)]),
             "error" => Err(Error::new("told to return an error")),
             "panic" => panic!("told to panic"),
             // Sleeps longer than any timeout.

@@ -17,6 +17,9 @@ struct Fingerprint {
     /// Whether the subscription, the consumer and the redelivery count are read.
     #[config(default)]
     offer: bool,
+    /// Whether the consumer's role is read.
+    #[config(default)]
+    role: bool,
 }
 
 impl MessageFilter for Fingerprint {
@@ -48,6 +51,7 @@ impl MessageFilter for Fingerprint {
                 .and(Field::RedeliveryCount),
             false => reads,
         };
+        let reads = if self.role { reads.and_role() } else { reads };
         self.also.iter().fold(reads, |reads, name| reads.and_configured(name.as_str()))
     }
 
@@ -72,6 +76,9 @@ impl MessageFilter for Fingerprint {
             hash.text(message.consumer());
             hash.text(message.consumer_property("a"));
             hash.number(message.redelivery_count());
+        }
+        if self.role {
+            hash.text(message.role());
         }
         if self.payload {
             hash.bytes(Some(&message.payload()?));

@@ -67,6 +67,11 @@ impl MessageFilter for Misbehaving {
             "panic" => panic!("told to panic"),
             "panic-with-a-value" => std::panic::panic_any(PanicsInDrop),
             "loop" => endless_loop(),
+            // Computes for roughly a millisecond, within any deadline.
+            "work" => {
+                (0..1_000_000_u32).for_each(|step| _ = black_box(step));
+                Ok(Verdict::Reject)
+            }
             "grow" => {
                 self.grow();
                 Ok(Verdict::Accept)

@@ -14,6 +14,9 @@ struct Region {
     /// Payload suffix for which a message is filtered out. Ignored if empty.
     #[config(default)]
     but: String,
+    /// Whether a consumer's region is its role, instead of its property.
+    #[config(default)]
+    by_role: bool,
 }
 
 impl MessageFilter for Region {
@@ -27,7 +30,8 @@ impl MessageFilter for Region {
     }
 
     fn reads(&self) -> Fields {
-        if self.but.is_empty() { Self::READS } else { Self::READS.and(Field::Payload) }
+        let reads = if self.but.is_empty() { Self::READS } else { Self::READS.and(Field::Payload) };
+        if self.by_role { reads.and_role() } else { reads }
     }
 
     fn judge(&mut self, message: &Message<'_>) -> Result<Verdict, Error> {
@@ -37,7 +41,8 @@ impl MessageFilter for Region {
         if !self.but.is_empty() && message.payload()?.ends_with(self.but.as_bytes()) {
             return Ok(Verdict::Reject);
         }
-        Ok(match message.property("region") == message.consumer_property("region") {
+        let region = if self.by_role { message.role() } else { message.consumer_property("region") };
+        Ok(match message.property("region") == region {
             true => Verdict::Accept,
             // The message is not for this consumer, so offer it to the next one.
             false => Verdict::Reschedule(Duration::ZERO),

@@ -1,4 +1,4 @@
-//! Per-consumer verdicts, for filters that read the consumer's name or metadata.
+//! Per-consumer verdicts, for filters that read the consumer's name, metadata or role.
 //!
 //! An entry is evaluated for the consumer that would receive it: the only consumer, the owner of its key, or
 //! the next one in round-robin order. If that consumer becomes unavailable and another is available, the

@@ -63,7 +63,11 @@ fn rule_covers_more_specific_rules() {
     let all = Rule { properties: properties(&[("env", "all")]), ..Rule::default() };
     let newer = Rule { client_version: Some("Pulsar-CPP-v4".to_owned()), ..cpp.clone() };
     let red = Rule { subscription_properties: properties(&[("team", "red")]), ..default.clone() };
+    let of_role = Rule { role: Some("red".to_owned()), ..all.clone() };
     for (first, second, covers) in [
+        (&all, &of_role, false),
+        (&of_role, &all, false),
+        (&of_role, &of_role, true),
         (&all, &cpp, true),
         (&cpp, &all, false),
         (&cpp, &newer, true),

@@ -54,3 +54,82 @@ async fn client_properties_are_recorded_immediately_and_dropped_on_disconnect() 
     let error = listing.watch_for(&java(), namespace, pattern).await.unwrap_err();
     assert!(matches!(error, ListError::UnlistedWatch { .. }), "{error}");
 }
+
+fn java_as(connection: u64, role: &str) -> Client {
+    Client { connection, role: Some(role.into()), ..java() }
+}
+
+fn query_as(role: &str, pairs: &[(&str, &str)]) -> Query {
+    let mut query = query(Mode::Persistent, pairs);
+    query.request.role = Some(role.into());
+    query
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_listings_of_one_role_share_a_call() {
+    let (listing, calls, release) = blocking();
+    ready(&listing).await;
+    let mut pending = Vec::new();
+    for role in ["red", "blue", "red"] {
+        pending.push(begin(&listing, query_as(role, &[])).await);
+    }
+    drop(release);
+    for listing in pending {
+        listing.await.unwrap();
+    }
+    let mut roles: Vec<_> = calls.try_iter().map(|request| request.role).collect();
+    roles.sort();
+    assert_eq!(roles, [Some("blue".into()), Some("red".into())]);
+}
+
+#[tokio::test]
+async fn roles_share_a_watch_only_if_the_lister_is_built_in() {
+    let by_role =
+        listing_by(|request, topics| Ok(topics.with_property("owner", request.role.as_deref().unwrap())));
+    for (listing, sizes, n_watches) in [(by_role, [1, 0], 2), (listing(Config::default()), [1, 1], 1)] {
+        put(listing.index(), "x", None, &[("owner", "red")]);
+        let mut watches = Vec::new();
+        for role in ["red", "blue"] {
+            let request = WatchRequest { request: query_as(role, &[]).request, pattern: ".*".to_owned() };
+            watches.push(listing.watch(request).await.unwrap());
+        }
+        assert_eq!(watches.iter().map(|watch| watch.topics().len()).collect::<Vec<_>>(), sizes);
+        assert_eq!(listing.inner.watches.lock().len(), n_watches);
+    }
+}
+
+#[tokio::test]
+async fn watch_does_not_inherit_the_properties_of_another_role() {
+    let listing = listing(Config::default());
+    let pattern = "public/default/.*".to_owned();
+    let prod = Query { pattern: Some(pattern.clone()), ..query(Mode::Persistent, &[("env", "prod")]) };
+    let namespace = prod.request.namespace.clone();
+    listing.list_for(&java_as(1, "red"), prod).await.unwrap();
+    listing.watch_for(&java_as(2, "red"), namespace.clone(), pattern.clone()).await.unwrap();
+    let error = listing.watch_for(&java_as(3, "blue"), namespace, pattern).await.unwrap_err();
+    assert!(matches!(error, ListError::UnlistedWatch { .. }), "{error}");
+}
+
+#[test]
+fn rule_for_a_role_precedes_other_rules_and_overrides_the_client() {
+    let rule = |role: Option<&str>, team| crate::Rule {
+        role: role.map(str::to_owned),
+        properties: properties(&[("team", team)]),
+        ..crate::Rule::default()
+    };
+    let listing =
+        listing(Config { rules: vec![rule(None, "any"), rule(Some("red"), "red")], ..Config::default() });
+    let claims = [("env", "prod"), ("role", "red"), ("team", "blue")];
+    let overridden = [("env", "prod"), ("role", "red"), ("team", "red")];
+    for (role, sent, with_client, without_client) in [
+        ("red", &[][..], &[("team", "red")][..], &[("team", "red")][..]),
+        ("red", &claims, &overridden, &overridden),
+        ("blue", &[], &[("team", "any")], &[]),
+        ("blue", &claims, &claims, &claims),
+    ] {
+        for (client, expected) in [(Some(java_as(1, role)), with_client), (None, without_client)] {
+            let accepted = listing.accept(client.as_ref(), query_as(role, sent)).unwrap();
+            assert_eq!(accepted.request().properties, properties(expected), "{client:?} {sent:?}");
+        }
+    }
+}
