@@ -1,8 +1,9 @@
 //! WebAssembly component runtime, with resource limits and call deadlines.
 //!
-//! Bottom-up: `limits` and `deadline` bound an instance, and `instance_state` holds its host-side state.
-//! `topic_sets` and `imports` define the host functions, and `code` creates instances. `columns` encodes a
-//! batch and `verdicts` decodes the response. `filter` and `lister` implement the two traits.
+//! Bottom-up: `shared_memory`, `limits` and `deadline` bound an instance, and `instance_state` holds its
+//! host-side state. `topic_sets` and `imports` define the host functions, and `code` creates instances.
+//! `columns` encodes a batch and `verdicts` decodes the response. `filter` and `lister` implement the two
+//! traits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use weir_types::{CallFailure, CallFailureKind, Field, Kind, MessageFilter, Topic
 use crate::artifact::calls::invalid_response;
 use crate::artifact::{CompilerInfo, ComponentCost, ConfigureError, Description, LoadedArtifact};
 use crate::guest_log::{LogSource, truncate_reason};
-use crate::limits::Limits;
+use crate::limits::{Limits, SharedLimits};
 
 mod code;
 mod columns;
@@ -26,6 +27,7 @@ mod imports;
 mod instance_state;
 mod limits;
 mod lister;
+mod shared_memory;
 mod topic_sets;
 mod verdicts;
 
@@ -38,6 +40,7 @@ pub(crate) use code::ComponentCode;
 use code::{InstanceSettings, LinkedComponent};
 use deadline::Ticker;
 use instance_state::InstanceState;
+use shared_memory::SharedMemory;
 
 /// Time limit for `describe`, which only returns a constant.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -70,18 +73,24 @@ pub(crate) struct Runtime {
     winch: Option<Engine>,
     pub(crate) cranelift: Engine,
     ticker: Arc<Ticker>,
+    memory: SharedMemory,
 }
 
 impl Runtime {
-    /// Starts the engines and the ticker. Winch is used only on x86-64, where wasmtime supports it fully.
+    #[cfg(test)]
     pub(crate) fn new(tiered_compilation: bool) -> Self {
+        Self::with_limits(tiered_compilation, SharedLimits::default())
+    }
+
+    /// Starts the engines and the ticker. Winch is used only on x86-64, where wasmtime supports it fully.
+    pub(crate) fn with_limits(tiered_compilation: bool, limits: SharedLimits) -> Self {
         let use_winch = tiered_compilation && cfg!(target_arch = "x86_64");
         let winch = use_winch.then(|| Self::compiling_engine(Tier::Winch).ok()).flatten();
         let cranelift = Self::compiling_engine(Tier::Cranelift)
             .expect("the engine settings are valid on every supported platform");
         // Each engine has its own epoch.
         let ticker = Arc::new(Ticker::start(winch.iter().chain([&cranelift]).cloned().collect()));
-        Self { winch, cranelift, ticker }
+        Self { winch, cranelift, ticker, memory: SharedMemory::new(limits) }
     }
 
     /// Creates an engine without a ticker, which is suitable only for compiling.
@@ -139,11 +148,13 @@ impl LoadedComponent {
         component: &Component,
         tier: Tier,
         limits: Limits,
+        tenant: Option<&str>,
     ) -> Result<Self, String> {
-        let mut settings = InstanceSettings::new(runtime, limits);
+        let mut settings = InstanceSettings::new(runtime, limits, tenant);
         let linked = LinkedComponent::new(component, tier, &limits)?;
         let description = linked.describe(&settings)?;
-        settings.log_source = LogSource::new(description.class.as_str(), &description.version);
+        settings.log_source =
+            LogSource::new(description.class.as_str(), &description.version).owned_by(tenant);
         let Exports { judge, answer, .. } = &linked.exports;
         for (kind, export, name) in
             [(Kind::Filter, judge, imports::FILTER), (Kind::Lister, answer, imports::LISTER)]
@@ -260,11 +271,9 @@ impl Guest {
 
 fn classify_failure(error: &wasmtime::Error, state: &mut InstanceState) -> CallFailure {
     let last_error = state.log.last_error.take();
+    let denial = state.limiter.denial();
     let (kind, reason) = match error.downcast_ref::<Trap>() {
-        _ if state.limiter.growth_denied() => {
-            let limit = state.limiter.limit();
-            (CallFailureKind::Memory, format!("the component exceeded its memory limit of {limit} bytes"))
-        }
+        _ if denial.is_some() => (CallFailureKind::Memory, denial.unwrap_or_default()),
         Some(Trap::Interrupt) => {
             return CallFailure::new(CallFailureKind::Deadline, "the call exceeded its deadline");
         }

@@ -27,7 +27,7 @@ thread_local! {
     static IN_SHADOW_MODE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The class and declared version that a log line comes from.
+/// The registered class and declared version that a log line comes from.
 #[derive(Clone, Debug)]
 pub(crate) struct LogSource {
     pub(crate) class: Arc<str>,
@@ -40,15 +40,31 @@ impl LogSource {
         Self { class: class.into(), version: one_line(version).into() }
     }
 
+    /// Returns the source for this class as `tenant` registered it.
+    pub(crate) fn owned_by(self, tenant: Option<&str>) -> Self {
+        let Some(tenant) = tenant else { return self };
+        Self { class: format!("{}@{tenant}", self.class).into(), ..self }
+    }
+
+    /// Returns the class without its tenant.
+    pub(crate) fn declared_class(&self) -> &str {
+        self.class.split_once('@').map_or(&self.class, |(declared, _)| declared)
+    }
+
     /// Returns the source for the class's candidate, which has a separate rate limit.
     fn for_candidate(&self) -> Self {
-        Self { class: format!("{}$candidate", self.class).into(), version: self.version.clone() }
+        let class = format!("{}$candidate", self.declared_class()).into();
+        Self { class, version: self.version.clone() }.owned_by(tenant_of(&self.class))
     }
 
     /// Returns the source for an extension that has not described itself yet.
     pub(crate) fn unknown() -> Self {
         Self::new("?", "?")
     }
+}
+
+fn tenant_of(class: &str) -> Option<&str> {
+    Some(class.split_once('@')?.1)
 }
 
 /// Takes the last message that an extension logged on this thread at level `warn` or above since the previous
@@ -61,7 +77,7 @@ pub fn take_last_warning() -> Option<String> {
 }
 
 /// Runs `work` in shadow mode: messages that extensions log on this thread are attributed to the separate
-/// class `CLASS$candidate`.
+/// class `CLASS$candidate`, or `CLASS$candidate@TENANT`.
 pub fn in_shadow_mode<T>(work: impl FnOnce() -> T) -> T {
     struct RestoreGuard(bool);
     impl Drop for RestoreGuard {

@@ -35,6 +35,6 @@ pub use guest_log::{
     LogContext, LogLagged, LogMetrics, in_shadow_mode, last_lines, lines_after, log_metrics,
     take_last_warning,
 };
-pub use limits::{Grant, Grants, Limits};
+pub use limits::{Grant, Grants, Limits, SharedLimits};
 pub use loader::{Loader, LoaderMetrics, LoaderOptions};
 pub use subprocess::{CHILD_TASK_ENV, ChildCommand};

@@ -79,6 +79,22 @@ impl Default for Limits {
     }
 }
 
+/// Limits that components share, from `[plugins]`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SharedLimits {
+    /// Limit on the memory of all instances of one tenant's components, in bytes.
+    pub tenant_memory: usize,
+    /// Limit on the memory of all instances of all components, in bytes. Tenants together may use three
+    /// quarters of it.
+    pub total_memory: usize,
+}
+
+impl Default for SharedLimits {
+    fn default() -> Self {
+        Self { tenant_memory: 512 << 20, total_memory: 8 << 30 }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

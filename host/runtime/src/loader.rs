@@ -10,7 +10,7 @@ use weir_types::Form;
 use crate::artifact::{LoadedArtifact, OpenError, sniff};
 use crate::compiled::{CodeCache, Compiler, TierUpWorker};
 use crate::component::{LoadedComponent, Runtime, Tier};
-use crate::limits::Limits;
+use crate::limits::{Limits, SharedLimits};
 use crate::native::LibraryLoader;
 use crate::subprocess::ChildCommand;
 
@@ -30,6 +30,8 @@ pub struct LoaderOptions {
     pub winch_from: usize,
     /// Maximum number of loaded native libraries.
     pub max_libraries: usize,
+    /// The limits that components share.
+    pub shared_limits: SharedLimits,
 }
 
 impl LoaderOptions {
@@ -41,6 +43,7 @@ impl LoaderOptions {
             tiered_compilation: true,
             winch_from: 48 << 10,
             max_libraries: 256,
+            shared_limits: SharedLimits::default(),
         }
     }
 }
@@ -77,8 +80,9 @@ impl Loader {
     /// # Errors
     /// Fails if a directory cannot be created or belongs to another user.
     pub fn new(options: LoaderOptions) -> std::io::Result<Self> {
-        let LoaderOptions { directory, child, tiered_compilation, winch_from, max_libraries } = options;
-        let runtime = Arc::new(Runtime::new(tiered_compilation));
+        let LoaderOptions { directory, child, tiered_compilation, winch_from, max_libraries, shared_limits } =
+            options;
+        let runtime = Arc::new(Runtime::with_limits(tiered_compilation, shared_limits));
         let cache = CodeCache::open(&directory.join("compiled"))?;
         let compiler = Arc::new(Compiler::new(child.clone(), cache, winch_from));
         let tier_up = TierUpWorker::start(runtime.clone(), compiler.clone())?;
@@ -98,14 +102,29 @@ impl Loader {
         sha256: &str,
         limits: Limits,
     ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
+        self.component_of(None, bytes, sha256, limits)
+    }
+
+    /// Like [`component`](Self::component), for a component that `tenant` may own. It is then charged to that
+    /// tenant's memory limit, and logs as `CLASS@TENANT`. Its description has the class that it declares.
+    ///
+    /// # Errors
+    /// As for `component`.
+    pub fn component_of(
+        &self,
+        tenant: Option<&str>,
+        bytes: &[u8],
+        sha256: &str,
+        limits: Limits,
+    ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
         if sniff(bytes).map_err(OpenError::Rejected)? != Form::Component {
             let reason = "found a native library; only WebAssembly components are accepted here";
             return Err(OpenError::Rejected(reason.into()));
         }
         let start = Instant::now();
         let (component, tier) = self.compiler.initial_code(&self.runtime, bytes, sha256)?;
-        let extension =
-            LoadedComponent::open(&self.runtime, &component, tier, limits).map_err(OpenError::Rejected)?;
+        let extension = LoadedComponent::open(&self.runtime, &component, tier, limits, tenant)
+            .map_err(OpenError::Rejected)?;
         extension.code.settings.cost.add_compile_time_since(start);
         if tier == Tier::Winch {
             self.tier_up.enqueue(bytes, sha256, &extension.code);

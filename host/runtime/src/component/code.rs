@@ -15,6 +15,7 @@ use super::deadline::Ticker;
 use super::imports;
 use super::instance_state::InstanceState;
 use super::limits::Limiter;
+use super::shared_memory::MemoryAccount;
 use super::{CONFIGURE_TIMEOUT, DESCRIBE_TIMEOUT, Exports, Guest, Runtime, Tier, classify_failure, limits};
 use crate::artifact::calls::returned_error;
 use crate::artifact::{CompilerInfo, ComponentCost, Description, parse_fields};
@@ -33,6 +34,7 @@ pub(crate) struct ComponentCode {
 pub(crate) struct InstanceSettings {
     pub(super) limits: Limits,
     pub(crate) cost: Arc<ComponentCost>,
+    account: MemoryAccount,
     /// Identifies the instances in the guest log.
     pub(super) log_source: LogSource,
     /// Keeps the ticker running.
@@ -58,11 +60,12 @@ pub(super) struct InstanceSource {
 }
 
 impl InstanceSettings {
-    pub(super) fn new(runtime: &Runtime, limits: Limits) -> Self {
+    pub(super) fn new(runtime: &Runtime, limits: Limits, tenant: Option<&str>) -> Self {
         Self {
             limits,
             cost: Arc::default(),
-            log_source: LogSource::unknown(),
+            account: runtime.memory.account(tenant),
+            log_source: LogSource::unknown().owned_by(tenant),
             _ticker: runtime.ticker.clone(),
         }
     }
@@ -84,7 +87,7 @@ impl ComponentCode {
     pub(crate) fn replace(&self, component: &Component) -> Result<(), String> {
         let linked = LinkedComponent::new(component, Tier::Cranelift, &self.settings.limits)?;
         let class = linked.describe(&self.settings)?.class;
-        if class.as_str() != self.class() {
+        if class.as_str() != self.settings.log_source.declared_class() {
             return Err(format!("the recompiled component declares a different class, {class}"));
         }
         self.linked.swap(Arc::new(linked)).superseded.store(true, Ordering::Release);
@@ -155,8 +158,8 @@ impl LinkedComponent {
     }
 
     fn instantiate(&self, settings: &InstanceSettings) -> Result<Guest, CallFailure> {
-        let InstanceSettings { limits, cost, log_source, .. } = settings;
-        let limiter = Limiter::new(limits.memory, Arc::clone(cost));
+        let InstanceSettings { limits, cost, account, log_source, .. } = settings;
+        let limiter = Limiter::new(limits.memory, account.clone(), Arc::clone(cost));
         let mut store = Store::new(self.pre.engine(), InstanceState::new(log_source.clone(), limiter));
         store.limiter(|state| &mut state.limiter);
         store.set_hostcall_fuel(limits::MAX_HOST_CALL_BYTES);

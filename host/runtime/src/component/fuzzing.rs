@@ -38,7 +38,7 @@ impl RawGuest {
         let runtime = Runtime::new(true);
         let component = Component::new(&runtime.cranelift, bytes).unwrap();
         let linked = LinkedComponent::new(&component, Tier::Cranelift, &LIMITS).unwrap();
-        let code = ComponentCode::new(linked, InstanceSettings::new(&runtime, LIMITS));
+        let code = ComponentCode::new(linked, InstanceSettings::new(&runtime, LIMITS, None));
         Self { code: Arc::new(code), instance: None }
     }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use wasmtime::ResourceLimiter;
 use wasmtime::component::Component;
 
+use super::shared_memory::MemoryAccount;
 use crate::artifact::ComponentCost;
 use crate::limits::Limits;
 
@@ -38,12 +39,21 @@ const PAGE_BYTES: u64 = 64 << 10;
 pub(super) struct Limiter {
     /// Totals for all instances of the component.
     cost: Arc<ComponentCost>,
+    /// Is charged with `memory.used`.
+    account: MemoryAccount,
     memory: Budget,
     tables: Budget,
-    /// Whether a growth request was denied since the last call ended.
-    growth_denied: bool,
-    /// Whether a growth request was denied during the last call.
-    denied_in_last_call: bool,
+    /// The latest growth request that was denied since the last call ended.
+    denied: Option<Denial>,
+    /// The latest growth request that was denied during the last call.
+    denied_in_last_call: Option<Denial>,
+}
+
+/// The limit that denied a growth request.
+enum Denial {
+    Instance,
+    /// A limit that components share, with its message.
+    Shared(Arc<str>),
 }
 
 /// Usage never decreases, because wasmtime also reports failed growths that it never asked the limiter about.
@@ -53,32 +63,36 @@ struct Budget {
 }
 
 impl Budget {
-    fn grow(&mut self, current: usize, desired: usize) -> bool {
-        let more = desired.saturating_sub(current);
-        let fits = self.limit - self.used >= more;
-        if fits {
-            self.used += more;
-        }
-        fits
+    fn fits(&self, more: usize) -> bool {
+        self.limit - self.used >= more
     }
 }
 
 impl Limiter {
-    pub(super) fn new(memory: usize, cost: Arc<ComponentCost>) -> Self {
+    pub(super) fn new(memory: usize, account: MemoryAccount, cost: Arc<ComponentCost>) -> Self {
         let [memory, tables] = [memory, MAX_TABLE_ELEMENTS].map(|limit| Budget { limit, used: 0 });
-        Self { cost, memory, tables, growth_denied: false, denied_in_last_call: false }
+        Self { cost, account, memory, tables, denied: None, denied_in_last_call: None }
     }
 
-    /// Returns whether a growth request was denied in the call that just ended. The guest may have recovered;
-    /// if the call failed, this is the cause.
-    pub(super) fn growth_denied(&self) -> bool {
-        self.growth_denied || self.denied_in_last_call
+    /// Returns why a growth request was denied in the call that just ended, if one was. The guest may have
+    /// recovered; if the call failed, this is the cause.
+    pub(super) fn denial(&self) -> Option<String> {
+        Some(match self.denied.as_ref().or(self.denied_in_last_call.as_ref())? {
+            Denial::Instance => format!("the component exceeded its memory limit of {} bytes", self.limit()),
+            Denial::Shared(reason) => (**reason).to_owned(),
+        })
     }
 
-    /// Resets the flag, so that a denial that the guest recovered from is not blamed for a later failure.
+    /// Records a denial and returns the answer for wasmtime.
+    fn deny(&mut self, denial: Denial) -> bool {
+        self.denied = Some(denial);
+        false
+    }
+
+    /// Resets the denial, so that one that the guest recovered from is not blamed for a later failure.
     #[inline]
     pub(super) fn end_of_call(&mut self) {
-        self.denied_in_last_call = std::mem::take(&mut self.growth_denied);
+        self.denied_in_last_call = self.denied.take();
     }
 
     pub(super) fn limit(&self) -> usize {
@@ -88,6 +102,7 @@ impl Limiter {
 
 impl Drop for Limiter {
     fn drop(&mut self) {
+        self.account.release(self.memory.used);
         self.cost.memory.fetch_sub(self.memory.used as u64, Ordering::Relaxed);
     }
 }
@@ -103,11 +118,16 @@ impl ResourceLimiter for Limiter {
         if own_maximum.is_some_and(|max| desired > max) {
             return Ok(false);
         }
-        let before = self.memory.used;
-        let fits = self.memory.grow(current, desired);
-        self.cost.memory.fetch_add((self.memory.used - before) as u64, Ordering::Relaxed);
-        self.growth_denied |= !fits;
-        Ok(fits)
+        let more = desired.saturating_sub(current);
+        if !self.memory.fits(more) {
+            return Ok(self.deny(Denial::Instance));
+        }
+        if let Err(reason) = self.account.charge(more) {
+            return Ok(self.deny(Denial::Shared(reason)));
+        }
+        self.memory.used += more;
+        self.cost.memory.fetch_add(more as u64, Ordering::Relaxed);
+        Ok(true)
     }
 
     fn table_growing(
@@ -119,9 +139,12 @@ impl ResourceLimiter for Limiter {
         if own_maximum.is_some_and(|max| desired > max) {
             return Ok(false);
         }
-        let fits = self.tables.grow(current, desired);
-        self.growth_denied |= !fits;
-        Ok(fits)
+        let more = desired.saturating_sub(current);
+        if !self.tables.fits(more) {
+            return Ok(self.deny(Denial::Instance));
+        }
+        self.tables.used += more;
+        Ok(true)
     }
 
     fn instances(&self) -> usize {

@@ -68,6 +68,40 @@ fn unbounded_growth_fails_with_memory_limit() {
     assert_fails(&*misbehaving(&fixture, RELAXED_LIMITS), "grow", CallFailureKind::Memory, "33554432 bytes");
 }
 
+fn misbehaving_of(fixture: &LoaderFixture, tenant: Option<&str>) -> Arc<dyn LoadedArtifact> {
+    let bytes = guest("misbehaving.wasm");
+    fixture.loader.component_of(tenant, &bytes, &crate::tests::sha256(&bytes), RELAXED_LIMITS).unwrap()
+}
+
+#[test]
+fn tenant_memory_covers_all_instances_and_is_released_with_them() {
+    let fixture = LoaderFixture::with(|options| {
+        options.shared_limits = crate::SharedLimits { tenant_memory: 8 << 20, total_memory: 24 << 20 };
+    });
+    let [red, red_too, blue, installed] =
+        [Some("red"), Some("red"), Some("blue"), None].map(|tenant| misbehaving_of(&fixture, tenant));
+    assert_fails(&*red, "grow", CallFailureKind::Memory, "8388608 bytes (plugins.max-tenant-memory)");
+    assert_fails(&*installed, "grow", CallFailureKind::Memory, "25165824 bytes (plugins.max-total-memory)");
+    let instances: Vec<_> = (0..1000).map_while(|_| filter(&*red, "{}").ok()).collect();
+    assert!((1..1000).contains(&instances.len()), "{} instances", instances.len());
+    let refusal = red_too.configure("{}").unwrap_err().failure;
+    assert_eq!(refusal.kind, CallFailureKind::Memory, "{refusal}");
+    assert!(refusal.reason.contains("plugins.max-tenant-memory"), "{refusal}");
+    assert_eq!(run_commands(&*blue, &["accept"]).unwrap(), [Verdict::Accept]);
+    drop(instances);
+    assert_eq!(run_commands(&*red_too, &["accept"]).unwrap(), [Verdict::Accept]);
+}
+
+#[test]
+fn tenant_logs_under_the_registered_name() {
+    let fixture = LoaderFixture::new();
+    let loaded = misbehaving_of(&fixture, Some("green"));
+    let n_lines = |class| crate::last_lines(&weir_types::ClassName::new(class).unwrap(), 10).len();
+    run_commands(&*loaded, &["log"]).unwrap();
+    crate::in_shadow_mode(|| run_commands(&*loaded, &["log", "log"])).unwrap();
+    assert_eq!(["demo.Misbehaving@green", "demo.Misbehaving$candidate@green"].map(n_lines), [1, 2]);
+}
+
 /// A denied growth or logged error in an earlier call must not be reported as the cause of a later failure.
 #[test]
 fn failure_reason_comes_from_the_failing_call_only() {
@@ -306,7 +340,7 @@ fn load_as_next_minor(runtime: &Runtime, file: &str) -> LoadedComponent {
     let pre = linker.instantiate_pre(&component).unwrap();
     let superseded = AtomicBool::new(false);
     let linked = LinkedComponent { pre, exports, tier: Tier::Cranelift, superseded };
-    let settings = InstanceSettings::new(runtime, RELAXED_LIMITS);
+    let settings = InstanceSettings::new(runtime, RELAXED_LIMITS, None);
     let description = linked.describe(&settings).unwrap();
     LoadedComponent { description, code: Arc::new(ComponentCode::new(linked, settings)) }
 }

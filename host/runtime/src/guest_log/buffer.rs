@@ -3,6 +3,7 @@
 //! A follower polls for the lines after the last one it has seen. Writers never wait: a follower that falls
 //! behind gets an error with the number of missed lines.
 
+use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime};
@@ -12,7 +13,7 @@ use tracing::warn;
 use weir_model::{LogLine, timestamp};
 use weir_types::ClassName;
 
-use super::{LogContext, LogSource, one_line};
+use super::{LogContext, LogSource, one_line, tenant_of};
 
 /// Maximum number of lines logged per class and second. Further lines are only counted. An extension is
 /// called thousands of times per second and may log on every call.
@@ -27,7 +28,7 @@ const MAX_RETAINED_LINES: usize = 1000;
 /// Maximum retained text per class, in bytes. A line has at most 4 KiB.
 const MAX_RETAINED_BYTES: usize = 128 << 10;
 
-/// Maximum number of classes with retained lines. The class that has been silent longest is evicted first.
+/// Maximum number of classes with retained lines.
 const MAX_CLASSES: usize = 1024;
 
 pub(super) static LOG_BUFFER: LazyLock<LogBuffer> = LazyLock::new(LogBuffer::default);
@@ -180,10 +181,18 @@ impl LogBuffer {
     }
 }
 
+/// Evicts the class that has been silent longest, of the owner with the most classes. A tenant that logs under
+/// many names therefore evicts its own lines. Installed classes count as one owner.
 fn evict_if_full(classes: &mut HashMap<Arc<str>, ClassLog>) {
-    if classes.len() >= MAX_CLASSES {
-        let silent = classes.iter().min_by_key(|(_, log)| log.window_start).map(|(class, _)| class.clone());
-        silent.and_then(|class| classes.remove(&class));
+    if classes.len() < MAX_CLASSES {
+        return;
+    }
+    let mut owned: HashMap<Option<&str>, usize> = HashMap::new();
+    classes.keys().for_each(|class| *owned.entry(tenant_of(class)).or_default() += 1);
+    let silent =
+        classes.iter().min_by_key(|(class, log)| (Reverse(owned[&tenant_of(class)]), log.window_start));
+    if let Some(class) = silent.map(|(class, _)| Arc::clone(class)) {
+        classes.remove(&class);
     }
 }
 
@@ -304,6 +313,20 @@ mod tests {
         }
         assert_eq!(numbers(0), Err(LogLagged { lines: 2 }));
         assert_eq!(numbers(2).map(|lines: Vec<u64>| lines.len()), Ok(MAX_RETAINED_LINES));
+    }
+
+    #[test]
+    fn tenant_with_many_classes_evicts_only_its_own() {
+        let (buffer, mut now) = (LogBuffer::default(), Instant::now());
+        buffer.append(&source(), 2, "installed", now).unwrap();
+        buffer.append(&source().owned_by(Some("blue")), 2, "blue", now).unwrap();
+        for n in 0..MAX_CLASSES + 10 {
+            now += WINDOW;
+            let source = LogSource::new(&format!("demo.C{n}"), "1").owned_by(Some("red"));
+            buffer.append(&source, 2, "red", now).unwrap();
+        }
+        let texts = |class| buffer.last(class, 9).into_iter().map(|line| line.text).collect::<String>();
+        assert_eq!([A, "demo.A@blue", "demo.C0@red"].map(texts), ["installed", "blue", ""]);
     }
 
     #[test]
