@@ -10,17 +10,23 @@
 //! saturate all workers. Slots are needed even then: a subscription that waited for a worker instead would
 //! hold the entries that it has read, and others on its connection would wait for that memory budget.
 //!
+//! Tenants take turns for slots, and a subscription that cannot catch up stays in the restricted pool if the
+//! other traffic is another tenant's. The workers then divide their time between the tenants that hold slots.
+//!
 //! Memory: one queue entry per busy subscription.
 
+use std::collections::HashMap;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
+use weir_filter::workers::{RecentTenants, tenant_of};
 use weir_store::{RecentTopics, TopicId};
+use weir_types::TopicName;
 
 use crate::ref_counter::RefCounter;
 
@@ -54,8 +60,24 @@ pub(crate) struct FilterScheduler {
     full: SlotPool,
     /// Subscriptions that hold or await a time slice.
     contenders: RefCounter,
-    /// Topics without busy subscriptions that recently received a message. Held briefly.
-    quiet_topics: Mutex<RecentTopics>,
+    /// The tenants of those subscriptions. Held briefly.
+    tenants: Mutex<HashMap<Arc<str>, Weak<TenantQueue>>>,
+    /// Held briefly.
+    quiet: Mutex<QuietTraffic>,
+}
+
+/// Topics without busy subscriptions that recently received a message, and their tenants.
+#[derive(Default)]
+struct QuietTraffic {
+    topics: RecentTopics,
+    tenants: RecentTenants,
+}
+
+/// A tenant's places in the queues of the two pools: as many as the pool has slots. Its other subscriptions wait
+/// here, so their number does not lengthen the wait of other tenants. Each contender holds a reference.
+struct TenantQueue {
+    restricted: Arc<Semaphore>,
+    full: Arc<Semaphore>,
 }
 
 struct SlotPool {
@@ -63,8 +85,8 @@ struct SlotPool {
     n: usize,
 }
 
-#[derive(Default)]
 pub(crate) struct TopicSchedule {
+    tenant: Arc<str>,
     pub(crate) busy: RefCounter,
     /// When a subscription that is not busy last dispatched concurrently with a busy one. Held briefly.
     sibling_active_at: Mutex<Option<Instant>>,
@@ -107,7 +129,16 @@ struct TimeSlice {
     /// `None` if the wait for a slot timed out.
     #[cfg_attr(not(test), expect(dead_code, reason = "held until the time slice ends"))]
     slot: Option<OwnedSemaphorePermit>,
+    /// The tenant's place in the pool, held together with the slot.
+    _place: Option<OwnedSemaphorePermit>,
+    _tenant: Arc<TenantQueue>,
     _contender: Arc<()>,
+}
+
+impl TopicSchedule {
+    pub(crate) fn new(topic: &TopicName) -> Self {
+        Self { tenant: tenant_of(topic), busy: RefCounter::default(), sibling_active_at: Mutex::default() }
+    }
 }
 
 impl SlotPool {
@@ -121,14 +152,36 @@ impl FilterScheduler {
         let restricted =
             SlotPool::new((available_parallelism().map_or(1, usize::from).min(worker_threads) - 1).max(1));
         let full = SlotPool::new(worker_threads * SLOTS_PER_THREAD);
-        Self { restricted, full, contenders: RefCounter::default(), quiet_topics: Mutex::default() }
+        Self {
+            restricted,
+            full,
+            contenders: RefCounter::default(),
+            tenants: Mutex::default(),
+            quiet: Mutex::default(),
+        }
+    }
+
+    /// Returns a tenant's queue, and the number of tenants that hold or await a time slice.
+    fn join(&self, tenant: &Arc<str>) -> (Arc<TenantQueue>, usize) {
+        let mut tenants = self.tenants.lock();
+        tenants.retain(|_, queue| queue.strong_count() > 0);
+        let queue = tenants.get(tenant).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let [restricted, full] =
+                [&self.restricted, &self.full].map(|pool| Arc::new(Semaphore::new(pool.n)));
+            let queue = Arc::new(TenantQueue { restricted, full });
+            tenants.insert(Arc::clone(tenant), Arc::downgrade(&queue));
+            queue
+        });
+        (queue, tenants.len())
     }
 }
 
 impl SchedulingContext<'_> {
     pub(crate) fn record_message(self) {
         if self.topic_schedule.busy.get() == 0 {
-            self.scheduler.quiet_topics.lock().record(self.id, Instant::now());
+            let (now, mut quiet) = (Instant::now(), self.scheduler.quiet.lock());
+            quiet.topics.record(self.id, now);
+            quiet.tenants.record(&self.topic_schedule.tenant, now);
         }
     }
 
@@ -143,7 +196,11 @@ impl SchedulingContext<'_> {
         let now = Instant::now();
         let sibling_active_at = *self.topic_schedule.sibling_active_at.lock();
         let has_sibling = sibling_active_at.is_some_and(|at| now < at + RecentTopics::ACTIVITY_WINDOW);
-        has_sibling || self.scheduler.quiet_topics.lock().has_other_than(self.id, now)
+        has_sibling || self.scheduler.quiet.lock().topics.has_other_than(self.id, now)
+    }
+
+    fn has_competing_tenant(self) -> bool {
+        self.scheduler.quiet.lock().tenants.has_other_than(Some(&self.topic_schedule.tenant), Instant::now())
     }
 }
 
@@ -255,16 +312,25 @@ impl SubscriptionSchedule {
             return;
         }
         let FilterScheduler { restricted, full, contenders, .. } = topic.scheduler;
-        let uses_restricted_pool =
-            topic.has_competing_traffic() && !self.lag.as_ref().is_some_and(is_falling_behind);
-        let pool = if uses_restricted_pool { restricted } else { full };
+        let uses_restricted_pool = topic.has_competing_tenant()
+            || (topic.has_competing_traffic() && !self.lag.as_ref().is_some_and(is_falling_behind));
+        let (tenant, n_tenants) = topic.scheduler.join(&topic.topic_schedule.tenant);
+        let (pool, places) =
+            if uses_restricted_pool { (restricted, &tenant.restricted) } else { (full, &tenant.full) };
         let _contender = contenders.token();
-        let rounds = SLOT_WAIT_FACTOR * contenders.get() as f64 / pool.n as f64;
+        // Every tenant gets a turn for each of this tenant's contenders.
+        let rounds = SLOT_WAIT_FACTOR * (Arc::strong_count(&tenant) * n_tenants) as f64 / pool.n as f64;
         let slot_timeout = self.last_time_slice.unwrap_or(INITIAL_TIME_SLICE).mul_f64(rounds);
-        let slot = timeout(slot_timeout, Arc::clone(&pool.free).acquire_owned()).await;
-        let slot = slot.ok().map(|slot| slot.expect("the semaphore is never closed"));
-        self.time_slice = Some(TimeSlice { started: Instant::now(), slot, _contender });
+        let acquired =
+            timeout(slot_timeout, async { (acquire(places).await, acquire(&pool.free).await) }).await;
+        let (_place, slot) = acquired.ok().unzip();
+        self.time_slice =
+            Some(TimeSlice { started: Instant::now(), slot, _place, _tenant: tenant, _contender });
     }
+}
+
+async fn acquire(semaphore: &Arc<Semaphore>) -> OwnedSemaphorePermit {
+    Arc::clone(semaphore).acquire_owned().await.expect("the semaphore is never closed")
 }
 
 #[cfg(test)]
@@ -274,6 +340,10 @@ mod tests {
     const LONG: Duration = Duration::from_secs(3600);
     const QUIET: TopicId = TopicId(2);
 
+    fn topic_of(tenant: &str) -> TopicSchedule {
+        TopicSchedule::new(&TopicName::new(&format!("{tenant}/ns/t")).unwrap())
+    }
+
     fn hot<'a>(scheduler: &'a FilterScheduler, topic_schedule: &'a TopicSchedule) -> SchedulingContext<'a> {
         SchedulingContext { scheduler, id: TopicId(1), topic_schedule, appended: 0 }
     }
@@ -281,7 +351,7 @@ mod tests {
     /// Returns a scheduler with one restricted slot, and a quiet topic that stays active for the whole test.
     fn with_quiet_topic() -> FilterScheduler {
         let scheduler = FilterScheduler::new(2);
-        scheduler.quiet_topics.lock().record(QUIET, Instant::now() + LONG);
+        scheduler.quiet.lock().topics.record(QUIET, Instant::now() + LONG);
         scheduler
     }
 
@@ -300,7 +370,7 @@ mod tests {
 
     #[tokio::test]
     async fn quiet_topic_with_traffic_restricts_busy_subscriptions() {
-        let (scheduler, [of_hot, of_other]) = (FilterScheduler::new(2), <[TopicSchedule; 2]>::default());
+        let (scheduler, [of_hot, of_other]) = (FilterScheduler::new(2), ["red"; 2].map(topic_of));
         let [mut schedule, mut others] = <[SubscriptionSchedule; 2]>::default();
         let hot = hot(&scheduler, &of_hot);
         let other = SchedulingContext { id: QUIET, topic_schedule: &of_other, ..hot };
@@ -316,7 +386,7 @@ mod tests {
     #[tokio::test]
     async fn sibling_that_keeps_up_restricts_busy_subscriptions() {
         for is_filtered in [true, false] {
-            let (scheduler, topic_schedule) = (FilterScheduler::new(2), TopicSchedule::default());
+            let (scheduler, topic_schedule) = (FilterScheduler::new(2), topic_of("red"));
             let (topic, [mut schedule, mut sibling]) =
                 (hot(&scheduler, &topic_schedule), <[SubscriptionSchedule; 2]>::default());
             for is_behind in [true, true, false] {
@@ -334,7 +404,7 @@ mod tests {
 
     #[tokio::test]
     async fn without_other_traffic_readers_are_limited_to_the_full_pool() {
-        let (scheduler, topic_schedule) = (FilterScheduler::new(2), TopicSchedule::default());
+        let (scheduler, topic_schedule) = (FilterScheduler::new(2), topic_of("red"));
         let mut many = [(); 5].map(|()| SubscriptionSchedule {
             last_time_slice: Some(LONG),
             ..SubscriptionSchedule::default()
@@ -357,7 +427,7 @@ mod tests {
     #[test]
     fn lagging_subscription_leaves_the_budget_queue_once_per_read() {
         let (scheduler, topic_schedule, mut schedule) =
-            (FilterScheduler::new(2), TopicSchedule::default(), SubscriptionSchedule::default());
+            (FilterScheduler::new(2), topic_of("red"), SubscriptionSchedule::default());
         for is_behind in [true, true, false] {
             schedule.record_read(hot(&scheduler, &topic_schedule), is_behind);
             assert_eq!(
@@ -370,7 +440,7 @@ mod tests {
     #[tokio::test]
     async fn slow_read_releases_its_slot() {
         let (scheduler, topic_schedule, mut schedule) =
-            (with_quiet_topic(), TopicSchedule::default(), SubscriptionSchedule::default());
+            (with_quiet_topic(), topic_of("red"), SubscriptionSchedule::default());
         schedule.record_read(hot(&scheduler, &topic_schedule), true);
         schedule.before_read(hot(&scheduler, &topic_schedule)).await;
         assert_eq!(schedule.read(async { scheduler.restricted.free.available_permits() }).await, 0);
@@ -384,7 +454,7 @@ mod tests {
     #[tokio::test]
     async fn two_slow_batches_make_a_subscription_busy() {
         let (scheduler, topic_schedule, mut schedule) =
-            (with_quiet_topic(), TopicSchedule::default(), SubscriptionSchedule::default());
+            (with_quiet_topic(), topic_of("red"), SubscriptionSchedule::default());
         for (elapsed, expected) in [(LONG, false), (LONG, true), (SLOW_BATCH_THRESHOLD, false)] {
             schedule.record_evaluation(1, elapsed);
             assert_eq!(
@@ -399,7 +469,7 @@ mod tests {
     #[tokio::test]
     async fn subscription_that_cannot_catch_up_uses_the_full_pool() {
         let (scheduler, topic_schedule, mut schedule) =
-            (with_quiet_topic(), TopicSchedule::default(), SubscriptionSchedule::default());
+            (with_quiet_topic(), topic_of("red"), SubscriptionSchedule::default());
         assert_eq!(
             uses_restricted_pool(&mut schedule, hot(&scheduler, &topic_schedule), true).await,
             Some(true)
@@ -423,8 +493,42 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn subscription_that_cannot_catch_up_leaves_a_cpu_to_another_tenant() {
+        for (tenant, is_restricted) in [("red", false), ("blue", true)] {
+            let (scheduler, topic_schedule) = (with_quiet_topic(), topic_of("red"));
+            scheduler.quiet.lock().tenants.record(&tenant.into(), Instant::now() + LONG);
+            let since = Instant::now() - LAG_OBSERVATION_TIME;
+            let lag = Some(Lag { since, appended: 0, evaluated: 0, suspended_since: None });
+            let mut schedule = SubscriptionSchedule { lag, ..SubscriptionSchedule::default() };
+            let topic = SchedulingContext { appended: 100, ..hot(&scheduler, &topic_schedule) };
+            assert_eq!(uses_restricted_pool(&mut schedule, topic, true).await, Some(is_restricted));
+        }
+    }
+
+    #[tokio::test]
+    async fn tenants_take_turns_for_slots() {
+        let (scheduler, order) = (Arc::new(with_quiet_topic()), Arc::new(Mutex::new(Vec::new())));
+        let occupied = acquire(&scheduler.restricted.free).await;
+        let mut subscriptions = tokio::task::JoinSet::new();
+        for tenant in ["red", "red", "red", "red", "blue", "blue"] {
+            let (scheduler, order) = (Arc::clone(&scheduler), Arc::clone(&order));
+            subscriptions.spawn(async move {
+                let mut schedule = SubscriptionSchedule { last_time_slice: Some(LONG), ..Default::default() };
+                schedule.acquire_time_slice(hot(&scheduler, &topic_of(tenant))).await;
+                order.lock().push(tenant);
+            });
+        }
+        while scheduler.contenders.get() < subscriptions.len() {
+            tokio::task::yield_now().await;
+        }
+        drop(occupied);
+        subscriptions.join_all().await;
+        assert_eq!(*order.lock(), ["red", "blue", "red", "blue", "red", "red"]);
+    }
+
+    #[tokio::test]
     async fn slot_wait_is_proportional_to_own_time_slice() {
-        let (scheduler, topic_schedule) = (with_quiet_topic(), TopicSchedule::default());
+        let (scheduler, topic_schedule) = (with_quiet_topic(), topic_of("red"));
         let topic = hot(&scheduler, &topic_schedule);
         let [mut slow, mut other, mut quick] = [LONG, LONG, SLOW_BATCH_THRESHOLD].map(|elapsed| {
             SubscriptionSchedule { last_time_slice: Some(elapsed), ..SubscriptionSchedule::default() }

@@ -211,6 +211,7 @@ impl Bindings {
         let (entry, tied) = table.find(topic, &[Some(subscription), None])?;
         let log_context = format!("{topic}, subscription {subscription}");
         let mut chain = Chain::new(entry.link(), &self.shadows, Scope::Installed, subscription, &log_context);
+        chain.tenant = Some(crate::workers::tenant_of(topic));
         chain.ambiguous = tied.map(|second| PauseReason::Ambiguous {
             topic: topic.base(),
             first: entry.pattern_text().to_owned(),

@@ -21,8 +21,8 @@ use isolation::CallSequence;
 pub(crate) use isolation::panic_text;
 pub(crate) use row_result::{FilterVerdict, RowResult, all_failed, last_failure};
 
-/// Time slice of one subscription on a filter worker, per filter.
-const TIME_SLICE: Duration = Duration::from_millis(200);
+/// Time slice of one subscription on a filter worker, per filter, unless the pool shortens it.
+pub(crate) const TIME_SLICE: Duration = Duration::from_millis(200);
 
 /// Calls filters on one thread.
 pub(crate) struct FilterCaller {
@@ -30,6 +30,9 @@ pub(crate) struct FilterCaller {
     batch_sizers: BatchSizers,
     /// Time that a filter may spend in failed calls for one batch.
     isolation_budget: Duration,
+    /// Time after which a time-sliced evaluation starts no further batched call. Isolating a failure always
+    /// gets the full [`TIME_SLICE`], which it needs to tell a call that was too large from a poison message.
+    pub(crate) time_slice: Duration,
     /// Receives the start of each call. `None` if no watchdog monitors the thread.
     pub(crate) activity: Option<Arc<CallActivity>>,
 }
@@ -37,7 +40,7 @@ pub(crate) struct FilterCaller {
 impl FilterCaller {
     pub(crate) fn new(isolation_budget: Duration) -> Self {
         let (instances, batch_sizers) = Default::default();
-        Self { instances, batch_sizers, isolation_budget, activity: None }
+        Self { instances, batch_sizers, isolation_budget, time_slice: TIME_SLICE, activity: None }
     }
 
     /// Evaluates rows with one filter and updates its metrics. In a time slice, the results may cover only
@@ -49,8 +52,9 @@ impl FilterCaller {
         rows: &[u32],
         time_sliced: bool,
     ) -> Result<Vec<RowResult>, Unavailable> {
+        let turn = if time_sliced { self.time_slice } else { Duration::MAX };
         let mut calls = CallSequence::new(self, filter, messages, time_sliced.then_some(TIME_SLICE));
-        let results = calls.run(rows);
+        let results = calls.run(rows, turn);
         let mut stats = BatchStats { elapsed: calls.budget.spent(), ..calls.stats };
         for result in results.iter().flatten() {
             match result {
@@ -93,8 +97,9 @@ impl FilterCaller {
     ) -> (Vec<RowResult>, Duration) {
         let time_slice = Some(self.isolation_budget);
         let mut calls = CallSequence::new(self, filter, messages, time_slice);
-        let mut results =
-            calls.run(rows).unwrap_or_else(|error| RowResult::fail_all(rows, error.to_string()));
+        let mut results = calls
+            .run(rows, Duration::MAX)
+            .unwrap_or_else(|error| RowResult::fail_all(rows, error.to_string()));
         results.resize_with(rows.len(), || RowResult::NotEvaluated);
         (results, calls.budget.active)
     }

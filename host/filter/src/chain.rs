@@ -48,6 +48,8 @@ pub struct Chain {
     /// The scope whose own extensions take precedence over installed ones.
     scope: Scope,
     subscription: String,
+    /// The tenant whose share of the workers the chain uses. A RocketMQ group has none.
+    pub(crate) tenant: Option<Arc<str>>,
     /// The topic and subscription, for logging.
     log_context: LogContext,
     shadows: Arc<Shadows>,
@@ -111,6 +113,7 @@ impl Chain {
             scope,
             subscription: subscription.to_owned(),
             log_context: LogContext::new(log_context),
+            tenant: None,
             ambiguous: None,
             resolved: ArcSwapOption::empty(),
             breakers,

@@ -74,6 +74,11 @@ impl Worker {
         }
     }
 
+    /// Returns the time after which the current job should end, because others wait for the thread.
+    pub fn time_slice(&self) -> Duration {
+        self.caller.time_slice
+    }
+
     /// Keeps a view's memory for the next batch, unless it is large.
     pub fn recycle(&mut self, view: Messages<'_>) {
         if view.len() * view.fields().len() <= MAX_SPARE_CELLS {
@@ -110,8 +115,9 @@ impl Worker {
     }
 
     /// Like [`evaluate`](Self::evaluate), for one time slice that starts at message `first`. Stops after
-    /// about 200 ms per filter and returns the outcomes of the messages evaluated so far, in order, and at
-    /// least one. A failing filter is no longer called once another version is active.
+    /// about one [`time_slice`](Self::time_slice) per filter and returns the outcomes of the messages evaluated
+    /// so far, in order, and at least one. A failing filter is no longer called once another version is
+    /// active.
     pub fn evaluate_slice(&mut self, chain: &Pinned, messages: &Messages<'_>, first: u32) -> Evaluation {
         self.evaluate_at(chain, messages, first, Pass::Slice, Instant::now())
             .unwrap_or_else(Evaluation::Paused)
@@ -142,10 +148,11 @@ impl Worker {
         if let Some(paused) = chain.paused() {
             return Err(paused.clone());
         }
+        // Resolving may configure a filter, whose log must not name the topic of the previous batch.
+        chain.log_context().enter();
         if let Some(class) = chain.replaced_class().filter(|_| time_sliced).cloned() {
             return Err(Paused { reason: PauseReason::Replaced { class }, retry_after: Duration::ZERO });
         }
-        chain.log_context().enter();
         self.shadow_batches.clear();
         self.decided_by.clear();
         let mut batch = Batch::new(messages.len(), first, chain.on_failure());

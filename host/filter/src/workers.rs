@@ -9,29 +9,39 @@
 //!
 //! There is also one spare thread. While [scans](Workers::scan) occupy all regular threads, other jobs are
 //! also offered to the spare one, so that a message of a quiet topic does not wait for a time slice to end.
+//!
+//! Tenants get equal time on the threads (see `shares`). While several tenants are active, time slices are
+//! short, and the spare thread serves those that use little time, whatever occupies the regular threads.
 
 mod queue;
+mod shares;
 mod watchdog_slot;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use crate::call::panic_text;
+use crate::call::{TIME_SLICE, panic_text};
 use crate::chain::{FilterHealth, Pinned};
 use crate::evaluate::Worker;
 use queue::Queue;
+pub use shares::{RecentTenants, tenant_of};
+use shares::{Share, Shares, Standing};
 pub use watchdog_slot::{EvaluationHandle, HungCall};
 use watchdog_slot::{WatchdogSlot, WatchedJob};
 
-/// Number of queued batches per thread, beyond which callers wait for a permit.
+/// Number of queued batches per thread and tenant, beyond which callers wait for a permit.
 const QUEUED_PER_THREAD: usize = 16;
+
+/// The time slice while other tenants are active. A running job cannot be displaced, so with long slices a
+/// tenant whose batches are short would mostly wait.
+const SHARED_TIME_SLICE: Duration = Duration::from_millis(20);
 
 /// Maximum number of jobs offered to the spare thread, which may itself be blocked.
 const MAX_OFFERED: usize = 256;
@@ -57,10 +67,20 @@ struct Job {
     work: Work,
     /// Set if the caller must be notified when a filter hangs.
     watched: Option<WatchedJob>,
-    /// The job's queue permit, held until it finishes.
-    permit: Option<OwnedSemaphorePermit>,
-    /// Counts the job as a scan until it finishes.
-    scan: Option<Arc<()>>,
+    /// Is charged with the job's duration.
+    share: Arc<Share>,
+    time_slice: Duration,
+    /// Held until the job finishes or moves to a lane for suspect filters.
+    ticket: Option<Ticket>,
+}
+
+/// A job's claim on the regular threads.
+struct Ticket {
+    _permit: OwnedSemaphorePermit,
+    /// A clone of [`Workers::jobs`].
+    _job: Arc<()>,
+    /// A clone of [`Workers::scans`], if the job is a scan.
+    _scan: Option<Arc<()>>,
 }
 
 /// A set of threads that share a queue.
@@ -98,8 +118,9 @@ enum QueueItem {
 /// extension blocks.
 pub struct Workers {
     n_threads: usize,
-    /// One permit per queued or running batch.
-    permits: Arc<Semaphore>,
+    shares: Shares,
+    /// Each queued or running job with a ticket holds a clone.
+    jobs: Arc<()>,
     /// Each queued or running scan holds a clone.
     scans: Arc<()>,
     /// In the order of [`Lane::ALL`].
@@ -197,9 +218,17 @@ impl Workers {
             }
         });
         // Hung jobs keep their permits, so allow for them.
-        let permits = Arc::new(Semaphore::new(n * (1 + QUEUED_PER_THREAD) + MAX_BLOCKED_THREADS));
+        let shares = Shares::new(n * (1 + QUEUED_PER_THREAD) + MAX_BLOCKED_THREADS);
         let watchdog = Some(watchdog.expect("spawn the watchdog thread"));
-        Self { n_threads: n, permits, scans: Arc::default(), threads, watchdog, stop: Some(stop) }
+        Self {
+            n_threads: n,
+            shares,
+            jobs: Arc::default(),
+            scans: Arc::default(),
+            threads,
+            watchdog,
+            stop: Some(stop),
+        }
     }
 
     /// Returns the number of regular threads, which run healthy filters.
@@ -266,7 +295,9 @@ impl Workers {
         watched: Option<WatchedJob>,
         scan: Option<Arc<()>>,
     ) {
-        let permit = Arc::clone(&self.permits).acquire_owned().await;
+        let tenant = watched.as_ref().and_then(|watched| watched.chain.tenant());
+        let (share, standing) = self.shares.enter(tenant, Instant::now());
+        let permit = Arc::clone(&share.permits).acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");
         let work = Box::new(move |worker: &mut Worker, slot: &WatchdogSlot| {
             let done = catch_unwind(AssertUnwindSafe(|| work(worker))).map_err(|panic| {
@@ -282,16 +313,23 @@ impl Workers {
             drop(sender.send(done));
         });
         let queues = &self.threads[0].queues;
-        let is_behind_scans = scan.is_none() && Arc::strong_count(&self.scans) > self.n_threads;
-        let job = Job { work, watched, permit: Some(permit), scan };
-        let next = if is_behind_scans && queues.spare.len() < MAX_OFFERED {
+        let occupy_threads = |jobs: &Arc<()>| Arc::strong_count(jobs) > self.n_threads;
+        let (needs_spare, time_slice) = match standing {
+            Standing::Alone => (occupy_threads(&self.scans), TIME_SLICE),
+            Standing::Light => (occupy_threads(&self.jobs), SHARED_TIME_SLICE),
+            Standing::Heavy => (false, SHARED_TIME_SLICE),
+        };
+        let is_offered = needs_spare && scan.is_none();
+        let ticket = Some(Ticket { _permit: permit, _job: Arc::clone(&self.jobs), _scan: scan });
+        let job = Job { work, watched, share: Arc::clone(&share), time_slice, ticket };
+        let next = if is_offered && queues.spare.len() < MAX_OFFERED {
             let offer = Arc::new(Mutex::new(Some(job)));
-            queues.spare.put(QueueItem::Offered(Arc::clone(&offer)));
+            queues.spare.put(&share, QueueItem::Offered(Arc::clone(&offer)));
             QueueItem::Offered(offer)
         } else {
             QueueItem::Job(job)
         };
-        queues.for_lane(Lane::HEALTHY).put(next);
+        queues.for_lane(Lane::HEALTHY).put(&share, next);
     }
 }
 
@@ -307,7 +345,7 @@ impl Drop for Workers {
         self.threads[0].queues.closing.store(true, Ordering::Relaxed);
         for threads in &*self.threads {
             let all: Vec<Thread> = threads.all.lock().drain(..).collect();
-            all.iter().for_each(|_| threads.queues.for_lane(threads.lane).put(QueueItem::Shutdown));
+            all.iter().for_each(|_| threads.queues.for_lane(threads.lane).put_last(QueueItem::Shutdown));
             for thread in all {
                 // A job on this very thread may have held the last reference to the pool.
                 if thread.handle.thread().id() != this {
@@ -421,14 +459,18 @@ fn work(lane: Lane, queues: &Queues, slot: &WatchdogSlot) {
         let health = job.watched.as_ref().map_or(FilterHealth::Healthy, |watched| watched.chain.health());
         if health != lane.health() && !queues.closing.load(Ordering::Relaxed) {
             // Release the permit, so that the moved job does not block jobs of healthy filters.
-            let job = Job { permit: None, scan: None, ..job };
-            queues.for_lane(Lane::ByHealth(health)).put(QueueItem::Job(job));
+            let (share, job) = (Arc::clone(&job.share), Job { ticket: None, ..job });
+            queues.for_lane(Lane::ByHealth(health)).put(&share, QueueItem::Job(job));
             continue;
         }
         slot.begin(job.watched);
+        worker.caller.time_slice = job.time_slice;
+        let started = Instant::now();
         // The job marks the thread idle before it sends its result.
         (job.work)(&mut worker, slot);
-        drop((job.permit, job.scan));
+        let ended = Instant::now();
+        job.share.charge(ended - started, ended);
+        drop(job.ticket);
         if lane.health() != FilterHealth::Healthy && jobs.is_empty() {
             // Filters that proved healthy now run in another lane.
             slot.watch(|| worker.caller.instances.clear());

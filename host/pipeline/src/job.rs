@@ -2,12 +2,12 @@
 //!
 //! The job decodes entries, evaluates their messages together, and masks or rewrites partly accepted batches.
 //!
-//! Subscriptions share the workers in time slices, so a job with slow filters ends after [`TIME_SLICE`]. The
-//! caller submits the entries that it did not reach again. Only a partly evaluated entry is resumed, in the
-//! next job.
+//! Subscriptions share the workers in time slices, so a job with slow filters ends after
+//! [`Worker::time_slice`]. The caller submits the entries that it did not reach again. Only a partly evaluated
+//! entry is resumed, in the next job.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use weir_filter::{Evaluation, Failure, OnFailure, Outcome, PauseReason, Paused, Pinned, Worker};
 use weir_types::CpuYielder;
@@ -28,10 +28,6 @@ const MAX_GROUP_MESSAGES: usize = 1024;
 
 /// A group also ends at this decompressed size, because a few kilobytes can expand a thousandfold.
 const MAX_GROUP_BYTES: usize = 8 * 1024 * 1024;
-
-/// Time after which a job evaluates no further entries, because other subscriptions are waiting for the
-/// worker.
-const TIME_SLICE: Duration = Duration::from_millis(200);
 
 /// The fixed work per entry, expressed in bytes for [`CpuYielder`].
 const ENTRY_WORK_BYTES: usize = 256;
@@ -160,7 +156,8 @@ impl<'a, H: Hooks> Job<'a, H> {
                 let full = std::mem::replace(&mut group, Vec::with_capacity(capacity));
                 let is_complete = self.evaluate_group(chain, full, Verdicts::default());
                 if !is_complete
-                    || (self.purpose != EvaluationPurpose::DryRun && started.elapsed() >= TIME_SLICE)
+                    || (self.purpose != EvaluationPurpose::DryRun
+                        && started.elapsed() >= self.worker.time_slice())
                 {
                     return;
                 }

@@ -182,11 +182,15 @@ impl TimeBudget {
         self.stopwatch.last_lap().duration_since(self.start)
     }
 
+    /// Returns the time spent in successful calls.
+    pub(super) fn success_time(&self) -> Duration {
+        self.active.saturating_sub(self.failed_time)
+    }
+
     /// Returns whether the budget is used up, so that the remaining messages must wait.
     pub(super) fn is_exhausted(&self) -> bool {
-        let success_time = self.active.saturating_sub(self.failed_time);
         self.failed_time >= self.isolation_budget
-            || self.time_slice.is_some_and(|time_slice| success_time >= time_slice)
+            || self.time_slice.is_some_and(|time_slice| self.success_time() >= time_slice)
     }
 }
 

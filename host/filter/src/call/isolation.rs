@@ -37,10 +37,12 @@ impl<'a> CallSequence<'a> {
         Self { caller, filter, messages, budget, stats: BatchStats::default(), results: Vec::new() }
     }
 
-    /// Returns the results for as many leading rows as the time budget allows, and at least one.
-    pub(super) fn run(&mut self, rows: &[u32]) -> Result<Vec<RowResult>, Unavailable> {
+    /// Returns the results for as many leading rows as the time budget allows, and at least one. No batched
+    /// call starts once successful calls have taken `turn`.
+    pub(super) fn run(&mut self, rows: &[u32], turn: Duration) -> Result<Vec<RowResult>, Unavailable> {
         self.results.reserve_exact(rows.len());
-        while self.results.len() < rows.len() && (self.results.is_empty() || !self.budget.is_exhausted()) {
+        let has_time = |budget: &TimeBudget| !budget.is_exhausted() && budget.success_time() < turn;
+        while self.results.len() < rows.len() && (self.results.is_empty() || has_time(&self.budget)) {
             if !self.results.is_empty() {
                 yield_cpu();
                 self.budget.skip();

@@ -227,6 +227,10 @@ impl Pinned {
         Some(&then.versions[changed].class)
     }
 
+    pub(crate) fn tenant(&self) -> Option<&Arc<str>> {
+        self.chain.tenant.as_ref()
+    }
+
     pub(crate) fn log_context(&self) -> &LogContext {
         &self.chain.log_context
     }

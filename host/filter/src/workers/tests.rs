@@ -27,12 +27,16 @@ impl MessageFilter for BlockingFilter {
 
 /// Returns a chain whose filter blocks until the returned sender is dropped.
 fn blocking_chain() -> (Sender<()>, Pinned) {
+    blocking_chain_on("t")
+}
+
+fn blocking_chain_on(topic: &str) -> (Sender<()>, Pinned) {
     let (release, wait) = bounded(0);
     let class = ClassName::new("test.Waits").unwrap();
     let waits =
         Builtin::filter(class.clone(), Vec::new(), move |_| Ok(Box::new(BlockingFilter(wait.clone()))));
     let bindings = Bindings::new(Registry::with_builtins(vec![waits]));
-    let topic = TopicName::new("t").unwrap();
+    let topic = TopicName::new(topic).unwrap();
     let binding = Binding {
         target: Target::Topic(topic.clone()),
         subscription: None,
@@ -83,6 +87,44 @@ async fn spare_thread_runs_jobs_while_scans_occupy_pool() {
     for mut scan in scans {
         assert!(matches!(scan.wait().await, Ok(Ok(Err(thread))) if thread != spare));
     }
+}
+
+fn healthy_chain_of(tenant: &str) -> Pinned {
+    let (_, chain) = blocking_chain_on(&format!("{tenant}/ns/t"));
+    evaluate_one(&mut Worker::default(), &chain);
+    chain
+}
+
+#[tokio::test]
+async fn tenant_that_fills_the_threads_and_its_queue_does_not_delay_another() {
+    let workers = Workers::with_hang_timeout(1, Duration::from_secs(3600));
+    let ([red, blue], (release, wait)) = (["red", "blue"].map(healthy_chain_of), bounded::<()>(0));
+    let ((begins, begun), mut blocked) = (crossbeam_channel::unbounded(), Vec::new());
+    for _ in 0..1 + QUEUED_PER_THREAD + MAX_BLOCKED_THREADS {
+        let (begins, wait) = (begins.clone(), wait.clone());
+        blocked.push(
+            workers.evaluate(&red, move |worker| (begins.send(worker.time_slice()), wait.recv())).await,
+        );
+    }
+    assert_eq!(begun.recv(), Ok(TIME_SLICE));
+    let other = async { workers.evaluate(&blue, |worker| worker.time_slice()).await.wait().await };
+    let other = tokio::time::timeout(Duration::from_secs(60), other).await;
+    drop(release);
+    assert!(matches!(other, Ok(Ok(Ok(SHARED_TIME_SLICE)))));
+}
+
+#[tokio::test]
+async fn scan_of_another_tenant_overtakes_those_of_a_tenant_that_has_had_its_turn() {
+    let workers = Workers::with_hang_timeout(1, Duration::from_secs(3600));
+    let ([red, blue], (release, wait)) = (["red", "blue"].map(healthy_chain_of), bounded::<()>(0));
+    let (ran, order) = crossbeam_channel::unbounded();
+    let mut scans = Vec::new();
+    for (chain, name) in [(&red, "red 1"), (&red, "red 2"), (&red, "red 3"), (&blue, "blue")] {
+        let (ran, wait) = (ran.clone(), wait.clone());
+        scans.push(workers.scan(chain, move |_| (ran.send(name), wait.recv())).await);
+    }
+    drop(release);
+    assert_eq!(order.iter().take(4).collect::<Vec<_>>(), ["red 1", "blue", "red 2", "red 3"]);
 }
 
 #[tokio::test]
