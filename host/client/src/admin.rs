@@ -3,6 +3,7 @@
 //! [`Admin`] has the calls, and [`model`] has the request and response types. Streaming responses are
 //! returned as [`Lines`].
 
+mod audit;
 mod candidate;
 mod diagnosis;
 mod json_lines;
@@ -12,6 +13,7 @@ mod pulsar;
 mod quarantine;
 mod weir;
 
+pub use audit::AuditOptions;
 pub use candidate::ReplayOptions;
 pub use diagnosis::TraceOptions;
 pub use json_lines::Lines;
@@ -25,6 +27,8 @@ use reqwest::{Method, Response, StatusCode, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+
+use crate::security::{Security, TokenSource, certificate_refusal};
 
 /// Default timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,7 +44,7 @@ const MAX_RESPONSE_BYTES: usize = 256 * 1024 * 1024;
 #[non_exhaustive]
 pub enum AdminError {
     /// The admin URL is invalid.
-    #[error("invalid admin URL {url:?}: {reason}; expected http://host:port")]
+    #[error("invalid admin URL {url:?}: {reason}; expected http://host:port or https://host:port")]
     Url {
         /// The URL as given.
         url: String,
@@ -60,6 +64,12 @@ pub enum AdminError {
         #[source]
         source: Box<reqwest::Error>,
     },
+    /// The client did not accept the server's certificate, or the server did not accept the client's.
+    #[error("TLS handshake failed: {0}")]
+    Certificate(String),
+    /// The token's file or supplier failed.
+    #[error("cannot get the token: {0}")]
+    Token(std::io::Error),
     /// The server returned an error status.
     #[error("{reason} ({method} {path}: {})", status.as_u16())]
     Refused {
@@ -94,6 +104,9 @@ pub enum AdminError {
 
 impl AdminError {
     fn transport(method: &Method, path: &str, error: reqwest::Error) -> Self {
+        if let Some(reason) = certificate_refusal(&error) {
+            return Self::Certificate(reason);
+        }
         let (method, path, reason) = (method.clone(), path.to_owned(), root_cause(&error));
         Self::Transport { method, path, reason, source: Box::new(error) }
     }
@@ -102,7 +115,12 @@ impl AdminError {
     pub fn status(&self) -> Option<StatusCode> {
         match self {
             Self::Refused { status, .. } => Some(*status),
-            Self::Url { .. } | Self::Transport { .. } | Self::Answer { .. } | Self::Name { .. } => None,
+            Self::Url { .. }
+            | Self::Certificate(_)
+            | Self::Token(_)
+            | Self::Transport { .. }
+            | Self::Answer { .. }
+            | Self::Name { .. } => None,
         }
     }
 }
@@ -111,7 +129,7 @@ impl AdminError {
 #[derive(Clone)]
 pub struct Admin {
     base: Url,
-    token: Option<String>,
+    token: Option<TokenSource>,
     http: reqwest::Client,
 }
 
@@ -132,11 +150,20 @@ struct Call {
 }
 
 impl Admin {
-    /// Creates a client for the admin URL `http://host:port` or `host:port`. Does not connect yet.
+    /// Creates a client for the admin URL `http://host:port`, `https://host:port` or `host:port`. Does not
+    /// connect yet.
     ///
     /// # Errors
     /// Returns [`AdminError::Url`] if the URL is invalid.
     pub fn new(url: &str, token: Option<String>) -> Result<Self, AdminError> {
+        Self::with_security(url, token.map(|token| Security::default().token(token)).unwrap_or_default())
+    }
+
+    /// Like [`new`](Self::new), with TLS settings and credentials.
+    ///
+    /// # Errors
+    /// Returns [`AdminError::Url`] if the URL is invalid.
+    pub fn with_security(url: &str, security: Security) -> Result<Self, AdminError> {
         let invalid = |reason: String| AdminError::Url { url: url.to_owned(), reason };
         let with_scheme = if is_host_and_port(url) { format!("http://{url}") } else { url.to_owned() };
         let base = Url::parse(&with_scheme).map_err(|error| {
@@ -144,22 +171,22 @@ impl Admin {
             let bare = !url.contains(':');
             invalid(if bare { "it has neither a scheme nor a port".to_owned() } else { error.to_string() })
         })?;
-        match base.scheme() {
-            "http" if !base.cannot_be_a_base() => {}
-            "pulsar" => {
+        // Redirects keep the method and body, as Pulsar's 307 requires. Proxy settings are ignored, so that a
+        // web proxy never sees admin requests or the token. Plain HTTP needs no root certificates, of which
+        // there are hundreds.
+        let http = reqwest::Client::builder().timeout(TIMEOUT).no_proxy().tls_built_in_root_certs(false);
+        let http = match base.scheme() {
+            "http" => http,
+            "https" => http.use_preconfigured_tls(security.tls_config()).https_only(true),
+            "pulsar" | "pulsar+ssl" => {
                 return Err(invalid(
                     "this is a Pulsar service URL, but admin calls use the HTTP port".to_owned(),
                 ));
             }
-            _ => return Err(invalid("only plain HTTP is supported".to_owned())),
-        }
-        // Redirects keep the method and body, as Pulsar's 307 requires. Proxy settings are ignored, so that a
-        // web proxy never sees admin requests or the token. TLS is not supported, so the hundreds of root
-        // certificates are not loaded.
-        let http =
-            reqwest::Client::builder().timeout(TIMEOUT).no_proxy().tls_built_in_root_certs(false).build();
-        let http = http.map_err(|error| invalid(error.to_string()))?;
-        Ok(Self { base, token, http })
+            _ => return Err(invalid("only HTTP and HTTPS are supported".to_owned())),
+        };
+        let http = http.build().map_err(|error| invalid(error.to_string()))?;
+        Ok(Self { base, token: security.token, http })
     }
 
     /// Sends a GET request to an endpoint that has no dedicated method. `path` holds the path segments after
@@ -224,7 +251,7 @@ impl Admin {
         let path = url.path().to_owned();
         let mut request = self.http.request(method.clone(), url).timeout(timeout);
         if let Some(token) = &self.token {
-            request = request.bearer_auth(token);
+            request = request.bearer_auth(token.get().await.map_err(AdminError::Token)?);
         }
         for (name, value) in headers {
             request = request.header(name, value);

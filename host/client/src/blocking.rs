@@ -4,6 +4,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::admin::{AdminError, Planned, Progress};
 use crate::message::MessageId;
+use crate::security::Security;
 
 /// A blocking version of [`crate::Admin`]. Do not use it from async code.
 pub struct Admin {
@@ -12,7 +13,8 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// Creates a client for the admin URL `http://host:port` or `host:port`. Does not connect yet.
+    /// Creates a client for the admin URL `http://host:port`, `https://host:port` or `host:port`. Does not
+    /// connect yet.
     ///
     /// # Errors
     /// Returns [`AdminError::Url`] if the URL is invalid.
@@ -20,9 +22,23 @@ impl Admin {
     /// # Panics
     /// Panics if the Tokio runtime cannot be created because the system is out of resources.
     pub fn new(url: &str, token: Option<String>) -> Result<Self, AdminError> {
-        let admin = crate::Admin::new(url, token)?;
+        crate::Admin::new(url, token).map(Self::wrap)
+    }
+
+    /// Like [`new`](Self::new), with TLS settings and credentials.
+    ///
+    /// # Errors
+    /// Returns [`AdminError::Url`] if the URL is invalid.
+    ///
+    /// # Panics
+    /// Panics if the Tokio runtime cannot be created because the system is out of resources.
+    pub fn with_security(url: &str, security: Security) -> Result<Self, AdminError> {
+        crate::Admin::with_security(url, security).map(Self::wrap)
+    }
+
+    fn wrap(admin: crate::Admin) -> Self {
         let runtime = Builder::new_current_thread().enable_all().build();
-        Ok(Self { admin, runtime: runtime.expect("cannot create a Tokio runtime") })
+        Self { admin, runtime: runtime.expect("cannot create a Tokio runtime") }
     }
 
     /// Runs any async admin call to completion: `admin.wait(async |admin| admin.tenants().await)`.

@@ -6,8 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
 use weir_wire::pulsar::Command;
 use weir_wire::pulsar::command::{
     CommandGetTopicsOfNamespace, CommandLookupTopic, CommandLookupTopicResponse,
@@ -17,11 +20,13 @@ use weir_wire::pulsar::command::{
 use crate::admin::is_host_and_port;
 use crate::connection::{ConnectOptions, Connection};
 use crate::error::Error;
+use crate::security::{Security, TokenSource, certificate_refusal};
 
 /// Connection options for a [`Client`].
 #[derive(Clone)]
 pub struct ClientOptions {
-    /// The authentication token, if the server requires one. Default: none.
+    /// The authentication token, if the server requires one. A token in [`Security`] takes precedence.
+    /// Default: none.
     pub token: Option<String>,
     /// The timeout for connecting and for each request. Default: 30 s.
     pub timeout: Duration,
@@ -61,6 +66,9 @@ pub struct Client {
 #[derive(Debug)]
 struct Inner {
     options: ClientOptions,
+    security: Security,
+    /// Set if the service URL asks for TLS. Every connection then uses it, whatever a lookup returns.
+    tls: Option<Arc<ClientConfig>>,
     service: String,
     /// One connection per server that serves a topic in use. A closed connection is replaced on its next use.
     connections: Mutex<HashMap<Target, Connection>>,
@@ -94,22 +102,38 @@ pub struct TopicList {
 /// Maximum number of lookup redirects. More than this indicates a loop.
 const MAX_REDIRECTS: u32 = 20;
 
-/// The default port of `pulsar://host`.
-const DEFAULT_PORT: &str = ":6650";
+const PLAIN_SCHEME: &str = "pulsar://";
+const TLS_SCHEME: &str = "pulsar+ssl://";
 
 impl Client {
-    /// Connects to a service URL, `pulsar://host:port` or `host:port`. Several hosts can be given, separated
-    /// by commas.
+    /// Connects to a service URL, `pulsar://host:port`, `pulsar+ssl://host:port` or `host:port`. Several hosts
+    /// can be given, separated by commas.
     ///
     /// # Errors
     /// Fails if the URL is invalid or none of its hosts accepts the connection.
     pub async fn connect(service_url: &str, options: ClientOptions) -> Result<Self, Error> {
+        Self::connect_with(service_url, options, Security::default()).await
+    }
+
+    /// Like [`connect`](Self::connect), with TLS settings and credentials.
+    ///
+    /// # Errors
+    /// Fails if the URL is invalid or none of its hosts accepts the connection.
+    pub async fn connect_with(
+        service_url: &str,
+        options: ClientOptions,
+        mut security: Security,
+    ) -> Result<Self, Error> {
         let hosts = hosts(service_url)?;
+        let tls = service_url.starts_with(TLS_SCHEME).then(|| Arc::new(security.tls_config()));
+        security.token = security.token.or_else(|| options.token.clone().map(TokenSource::Fixed));
         let mut last_error = Error::Url { url: service_url.to_owned(), reason: "it has no host" };
         for service in hosts {
             let client = Self {
                 inner: Arc::new(Inner {
                     options: options.clone(),
+                    security: security.clone(),
+                    tls: tls.clone(),
                     service,
                     connections: Mutex::default(),
                     next_id: AtomicU64::new(0),
@@ -204,7 +228,13 @@ impl Client {
         let mut authoritative = false;
         for _ in 0..MAX_REDIRECTS {
             let response = lookup(&lookup_connection, topic, authoritative).await?;
-            let url = response.broker_service_url.as_deref().unwrap_or_default();
+            let (scheme, url) = match self.inner.tls {
+                Some(_) => (TLS_SCHEME, response.broker_service_url_tls()),
+                None => (PLAIN_SCHEME, response.broker_service_url()),
+            };
+            if url.is_empty() {
+                return Err(Error::NoListener { topic: topic.to_owned(), scheme });
+            }
             let broker = hosts(url)?.remove(0);
             let target = if response.proxy_through_service_url() {
                 Target { address: self.inner.service.clone(), proxy_to: Some(broker) }
@@ -255,7 +285,7 @@ impl Client {
     }
 
     async fn open(&self, target: &Target) -> Result<Connection, Error> {
-        let options = &self.inner.options;
+        let Inner { options, security, tls, .. } = &*self.inner;
         let failed = |source| Error::Connect { address: target.address.clone(), source: Arc::new(source) };
         let Ok(connected) = timeout(options.timeout, TcpStream::connect(&target.address)).await else {
             return Err(failed(std::io::ErrorKind::TimedOut.into()));
@@ -264,13 +294,33 @@ impl Client {
         // Requests are small, and the caller waits for each response.
         stream.set_nodelay(true).map_err(failed)?;
         let hello = ConnectOptions {
-            token: options.token.clone(),
+            token: security.token.clone(),
+            has_certificate: tls.is_some() && security.has_certificate(),
             proxy_to: target.proxy_to.clone(),
             timeout: options.timeout,
             keep_alive: options.keep_alive,
         };
+        let Some(tls) = tls else { return Connection::open(stream, hello).await };
+        let handshake = TlsConnector::from(tls.clone()).connect(server_name(&target.address)?, stream);
+        let secured = timeout(options.timeout, handshake).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let stream = secured.map_err(|error| match certificate_refusal(&error) {
+            Some(reason) => Error::Certificate(reason),
+            None => failed(std::io::Error::new(
+                error.kind(),
+                format!("no TLS handshake ({error}); is this the server's {TLS_SCHEME} port?"),
+            )),
+        })?;
         Connection::open(stream, hello).await
     }
+}
+
+/// Returns the name that the certificate of `host:port` must have.
+fn server_name(address: &str) -> Result<ServerName<'static>, Error> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _port)| host).trim_matches(['[', ']']);
+    ServerName::try_from(host.to_owned()).map_err(|_invalid| Error::Url {
+        url: format!("{TLS_SCHEME}{address}"),
+        reason: "the host is neither a DNS name nor an IP address",
+    })
 }
 
 async fn lookup(
@@ -313,27 +363,27 @@ pub(crate) fn partition_of(topic: &str) -> i32 {
 /// Parses a service URL into at least one `host:port`.
 fn hosts(url: &str) -> Result<Vec<String>, Error> {
     let invalid = |reason| Error::Url { url: url.to_owned(), reason };
-    if url.starts_with("pulsar+ssl://") {
-        return Err(invalid("TLS is not supported; expected pulsar://host:port"));
-    }
+    let malformed = || invalid("expected pulsar://host:port or pulsar+ssl://host:port");
     if url.starts_with("http://") || url.starts_with("https://") {
-        return Err(invalid("this is an admin URL; expected pulsar://host:port"));
+        return Err(invalid("this is an admin URL; expected pulsar://host:port or pulsar+ssl://host:port"));
     }
     let bare = url.split(',').all(|host| is_host_and_port(host.trim())).then_some(url);
-    let rest =
-        url.strip_prefix("pulsar://").or(bare).ok_or_else(|| invalid("expected pulsar://host:port"))?;
+    let (rest, default_port) = match url.strip_prefix(TLS_SCHEME) {
+        Some(rest) => (rest, 6651),
+        None => (url.strip_prefix(PLAIN_SCHEME).or(bare).ok_or_else(malformed)?, 6650),
+    };
     let rest = rest.trim_end_matches('/');
-    let hosts: Vec<_> = rest.split(',').map(str::trim).map(with_port).collect();
+    let hosts: Vec<_> = rest.split(',').map(|host| with_port(host.trim(), default_port)).collect();
     if hosts.iter().any(|host| host.starts_with(':') || host.contains('/')) {
-        return Err(invalid("expected pulsar://host:port"));
+        return Err(malformed());
     }
     Ok(hosts)
 }
 
-fn with_port(host: &str) -> String {
+fn with_port(host: &str, default_port: u16) -> String {
     // Ignore the colons of an IPv6 address, which are inside brackets.
     let after = host.rsplit(']').next().unwrap_or(host);
-    if after.contains(':') { host.to_owned() } else { format!("{host}{DEFAULT_PORT}") }
+    if after.contains(':') { host.to_owned() } else { format!("{host}:{default_port}") }
 }
 
 #[cfg(test)]

@@ -23,21 +23,47 @@ use weir_wire::pulsar::command::{
 };
 use weir_wire::pulsar::frame::{encode, encode_with_payload};
 use weir_wire::pulsar::{
-    Command, DEFAULT_MAX_MESSAGE_SIZE, Decoder, Frame, Limits, NO_REQUEST, PROTOCOL_VERSION,
+    Command, DEFAULT_MAX_MESSAGE_SIZE, Decoder, Frame, Limits, NO_REQUEST, PROTOCOL_VERSION, ServerError,
 };
 
 use crate::error::{Error, reason};
+use crate::security::{TokenSource, certificate_refusal};
 
 #[derive(Clone)]
 pub(crate) struct ConnectOptions {
     /// The authentication token, if the server requires one.
-    pub(crate) token: Option<String>,
+    pub(crate) token: Option<TokenSource>,
+    /// Whether the stream presents a client certificate.
+    pub(crate) has_certificate: bool,
     /// The broker to forward to, if the server is a proxy.
     pub(crate) proxy_to: Option<String>,
     /// The timeout of each request, including the handshake.
     pub(crate) timeout: Duration,
     /// The ping interval. The connection is closed after two intervals without data from the server.
     pub(crate) keep_alive: Duration,
+}
+
+impl ConnectOptions {
+    /// Returns the authentication method, and the current token if there is one.
+    async fn credentials(&self) -> Result<AuthData, Error> {
+        let (method, token) = match &self.token {
+            Some(source) => {
+                let token =
+                    timeout(self.timeout, source.get()).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+                ("token", Some(token.map_err(|error| Error::Token(error.into()))?))
+            }
+            None if self.has_certificate => ("tls", None),
+            None => ("none", None),
+        };
+        Ok(AuthData { auth_method_name: Some(method.to_owned()), auth_data: token.map(Bytes::from) })
+    }
+
+    /// Returns the answer to AUTH_CHALLENGE.
+    async fn auth_response(&self) -> Result<Command, Error> {
+        let response = Some(self.credentials().await?);
+        Ok(CommandAuthResponse { response, protocol_version: Some(PROTOCOL_VERSION), ..Default::default() }
+            .into())
+    }
 }
 
 /// A server's response to a producer's send.
@@ -107,6 +133,7 @@ impl Connection {
         let shared = Arc::new(Shared::default());
         let (outgoing, to_write) = mpsc::unbounded_channel();
         let (reader, writer) = tokio::io::split(stream);
+        let timeout = options.timeout;
         let reader_task = ReaderTask {
             reader,
             decoder,
@@ -114,10 +141,10 @@ impl Connection {
             shared: shared.clone(),
             outgoing: outgoing.downgrade(),
             writer: tokio::spawn(write_all(writer, to_write)),
-            keep_alive: options.keep_alive,
+            options,
         };
         tokio::spawn(reader_task.run());
-        Ok(Self { shared, outgoing, timeout: options.timeout, server })
+        Ok(Self { shared, outgoing, timeout, server })
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -272,7 +299,12 @@ impl Shared {
             Command::CloseConsumer(close) => drop(self.state.lock().consumers.remove(&close.consumer_id)),
             Command::WatchTopicUpdate(update) => self.notify_watcher(update),
             Command::Error(error) if error.request_id == NO_REQUEST => {
-                return Err(Error::Closed(reason(error.error(), &error.message)));
+                return Err(match (error.error(), error.message) {
+                    (error @ ServerError::AuthenticationError, message) => {
+                        Error::Server { request: "AUTH_RESPONSE", error, message }
+                    }
+                    (error, message) => Error::Closed(reason(error, &message)),
+                });
             }
             command => self.response(command),
         }
@@ -388,13 +420,12 @@ async fn handshake<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let method = if options.token.is_some() { "token" } else { "none" };
-    let auth_data = options.token.clone().map(Bytes::from);
+    let AuthData { auth_method_name, auth_data } = options.credentials().await?;
     let connect = CommandConnect {
         client_version: concat!("weir-", env!("CARGO_PKG_VERSION")).to_owned(),
-        auth_data: auth_data.clone(),
+        auth_data,
         protocol_version: Some(PROTOCOL_VERSION),
-        auth_method_name: Some(method.to_owned()),
+        auth_method_name,
         proxy_to_broker_url: options.proxy_to.clone(),
         feature_flags: Some(FeatureFlags {
             supports_auth_refresh: Some(true),
@@ -427,15 +458,7 @@ where
                 });
             }
             Frame::Simple(Command::AuthChallenge(_)) => {
-                let response = CommandAuthResponse {
-                    response: Some(AuthData {
-                        auth_method_name: Some(method.to_owned()),
-                        auth_data: auth_data.clone(),
-                    }),
-                    protocol_version: Some(PROTOCOL_VERSION),
-                    ..Default::default()
-                };
-                write_command(stream, &response.into()).await?;
+                write_command(stream, &options.auth_response().await?).await?;
             }
             Frame::Simple(Command::Error(error)) => {
                 let (error, message) = (error.error(), error.message);
@@ -464,11 +487,20 @@ fn enqueue(outgoing: &mpsc::UnboundedSender<Bytes>, frame: Bytes) {
 }
 
 async fn write_command<S: AsyncWrite + Unpin>(stream: &mut S, command: &Command) -> Result<(), Error> {
-    stream.write_all(&encoded(command)).await.map_err(|error| connection_lost(&error))
+    stream.write_all(&encoded(command)).await.map_err(|error| connection_lost(&error))?;
+    stream.flush().await.map_err(|error| connection_lost(&error))
 }
 
 fn connection_lost(error: &std::io::Error) -> Error {
-    Error::Closed(error.to_string())
+    match certificate_refusal(error) {
+        // In TLS 1.3, a client learns only at its first read that its certificate was refused.
+        Some(reason) => Error::Certificate(reason),
+        // Many servers close without TLS's `close_notify`.
+        None if error.kind() == std::io::ErrorKind::UnexpectedEof => {
+            Error::Closed("closed by the server".to_owned())
+        }
+        None => Error::Closed(error.to_string()),
+    }
 }
 
 /// Writes frames until the last handle is dropped or the peer disconnects.
@@ -505,7 +537,7 @@ struct ReaderTask<R> {
     shared: Arc<Shared>,
     outgoing: mpsc::WeakUnboundedSender<Bytes>,
     writer: JoinHandle<std::io::Result<()>>,
-    keep_alive: Duration,
+    options: ConnectOptions,
 }
 
 impl<R: AsyncRead + Unpin> ReaderTask<R> {
@@ -518,10 +550,11 @@ impl<R: AsyncRead + Unpin> ReaderTask<R> {
 
     /// Reads frames until the connection closes, and returns the cause.
     async fn read(&mut self) -> Error {
-        let mut tick = interval_at(Instant::now() + self.keep_alive, self.keep_alive);
+        let keep_alive = self.options.keep_alive;
+        let mut tick = interval_at(Instant::now() + keep_alive, keep_alive);
         let mut has_received = true;
         loop {
-            match self.dispatch_frames() {
+            match self.dispatch_frames().await {
                 Ok(0) => {}
                 Ok(_) => has_received = true,
                 Err(error) => return error,
@@ -534,7 +567,7 @@ impl<R: AsyncRead + Unpin> ReaderTask<R> {
                 },
                 _ = tick.tick() => {
                     if !has_received {
-                        return Error::Closed(format!("the server sent nothing for {:?}", self.keep_alive));
+                        return Error::Closed(format!("the server sent nothing for {keep_alive:?}"));
                     }
                     has_received = false;
                     self.reply(&CommandPing {}.into());
@@ -549,11 +582,15 @@ impl<R: AsyncRead + Unpin> ReaderTask<R> {
     }
 
     /// Dispatches all complete frames in the buffer and returns their count.
-    fn dispatch_frames(&mut self) -> Result<usize, Error> {
+    async fn dispatch_frames(&mut self) -> Result<usize, Error> {
         let mut frames = 0;
         while let Some(frame) = self.decoder.decode(&mut self.buffer)? {
             frames += 1;
-            if let Some(reply) = self.shared.dispatch(frame)? {
+            let reply = match frame {
+                Frame::Simple(Command::AuthChallenge(_)) => Some(self.options.auth_response().await?),
+                frame => self.shared.dispatch(frame)?,
+            };
+            if let Some(reply) = reply {
                 self.reply(&reply);
             }
         }

@@ -26,6 +26,12 @@ pub enum Error {
         /// The I/O error.
         source: Arc<std::io::Error>,
     },
+    /// The client did not accept the server's certificate, or the server did not accept the client's.
+    #[error("TLS handshake failed: {0}")]
+    Certificate(String),
+    /// The token's file or supplier failed.
+    #[error("cannot get the token: {0}")]
+    Token(Arc<std::io::Error>),
     /// The connection closed before the response arrived. The request may or may not have taken effect.
     #[error("connection closed: {0}")]
     Closed(String),
@@ -106,6 +112,14 @@ pub enum Error {
         /// The reason why it is invalid.
         reason: String,
     },
+    /// The broker of a topic has no listener for the scheme of the service URL.
+    #[error("the broker of {topic} has no {scheme} address")]
+    NoListener {
+        /// The topic.
+        topic: String,
+        /// `pulsar://` or `pulsar+ssl://`.
+        scheme: &'static str,
+    },
     /// A topic lookup exceeded the redirect limit.
     #[error("the lookup of {topic} was redirected {redirects} times")]
     Redirects {
@@ -120,6 +134,7 @@ pub enum Error {
 fn describe<'r>(request: &&'r str) -> &'r str {
     match *request {
         "CONNECT" => "connecting",
+        "AUTH_RESPONSE" => "refreshing the token",
         "LOOKUP" => "looking up the topic",
         "PARTITIONED_METADATA" => "fetching partition metadata",
         "GET_TOPICS_OF_NAMESPACE" => "listing topics",
@@ -160,6 +175,8 @@ impl Error {
                     | ServerError::UnsupportedVersionError
             ),
             Self::Url { .. }
+            | Self::Certificate(_)
+            | Self::NoListener { .. }
             | Self::TooLarge { .. }
             | Self::Pack(_)
             | Self::Entry { .. }
@@ -169,6 +186,7 @@ impl Error {
             | Self::TopicEnded { .. }
             | Self::Redirects { .. } => true,
             Self::Connect { .. }
+            | Self::Token(_)
             | Self::Closed(_)
             | Self::Timeout { .. }
             | Self::Answer { .. }

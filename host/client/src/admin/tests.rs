@@ -190,6 +190,17 @@ async fn bindings_round_trip() {
 }
 
 #[tokio::test]
+async fn audit_sends_only_the_options_that_are_set() {
+    let (server, admin) = MockServer::start().await;
+    let since = Some(std::time::UNIX_EPOCH + Duration::from_secs(2));
+    let options = AuditOptions { since, role: Some("a&b"), ..AuditOptions::default() };
+    let (records, (line, ..)) =
+        join!(admin.audit(&options), server.response("200 OK", r#"[{"action":"grant.revoke"}]"#));
+    assert_eq!(line, "GET /weir/v1/audit?since=2000&role=a%26b HTTP/1.1");
+    assert_eq!(records.unwrap()[0].action, "grant.revoke");
+}
+
+#[tokio::test]
 async fn unknown_extension_fields_are_preserved() {
     let (server, admin) = MockServer::start().await;
     let response = r#"{"class":"demo.Late","kinds":["filter"],"form":"component","counts":{"calls":3}}"#;
@@ -212,8 +223,7 @@ async fn unreachable_server_is_a_transport_error() {
 
 #[test]
 fn admin_urls_are_validated() {
-    for url in ["", "nonsense", "localhost:", ":8080", "https://localhost:8443", "data:x", "localhost:99999"]
-    {
+    for url in ["", "nonsense", "localhost:", ":8080", "ftp://localhost:8443", "data:x", "localhost:99999"] {
         let error = Admin::new(url, None).unwrap_err().to_string();
         assert!(error.contains("expected http://host:port"), "{url}: {error}");
     }

@@ -165,6 +165,7 @@ fn service_urls_are_parsed() {
     check("a:1,[::1]:2", &["a:1", "[::1]:2"]);
     check("pulsar://localhost/", &["localhost:6650"]);
     check("pulsar://a,b:1234", &["a:6650", "b:1234"]);
+    check("pulsar+ssl://a,b:1234", &["a:6651", "b:1234"]);
     check("pulsar://[::1]", &["[::1]:6650"]);
     check("pulsar://[::1]:7000", &["[::1]:7000"]);
 }
@@ -176,7 +177,39 @@ fn invalid_service_urls_are_rejected() {
         let error = hosts(url).unwrap_err();
         assert!(error.to_string().contains("expected pulsar://host:port"), "{url}: {error}");
     }
-    assert!(hosts("pulsar+ssl://a:6651").unwrap_err().to_string().contains("TLS is not supported"));
+}
+
+#[test]
+fn server_name_is_the_host_without_its_port() {
+    for (address, name) in
+        [("weir.example:1", "weir.example"), ("10.0.0.1:1", "10.0.0.1"), ("[::1]:1", "::1")]
+    {
+        assert_eq!(server_name(address).unwrap().to_str(), name);
+    }
+    assert!(server_name("a b:1").unwrap_err().to_string().contains("neither a DNS name nor an IP address"));
+}
+
+#[tokio::test]
+async fn lookup_without_an_address_for_the_scheme_is_final() {
+    let server = Server::start().await;
+    let (client, mut peer) = connected(&server).await;
+    let (connection, ()) = join!(client.connection_for("x"), async {
+        let Some(Frame::Simple(Command::LookupTopic(request))) = peer.next().await else {
+            panic!("expected LOOKUP")
+        };
+        peer.send(CommandLookupTopicResponse {
+            broker_service_url_tls: Some(server.url.replace(PLAIN_SCHEME, TLS_SCHEME)),
+            response: Some(LookupType::Connect.into()),
+            request_id: request.request_id,
+            ..Default::default()
+        })
+        .await;
+    });
+    let error = connection.unwrap_err();
+    assert_eq!(
+        (&*error.to_string(), error.is_permanent()),
+        ("the broker of x has no pulsar:// address", true)
+    );
 }
 
 #[test]

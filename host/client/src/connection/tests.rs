@@ -2,18 +2,18 @@ use std::time::Duration;
 
 use tokio::io::{DuplexStream, duplex};
 use tokio::join;
-use weir_wire::pulsar::ServerError;
 use weir_wire::pulsar::command::{
     CommandAuthChallenge, CommandConnected, CommandError, CommandFlow, CommandGetLastMessageId,
     CommandSuccess, CommandUnsubscribe, FeatureFlags, MessageIdData,
 };
 
 use super::*;
+use crate::Security;
 use crate::testing::{Peer, with_timeout};
 
 fn connect_options() -> ConnectOptions {
     let long = Duration::from_secs(20);
-    ConnectOptions { token: None, proxy_to: None, timeout: long, keep_alive: long }
+    ConnectOptions { token: None, has_certificate: false, proxy_to: None, timeout: long, keep_alive: long }
 }
 
 /// Opens a connection and returns it with the server's end.
@@ -65,10 +65,43 @@ async fn token_is_sent_on_connect_and_on_auth_challenge() {
         peer.send(CommandConnected { server_version: "s".into(), ..Default::default() }).await;
     };
     let (connection, ()) = join!(
-        Connection::open(client_end, ConnectOptions { token: Some("secret".into()), ..connect_options() }),
+        Connection::open(
+            client_end,
+            ConnectOptions { token: Some(TokenSource::Fixed("secret".into())), ..connect_options() }
+        ),
         server
     );
     assert_eq!(connection.unwrap().server.max_message_size, DEFAULT_MAX_MESSAGE_SIZE);
+}
+
+#[tokio::test]
+async fn challenge_on_an_open_connection_gets_a_fresh_token() {
+    let calls = AtomicU64::new(0);
+    let supplier = move || match calls.fetch_add(1, Ordering::Relaxed) {
+        call @ ..2 => Ok(format!("token-{call}")),
+        _ => Err(std::io::Error::other("the issuer is down")),
+    };
+    let token = Security::default().token_supplier(supplier).token;
+    let (connection, mut peer) = connected(ConnectOptions { token, ..connect_options() }).await;
+    peer.send(CommandAuthChallenge::default()).await;
+    let Command::AuthResponse(response) = peer.command().await else { panic!("expected AUTH_RESPONSE") };
+    assert_eq!(response.response.unwrap().auth_data.unwrap(), "token-1");
+
+    peer.send(CommandAuthChallenge::default()).await;
+    let error = with_timeout(connection.request(unsubscribe)).await.unwrap_err();
+    assert_eq!(
+        (&*error.to_string(), error.is_permanent()),
+        ("cannot get the token: the issuer is down", false)
+    );
+}
+
+#[tokio::test]
+async fn refused_refresh_is_final() {
+    let (connection, mut peer) = connected(connect_options()).await;
+    let error = ServerError::AuthenticationError.into();
+    peer.send(CommandError { request_id: NO_REQUEST, error, message: "expired".into() }).await;
+    let error = with_timeout(connection.request(unsubscribe)).await.unwrap_err();
+    assert_eq!((&*error.to_string(), error.is_permanent()), ("refreshing the token failed: expired", true));
 }
 
 #[tokio::test]
