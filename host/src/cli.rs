@@ -1,15 +1,17 @@
 //! Command-line interface, with one file for each command group.
 //!
-//! All commands except `serve` and `config` call a running weir through `weir-client`. Output is a table, or
-//! JSON with `-o json`. Errors use the same format and go to standard error. Exit codes: 0 success, 1
-//! rejected or failed, 2 usage error.
+//! All commands except `serve`, `config` and `token` call a running weir through `weir-client`. Output is a
+//! table, or JSON with `-o json`. Errors use the same format and go to standard error. Exit codes: 0 success,
+//! 1 rejected or failed, 2 usage error.
 
 mod arguments;
 mod artifact;
+mod audit;
 mod candidate;
 mod config;
 mod config_argument;
 mod consume;
+mod credentials;
 mod extension;
 mod filter;
 mod gateway;
@@ -25,6 +27,7 @@ mod quarantine;
 mod reference;
 mod rocketmq;
 mod serve;
+mod token;
 mod topic;
 mod trace;
 
@@ -67,9 +70,8 @@ struct GlobalOptions {
     /// Pulsar service URL of the weir server [env: WEIR_SERVICE_URL] [default: pulsar://127.0.0.1:6650]
     #[arg(long, global = true, value_name = "URL")]
     service_url: Option<String>,
-    /// Admin token, required for changes if the admin address is not loopback [env: WEIR_TOKEN]
-    #[arg(long, global = true, value_name = "TOKEN")]
-    token: Option<String>,
+    #[command(flatten)]
+    credentials: credentials::Credentials,
 }
 
 /// URLs of a server that uses the default listen addresses.
@@ -117,6 +119,11 @@ enum Command {
     /// Inspect offloaded ledgers.
     #[command(subcommand)]
     Object(offload_object::Object),
+    /// Create keys and tokens for authentication.
+    #[command(subcommand)]
+    Token(token::Token),
+    /// List who changed which extension, binding, configuration or grant, oldest first.
+    Audit(audit::Audit),
     /// Check a configuration file, or print the effective configuration.
     #[command(subcommand)]
     Config(config::Config),
@@ -141,7 +148,11 @@ pub(crate) fn main() -> ExitCode {
     };
     let is_client_command = !matches!(
         command,
-        Command::Serve(_) | Command::Config(_) | Command::Completions { .. } | Command::Child
+        Command::Serve(_)
+            | Command::Config(_)
+            | Command::Token(_)
+            | Command::Completions { .. }
+            | Command::Child
     );
     let result = match command {
         _ if is_client_command && let Some(reason) = misspelled_variable(&global) => Err(anyhow!(reason)),
@@ -155,6 +166,8 @@ pub(crate) fn main() -> ExitCode {
         Command::Serve(serve) => serve.run(),
         Command::Config(config) => config.run(&global),
         Command::Object(object) => object.run(&global),
+        Command::Token(token) => token.run(&global),
+        Command::Audit(audit) => on_runtime(audit.run(&global)),
         Command::Extension(extension) => on_runtime(extension.run(&global)),
         Command::Filter(filter) => on_runtime(filter.run(&global)),
         Command::Topic(topic) => on_runtime(topic.run(&global)),
@@ -203,24 +216,23 @@ fn on_runtime(command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Resu
 impl GlobalOptions {
     /// Returns the environment variables of the options that were not given.
     fn fallback_variables(&self) -> Vec<&'static str> {
-        [("WEIR_URL", &self.url), ("WEIR_SERVICE_URL", &self.service_url), ("WEIR_TOKEN", &self.token)]
+        [("WEIR_URL", self.url.is_some()), ("WEIR_SERVICE_URL", self.service_url.is_some())]
             .into_iter()
-            .filter(|(_, option)| option.is_none())
+            .chain(self.credentials.variables())
+            .filter(|(_, is_given)| !is_given)
             .map(|(name, _)| name)
             .collect()
     }
 
     fn admin(&self) -> anyhow::Result<Admin> {
         let url = option_or_env(self.url.as_ref(), "WEIR_URL")?.unwrap_or_else(|| DEFAULT_URL.to_owned());
-        // `$(cat FILE)` keeps the file's byte order mark and carriage return.
-        let trimmed = |token: String| token.trim_start_matches('\u{feff}').trim().to_owned();
-        Ok(Admin::new(&url, option_or_env(self.token.as_ref(), "WEIR_TOKEN")?.map(trimmed))?)
+        Ok(Admin::with_security(&url, self.credentials.load()?)?)
     }
 
     async fn client(&self) -> anyhow::Result<Client> {
         let url = option_or_env(self.service_url.as_ref(), "WEIR_SERVICE_URL")?;
         let url = url.unwrap_or_else(|| DEFAULT_SERVICE_URL.to_owned());
-        Ok(Client::connect(&url, ClientOptions::default()).await?)
+        Ok(Client::connect_with(&url, ClientOptions::default(), self.credentials.load()?).await?)
     }
 }
 
@@ -272,8 +284,9 @@ mod tests {
             let all = [&["weir", "extension", "list"][..], arguments].concat();
             Cli::try_parse_from(all).unwrap().global.fallback_variables()
         };
-        assert_eq!(fallbacks(&[]), ["WEIR_URL", "WEIR_SERVICE_URL", "WEIR_TOKEN"]);
-        assert_eq!(fallbacks(&["--url", "http://x:1", "--token", "t"]), ["WEIR_SERVICE_URL"]);
+        assert_eq!(fallbacks(&[])[..4], ["WEIR_URL", "WEIR_SERVICE_URL", "WEIR_TOKEN", "WEIR_TOKEN_FILE"]);
+        let given = ["--url=http://x:1", "--token=t", "--tls-cert-file=c", "--tls-key-file=k"];
+        assert_eq!(fallbacks(&given), ["WEIR_SERVICE_URL", "WEIR_CLIENT_TLS_CA_FILE"]);
     }
 
     /// Splits a shell line such as `a | weir b 'c d'; weir e > f &` into the words of each command.

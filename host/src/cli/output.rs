@@ -12,7 +12,7 @@ use clap::error::{ContextKind, ContextValue};
 use serde::Serialize;
 use serde_json::{Value, json};
 use unicode_width::UnicodeWidthStr as _;
-use weir_client::AdminError;
+use weir_client::{AdminError, ServerError};
 use weir_text::{escape, escape_json};
 use weir_units::MAX_TIMESTAMP_MILLIS;
 
@@ -197,9 +197,17 @@ fn hint(error: &anyhow::Error) -> Option<String> {
 
 fn admin_error_hint(error: &AdminError) -> Option<String> {
     let question = match error {
+        AdminError::Transport { source, .. }
+            if source.is_connect() && source.url().is_some_and(|url| url.scheme() == "https") =>
+        {
+            "is weir running at that address, and is that its https:// port?"
+        }
         AdminError::Transport { source, .. } if source.is_connect() => "is weir running at that address?",
         AdminError::Transport { source, .. } if source.is_timeout() => return None,
-        AdminError::Transport { .. } | AdminError::Answer { .. } => "is that weir's admin address?",
+        AdminError::Transport { .. } | AdminError::Answer { .. } => {
+            "is that weir's admin address? With TLS, it starts with https://."
+        }
+        AdminError::Certificate(_) => return Some(CERTIFICATE_HINT.to_owned()),
         AdminError::Refused { path, status, reason, .. } => {
             return rejection_hint(path, status.as_u16(), reason);
         }
@@ -212,6 +220,17 @@ fn client_error_hint(error: &weir_client::Error) -> Option<String> {
     let question = match error {
         weir_client::Error::Connect { .. } => "is weir running at that address?",
         weir_client::Error::Protocol(_) => "is that weir's Pulsar address?",
+        weir_client::Error::Closed(reason) if reason.ends_with("during the handshake") => {
+            "is that weir's Pulsar address? With TLS, it starts with pulsar+ssl://."
+        }
+        weir_client::Error::Certificate(_) => return Some(CERTIFICATE_HINT.to_owned()),
+        weir_client::Error::TopicEnded { source, .. } => return client_error_hint(source),
+        weir_client::Error::Server { error: ServerError::AuthenticationError, .. } => {
+            return Some(format!("{CREDENTIALS_HINT}; the server's log says why it refused"));
+        }
+        weir_client::Error::Server { error: ServerError::AuthorizationError, .. } => {
+            return Some(PERMISSION_HINT.to_owned());
+        }
         weir_client::Error::Server { message, .. } if is_missing_namespace(message) => {
             return Some(NAMESPACE_HINT.to_owned());
         }
@@ -219,6 +238,16 @@ fn client_error_hint(error: &weir_client::Error) -> Option<String> {
     };
     Some(format!("{question} Set another one with --service-url or WEIR_SERVICE_URL"))
 }
+
+const CERTIFICATE_HINT: &str = "--tls-ca-file or WEIR_CLIENT_TLS_CA_FILE must name the authority of the server's \
+     certificate, and that certificate must be valid for the URL's host; a client certificate must come from an \
+     authority in the server's tls.client-ca-file";
+
+const CREDENTIALS_HINT: &str = "pass a valid token with --token, --token-file or WEIR_TOKEN, or a certificate \
+     with --tls-cert-file and --tls-key-file";
+
+const PERMISSION_HINT: &str = "this role lacks a permission; use the credentials of another role, or ask a \
+     superuser or the tenant's admin for a grant";
 
 /// Hint for a missing namespace. The CLI has no command that creates one.
 const NAMESPACE_HINT: &str = "public/default exists by default; create other namespaces with PUT \
@@ -231,14 +260,18 @@ fn is_missing_namespace(reason: &str) -> bool {
         && reason.ends_with("does not exist")
 }
 
-/// Returns a hint for a rejected request: how to pass the token, or the command that lists the existing
-/// resources.
+/// Returns a hint for a rejected request: how to get access, or the command that lists the existing resources.
 fn rejection_hint(path: &str, status: u16, reason: &str) -> Option<String> {
     let segments: Vec<&str> = path.trim_start_matches('/').split('/').collect();
     match (status, &segments[..]) {
-        (401, _) => Some(
-            "pass the token with --token or WEIR_TOKEN; the server prints it on first startup and \
-                 stores it in the file `token` in its data directory"
+        (401, _) => Some(format!(
+            "{CREDENTIALS_HINT}. `weir token create` makes tokens; a server without [auth] prints its admin \
+             token on first startup and stores it in the file `token` in its data directory"
+        )),
+        (403, _) if !reason.contains("listen.allowed-hosts") => Some(PERMISSION_HINT.to_owned()),
+        (429, _) => Some(
+            "wait before trying again; the server's auth.failures-per-minute and auth.uploads-per-minute set \
+             the limits"
                 .to_owned(),
         ),
         (404, ["weir", "v1", "extensions", ..]) if reason.ends_with("is not registered") => {

@@ -8,7 +8,16 @@ use super::document::defaults;
 use super::renamed::RENAMED;
 
 /// Variables that the CLI reads. They are not configuration keys.
-pub(crate) const CLI_VARIABLES: [&str; 4] = ["WEIR_CONFIG", "WEIR_URL", "WEIR_SERVICE_URL", "WEIR_TOKEN"];
+pub(crate) const CLI_VARIABLES: [&str; 8] = [
+    "WEIR_CONFIG",
+    "WEIR_URL",
+    "WEIR_SERVICE_URL",
+    "WEIR_TOKEN",
+    "WEIR_TOKEN_FILE",
+    "WEIR_CLIENT_TLS_CA_FILE",
+    "WEIR_CLIENT_TLS_CERT_FILE",
+    "WEIR_CLIENT_TLS_KEY_FILE",
+];
 
 /// Prefix of all of weir's variables.
 const PREFIX: &str = "WEIR_";
@@ -93,10 +102,12 @@ pub(crate) fn misspelled_cli_variable(names: impl Iterator<Item = String>, reads
 
 /// Returns the known name closest to `name`, or `None` if none is close enough.
 fn nearest<'k>(name: &str, known: impl Iterator<Item = &'k str>) -> Option<&'k str> {
-    let known = known.filter(|known| !is_variant_of(name, known));
-    let known = known.map(|known| (strsim::damerau_levenshtein(name, known), known));
+    let (bases, known): (Vec<_>, Vec<_>) = known.partition(|known| is_variant_of(name, known));
+    let known = known.into_iter().map(|known| (strsim::damerau_levenshtein(name, known), known));
     let (distance, nearest) = known.min_by_key(|(distance, _)| *distance)?;
-    let max_distance = (nearest.len() - PREFIX.len()).div_ceil(3).min(MAX_EDIT_DISTANCE);
+    // `WEIR_TOKEN_ALICE` is a variant of `WEIR_TOKEN`, although it is only three edits from `WEIR_TOKEN_FILE`.
+    let limit = if bases.is_empty() { MAX_EDIT_DISTANCE } else { 1 };
+    let max_distance = (nearest.len() - PREFIX.len()).div_ceil(3).min(limit);
     (distance <= max_distance).then_some(nearest)
 }
 
@@ -175,6 +186,8 @@ mod tests {
         assert_misspelled("WEIR_DATA", "did you mean WEIR_STORAGE_DATA?");
         assert_misspelled("WEIR_LOG_LEVEL", "expected one of WEIR_LOG_FILTER, WEIR_LOG_FORMAT");
         assert_misspelled("WEIR_ULR", "did you mean WEIR_URL?");
+        assert_misspelled("WEIR_TOKEN_FIEL", "did you mean WEIR_TOKEN_FILE?");
+        assert_misspelled("WEIR_TLS_CLIENT_CA", "WEIR_TLS_CLIENT_CA_FILE");
         assert_misspelled("WEIR_TOKENS", "did you mean WEIR_TOKEN?");
         assert_misspelled(
             "WEIR_EXTENSIONS_DEMO_A_DEADLINE",
@@ -202,6 +215,9 @@ mod tests {
             "HOME",
             "WEIR_TOKEN",
             "WEIR_TOKEN_A",
+            "WEIR_TOKEN_ALICE",
+            "WEIR_TOKEN_FILE",
+            "WEIR_CLIENT_TLS_CERT_FILE",
             "WEIR_URL2",
             "WEIR_OTHER_THING",
             "WEIR_BIN",
