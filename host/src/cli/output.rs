@@ -268,7 +268,7 @@ fn rejection_hint(path: &str, status: u16, reason: &str) -> Option<String> {
             "{CREDENTIALS_HINT}. `weir token create` makes tokens; a server without [auth] prints its admin \
              token on first startup and stores it in the file `token` in its data directory"
         )),
-        (403, _) if !reason.contains("listen.allowed-hosts") => Some(PERMISSION_HINT.to_owned()),
+        (403, _) if reason.contains("is not authorized") => Some(PERMISSION_HINT.to_owned()),
         (429, _) => Some(
             "wait before trying again; the server's auth.failures-per-minute and auth.uploads-per-minute set \
              the limits"
