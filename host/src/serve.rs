@@ -33,7 +33,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 use weir_admin::Admin;
-use weir_auth::admin_token::Token;
+use weir_auth::admin_token::{self, Token};
 use weir_net::{AdvertisedAddress, Metrics, ServiceUrls};
 use weir_pulsar::Service;
 
@@ -79,8 +79,9 @@ pub(crate) async fn run(config: Config, origins: config::KeyOrigins, print: fn(&
         Some(listeners) => listeners.name_server()?,
         None => rocketmq_listeners.as_ref().map(weir_rocketmq::server::Listeners::name_server).transpose()?,
     };
-    // With authentication, nobody needs an admin token that has not been asked for.
-    let loopback = admin_endpoint.is_loopback() || config.authenticates();
+    // With authentication, a generated token stays valid, but no new one is needed.
+    let has_generated_token = config.storage.data.join(admin_token::FILE_NAME).exists();
+    let loopback = admin_endpoint.is_loopback() || config.authenticates() && !has_generated_token;
     // Report an invalid token file before creating anything.
     Token::find(config.listen.token_source(), &config.storage.data, loopback)?;
     let mut data = StartupDir::create(&config.storage.data)

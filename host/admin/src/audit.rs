@@ -1,6 +1,7 @@
 //! Admin route for the audit log, and the subjects of its records.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use axum::Json;
@@ -53,7 +54,8 @@ async fn list(
     let since = since.map_or(now - DEFAULT_AGE, |millis| {
         SystemTime::UNIX_EPOCH + Duration::from_millis(millis.min(weir_model::timestamp(now) + 1))
     });
-    let permit = access.admin.permits.audit_reads.clone().acquire_owned().await;
+    let permits = &access.admin.permits.audit_reads[usize::from(access.caller.is_superuser)];
+    let permit = Arc::clone(permits).acquire_owned().await;
     let runtime = tokio::runtime::Handle::current();
     let read = tokio::task::spawn_blocking(move || {
         let (_permit, foreign, failure) = (permit, Mutex::new(BTreeSet::new()), Mutex::new(None));

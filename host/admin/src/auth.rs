@@ -1,4 +1,4 @@
-//! Middleware that authenticates each request and checks the permission of its route.
+//! Authenticates each request, and checks the permission of its route.
 //!
 //! While authentication is off, every client may do everything, except that an admin token guards the changes to
 //! extensions and bindings, their configurations, and the audit log.
@@ -13,13 +13,27 @@ use weir_auth::{Caller, Credentials};
 use weir_types::access::Permission;
 use weir_types::{ClassName, NamespaceName, TopicName};
 
-use super::Shared;
 use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{PathNames, QueryParams};
 use super::listener::Peer;
 use super::permissions::{self, Need};
+use super::{Shared, status};
 
+/// Adds the [`Caller`] to a request, unless authentication is off or the request is a readiness check.
+pub(super) async fn authenticate(admin: &Shared, request: &mut Request) -> ApiResult<()> {
+    if !admin.authenticator.is_enabled() || status::is_readiness_check(request.uri().path()) {
+        return Ok(());
+    }
+    let (ConnectInfo::<Peer>(peer), headers) =
+        (request.extensions().get().expect("the server adds the peer"), request.headers());
+    let credentials = Credentials { token: token(headers), certificate: peer.certificate.as_deref() };
+    let caller = admin.authenticator.authenticate(credentials, peer.address.ip()).await?;
+    request.extensions_mut().insert(caller);
+    Ok(())
+}
+
+/// Middleware that checks the permission of the route, and adds the [`Access`] to the request.
 pub(super) async fn guard(
     admin: Shared,
     ConnectInfo(peer): ConnectInfo<Peer>,
@@ -52,14 +66,7 @@ async fn authorize(admin: Shared, peer: Peer, route: Option<&str>, parts: &mut P
     // A path without a route only learns that it is unsupported.
     let need =
         route.map_or(Need::Role, |route| permissions::need(&parts.method, route).unwrap_or(Need::Superuser));
-    let caller = match need {
-        Need::Nothing => Caller { is_superuser: false, ..Caller::UNRESTRICTED },
-        _ => {
-            let credentials =
-                Credentials { token: token(&parts.headers), certificate: peer.certificate.as_deref() };
-            admin.authenticator.authenticate(credentials, peer.address.ip()).await?
-        }
-    };
+    let caller = parts.extensions.remove().unwrap_or(Caller { is_superuser: false, ..Caller::UNRESTRICTED });
     let access = Access { admin, peer, caller, sees_configs: true };
     if !access.caller.is_superuser
         && let Some(permission) = permission(need, &access, parts).await?

@@ -5,17 +5,14 @@ use axum::http::StatusCode;
 use serde::Deserialize;
 use weir_filter::{Binding, FilterRef, OnFailure, Origin, Target};
 use weir_model::AuditRecord;
-use weir_types::{ClassName, TopicName};
+use weir_types::{ClassName, Form, TopicName};
 
 use super::access::Access;
 use super::audit;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{NoBody, QueryParams, RequestBody, from_json};
-use super::ownership::{check_use, tenant_of};
+use super::ownership::{check_quota, check_use, tenant_of};
 use super::route_builder::{Api, get};
-
-/// Maximum number of bindings that a tenant's admins may create, so that one tenant cannot use up all.
-const MAX_TENANT_BINDINGS: usize = 1000;
 
 pub(super) fn routes() -> Api {
     let methods = get(list, "List bindings")
@@ -63,12 +60,8 @@ pub(super) async fn visible(access: &Access) -> ApiResult<Vec<Binding>> {
     access.own(access.admin.bindings.list(), |binding| tenant_of(&binding.target)).await
 }
 
-/// Checks that the caller may bind these classes to a target.
-pub(super) async fn check(
-    access: &Access,
-    (target, subscription): (&Target, Option<&str>),
-    classes: &[ClassName],
-) -> ApiResult<()> {
+/// Checks that the caller may change the bindings of a target, and returns its tenant.
+async fn require_owner(access: &Access, target: &Target) -> ApiResult<Option<String>> {
     let tenant = tenant_of(target);
     access.require_owner(tenant.as_deref()).await.map_err(|error| match (target, &tenant) {
         (Target::Pattern(_), None) => {
@@ -77,22 +70,24 @@ pub(super) async fn check(
         }
         _ => error,
     })?;
-    classes.iter().try_for_each(|class| check_use(class, tenant.as_deref()))?;
-    let is_other = |it: &&Binding| (&it.target, it.subscription.as_deref()) != (target, subscription);
-    let others = || {
-        access
-            .admin
-            .bindings
-            .list()
-            .iter()
-            .filter(is_other)
-            .filter(|it| tenant_of(&it.target) == tenant)
-            .count()
-    };
-    if !access.caller.is_superuser && !classes.is_empty() && others() >= MAX_TENANT_BINDINGS {
-        return Err(ApiError::conflict(format!("a tenant may have at most {MAX_TENANT_BINDINGS} bindings")));
+    Ok(tenant)
+}
+
+/// Checks that the caller may set a binding.
+pub(super) async fn check(access: &Access, binding: &Binding) -> ApiResult<()> {
+    let tenant = require_owner(access, &binding.target).await?;
+    binding.filters.iter().try_for_each(|filter| check_use(&filter.class, tenant.as_deref()))?;
+    if access.caller.is_superuser {
+        return Ok(());
     }
-    Ok(())
+    let mut own = access.admin.bindings.list();
+    own.retain(|it| (&it.target, &it.subscription) != (&binding.target, &binding.subscription));
+    own.retain(|it| tenant_of(&it.target) == tenant);
+    own.push(binding.clone());
+    let is_built_in = |class: &ClassName| {
+        access.admin.extensions.info(class).is_some_and(|info| info.summary.form == Form::BuiltIn.as_str())
+    };
+    check_quota(&own, is_built_in)
 }
 
 /// Returns the audit record of a binding. `classes` is empty if it was removed.
@@ -122,7 +117,7 @@ async fn put(access: Access, RequestBody(body): RequestBody) -> ApiResult<Status
     };
     let classes: Vec<ClassName> = binding.filters.iter().map(|filter| filter.class.clone()).collect();
     let key = (&binding.target, binding.subscription.as_deref());
-    check(&access, key, &classes).await?;
+    check(&access, &binding).await?;
     let record = AuditRecord { sha256: audit::digest(&body), ..record(key, &classes) };
     let remote = access.admin.gateway.as_ref().map(|gateway| gateway.filtered_topics()).unwrap_or_default();
     access.admin.broker.put_binding_among(binding, remote).await?;
@@ -137,7 +132,7 @@ async fn remove(
 ) -> ApiResult<StatusCode> {
     let target = target(selector.topic, selector.pattern, selector.group)?;
     let key = (&target, selector.subscription.as_deref());
-    check(&access, key, &[]).await?;
+    require_owner(&access, &target).await?;
     if !access.admin.broker.remove_binding(key.0, key.1).await? {
         return Err(ApiError::not_found(format!("no such binding for {target}")));
     }

@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use weir_broker::{PolicyScope, namespace_target};
-use weir_filter::Target;
+use weir_filter::{Binding, FilterRef, OnFailure, Origin, Target};
 use weir_model::AuditRecord;
 use weir_types::{ClassName, TopicName};
 
@@ -117,7 +117,10 @@ async fn set(
     // The broker rejects the invalid names.
     let classes: Vec<ClassName> =
         names.split(',').filter_map(|name| ClassName::new(name.trim()).ok()).collect();
-    bindings::check(&access, (&target, None), &classes).await?;
+    let filters = classes.iter().map(|class| FilterRef { class: class.clone(), config: None }).collect();
+    let (subscription, on_failure, origin) = (None, OnFailure::default(), Origin::Rest);
+    bindings::check(&access, &Binding { target: target.clone(), subscription, filters, on_failure, origin })
+        .await?;
     let record = AuditRecord { sha256: audit::digest(&body), ..bindings::record((&target, None), &classes) };
     admin.broker.set_entry_filters(target, &names).await?;
     access.audit("binding.set", record).await;

@@ -8,7 +8,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use weir_broker::PolicyScope;
+use weir_broker::{BrokerError, PolicyScope};
 use weir_model::AuditRecord;
 use weir_types::access::{Action, GrantScope, Grants};
 use weir_types::{NamespaceName, TopicName};
@@ -88,17 +88,34 @@ pub(super) async fn change(
     (action, detail): (&str, String),
     change: impl FnOnce(&mut Grants) + Send + 'static,
 ) -> ApiResult<StatusCode> {
-    let (target, tenant) = match &scope {
+    let record = record(&scope, detail);
+    if access.admin.broker.change_grants(scope, change).await? {
+        access.audit(action, record).await;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Runs the deletion of a tenant, namespace or topic, and records the end of its grants if it had any.
+pub(super) async fn delete_with(
+    access: &Access,
+    scope: GrantScope,
+    deletion: impl Future<Output = Result<(), BrokerError>>,
+) -> Result<StatusCode, BrokerError> {
+    let had_grants = *access.admin.broker.grants(&scope) != Grants::default();
+    deletion.await?;
+    if had_grants {
+        access.audit("grant.revoke", record(&scope, "all, by deletion".to_owned())).await;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+fn record(scope: &GrantScope, detail: String) -> AuditRecord {
+    let (target, tenant) = match scope {
         GrantScope::Tenant(tenant) => (tenant.clone(), tenant.clone()),
         GrantScope::Namespace(namespace) => (namespace.to_string(), namespace.tenant().to_owned()),
         GrantScope::Topic(topic) => (topic.to_string(), topic.namespace().tenant().to_owned()),
     };
-    if access.admin.broker.change_grants(scope, change).await? {
-        let record =
-            AuditRecord { target, tenant: Some(tenant), detail: Some(detail), ..AuditRecord::default() };
-        access.audit(action, record).await;
-    }
-    Ok(StatusCode::NO_CONTENT)
+    AuditRecord { target, tenant: Some(tenant), detail: Some(detail), ..AuditRecord::default() }
 }
 
 fn scope_of(scope: PolicyScope) -> GrantScope {

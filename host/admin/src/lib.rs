@@ -161,8 +161,8 @@ pub struct Permits {
     /// Clients that follow extension logs.
     followers: Arc<Semaphore>,
     replays: Arc<Semaphore>,
-    /// Each read of the audit log uses a blocking thread.
-    audit_reads: Arc<Semaphore>,
+    /// Each read of the audit log uses a blocking thread. Other roles share the first permit, and superusers the second.
+    audit_reads: [Arc<Semaphore>; 2],
 }
 
 impl Default for Permits {
@@ -171,7 +171,7 @@ impl Default for Permits {
             uploads: Semaphore::new(MAX_UPLOADS),
             followers: Arc::new(Semaphore::new(MAX_FOLLOWERS)),
             replays: Arc::new(Semaphore::new(MAX_REPLAYS)),
-            audit_reads: Arc::new(Semaphore::new(MAX_AUDIT_READS)),
+            audit_reads: std::array::from_fn(|_| Arc::new(Semaphore::new(1))),
         }
     }
 }
@@ -184,9 +184,6 @@ const MAX_FOLLOWERS: usize = 16;
 
 /// Maximum concurrent replays. Each uses a thread.
 const MAX_REPLAYS: usize = 2;
-
-/// Maximum concurrent reads of the audit log. Further ones wait.
-const MAX_AUDIT_READS: usize = 2;
 
 /// The router's state. As a type of this crate, it lets [`extractors`] be implemented for types of other crates.
 #[derive(Clone)]
@@ -225,8 +222,8 @@ pub async fn serve(
 /// Opens the startup gate so that requests reach the admin routes.
 pub fn open(start: &StartupGate, admin: Arc<Admin>) {
     start.listing.get_or_init(|| Arc::clone(&admin.listing));
-    let broker = Arc::clone(&admin.broker);
-    start.routes.send_replace(Some((router(Shared(admin), start.budget.clone()), broker)));
+    let admin = Shared(admin);
+    start.routes.send_replace(Some((router(admin.clone(), start.budget.clone()), admin)));
 }
 
 fn router(admin: Shared, budget: Pool) -> Router {

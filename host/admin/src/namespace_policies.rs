@@ -41,13 +41,13 @@ pub(super) struct NamespacePolicies {
     grants: Grants,
 }
 
+/// Go's admin library sends `null` for an empty map.
 #[derive(Default, Serialize, Deserialize)]
-#[serde(default)]
 struct AuthPolicies {
-    namespace_auth: BTreeMap<String, BTreeSet<Action>>,
-    subscription_auth_roles: BTreeMap<String, BTreeSet<String>>,
+    namespace_auth: Option<BTreeMap<String, BTreeSet<Action>>>,
+    subscription_auth_roles: Option<BTreeMap<String, BTreeSet<String>>>,
     /// The grants of topics, which a new namespace does not have yet.
-    destination_auth: BTreeMap<String, Value>,
+    destination_auth: Option<BTreeMap<String, Value>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -114,15 +114,15 @@ impl NamespacePolicies {
             ..offload
         };
         let auth = policy.auth_policies.unwrap_or_default();
-        if !auth.destination_auth.is_empty() {
+        if auth.destination_auth.is_some_and(|topics| !topics.is_empty()) {
             return Err(ApiError::unsupported(
                 "cannot create a namespace with auth_policies.destination_auth: create its topics first, then grant \
                  permissions on them",
             ));
         }
         let grants = Grants {
-            actions: auth.namespace_auth,
-            subscriptions: auth.subscription_auth_roles,
+            actions: auth.namespace_auth.unwrap_or_default(),
+            subscriptions: auth.subscription_auth_roles.unwrap_or_default(),
             subscription_prefix: policy.subscription_auth_mode == Some(SubscriptionAuthMode::Prefix),
             ..Grants::default()
         };
@@ -172,9 +172,9 @@ impl NamespacePolicies {
         if *grants != Grants::default() {
             policies["subscription_auth_mode"] = json!(SubscriptionAuthMode::of(&grants));
             policies["auth_policies"] = json!(AuthPolicies {
-                namespace_auth: grants.actions.clone(),
-                subscription_auth_roles: grants.subscriptions.clone(),
-                destination_auth: BTreeMap::new(),
+                namespace_auth: Some(grants.actions.clone()),
+                subscription_auth_roles: Some(grants.subscriptions.clone()),
+                destination_auth: Some(BTreeMap::new()),
             });
         }
         if let Value::Object(policies) = &mut policies {

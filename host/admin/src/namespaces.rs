@@ -132,12 +132,13 @@ async fn set_admins(access: &Access, tenant: String, admins: BTreeSet<String>) -
 }
 
 async fn delete_tenant(
-    admin: Shared,
+    access: Access,
     path: PathNames,
     QueryParams(params): QueryParams<ForceParams>,
 ) -> ApiResult<StatusCode> {
-    admin.broker.delete_tenant(&path.tenant).await.map_err(|error| deletion_error(error, params.force))?;
-    Ok(StatusCode::NO_CONTENT)
+    let deletion = access.admin.broker.delete_tenant(&path.tenant);
+    let deleted = grants::delete_with(&access, GrantScope::Tenant(path.tenant.clone()), deletion).await;
+    deleted.map_err(|error| deletion_error(error, params.force))
 }
 
 /// Validates the clusters in a tenant's request body, and returns its admin roles. An empty body means the local
@@ -202,12 +203,13 @@ async fn unload(admin: Shared, namespace: NamespaceName) -> ApiResult<StatusCode
 }
 
 async fn delete_namespace(
-    admin: Shared,
+    access: Access,
     namespace: NamespaceName,
     QueryParams(params): QueryParams<ForceParams>,
 ) -> ApiResult<StatusCode> {
-    admin.broker.delete_namespace(&namespace).await.map_err(|error| deletion_error(error, params.force))?;
-    Ok(StatusCode::NO_CONTENT)
+    let deletion = access.admin.broker.delete_namespace(&namespace);
+    let deleted = grants::delete_with(&access, GrantScope::Namespace(namespace.clone()), deletion).await;
+    deleted.map_err(|error| deletion_error(error, params.force))
 }
 
 #[derive(Default, Deserialize)]

@@ -1,11 +1,23 @@
-//! Which tenant a binding belongs to, and which classes it may use.
+//! Which tenant a binding belongs to, which classes it may use, and how much a tenant may bind.
+
+use std::collections::BTreeSet;
 
 use axum::http::StatusCode;
 use regex_syntax::hir::{HirKind, Literal};
-use weir_filter::{MAX_PATTERN_BYTES, Target};
+use weir_filter::{Binding, MAX_PATTERN_BYTES, Target};
 use weir_types::ClassName;
 
 use super::errors::{ApiError, ApiResult};
+
+/// Maximum number of a tenant's bindings.
+const MAX_BINDINGS: usize = 1000;
+
+/// Maximum size of the configurations in a tenant's bindings, which all instances of `gateway.state` hold.
+const MAX_CONFIG_BYTES: usize = 1 << 20;
+
+/// Maximum number of different configurations with which a tenant binds installed classes. Each needs instances, whose
+/// memory does not count against the tenant's limit.
+const MAX_INSTALLED_CONFIGS: usize = 32;
 
 /// Returns the only tenant whose topics a target can cover. A pattern must start with the literal text `TENANT/`.
 pub(super) fn tenant_of(target: &Target) -> Option<String> {
@@ -35,9 +47,58 @@ pub(super) fn check_use(class: &ClassName, tenant: Option<&str>) -> ApiResult<()
     }
 }
 
+/// Checks that one tenant's bindings leave room for the others'. `is_built_in` identifies the classes that are cheap to
+/// configure.
+pub(super) fn check_quota(bindings: &[Binding], is_built_in: impl Fn(&ClassName) -> bool) -> ApiResult<()> {
+    let filters = bindings.iter().flat_map(|binding| &binding.filters);
+    let configs: Vec<_> =
+        filters.filter_map(|it| Some((&it.class, it.config.as_ref()?.to_string()))).collect();
+    let distinct: BTreeSet<_> = configs.iter().filter(|(class, _)| class.tenant().is_none()).collect();
+    for (what, count, limit) in [
+        ("bindings", bindings.len(), MAX_BINDINGS),
+        (
+            "bytes of configuration in its bindings",
+            configs.iter().map(|(_, json)| json.len()).sum(),
+            MAX_CONFIG_BYTES,
+        ),
+        (
+            "different configurations for installed classes",
+            distinct.iter().filter(|(class, _)| !is_built_in(class)).count(),
+            MAX_INSTALLED_CONFIGS,
+        ),
+    ] {
+        if count > limit {
+            return Err(ApiError::conflict(format!(
+                "the tenant would have {count} {what}, but the limit is {limit}"
+            )));
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    #[test]
+    fn quota_counts_bindings_bytes_and_configurations_of_installed_classes() {
+        let check = |count: usize, class: &str, padding: usize| {
+            let filter = |n| json!({ "class": class, "config": [n, "x".repeat(padding)] });
+            let binding = |n| json!({ "topic": "a/b/t", "filters": [filter(n)], "origin": "rest" });
+            let bindings: Vec<Binding> =
+                (0..count).map(|n| serde_json::from_value(binding(n)).unwrap()).collect();
+            check_quota(&bindings, |class| class.as_str() == "weir.Sql92").map_err(|error| error.reason)
+        };
+        assert_eq!(
+            [check(1000, "weir.Sql92", 0), check(1000, "own.A@a", 0), check(32, "all.A", 0)],
+            [const { Ok(()) }; 3]
+        );
+        assert!(check(1001, "own.A@a", 0).unwrap_err().contains("1001 bindings"));
+        assert!(check(5, "own.A@a", 250_000).unwrap_err().contains("bytes of configuration"));
+        assert!(check(33, "all.A", 0).unwrap_err().contains("33 different configurations"));
+    }
 
     #[test]
     fn pattern_belongs_to_a_tenant_only_if_it_cannot_match_another() {

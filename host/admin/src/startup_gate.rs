@@ -11,13 +11,12 @@ use axum::response::{IntoResponse, Response};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tower_service::Service as _;
-use weir_broker::Broker;
 use weir_listing::Listing;
 use weir_net::eviction::BlocksOthers;
 use weir_net::memory::Pool;
 
 use super::errors::ApiError;
-use super::{paths, status};
+use super::{Shared, auth, paths, status};
 
 /// Time that a request waits for startup to finish before it is rejected. Startup usually takes less.
 const STARTUP_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,8 +25,8 @@ const STARTUP_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct StartupGate {
     /// Current startup step, as it appears after "weir is starting: ".
     step: Mutex<&'static str>,
-    /// The router and the broker, once startup has finished.
-    pub(super) routes: watch::Sender<Option<(Router, Arc<Broker>)>>,
+    /// The router and its state, once startup has finished.
+    pub(super) routes: watch::Sender<Option<(Router, Shared)>>,
     /// Memory budget for large responses. The listener needs it before the routes exist.
     pub(super) budget: Pool,
     pub(super) listing: OnceLock<Arc<Listing>>,
@@ -68,7 +67,7 @@ pub(super) async fn handle(State(start): State<Arc<StartupGate>>, mut request: R
     let routes = start.routes.borrow().clone();
     let routes = match routes {
         Some(routes) => Some(routes),
-        None if request.uri().path().trim_end_matches('/') == status::PATH => {
+        None if status::is_readiness_check(request.uri().path()) => {
             return status::not_ready(&start.reason()).into_response();
         }
         None => {
@@ -77,12 +76,17 @@ pub(super) async fn handle(State(start): State<Arc<StartupGate>>, mut request: R
             started.ok().and_then(Result::ok).and_then(|router| router.clone())
         }
     };
-    match routes {
-        Some((mut router, broker)) => match paths::normalize(&mut request, &broker).await {
-            // A router is always ready and never fails.
-            Ok(()) => router.call(request).await.into_response(),
-            Err(error) => error.into_response(),
-        },
-        None => ApiError::new(StatusCode::SERVICE_UNAVAILABLE, start.reason()).into_response(),
+    let Some((mut router, admin)) = routes else {
+        return ApiError::new(StatusCode::SERVICE_UNAVAILABLE, start.reason()).into_response();
+    };
+    // Normalization can load a topic, so it comes after authentication.
+    let prepared = async {
+        auth::authenticate(&admin, &mut request).await?;
+        paths::normalize(&mut request, &admin.broker).await
+    };
+    match prepared.await {
+        // A router is always ready and never fails.
+        Ok(()) => router.call(request).await.into_response(),
+        Err(error) => error.into_response(),
     }
 }

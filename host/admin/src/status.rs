@@ -11,8 +11,10 @@ use weir_state::SharedState;
 use super::route_builder::{Api, get};
 use super::{Admin, Shared};
 
-/// Path of the readiness endpoint.
-pub(super) const PATH: &str = "/weir/v1/ready";
+/// Returns whether a path is that of the readiness endpoint.
+pub(super) fn is_readiness_check(path: &str) -> bool {
+    matches!(path, "/weir/v1/ready" | "/weir/v1/ready/")
+}
 
 pub(super) fn routes() -> Api {
     Api::new().route("/ready", get(ready, "Check readiness; returns the reason if not ready"))

@@ -12,7 +12,7 @@ use weir_broker::{
     earliest_time,
 };
 use weir_pulsar::check_listener_name;
-use weir_types::access::Permission;
+use weir_types::access::{GrantScope, Permission};
 use weir_types::{Domain, ListRequest, Mode, NamespaceName, TopicName};
 
 use super::access::Access;
@@ -248,6 +248,7 @@ async fn partitions(
 
 async fn delete(
     admin: Shared,
+    access: Access,
     name: TopicName,
     QueryParams(params): QueryParams<ForceParams>,
 ) -> ApiResult<StatusCode> {
@@ -256,18 +257,19 @@ async fn delete(
             "{name} is a partitioned topic; delete it through …/partitions"
         )));
     }
-    delete_durably(&admin, &name, params.force).await
+    delete_durably(&access, &name, params.force).await
 }
 
 async fn delete_partitioned(
     admin: Shared,
+    access: Access,
     name: TopicName,
     QueryParams(params): QueryParams<ForceParams>,
 ) -> ApiResult<StatusCode> {
     if info(&admin, &name)?.partitions.is_none() {
         return Err(ApiError::conflict(format!("Topic {name} is not the partitioned topic.")));
     }
-    delete_durably(&admin, &name, params.force).await
+    delete_durably(&access, &name, params.force).await
 }
 
 async fn unload(admin: Shared, name: TopicName) -> ApiResult<StatusCode> {
@@ -277,9 +279,10 @@ async fn unload(admin: Shared, name: TopicName) -> ApiResult<StatusCode> {
 
 /// Deletes a topic. An operator may try this to free a full disk, so a storage error explains why that cannot
 /// work yet.
-async fn delete_durably(admin: &Admin, name: &TopicName, force: bool) -> ApiResult<StatusCode> {
-    match admin.broker.delete_topic(name, force).await {
-        Ok(()) => Ok(StatusCode::NO_CONTENT),
+async fn delete_durably(access: &Access, name: &TopicName, force: bool) -> ApiResult<StatusCode> {
+    let deletion = access.admin.broker.delete_topic(name, force);
+    match grants::delete_with(access, GrantScope::Topic(name.clone()), deletion).await {
+        Ok(status) => Ok(status),
         Err(error @ BrokerError::Storage(_)) => {
             let reason = format!(
                 "cannot delete {name}: the deletion must be persisted before it frees disk space; {error}"

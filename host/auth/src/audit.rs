@@ -12,7 +12,9 @@ use tracing::{error, info, warn};
 use weir_model::{AuditRecord, timestamp};
 use weir_store::Bucket;
 
-/// A record has a few names of at most some kilobytes.
+/// Length at which a text in a record is cut, so that a client cannot make its record too large to read.
+const MAX_TEXT_BYTES: usize = 4096;
+
 const MAX_RECORD_BYTES: u64 = 1 << 20;
 
 /// A step that skips no month.
@@ -35,7 +37,12 @@ impl AuditLog {
         /// Orders the records of one millisecond.
         static SEQUENCE: AtomicU64 = AtomicU64::new(0);
         let now = SystemTime::now();
-        let record = AuditRecord { time: timestamp(now), ..record };
+        let mut record = AuditRecord { time: timestamp(now), ..record };
+        for text in [&mut record.target].into_iter().chain(&mut record.detail) {
+            if text.len() > MAX_TEXT_BYTES {
+                text.replace_range(text.floor_char_boundary(MAX_TEXT_BYTES).., "…");
+            }
+        }
         let AuditRecord { time, role, source, action, target, sha256, detail, .. } = &record;
         info!(target: "audit", role, source, action, object = target, sha256, detail, "changed");
         let sequence = SEQUENCE.fetch_add(1, Ordering::Relaxed);

@@ -28,6 +28,9 @@ const FETCH_INTERVAL: Duration = Duration::from_secs(5);
 /// Time allowed for each request. Two must fit in a client's handshake.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
+/// Time that a client waits for fresh keys before an old one is used.
+const STALE_KEY_WAIT: Duration = Duration::from_secs(2);
+
 const MAX_DOCUMENT_BYTES: usize = 1 << 20;
 
 /// Checks that keys can be fetched from a URL without being forged on the way.
@@ -94,9 +97,8 @@ impl Issuer {
         if self.find(token, REFRESH_AGE).is_none() {
             // The fetch outlives a client that disconnects, so that it always counts against the interval.
             let fetch = tokio::spawn(Arc::clone(self).refresh());
-            if self.find(token, MAX_AGE).is_none() {
-                let _finished = fetch.await;
-            }
+            let patience = if self.find(token, MAX_AGE).is_some() { STALE_KEY_WAIT } else { 2 * TIMEOUT };
+            let _finished_or_slow = tokio::time::timeout(patience, fetch).await;
         }
         self.find(token, MAX_AGE).ok_or_else(|| match &*self.keys.lock() {
             Some((_, fetched)) if fetched.elapsed() < MAX_AGE => {

@@ -214,6 +214,10 @@ fn insert(table: &mut Table, path: &[String], value: Value) {
 
 /// Rewrites a deserialization error so that it can follow the key in a sentence.
 pub(super) fn describe_error(path: &[String], message: &str) -> String {
+    if path == ["listen", "token"] {
+        // The message would quote the token.
+        return "is invalid: expected a string in quotes".to_owned();
+    }
     let message = one_line(message);
     let Some(rest) = message.strip_prefix("unknown field ") else {
         // Hide Rust type names from the operator.

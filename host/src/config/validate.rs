@@ -384,12 +384,12 @@ fn pulsar_gateway(config: &Config, findings: &mut Findings) {
     let (gateway, is_on) = (&config.gateway, config.is_pulsar_gateway());
     let (service_url, admin_url) = (&gateway.pulsar_service_url, &gateway.pulsar_admin_url);
     if is_on && let Err(reason) = service_url.parse::<ServiceUrl>() {
-        findings.add("gateway.pulsar-service-url", format!("is {service_url:?}: {reason}"));
+        findings.add("gateway.pulsar-service-url", format!("is {}: {reason}", quoted(service_url)));
     }
     if !admin_url.is_empty()
         && let Err(reason) = admin_url.parse::<AdminUrl>()
     {
-        findings.add("gateway.pulsar-admin-url", format!("is {admin_url:?}: {reason}"));
+        findings.add("gateway.pulsar-admin-url", format!("is {}: {reason}", quoted(admin_url)));
     }
     findings.duration(
         "gateway.pulsar-properties-refresh",
@@ -417,6 +417,11 @@ fn pulsar_gateway(config: &Config, findings: &mut Findings) {
         is_on || (admin_url.is_empty() && allowed.is_empty() && !has_token),
         || "is empty, expected pulsar://host:port because other gateway.pulsar keys are set".to_owned(),
     );
+}
+
+/// Quotes a URL, unless it may contain a password.
+fn quoted(url: &str) -> String {
+    if url.contains('@') { "invalid".to_owned() } else { format!("{url:?}") }
 }
 
 fn directories(config: &Config, findings: &mut Findings) {

@@ -106,6 +106,24 @@ fn open_listeners_are_reported_at_startup_and_by_config_check() {
     assert!(check(&["listen.pulsar=0.0.0.0:0", &key]).contains("without TLS"));
 }
 
+#[test]
+fn generated_admin_token_stays_valid_when_authentication_is_turned_on() {
+    let home = Home::new().set("listen.admin=0.0.0.0:0").start().kill();
+    let (secrets, token) = (Secrets::new(), std::fs::read_to_string(home.data().join("token")).unwrap());
+    let weir = secrets.secure(home).start();
+    assert_eq!(weir.call_as(token.trim(), "GET", "/admin/v2/tenants", b"").status, 200);
+}
+
+#[test]
+fn large_change_stays_in_the_audit_log() {
+    let weir = Home::new().start();
+    let roles = json!(["real", "\"".repeat(300_000)]).to_string();
+    let _ = weir
+        .call("POST", "/admin/v2/namespaces/public/default/permissions/subscription/s", roles.as_bytes())
+        .ok();
+    assert_eq!(audit(&weir, "")[0]["action"], "grant.set");
+}
+
 fn audit(weir: &Weir, query: &str) -> Vec<Value> {
     weir.get(&format!("/weir/v1/audit{query}")).as_array().unwrap().clone()
 }

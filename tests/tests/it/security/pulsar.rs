@@ -270,6 +270,7 @@ fn grants_end_with_their_topic_namespace_and_tenant() {
     let weir = weir.kill().start();
     assert_eq!(weir.get("/admin/v2/persistent/acme/shop/secret-name/permissions"), json!({}));
     assert_eq!(weir.get("/admin/v2/tenants/acme")["adminRoles"], json!([]));
+    assert_eq!(weir.get("/weir/v1/audit").to_string().matches("all, by deletion").count(), 3);
 }
 
 #[test]
@@ -344,7 +345,8 @@ fn grants_can_come_with_a_namespace_and_for_many_topics() {
     let _ = weir
         .put("/admin/v2/tenants/acme", &json!({ "adminRoles": ["owner"], "allowedClusters": ["standalone"] }))
         .ok();
-    let policies = json!({ "auth_policies": { "namespace_auth": { "app": ["produce"] } } });
+    let policies =
+        json!({ "auth_policies": { "namespace_auth": { "app": ["produce"] }, "destination_auth": null } });
     let _ = weir.put("/admin/v2/namespaces/acme/shop", &policies).ok();
     for topic in ["acme/shop/t", "public/default/t"] {
         let _ = weir.call("PUT", &format!("/admin/v2/persistent/{topic}"), b"").ok();
