@@ -52,8 +52,12 @@ test-crate: guests ## run the unit tests of one crate (CRATE=broker [FILTER=curs
 	$(if $(CRATE),,$(error name a crate, as in: make test-crate CRATE=broker))
 	cargo test --locked -p weir $(FOR_TESTS) $(if $(filter weir,$(CRATE)),--bins,-p weir-$(CRATE:weir-%=%) --lib) -- $(FILTER)
 
+# The test dependencies that are downloaded rather than compiled.
+.PHONY: downloads
+downloads: python java rocketmq azure promtool oci pulsar-broker $(TOOLS)/linters/.ready
+
 .PHONY: test
-test: fmt lint deny clippy doc guests python java rocketmq go s3 azure promtool oci pulsar-clients pulsar-broker build-for-tests ## install the test dependencies, then run all checks and tests
+test: fmt lint deny clippy doc guests downloads go s3 pulsar-clients build-for-tests ## install the test dependencies, then run all checks and tests
 	cargo test --locked --workspace --no-fail-fast $(WITHOUT_GUESTS) $(FOR_TESTS)
 
 .PHONY: test-full
@@ -236,8 +240,8 @@ $(TARGET)/pulsar/%/classpath: tests/pulsar/%/pom.xml
 WRITE := WEIR_TESTS_WRITE=1 cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --test it --
 
 .PHONY: docs
-docs: guests build-for-tests ## regenerate the reference pages for commands, configuration keys and metrics
-	WEIR_TESTS_WRITE=1 cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --bins --test it -- reference_is_current
+docs: guests build-for-tests ## regenerate the reference pages for commands, configuration keys, metrics and permissions
+	WEIR_TESTS_WRITE=1 cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --lib --bins --test it -- reference_is_current
 
 .PHONY: compatibility
 compatibility: guests pulsar-clients pulsar-broker build-for-tests ## regenerate docs/clients.md by running the stock clients

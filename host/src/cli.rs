@@ -232,7 +232,7 @@ impl GlobalOptions {
     async fn client(&self) -> anyhow::Result<Client> {
         let url = option_or_env(self.service_url.as_ref(), "WEIR_SERVICE_URL")?;
         let url = url.unwrap_or_else(|| DEFAULT_SERVICE_URL.to_owned());
-        Ok(Client::connect_with(&url, ClientOptions::default(), self.credentials.load()?).await?)
+        Ok(Client::connect_with(&url, ClientOptions::default(), self.credentials.load_for_pulsar()?).await?)
     }
 }
 

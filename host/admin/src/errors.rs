@@ -201,6 +201,7 @@ impl From<RegisterError> for ApiError {
             | RegisterError::NoActiveVersion { .. }
             | RegisterError::AlreadyActive { .. }
             | RegisterError::TooManyCandidates
+            | RegisterError::TooManyTenantCandidates
             | RegisterError::SourceConflict { .. } => StatusCode::CONFLICT,
             RegisterError::NoCandidate { .. } => StatusCode::NOT_FOUND,
             RegisterError::Store(_) => StatusCode::INTERNAL_SERVER_ERROR,

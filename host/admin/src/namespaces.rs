@@ -240,7 +240,7 @@ async fn topics(
 }
 
 /// Returns the client that listing rules are matched against.
-pub(super) fn client(access: &Access, headers: &HeaderMap) -> Client {
+fn client(access: &Access, headers: &HeaderMap) -> Client {
     /// REST listings have no pattern, so no per-connection state is stored.
     const NO_CONNECTION: u64 = u64::MAX;
     let version = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
@@ -248,7 +248,8 @@ pub(super) fn client(access: &Access, headers: &HeaderMap) -> Client {
     Client { connection: NO_CONNECTION, peer, version: version.to_owned(), role }
 }
 
-/// Lists topics through the same code path as the binary protocol. Listing rules apply only with a `client`.
+/// Lists topics through the same code path as the binary protocol. Without a `client`, only the
+/// listing rules for a role apply.
 pub(super) async fn list(
     admin: &Admin,
     client: Option<Client>,

@@ -12,14 +12,14 @@ use weir_broker::{
     earliest_time,
 };
 use weir_pulsar::check_listener_name;
-use weir_types::access::{GrantScope, Permission};
+use weir_types::access::GrantScope;
 use weir_types::{Domain, ListRequest, Mode, NamespaceName, TopicName};
 
 use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{ForceParams, PathNames, QueryParams, RequestBody, from_json};
 use super::lookup::{info, not_found, partitioned_metadata, require_namespace};
-use super::namespaces::{TopicListResponse, client, list, list_unfiltered};
+use super::namespaces::{TopicListResponse, list, list_unfiltered};
 use super::route_builder::{Api, get, put};
 use super::{
     Admin, Shared, brokers, entry_filters, grants, messages, namespace_operations, offload, policies,
@@ -111,7 +111,6 @@ struct ListParams {
 async fn topics(
     admin: Shared,
     access: Access,
-    headers: HeaderMap,
     Extension(domain): Extension<Domain>,
     namespace: NamespaceName,
     QueryParams(params): QueryParams<ListParams>,
@@ -132,10 +131,7 @@ async fn topics(
     if params.include_system_topic {
         return list_unfiltered(&access, namespace, mode, &properties).await;
     }
-    // Listing rules would hide topics from the tools of those who manage them.
-    let is_admin = access.has(&Permission::TenantAdmin(namespace.tenant().to_owned())).await?;
-    let client = (!is_admin).then(|| client(&access, &headers));
-    list(&admin, client, ListRequest { namespace, mode, properties, role: access.caller.role }).await
+    list(&admin, None, ListRequest { namespace, mode, properties, role: access.caller.role }).await
 }
 
 #[derive(Deserialize)]

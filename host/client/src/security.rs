@@ -87,6 +87,12 @@ impl Security {
         Self { token: Some(TokenSource::Fixed(token.into())), ..self }
     }
 
+    /// Sends no token.
+    #[must_use]
+    pub fn without_token(self) -> Self {
+        Self { token: None, ..self }
+    }
+
     /// Sends the token in a file, without surrounding white space. The file is read each time that a
     /// [supplier](Self::token_supplier) would be called.
     #[must_use]

@@ -186,6 +186,9 @@ pub enum RegisterError {
              remove CLASS --shadow)"
     )]
     TooManyCandidates,
+    /// The tenant of the class has reached its limit on candidates.
+    #[error("a tenant may have {} candidates; promote or remove one", crate::options::MAX_TENANT_CANDIDATES)]
+    TooManyTenantCandidates,
     /// The class has no candidate to promote.
     #[error("{0} has no candidate; upload one with weir extension register FILE --shadow")]
     NoCandidate(ClassName),

@@ -108,7 +108,7 @@ impl ArtifactLoader {
             (Scope::Group(_), _) => {
                 "a RocketMQ consumer cannot send one, so install the signed component and send weir:class=NAME".to_owned()
             }
-            (_, Origin::File(path) | Origin::Detached(path)) => {
+            (_, Origin::File(path)) => {
                 format!("put its cosign bundle in {}", bundle_path(path).display())
             }
             _ => "sign it with cosign, and register it from oci:// or with --signature BUNDLE".to_owned(),

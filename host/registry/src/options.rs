@@ -11,6 +11,9 @@ use weir_types::{ClassName, Kind};
 use crate::audit::AuditHook;
 use crate::signatures::SignatureVerifier;
 
+/// Maximum number of candidates of one tenant.
+pub(crate) const MAX_TENANT_CANDIDATES: usize = 2;
+
 /// Maximum number of candidates across all classes. Each has its own thread and instances.
 pub(crate) const MAX_CANDIDATES: usize = 16;
 

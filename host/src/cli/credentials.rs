@@ -59,6 +59,14 @@ impl Credentials {
         Ok(self.loaded.get_or_init(|| security).clone())
     }
 
+    /// Like [`load`](Self::load), but without an admin token in `--token` or `WEIR_TOKEN`. Scripts set that for the
+    /// admin URL, and their service URL may be that of a real cluster.
+    pub(super) fn load_for_pulsar(&self) -> anyhow::Result<Security> {
+        let inline = option_or_env(self.token.as_ref(), "WEIR_TOKEN")?.filter(|_| self.token_file.is_none());
+        let is_admin_token = inline.is_some_and(|token| token.split('.').count() != 3);
+        Ok(if is_admin_token { self.load()?.without_token() } else { self.load()? })
+    }
+
     fn read_files(&self) -> anyhow::Result<Security> {
         let mut security = self.with_token()?;
         if let Some(file) = read("--tls-ca-file", self.tls_ca_file.as_ref(), CA_VARIABLE)? {

@@ -143,7 +143,9 @@ pub(crate) fn read(sources: &Sources) -> Result<LoadedConfig, ConfigError> {
         }
     }
     for setting in &sources.settings {
-        let origin = format!("--set {setting}");
+        let key = setting.split_once('=').and_then(|(key, _)| path_of_key(key.trim()).ok());
+        let is_secret = key.is_some_and(|key| key == ["listen", "token"]);
+        let origin = format!("--set {}", if is_secret { "listen.token" } else { setting });
         match setting.split_once('=').map(|(key, value)| (path_of_key(key.trim()), value.trim())) {
             None => {
                 let reason = "is malformed; expected key=value, such as listen.pulsar=0.0.0.0:6650";

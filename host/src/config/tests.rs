@@ -413,7 +413,8 @@ const ANY_VALUE: &[(&str, &str)] = &[
 #[test]
 fn every_key_is_validated_or_exempt() {
     for (setting, reason) in INVALID_SETTINGS {
-        assert_rejected("", &[setting], &[reason, &format!("--set {setting}")]);
+        let shown = if setting.starts_with("listen.token=") { "listen.token: " } else { setting };
+        assert_rejected("", &[setting], &[reason, &format!("--set {shown}")]);
     }
     let longest =
         "broker.withhold-max-backoff is 1m, expected at least broker.withhold-initial-backoff, which is 2m";
@@ -426,6 +427,19 @@ fn every_key_is_validated_or_exempt() {
             let is_exempt = ANY_VALUE.iter().any(|(name, _)| *name == key);
             assert!(has_example ^ is_exempt, "{key} needs either an invalid example or an exemption");
         }
+    }
+}
+
+#[test]
+fn errors_do_not_quote_secrets() {
+    for (text, setting) in [
+        ("[listen]\ntoken = 314159", "storage.sync=true"),
+        ("[listen]\ntoken-file = 'token'", "listen.token=314159"),
+        ("[gateway]\npulsar-admin-url = 'https://user:314159@host'", "storage.sync=true"),
+        ("[auth]\ntoken-secret-key = 'data:;base64,314159'", "storage.sync=true"),
+    ] {
+        let error = load(text, &[], &[setting]).unwrap_err();
+        assert!(!error.contains("314159"), "{error}");
     }
 }
 

@@ -19,7 +19,7 @@ use crate::checksums::Checksums;
 use crate::entry::Entry;
 use crate::errors::{RegisterError, RemoveError};
 use crate::loader::ArtifactLoader;
-use crate::options::MAX_CANDIDATES;
+use crate::options::{MAX_CANDIDATES, MAX_TENANT_CANDIDATES};
 use crate::records::{Origin, StoredCandidate};
 use crate::schema::empty_config;
 use crate::source::{IncomingArtifact, Source};
@@ -144,6 +144,15 @@ fn admit_candidate(
         let candidate_count = state.table.load().entries().filter(|entry| entry.candidate.is_some()).count();
         if current.candidate.is_none() && candidate_count >= MAX_CANDIDATES {
             return Err(RegisterError::TooManyCandidates);
+        }
+        let is_sibling = |entry: &Entry| {
+            entry.candidate.is_some() && entry.registration.key.class.tenant() == class.tenant()
+        };
+        if current.candidate.is_none()
+            && class.tenant().is_some()
+            && state.table.load().entries().filter(|entry| is_sibling(entry)).count() >= MAX_TENANT_CANDIDATES
+        {
+            return Err(RegisterError::TooManyTenantCandidates);
         }
         let candidate = new_candidate(&current, incoming, version);
         let mut updated = Entry { candidate: Some(Arc::clone(&candidate)), ..Entry::clone(&current) };

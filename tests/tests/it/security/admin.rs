@@ -112,6 +112,13 @@ fn generated_admin_token_stays_valid_when_authentication_is_turned_on() {
     let (secrets, token) = (Secrets::new(), std::fs::read_to_string(home.data().join("token")).unwrap());
     let weir = secrets.secure(home).start();
     assert_eq!(weir.call_as(token.trim(), "GET", "/admin/v2/tenants", b"").status, 200);
+
+    // Only the file reaches the Pulsar address.
+    let inline = weir.command(&["produce", "t", "--token", token.trim()]);
+    assert!(String::from_utf8_lossy(&inline.stderr).contains("authentication is required"), "{inline:?}");
+    let from_file =
+        weir.command(&["produce", "t", "--token-file", weir.home().data().join("token").to_str().unwrap()]);
+    assert!(from_file.status.success(), "{from_file:?}");
 }
 
 #[test]

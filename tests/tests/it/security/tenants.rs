@@ -150,3 +150,15 @@ fn uploads_are_limited_for_each_role() {
     assert!(refused.status == 429 && refused.reason().contains("auth.uploads-per-minute"), "{refused}");
     assert_eq!(tenants.call("rival", "PUT /extensions/demo.A@rival", &artifact).status, 201);
 }
+
+#[test]
+fn one_tenant_cannot_take_all_candidates() {
+    let tenants = Tenants::start(Home::new());
+    let shadow = |tenant: &str, class: &str| {
+        let (request, artifact) = (format!("PUT /extensions/{class}@{tenant}"), artifacts::accepting(class));
+        let _ = tenants.call(tenant, &request, &artifact).ok();
+        tenants.call(tenant, &format!("{request}?shadow=true"), &artifacts::salted(&artifact, 1)).status
+    };
+    assert_eq!(["demo.A", "demo.B", "demo.C"].map(|class| shadow("acme", class)), [201, 201, 409]);
+    assert_eq!(shadow("rival", "demo.A"), 201);
+}
