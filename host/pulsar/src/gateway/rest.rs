@@ -50,12 +50,15 @@ impl FromStr for AdminUrl {
 /// The host of a redirect, and the allowed address that it must resolve to.
 type Pinned = (String, SocketAddr);
 
+/// An HTTP client, and the TLS settings that it was built with.
+type Built = (Arc<ClientConfig>, Client);
+
 /// The cluster's admin API.
 pub(super) struct Rest {
     cluster: Arc<Cluster>,
     url: Option<AdminUrl>,
-    /// The client for the configured URL and one for each redirect's host, with the TLS settings that they have.
-    clients: Mutex<HashMap<Option<Pinned>, (Arc<ClientConfig>, Client)>>,
+    /// The client for the configured URL and one for each redirect's host.
+    clients: Mutex<HashMap<Option<Pinned>, Built>>,
 }
 
 impl Rest {

@@ -81,7 +81,7 @@ impl Fixture {
         !is_refused
     }
 
-    /// Publishes and consumes through the filter, with the gateway's connection to `broker_port`.
+    /// Publishes and consumes through the filter and the gateway's connection to `broker_port`, then deletes the topic.
     #[track_caller]
     fn exchange(&self, weir: &Weir, client: &mut Driver, topic: &str, broker_port: u16) {
         let (name, payload) = (client.name.clone(), format!("from {}", client.name));
@@ -247,10 +247,9 @@ fn untrusted_or_misnamed_broker_certificate_is_refused() {
 #[test]
 fn bad_credentials_are_refused_before_a_broker_is_contacted_and_are_rate_limited() {
     let Some(fixture) = Fixture::create("auth-refusals") else { return };
+    let weir = fixture.secure(fixture.cluster.gateway()).set("auth.failures-per-minute=2").start();
     // The second broker is contacted only for a client that names it.
-    let (weir, broker) =
-        (fixture.secure(fixture.cluster.gateway()).set("auth.failures-per-minute=2").start(), 1);
-    let target = fixture.cluster.brokers[broker].pulsar.to_string();
+    let target = fixture.cluster.brokers[1].pulsar.to_string();
     let forged = || presenting(&fixture.secrets.token("alice"));
     for (credentials, reason) in [
         (Fields::new(), "authentication is required"),
@@ -302,6 +301,30 @@ fn proxy_role_names_only_the_authenticated_role() {
     let (_, response) = connect(&weir, presenting(&token("proxy")));
     assert_eq!((response.kind, response.body.int(2)), (kind::ERROR, Some(AUTHORIZATION_ERROR)));
     let _ = weir.get(&format!("/weir/v1/topics/{}", fixture.namespace));
+}
+
+#[test]
+fn unverified_token_gives_a_role_only_if_the_brokers_verify_it() {
+    let Some(fixture) = Fixture::create("auth-claimed") else { return };
+    let [trusting, default] = [true, false].map(|is_set| {
+        fixture.cluster.gateway().set(&format!("gateway.pulsar-verifies-tokens={is_set}")).start()
+    });
+    assert_refused(
+        connect(&trusting, presenting(&fixture.secrets.token("forger"))),
+        "Failed to authenticate",
+    );
+    for (weir, version, method, has_role) in [
+        (&trusting, "checked-client", "token", true),
+        // The brokers accept this one as anonymous, without looking at its data.
+        (&trusting, "anonymous-client", "none", false),
+        (&default, "other-client", "token", false),
+    ] {
+        accepted(weir, Fields::new().bytes(1, version).bytes(5, method).bytes(3, token("alice")));
+        weir.wait_for_log(version);
+        let line = weir.log().into_iter().find(|line| line.contains(version)).unwrap();
+        assert_eq!(line.contains("alice"), has_role, "{line}");
+    }
+    assert!(trusting.log().iter().all(|line| !line.contains("forger")));
 }
 
 #[test]
