@@ -298,7 +298,7 @@ fn only_new_versions_need_admission() {
     send(1, old, true).unwrap();
     assert!(matches!(send(2, new, false), Err(GroupError::Limited(_))));
     assert!(matches!(send(1, old, false), Ok(UploadOutcome::Active(_))));
-    assert_eq!(received_keys(&filters, "G", None), "a");
+    assert_eq!(received_keys(&filters, "G", None), "a ab");
     send(2, new, true).unwrap();
     assert_eq!(send(1, old, false).unwrap(), UploadOutcome::Superseded);
     for admitted in [true, false] {

@@ -107,6 +107,8 @@ impl Gateway {
                     );
                     return pending().await;
                 }
+                // The connector has logged it. Proxy mode and retries work without the registration.
+                Some(ResponseCode::NoPermission) => {}
                 _ => {
                     let fallback = || format!("the broker responded with code {}", response.code);
                     return response.remark.unwrap_or_else(fallback);

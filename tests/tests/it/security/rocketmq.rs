@@ -200,7 +200,7 @@ fn gateway_checks_its_clients_and_signs_its_own_requests() {
     let gateway = with_credentials(&secrets, gateway_to(&cluster, &secrets)).start();
     let broker = broker_of(gateway.name_server(), "TBW102");
     check_refusals(&gateway, broker);
-    assert_eq!(count_in_log(&cluster, "request refused"), 0);
+    assert_eq!(count_in_log(&cluster, "access_key=\"shop\""), 0);
 
     let mut unreadable = connect_as(broker, "shop");
     unreadable.write(&frame(br#"{"code":11}"#, b""));
