@@ -189,7 +189,7 @@ fn decode(base64: &str) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{KeyPair, SigningKey as _};
+    use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, SigningKey as _};
 
     use super::*;
     use crate::manifest::{Descriptor, WASM_LAYER_TYPE};
@@ -198,8 +198,9 @@ mod tests {
     const OTHER: &[u8] = b"\0asm other";
 
     fn trusted_key() -> (KeyPair, TrustedKeys) {
-        let (key, mut keys) = (KeyPair::generate().unwrap(), TrustedKeys::default());
-        keys.add_pem(KeyPair::generate().unwrap().public_key_pem().as_bytes()).unwrap();
+        let [key, other] = [(); 2].map(|()| KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap());
+        let mut keys = TrustedKeys::default();
+        keys.add_pem(other.public_key_pem().as_bytes()).unwrap();
         keys.add_pem(key.public_key_pem().as_bytes()).unwrap();
         (key, keys)
     }

@@ -3,13 +3,14 @@
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::UNIX_EPOCH;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use serde_json::json;
@@ -122,13 +123,12 @@ impl Drop for Registry {
 
 /// Starts a token service, and returns the registry's `auth` section for it. Anyone may pull, and [`LOGIN`] may push.
 pub(super) fn start_token_service(secrets: &Secrets) -> String {
-    let base64_of = |pem: &Path| -> String {
-        fs::read_to_string(pem).unwrap().lines().filter(|line| !line.starts_with("-----")).collect()
-    };
-    let ((certificate, key), random) = (secrets.issue("tokens"), SystemRandom::new());
-    let key = STANDARD.decode(base64_of(&key)).unwrap();
-    let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &key, &random).unwrap();
-    let header = json!({ "typ": "JWT", "alg": "ES256", "x5c": [base64_of(&certificate)] });
+    let (key, random) = (KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap(), SystemRandom::new());
+    let certificate = CertificateParams::default().self_signed(&key).unwrap();
+    let key =
+        EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &key.serialize_der(), &random).unwrap();
+    let header = json!({ "typ": "JWT", "alg": "ES256", "x5c": [STANDARD.encode(certificate.der())] });
+    let authority = secrets.write("tokens.pem", certificate.pem());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let realm = format!("http://{}/token", listener.local_addr().unwrap());
     thread::spawn(move || {
@@ -154,7 +154,6 @@ pub(super) fn start_token_service(secrets: &Secrets) -> String {
                 .unwrap();
         }
     });
-    let authority = secrets.path("ca.pem");
     format!(
         "auth: {{token: {{realm: {realm:?}, service: registry, issuer: tests, rootcertbundle: {authority:?}}}}}"
     )
