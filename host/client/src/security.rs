@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rustls::crypto::ring::default_provider;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -73,7 +73,7 @@ impl Security {
     pub fn certificate(self, chain: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Result<Self, SecurityError> {
         let chain = certificates(chain.as_ref())?;
         let key = PrivateKeyDer::from_pem_slice(key.as_ref()).map_err(|_may_quote| SecurityError::Key)?;
-        match CertifiedKey::from_der(chain, key, &default_provider()) {
+        match CertifiedKey::from_der(chain, key, &provider()) {
             Ok(certificate) => Ok(Self { certificate: Some(certificate.into()), ..self }),
             Err(rustls::Error::InconsistentKeys(_)) => Err(SecurityError::KeyMismatch),
             Err(rustls::Error::InvalidCertificate(_)) => Err(SecurityError::Certificate),
@@ -122,7 +122,7 @@ impl Security {
             store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             store.into()
         });
-        let builder = ClientConfig::builder_with_provider(default_provider().into())
+        let builder = ClientConfig::builder_with_provider(provider().into())
             .with_safe_default_protocol_versions()
             .expect("ring supports the default protocol versions")
             .with_root_certificates(authorities);
@@ -131,6 +131,11 @@ impl Security {
             None => builder.with_no_client_auth(),
         }
     }
+}
+
+#[expect(deprecated, reason = "ring lacks post-quantum key exchange, but aws-lc takes minutes to compile")]
+fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
