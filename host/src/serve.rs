@@ -145,7 +145,7 @@ pub(crate) async fn run(config: Config, origins: config::KeyOrigins, print: fn(&
             Some(tokio::spawn(once_loaded(state, &stop_clients, serving)))
         }
     };
-    let pulsar_gateway = pulsar_gateway::create(&server, &config, &metrics);
+    let pulsar_gateway = pulsar_gateway::create(&server, &config, &metrics)?;
     let admin = Arc::new(Admin {
         gateway: pulsar_gateway.clone(),
         queues: Arc::clone(&server.queues),

@@ -196,9 +196,14 @@ impl Authenticator {
         admin.inspect_err(|error| self.record_failure(peer, error))
     }
 
+    /// Returns whether `token` is the admin token. There is no rate limit, so a client must not learn the result.
+    pub fn is_admin_token(&self, token: &str) -> bool {
+        self.admin_token.get().is_some_and(|admin| admin.matches(token))
+    }
+
     fn as_admin(&self, token: &str) -> Option<Caller> {
-        let is_admin = self.admin_token.get().is_some_and(|admin| admin.matches(token));
-        is_admin.then(|| Caller { role: Some(ADMIN_TOKEN_ROLE.into()), ..Caller::UNRESTRICTED })
+        self.is_admin_token(token)
+            .then(|| Caller { role: Some(ADMIN_TOKEN_ROLE.into()), ..Caller::UNRESTRICTED })
     }
 
     async fn verify(&self, token: &str) -> Result<token::Subject, AuthError> {

@@ -49,7 +49,10 @@ impl SigningKey {
             () if is_on(&P384) => (Algorithm::ES384, EncodingKey::from_ec_der(der)),
             () if RsaKeyPair::from_pkcs8(der).is_ok() => (Algorithm::RS256, EncodingKey::from_rsa_der(der)),
             () => {
-                return Err(file.error("expected an unencrypted RSA, P-256 or P-384 private key in PKCS #8"));
+                return Err(file.error(
+                    "expected an unencrypted RSA, P-256 or P-384 private key in PKCS #8; an EC key must include \
+                     its public part, which those from `pulsar tokens` do not",
+                ));
             }
         };
         Ok(Self { algorithm, key })
@@ -87,13 +90,23 @@ pub(crate) fn secret(file: &KeyFile) -> Result<DecodingKey, FileError> {
 /// As in Pulsar, a secret is neither trimmed nor decoded.
 fn checked_secret(file: &KeyFile) -> Result<&[u8], FileError> {
     match file.bytes.len() {
-        // Anyone who has the public key could sign tokens.
-        _ if public(file).is_ok() => Err(file.error("this is a public key, which must not be used as a secret")),
+        // Anyone who has the file could sign tokens.
+        _ if is_public(file) => {
+            Err(file.error("this is a public key or a certificate, which must not be used as a secret"))
+        }
         size @ ..SECRET_BYTES => Err(file.error(format!(
             "the key has {size} bytes, expected at least {SECRET_BYTES}; create one with `weir token create-key`"
         ))),
         _ => Ok(&file.bytes),
     }
+}
+
+/// Also recognises public keys of types that weir does not support.
+fn is_public(file: &KeyFile) -> bool {
+    let has_label = |text: String| text.contains("PUBLIC KEY-----") || text.contains("CERTIFICATE-----");
+    pem_text(file).is_some_and(has_label)
+        || SubjectPublicKeyInfoRef::from_der(&file.bytes).is_ok()
+        || x509_cert::Certificate::from_der(&file.bytes).is_ok()
 }
 
 pub(crate) fn public(file: &KeyFile) -> Result<DecodingKey, FileError> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
+use jsonwebtoken::{Algorithm, DecodingKey, Header};
 use serde_json::{Map, Value, json};
 
 use crate::authenticator::{AuthError, checked_role};
@@ -69,32 +69,47 @@ impl<'a> Unverified<'a> {
         config: &Config,
     ) -> Result<Subject, AuthError> {
         provider::install();
-        let mut rules = Validation::new(self.algorithm);
-        rules.set_required_spec_claims(required);
-        (rules.leeway, rules.validate_nbf, rules.validate_aud) = (0, true, !config.audiences.is_empty());
-        if rules.validate_aud {
-            rules.set_audience(&config.audiences);
-            rules.required_spec_claims.insert("aud".to_owned());
+        // `jsonwebtoken::decode` fails if `sub` is an array, which Pulsar allows.
+        let (message, signature) = self.text.rsplit_once('.').unwrap_or_default();
+        match jsonwebtoken::crypto::verify(signature, message.as_bytes(), key, self.algorithm) {
+            Ok(true) => {}
+            Err(error) if matches!(error.kind(), ErrorKind::InvalidAlgorithm) => {
+                let reason =
+                    format!("the token is signed with {:?}, which does not fit the key", self.algorithm);
+                return Err(AuthError::invalid(reason));
+            }
+            _ => return Err(AuthError::invalid("the token's signature does not match the key")),
         }
-        let Err(error) = jsonwebtoken::decode::<Claims>(self.text, key, &rules) else {
-            return self.subject(config);
+        self.check_claims(required, config).map_err(AuthError::unacceptable)?;
+        self.subject(config)
+    }
+
+    fn check_claims(&self, required: &[&str], config: &Config) -> Result<(), String> {
+        let invalid = |claim: &str| format!("the token has no valid {claim:?} claim");
+        if let Some(missing) = required.iter().find(|claim| !self.claims.contains_key(**claim)) {
+            return Err(invalid(missing));
+        }
+        let seconds = |claim: &str| {
+            let parse = |value: &Value| value.as_f64().filter(|it| *it >= 0.0).ok_or_else(|| invalid(claim));
+            self.claims.get(claim).map(parse).transpose()
         };
-        // The claims are checked after the signature.
-        Err(match error.kind() {
-            ErrorKind::ExpiredSignature => AuthError::unacceptable("the token has expired"),
-            ErrorKind::ImmatureSignature => AuthError::unacceptable("the token is not valid yet"),
-            ErrorKind::InvalidAudience => {
-                AuthError::unacceptable("the token's audience is not in auth.audiences")
-            }
-            ErrorKind::MissingRequiredClaim(claim) | ErrorKind::InvalidClaimFormat(claim) => {
-                AuthError::unacceptable(format!("the token has no valid {claim:?} claim"))
-            }
-            ErrorKind::InvalidAlgorithm => AuthError::invalid(format!(
-                "the token is signed with {:?}, which does not fit the key",
-                self.algorithm
-            )),
-            _ => AuthError::invalid("the token's signature does not match the key"),
-        })
+        let now = jsonwebtoken::get_current_timestamp() as f64;
+        if seconds("exp")?.is_some_and(|end| end.round() < now) {
+            return Err("the token has expired".to_owned());
+        }
+        if seconds("nbf")?.is_some_and(|start| start.round() > now) {
+            return Err("the token is not valid yet".to_owned());
+        }
+        let audiences = match self.claims.get("aud") {
+            _ if config.audiences.is_empty() => return Ok(()),
+            Some(Value::Array(several)) => several.as_slice(),
+            Some(one @ Value::String(_)) => std::slice::from_ref(one),
+            _ => return Err(invalid("aud")),
+        };
+        match audiences.iter().any(|audience| config.audiences.iter().any(|own| audience == own)) {
+            true => Ok(()),
+            false => Err("the token's audience is not in auth.audiences".to_owned()),
+        }
     }
 
     /// Of an array of roles, the first counts, as in Pulsar.

@@ -81,7 +81,7 @@ impl TopicCore {
             last: watch::Sender::new(last),
             lifecycle: watch::Sender::new(TopicLifecycle::Open),
             cache_users: RefCounter::default(),
-            schedule: TopicSchedule::default(),
+            schedule: TopicSchedule::new(name),
             deduplicator: Deduplicator::default(),
             entries_in: AtomicU64::new(0),
             incoming: IncomingCounters::default(),

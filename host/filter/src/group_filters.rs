@@ -483,7 +483,8 @@ impl GroupFilters {
             let status = self.extensions().check_available(class, Kind::Filter, None);
             class.tenant().is_none() && !matches!(status, Err(Unavailable::Missing { .. }))
         };
-        if let Some(installed) = named.filter(is_installed) {
+        // A tenant's class is not for RocketMQ groups.
+        if let Some(installed) = named.filter(|class| class.tenant().is_none()).filter(is_installed) {
             return Ok((single_filter_binding(installed), None));
         }
         self.bindings.for_group(name).ok_or_else(|| {

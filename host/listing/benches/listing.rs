@@ -228,6 +228,7 @@ fn component(index: &Arc<Index>, config: &Config, dir: &Path) -> Listing {
         bytes: bytes.into(),
         crc32: None,
         sha256: None,
+        signature: None,
         config: None,
         force: false,
         from: "a benchmark".into(),

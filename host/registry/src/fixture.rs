@@ -172,7 +172,13 @@ impl Opener for FakeOpener {
         }
     }
 
-    fn component(&self, bytes: &[u8], _: &str, limits: Limits) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
+    fn component(
+        &self,
+        _: Option<&str>,
+        bytes: &[u8],
+        _: &str,
+        limits: Limits,
+    ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
         self.open(bytes, limits)
     }
 

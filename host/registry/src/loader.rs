@@ -149,7 +149,8 @@ impl ArtifactLoader {
                 return Version::of_reference(class, reference, sha256).map_err(RegisterError::Rejected);
             }
             Form::Component => {
-                let loaded = self.opener.component(bytes, sha256, limits)?;
+                let tenant = expected.and_then(ClassName::tenant);
+                let loaded = self.opener.component(tenant, bytes, sha256, limits)?;
                 let class = registered_name(&loaded.description().class, expected)?;
                 let class_limits = self.options.limits_of(Some(&class));
                 // The class is known only now. Reloading with its limits is cheap, because the code is
@@ -157,7 +158,7 @@ impl ArtifactLoader {
                 if class_limits == limits {
                     (loaded, class)
                 } else {
-                    let reloaded = self.opener.component(bytes, sha256, class_limits)?;
+                    let reloaded = self.opener.component(tenant, bytes, sha256, class_limits)?;
                     reloaded.cost().add_compile_time_of(&loaded.cost());
                     (reloaded, class)
                 }

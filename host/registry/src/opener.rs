@@ -11,8 +11,10 @@ pub(crate) trait Opener: Send + Sync {
     /// Detects the artifact form, or reports what else the bytes are.
     fn sniff(&self, bytes: &[u8]) -> Result<Form, String>;
 
+    /// `tenant` is the owner of the class, if any.
     fn component(
         &self,
+        tenant: Option<&str>,
         bytes: &[u8],
         sha256: &str,
         limits: Limits,
@@ -32,11 +34,12 @@ impl Opener for Loader {
 
     fn component(
         &self,
+        tenant: Option<&str>,
         bytes: &[u8],
         sha256: &str,
         limits: Limits,
     ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
-        self.component(bytes, sha256, limits)
+        self.component_of(tenant, bytes, sha256, limits)
     }
 
     fn native(&self, bytes: &[u8], sha256: &str, from: &Path) -> Result<Arc<dyn LoadedArtifact>, OpenError> {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use serde_json::Value;
-use weir_runtime::{ChildCommand, Limits, LoaderOptions};
+use weir_runtime::{ChildCommand, Limits, LoaderOptions, SharedLimits};
 use weir_types::{ClassName, Kind};
 
 use crate::audit::AuditHook;
@@ -60,6 +60,8 @@ pub struct Options {
     pub concurrent_loads: usize,
     /// Limits for extensions that are not listed in `classes`.
     pub limits: Limits,
+    /// The memory limits of each tenant and of all components.
+    pub shared_limits: SharedLimits,
     /// Per-class settings from the configuration file.
     pub classes: BTreeMap<ClassName, ClassOptions>,
 }
@@ -91,6 +93,7 @@ impl Default for Options {
             trial: TrialRule::default(),
             concurrent_loads: 2,
             limits: Limits::default(),
+            shared_limits: defaults.shared_limits,
             classes: BTreeMap::new(),
         }
     }
@@ -107,6 +110,7 @@ impl Options {
             child: self.child.clone(),
             tiered_compilation: self.tiered_compilation,
             max_libraries: self.max_native_libraries,
+            shared_limits: self.shared_limits,
             ..LoaderOptions::new(self.directory.clone())
         }
     }

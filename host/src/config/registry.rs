@@ -73,6 +73,10 @@ pub(crate) fn registry_options(config: &Config, dir: PathBuf) -> Result<weir_reg
             max_failures_per_million: config.plugins.trial_max_failure_rate.0,
         },
         max_native_libraries: config.plugins.max_native_libraries,
+        shared_limits: weir_runtime::SharedLimits {
+            tenant_memory: config.plugins.max_tenant_memory.bytes(),
+            total_memory: config.plugins.max_total_memory.bytes(),
+        },
         classes: config
             .extensions
             .iter()

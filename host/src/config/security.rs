@@ -213,13 +213,14 @@ fn auth(config: &Config, findings: &mut Findings) {
     findings.number("auth.failures-per-minute", auth.failures_per_minute.into(), 0..=1_000_000);
     findings.number("auth.uploads-per-minute", auth.uploads_per_minute.into(), 0..=1_000_000);
     let gateway = &config.gateway;
-    let has_identity = is_set(&gateway.pulsar_token_file) || is_set(&gateway.tls_cert_file);
+    let has_identity = is_set(&gateway.pulsar_token_file)
+        || is_set(&gateway.tls_cert_file) && gateway.pulsar_service_url.starts_with("pulsar+ssl://");
     findings.require(
         "gateway.pulsar-proxy-role",
         !gateway.pulsar_proxy_role || config.authenticates() && has_identity,
         || {
             "requires authentication in [auth] or tls.client-ca-file, and the gateway's own credentials in \
-         gateway.pulsar-token-file or gateway.tls-cert-file"
+         gateway.pulsar-token-file or, with pulsar+ssl://, gateway.tls-cert-file"
                 .to_owned()
         },
     );
