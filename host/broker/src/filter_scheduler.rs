@@ -10,8 +10,9 @@
 //! saturate all workers. Slots are needed even then: a subscription that waited for a worker instead would
 //! hold the entries that it has read, and others on its connection would wait for that memory budget.
 //!
-//! Tenants take turns for slots, and a subscription that cannot catch up stays in the restricted pool if the
-//! other traffic is another tenant's. The workers then divide their time between the tenants that hold slots.
+//! Tenants take turns in the restricted pool, and a subscription that cannot catch up stays there if the other
+//! traffic is another tenant's. Each tenant has its own full pool, and the workers divide their time between
+//! the tenants.
 //!
 //! Memory: one queue entry per busy subscription.
 
@@ -56,8 +57,8 @@ const SLOTS_PER_THREAD: usize = 2;
 pub(crate) struct FilterScheduler {
     /// Slots that leave one CPU free for other work.
     restricted: SlotPool,
-    /// Slots that saturate all filter workers.
-    full: SlotPool,
+    /// The number of slots that saturate all filter workers.
+    n_full_slots: usize,
     /// Subscriptions that hold or await a time slice.
     contenders: RefCounter,
     /// The tenants of those subscriptions. Held briefly.
@@ -73,10 +74,12 @@ struct QuietTraffic {
     tenants: RecentTenants,
 }
 
-/// A tenant's places in the queues of the two pools: as many as the pool has slots. Its other subscriptions wait
-/// here, so their number does not lengthen the wait of other tenants. Each contender holds a reference.
+/// Where a tenant's busy subscriptions wait, so that their number does not lengthen the wait of other tenants.
+/// Each contender holds a reference.
 struct TenantQueue {
+    /// The tenant's places in the queue of the restricted pool: as many as that has slots.
     restricted: Arc<Semaphore>,
+    /// The tenant's own full pool.
     full: Arc<Semaphore>,
 }
 
@@ -129,7 +132,7 @@ struct TimeSlice {
     /// `None` if the wait for a slot timed out.
     #[cfg_attr(not(test), expect(dead_code, reason = "held until the time slice ends"))]
     slot: Option<OwnedSemaphorePermit>,
-    /// The tenant's place in the pool, held together with the slot.
+    /// The tenant's place in the restricted pool, held together with the slot.
     _place: Option<OwnedSemaphorePermit>,
     _tenant: Arc<TenantQueue>,
     _contender: Arc<()>,
@@ -151,10 +154,10 @@ impl FilterScheduler {
     pub(crate) fn new(worker_threads: usize) -> Self {
         let restricted =
             SlotPool::new((available_parallelism().map_or(1, usize::from).min(worker_threads) - 1).max(1));
-        let full = SlotPool::new(worker_threads * SLOTS_PER_THREAD);
+        let n_full_slots = worker_threads * SLOTS_PER_THREAD;
         Self {
             restricted,
-            full,
+            n_full_slots,
             contenders: RefCounter::default(),
             tenants: Mutex::default(),
             quiet: Mutex::default(),
@@ -167,7 +170,7 @@ impl FilterScheduler {
         tenants.retain(|_, queue| queue.strong_count() > 0);
         let queue = tenants.get(tenant).and_then(Weak::upgrade).unwrap_or_else(|| {
             let [restricted, full] =
-                [&self.restricted, &self.full].map(|pool| Arc::new(Semaphore::new(pool.n)));
+                [self.restricted.n, self.n_full_slots].map(|n| Arc::new(Semaphore::new(n)));
             let queue = Arc::new(TenantQueue { restricted, full });
             tenants.insert(Arc::clone(tenant), Arc::downgrade(&queue));
             queue
@@ -278,7 +281,7 @@ impl SubscriptionSchedule {
     pub(crate) fn may_read_ahead(&self, scheduler: &FilterScheduler) -> bool {
         self.time_slice.is_none()
             || (scheduler.restricted.free.available_permits() > 0
-                && scheduler.contenders.get() <= scheduler.full.n)
+                && scheduler.contenders.get() <= scheduler.n_full_slots)
     }
 
     pub(crate) fn end_time_slice(&mut self) {
@@ -311,19 +314,23 @@ impl SubscriptionSchedule {
         if self.time_slice.is_some() {
             return;
         }
-        let FilterScheduler { restricted, full, contenders, .. } = topic.scheduler;
+        let FilterScheduler { restricted, n_full_slots, contenders, .. } = topic.scheduler;
         let uses_restricted_pool = topic.has_competing_tenant()
             || (topic.has_competing_traffic() && !self.lag.as_ref().is_some_and(is_falling_behind));
         let (tenant, n_tenants) = topic.scheduler.join(&topic.topic_schedule.tenant);
-        let (pool, places) =
-            if uses_restricted_pool { (restricted, &tenant.restricted) } else { (full, &tenant.full) };
+        let n_slots = if uses_restricted_pool { restricted.n } else { *n_full_slots };
         let _contender = contenders.token();
         // Every tenant gets a turn for each of this tenant's contenders.
-        let rounds = SLOT_WAIT_FACTOR * (Arc::strong_count(&tenant) * n_tenants) as f64 / pool.n as f64;
+        let rounds = SLOT_WAIT_FACTOR * (Arc::strong_count(&tenant) * n_tenants) as f64 / n_slots as f64;
         let slot_timeout = self.last_time_slice.unwrap_or(INITIAL_TIME_SLICE).mul_f64(rounds);
-        let acquired =
-            timeout(slot_timeout, async { (acquire(places).await, acquire(&pool.free).await) }).await;
-        let (_place, slot) = acquired.ok().unzip();
+        let wait = async {
+            match uses_restricted_pool {
+                true => (Some(acquire(&tenant.restricted).await), acquire(&restricted.free).await),
+                false => (None, acquire(&tenant.full).await),
+            }
+        };
+        let acquired = timeout(slot_timeout, wait).await;
+        let (_place, slot) = acquired.map_or((None, None), |(place, slot)| (place, Some(slot)));
         self.time_slice =
             Some(TimeSlice { started: Instant::now(), slot, _place, _tenant: tenant, _contender });
     }
