@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use weir_tests::artifacts::{self, Form};
 use weir_tests::load::{self, Entries, LatencyProbe, median, percentile};
 use weir_tests::process;
@@ -57,8 +57,8 @@ fn start() -> Option<Weir> {
     for (tenant, class, guest) in
         [("quiet", QUIET_CLASS, "urgent-west"), ("greedy", GREEDY_CLASS, "misbehaving")]
     {
-        let _ = weir.put(&format!("/admin/v2/tenants/{tenant}"), &json!({})).ok();
-        let _ = weir.put(&format!("/admin/v2/namespaces/{tenant}/default"), &json!({})).ok();
+        let _ = weir.call("PUT", &format!("/admin/v2/tenants/{tenant}"), b"").ok();
+        let _ = weir.call("PUT", &format!("/admin/v2/namespaces/{tenant}/default"), b"").ok();
         let _ = weir.register(class, &artifacts::read(guest, Form::Component)?).ok();
     }
     weir.bind(QUIET_TOPIC, "s", QUIET_CLASS, &Value::Null, "withhold");

@@ -22,13 +22,15 @@ fn topic(tenant: &str) -> String {
 fn tenant_at_its_memory_limit_does_not_affect_another() {
     let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
     let home = Home::new().set("plugins.max-tenant-memory=16MiB").set("limits.filter-threads=2");
+    // A retry of the failing message would use up the tenant's memory again.
+    let home = home.set("broker.withhold-initial-backoff=1m");
     let weir = TENANTS.iter().fold(home, |home, tenant| home.with_long_deadline(&class(tenant))).start();
     let Some(mut driver) = Driver::start(Client::Python, &format!("pulsar://{}", weir.pulsar)) else {
         return;
     };
     for tenant in TENANTS {
-        let _ = weir.put(&format!("/admin/v2/tenants/{tenant}"), &json!({})).ok();
-        let _ = weir.put(&format!("/admin/v2/namespaces/{tenant}/default"), &json!({})).ok();
+        let _ = weir.call("PUT", &format!("/admin/v2/tenants/{tenant}"), b"").ok();
+        let _ = weir.call("PUT", &format!("/admin/v2/namespaces/{tenant}/default"), b"").ok();
         let _ = weir.register(&class(tenant), &filter).ok();
         weir.bind(&topic(tenant), tenant, &class(tenant), &Value::Null, "withhold");
         driver.subscribe(&topic(tenant), tenant, "");
@@ -70,9 +72,8 @@ fn tenant_at_its_memory_limit_does_not_affect_another() {
             return Some(bound.to_string());
         }
         driver.subscribe("persistent://red/default/many", &name, "");
-        if n == 0 {
-            driver.publish("persistent://red/default/many", "", &["first"]);
-        }
+        // A worker keeps an instance only once its configuration has returned a verdict.
+        driver.publish("persistent://red/default/many", "", &[&name]);
         wait::until("a verdict or a pause", || {
             let stats = &weir.stats("red/default/many")["subscriptions"][&name];
             match stats["paused"]["reason"].as_str() {
