@@ -441,7 +441,12 @@ where
             if let Some(frame) = decoder.decode(buffer)? {
                 break frame;
             }
-            if stream.read_buf(buffer).await.map_err(|error| connection_lost(&error))? == 0 {
+            let read = match stream.read_buf(buffer).await {
+                // A server that closes without reading CONNECT, as a TLS port does, resets the connection.
+                Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => 0,
+                read => read.map_err(|error| connection_lost(&error))?,
+            };
+            if read == 0 {
                 return Err(Error::Closed("closed by the server during the handshake".to_owned()));
             }
         };
