@@ -519,7 +519,7 @@ fn check_no_tenant_class(class: &ClassName, bytes: &[u8]) -> Result<(), GroupErr
 }
 
 fn tenant_class_reason(class: &ClassName) -> String {
-    format!("{class} names a class of a Pulsar tenant, which RocketMQ groups cannot use")
+    format!("{class} is the name of a tenant's class, which RocketMQ groups cannot use")
 }
 
 #[cfg(test)]

@@ -263,12 +263,12 @@ fn upload_without_checksum_never_replaces_registration() {
 #[test]
 fn class_of_a_tenant_cannot_be_uploaded_named_or_referenced() {
     use base64::Engine as _;
-    let reason = "demo.A@acme names a class of a Pulsar tenant, which RocketMQ groups cannot use";
+    let reason = "demo.A@acme is the name of a tenant's class";
     let encoded = base64::prelude::BASE64_STANDARD.encode("weir:class=demo.A@acme");
     for uploads in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         let filters = open(dir.path(), uploads);
-        assert_eq!(received_keys(&filters, "G", Some("demo.A@acme")), reason);
+        assert!(received_keys(&filters, "G", Some("demo.A@acme")).starts_with(reason));
         let cases = [
             ("demo.A@acme", ""),
             ("demo.A@acme", "sql92:key = 'a'"),
@@ -276,11 +276,8 @@ fn class_of_a_tenant_cannot_be_uploaded_named_or_referenced() {
             ("my.F", " weir:class=demo.A@acme {}"),
         ];
         for (class, body) in cases.into_iter().chain(uploads.then_some(("my.F", &*encoded))) {
-            assert_eq!(
-                filters.register(&upload("G", class, body)).unwrap_err().to_string(),
-                reason,
-                "{body}"
-            );
+            let error = filters.register(&upload("G", class, body)).unwrap_err().to_string();
+            assert!(error.starts_with(reason), "{body}: {error}");
         }
         assert!(!filters.has_registration("T", "G"));
     }

@@ -238,7 +238,7 @@ fn wrong_signatures_and_new_uploads_are_limited() {
     let limited = upload(&mut shop, "orders", "G", "sql92:n > 2");
     assert!(limited.code == 2 && limited.remark.contains("auth.uploads-per-minute"), "{limited:?}");
     let of_tenant = upload(&mut operator, "orders", "H", "weir:class=demo.Filter@acme");
-    assert!(of_tenant.code == 1 && of_tenant.remark.contains("class of a Pulsar tenant"), "{of_tenant:?}");
+    assert!(of_tenant.code == 1 && of_tenant.remark.contains("name of a tenant's class"), "{of_tenant:?}");
 
     let sha256 = weir.get("/weir/v1/extensions/my.Filter?scope=orders@G")["sha256"].clone();
     check_accepted(&operator.request(207, &json!({ "groupName": "G" }), b""));
