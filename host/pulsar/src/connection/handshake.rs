@@ -80,7 +80,7 @@ impl Connection<'_> {
             Err(error) => error,
         };
         let code = match error {
-            AuthError::Unavailable(_) => ServerError::ServiceNotReady,
+            AuthError::Unavailable(_) | AuthError::Limited(_) => ServerError::ServiceNotReady,
             _ => ServerError::AuthenticationError,
         };
         Err(self.refuse(code, format!("Failed to authenticate: {error}")).await)

@@ -254,7 +254,7 @@ fn text(data: &[u8]) -> String {
 
 fn refusal(error: &AuthError) -> RequestError {
     let code = match error {
-        AuthError::Unavailable(_) => ServerError::ServiceNotReady,
+        AuthError::Unavailable(_) | AuthError::Limited(_) => ServerError::ServiceNotReady,
         _ => ServerError::AuthenticationError,
     };
     RequestError::new(code, format!("Failed to authenticate: {error}"))

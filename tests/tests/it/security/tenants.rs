@@ -145,7 +145,7 @@ fn uploads_are_limited_for_each_role() {
     let tenants = Tenants::start(Home::new().set("auth.uploads-per-minute=1"));
     let artifact = artifacts::accepting("demo.A");
     // An empty upload counts too, and needs no compilation.
-    assert_eq!(tenants.call("acme", "PUT /extensions/demo.A@acme", b"").status, 400);
+    assert_eq!(tenants.call("acme", "PUT /extensions/demo.A@acme", b"").status, 415);
     let refused = tenants.call("acme", "PUT /extensions/demo.A@acme", &artifact);
     assert!(refused.status == 429 && refused.reason().contains("auth.uploads-per-minute"), "{refused}");
     assert_eq!(tenants.call("rival", "PUT /extensions/demo.A@rival", &artifact).status, 201);
