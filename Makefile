@@ -71,7 +71,7 @@ soak: guests python pulsar-broker build-for-tests ## kill gateways and brokers a
 
 # The other test drivers in Python, Go and Java are not linted.
 LINTED_PYTHON := tests/python/rocketmq_client.py $(wildcard tests/python/gateway_*.py)
-LINTED_JAVA := tests/java/Traced.java
+LINTED_JAVA := tests/java/Secured.java tests/java/Traced.java
 LINTED_PULSAR_JAVA := tests/pulsar/broker/Storage.java
 LINTED_SHELL := tests/oci/install tests/promtool/install tests/pulsar/proxy/start $(addprefix tests/pulsar/broker/,common.sh start start-cluster)
 
