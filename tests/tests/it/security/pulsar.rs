@@ -1,20 +1,16 @@
 //! Pulsar's permission model on the embedded broker, compared with a real Pulsar cluster.
 
-use ring::hmac;
 use serde_json::{Value, json};
 use weir_tests::http::{self, HttpResponse};
 use weir_tests::pulsar::{Connection, Fields, Received, kind};
-use weir_tests::pulsar_cluster::PulsarCluster;
+use weir_tests::pulsar_cluster::{PulsarCluster, sign};
 use weir_tests::reference::BrokerAddresses;
-use weir_tests::security::{SUPERUSER, Secrets, jwt};
+use weir_tests::security::{SUPERUSER, Secrets};
 use weir_tests::stock::{self, Client, DriverError};
 use weir_tests::wait;
 use weir_tests::weir::{Home, Weir};
 
 use crate::driver::Driver;
-
-/// The key in tests/pulsar/broker/cluster.conf.
-const CLUSTER_KEY: &[u8] = b"a key for weir's test cluster...";
 
 const AUTHORIZATION_ERROR: u64 = 4;
 
@@ -214,9 +210,7 @@ fn roles_may_do_what_the_table_says_also_after_a_restart() {
 #[test]
 fn real_pulsar_agrees_with_the_table() {
     let Some(cluster) = PulsarCluster::shared() else { return };
-    let key = hmac::Key::new(hmac::HMAC_SHA256, CLUSTER_KEY);
-    let sign = |message: &[u8]| hmac::sign(&key, message).as_ref().to_vec();
-    let token = |role: &str| jwt(&json!({ "alg": "HS256" }), &json!({ "sub": role }), sign);
+    let token = |role: &str| sign(&json!({ "sub": role }));
     let tenant = format!("roles-{}", std::process::id());
     let server = Server { addresses: cluster.brokers[0], token: &token, tenant };
     server.set_up(cluster.get("/admin/v2/clusters")[0].as_str().unwrap());

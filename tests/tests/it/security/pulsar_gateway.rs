@@ -5,6 +5,7 @@
 use std::time::SystemTime;
 
 use serde_json::{Value, json};
+use weir_tests::artifacts::{self, Form};
 use weir_tests::pulsar::{Connection, Fields, Received, error, frame, kind};
 use weir_tests::pulsar_cluster::{PulsarCluster, TOKEN_KEY, sign, topic_path};
 use weir_tests::security::{Login, SUPERUSER, Secrets, setting};
@@ -460,4 +461,30 @@ fn admin_api_follows_the_tenant_admins_and_grants_of_the_cluster() {
         403 => Ok(()),
         status => Err(status),
     });
+}
+
+#[test]
+fn filter_and_listing_rule_see_the_role() {
+    let Some(filter) = artifacts::read("region", Form::Component) else { return };
+    let Some(fixture) = Fixture::create("caller-role") else { return };
+    let rule = "[[listing.rules]]\nrole = 'alice'\nproperties = { owner = 'alice' }\n";
+    let weir = fixture.proxy().config(rule).with_long_deadline("demo.Region").start();
+    let _ = weir.register("demo.Region", &filter).ok();
+    for owner in ["alice", "bob"] {
+        let _ =
+            fixture.cluster.call("PUT", &topic_path(&fixture.topic(owner)), &json!({ "owner": owner })).ok();
+    }
+    let (topic, login) = (fixture.topic("alice"), fixture.secrets.certificate_login("alice"));
+    weir.bind(&topic, "s", "demo.Region", &json!({ "by_role": true }), "withhold");
+    let Some(mut alice) = Driver::start_as(Client::Python, &weir.tls_url("pulsar+ssl"), &login) else {
+        return;
+    };
+    let pattern = fixture.topic(".*");
+    alice.run(&format!("consume\tas=s\tpattern={pattern}\tsubscription=s\ttype=shared\t.region=bob"));
+    alice.publish(&topic, "", &["theirs\t.region=bob", "hers\t.region=alice"]);
+    alice.consume("s", &["hers"]);
+    assert_eq!(
+        fixture.cluster.get(&format!("{}/subscriptions", topic_path(&fixture.topic("bob")))),
+        json!([])
+    );
 }
