@@ -17,6 +17,8 @@ FOR_TESTS := --features weir/fault-points
 
 # In milliseconds. A case that fails by timing out would wait again at every shrinking step.
 export PROPTEST_MAX_SHRINK_TIME ?= 60000
+# The quick runs are repeatable. Only the long one in `test-full` tries new cases each time.
+check test-crate test: export PROPTEST_RNG_SEED ?= 31
 
 .DEFAULT_GOAL := help
 
