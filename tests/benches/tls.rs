@@ -26,7 +26,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 const ROUNDS: usize = 7;
 
 /// The size of a message in bytes, and the number of messages in a round.
-const WORKLOADS: [(usize, u32); 2] = [(100, 1_000_000), (1024, 300_000)];
+const WORKLOADS: [(usize, u32); 2] = [(100, 300_000), (1024, 100_000)];
 
 /// Messages that are enqueued before the oldest receipt is awaited.
 const WINDOW: usize = 2000;
