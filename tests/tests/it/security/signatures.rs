@@ -101,7 +101,7 @@ fn only_images_that_a_trusted_key_signed_are_registered() {
     extension(&weir, &["register", &two, "--tenant", "public"]).unwrap();
     weir.wait_until_active("demo.Swap@public", &version(2));
 
-    // Whoever controls the registry copies that signature to another image.
+    // A compromised registry copies that signature to another image.
     let tag = |image: &str| format!("manifests/{}.sig", image.split_once('@').unwrap().1.replace(':', "-"));
     let path = format!("/v2/filters/swap/{}", tag(&push(&weir, &version(3), &three)));
     let content_type = [("Content-Type", "application/vnd.oci.image.manifest.v1+json")];
