@@ -363,6 +363,9 @@ fn seek(t: &mut TestClient) -> Outcome {
     t.subscribe("\ttype=shared")?;
     t.send("", &["a", "b"])?;
     t.expect_and_ack("consumer", &["a", "b"])?;
+    // Clients group acknowledgements. Pulsar applies one that arrives just after the seek, and then skips its
+    // messages.
+    t.wait_for_empty_backlog()?;
     t.request("rewind\tas=consumer")?;
     let mut again = [t.receive("consumer")?["payload"].clone(), t.receive("consumer")?["payload"].clone()];
     again.sort();
