@@ -7,6 +7,7 @@
 mod arguments;
 mod artifact;
 mod audit;
+mod avro_excerpt;
 mod candidate;
 mod config;
 mod config_argument;
@@ -16,20 +17,25 @@ mod extension;
 mod filter;
 mod gateway;
 mod key_value;
+mod listing;
 mod logging;
 mod message;
+mod message_search;
 mod offload;
 mod offload_object;
 mod output;
 mod produce;
+mod project;
 mod quarantine;
 #[cfg(test)]
 mod reference;
 mod rocketmq;
 mod serve;
+mod subscription;
 mod token;
 mod topic;
 mod trace;
+mod try_extension;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -91,6 +97,12 @@ pub(crate) enum Format {
 enum Command {
     /// Run the weir server: broker, listeners and extensions.
     Serve(serve::Serve),
+    /// Create a project for a filter or lister.
+    New(project::New),
+    /// Build a project into a component.
+    Build(project::Build),
+    /// Run an extension on sample input, without a server.
+    Try(try_extension::Try),
     /// Register, list and remove extensions.
     #[command(subcommand)]
     Extension(extension::Extension),
@@ -100,10 +112,16 @@ enum Command {
     /// List, create, update and delete topics.
     #[command(subcommand)]
     Topic(topic::Topic),
+    /// List, rewind and delete subscriptions.
+    #[command(subcommand)]
+    Subscription(subscription::Subscription),
+    /// Choose the lister, and see what it shows to a client.
+    #[command(subcommand)]
+    Listing(listing::Listing),
     /// Inspect, release or drop messages quarantined after repeated filter failures.
     #[command(subcommand)]
     Quarantine(quarantine::Quarantine),
-    /// Diagnose why a message was not delivered.
+    /// Read and search stored messages, and diagnose why one was not delivered.
     #[command(subcommand)]
     Message(message::Message),
     /// Inspect the gateway.
@@ -149,6 +167,8 @@ pub(crate) fn main() -> ExitCode {
     let is_client_command = !matches!(
         command,
         Command::Serve(_)
+            | Command::New(_)
+            | Command::Build(_)
             | Command::Config(_)
             | Command::Token(_)
             | Command::Completions { .. }
@@ -164,6 +184,9 @@ pub(crate) fn main() -> ExitCode {
             Ok(())
         }
         Command::Serve(serve) => serve.run(),
+        Command::New(new) => new.run(&global),
+        Command::Build(build) => build.run(&global),
+        Command::Try(command) => on_runtime(command.run(&global)),
         Command::Config(config) => config.run(&global),
         Command::Object(object) => object.run(&global),
         Command::Token(token) => token.run(&global),
@@ -171,6 +194,8 @@ pub(crate) fn main() -> ExitCode {
         Command::Extension(extension) => on_runtime(extension.run(&global)),
         Command::Filter(filter) => on_runtime(filter.run(&global)),
         Command::Topic(topic) => on_runtime(topic.run(&global)),
+        Command::Subscription(subscription) => on_runtime(subscription.run(&global)),
+        Command::Listing(listing) => on_runtime(listing.run(&global)),
         Command::Quarantine(quarantine) => on_runtime(quarantine.run(&global)),
         Command::Message(message) => on_runtime(message.run(&global)),
         Command::Gateway(gateway) => on_runtime(gateway.run(&global)),

@@ -1,7 +1,7 @@
 //! Authenticates each request, and checks the permission of its route.
 //!
-//! While authentication is off, every client may do everything, except that an admin token guards the changes to
-//! extensions and bindings, their configurations, and the audit log.
+//! While authentication is off, every client may do everything, except that an admin token guards the changes
+//! through weir's own routes, and the reading of configurations, stored messages and the audit log.
 
 use axum::extract::{ConnectInfo, FromRequestParts as _, MatchedPath, Request};
 use axum::http::request::Parts;
@@ -47,7 +47,9 @@ pub(super) async fn guard(
         Ok(access) => drop(parts.extensions.insert(access)),
         Err(error) => return error.into_response(),
     }
-    let is_change = !parts.method.is_safe() && route.is_some_and(|route| !route.ends_with("/analyzeBacklog"));
+    let only_reads =
+        |route: &str| ["/analyzeBacklog", "/preview", "/check"].iter().any(|it| route.ends_with(it));
+    let is_change = !parts.method.is_safe() && route.is_some_and(|route| !only_reads(route));
     let response = next.run(Request::from_parts(parts, body));
     if !is_change {
         return response.await;
@@ -129,14 +131,15 @@ fn check_admin_token(admin: Shared, peer: Peer, route: &str, parts: &Parts) -> A
     if !authenticator.has_admin_token() || !is_own_route {
         return Ok(access);
     }
-    let is_guarded = !parts.method.is_safe() || route.ends_with("/config") || route.ends_with("/audit");
+    let is_guarded =
+        !parts.method.is_safe() || ["/config", "/audit", "/messages"].iter().any(|it| route.ends_with(it));
     match token(&parts.headers).map(|token| authenticator.authenticate_admin(token, access.peer.address.ip()))
     {
         Some(Ok(caller)) => access.caller = caller,
         _ if !is_guarded => access.sees_configs = false,
         Some(Err(error)) => return Err(error.into()),
         None => {
-            let reason = "changing extensions or bindings, and reading configurations or the audit log, requires the \
+            let reason = "making changes, and reading configurations, messages or the audit log, requires the \
                  admin token (\"Authorization: Bearer TOKEN\")";
             return Err(ApiError::new(StatusCode::UNAUTHORIZED, reason));
         }

@@ -103,11 +103,10 @@ pub(super) fn record((target, subscription): (&Target, Option<&str>), classes: &
     AuditRecord { target: name.to_owned(), tenant: tenant_of(target), detail, ..AuditRecord::default() }
 }
 
-/// Creates a binding, or replaces the one with the same target and subscription. The binding is active and
-/// persisted before the response is sent.
-async fn put(access: Access, RequestBody(body): RequestBody) -> ApiResult<StatusCode> {
+/// Parses a binding, and checks that the caller may set it.
+pub(super) async fn read(access: &Access, body: &[u8]) -> ApiResult<Binding> {
     let expected = "a binding such as {\"topic\": \"…\", \"subscription\": \"…\", \"filters\": [\"class\"]}";
-    let request: BindingRequest = from_json(&body, expected)?;
+    let request: BindingRequest = from_json(body, expected)?;
     let binding = Binding {
         target: target(request.topic, request.pattern, request.group)?,
         subscription: request.subscription,
@@ -115,9 +114,16 @@ async fn put(access: Access, RequestBody(body): RequestBody) -> ApiResult<Status
         on_failure: request.on_failure,
         origin: Origin::Rest,
     };
+    check(access, &binding).await?;
+    Ok(binding)
+}
+
+/// Creates a binding, or replaces the one with the same target and subscription. The binding is active and
+/// persisted before the response is sent.
+async fn put(access: Access, RequestBody(body): RequestBody) -> ApiResult<StatusCode> {
+    let binding = read(&access, &body).await?;
     let classes: Vec<ClassName> = binding.filters.iter().map(|filter| filter.class.clone()).collect();
     let key = (&binding.target, binding.subscription.as_deref());
-    check(&access, &binding).await?;
     let record = AuditRecord { sha256: audit::digest(&body), ..record(key, &classes) };
     let remote = access.admin.gateway.as_ref().map(|gateway| gateway.filtered_topics()).unwrap_or_default();
     access.admin.broker.put_binding_among(binding, remote).await?;

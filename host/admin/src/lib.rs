@@ -7,6 +7,8 @@
 mod access;
 mod audit;
 mod auth;
+mod backend;
+mod binding_preview;
 mod bindings;
 mod brokers;
 mod browser_guard;
@@ -19,9 +21,11 @@ mod extractors;
 mod gateway;
 mod grants;
 mod listener;
+mod lister;
 mod logs;
 mod lookup;
 mod message_diagnosis;
+mod message_search;
 mod messages;
 mod metrics;
 mod namespace_operations;
@@ -36,6 +40,7 @@ mod policies;
 mod properties;
 mod quarantine;
 mod query_validation;
+mod recent;
 mod replay;
 mod responses;
 mod retention;
@@ -44,6 +49,7 @@ mod route_builder;
 mod schemas;
 mod startup_gate;
 mod status;
+mod subscription_tools;
 mod subscriptions;
 mod topics;
 mod trace;
@@ -72,11 +78,12 @@ use weir_net::memory::Pool;
 use weir_net::{AdvertisedAddress, Limits, Listener, Metrics, ServiceUrls};
 use weir_registry::Registry;
 use weir_state::SharedState;
-use weir_types::{ClassName, Domain};
+use weir_types::Domain;
 use weir_units::{ByteSize, Percentage};
 
 use errors::ApiError;
 use listener::{LimitedListener, Peer};
+pub use lister::ListerRecord;
 use route_builder::{Api, get};
 pub use startup_gate::StartupGate;
 
@@ -94,8 +101,6 @@ pub struct Options {
     pub retention: Retention,
     /// The object store, from `[offload]`.
     pub offload: OffloadLocation,
-    /// `listing.class`.
-    pub lister_class: ClassName,
     /// `plugins.max-artifact-size`.
     pub max_artifact_size: ByteSize,
     /// `plugins.replay-share`.
@@ -124,6 +129,8 @@ pub struct Admin {
     pub extensions: Arc<Registry>,
     /// The topic listing service.
     pub listing: Arc<Listing>,
+    /// Stores the lister that was chosen at run time.
+    pub lister_record: Arc<ListerRecord>,
     /// The filter bindings.
     pub bindings: Arc<Bindings>,
     /// The state that this instance shares with others, if `gateway.state` is set.
@@ -250,6 +257,8 @@ fn extension_routes() -> Api {
         .merge(candidate::routes())
         .merge(logs::routes())
         .merge(bindings::routes())
+        .merge(binding_preview::routes())
+        .merge(lister::routes())
         .merge(quarantine::routes())
         .merge(message_diagnosis::routes())
         .merge(trace::routes())
@@ -261,6 +270,8 @@ fn all_routes() -> Api {
             "/weir/v1",
             extension_routes()
                 .merge(audit::routes())
+                .merge(message_search::routes())
+                .merge(subscription_tools::routes())
                 .merge(status::routes())
                 .merge(gateway::routes())
                 .merge(rocketmq::routes())

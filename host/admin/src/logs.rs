@@ -12,7 +12,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
-use weir_model::LogLine;
+use weir_model::LogEntry;
 use weir_runtime::{LogLagged, last_lines, lines_after};
 use weir_types::ClassName;
 
@@ -57,7 +57,7 @@ async fn logs(
     if recent.is_empty() && admin.extensions.info(&class).is_none() {
         return Err(ApiError::not_found(format!("{class} is not registered and has no log lines")));
     }
-    let last_line_number = recent.last().map_or(0, |line| line.number);
+    let last_line_number = recent.last().map_or(0, |entry| entry.line.number);
     if lines == 0 {
         recent.clear();
     }
@@ -85,7 +85,7 @@ async fn logs(
 struct Follower {
     class: ClassName,
     /// Recent lines to send first.
-    recent: Vec<LogLine>,
+    recent: Vec<LogEntry>,
     /// Number of the last line sent or held in `recent`.
     last_line_number: u64,
     keep_alive_interval: Duration,
@@ -104,7 +104,7 @@ impl Follower {
                 recent => recent,
             };
             if let Some(recent) = lines.last() {
-                (self.last_line_number, self.last_sent_at) = (recent.number, Instant::now());
+                (self.last_line_number, self.last_sent_at) = (recent.line.number, Instant::now());
                 return Ok(Some(text(&lines)));
             }
             if stopping {
@@ -135,6 +135,6 @@ fn follow(follower: Follower) -> impl stream::Stream<Item = Result<String, LogLa
     })
 }
 
-fn text(lines: &[LogLine]) -> String {
+fn text(lines: &[LogEntry]) -> String {
     lines.iter().map(|line| ndjson::line(line, 0)).collect()
 }

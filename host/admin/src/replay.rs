@@ -16,7 +16,7 @@ use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
-use weir_broker::{Replay, SeekTo};
+use weir_broker::Replay;
 use weir_filter::ShadowReplay;
 use weir_model::ReplayEvent;
 use weir_pulsar::gateway::Start;
@@ -32,7 +32,7 @@ use super::listener::Peer;
 use super::ndjson::{self, KEEP_ALIVE_BYTES, line};
 use super::ownership::check_use;
 use super::upload::read_artifact;
-use super::{Admin, MAX_REPLAYS, Shared};
+use super::{Admin, MAX_REPLAYS, Shared, backend};
 
 /// Number of messages to evaluate if the request has no `count` parameter.
 const DEFAULT_COUNT: u64 = 10_000;
@@ -132,7 +132,12 @@ pub(super) async fn replay(
     })?;
     let candidate = candidate(&admin, &class, access.peer, &headers, body).await?;
     let config = binding_config(&admin, &name, params.subscription.as_deref(), &class)?;
-    let replay = open(&admin, &name, params.subscription, params.from).await?;
+    let start = match params.from {
+        StartPosition::Earliest => Start::At(Position { ledger: 0, entry: 0 }),
+        StartPosition::At(position) => Start::At(position),
+        StartPosition::Since(millis) => Start::Since(millis),
+    };
+    let replay = backend::replay(&admin, &name, params.subscription.as_deref(), start).await?;
     let share = admin.options.replay_share.0;
     // This may configure an extension, which can block for up to its deadline.
     let evaluator =
@@ -159,24 +164,6 @@ pub(super) async fn replay(
     })?;
     let lines = stream::poll_fn(move |cx| receiver.poll_recv(cx)).map(Ok::<_, std::convert::Infallible>);
     Ok(ndjson::response(Body::from_stream(lines)))
-}
-
-/// Opens the stored messages of the cluster behind a gateway, or else of the embedded broker.
-async fn open(
-    admin: &Admin,
-    topic: &TopicName,
-    subscription: Option<String>,
-    from: StartPosition,
-) -> ApiResult<Replay> {
-    let (embedded, remote) = match from {
-        StartPosition::Earliest => (SeekTo::Earliest, Start::At(Position { ledger: 0, entry: 0 })),
-        StartPosition::At(position) => (SeekTo::Position(position), Start::At(position)),
-        StartPosition::Since(millis) => (SeekTo::PublishTime(millis), Start::Since(millis)),
-    };
-    Ok(match &admin.gateway {
-        Some(gateway) => gateway.replay(topic, subscription.as_deref(), remote).await?,
-        None => admin.broker.topic(topic, false).await?.replay(subscription, embedded).await?,
-    })
 }
 
 /// Returns the uploaded component as a temporary candidate, or the registered candidate if the body is empty.

@@ -53,5 +53,6 @@ pub(super) async fn unready_reason(admin: &Admin) -> Option<String> {
         return Some(reason);
     }
     let listing_ready = admin.listing.ready().await;
-    listing_ready.err().map(|error| format!("topic listing is unavailable (listing.class): {error}"))
+    let origin = if admin.listing.choice().is_configured { "listing.class" } else { "weir listing use" };
+    listing_ready.err().map(|error| format!("topic listing is unavailable ({origin}): {error}"))
 }

@@ -26,6 +26,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use weir_filter::consumer_filter::ConsumerFilters;
 use weir_filter::{Bindings, Workers};
 use weir_listing::Index;
 use weir_pipeline::EntryDecoder;
@@ -128,7 +129,7 @@ impl Broker {
         let policies = PolicyTable::open(records.clone(), options.rule, exists)?;
         let grants =
             GrantTable::open(records.clone(), |scope| grants::check_exists(&catalogue, scope).is_ok())?;
-        let schemas = SchemaRegistry::new(records.clone());
+        let schemas = Arc::new(SchemaRegistry::new(records.clone()));
         // The process may have exited after deleting a topic but before deleting its schemas.
         for deleted in pending_deletions.iter().filter(|deletion| deletion.name.contains("://")) {
             delete_unshared_schemas(&catalogue, &schemas, &TopicName::new(&deleted.name)?)?;
@@ -139,6 +140,7 @@ impl Broker {
             read_reservation,
         );
         let context = Arc::new(BrokerContext {
+            consumer_filters: ConsumerFilters::new(Arc::clone(bindings.extensions()), options.consumer_filters),
             log,
             write_budget: store.write_budget(),
             records,
@@ -195,6 +197,11 @@ impl Broker {
         &self.inner.context.options
     }
 
+    /// Returns the consumer filters in use.
+    pub fn consumer_filters(&self) -> &ConsumerFilters {
+        &self.inner.context.consumer_filters
+    }
+
     /// Returns the reason why the store is rejecting writes, or `None` if it accepts them. Does no disk I/O.
     pub fn paused(&self) -> Option<Paused> {
         self.inner.context.log.paused()
@@ -220,6 +227,14 @@ impl Broker {
     /// Fails if [`MAX_TRACES`](crate::decisions::MAX_TRACES) traces are already open.
     pub fn trace(&self, query: TraceQuery) -> Result<Trace, BrokerError> {
         self.inner.context.decisions.traces.open(query)
+    }
+
+    /// Runs an operator's read-only `work` on a low-priority thread. Fails if that takes too long.
+    pub async fn dry_run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut weir_filter::Worker) -> Result<T, BrokerError> + Send + 'static,
+    ) -> Result<T, BrokerError> {
+        self.inner.context.dry_runs.run(work).await
     }
 
     /// Creates an evaluator for a subscription of another broker, with a decision log of its own.

@@ -79,8 +79,7 @@ impl Viewable for EvaluatedEntries {
             return Err(error.to_string());
         }
         let target = self.entries.iter().map(|entry| &entry.target);
-        view(&self.context, decoded.iter().map(|decoded| &**decoded).zip(target), fields, evaluate);
-        Ok(())
+        view(&self.context, decoded.iter().map(|decoded| &**decoded).zip(target), fields, evaluate)
     }
 
     fn location(&self, row: u32) -> MessageLocation {
@@ -170,6 +169,12 @@ impl Replay {
         Self { source, decoder, context, next: Position { ledger: 0, entry: 0 }, last, unreadable: 0 }
     }
 
+    /// Ends the replay at the entry `last`, unless it ends earlier.
+    #[must_use]
+    pub fn until(self, last: Position) -> Self {
+        Self { last: self.last.min(Some(last)), ..self }
+    }
+
     /// Reads the next batch, or returns `None` at the end. Blocks on I/O.
     pub fn read(&mut self) -> Result<Option<ReplayBatch>, BrokerError> {
         let started = Instant::now();
@@ -178,7 +183,7 @@ impl Replay {
         while entries.is_empty() && self.last.is_some_and(|last| self.next <= last) {
             source.release(self.next);
             let read = source.read(self.next, REPLAY_ENTRIES, REPLAY_BYTES)?;
-            if read.is_empty() {
+            if read.first().is_none_or(|first| Some(first.position) > self.last) {
                 return Ok(None);
             }
             for entry in read {
@@ -214,6 +219,11 @@ impl Replay {
 }
 
 impl ReplayBatch {
+    /// Returns all properties of each message. The last value of a repeated name counts.
+    pub fn properties(&self) -> impl Iterator<Item = Vec<(&str, &str)>> {
+        self.entries.iter().flat_map(|(_, decoded)| decoded.properties())
+    }
+
     /// Returns the number of messages.
     pub fn messages(&self) -> u64 {
         self.entries.iter().map(|(_, decoded)| decoded.len() as u64).sum()
@@ -227,8 +237,7 @@ impl Viewable for ReplayBatch {
 
     fn view(&self, fields: &Arc<[Field]>, evaluate: &mut dyn FnMut(&Messages<'_>)) -> Result<(), String> {
         let target = DeliveryTarget::default();
-        view(&self.context, self.entries.iter().map(|(_, decoded)| (&**decoded, &target)), fields, evaluate);
-        Ok(())
+        view(&self.context, self.entries.iter().map(|(_, decoded)| (&**decoded, &target)), fields, evaluate)
     }
 
     fn location(&self, row: u32) -> MessageLocation {
@@ -244,13 +253,15 @@ impl Viewable for ReplayBatch {
 
 fn view<'a>(
     context: &'a SubscriptionContext,
-    entries: impl Iterator<Item = (&'a dyn DecodedMessages, &'a DeliveryTarget)>,
+    entries: impl Iterator<Item = (&'a dyn DecodedMessages, &'a DeliveryTarget)> + Clone,
     fields: &Arc<[Field]>,
     evaluate: &mut dyn FnMut(&Messages<'_>),
-) {
+) -> Result<(), String> {
+    let schemas = context.schemas_of(fields, entries.clone().map(|(entry, _)| entry))?;
     let mut messages = Messages::new(Arc::clone(fields));
-    entries.for_each(|(entry, target)| context.view(entry, target, &mut messages));
+    entries.for_each(|(entry, target)| context.view(entry, target, &schemas, &mut messages));
     evaluate(&messages);
+    Ok(())
 }
 
 /// Maps a row to the index of its entry and its index within that entry.

@@ -7,18 +7,24 @@ mod audit;
 mod candidate;
 mod diagnosis;
 mod json_lines;
+mod listing;
+mod messages;
 pub mod model;
 mod offload;
 mod pulsar;
 mod quarantine;
+mod subscriptions;
 mod weir;
 
 pub use audit::AuditOptions;
 pub use candidate::ReplayOptions;
 pub use diagnosis::TraceOptions;
 pub use json_lines::Lines;
+pub use listing::ListingQuery;
+pub use messages::MessageQuery;
 pub use offload::{Planned, Progress};
 pub use quarantine::QuarantineTarget;
+pub use weir::UploadOptions;
 
 use std::time::Duration;
 

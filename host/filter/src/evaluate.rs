@@ -22,6 +22,7 @@ use crate::chain::{CallableFilter, Evaluation, PauseReason, Paused, Pinned};
 use crate::shadow::ShadowBatch;
 use admission::Admission;
 use batch::Batch;
+pub use dry_run::StepVerdict;
 use fallback::evaluate_with_fallback;
 
 /// Time that a filter may spend in failed calls for one batch before the remaining messages are deferred.

@@ -29,7 +29,7 @@ mod listing;
 pub use config::{Config, Rule};
 pub use index::Index;
 pub use listing::{
-    AcceptedQuery, ChangeSignal, Client, ListChange, ListError, ListResponse, ListUpdate, Listing,
+    AcceptedQuery, ChangeSignal, Choice, Client, ListChange, ListError, ListResponse, ListUpdate, Listing,
     PreparedListing, Query, Watch, WatchRequest,
 };
 pub use names::Names;

@@ -1,5 +1,6 @@
 //! Listing requests, from the query to the names and their hash.
 
+mod choice;
 mod client_properties;
 mod error;
 mod lister;
@@ -14,7 +15,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use weir_registry::Registry;
-use weir_types::{ListRequest, Mode, NamespaceName, TopicName};
+use weir_types::{ClassName, ListRequest, Mode, NamespaceName, TopicName};
 
 use crate::config::Config;
 use crate::index::Index;
@@ -27,8 +28,9 @@ use lister::{ActiveLister, Lister};
 use lister_result::ListerResult;
 use memory_limiter::MemoryLimiter;
 use selection::Selection;
-use watching::WatchState;
+use watching::{WatchKey, WatchState};
 
+pub use choice::Choice;
 pub use client_properties::Client;
 pub use error::ListError;
 pub use watching::{ChangeSignal, ListChange, ListUpdate, Watch, WatchRequest};
@@ -56,9 +58,15 @@ pub struct AcceptedQuery {
     /// The name, if the query requests one topic by name. The lister is then not called.
     named: Option<String>,
     needs_properties: bool,
+    choice: Arc<Choice>,
 }
 
 impl AcceptedQuery {
+    /// Returns the class of the lister that serves it.
+    pub fn lister(&self) -> &ClassName {
+        &self.choice.class
+    }
+
     /// Returns the request for the lister.
     pub fn request(&self) -> &ListRequest {
         &self.query.request
@@ -124,9 +132,10 @@ pub struct Listing {
 struct Inner {
     index: Arc<Index>,
     lister: Arc<Lister>,
+    choice: watch::Sender<Arc<Choice>>,
     memory: MemoryLimiter,
     clients: ClientRegistry,
-    watches: Mutex<HashMap<Arc<WatchRequest>, Weak<watch::Sender<WatchState>>>>,
+    watches: Mutex<HashMap<WatchKey, Weak<watch::Sender<WatchState>>>>,
     /// Memory budget for watched lists, which are held as long as they have a watcher.
     watch_memory: MemoryLimiter,
     /// The same budget, with the lower limit that applies to the first list of a watch.
@@ -165,6 +174,7 @@ impl Listing {
             MemoryLimiter::new("listing.memory", config.memory, config.memory_queue, config.memory_timeout);
         let inner = Inner {
             lister: Arc::new(Lister::new(extensions, &config)),
+            choice: watch::Sender::new(Arc::new(Choice::new(0, None, &config))),
             index,
             memory,
             clients: ClientRegistry::default(),
@@ -179,6 +189,11 @@ impl Listing {
         Self { inner: Arc::new(inner) }
     }
 
+    /// Returns the `[listing]` configuration.
+    pub fn config(&self) -> &Config {
+        &self.inner.config
+    }
+
     /// Returns the topic index.
     pub fn index(&self) -> &Arc<Index> {
         &self.inner.index
@@ -186,7 +201,7 @@ impl Listing {
 
     /// Checks that the lister can be called. Costs an atomic load while the registry is unchanged.
     pub async fn ready(&self) -> Result<(), ListError> {
-        let active = self.inner.lister.current().await?;
+        let active = self.inner.lister.current(&self.choice()).await?;
         self.inner.lister.check(&active.lister)
     }
 
@@ -224,8 +239,9 @@ impl Listing {
                 clients.record_listing(&config.rules, client, query, config.pattern_max_length)
             }
         };
-        let lists_all = self.inner.lister.is_builtin() && query.request.properties.is_empty();
-        Ok(AcceptedQuery { needs_properties: named.is_none() && !lists_all, query, named })
+        let choice = self.choice();
+        let lists_all = choice.is_builtin && query.request.properties.is_empty();
+        Ok(AcceptedQuery { needs_properties: named.is_none() && !lists_all, query, named, choice })
     }
 
     /// Runs the lister stage on the topics of `index`.
@@ -237,12 +253,12 @@ impl Listing {
         index: &Arc<Index>,
         query: AcceptedQuery,
     ) -> Result<PreparedListing, ListError> {
-        let AcceptedQuery { query: Query { request, pattern, hash }, named, .. } = query;
+        let AcceptedQuery { query: Query { request, pattern, hash }, named, choice, .. } = query;
         let (lister_result, pattern) = match named {
             Some(name) => (self.inner.find_by_name(index, request, name).await?, None),
             None => {
                 let pattern = pattern.map_or(Ok(None), |text| self.inner.pattern(&text))?;
-                (self.inner.lister_result(index, request, pattern.as_ref()).await?, pattern)
+                (self.inner.lister_result(&choice, index, request, pattern.as_ref()).await?, pattern)
             }
         };
         Ok(PreparedListing { inner: Arc::clone(&self.inner), lister_result, pattern, hash })
@@ -376,15 +392,16 @@ impl Inner {
     /// not match.
     async fn lister_result(
         self: &Arc<Self>,
+        choice: &Arc<Choice>,
         index: &Arc<Index>,
         request: ListRequest,
         pattern: Option<&Pattern>,
     ) -> Result<Arc<ListerResult>, ListError> {
-        let lister = self.lister.current().await?;
+        let lister = self.lister.current(choice).await?;
         if let Some(lister_result) = self.lister.try_builtin(&lister, index, &request, pattern) {
             return Ok(Arc::new(lister_result));
         }
-        first_result(&mut self.join(Arc::clone(index), request, lister)?).await
+        first_result(&mut self.join(Arc::clone(index), choice.relevant(request), lister)?).await
     }
 
     /// Finds one topic by name, with or without its domain.
@@ -488,11 +505,6 @@ impl Inner {
         }
     }
 
-    /// Removes the role if the lister is known to ignore it, so that all roles share its calls and watches.
-    fn for_lister(&self, request: ListRequest) -> ListRequest {
-        ListRequest { role: request.role.filter(|_| !self.lister.is_builtin()), ..request }
-    }
-
     /// Joins an equal lister call in flight, or starts one.
     fn join(
         self: &Arc<Self>,
@@ -501,7 +513,7 @@ impl Inner {
         lister: Arc<ActiveLister>,
     ) -> Result<watch::Receiver<Option<CallResult>>, ListError> {
         let (version, address) = (index.version(&request.namespace), Arc::as_ptr(&index).addr());
-        let request = Arc::new(self.for_lister(request));
+        let request = Arc::new(request);
         let key = CallKey { request, lister: lister.lister.id(), index: address, version };
         let mut in_flight = self.in_flight.lock();
         if let Some(outcome) = in_flight.get(&key) {

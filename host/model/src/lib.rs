@@ -11,8 +11,12 @@ mod candidate;
 mod diagnosis;
 mod extension;
 mod gateway;
+mod listing;
+mod message;
+mod preview;
 mod quarantine;
 mod rocketmq;
+mod subscription;
 
 use std::time::SystemTime;
 
@@ -20,10 +24,16 @@ pub use audit::AuditRecord;
 pub use binding::{Binding, Filter};
 pub use candidate::{ComparedVersion, Cost, Diff, Difference, FailureKind, ReplayEvent, VerdictDifference};
 pub use diagnosis::{Decision, FilterVerdict, MessageDiagnosis, Reevaluation, TraceLine, TraceRecord};
-pub use extension::{Extension, LogLine, MissingClass, RefusedFile, Registered, RolledBack};
+pub use extension::{
+    Extension, LogEntry, LogLine, MissingClass, RefusedFile, Registered, RolledBack, build_label,
+};
 pub use gateway::{GatewayBroker, GatewayInstance, GatewayStatus, GatewaySubscription};
+pub use listing::{ActiveLister, ListingPreview};
+pub use message::{MessageSchema, StoredMessage, StoredMessages};
+pub use preview::{BindingPreview, FilterPreview, PreviewFailure, VerdictCounts};
 pub use quarantine::{MessageView, QuarantineChanged, QuarantinePage, Quarantined, QuarantinedMessage};
 pub use rocketmq::{RocketmqGroup, RocketmqQueue, RocketmqTopic};
+pub use subscription::SubscriptionSummary;
 
 /// Converts a time to the API's format, milliseconds since the Unix epoch. An earlier time becomes zero.
 pub fn timestamp(time: SystemTime) -> u64 {

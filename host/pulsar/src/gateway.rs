@@ -11,17 +11,19 @@
 //! | `allow_list`, `cluster` | Which brokers may be reached, and connecting to them |
 //! | `credentials`, `login` | What brokers are told about the gateway and its clients, and authenticating those |
 //! | `stream`, `memory` | Relaying bytes, and accounting for held entries |
-//! | `side_connection`, `reader`, `rest`, `lookup` | The gateway's own requests to the cluster |
+//! | `side_connection`, `reader`, `rest`, `lookup`, `schemas` | The gateway's own requests to the cluster |
 //! | `acks`, `queue` | Acknowledgements, held entries and permits of a filtered consumer, without I/O |
 //! | `subscriptions`, `evaluation`, `dead_letter`, `tail` | The jobs that a filtered consumer needs |
 //! | `topic_table`, `topic_cache`, `topic_properties` | The topics of listed namespaces, and their properties |
 //! | `listing`, `admin_listing` | Listings for clients and for the admin API |
-//! | `consumer`, `relay`, `connection` | A consumer, the protocol state of a connection, and its sockets |
+//! | `admission`, `consumer`, `relay`, `connection` | A consumer, the protocol state of a connection, and its sockets |
 //! | `stored`, `cursor`, `backlog` | Reading the cluster's entries, acknowledgements and dead letters for operators |
-//! | `tools`, `quarantine`, `diagnosis`, `grants` | The operator's requests, and the cluster's grants that allow them |
+//! | `tools`, `administration`, `quarantine`, `diagnosis`, `grants` | The operator's requests, and the cluster's grants that allow them |
 
 mod acks;
 mod admin_listing;
+mod admission;
+mod administration;
 mod allow_list;
 mod backlog;
 mod cluster;
@@ -42,6 +44,7 @@ mod queue;
 mod reader;
 mod relay;
 mod rest;
+mod schemas;
 mod side_connection;
 mod stored;
 mod stream;
@@ -127,6 +130,7 @@ pub struct Options {
 pub struct Gateway {
     cluster: Arc<Cluster>,
     rest: Arc<Rest>,
+    has_admin_url: bool,
     logins: Arc<login::Policy>,
     grants: GrantCache,
     topics: Arc<TopicCache>,
@@ -145,6 +149,10 @@ pub struct Gateway {
     large_commands: Semaphore,
     /// One permit for each operator's request that may read from the cluster.
     tool_requests: Semaphore,
+    /// One permit for each fetch of schemas.
+    schema_fetches: Arc<Semaphore>,
+    /// One permit for each request for the filter that a new consumer's subscription stores.
+    filter_lookups: Semaphore,
 }
 
 impl Gateway {
@@ -156,6 +164,7 @@ impl Gateway {
             options.identity,
             options.tls,
         ));
+        let has_admin_url = options.admin_url.is_some();
         let rest = Arc::new(Rest::new(Arc::clone(&cluster), options.admin_url));
         Arc::new(Self {
             topics: TopicCache::new(options.properties_refresh, topic_properties::fetcher(Arc::clone(&rest))),
@@ -178,6 +187,9 @@ impl Gateway {
             subscriptions: Subscriptions::default(),
             held_bytes: Arc::default(),
             large_commands: Semaphore::new(MAX_LARGE_COMMAND_BYTES),
+            schema_fetches: Arc::new(Semaphore::new(schemas::MAX_FETCHES)),
+            filter_lookups: Semaphore::new(admission::MAX_LOOKUPS),
+            has_admin_url,
             tool_requests: Semaphore::new(tools::MAX_TOOL_REQUESTS),
         })
     }

@@ -64,7 +64,7 @@ impl Audit {
     }
 }
 
-fn since(text: &str) -> Result<SystemTime, String> {
+pub(super) fn since(text: &str) -> Result<SystemTime, String> {
     if let Ok(age) = weir_units::duration::parse(text) {
         return Ok(SystemTime::now().checked_sub(age).map_or(UNIX_EPOCH, |time| time.max(UNIX_EPOCH)));
     }

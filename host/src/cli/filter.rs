@@ -1,7 +1,12 @@
 //! `weir filter`: commands that manage bindings and trace filter decisions.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand, ValueEnum};
-use weir_client::admin::model::{Binding, Filter as FilterSpec};
+use serde_json::json;
+use weir_client::admin::model::{
+    Binding, BindingPreview, Filter as FilterSpec, PreviewFailure, VerdictCounts,
+};
 use weir_text::needs_escape;
 
 use super::config_argument::read_config;
@@ -9,11 +14,14 @@ use super::output::{self, Table, confirm};
 use super::trace::Trace;
 use super::{GlobalOptions, arguments};
 
+/// Time that `bind` waits for warnings, after the binding has been set.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+
 #[derive(Debug, Subcommand)]
 pub(super) enum Filter {
     /// Bind filters to topics and a subscription, replacing any existing binding with the same target.
     #[command(
-        after_help = "Examples:\n  weir filter bind --topic flights --subscription late demo.LateFlights --on-failure withhold\n  weir filter bind --topic orders -s large weir.Sql92 --config '{\"expression\": \"amount > 99\"}'"
+        after_help = "Examples:\n  weir filter bind --topic orders -s urgent --cel 'payload.priority > 7' --dry-run\n  weir filter bind --topic flights --subscription late demo.LateFlights --on-failure withhold\n  weir filter bind --topic orders -s large weir.Sql92 --config '{\"expression\": \"amount > 99\"}'"
     )]
     Bind(Bind),
     /// List all bindings.
@@ -57,8 +65,11 @@ pub(super) struct Bind {
     #[command(flatten)]
     which: BindingSelector,
     /// Filter class names, in evaluation order.
-    #[arg(required = true, value_name = "CLASS", value_parser = arguments::class)]
+    #[arg(required_unless_present = "cel", value_name = "CLASS", value_parser = arguments::class)]
     filters: Vec<String>,
+    /// Filter with a CEL expression. Short for weir.Cel with this expression, after any other classes.
+    #[arg(long, value_name = "EXPRESSION")]
+    cel: Option<String>,
     /// Configuration for this binding, overriding that of the class: inline JSON or the path of a JSON file.
     /// Requires a single filter.
     #[arg(long, value_name = "FILE|JSON")]
@@ -69,6 +80,12 @@ pub(super) struct Bind {
     /// Replace an existing binding even if the new classes are not registered yet.
     #[arg(long)]
     force: bool,
+    /// Show what the filters would do with recent messages, and change nothing.
+    #[arg(long, conflicts_with = "group")]
+    dry_run: bool,
+    /// Number of recent messages for --dry-run.
+    #[arg(long, short = 'n', default_value_t = 1000, requires = "dry_run", value_parser = arguments::number)]
+    count: u64,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -94,52 +111,7 @@ impl Filter {
         match self {
             Self::List => output::result(global.output, &admin.bindings().await?, |bindings| print(bindings)),
             Self::Trace(trace) => trace.run(global).await,
-            Self::Bind(Bind { which, filters, config, on_failure, force }) => {
-                let configured = match (config, &filters[..]) {
-                    (None, _) => None,
-                    (Some(config), [class]) => {
-                        let config = Some(read_config(&config)?);
-                        Some(vec![FilterSpec::Configured { class: class.clone(), config }])
-                    }
-                    (Some(_), _) => anyhow::bail!(
-                        "--config requires a single filter, but {} were given; configure a chain \
-                             with PUT /weir/v1/bindings or in the configuration file",
-                        filters.len()
-                    ),
-                };
-                let binding = Binding {
-                    filters: configured
-                        .unwrap_or_else(|| filters.iter().cloned().map(FilterSpec::Class).collect()),
-                    on_failure: on_failure.to_possible_value().map(|value| value.get_name().to_owned()),
-                    ..which.binding()
-                };
-                let registered = admin.extensions().await?;
-                let is_missing = |class: &str| registered.iter().all(|extension| extension.class != class);
-                let missing: Vec<&String> = filters.iter().filter(|class| is_missing(class)).collect();
-                let is_resolvable =
-                    |existing: &Binding| !existing.filters.iter().any(|filter| is_missing(filter.class()));
-                if let Some(first) = missing.first().filter(|_| !force)
-                    && let Some(replaced) =
-                        admin.bindings().await?.iter().find(|old| selectors(old) == selectors(&binding))
-                    && is_resolvable(replaced)
-                {
-                    anyhow::bail!(
-                        "{first} is not registered and would replace {}; see weir extension list for \
-                             the registered classes, or use --force to bind it anyway",
-                        replaced.filters.iter().map(FilterSpec::class).collect::<Vec<_>>().join(", ")
-                    );
-                }
-                admin.put_binding(&binding).await?;
-                let scope = match &binding.group {
-                    Some(group) => format!("class filter consumers of {group}"),
-                    None => describe_scope(&binding),
-                };
-                for filter in missing {
-                    output::note(&not_registered(filter, on_failure, &scope));
-                }
-                let text = format!("{scope}: filtered by {}", filters.join(", then "));
-                confirm(global.output, &text)
-            }
+            Self::Bind(bind) => bind.run(global).await,
             Self::Unbind(which) => {
                 let binding = which.binding();
                 admin.remove_binding(&binding).await?;
@@ -147,6 +119,102 @@ impl Filter {
             }
         }
     }
+}
+
+impl Bind {
+    fn chain(&self) -> anyhow::Result<Vec<FilterSpec>> {
+        let configured =
+            |class: &str, config| FilterSpec::Configured { class: class.to_owned(), config: Some(config) };
+        let mut chain = match (&self.config, &self.filters[..]) {
+            (None, classes) => classes.iter().cloned().map(FilterSpec::Class).collect(),
+            (Some(config), [class]) => vec![configured(class, read_config(config)?)],
+            (Some(_), classes) => anyhow::bail!(
+                "--config requires a single filter, but {} were given; configure a chain \
+                 with PUT /weir/v1/bindings or in the configuration file",
+                classes.len()
+            ),
+        };
+        chain.extend(self.cel.iter().map(|text| configured("weir.Cel", json!({ "expression": text }))));
+        Ok(chain)
+    }
+
+    async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        let admin = global.admin()?;
+        let binding = Binding {
+            filters: self.chain()?,
+            on_failure: self.on_failure.to_possible_value().map(|value| value.get_name().to_owned()),
+            ..self.which.binding()
+        };
+        if self.dry_run {
+            let preview = admin.preview_binding(&binding, self.count).await?;
+            return output::result(global.output, &preview, |preview| {
+                print_preview(preview, self.on_failure)
+            });
+        }
+        let classes: Vec<&str> = binding.filters.iter().map(FilterSpec::class).collect();
+        let registered = admin.extensions().await?;
+        let is_missing = |class: &str| registered.iter().all(|extension| extension.class != class);
+        let missing: Vec<&str> = classes.iter().copied().filter(|class| is_missing(class)).collect();
+        if let Some(first) = missing.first().filter(|_| !self.force)
+            && let Some(replaced) =
+                admin.bindings().await?.iter().find(|old| selectors(old) == selectors(&binding))
+            && !replaced.filters.iter().any(|filter| is_missing(filter.class()))
+        {
+            anyhow::bail!(
+                "{first} is not registered and would replace {}; see weir extension list for \
+                 the registered classes, or use --force to bind it anyway",
+                replaced.filters.iter().map(FilterSpec::class).collect::<Vec<_>>().join(", ")
+            );
+        }
+        admin.put_binding(&binding).await?;
+        let scope = match &binding.group {
+            Some(group) => format!("class filter consumers of {group}"),
+            None => describe_scope(&binding),
+        };
+        for filter in missing {
+            output::note(&not_registered(filter, self.on_failure, &scope));
+        }
+        confirm(global.output, &format!("{scope}: filtered by {}", classes.join(", then ")))?;
+        // The binding is set, so a check that fails or is slow only costs its advice.
+        if let Ok(Ok(warnings)) = tokio::time::timeout(CHECK_TIMEOUT, admin.check_binding(&binding)).await {
+            warn(&warnings);
+        }
+        Ok(())
+    }
+}
+
+fn warn(warnings: &[String]) {
+    warnings.iter().for_each(|warning| output::note(&format!("warning: {warning}")));
+}
+
+fn print_preview(BindingPreview { counts, filters, warnings }: &BindingPreview, on_failure: FailurePolicy) {
+    let total = output::pluralize(counts.messages, "recent message", "recent messages");
+    let failed = match (counts.failed, on_failure) {
+        (0, _) => String::new(),
+        (failed, FailurePolicy::Deliver) => format!(", and {failed} would fail and be delivered"),
+        (failed, FailurePolicy::Withhold) => format!(", and {failed} would fail and be withheld"),
+        (failed, FailurePolicy::Discard) => format!(", and {failed} would fail and be discarded"),
+    };
+    output::line(&format!(
+        "{} of {total} would pass{failed} (dry run: nothing was changed)",
+        counts.accepted
+    ));
+    output::line("");
+    let mut table = Table::new(&["filter", "messages", "accepted", "rejected", "rescheduled", "failed"]);
+    for filter in filters {
+        let VerdictCounts { messages, accepted, rejected, rescheduled, failed } = filter.counts;
+        let cells: [&dyn ToString; 6] =
+            [&filter.class, &messages, &accepted, &rejected, &rescheduled, &failed];
+        table.row(cells.map(ToString::to_string));
+    }
+    table.print();
+    for filter in filters {
+        for PreviewFailure { reason, messages, id, .. } in &filter.failures {
+            let messages = output::pluralize(*messages, "message", "messages");
+            output::paragraph(&format!("{} fails on {messages}, such as {id}: {reason}", filter.class));
+        }
+    }
+    warn(warnings);
 }
 
 /// Returns the options that identify a binding. A binding replaces one with the same values.

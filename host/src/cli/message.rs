@@ -1,13 +1,27 @@
-//! `weir message`: delivery diagnosis for a single message.
+//! `weir message`: stored messages, and delivery diagnosis for one of them.
 
 use clap::Subcommand;
-use weir_client::admin::model::{Decision, MessageDiagnosis};
+use weir_client::admin::model::{Decision, MessageDiagnosis, build_label};
 
+use super::message_search::{Conditions, Peek};
 use super::output::{self, Table};
 use super::{GlobalOptions, arguments};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Message {
+    /// Print the most recent stored messages of a topic, without affecting any subscription.
+    #[command(after_help = "Examples:\n  weir message peek orders\n  weir message peek orders -n 1 -o json")]
+    Peek(Peek),
+    /// Print the most recent stored messages that meet all conditions, with the IDs that `weir message why` takes.
+    #[command(
+        after_help = "Examples:\n  weir message find orders --key order-17\n  weir message find orders -p region=eu --payload Lisbon"
+    )]
+    Find {
+        #[command(flatten)]
+        peek: Peek,
+        #[command(flatten)]
+        conditions: Conditions,
+    },
     /// Explain why a subscription did not receive a message: its state, the filters that evaluated it, and
     /// their verdicts.
     #[command(
@@ -32,9 +46,15 @@ pub(super) enum Message {
 
 impl Message {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
-        let Self::Why { topic, message, subscription, reevaluate } = self;
-        let diagnosis = global.admin()?.explain_message(&topic, &subscription, &message, reevaluate).await?;
-        output::result(global.output, &diagnosis, print)
+        match self {
+            Self::Peek(peek) => peek.run(Conditions::default(), global).await,
+            Self::Find { peek, conditions } => peek.run(conditions, global).await,
+            Self::Why { topic, message, subscription, reevaluate } => {
+                let diagnosis =
+                    global.admin()?.explain_message(&topic, &subscription, &message, reevaluate).await?;
+                output::result(global.output, &diagnosis, print)
+            }
+        }
     }
 }
 
@@ -100,7 +120,7 @@ fn add_decision_rows(table: &mut Table, when: &str, decision: &Decision) {
             first(when),
             first(outcome),
             filter.class.clone(),
-            filter.version.clone(),
+            build_label(&filter.version, &filter.sha256),
             filter.said.clone(),
             first(reason.as_deref().unwrap_or("-")),
         ]);

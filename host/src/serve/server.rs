@@ -6,6 +6,7 @@ use std::thread::available_parallelism;
 
 use anyhow::{Context, anyhow};
 use tracing::info;
+use weir_admin::ListerRecord;
 use weir_auth::AuditLog;
 use weir_auth::admin_token::{self, Token};
 use weir_broker::queues::{QueueOptions, Queues};
@@ -13,7 +14,7 @@ use weir_broker::{Broker, BrokerOptions, Retention, TopicRule};
 use weir_filter::{Binding, Bindings, Shadows, Workers, usage_in};
 use weir_listing::{Index, Listing};
 use weir_pulsar::PulsarEntryDecoder;
-use weir_registry::{AuditHook, ClassUsage, Registry, WatchOptions, Watcher};
+use weir_registry::{AuditHook, Registry, WatchOptions, Watcher};
 use weir_state::SharedState;
 use weir_store::{RolloverPolicy, Store};
 use weir_types::Kind;
@@ -39,6 +40,7 @@ pub(super) struct Server {
     pub(super) workers: Arc<Workers>,
     pub(super) extensions: Arc<Registry>,
     pub(super) listing: Arc<Listing>,
+    pub(super) lister_record: Arc<ListerRecord>,
     pub(super) bindings: Arc<Bindings>,
     pub(super) shared_state: Option<SharedState>,
     pub(super) security: Security,
@@ -109,16 +111,22 @@ impl Server {
         let class = config.listing.class.clone();
         let from_file = config.bindings().map_err(|reason| anyhow!(reason))?;
         let stored = Broker::stored_bindings(store).context("cannot read the stored bindings")?;
+        let index = Arc::new(Index::default());
+        let listing =
+            Arc::new(Listing::new(Arc::clone(&extensions), Arc::clone(&index), config.listing.clone()));
+        let (lister_record, lister) =
+            ListerRecord::open(store.records()).context("cannot read the chosen lister")?;
+        listing.choose(lister.clone().map(|it| (it.class, it.config)));
         let opened = Arc::new(AtomicBool::new(false));
         // Set this before scanning the plugin directory: a file that changed while weir was stopped may no
         // longer be the kind of extension that its class is used as.
         extensions.set_usage({
             let initial_bindings: Vec<Binding> = from_file.iter().chain(&stored).cloned().collect();
-            let (bound, opened, class) = (Arc::downgrade(&bindings), Arc::clone(&opened), class.clone());
-            let configs: Vec<_> = config.listing.config.iter().cloned().collect();
+            let (bound, listing, opened) =
+                (Arc::downgrade(&bindings), Arc::downgrade(&listing), Arc::clone(&opened));
             move |queried| {
-                if *queried == class {
-                    return Some(ClassUsage { configs: configs.clone(), ..Kind::Lister.into() });
+                if let Some(usage) = listing.upgrade().and_then(|listing| listing.usage(queried)) {
+                    return Some(usage);
                 }
                 // During startup the bindings are still being added one at a time.
                 if !opened.load(Ordering::Acquire)
@@ -133,7 +141,7 @@ impl Server {
         gate.step("loading the plugin directory (plugins.directory)");
         let watcher = watch(config, &extensions)?;
         gate.step("loading the shared state (gateway.state)");
-        let shared_state = shared_state::start(config, &bindings, stored)?;
+        let shared_state = shared_state::start(config, &bindings, stored, Arc::clone(&listing), lister)?;
         let issues = ClassReport::validate(config, &extensions, Coverage::Complete).invalid;
         if !issues.is_empty() {
             let issues = issues.into_iter().map(|(key, reason)| origins.issue(key, reason));
@@ -142,15 +150,12 @@ impl Server {
         bindings
             .put_all(from_file)
             .map_err(|(i, error)| anyhow!(error).context(format!("bindings[{i}] of the configuration")))?;
-        let index = Arc::new(Index::default());
         // With shared state the lister may still arrive. weir is not ready until then.
         if shared_state.is_none() {
             extensions.configured(&class, Kind::Lister, config.listing.config.as_ref()).with_context(
                 || format!("cannot start: topic listing is unavailable with listing.class \"{class}\""),
             )?;
         }
-        let listing =
-            Arc::new(Listing::new(Arc::clone(&extensions), Arc::clone(&index), config.listing.clone()));
         let threads = match config.limits.filter_threads {
             0 => available_parallelism().map_or(1, usize::from),
             threads => threads,
@@ -168,6 +173,7 @@ impl Server {
             withhold_max_backoff: config.broker.withhold_max_backoff,
             max_withheld: config.broker.max_withheld,
             quarantine_after: config.broker.quarantine_after,
+            consumer_filters: config.broker.consumer_filters,
             max_quarantined: config.broker.max_quarantined,
             pending_deliveries: config.limits.pending_deliveries.bytes(),
             total_pending_deliveries: config.limits.total_pending_deliveries.bytes(),
@@ -205,6 +211,7 @@ impl Server {
             workers,
             extensions,
             listing,
+            lister_record: Arc::new(lister_record),
             bindings,
             shared_state,
             security,

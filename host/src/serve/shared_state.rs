@@ -6,7 +6,8 @@ use anyhow::Context as _;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 use weir_filter::{Binding, Bindings};
-use weir_state::SharedState;
+use weir_listing::Listing;
+use weir_state::{ChosenLister, SharedState};
 use weir_store::Bucket;
 
 use super::object_store::variables;
@@ -15,8 +16,8 @@ use crate::config::Config;
 /// The subdirectory of the data directory that holds the last generation.
 pub(super) const STATE_DIR: &str = "state";
 
-/// Connects `bindings` and their registry to the shared state, if one is configured. `stored` are the bindings in the
-/// local store. Blocks.
+/// Connects `bindings`, their registry and `listing` to the shared state, if one is configured. `stored` are the
+/// bindings in the local store. Blocks.
 ///
 /// # Errors
 /// Fails if the credentials are invalid or the data directory cannot be written. weir starts without the store.
@@ -24,11 +25,19 @@ pub(super) fn start(
     config: &Config,
     bindings: &Arc<Bindings>,
     stored: Vec<Binding>,
+    listing: Arc<Listing>,
+    stored_lister: Option<ChosenLister>,
 ) -> anyhow::Result<Option<SharedState>> {
     let Some(bucket) = bucket(config)? else { return Ok(None) };
     let directory = config.storage.data.join(STATE_DIR);
-    let options =
-        weir_state::Options { bucket, directory, bindings: Arc::clone(bindings), unshared_bindings: stored };
+    let options = weir_state::Options {
+        bucket,
+        directory,
+        bindings: Arc::clone(bindings),
+        unshared_bindings: stored,
+        unshared_lister: stored_lister,
+        activate_lister: Box::new(move |lister| listing.choose(lister.map(|it| (it.class, it.config)))),
+    };
     let state = SharedState::start(options).context("cannot keep the shared state in storage.data")?;
     let instance = state.instance();
     info!(

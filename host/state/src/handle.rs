@@ -11,9 +11,11 @@ use crossbeam_channel::{Sender, bounded};
 use tokio::task::spawn_blocking;
 use tracing::{debug, warn};
 use weir_model::GatewayInstance;
+use weir_registry::ExtensionStore as _;
 use weir_types::TopicName;
 
 use crate::instances::REPORT_INTERVAL;
+use crate::manifest::ChosenLister;
 use crate::replica::{Options, Replica};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -82,6 +84,17 @@ impl SharedState {
     /// the last 1,000 removals are known. `topic` may be a partition.
     pub fn was_bound(&self, topic: &TopicName, subscription: &str) -> bool {
         self.0.was_bound(topic, subscription, SystemTime::now())
+    }
+
+    /// Applies the newest generation. Blocks, and fails if the store cannot be read.
+    pub fn refresh(&self) -> io::Result<()> {
+        self.0.refresh()
+    }
+
+    /// Sets the lister of all instances. With `None`, each uses its configured one. Blocks, and fails if the store
+    /// cannot be written.
+    pub fn set_lister(&self, lister: Option<&ChosenLister>) -> io::Result<()> {
+        self.0.publish(|manifest| manifest.lister = lister.cloned())
     }
 
     /// Returns the current status of this instance.

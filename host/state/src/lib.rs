@@ -28,4 +28,5 @@ mod replica;
 mod tests;
 
 pub use handle::SharedState;
+pub use manifest::ChosenLister;
 pub use replica::Options;

@@ -6,13 +6,16 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use weir_filter::{Binding, Target};
 use weir_registry::SharedExtensions;
-use weir_types::millis;
+use weir_types::{ClassName, millis};
 
 use crate::error::StateError;
 
 /// Version of the format. Raise it for every new field, because an older instance would drop the field when it
 /// writes the next generation.
-const FORMAT: u64 = 2;
+const FORMAT: u64 = 3;
+
+/// The format of a generation without a lister. Instances that have not been upgraded can still follow it.
+const FORMAT_WITHOUT_LISTER: u64 = 2;
 
 /// Maximum size of a generation. Each of 10,000 groups or bindings can have several kilobytes.
 pub(crate) const MAX_BYTES: u64 = 64 << 20;
@@ -37,6 +40,18 @@ pub(crate) struct Manifest {
     pub bindings: Vec<Binding>,
     /// Oldest first.
     pub removed_bindings: Vec<RemovedBinding>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lister: Option<ChosenLister>,
+}
+
+/// A lister that was chosen at run time, in place of `listing.class`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ChosenLister {
+    /// The class.
+    pub class: ClassName,
+    /// The configuration, if it overrides that of the class.
+    pub config: Option<serde_json::Value>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -74,8 +89,8 @@ impl Manifest {
             #[serde(flatten)]
             manifest: &'a Manifest,
         }
-        serde_json::to_vec(&Stored { format: FORMAT, manifest: self })
-            .expect("a manifest has only string keys")
+        let format = if self.lister.is_some() { FORMAT } else { FORMAT_WITHOUT_LISTER };
+        serde_json::to_vec(&Stored { format, manifest: self }).expect("a manifest has only string keys")
     }
 
     /// Makes this the next generation.

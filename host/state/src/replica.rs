@@ -22,7 +22,7 @@ use crate::disk::Disk;
 use crate::error::StateError;
 use crate::generations::{Generations, object_name};
 use crate::instances::{self, Instances};
-use crate::manifest::{Manifest, REMOVAL_MEMORY, RemovedBinding, is_within};
+use crate::manifest::{ChosenLister, Manifest, REMOVAL_MEMORY, RemovedBinding, is_within};
 
 /// Interval at which a generation is applied again while part of it does not work on this instance.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -44,6 +44,10 @@ pub struct Options {
     /// The bindings that were set through the REST API without shared state. An instance that joins for the first
     /// time adds them, like its uploads, unless the shared state has its own.
     pub unshared_bindings: Vec<Binding>,
+    /// The lister that was chosen without shared state. It is added in the same way.
+    pub unshared_lister: Option<ChosenLister>,
+    /// Receives the lister of each generation that is activated.
+    pub activate_lister: Box<dyn Fn(Option<ChosenLister>) + Send + Sync>,
 }
 
 pub(crate) struct Replica {
@@ -52,6 +56,8 @@ pub(crate) struct Replica {
     pub instances: Instances,
     disk: Disk,
     bindings: Arc<Bindings>,
+    unshared_lister: Option<ChosenLister>,
+    activate_lister: Box<dyn Fn(Option<ChosenLister>) + Send + Sync>,
     /// Held while a generation is applied, which includes loading its extensions. Delivery never takes it.
     applied: Mutex<Applied>,
     removed: ArcSwap<Vec<(Arc<Coverage>, RemovedBinding)>>,
@@ -82,7 +88,8 @@ pub(crate) struct Status {
 impl Replica {
     /// Connects the registry and the binding table, and restores the generation on disk. Does not use the store.
     pub(crate) fn open(options: Options) -> io::Result<Arc<Self>> {
-        let Options { bucket, directory, bindings, unshared_bindings } = options;
+        let Options { bucket, directory, bindings, unshared_bindings, unshared_lister, activate_lister } =
+            options;
         let (bucket, disk) = (Arc::new(bucket), Disk::open(directory)?);
         let saved = disk.generation()?.map(Arc::new);
         let unshared_bindings = (!disk.has_joined()?).then_some(unshared_bindings);
@@ -95,6 +102,8 @@ impl Replica {
             bucket,
             disk,
             bindings,
+            unshared_lister,
+            activate_lister,
         });
         replica.bindings.share(Arc::<Self>::downgrade(&replica));
         replica.bindings.extensions().share(Arc::<Self>::downgrade(&replica));
@@ -193,7 +202,7 @@ impl Replica {
         ahead.map_or(Ok(()), Err)
     }
 
-    /// Validates the bindings of a generation, and returns the function that activates them all at once.
+    /// Validates the bindings of a generation, and returns the function that activates them and its lister.
     fn prepare_bindings(&self, manifest: &Arc<Manifest>) -> Result<impl FnOnce(), StateError> {
         let generation = manifest.generation;
         let corrupt =
@@ -214,6 +223,7 @@ impl Replica {
             // Whoever finds a binding gone must find its removal.
             self.removed.store(Arc::new(removed));
             self.bindings.replace(bindings);
+            (self.activate_lister)(manifest.lister.clone());
             self.generations.set_applied(Arc::clone(manifest));
             self.status.send_if_modified(|status| status.generation.replace(generation) != Some(generation));
         })
@@ -237,10 +247,24 @@ impl Replica {
                 bindings.iter().filter(|binding| !taken.contains(&(&binding.target, &binding.subscription)));
             let added: Vec<Binding> = added.cloned().collect();
             manifest.bindings.extend(added);
+            manifest.lister = manifest.lister.take().or_else(|| self.unshared_lister.clone());
             Ok(())
         })?;
         self.disk.set_joined().map_err(StateError::Disk)?;
         Ok(joined)
+    }
+
+    /// Stores a change as the next generation, and applies that.
+    pub(crate) fn publish(&self, mut change: impl FnMut(&mut Manifest)) -> io::Result<()> {
+        let stored = self.generations.update(|manifest| {
+            change(manifest);
+            Ok(())
+        })?;
+        self.apply(stored).map_err(|error| {
+            io::Error::other(format!(
+                "the change was stored, but is not active on this instance yet: {error}"
+            ))
+        })
     }
 
     /// Deletes what nobody needs any more. Nothing is deleted while the newest generation is unreadable.
@@ -294,15 +318,7 @@ impl BindingStore for Replica {
     }
 
     fn update(&self, change: &mut dyn FnMut(&mut Vec<Binding>)) -> io::Result<()> {
-        let stored = self.generations.update(|manifest| {
-            manifest.change_bindings(SystemTime::now(), &mut *change);
-            Ok(())
-        })?;
-        self.apply(stored).map_err(|error| {
-            io::Error::other(format!(
-                "the change was stored, but is not active on this instance yet: {error}"
-            ))
-        })
+        self.publish(|manifest| manifest.change_bindings(SystemTime::now(), &mut *change))
     }
 
     fn record_sent(&self, version: &str) {

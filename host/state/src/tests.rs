@@ -96,6 +96,8 @@ impl Store {
             directory: disk.path().join("state"),
             bindings,
             unshared_bindings: Vec::new(),
+            unshared_lister: None,
+            activate_lister: Box::new(drop),
         }
     }
 
@@ -386,7 +388,8 @@ fn corrupt_artifact_does_not_replace_a_working_version() {
     a.upload(2);
     a.bind("t").unwrap();
     fs::write(store.path(&format!("artifacts/{}", digest_of(&artifact(2)))), artifact(3)).unwrap();
-    b.poll().assert_error("is corrupt in the store; version accepting remains active");
+    let working = format!("accepting+{:.8}", digest_of(&artifact(1)));
+    b.poll().assert_error(&format!("is corrupt in the store; version {working} remains active"));
     assert_eq!((b.versions(), b.is_bound("t")), (vec![1], true));
     let error = b.registry().set_config(&class(), json!({})).unwrap_err().to_string();
     assert!(error.contains("does not have the current shared version of demo.A"), "{error}");
@@ -485,7 +488,7 @@ fn unusable_generation_is_named_and_the_last_good_one_stays() {
     for (content, expected) in [
         ("{".to_owned(), "00003.json is corrupt"),
         (good, "it contains generation 2"),
-        (r#"{"format":3}"#.to_owned(), "has format 3, which a newer weir wrote"),
+        (r#"{"format":4}"#.to_owned(), "has format 4, which a newer weir wrote"),
         (next.replace(r#""form":"component""#, r#""form":"native""#), "is not an uploaded component"),
         (next.replace(&digest_of(&artifact(1)), "../name"), "has an invalid SHA-256"),
         (next.replace(r#"[{"class":"demo.A"}]"#, "[]"), "a binding needs at least one filter"),

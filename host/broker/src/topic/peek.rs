@@ -74,6 +74,13 @@ impl Topic {
         self.core().blocking("reading", peek).await.map(|entry| (entry.position, entry.bytes))
     }
 
+    /// Returns the position after the last entry of each ledger, oldest first.
+    pub async fn ledger_ends(&self) -> Result<Vec<Position>, BrokerError> {
+        let read = |core: &Arc<TopicCore>| Ok(core.log.ledgers(core.id)?);
+        let ledgers = self.core().blocking("reading", read).await?;
+        Ok(ledgers.iter().map(|it| Position { ledger: it.ledger, entry: it.contents.entries }).collect())
+    }
+
     /// Returns the position of the last entry, or `None` if nothing has ever been published.
     pub fn last(&self) -> Option<Position> {
         *self.core().last.borrow()

@@ -211,7 +211,7 @@ impl Admin {
 
 /// Formats listing properties as `k=v,k=v`. Each name and value is form-encoded, because the server decodes
 /// them again after decoding the URL.
-fn join(properties: &[(String, String)]) -> String {
+pub(super) fn join(properties: &[(String, String)]) -> String {
     let pairs: Vec<_> =
         properties.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value))).collect();
     pairs.join(",")

@@ -9,9 +9,30 @@ use weir_types::Messages;
 
 use super::Worker;
 use super::batch::Batch;
+use crate::binding::OnFailure;
 use crate::call::RowResult;
-use crate::chain::{CallableFilter, Chain, Evaluation, Pinned};
+use crate::chain::{CallableFilter, Chain, Evaluation, Failure, Pinned};
 use crate::shadow::ShadowReplay;
+
+/// One filter's verdict in [`Worker::evaluate_steps`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StepVerdict {
+    /// The filter accepted the message.
+    Accepted,
+    /// The filter rejected the message.
+    Rejected,
+    /// The filter rescheduled the message.
+    Rescheduled,
+    /// There is no verdict, for this reason.
+    Failed(String),
+}
+
+impl StepVerdict {
+    /// Returns the reason of a failure.
+    pub fn failure(&self) -> Option<&str> {
+        if let Self::Failed(reason) = self { Some(reason) } else { None }
+    }
+}
 
 impl Chain {
     /// Returns whether a circuit breaker's backoff has expired, so that a [probe
@@ -52,6 +73,39 @@ impl Worker {
                 breaker.lock().record_probe_success(filter.id());
             }
         }
+    }
+
+    /// Returns for each message the verdicts of the filters that it reaches, as a dry run.
+    pub fn evaluate_steps(&mut self, chain: &Pinned, messages: &Messages<'_>) -> Vec<Vec<StepVerdict>> {
+        chain.log_context().enter();
+        let mut steps = vec![Vec::new(); messages.len()];
+        let mut rows: Vec<u32> = (0..).take(messages.len()).collect();
+        for (callable, _breaker) in chain.filters() {
+            let results = match callable {
+                _ if rows.is_empty() => break,
+                Err(unavailable) => RowResult::fail_all(&rows, unavailable.to_string()),
+                Ok(CallableFilter { filter, .. }) if chain.is_disabled(filter) => {
+                    RowResult::fail_all(&rows, Failure::Hung { class: filter.class().clone() }.to_string())
+                }
+                Ok(CallableFilter { filter, .. }) => {
+                    self.caller.evaluate_uncounted(filter, messages, &rows).0
+                }
+            };
+            for (row, result) in std::mem::take(&mut rows).into_iter().zip(results) {
+                let is_excused = result.failure().is_some() && chain.on_failure() == OnFailure::Deliver;
+                rows.extend((is_excused || matches!(result, RowResult::Accept)).then_some(row));
+                steps[row as usize].push(match result {
+                    RowResult::Accept => StepVerdict::Accepted,
+                    RowResult::Reject => StepVerdict::Rejected,
+                    RowResult::Reschedule(_) => StepVerdict::Rescheduled,
+                    RowResult::Failed(cause) => StepVerdict::Failed(cause.to_string()),
+                    RowResult::NotEvaluated => {
+                        StepVerdict::Failed("not evaluated: the dry run ran out of time".to_owned())
+                    }
+                });
+            }
+        }
+        steps
     }
 
     /// Like [`evaluate`](Self::evaluate), as a dry run: returns what the chain would decide now. A version on

@@ -10,9 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::{JoinError, JoinHandle};
 use weir_registry::{BatchStats, ConfiguredExtension, Registry, Trial, Unavailable};
@@ -20,6 +18,7 @@ use weir_types::clock::{Monitor, MonitorTarget};
 use weir_types::{CallFailure, CallFailureKind, ClassName, Kind, ListRequest, TopicLister, Topics};
 
 use super::CallResult;
+use super::choice::Choice;
 use super::error::ListError;
 use super::lister_result::ListerResult;
 use crate::config::{Config, MAX_CUSTOM_NAMES};
@@ -43,10 +42,7 @@ const MAX_UNCOALESCED_TOPICS: u64 = 1_000_000;
 
 pub(super) struct Lister {
     extensions: Arc<Registry>,
-    class: ClassName,
     builtin_class: ClassName,
-    config: Option<Value>,
-    resolved: ArcSwapOption<ActiveLister>,
     pattern_timeout: Duration,
     call_timeout: Duration,
     /// One permit per running call.
@@ -82,10 +78,7 @@ impl Lister {
         let n_cpus = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             extensions,
-            class: config.class.clone(),
             builtin_class: property_equality::class(),
-            config: config.config.clone(),
-            resolved: ArcSwapOption::empty(),
             pattern_timeout: config.pattern_timeout,
             call_timeout: config.call_timeout,
             call_permits: Arc::new(Semaphore::new(config.concurrent_calls.get())),
@@ -95,30 +88,28 @@ impl Lister {
         }
     }
 
-    /// Returns whether the lister is [`property_equality`](crate::property_equality).
-    pub(super) fn is_builtin(&self) -> bool {
-        self.class == self.builtin_class
-    }
-
     /// Returns the active version. Costs an atomic load while the registry is unchanged. Otherwise resolves
     /// it on a blocking thread, because a version may have to be configured.
-    pub(super) async fn current(self: &Arc<Self>) -> Result<Arc<ActiveLister>, ListError> {
-        if let Some(resolved) = &*self.resolved.load()
+    pub(super) async fn current(
+        self: &Arc<Self>,
+        choice: &Arc<Choice>,
+    ) -> Result<Arc<ActiveLister>, ListError> {
+        if let Some(resolved) = &*choice.resolved.load()
             && resolved.generation == self.extensions.generation()
         {
             return Ok(Arc::clone(resolved));
         }
-        let this = Arc::clone(self);
-        self.run_blocking(move || this.resolve()).await?
+        let (this, choice) = (Arc::clone(self), Arc::clone(choice));
+        self.run_blocking(move || this.resolve(&choice)).await?
     }
 
-    fn resolve(&self) -> Result<Arc<ActiveLister>, ListError> {
+    fn resolve(&self, choice: &Choice) -> Result<Arc<ActiveLister>, ListError> {
         // Read the generation first, so that the next call detects a concurrent change.
         let generation = self.extensions.generation();
         let (lister, trial) =
-            self.extensions.configured_with_trial(&self.class, Kind::Lister, self.config.as_ref())?;
+            self.extensions.configured_with_trial(&choice.class, Kind::Lister, choice.config.as_ref())?;
         let active = Arc::new(ActiveLister { generation, lister, trial });
-        self.resolved.store(Some(Arc::clone(&active)));
+        choice.resolved.store(Some(Arc::clone(&active)));
         Ok(active)
     }
 
@@ -134,7 +125,7 @@ impl Lister {
             let _permit = permit;
             work()
         });
-        self.log_panic(done.await)
+        Self::log_panic(done.await)
     }
 
     /// Like `run_blocking`, for several chunks of work. Runs them in parallel if there are permits for all,
@@ -151,7 +142,7 @@ impl Lister {
         let mut pending = spawn_chain(chunks.into_iter(), permits);
         let mut done = Vec::new();
         while let Some(chunk) = pending {
-            let ChunkResult { value, next } = self.log_panic(chunk.await)?;
+            let ChunkResult { value, next } = Self::log_panic(chunk.await)?;
             done.push(value);
             pending = next;
         }
@@ -163,10 +154,10 @@ impl Lister {
         self.work_permits.available_permits().max(1)
     }
 
-    fn log_panic<T>(&self, done: Result<T, JoinError>) -> Result<T, ListError> {
+    fn log_panic<T>(done: Result<T, JoinError>) -> Result<T, ListError> {
         done.map_err(|error| {
             if error.is_panic() {
-                tracing::error!(class = %self.class, %error, "a listing panicked; its callers receive an error");
+                tracing::error!(%error, "a listing panicked; its callers receive an error");
             }
             ListError::Aborted
         })
@@ -278,7 +269,7 @@ impl Lister {
                 false => call.await,
             },
         };
-        self.log_panic(done)?
+        Self::log_panic(done)?
     }
 
     /// Abandons a hung call and its thread.
@@ -287,7 +278,7 @@ impl Lister {
         tally.add_failed_call(CallFailureKind::Deadline);
         lister.count(&tally);
         lister.begin_hung_call();
-        let (class, version) = (lister.class().clone(), &lister.identity().version);
+        let (class, version) = (lister.class().clone(), lister.identity().to_string());
         tracing::error!(%class, version, after = ?self.call_timeout, "a lister call hangs");
         let (lister, hung_permit) = (Arc::clone(lister), Arc::clone(&self.hung_permits).try_acquire_owned());
         tokio::spawn(async move {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use weir_types::{ListRequest, NamespaceName};
 
+use super::choice::Choice;
 use super::error::{ListError, truncate};
 use super::memory_limiter::MemoryLimiter;
 use super::{Inner, ListResponse, Listing, first_result};
@@ -28,6 +29,9 @@ const RENEWAL_FACTOR: u32 = 100;
 /// Initial and maximum backoff after a failed listing.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
+
+/// Delay before a watcher tries again to get its first list from a new lister.
+const REJOIN_DELAY: Duration = Duration::from_secs(5);
 
 /// A client's request to watch a topic list.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -54,6 +58,10 @@ pub struct ListUpdate {
 pub struct Watch {
     receiver: watch::Receiver<WatchState>,
     last: Arc<ListResponse>,
+    /// What is needed to join the task of another lister.
+    inner: Weak<Inner>,
+    request: WatchRequest,
+    choice: watch::Receiver<Arc<Choice>>,
 }
 
 /// Two successive versions of a watched list. It copies no names until [`update`](Self::update) is called.
@@ -93,6 +101,9 @@ impl ChangeSignal {
     }
 }
 
+/// Identifies equal watches: their request, and the number of the lister's [`Choice`].
+pub(super) type WatchKey = (Arc<WatchRequest>, u64);
+
 /// The latest result shared by equal watches. `None` before the first listing completes.
 pub(super) type WatchState = Option<Result<Arc<ListResponse>, ListError>>;
 
@@ -110,13 +121,26 @@ impl Watch {
     /// Waits for the next change, without copying any names. Returns `None` when weir is stopping.
     pub async fn changed(&mut self) -> Option<ListChange> {
         loop {
-            self.receiver.changed().await.ok()?;
+            // A task ends if its first listing fails. The watcher keeps its list until another task succeeds.
+            let has_failed = matches!(*self.receiver.borrow(), Some(Err(_)));
+            tokio::select! {
+                biased;
+                switched = self.choice.changed() => switched.ok().and_then(|()| self.rejoin())?,
+                () = tokio::time::sleep(REJOIN_DELAY), if has_failed => self.rejoin()?,
+                changed = self.receiver.changed(), if !has_failed => changed.ok()?,
+            }
             let Some(Ok(now)) = self.receiver.borrow_and_update().clone() else { continue };
             let before = std::mem::replace(&mut self.last, Arc::clone(&now));
             if before.hash != now.hash {
                 return Some(ListChange { before, now });
             }
         }
+    }
+
+    fn rejoin(&mut self) -> Option<()> {
+        let choice = Arc::clone(&self.choice.borrow_and_update());
+        self.receiver = self.inner.upgrade()?.join_watch(choice, self.request.clone(), false);
+        Some(())
     }
 }
 
@@ -152,9 +176,10 @@ impl Listing {
     pub async fn watch(&self, request: WatchRequest) -> Result<Watch, ListError> {
         self.inner.check(&request.request)?;
         self.inner.watched_pattern(&request.pattern)?;
-        let mut receiver = self.inner.join_watch(request);
+        let choice = self.inner.choice.subscribe();
+        let mut receiver = self.inner.join_watch(self.choice(), request.clone(), true);
         let last = first_result(&mut receiver).await?;
-        Ok(Watch { receiver, last })
+        Ok(Watch { receiver, last, inner: Arc::downgrade(&self.inner), request, choice })
     }
 }
 
@@ -163,27 +188,33 @@ impl Inner {
         ChangeSignal { topics: self.index.changes(namespace), lister: self.lister_changes.subscribe() }
     }
 
-    /// Joins an equal watch, or starts one.
-    fn join_watch(self: &Arc<Self>, request: WatchRequest) -> watch::Receiver<WatchState> {
-        let request = WatchRequest { request: self.for_lister(request.request), ..request };
+    /// Joins an equal watch, or starts one. `is_new` is false if the watcher already holds a list.
+    fn join_watch(
+        self: &Arc<Self>,
+        choice: Arc<Choice>,
+        request: WatchRequest,
+        is_new: bool,
+    ) -> watch::Receiver<WatchState> {
+        let request = WatchRequest { request: choice.relevant(request.request), ..request };
+        let key = (Arc::new(request), choice.number);
         let mut watches = self.watches.lock();
-        if let Some(sender) = watches.get(&request).and_then(Weak::upgrade) {
+        if let Some(sender) = watches.get(&key).and_then(Weak::upgrade) {
             return sender.subscribe();
         }
         let (sender, receiver) = watch::channel(None);
-        let (request, sender) = (Arc::new(request), Arc::new(sender));
-        watches.insert(Arc::clone(&request), Arc::downgrade(&sender));
+        let sender = Arc::new(sender);
+        watches.insert(key.clone(), Arc::downgrade(&sender));
         drop(watches);
-        tokio::spawn(Arc::clone(self).run_watch(request, sender));
+        tokio::spawn(Arc::clone(self).run_watch(key, choice, is_new, sender));
         receiver
     }
 
     /// Ends a watch unless a new watcher has joined. Returns whether it ended.
-    fn end_if_unused(&self, request: &WatchRequest, sender: &watch::Sender<WatchState>) -> bool {
+    fn end_if_unused(&self, key: &WatchKey, sender: &watch::Sender<WatchState>) -> bool {
         let mut watches = self.watches.lock();
         let ends = sender.receiver_count() == 0;
         if ends {
-            watches.remove(request);
+            watches.remove(key);
         }
         ends
     }
@@ -215,7 +246,14 @@ impl Inner {
     }
 
     /// Keeps a watched list up to date for as long as it has watchers.
-    async fn run_watch(self: Arc<Self>, request: Arc<WatchRequest>, sender: Arc<watch::Sender<WatchState>>) {
+    async fn run_watch(
+        self: Arc<Self>,
+        key: WatchKey,
+        choice: Arc<Choice>,
+        is_new: bool,
+        sender: Arc<watch::Sender<WatchState>>,
+    ) {
+        let request = &key.0;
         let mut changes = self.changes(&request.request.namespace);
         let mut retry = INITIAL_BACKOFF;
         loop {
@@ -224,9 +262,12 @@ impl Inner {
             changes.lister.mark_unchanged();
             let start = tokio::time::Instant::now();
             let mut renewal = self.config.watch_renewal;
-            let memory =
-                if sender.borrow().is_none() { &self.first_watch_memory } else { &self.watch_memory };
-            let pause = match self.list_for_watch(&request, memory).await {
+            let memory = if is_new && sender.borrow().is_none() {
+                &self.first_watch_memory
+            } else {
+                &self.watch_memory
+            };
+            let pause = match self.list_for_watch(&choice, request, memory).await {
                 Ok(list) => {
                     retry = INITIAL_BACKOFF;
                     sender.send_if_modified(|state| {
@@ -240,7 +281,7 @@ impl Inner {
                     MIN_INTERVAL.max(start.elapsed().saturating_mul(INTERVAL_FACTOR))
                 }
                 Err(error) if sender.borrow().is_none() => {
-                    self.watches.lock().remove(&request);
+                    self.watches.lock().remove(&key);
                     sender.send_replace(Some(Err(error)));
                     return;
                 }
@@ -261,7 +302,7 @@ impl Inner {
                 }
             };
             tokio::select! {
-                () = sender.closed() => if self.end_if_unused(&request, &sender) { return },
+                () = sender.closed() => if self.end_if_unused(&key, &sender) { return },
                 keep_running = wait => if !keep_running { return },
             }
         }
@@ -269,6 +310,7 @@ impl Inner {
 
     async fn list_for_watch(
         self: &Arc<Self>,
+        choice: &Arc<Choice>,
         request: &WatchRequest,
         memory: &MemoryLimiter,
     ) -> Result<ListResponse, ListError> {
@@ -278,7 +320,7 @@ impl Inner {
         let (result, pattern) = match named {
             Some(name) => (self.find_by_name(&self.index, request.request.clone(), name).await?, None),
             None => (
-                self.lister_result(&self.index, request.request.clone(), Some(&pattern)).await?,
+                self.lister_result(choice, &self.index, request.request.clone(), Some(&pattern)).await?,
                 Some(pattern),
             ),
         };

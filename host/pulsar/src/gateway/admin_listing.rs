@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::de::IgnoredAny;
-use weir_listing::{Client, Index, ListError, ListResponse, Properties, Query};
+use weir_listing::{AcceptedQuery, Client, Index, ListError, ListResponse, Properties, Query};
 use weir_types::{ListRequest, Mode, NamespaceName};
 use weir_wire::pulsar::command::{Command, CommandGetTopicsOfNamespaceResponse};
 
@@ -44,7 +44,14 @@ impl Gateway {
     /// # Errors
     /// See [`AdminListError`].
     pub async fn list(&self, client: Option<&Client>, query: Query) -> Result<ListResponse, AdminListError> {
-        let query = self.listing.accept(client, query)?;
+        self.list_accepted(self.listing.accept(client, query)?).await
+    }
+
+    /// Like [`list`](Self::list), for a query to which the rules have been applied.
+    ///
+    /// # Errors
+    /// See [`AdminListError`].
+    pub async fn list_accepted(&self, query: AcceptedQuery) -> Result<ListResponse, AdminListError> {
         let listed = tokio::time::timeout(TIMEOUT, self.request_names(query.request())).await;
         let (request, response) = match listed {
             Ok(Ok(listed)) => listed,

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use reqwest::{Client, StatusCode, Url, header};
+use reqwest::{Client, Method, StatusCode, Url, header};
 use rustls::ClientConfig;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
 use weir_types::TopicName;
 
 use super::allow_list::AllowList;
@@ -72,10 +73,19 @@ impl Rest {
         topic: &TopicName,
         path: &[&str],
     ) -> Result<Option<T>, RequestError> {
-        // Pulsar decodes the topic's name once, and further segments twice.
-        let below: String = path.iter().map(|segment| format!("/{}", encode(&encode(segment)))).collect();
-        let (domain, namespace) = (topic.domain().as_str(), topic.namespace());
-        self.get_path(&format!("{domain}/{namespace}/{}{below}", encode(topic.local())), None).await
+        self.get_path(&topic_path(topic, path), None).await
+    }
+
+    /// Changes the resource at these path segments below a topic. Returns whether it existed.
+    pub(super) async fn change(
+        &self,
+        method: Method,
+        topic: &TopicName,
+        path: &[&str],
+        query: Option<&str>,
+        body: Option<&Value>,
+    ) -> Result<bool, RequestError> {
+        Ok(self.send::<IgnoredAny>(method, &topic_path(topic, path), query, body).await?.is_some())
     }
 
     /// Gets the resource at an encoded path below `/admin/v2/`. Returns `None` if it does not exist.
@@ -84,17 +94,35 @@ impl Rest {
         path: &str,
         query: Option<&str>,
     ) -> Result<Option<T>, RequestError> {
+        self.send(Method::GET, path, query, None).await
+    }
+
+    async fn send<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        query: Option<&str>,
+        body: Option<&Value>,
+    ) -> Result<Option<T>, RequestError> {
+        // A URL resolves these segments: deleting the subscription `..` would delete its topic.
+        if let Some(name) = path.split('/').find(|segment| matches!(*segment, "." | "..")) {
+            return Err(unavailable(format!("the cluster's admin API cannot address the name {name:?}")));
+        }
         let AdminUrl(mut url) =
             self.url.clone().ok_or_else(|| unavailable("gateway.pulsar-admin-url is not set"))?;
         url.set_path(&format!("{}/admin/v2/{path}", url.path().trim_end_matches('/')));
         url.set_query(query);
         let target = url.to_string();
-        let failed = |cause: &dyn std::fmt::Display| unavailable(format!("GET {target} failed: {cause}"));
+        let failed =
+            |cause: &dyn std::fmt::Display| unavailable(format!("{method} {target} failed: {cause}"));
         let identity = &self.cluster.identity;
         let (token, mut pinned) = (identity.token().await?, None);
         for _ in 0..=MAX_REDIRECTS {
             let client = self.client(pinned.take()).map_err(|error| failed(root_cause(&error)))?;
-            let mut request = client.get(url.clone());
+            let mut request = client.request(method.clone(), url.clone());
+            if let Some(body) = body {
+                request = request.header(header::CONTENT_TYPE, "application/json").body(body.to_string());
+            }
             if let Some(token) = &token {
                 request = request.bearer_auth(token);
                 // Otherwise the broker could choose the certificate, which may have another role.
@@ -159,6 +187,12 @@ async fn check_redirect(allowed: &AllowList, from: &Url, to: &Url) -> Result<Pin
         return Err(unavailable(format!("the admin API redirects to {broker} without TLS")));
     }
     Ok((host.to_owned(), allowed.resolve(&broker).await?[0]))
+}
+
+fn topic_path(topic: &TopicName, path: &[&str]) -> String {
+    // Pulsar decodes the topic's name once, and further segments twice.
+    let below: String = path.iter().map(|segment| format!("/{}", encode(&encode(segment)))).collect();
+    format!("{}/{}/{}{below}", topic.domain().as_str(), topic.namespace(), encode(topic.local()))
 }
 
 pub(super) fn encode(text: &str) -> String {

@@ -8,6 +8,7 @@ use weir_pipeline::SubscriptionContext;
 use weir_types::TopicName;
 
 use super::Gateway;
+use super::schemas::SchemaCache;
 use super::stored::{Start, StoredEntries};
 
 /// Maximum number of operators' requests that read from the cluster at once. Further ones wait.
@@ -73,6 +74,7 @@ impl Gateway {
             topic: topic.clone(),
             subscription: subscription.map(Arc::from),
             properties: Arc::new(properties.unwrap_or_default()),
+            schemas: SchemaCache::new(self),
         })
     }
 }

@@ -133,3 +133,30 @@ fn rule_for_a_role_precedes_other_rules_and_overrides_the_client() {
         }
     }
 }
+
+#[tokio::test]
+async fn shared_watch_splits_by_role_when_the_lister_is_switched() {
+    let by_role =
+        scripted(|request, topics| Ok(topics.with_property("owner", request.role.as_deref().unwrap())));
+    let registry = Registry::with_builtins(vec![property_equality(), by_role]);
+    let listing = Listing::new(registry, Arc::default(), Config::default());
+    let mut watches = Vec::new();
+    ["red", "blue"].into_iter().for_each(|role| put(listing.index(), role, None, &[("owner", role)]));
+    for (role, other) in [("red", "blue"), ("blue", "red")] {
+        let request = WatchRequest { request: query_as(role, &[]).request, pattern: ".*".to_owned() };
+        watches
+            .push((listing.watch(request).await.unwrap(), [format!("persistent://public/default/{other}")]));
+    }
+    // A lister that cannot be used takes no topic away.
+    listing.choose(Some((weir_types::ClassName::new("demo.None").unwrap(), None)));
+    let silence = std::time::Duration::from_millis(50);
+    assert!(tokio::time::timeout(silence, watches[0].0.changed()).await.is_err());
+    listing.choose(Some((scripted_class(), None)));
+    for (watch, other) in &mut watches {
+        assert_eq!(watch.changed().await.unwrap().update().deleted, *other);
+    }
+    listing.choose(None);
+    for (watch, other) in &mut watches {
+        assert_eq!(watch.changed().await.unwrap().update().new, *other);
+    }
+}

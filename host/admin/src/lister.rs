@@ -1,0 +1,165 @@
+//! Admin routes that choose the lister, and that preview a client's listing.
+
+use axum::Json;
+use axum::http::StatusCode;
+use parking_lot::Mutex;
+use serde::Deserialize;
+use weir_auth::Caller;
+use weir_broker::BrokerError;
+use weir_listing::{Client, Query};
+use weir_model::{ActiveLister, AuditRecord, ListingPreview};
+use weir_state::ChosenLister;
+use weir_store::{Records, StoreError};
+use weir_types::access::Permission;
+use weir_types::{Kind, ListRequest, Mode, NamespaceName};
+
+use super::access::Access;
+use super::errors::{ApiError, ApiResult};
+use super::extensions::blocking;
+use super::extractors::{NoBody, QueryParams, RequestBody, from_json};
+use super::lookup::require_namespace;
+use super::ownership::check_use;
+use super::route_builder::{Api, get};
+use super::{Admin, Shared, audit, properties};
+
+const TABLE: &str = "listing";
+const KEY: &str = "lister";
+
+const BODY: &str = "a lister such as {\"class\": \"…\", \"config\": {…}}";
+
+const DEFAULT_LIMIT: usize = 1000;
+
+/// Maximum number of names in a preview.
+const MAX_LIMIT: usize = 100_000;
+
+pub(super) fn routes() -> Api {
+    let lister = get(show, "Get the lister in use")
+        .put(choose, "Switch to another lister")
+        .body(BODY)
+        .delete(reset, "Switch back to the lister in listing.class");
+    let preview = get(preview, "List the topics that a client with a given role and properties would see")
+        .query(&["role", "properties", "client-version", "pattern", "limit"]);
+    Api::new().route("/listing/lister", lister).route("/listing/preview/{tenant}/{namespace}", preview)
+}
+
+/// Stores the chosen lister of an instance without shared state.
+pub struct ListerRecord(Mutex<Records>);
+
+impl ListerRecord {
+    /// Returns the record and its content. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be read.
+    pub fn open(records: Records) -> Result<(Self, Option<ChosenLister>), StoreError> {
+        let chosen = records.get(TABLE, KEY)?;
+        Ok((Self(Mutex::new(records)), chosen))
+    }
+}
+
+async fn show(admin: Shared) -> Json<ActiveLister> {
+    let choice = admin.listing.choice();
+    Json(ActiveLister {
+        class: choice.class.to_string(),
+        origin: if choice.is_configured { "file" } else { "rest" }.to_owned(),
+        configured: admin.listing.config().class.to_string(),
+    })
+}
+
+async fn choose(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<ActiveLister>> {
+    let (admin, chosen): (_, ChosenLister) = (access.admin.clone(), from_json(&body, BODY)?);
+    check_use(&chosen.class, None)?;
+    let record = AuditRecord { sha256: audit::digest(&body), ..audit::of_class(&chosen.class) };
+    blocking(&access.admin, move |_| switch(&admin, Some(chosen))).await??;
+    access.audit("lister.use", record).await;
+    Ok(show(access.admin).await)
+}
+
+async fn reset(access: Access, _: NoBody) -> ApiResult<Json<ActiveLister>> {
+    let admin = access.admin.clone();
+    blocking(&access.admin, move |_| switch(&admin, None)).await??;
+    access.audit("lister.reset", audit::of_class(&access.admin.listing.config().class)).await;
+    Ok(show(access.admin).await)
+}
+
+/// Validates, stores and activates a lister. `None` is the configured one. Blocks.
+fn switch(admin: &Admin, chosen: Option<ChosenLister>) -> ApiResult<()> {
+    let unshared =
+        |error: std::io::Error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
+    // Another instance may just have registered the class.
+    admin.shared_state.iter().try_for_each(|state| state.refresh().map_err(unshared))?;
+    let file = admin.listing.config();
+    let (class, config) = chosen.as_ref().map_or((&file.class, &file.config), |it| (&it.class, &it.config));
+    let usable = admin.extensions.configured(class, Kind::Lister, config.as_ref());
+    usable.map_err(|error| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))?;
+    if let Some(state) = &admin.shared_state {
+        return state.set_lister(chosen.as_ref()).map_err(unshared);
+    }
+    // The lock keeps the stored lister and the active one equal.
+    let records = admin.lister_record.0.lock();
+    let stored = chosen.as_ref().map_or_else(|| records.delete(TABLE, KEY), |it| records.put(TABLE, KEY, it));
+    stored.map_err(BrokerError::from)?;
+    admin.listing.choose(chosen.map(|it| (it.class, it.config)));
+    Ok(())
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct PreviewParams {
+    role: Option<String>,
+    properties: String,
+    client_version: String,
+    pattern: Option<String>,
+    limit: Option<usize>,
+}
+
+async fn preview(
+    access: Access,
+    namespace: NamespaceName,
+    QueryParams(params): QueryParams<PreviewParams>,
+) -> ApiResult<Json<ListingPreview>> {
+    /// No real connection has this id.
+    const CONNECTION: u64 = u64::MAX - 1;
+    let (admin, limit) = (&access.admin, params.limit.unwrap_or(DEFAULT_LIMIT));
+    if limit > MAX_LIMIT {
+        return Err(ApiError::bad_request(format!("limit is {limit}, expected at most {MAX_LIMIT}")));
+    }
+    let properties = properties::parse(&params.properties).map_err(ApiError::bad_request)?;
+    require_namespace(admin, &namespace)?;
+    let mut warnings = Vec::from_iter(role_warning(&access, params.role.as_deref(), &namespace).await?);
+    let role = params.role.map(Into::into);
+    let client = Client { connection: CONNECTION, peer: String::new(), version: params.client_version, role };
+    let request = ListRequest { namespace, mode: Mode::Persistent, properties, role: client.role.clone() };
+    let query = admin
+        .listing
+        .accept(Some(&client), Query { request, pattern: params.pattern.clone(), hash: None })?;
+    admin.listing.remove_connection(CONNECTION);
+    let (lister, properties) = (query.lister().to_string(), query.request().properties.clone());
+    let list = match &admin.gateway {
+        Some(gateway) => gateway.list_accepted(query).await?,
+        None => admin.listing.prepare(admin.listing.index(), query).await?.finish().await?,
+    };
+    if params.pattern.is_some() && !list.filtered {
+        warnings.push("the pattern was not applied; the client would apply it to this list".to_owned());
+    }
+    let topics = list.topics.iter().take(limit).map(str::to_owned).collect();
+    Ok(Json(ListingPreview { lister, properties, topics, total: list.topics.len() as u64, warnings }))
+}
+
+/// Returns why no real client with this role would reach the lister, if that is so.
+async fn role_warning(
+    access: &Access,
+    role: Option<&str>,
+    namespace: &NamespaceName,
+) -> ApiResult<Option<String>> {
+    let authenticator = &access.admin.authenticator;
+    let Some(role) = role else { return Ok(None) };
+    if !authenticator.is_enabled() {
+        return Ok(Some("authentication is off, so real clients have no role".to_owned()));
+    }
+    let is_superuser = authenticator.config().superuser_roles.iter().any(|it| it == role);
+    let client =
+        Access { caller: Caller { role: Some(role.into()), is_superuser, expires: None }, ..access.clone() };
+    let permission = Permission::List(namespace.clone());
+    let is_allowed = client.has(&permission).await?;
+    Ok((!is_allowed).then(|| format!("the client would be refused: {}", permission.refusal(role))))
+}

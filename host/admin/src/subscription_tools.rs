@@ -1,0 +1,204 @@
+//! weir's own routes for subscriptions. Unlike Pulsar's, they also work on a gateway.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::http::StatusCode;
+use futures_util::{StreamExt as _, stream};
+use serde::Deserialize;
+use weir_broker::{BrokerError, SeekTo};
+use weir_model::{AuditRecord, SubscriptionSummary};
+use weir_store::{MessagePosition, Position};
+use weir_types::TopicName;
+
+use super::access::Access;
+use super::errors::{ApiError, ApiResult};
+use super::extractors::{NoBody, QueryParams};
+use super::lookup::combine_results;
+use super::quarantine::MessageId;
+use super::route_builder::{Api, get, post};
+use super::{Admin, Shared, backend};
+
+/// Number of partitions that one request works on at a time.
+const CONCURRENT_PARTITIONS: usize = 8;
+
+pub(super) fn routes() -> Api {
+    let methods = get(list, "List the subscriptions of a topic, with their backlogs and filters")
+        .query(&["topic"])
+        .delete(delete, "Delete a subscription from all partitions")
+        .query(&["topic", "subscription", "force"]);
+    let rewind = post(rewind, "Move a subscription to earliest, latest, a time or a message id");
+    Api::new()
+        .route("/subscriptions", methods)
+        .route("/subscriptions/rewind", rewind.query(&["topic", "subscription", "position"]))
+}
+
+#[derive(Deserialize)]
+struct ListParams {
+    topic: TopicName,
+}
+
+#[derive(Deserialize)]
+struct DeleteParams {
+    topic: TopicName,
+    subscription: String,
+    #[serde(default)]
+    force: bool,
+}
+
+#[derive(Deserialize)]
+struct RewindParams {
+    topic: TopicName,
+    subscription: String,
+    position: String,
+}
+
+async fn list(
+    admin: Shared,
+    QueryParams(ListParams { topic }): QueryParams<ListParams>,
+) -> ApiResult<Json<Vec<SubscriptionSummary>>> {
+    let partitions = backend::partitions(&admin, &topic).await?;
+    let mut all = summaries(&admin, &partitions).await?;
+    for served in admin.gateway.iter().flat_map(|gateway| gateway.status().subscriptions) {
+        if served.paused.is_some()
+            && partitions.iter().any(|partition| partition.as_str() == served.topic)
+            && let Some(summary) = all.get_mut(&served.subscription)
+        {
+            summary.paused = served.paused;
+        }
+    }
+    for (name, summary) in &mut all {
+        let Some(chain) = admin.bindings.chain(&topic, name) else { continue };
+        summary.filters = chain.binding().filters.iter().map(|filter| filter.class.to_string()).collect();
+    }
+    Ok(Json(all.into_values().collect()))
+}
+
+/// Adds up the statistics of each subscription.
+async fn summaries(
+    admin: &Admin,
+    partitions: &[TopicName],
+) -> ApiResult<BTreeMap<String, SubscriptionSummary>> {
+    let mut all = BTreeMap::<String, SubscriptionSummary>::new();
+    let requests: Vec<_> = partitions.iter().map(|partition| backend::stats(admin, partition)).collect();
+    let mut responses = stream::iter(requests).buffered(CONCURRENT_PARTITIONS);
+    while let Some(response) = responses.next().await {
+        let stats = match response {
+            // Pulsar may create a partition only when it is first used.
+            Err(BrokerError::TopicNotFound(_)) if partitions.len() > 1 => continue,
+            stats => stats?,
+        };
+        for (name, stats) in stats["subscriptions"].as_object().into_iter().flatten() {
+            let summary = all.entry(name.clone()).or_default();
+            summary.name.clone_from(name);
+            summary.backlog += stats["msgBacklog"].as_u64().unwrap_or(0);
+            summary.consumers =
+                summary.consumers.max(stats["consumers"].as_array().map_or(0, Vec::len) as u64);
+            summary
+                .properties
+                .append(&mut BTreeMap::deserialize(&stats["subscriptionProperties"]).unwrap_or_default());
+            if let Some(kind) = stats["type"].as_str().filter(|kind| !["", "None"].contains(kind)) {
+                kind.clone_into(&mut summary.kind);
+            }
+            if let Some(reason) = stats["paused"]["reason"].as_str() {
+                summary.paused = Some(reason.to_owned());
+            }
+        }
+    }
+    Ok(all)
+}
+
+async fn find(admin: &Admin, partitions: &[TopicName], name: &str) -> ApiResult<SubscriptionSummary> {
+    let found = summaries(admin, partitions).await?.remove(name);
+    found.ok_or_else(|| BrokerError::SubscriptionNotFound(name.to_owned()).into())
+}
+
+async fn delete(
+    access: Access,
+    QueryParams(params): QueryParams<DeleteParams>,
+    _: NoBody,
+) -> ApiResult<StatusCode> {
+    let (admin, DeleteParams { topic, subscription, force }) = (&access.admin, params);
+    let partitions = backend::partitions(admin, &topic).await?;
+    // Checked first, so that a refusal leaves the subscription on all partitions.
+    if find(admin, &partitions, &subscription).await?.consumers > 0 && !force {
+        let reason =
+            format!("subscription {subscription} has connected consumers; stop them, or force the deletion");
+        return Err(BrokerError::InUse(reason).into());
+    }
+    let changes =
+        partitions.iter().map(|it| backend::delete_subscription(admin, it, &subscription, force)).collect();
+    apply(&access, "subscription.delete", &topic, format!("subscription {subscription:?}"), changes).await
+}
+
+async fn rewind(
+    access: Access,
+    QueryParams(params): QueryParams<RewindParams>,
+    _: NoBody,
+) -> ApiResult<StatusCode> {
+    let (admin, RewindParams { topic, subscription, position }) = (&access.admin, params);
+    let mut partitions = backend::partitions(admin, &topic).await?;
+    let to = match (position.as_str(), position.parse()) {
+        ("earliest", _) => SeekTo::Earliest,
+        ("latest", _) => SeekTo::Latest,
+        (_, Ok(millis)) if millis > weir_model::timestamp(std::time::SystemTime::now()) => {
+            return Err(ApiError::bad_request("the time is in the future; use latest to skip the backlog"));
+        }
+        (_, Ok(millis)) => SeekTo::PublishTime(millis),
+        (id, Err(_)) => {
+            let (partition, to) = locate(admin, &topic, &partitions, id).await?;
+            partitions = vec![partition];
+            to
+        }
+    };
+    find(admin, &partitions, &subscription).await?;
+    let changes = partitions.iter().map(|it| backend::seek(admin, it, &subscription, to)).collect();
+    apply(
+        &access,
+        "subscription.rewind",
+        &topic,
+        format!("subscription {subscription:?}, to {position}"),
+        changes,
+    )
+    .await
+}
+
+/// Returns the partition and position of a stored message. Seeking to a mistyped id could skip the whole backlog.
+async fn locate(
+    admin: &Admin,
+    topic: &TopicName,
+    partitions: &[TopicName],
+    id: &str,
+) -> ApiResult<(TopicName, SeekTo)> {
+    let id: MessageId = id.parse().map_err(|reason| {
+        ApiError::bad_request(format!("{reason}, or else earliest, latest or milliseconds since 1970"))
+    })?;
+    let (partition, position) = (id.topic_in_cluster(topic)?, id.position);
+    if !partitions.contains(&partition) {
+        return Err(ApiError::bad_request(format!("message id {id} does not name a partition of {topic}")));
+    }
+    let contains = |end: &Position| end.ledger == position.ledger && position.entry < end.entry;
+    if !backend::ledger_ends(admin, &partition).await?.iter().any(contains) {
+        return Err(ApiError::not_found(format!("topic {partition} stores no message {id}")));
+    }
+    let within_batch = id.index.map(|index| SeekTo::Message(MessagePosition { position, index }));
+    Ok((partition, within_batch.unwrap_or(SeekTo::Position(position))))
+}
+
+/// Runs a change for each partition, and audits it if any partition has changed.
+async fn apply(
+    access: &Access,
+    action: &str,
+    topic: &TopicName,
+    detail: String,
+    changes: Vec<impl Future<Output = Result<(), BrokerError>>>,
+) -> ApiResult<StatusCode> {
+    let results: Vec<_> = stream::iter(changes).buffered(CONCURRENT_PARTITIONS).collect().await;
+    if results.iter().any(Result::is_ok) {
+        let (target, tenant) = (topic.to_string(), Some(topic.namespace().tenant().to_owned()));
+        access
+            .audit(action, AuditRecord { target, tenant, detail: Some(detail), ..AuditRecord::default() })
+            .await;
+    }
+    combine_results(results, |error| matches!(error, BrokerError::SubscriptionNotFound(_)))
+}

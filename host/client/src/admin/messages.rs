@@ -1,0 +1,70 @@
+//! Admin calls that read stored messages.
+
+use reqwest::Method;
+
+use super::model::{Binding, BindingPreview, StoredMessages};
+use super::pulsar::join;
+use super::{Admin, AdminError};
+
+/// Selects the most recent messages of a topic that meet all given conditions.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct MessageQuery<'a> {
+    /// A topic, with all its partitions, or one partition.
+    pub topic: &'a str,
+    /// The maximum number of messages, from 1 to 10,000.
+    pub count: u64,
+    /// The key that a message must have.
+    pub key: Option<&'a str>,
+    /// Properties that it must have.
+    pub properties: &'a [(String, String)],
+    /// Text that its payload must contain.
+    pub payload: Option<&'a str>,
+}
+
+impl<'a> MessageQuery<'a> {
+    /// Selects the last ten messages of a topic.
+    pub fn new(topic: &'a str) -> Self {
+        Self { topic, count: 10, ..Self::default() }
+    }
+
+    /// Sets the maximum number of messages.
+    #[must_use]
+    pub fn count(self, count: u64) -> Self {
+        Self { count, ..self }
+    }
+}
+
+impl Admin {
+    /// Returns recent stored messages with their schemas. No subscription is affected.
+    ///
+    /// # Errors
+    /// 404 if the topic does not exist. See [`AdminError`].
+    pub async fn messages(&self, query: &MessageQuery<'_>) -> Result<StoredMessages, AdminError> {
+        let (count, properties) = (query.count.to_string(), join(query.properties));
+        let mut pairs = vec![("topic", query.topic), ("count", &count), ("properties", &properties)];
+        pairs.extend(query.key.map(|key| ("key", key)));
+        pairs.extend(query.payload.map(|text| ("payload", text)));
+        self.fetch_json(self.call(Method::GET, &["weir", "v1", "messages"], &pairs)).await
+    }
+
+    /// Evaluates up to `count` recent messages with a binding, without setting it.
+    ///
+    /// # Errors
+    /// 404 if the topic does not exist. 422 if a filter is not registered or refuses its configuration. See
+    /// [`AdminError`].
+    pub async fn preview_binding(&self, binding: &Binding, count: u64) -> Result<BindingPreview, AdminError> {
+        let path = ["weir", "v1", "bindings", "preview"];
+        self.fetch_json(self.call(Method::POST, &path, &[("count", &count.to_string())]).json(binding)).await
+    }
+
+    /// Returns warnings about a binding: its topic does not exist, or recent messages lack a property that a
+    /// filter reads. Does not set the binding or evaluate messages.
+    ///
+    /// # Errors
+    /// See [`AdminError`].
+    pub async fn check_binding(&self, binding: &Binding) -> Result<Vec<String>, AdminError> {
+        self.fetch_json(self.call(Method::POST, &["weir", "v1", "bindings", "check"], &[]).json(binding))
+            .await
+    }
+}

@@ -1,0 +1,47 @@
+//! Admin calls for subscriptions. They also work on a gateway, and apply to all partitions of a topic.
+
+use reqwest::Method;
+
+use super::model::SubscriptionSummary;
+use super::{Admin, AdminError};
+
+const PATH: &[&str] = &["weir", "v1", "subscriptions"];
+
+impl Admin {
+    /// Lists the subscriptions of a topic, sorted by name.
+    ///
+    /// # Errors
+    /// 404 if the topic does not exist. See [`AdminError`].
+    pub async fn subscriptions(&self, topic: &str) -> Result<Vec<SubscriptionSummary>, AdminError> {
+        self.fetch_json(self.call(Method::GET, PATH, &[("topic", topic)])).await
+    }
+
+    /// Moves a subscription to `earliest`, `latest`, a time in milliseconds since the Unix epoch, or a message
+    /// id. An id moves only its own partition. Consumers reconnect.
+    ///
+    /// # Errors
+    /// 404 if the topic or subscription does not exist. See [`AdminError`].
+    pub async fn rewind_subscription(
+        &self,
+        topic: &str,
+        subscription: &str,
+        to: &str,
+    ) -> Result<(), AdminError> {
+        let query = [("topic", topic), ("subscription", subscription), ("position", to)];
+        self.execute(self.call(Method::POST, &[PATH, &["rewind"]].concat(), &query)).await
+    }
+
+    /// Deletes a subscription with its backlog. `force` disconnects its consumers.
+    ///
+    /// # Errors
+    /// 404 if the topic or subscription does not exist. 412 if it has consumers. See [`AdminError`].
+    pub async fn delete_subscription(
+        &self,
+        topic: &str,
+        subscription: &str,
+        force: bool,
+    ) -> Result<(), AdminError> {
+        let query = [("topic", topic), ("subscription", subscription), ("force", &force.to_string())];
+        self.execute(self.call(Method::DELETE, PATH, &query)).await
+    }
+}

@@ -1,0 +1,88 @@
+//! The choice of the lister, which can change at run time.
+//!
+//! A listing or watch task keeps the choice that it began with. It may have left out the role or the topics'
+//! properties, which another lister would need.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+use serde_json::Value;
+use weir_registry::ClassUsage;
+use weir_types::{ClassName, Kind, ListRequest};
+
+use super::Listing;
+use super::lister::ActiveLister;
+use crate::config::Config;
+use crate::property_equality;
+
+/// A lister's class and configuration.
+pub struct Choice {
+    /// The class.
+    pub class: ClassName,
+    /// The configuration, if it overrides that of the class.
+    pub config: Option<Value>,
+    /// Whether these are `listing.class` and `listing.config`.
+    pub is_configured: bool,
+    /// Increases with each switch.
+    pub(super) number: u64,
+    /// Whether the class is [`property_equality`](crate::property_equality).
+    pub(super) is_builtin: bool,
+    pub(super) resolved: ArcSwapOption<ActiveLister>,
+}
+
+impl Choice {
+    pub(super) fn new(number: u64, chosen: Option<(ClassName, Option<Value>)>, file: &Config) -> Self {
+        let is_configured = chosen.is_none();
+        let (class, config) = chosen.unwrap_or_else(|| (file.class.clone(), file.config.clone()));
+        let is_builtin = class == property_equality::class();
+        Self { class, config, is_configured, number, is_builtin, resolved: ArcSwapOption::empty() }
+    }
+
+    /// Removes the role if the lister is known to ignore it, so that all roles share its calls and watches.
+    pub(super) fn relevant(&self, request: ListRequest) -> ListRequest {
+        ListRequest { role: request.role.filter(|_| !self.is_builtin), ..request }
+    }
+}
+
+impl std::fmt::Debug for Choice {
+    /// Omits the configuration, which may hold secrets.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Choice").field("class", &self.class).finish_non_exhaustive()
+    }
+}
+
+impl Listing {
+    /// Returns the lister in use.
+    pub fn choice(&self) -> Arc<Choice> {
+        Arc::clone(&self.inner.choice.borrow())
+    }
+
+    /// Returns how listings use a class. The configured lister stays in use, because startup and a reset need it.
+    pub fn usage(&self, class: &ClassName) -> Option<ClassUsage> {
+        let (choice, file) = (self.choice(), self.config());
+        let uses = [(&file.class, &file.config), (&choice.class, &choice.config)];
+        let mut uses = uses.into_iter().filter(|(used, _)| *used == class).peekable();
+        uses.peek()?;
+        let mut configs: Vec<_> = uses.filter_map(|(_, config)| config.clone()).collect();
+        configs.dedup();
+        Some(ClassUsage { configs, ..Kind::Lister.into() })
+    }
+
+    /// Switches to a class and its configuration, or with `None` to the configured lister. Watches follow.
+    /// Listings fail for as long as the class cannot be used.
+    pub fn choose(&self, chosen: Option<(ClassName, Option<Value>)>) {
+        let has_changed = self.inner.choice.send_if_modified(|current| {
+            let next = Choice::new(current.number + 1, chosen, &self.inner.config);
+            let differs = (&next.class, &next.config, next.is_configured)
+                != (&current.class, &current.config, current.is_configured);
+            if differs {
+                tracing::info!(class = %next.class, overrides_configuration = !next.is_configured, "lister chosen");
+                *current = Arc::new(next);
+            }
+            differs
+        });
+        if has_changed {
+            self.inner.lister_changes.send_modify(|n| *n += 1);
+        }
+    }
+}

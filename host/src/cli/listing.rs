@@ -1,0 +1,97 @@
+//! `weir listing`: commands that choose and try the lister.
+
+use clap::{Args, Subcommand};
+use weir_client::admin::ListingQuery;
+use weir_client::admin::model::{ActiveLister, ListingPreview};
+
+use super::config_argument::read_config;
+use super::{GlobalOptions, arguments, key_value, output};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Listing {
+    /// Show the lister in use.
+    #[command(after_help = "Example:\n  weir listing show")]
+    Show,
+    /// Switch to a registered lister. It overrides listing.class and listing.config, also after a restart.
+    #[command(
+        after_help = "Example:\n  weir listing use demo.TenantLister --config '{\"role_property\": \"owner\"}'"
+    )]
+    Use {
+        /// Class name.
+        #[arg(value_parser = arguments::class)]
+        class: String,
+        /// Configuration, overriding that of the class: inline JSON or the path of a JSON file.
+        #[arg(long, value_name = "FILE|JSON")]
+        config: Option<String>,
+    },
+    /// Switch back to the lister in listing.class.
+    #[command(after_help = "Example:\n  weir listing reset")]
+    Reset,
+    /// Show the topics that a client with a given role and properties would see.
+    #[command(after_help = "Example:\n  weir listing try acme/shop --role billing -p team=red")]
+    Try(TryListing),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct TryListing {
+    /// Namespace, as tenant/namespace.
+    #[arg(default_value = "public/default", value_parser = arguments::namespace)]
+    namespace: String,
+    /// The client's authenticated role.
+    #[arg(long)]
+    role: Option<String>,
+    /// A property that the client sends. May be repeated.
+    #[arg(long = "property", short = 'p', value_name = "KEY=VALUE", value_parser = key_value::parse_pair)]
+    properties: Vec<(String, String)>,
+    /// The client's version string, such as Pulsar-CPP-v3.7.0, for listing.rules.
+    #[arg(long, value_name = "VERSION")]
+    client_version: Option<String>,
+    /// The pattern that the client subscribes to, such as persistent://acme/shop/orders-.*
+    #[arg(long, value_name = "REGEX")]
+    pattern: Option<String>,
+    /// Maximum number of names to print.
+    #[arg(long, default_value_t = 1000, value_parser = arguments::number)]
+    limit: u64,
+}
+
+impl Listing {
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        let admin = global.admin()?;
+        let lister = match self {
+            Self::Show => admin.lister().await?,
+            Self::Use { class, config } => {
+                admin.use_lister(&class, config.as_deref().map(read_config).transpose()?.as_ref()).await?
+            }
+            Self::Reset => admin.reset_lister().await?,
+            Self::Try(client) => {
+                key_value::map(&client.properties)?;
+                let mut query = ListingQuery::default();
+                query.role = client.role.as_deref();
+                query.properties = &client.properties;
+                query.client_version = client.client_version.as_deref();
+                query.pattern = client.pattern.as_deref();
+                query.limit = Some(client.limit);
+                let preview = admin.preview_listing(&client.namespace, &query).await?;
+                return output::result(global.output, &preview, print_preview);
+            }
+        };
+        output::result(global.output, &lister, print_lister)
+    }
+}
+
+fn print_lister(ActiveLister { class, origin, configured }: &ActiveLister) {
+    output::line(&match origin.as_str() {
+        "file" => format!("topics are listed by {class} (listing.class)"),
+        _ => format!(
+            "topics are listed by {class}; weir listing reset returns to {configured} (listing.class)"
+        ),
+    });
+}
+
+fn print_preview(ListingPreview { lister, properties, topics, total, warnings }: &ListingPreview) {
+    topics.iter().for_each(|topic| output::line(topic));
+    let count = output::pluralize(*total, "topic", "topics");
+    let more = if *total > topics.len() as u64 { "; raise --limit to see more" } else { "" };
+    output::note(&format!("{lister} lists {count} for the properties {properties:?}{more}"));
+    warnings.iter().for_each(|warning| output::note(&format!("warning: {warning}")));
+}

@@ -1,0 +1,91 @@
+//! `weir message peek` and `weir message find`: the stored messages of a topic.
+
+use clap::Args;
+use weir_client::admin::MessageQuery;
+use weir_client::admin::model::{StoredMessage, StoredMessages};
+
+use super::avro_excerpt::excerpt;
+use super::output::{self, Table, or_dash, pluralize};
+use super::{GlobalOptions, arguments, key_value};
+
+/// Number of characters at which a cell of the table is cut.
+const MAX_CELL_CHARS: usize = 80;
+
+#[derive(Debug, Args)]
+pub(super) struct Peek {
+    /// Topic name, or the name of one partition.
+    #[arg(value_parser = arguments::full_topic)]
+    topic: String,
+    /// Maximum number of messages to print.
+    #[arg(long, short = 'n', default_value_t = 10, value_parser = arguments::number)]
+    count: u64,
+}
+
+#[derive(Debug, Default, Args)]
+#[group(required = true, multiple = true)]
+pub(super) struct Conditions {
+    /// The message has this key.
+    #[arg(long)]
+    key: Option<String>,
+    /// The message has this property. May be repeated.
+    #[arg(long = "property", short = 'p', value_name = "KEY=VALUE", value_parser = key_value::parse_pair)]
+    properties: Vec<(String, String)>,
+    /// The payload contains this text.
+    #[arg(long, value_name = "TEXT")]
+    payload: Option<String>,
+}
+
+impl Peek {
+    pub(super) async fn run(self, conditions: Conditions, global: &GlobalOptions) -> anyhow::Result<()> {
+        key_value::map(&conditions.properties)?;
+        let mut query = MessageQuery::new(&self.topic).count(self.count);
+        query.key = conditions.key.as_deref();
+        query.properties = &conditions.properties;
+        query.payload = conditions.payload.as_deref();
+        output::result(global.output, &global.admin()?.messages(&query).await?, print)
+    }
+}
+
+fn print(found: &StoredMessages) {
+    let mut table = Table::new(&["id", "published", "key", "properties", "payload"]);
+    for message in &found.messages {
+        let properties: Vec<_> =
+            message.properties.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        table.row([
+            message.id.clone(),
+            output::format_time(message.publish_time.cast_unsigned()),
+            cell(message.key.as_deref().unwrap_or_default()),
+            cell(&properties.join(", ")),
+            cell(&payload(found, message)),
+        ]);
+    }
+    match (found.messages.len(), found.scanned) {
+        (0, 0) => output::note("no stored messages were found; a broker deletes what no subscription needs"),
+        (0, scanned) => output::note(&format!("no match in {}", pluralize(scanned, "message", "messages"))),
+        _ => table.print(),
+    }
+    if found.unreadable > 0 {
+        output::note(&format!(
+            "skipped {} that cannot be decoded",
+            pluralize(found.unreadable, "message", "messages")
+        ));
+    }
+    found.stopped.iter().for_each(|reason| output::note(reason));
+}
+
+fn payload(found: &StoredMessages, message: &StoredMessage) -> String {
+    let (schema, payload) = (found.schema_of(message), &message.payload);
+    let kind = schema.map(|schema| schema.kind.as_str());
+    let text = match kind {
+        None | Some("JSON" | "STRING") => String::from_utf8(payload.clone()).ok(),
+        Some("AVRO") => schema.and_then(|schema| excerpt(&schema.definition, payload)),
+        Some(_) => None,
+    };
+    text.unwrap_or_else(|| format!("({} bytes, {})", payload.len(), kind.unwrap_or("binary")))
+}
+
+fn cell(text: &str) -> String {
+    text.char_indices()
+        .nth(MAX_CELL_CHARS)
+        .map_or_else(|| or_dash(text), |(end, _)| format!("{}…", &text[..end]))
+}

@@ -1,0 +1,101 @@
+//! `weir subscription`: commands that list, move and delete subscriptions.
+
+use clap::{Args, Subcommand};
+use weir_client::admin::model::{SubscriptionSummary, timestamp};
+
+use super::output::{self, Table, confirm, or_dash};
+use super::{GlobalOptions, arguments, audit};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Subscription {
+    /// List the subscriptions of a topic, with their backlogs and filters.
+    #[command(after_help = "Example:\n  weir subscription list orders")]
+    List {
+        /// Topic name.
+        #[arg(value_parser = arguments::full_topic)]
+        topic: String,
+    },
+    /// Move a subscription, so that the stored messages from there on are filtered and delivered again.
+    #[command(
+        after_help = "Examples:\n  weir subscription rewind orders -s urgent\n  weir subscription rewind orders -s urgent --to 15m\n  weir subscription rewind orders -s urgent --to 5:3:-1"
+    )]
+    Rewind {
+        #[command(flatten)]
+        which: Selector,
+        /// earliest, latest, an age such as 15m, a time in UTC, or a message ID, which moves only its partition.
+        /// Messages before this position count as acknowledged.
+        #[arg(long, value_name = "POSITION", default_value = "earliest", value_parser = position)]
+        to: String,
+    },
+    /// Delete a subscription and its backlog. Its binding stays.
+    #[command(after_help = "Example:\n  weir subscription delete orders -s urgent")]
+    Delete {
+        #[command(flatten)]
+        which: Selector,
+        /// Disconnect its consumers. Clients that reconnect create it again.
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Selector {
+    /// Topic name.
+    #[arg(value_parser = arguments::full_topic)]
+    topic: String,
+    /// Subscription name.
+    #[arg(long, short = 's')]
+    subscription: String,
+}
+
+impl Subscription {
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        let admin = global.admin()?;
+        match self {
+            Self::List { topic } => {
+                output::result(global.output, &admin.subscriptions(&topic).await?, |all| print(all))
+            }
+            Self::Rewind { which: Selector { topic, subscription }, to } => {
+                admin.rewind_subscription(&topic, &subscription, &to).await?;
+                let to = to.parse().map_or(to, output::format_time);
+                confirm(global.output, &format!("subscription {subscription} of {topic}: moved to {to}"))
+            }
+            Self::Delete { which: Selector { topic, subscription }, force } => {
+                admin.delete_subscription(&topic, &subscription, force).await?;
+                confirm(global.output, &format!("subscription {subscription} of {topic}: deleted"))
+            }
+        }
+    }
+}
+
+/// Converts a position to the admin API's format.
+fn position(text: &str) -> Result<String, String> {
+    if matches!(text, "earliest" | "latest") {
+        return Ok(text.to_owned());
+    }
+    // A bare 0 may be meant as the start. As an age, it would skip the backlog.
+    let time = audit::since(text).ok().filter(|_| text.parse::<u64>().is_err());
+    let position = time.map(|time| timestamp(time).to_string()).or(arguments::message_or_chunks(text).ok());
+    position.ok_or_else(|| {
+        "expected earliest, latest, an age such as 15m, a time such as 2026-01-31T08:00:00Z, or a message ID".to_owned()
+    })
+}
+
+fn print(subscriptions: &[SubscriptionSummary]) {
+    let mut table = Table::new(&["subscription", "type", "consumers", "backlog", "filters"]);
+    for SubscriptionSummary { name, kind, consumers, backlog, filters, properties, .. } in subscriptions {
+        let filters: Vec<&str> =
+            filters.iter().chain(properties.get("weir.filter")).map(String::as_str).collect();
+        table.row([
+            name.clone(),
+            or_dash(kind),
+            consumers.to_string(),
+            backlog.to_string(),
+            or_dash(&filters.join(", ")),
+        ]);
+    }
+    table.print();
+    for SubscriptionSummary { name, paused, .. } in subscriptions {
+        paused.iter().for_each(|reason| output::paragraph(&format!("{name} is paused: {reason}")));
+    }
+}
