@@ -2,11 +2,17 @@
 //! `weir-schema` implements the check, and the [policy](crate::policies) sets its strictness.
 //!
 //! As in Pulsar, a topic shares its schemas with its partitions and with the non-persistent topic of the same
-//! name. Schemas are read from the store on every use, so the cost of connecting a producer grows linearly
-//! with the number of versions, up to [`MAX_VERSIONS`].
+//! name. Schemas are cached only for filters, so the cost of connecting a producer grows linearly with the
+//! number of versions, up to [`MAX_VERSIONS`].
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use quick_cache::Weighter;
+use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
+use weir_pipeline::{MessageSchema, SchemaSource};
 use weir_schema::{Compatibility, Schema, SchemaError};
 use weir_store::Records;
 use weir_types::{NamespaceName, TopicName};
@@ -23,6 +29,9 @@ pub const MAX_TOTAL_DEFINITION_BYTES: usize = 16 * 1024 * 1024;
 /// Maximum size of one definition including its properties, in bytes. Other registrations wait while it is
 /// checked.
 pub const MAX_DEFINITION_BYTES: usize = 512 * 1024;
+
+/// Capacity of the cache for filters.
+const CACHE_BYTES: u64 = 32 << 20;
 
 const SCHEMAS: &str = "schemas";
 
@@ -49,6 +58,39 @@ pub(crate) struct SchemaRegistry {
     records: Records,
     /// Serializes changes. Held across disk I/O.
     change_lock: Mutex<()>,
+    /// By `purges` and the key of the record.
+    cache: Cache<(u64, String), Arc<MessageSchema>, SchemaWeighter>,
+    /// The number of purges. Only a purge lets a version be used again.
+    purges: AtomicU64,
+}
+
+#[derive(Clone)]
+struct SchemaWeighter;
+
+impl Weighter<(u64, String), Arc<MessageSchema>> for SchemaWeighter {
+    fn weight(&self, (_, key): &(u64, String), schema: &Arc<MessageSchema>) -> u64 {
+        const OVERHEAD_BYTES: usize = 256;
+        (OVERHEAD_BYTES + key.len() + schema.definition.len()) as u64
+    }
+}
+
+impl SchemaSource for SchemaRegistry {
+    /// Also finds deleted versions, because their messages may still be stored.
+    fn get(&self, topic: &TopicName, version: u64) -> Result<Option<Arc<MessageSchema>>, String> {
+        let key = (self.purges.load(Ordering::Acquire), key(topic, version));
+        if let Some(cached) = self.cache.get(&key) {
+            return Ok(Some(cached));
+        }
+        let record = self.records.get::<SchemaRecord>(SCHEMAS, &key.1).map_err(|error| error.to_string())?;
+        let Some(schema) = record.and_then(|record| record.schema) else { return Ok(None) };
+        let schema = Arc::new(MessageSchema { kind: schema.kind.to_string(), definition: schema.data });
+        self.cache.insert(key, Arc::clone(&schema));
+        Ok(Some(schema))
+    }
+}
+
+fn key(topic: &TopicName, version: u64) -> String {
+    format!("{}{version:016x}", prefix(topic))
 }
 
 /// Returns the key prefix of a topic's records. Topic names cannot contain a newline.
@@ -58,7 +100,8 @@ fn prefix(topic: &TopicName) -> String {
 
 impl SchemaRegistry {
     pub(crate) fn new(records: Records) -> Self {
-        Self { records, change_lock: Mutex::new(()) }
+        let cache = Cache::with_weighter(256, CACHE_BYTES, SchemaWeighter);
+        Self { records, change_lock: Mutex::new(()), cache, purges: AtomicU64::new(0) }
     }
 
     /// Returns a topic's schemas, oldest first, and the next free version.
@@ -99,8 +142,7 @@ impl SchemaRegistry {
     }
 
     fn write(&self, topic: &TopicName, version: u64, schema: Option<&Schema>) -> Result<(), BrokerError> {
-        let key = format!("{}{version:016x}", prefix(topic));
-        Ok(self.records.put(SCHEMAS, &key, &SchemaRecord { since: now(), schema })?)
+        Ok(self.records.put(SCHEMAS, &key(topic, version), &SchemaRecord { since: now(), schema })?)
     }
 
     /// Returns the version of a schema, registering the schema if it is new.
@@ -146,13 +188,18 @@ impl SchemaRegistry {
 
     /// Removes all schema records of a topic, including the version history.
     pub(crate) fn purge(&self, topic: &TopicName) -> Result<(), BrokerError> {
-        let _guard = self.change_lock.lock();
-        Ok(self.records.delete_all(SCHEMAS, &prefix(topic))?)
+        self.purge_prefix(&prefix(topic))
     }
 
     pub(crate) fn purge_namespace(&self, namespace: &NamespaceName) -> Result<(), BrokerError> {
+        self.purge_prefix(&format!("{namespace}/"))
+    }
+
+    fn purge_prefix(&self, prefix: &str) -> Result<(), BrokerError> {
         let _guard = self.change_lock.lock();
-        Ok(self.records.delete_all(SCHEMAS, &format!("{namespace}/"))?)
+        let deleted = self.records.delete_all(SCHEMAS, prefix);
+        self.purges.fetch_add(1, Ordering::Release);
+        Ok(deleted?)
     }
 }
 

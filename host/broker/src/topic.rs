@@ -128,6 +128,7 @@ impl Topic {
             topic: self.name().clone(),
             subscription: subscription.as_deref().map(Arc::from),
             properties: Arc::default(),
+            schemas: Arc::clone(&self.core.context.schemas) as _,
         };
         let context = existing.map_or_else(anonymous, |existing| existing.filter_context());
         Replay::begin(Arc::clone(&self.core), context, from).await

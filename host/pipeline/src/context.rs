@@ -1,12 +1,13 @@
 //! Delivery context: what filters can read besides the message itself.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-use weir_types::{DeliveryContext, Messages, TopicName};
+use weir_types::{DeliveryContext, Field, Messages, TopicName};
 
 use crate::decoder::DecodedMessages;
+use crate::schemas::{SchemaSource, Schemas};
 
 /// The subscription for which messages are evaluated, as filters see it.
 #[derive(Clone)]
@@ -17,28 +18,53 @@ pub struct SubscriptionContext {
     pub subscription: Option<Arc<str>>,
     /// The subscription's properties.
     pub properties: Arc<BTreeMap<String, String>>,
+    /// Finds the topic's schemas.
+    pub schemas: Arc<dyn SchemaSource>,
 }
 
 impl SubscriptionContext {
+    /// Looks up the schemas of `entries` if `fields` needs them. May block.
+    ///
+    /// # Errors
+    /// See [`SchemaSource::get`].
+    pub fn schemas_of<'a>(
+        &self,
+        fields: &[Field],
+        entries: impl IntoIterator<Item = &'a dyn DecodedMessages>,
+    ) -> Result<Schemas, String> {
+        let mut schemas = Schemas::default();
+        if fields.iter().any(Field::is_schema_field) {
+            for version in entries.into_iter().filter_map(DecodedMessages::schema_version) {
+                if let Entry::Vacant(slot) = schemas.0.entry(version) {
+                    slot.insert(self.schemas.get(&self.topic, version)?);
+                }
+            }
+        }
+        Ok(schemas)
+    }
+
     /// Appends the messages of an entry to a view.
     pub fn view<'a>(
         &'a self,
         decoded: &'a dyn DecodedMessages,
         target: &'a DeliveryTarget,
+        schemas: &'a Schemas,
         messages: &mut Messages<'a>,
     ) {
-        let first = messages.len();
         decoded.view(&self.topic, messages);
-        self.fill_delivery_context(first..messages.len(), target, messages);
+        self.complete(decoded, target, schemas, messages);
     }
 
-    /// Fills in the subscription and the target consumer for some rows of a view.
-    pub(crate) fn fill_delivery_context<'a>(
+    /// Fills in the schema, the subscription and the target consumer of the entry that was appended last.
+    pub(crate) fn complete<'a>(
         &'a self,
-        rows: Range<usize>,
+        decoded: &dyn DecodedMessages,
         target: &'a DeliveryTarget,
+        schemas: &'a Schemas,
         messages: &mut Messages<'a>,
     ) {
+        let rows = messages.len() - decoded.len()..messages.len();
+        schemas.fill(decoded, rows.start, messages);
         let identity = target.consumer.as_ref().map(|(_, identity)| identity);
         let context = DeliveryContext {
             subscription: self.subscription.as_deref(),

@@ -119,6 +119,16 @@ pub trait DecodedMessages: Send + Sync {
     /// See [`retain`](Self::retain).
     fn mask(&self, retain: &[bool], padding: usize) -> Result<Bytes, DecodeError>;
 
+    /// Returns all properties of each message, for display. The last value of a repeated name counts.
+    fn properties(&self) -> Vec<Vec<(&str, &str)>> {
+        vec![Vec::new(); self.len()]
+    }
+
+    /// Returns the version of the schema that the messages were written with, if any.
+    fn schema_version(&self) -> Option<u64> {
+        None
+    }
+
     /// Returns the reason why views lack the payload if only the metadata could be read, as for an encrypted
     /// entry.
     fn payload_error(&self) -> Option<&DecodeError> {

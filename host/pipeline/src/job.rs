@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use weir_filter::{Evaluation, Failure, OnFailure, Outcome, PauseReason, Paused, Pinned, Worker};
-use weir_types::CpuYielder;
+use weir_types::{CpuYielder, Field};
 
 use crate::context::SubscriptionContext;
 use crate::decoded::{EntryHandle, FollowingChunks};
@@ -124,9 +124,9 @@ impl<'a, H: Hooks> Job<'a, H> {
         if decoded.check_fields_readable(chain.reads()).is_err() {
             return;
         }
+        let Ok(schemas) = self.context.schemas_of(chain.reads(), [&*decoded]) else { return };
         let mut messages = chain.view();
-        decoded.view(&self.context.topic, &mut messages);
-        self.context.fill_delivery_context(0..decoded.len(), &task.target, &mut messages);
+        self.context.view(&*decoded, &task.target, &schemas, &mut messages);
         self.worker.evaluate_probe(chain, &messages);
     }
 
@@ -136,6 +136,13 @@ impl<'a, H: Hooks> Job<'a, H> {
         // Sized for the worst case of one message per entry.
         let capacity = tasks.len().min(MAX_GROUP_MESSAGES);
         let (mut group, mut rows, mut bytes) = (Vec::with_capacity(capacity), 0, 0);
+        let reads_definition = chain.reads().contains(&Field::SchemaDefinition);
+        // Evaluates the group, and returns whether the job goes on.
+        let flush = |job: &mut Self, group: &mut Vec<_>| {
+            let full = std::mem::replace(group, Vec::with_capacity(group.len()));
+            job.evaluate_group(chain, full, Verdicts::default())
+                && (job.purpose == EvaluationPurpose::DryRun || started.elapsed() < job.worker.time_slice())
+        };
         for mut task in tasks {
             if matches!(task.action, TaskAction::Deliver(_)) {
                 self.deliver(task);
@@ -148,17 +155,22 @@ impl<'a, H: Hooks> Job<'a, H> {
                     continue;
                 }
             };
+            // A component gets one copy of a definition that all messages share, and otherwise one for each.
+            let has_other_schema = |last: &Selection<_>| {
+                reads_definition && last.decoded().schema_version() != selection.decoded().schema_version()
+            };
+            if group.last().is_some_and(has_other_schema) {
+                if !flush(self, &mut group) {
+                    return;
+                }
+                (rows, bytes) = (0, 0);
+            }
             let size = selection.decoded().decompressed_bytes();
             (rows, bytes) = (rows + selection.decoded().len(), bytes + size);
             yielder.record(size + ENTRY_WORK_BYTES);
             group.push(selection);
             if rows >= MAX_GROUP_MESSAGES || bytes >= MAX_GROUP_BYTES {
-                let full = std::mem::replace(&mut group, Vec::with_capacity(capacity));
-                let is_complete = self.evaluate_group(chain, full, Verdicts::default());
-                if !is_complete
-                    || (self.purpose != EvaluationPurpose::DryRun
-                        && started.elapsed() >= self.worker.time_slice())
-                {
+                if !flush(self, &mut group) {
                     return;
                 }
                 (rows, bytes) = (0, 0);
@@ -240,12 +252,15 @@ impl<'a, H: Hooks> Job<'a, H> {
 
     /// Builds one view of a group, and evaluates it from row `first`.
     fn call_filters(&mut self, chain: &Pinned, group: &[Selection<H::Tag>], first: u32) -> Evaluation {
+        let entries = group.iter().map(|selection| &**selection.decoded());
+        let schemas = match self.context.schemas_of(chain.reads(), entries) {
+            Ok(schemas) => schemas,
+            Err(reason) => return Evaluation::Paused(Paused::unavailable(PauseReason::NoSchema { reason })),
+        };
         let mut messages = self.worker.view(chain);
-        group.iter().for_each(|selection| selection.decoded().view(&self.context.topic, &mut messages));
-        let mut rows = 0..0;
         for selection in group {
-            rows = rows.end..rows.end + selection.decoded().len();
-            self.context.fill_delivery_context(rows.clone(), &selection.task.target, &mut messages);
+            selection.decoded().view(&self.context.topic, &mut messages);
+            self.context.complete(&**selection.decoded(), &selection.task.target, &schemas, &mut messages);
         }
         let evaluation = match self.purpose {
             EvaluationPurpose::Delivery => self.worker.evaluate_slice(chain, &messages, first),

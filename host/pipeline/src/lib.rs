@@ -17,7 +17,7 @@
 //! | --- | --- |
 //! | `decoder`, `decoded` | The interface to an entry format, and decoded entries |
 //! | `indexes` | Sets of messages within a batch |
-//! | `context` | The subscription and consumer that filters can read |
+//! | `schemas`, `context` | The schemas, subscription and consumer that filters can read |
 //! | `outbound` | Masking and rewriting |
 //! | `stats` | Counts of outcomes |
 //! | `task` | Input and output for one entry |
@@ -31,6 +31,7 @@ mod hooks;
 mod indexes;
 mod job;
 mod outbound;
+mod schemas;
 mod selection;
 mod stats;
 mod task;
@@ -44,6 +45,7 @@ pub use hooks::Hooks;
 pub use indexes::Indexes;
 pub use job::{BatchResult, EvaluationPurpose, Job};
 pub use outbound::{BatchExtent, BatchForms, OutboundEntry, PartialBatches, RenderedEntry};
+pub use schemas::{MessageSchema, SchemaSource, Schemas};
 pub use selection::Selection;
 pub use stats::FilterStats;
 pub use task::{EntryTask, TaskAction, TaskResult, WaitReason, WithholdCause};

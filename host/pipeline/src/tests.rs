@@ -153,7 +153,12 @@ fn run(on_failure: Option<OnFailure>, tasks: Vec<EntryTask<usize>>) -> Run {
         bindings.put(binding, vec![topic.clone()]).unwrap();
     }
     let chain = bindings.chain(&topic, "s").map(|chain| chain.pin());
-    let context = SubscriptionContext { topic, subscription: Some("s".into()), properties: Arc::default() };
+    let context = SubscriptionContext {
+        topic,
+        subscription: Some("s".into()),
+        properties: Arc::default(),
+        schemas: Arc::new(crate::Schemas::default()),
+    };
     let job = move |worker: &mut Worker| {
         let (purpose, mut recorder, mut jobs) = (EvaluationPurpose::Delivery, Recorder::default(), 1);
         let mut batch =

@@ -181,6 +181,14 @@ impl DecodedMessages for DecodedEntry {
         self.deliverable(self.entry.mask(keep, padding))
     }
 
+    fn properties(&self) -> Vec<Vec<(&str, &str)>> {
+        self.entry.messages().map(|message| message.properties().collect()).collect()
+    }
+
+    fn schema_version(&self) -> Option<u64> {
+        self.entry.entry().schema_version()
+    }
+
     fn payload_error(&self) -> Option<&DecodeError> {
         self.payload_error.as_ref()
     }

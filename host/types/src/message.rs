@@ -65,6 +65,12 @@ pub enum Field {
     RedeliveryCount,
     /// The decompressed payload. Bytes.
     Payload,
+    /// The type of the schema that the message was written with, such as `AVRO`. Text; missing if it has none.
+    SchemaType,
+    /// The definition of that schema. Bytes.
+    SchemaDefinition,
+    /// The version of that schema within its topic. i64.
+    SchemaVersion,
 }
 
 impl std::fmt::Display for Field {
@@ -83,7 +89,7 @@ impl std::fmt::Display for Field {
 
 impl Field {
     /// The non-property fields and their names in the contract.
-    pub const NAMED: [(&'static str, Self); 12] = [
+    pub const NAMED: [(&'static str, Self); 15] = [
         ("key", Self::Key),
         ("ordering-key", Self::OrderingKey),
         ("topic", Self::Topic),
@@ -96,6 +102,9 @@ impl Field {
         ("role", Self::Role),
         ("redelivery-count", Self::RedeliveryCount),
         ("payload", Self::Payload),
+        ("schema-type", Self::SchemaType),
+        ("schema-definition", Self::SchemaDefinition),
+        ("schema-version", Self::SchemaVersion),
     ];
 
     /// Returns the distinct fields of several filters, in order of first use.
@@ -130,6 +139,11 @@ impl Field {
         matches!(self, Self::Consumer | Self::ConsumerProperty(_) | Self::Role)
     }
 
+    /// Returns whether the field describes the message's schema.
+    pub fn is_schema_field(&self) -> bool {
+        matches!(self, Self::SchemaType | Self::SchemaDefinition | Self::SchemaVersion)
+    }
+
     /// Returns the type of the field's cells.
     pub fn kind(&self) -> CellKind {
         match self {
@@ -141,13 +155,15 @@ impl Field {
             | Self::SubscriptionProperty(_)
             | Self::Consumer
             | Self::ConsumerProperty(_)
-            | Self::Role => CellKind::Text,
+            | Self::Role
+            | Self::SchemaType => CellKind::Text,
             Self::Number(_)
             | Self::PublishTime
             | Self::EventTime
             | Self::SequenceId
-            | Self::RedeliveryCount => CellKind::Number,
-            Self::OrderingKey | Self::Payload => CellKind::Bytes,
+            | Self::RedeliveryCount
+            | Self::SchemaVersion => CellKind::Number,
+            Self::OrderingKey | Self::Payload | Self::SchemaDefinition => CellKind::Bytes,
         }
     }
 }

@@ -78,7 +78,9 @@ impl BatchEncoder {
                 | Field::SubscriptionProperty(_)
                 | Field::Consumer
                 | Field::ConsumerProperty(_)
-                | Field::Role => CellSource::Shared,
+                | Field::Role
+                | Field::SchemaType
+                | Field::SchemaDefinition => CellSource::Shared,
                 _ => CellSource::Cells,
             },
             row_estimate: 16,
@@ -164,6 +166,11 @@ impl Column {
                 .map(|p| p.len().min(MAX_INLINE_PAYLOAD_BYTES))
                 .sum(),
             (_, Cells::Texts(texts)) if rows.len() == messages.len() => texts.data().len(),
+            (CellSource::Shared, cells)
+                if let Some(value) = shared(rows.iter().map(|row| cell_bytes(cells, *row))) =>
+            {
+                value.len()
+            }
             (_, cells) => {
                 let len = |row: &u32| cell_bytes(cells, *row).map_or(0, <[u8]>::len);
                 rows.iter().map(len).sum()

@@ -231,6 +231,11 @@ impl Entry {
         self.single.ordering_key.map(|key| key.slice(self.metadata_bytes()))
     }
 
+    /// Returns the version of the schema that the messages were written with, if any.
+    pub fn schema_version(&self) -> Option<u64> {
+        self.metadata_view.schema_version?.try_into().ok()
+    }
+
     /// Returns the stored size in bytes.
     pub fn stored_bytes(&self) -> usize {
         self.stored.len()

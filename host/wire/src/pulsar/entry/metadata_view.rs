@@ -24,6 +24,7 @@ pub(super) mod tag {
     pub(in crate::pulsar::entry) const NUM_MESSAGES_IN_BATCH: u32 = 11;
     pub(in crate::pulsar::entry) const ENCRYPTION_KEYS: u32 = 13;
     pub(in crate::pulsar::entry) const ENCRYPTION_ALGO: u32 = 14;
+    pub(in crate::pulsar::entry) const SCHEMA_VERSION: u32 = 16;
     pub(in crate::pulsar::entry) const DELIVER_AT_TIME: u32 = 19;
     pub(in crate::pulsar::entry) const MARKER_TYPE: u32 = 20;
     pub(in crate::pulsar::entry) const HIGHEST_SEQUENCE_ID: u32 = 24;
@@ -51,6 +52,7 @@ pub(super) struct MetadataView {
     pub compacted: usize,
     pub is_marker: bool,
     pub is_encrypted: bool,
+    pub schema_version: Option<i64>,
     pub uuid: Option<Span>,
     pub chunks: i32,
     pub chunk: i32,
@@ -111,6 +113,10 @@ impl MetadataView {
             }
             (tag::REPLICATED_FROM | tag::REPLICATE_TO, Value::Bytes(name, _)) => {
                 check_utf8("cluster name", name)?;
+            }
+            // Old brokers padded the eight bytes. A producer without a schema sends none.
+            (tag::SCHEMA_VERSION, Value::Bytes(version, _)) => {
+                self.schema_version = version.first_chunk().copied().map(i64::from_be_bytes);
             }
             (tag::MARKER_TYPE, Value::Varint(_)) => self.is_marker = true,
             (tag::HIGHEST_SEQUENCE_ID, Value::Varint(id)) => self.highest_sequence_id = Some(id),
