@@ -203,6 +203,8 @@ pub(crate) struct Broker {
     /// Maximum quarantined messages per subscription. Delivery pauses if another message needs to be
     /// quarantined.
     pub(crate) max_quarantined: usize,
+    /// The filters that consumers may state in the property `weir.filter`.
+    pub(crate) consumer_filters: weir_filter::consumer_filter::Allowed,
     /// Default schema compatibility strategy.
     pub(crate) schema_compatibility: Compatibility,
     /// Whether messages that a producer resends are deduplicated.
@@ -465,6 +467,7 @@ impl Default for Broker {
             withhold_max_backoff: broker.withhold_max_backoff,
             max_withheld: broker.max_withheld,
             quarantine_after: broker.quarantine_after,
+            consumer_filters: broker.consumer_filters,
             max_quarantined: broker.max_quarantined,
             schema_compatibility: broker.rule.schema_compatibility,
             deduplication: broker.rule.deduplication,

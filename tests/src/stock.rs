@@ -12,8 +12,8 @@
 //! | `turn` | `within` (ms) | waits for a producer that is waiting for exclusive access (Java only) |
 //! | `send` | `payload`, `key`, `delay` (ms), `sequence` (ID), `transaction`, properties | sends asynchronously |
 //! | `flush` | | waits until all sent messages are acknowledged |
-//! | `consume` | `topic` or `pattern` (with `mode`: Java enum name, Java only), `subscription`, `type`, `batch-index`, `receipts`, `encrypted` (Java only), `dead-letters`, `retries`, `patience` (acknowledgement timeout, ms), `hashes` (such as `0-9`), `queue` (receiver queue size; Java and Python), `transactional`, properties | subscribes from the earliest position |
-//! | `read`, `more` | `topic`, `compacted` (Java only) | opens a reader; checks whether it has a message available |
+//! | `consume` | `topic` or `pattern` (with `mode`: Java enum name, Java only), `subscription`, `type`, `batch-index`, `receipts`, `encrypted` (Java only), `dead-letters`, `retries`, `patience` (acknowledgement timeout, ms), `filter` (the subscription property `weir.filter`; Java only), `hashes` (such as `0-9`), `queue` (receiver queue size; Java and Python), `transactional`, properties | subscribes from the earliest position |
+//! | `read`, `more` | `topic`, `compacted` (Java only), properties (Go only) | opens a reader; checks whether it has a message available |
 //! | `receive` | `within` (ms) | returns the next message of a consumer or reader |
 //! | `acknowledge`, `acknowledge-up-to`, `refuse` | `payload`, `transaction` (`acknowledge` only) | acknowledges a received message individually, cumulatively or negatively |
 //! | `later` | `payload`, `delay` (ms) | reschedules a message through a retry letter topic |

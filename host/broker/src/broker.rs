@@ -140,7 +140,10 @@ impl Broker {
             read_reservation,
         );
         let context = Arc::new(BrokerContext {
-            consumer_filters: ConsumerFilters::new(Arc::clone(bindings.extensions()), options.consumer_filters),
+            consumer_filters: ConsumerFilters::new(
+                Arc::clone(bindings.extensions()),
+                options.consumer_filters,
+            ),
             log,
             write_budget: store.write_budget(),
             records,

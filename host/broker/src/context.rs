@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use weir_filter::consumer_filter::ConsumerFilters;
 use weir_filter::{Bindings, Workers};
 use weir_pipeline::EntryDecoder;
 use weir_store::{EntryLog, Records};
@@ -27,13 +28,14 @@ pub(crate) struct BrokerContext {
     pub(crate) write_budget: Arc<weir_store::WriteBudget>,
     pub(crate) records: Records,
     pub(crate) bindings: Arc<Bindings>,
+    pub(crate) consumer_filters: ConsumerFilters,
     pub(crate) workers: Arc<Workers>,
     pub(crate) scheduler: FilterScheduler,
     pub(crate) decoder: Arc<dyn EntryDecoder>,
     pub(crate) options: BrokerOptions,
     pub(crate) offloads: Arc<OffloadManager>,
     pub(crate) policies: PolicyTable<TopicPolicy>,
-    pub(crate) schemas: SchemaRegistry,
+    pub(crate) schemas: Arc<SchemaRegistry>,
     pub(crate) budget: Arc<DeliveryBudget>,
     pub(crate) decoded_cache: DecodedCache,
     pub(crate) decisions: Arc<DecisionLogs>,

@@ -1,6 +1,7 @@
 //! Broker errors, with one variant per distinct response to a client.
 
 use weir_filter::BindingError;
+use weir_filter::consumer_filter::Refusal;
 use weir_schema::SchemaError;
 use weir_store::StoreError;
 use weir_types::NameError;
@@ -85,6 +86,12 @@ pub enum BrokerError {
     /// A binding was rejected.
     #[error(transparent)]
     Binding(#[from] BindingError),
+}
+
+impl From<Refusal> for BrokerError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Invalid(refusal.to_string())
+    }
 }
 
 impl BrokerError {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use weir_filter::consumer_filter::Allowed;
+
 use crate::offload::OffloadOptions;
 use crate::policies::TopicRule;
 use crate::retention::Retention;
@@ -30,6 +32,8 @@ pub struct BrokerOptions {
     /// Maximum number of quarantined messages per subscription. If another message is due for quarantine at
     /// the limit, the dispatcher reads no new entries.
     pub max_quarantined: usize,
+    /// The filters that consumers may state.
+    pub consumer_filters: Allowed,
     /// Memory budget per connection, in bytes, for entries from before they are read until they are written
     /// to the socket. When it is exhausted, nothing is read for the connection's consumers. One read, large
     /// enough for an entry of `max_message_size`, is always allowed.
@@ -56,6 +60,7 @@ impl Default for BrokerOptions {
             max_withheld: 1_000,
             quarantine_after: 10,
             max_quarantined: 100_000,
+            consumer_filters: Allowed::default(),
             pending_deliveries: 16 * 1024 * 1024,
             total_pending_deliveries: 256 * 1024 * 1024,
             retention: Retention::default(),

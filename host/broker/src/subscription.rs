@@ -2,6 +2,7 @@
 
 pub(crate) mod backlog_analysis;
 mod chunk_assembly;
+mod consumer_filter;
 mod consumer_state;
 pub(crate) mod cursor;
 pub(crate) mod cursor_recovery;
@@ -30,12 +31,14 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
+use weir_filter::consumer_filter::ConsumerFilter;
 use weir_filter::retry::{Backoff, RetryPolicy};
 use weir_pipeline::{EvaluationPurpose, SubscriptionContext};
 use weir_store::{CursorState, MessagePosition, Position, Search, StoredEntry, row_key_bytes};
 use weir_types::CpuYielder;
 
 pub use self::backlog_analysis::BacklogAnalysis;
+use self::consumer_filter::FilterSource;
 use self::consumer_state::ConsumerState;
 use self::cursor::WriteProgress;
 pub use self::deliveries::Deliveries;
@@ -63,7 +66,7 @@ pub(crate) struct Subscription {
     pub(crate) durable: bool,
     /// Number of live `Consumer` handles, including closed ones. Incremented only under the topic's lock.
     handles: AtomicUsize,
-    /// Held briefly. Only the delivery budget's lock may be taken under it.
+    /// Held briefly. Only `chain_cache` and the delivery budget's lock may be taken under it.
     pub(crate) state: Mutex<DispatchState>,
     /// Held briefly.
     properties: Mutex<Arc<Properties>>,
@@ -119,6 +122,7 @@ impl Subscription {
         };
         let state = DispatchState::resume(cursor, recovered, limits);
         let is_changed = state.version() > 0;
+        let stored_filter = topic.context.consumer_filters.restore(&topic.name, &properties);
         let subscription = Arc::new(Self {
             topic: Arc::clone(topic),
             name: name.to_owned(),
@@ -128,7 +132,9 @@ impl Subscription {
             properties: Mutex::new(Arc::new(properties)),
             incomplete_chunks: Mutex::default(),
             inbox: topic.non_persistent.as_deref().map(NonPersistentLog::inbox),
-            chain_cache: Mutex::default(),
+            chain_cache: Mutex::new(ChainCache::new(
+                stored_filter.map_or(FilterSource::None, FilterSource::Stored),
+            )),
             decision_log: OnceLock::new(),
             wake: Arc::default(),
             progress: Notify::new(),
@@ -151,6 +157,7 @@ impl Subscription {
     pub(crate) fn add_consumer(
         self: &Arc<Self>,
         options: ConsumerOptions,
+        filter: Option<Arc<ConsumerFilter>>,
     ) -> Result<(u64, Deliveries), BrokerError> {
         /// Each consumer costs a few hundred bytes plus its queue.
         const MAX_CONSUMERS: usize = 10_000;
@@ -185,6 +192,8 @@ impl Subscription {
             None => state.set_subscription_type(options.kind, self.topic.name.partition()),
         }
         state.consumers.check_ranges(options.key_ranges.as_ref()).map_err(BrokerError::ConsumerAssign)?;
+        let source = self.filter_source().join(filter, state.consumers.is_empty())?;
+        self.set_filter_source(&mut state, source);
         let wake = Arc::new(Notify::new());
         let consumer_state = ConsumerState::new(options, Arc::clone(&wake));
         let active = consumer_state.active.subscribe();
@@ -198,7 +207,12 @@ impl Subscription {
 
     /// Removes a consumer whose handle is dropped, and returns whether that was the last handle.
     pub(crate) fn remove_consumer(&self, id: u64) -> bool {
-        self.state.lock().remove_consumer(id);
+        let mut state = self.state.lock();
+        state.remove_consumer(id);
+        if state.consumers.is_empty() && matches!(self.filter_source(), FilterSource::Consumers(_)) {
+            self.set_filter_source(&mut state, FilterSource::None);
+        }
+        drop(state);
         self.wake.notify_one();
         self.handles.fetch_sub(1, Ordering::AcqRel) == 1
     }
@@ -232,7 +246,8 @@ impl Subscription {
     /// Returns the context of this subscription that is visible to filters.
     pub(crate) fn filter_context(&self) -> SubscriptionContext {
         let (topic, subscription) = (self.topic.name.clone(), Some(self.name.as_str().into()));
-        SubscriptionContext { topic, subscription, properties: self.properties() }
+        let schemas = Arc::clone(&self.topic.context.schemas);
+        SubscriptionContext { topic, subscription, properties: self.properties(), schemas }
     }
 
     pub(crate) fn evaluator(&self, purpose: EvaluationPurpose) -> Evaluator {

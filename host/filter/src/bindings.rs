@@ -11,9 +11,10 @@ use weir_registry::{ClassUsage, ConfigCheck, Registry, Unavailable};
 use weir_types::{ClassName, Kind, Scope, TopicName};
 
 use crate::binding::{
-    Binding, BindingError, MAX_BINDINGS, MAX_FILTERS, MAX_SUBSCRIPTION_BYTES, Origin, Target,
+    Binding, BindingError, MAX_BINDINGS, MAX_FILTERS, MAX_SUBSCRIPTION_BYTES, OnFailure, Origin, Target,
 };
 use crate::chain::{Chain, LinkedBinding, PauseReason};
+use crate::consumer_filter::ConsumerFilter;
 use crate::pattern::TopicPattern;
 use crate::shadow::Shadows;
 use shared::BindingStore;
@@ -207,16 +208,45 @@ impl Bindings {
     /// subscription takes precedence over one that does not. If two patterns tie, the chain is paused. System
     /// topics have no chain.
     pub fn chain(&self, topic: &TopicName, subscription: &str) -> Option<Arc<Chain>> {
+        self.chain_with(topic, subscription, None)
+    }
+
+    /// Like [`chain`](Self::chain), followed by a consumer filter. The binding's failure policy covers both.
+    pub fn chain_with(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        consumer_filter: Option<Arc<ConsumerFilter>>,
+    ) -> Option<Arc<Chain>> {
         let table = self.table.load();
-        let (entry, tied) = table.find(topic, &[Some(subscription), None])?;
-        let log_context = format!("{topic}, subscription {subscription}");
-        let mut chain = Chain::new(entry.link(), &self.shadows, Scope::Installed, subscription, &log_context);
-        chain.tenant = Some(crate::workers::tenant_of(topic));
-        chain.ambiguous = tied.map(|second| PauseReason::Ambiguous {
-            topic: topic.base(),
-            first: entry.pattern_text().to_owned(),
-            second: second.pattern_text().to_owned(),
+        let found = table.find(topic, &[Some(subscription), None]);
+        let empty = || Binding {
+            target: Target::Topic(topic.base()),
+            subscription: Some(subscription.to_owned()),
+            filters: Vec::new(),
+            on_failure: OnFailure::default(),
+            origin: Origin::Rest,
+        };
+        let (mut binding, entry) = match found {
+            Some((entry, _)) => entry.link(),
+            None => consumer_filter.as_ref().map(|_| (Arc::new(empty()), None))?,
+        };
+        let mut blocked = found.and_then(|(first, tied)| {
+            let (first, second) = (first.pattern_text().to_owned(), tied?.pattern_text().to_owned());
+            Some(PauseReason::Ambiguous { topic: topic.base(), first, second })
         });
+        match consumer_filter.as_ref().map(|filter| &filter.parsed) {
+            Some(Ok(filter)) => Arc::make_mut(&mut binding).filters.push(filter.clone()),
+            Some(Err(refusal)) => {
+                blocked = Some(PauseReason::BadConsumerFilter { reason: refusal.to_string() })
+            }
+            None => {}
+        }
+        let log_context = format!("{topic}, subscription {subscription}");
+        let mut chain =
+            Chain::new((binding, entry), &self.shadows, Scope::Installed, subscription, &log_context);
+        chain.tenant = Some(crate::workers::tenant_of(topic));
+        (chain.blocked, chain.consumer_filter) = (blocked, consumer_filter);
         Some(Arc::new(chain))
     }
 

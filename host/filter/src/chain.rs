@@ -16,6 +16,7 @@ use weir_types::{ClassName, Field, Key, Kind, Scope};
 
 use crate::binding::{Binding, FilterRef, OnFailure};
 use crate::breaker::SharedBreaker;
+use crate::consumer_filter::ConsumerFilter;
 use crate::shadow::{ShadowHandle, Shadows};
 pub use outcome::{Evaluation, Failure, Outcome, PauseReason, Paused};
 pub(crate) use pinned::FilterHealth;
@@ -53,9 +54,11 @@ pub struct Chain {
     /// The topic and subscription, for logging.
     log_context: LogContext,
     shadows: Arc<Shadows>,
-    /// Set if two patterns match the topic, in which case no filter is called. The next change to the table
-    /// produces a new chain.
-    pub(crate) ambiguous: Option<PauseReason>,
+    /// Set if two patterns match the topic or the consumer filter is invalid, in which case no filter is called.
+    /// A change to either produces a new chain.
+    pub(crate) blocked: Option<PauseReason>,
+    /// If set, the last filter of `binding` comes from here.
+    pub(crate) consumer_filter: Option<Arc<ConsumerFilter>>,
     resolved: ArcSwapOption<ResolvedFilters>,
     /// One per filter.
     breakers: Vec<SharedBreaker>,
@@ -114,7 +117,8 @@ impl Chain {
             subscription: subscription.to_owned(),
             log_context: LogContext::new(log_context),
             tenant: None,
-            ambiguous: None,
+            blocked: None,
+            consumer_filter: None,
             resolved: ArcSwapOption::empty(),
             breakers,
             last_pause: Mutex::default(),
@@ -128,9 +132,14 @@ impl Chain {
         self.entry.as_ref().is_none_or(|entry| entry.strong_count() > 0)
     }
 
-    /// Returns the binding that the chain was built from.
+    /// Returns the binding that the chain was built from, with any consumer filter appended.
     pub fn binding(&self) -> &Arc<Binding> {
         &self.binding
+    }
+
+    /// Returns the filter that the subscription's consumers have stated.
+    pub fn consumer_filter(&self) -> Option<&Arc<ConsumerFilter>> {
+        self.consumer_filter.as_ref()
     }
 
     /// Returns the failure policy.
@@ -153,10 +162,13 @@ impl Chain {
         }
     }
 
-    /// Returns whether `other` is equivalent, so that this chain can be kept along with its circuit breaker
-    /// state.
+    /// Returns whether another chain from the binding table is equivalent, so that this one can be kept along
+    /// with its circuit breaker state.
     pub fn is_same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.binding, &other.binding) && self.ambiguous == other.ambiguous
+        let entry = |chain: &Self| chain.entry.as_ref().map(|entry| entry.as_ptr().addr());
+        entry(self) == entry(other)
+            && self.consumer_filter == other.consumer_filter
+            && self.blocked == other.blocked
     }
 
     /// Pins the active filter versions for one batch.
@@ -183,7 +195,7 @@ impl Chain {
     /// Never calls an extension. A filter that still has to be configured is assumed to be callable until a
     /// batch arrives.
     pub fn pause_reason(&self) -> Option<PauseReason> {
-        if let Some(reason) = &self.ambiguous {
+        if let Some(reason) = &self.blocked {
             return Some(reason.clone());
         }
         if self.on_failure() == OnFailure::Deliver {
@@ -237,10 +249,14 @@ impl Chain {
             };
             found.map(|(filter, trial)| CallableFilter { filter, trial, shadow })
         };
-        let filters: Vec<_> = match self.ambiguous {
+        let mut filters: Vec<_> = match self.blocked {
             None => self.binding.filters.iter().map(resolve_filter).collect(),
             Some(_) => Vec::new(),
         };
+        // A client's configuration must not roll back a version for everyone, or stop its candidate.
+        if let (Some(_), Some(Ok(last))) = (&self.consumer_filter, filters.last_mut()) {
+            (last.trial, last.shadow) = (None, None);
+        }
         let has_config_error = filters.iter().any(|found| matches!(found, Err(Unavailable::Rejected { .. })));
         let called = || filters.iter().flatten().flat_map(CallableFilter::versions);
         let reads = Field::union(called().map(|filter| &**filter.reads()));
@@ -262,7 +278,7 @@ impl Chain {
     }
 
     fn paused(&self, resolved: &ResolvedFilters, now: Instant) -> Option<Paused> {
-        if let Some(reason) = &self.ambiguous {
+        if let Some(reason) = &self.blocked {
             return Some(Paused::unavailable(reason.clone()));
         }
         if self.on_failure() == OnFailure::Deliver {

@@ -34,6 +34,7 @@ mod builtins;
 pub mod shadow;
 
 pub mod chain;
+pub mod consumer_filter;
 
 // The binding table, and the evaluation of a chain on one thread.
 mod bindings;
@@ -47,7 +48,7 @@ pub use bindings::shared::{BindingStore, Coverage, PreparedBindings};
 pub use bindings::{Bindings, DEFAULT_SHADOW_CPU_PPM, usage_in};
 pub use builtins::builtins;
 pub use chain::{Chain, Evaluation, Failure, FilterVersion, Outcome, PauseReason, Paused, Pinned};
-pub use evaluate::Worker;
+pub use evaluate::{StepVerdict, Worker};
 pub use group_filters::GroupFilters;
 pub use pattern::literal;
 pub use retry::RetryPolicy;

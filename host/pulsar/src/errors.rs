@@ -1,6 +1,7 @@
 //! Error mapping for the Pulsar protocol. Every error response gets its code here.
 
 use weir_broker::BrokerError;
+use weir_filter::consumer_filter::Refusal;
 use weir_listing::ListError;
 use weir_store::StoreError;
 use weir_types::NameError;
@@ -93,6 +94,12 @@ impl From<NameError> for RequestError {
     fn from(error: NameError) -> Self {
         // Pulsar has no code for a malformed namespace, and this one is the closest.
         Self::new(ServerError::InvalidTopicName, error.to_string())
+    }
+}
+
+impl From<Refusal> for RequestError {
+    fn from(refusal: Refusal) -> Self {
+        BrokerError::from(refusal).into()
     }
 }
 

@@ -22,8 +22,8 @@
 
 mod acks;
 mod admin_listing;
-mod admission;
 mod administration;
+mod admission;
 mod allow_list;
 mod backlog;
 mod cluster;

@@ -8,7 +8,7 @@ use super::document::defaults;
 use super::renamed::RENAMED;
 
 /// Variables that the CLI reads. They are not configuration keys.
-pub(crate) const CLI_VARIABLES: [&str; 8] = [
+pub(crate) const CLI_VARIABLES: [&str; 9] = [
     "WEIR_CONFIG",
     "WEIR_URL",
     "WEIR_SERVICE_URL",
@@ -17,6 +17,7 @@ pub(crate) const CLI_VARIABLES: [&str; 8] = [
     "WEIR_CLIENT_TLS_CA_FILE",
     "WEIR_CLIENT_TLS_CERT_FILE",
     "WEIR_CLIENT_TLS_KEY_FILE",
+    "WEIR_TOOLS_DIR",
 ];
 
 /// Prefix of all of weir's variables.

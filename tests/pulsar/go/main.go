@@ -285,7 +285,7 @@ func consume(r request) (string, error) {
 }
 
 func read(r request) (string, error) {
-	options := pulsar.ReaderOptions{Topic: r.given["topic"], StartMessageID: pulsar.EarliestMessageID()}
+	options := pulsar.ReaderOptions{Topic: r.given["topic"], StartMessageID: pulsar.EarliestMessageID(), Properties: r.properties}
 	reader, err := client.CreateReader(options)
 	if err == nil {
 		readers[r.given["as"]] = reader

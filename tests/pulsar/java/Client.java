@@ -301,6 +301,9 @@ public class Client {
                 break;
             default:
         }
+        if (given.containsKey("filter")) {
+            consumer.subscriptionProperties(Map.of("weir.filter", given.get("filter")));
+        }
         if (given.containsKey("hashes")) {
             String[] ends = given.get("hashes").split("-");
             Range range = Range.of(Integer.parseInt(ends[0]), Integer.parseInt(ends[1]));

@@ -10,13 +10,20 @@ use tokio::time::Instant;
 use weir_filter::Chain;
 
 use super::Subscription;
+use super::consumer_filter::FilterSource;
 use super::dispatch_state::DispatchState;
 
-/// The subscription's filter chain, cached until its binding changes.
-#[derive(Default)]
+/// The subscription's filter chain, cached until its binding or its consumer filter changes.
 pub(super) struct ChainCache {
+    pub(super) source: FilterSource,
     generation: Option<u64>,
     chain: Option<Arc<Chain>>,
+}
+
+impl ChainCache {
+    pub(super) fn new(source: FilterSource) -> Self {
+        Self { source, generation: None, chain: None }
+    }
 }
 
 impl Subscription {
@@ -25,13 +32,13 @@ impl Subscription {
         let generation = bindings.generation();
         let mut cache = self.chain_cache.lock();
         if cache.generation != Some(generation) {
-            let found = bindings.chain(&self.topic.name, &self.name);
+            let found = bindings.chain_with(&self.topic.name, &self.name, cache.source.filter().cloned());
             let chain = match (cache.chain.take(), found) {
                 // Only another binding has changed, so retain this chain and the state of its filters.
                 (Some(cached), Some(found)) if cached.is_same(&found) => Some(cached),
                 (_, found) => found,
             };
-            *cache = ChainCache { generation: Some(generation), chain };
+            (cache.generation, cache.chain) = (Some(generation), chain);
         }
         cache.chain.clone()
     }

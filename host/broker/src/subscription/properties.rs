@@ -8,6 +8,7 @@ use std::sync::Arc;
 use weir_store::{Records, TopicId};
 
 use super::Subscription;
+use super::consumer_filter::FilterSource;
 use crate::error::BrokerError;
 
 /// A subscription's properties. The limits for topic properties apply.
@@ -58,7 +59,12 @@ impl Subscription {
         if self.durable {
             write_properties(&self.topic.context.records, self.topic.id, &self.name, &properties)?;
         }
+        let stored = self.topic.context.consumer_filters.restore(&self.topic.name, &properties);
         *self.properties.lock() = Arc::new(properties);
+        let mut state = self.state.lock();
+        if stored.is_some() || matches!(self.filter_source(), FilterSource::Stored(_)) {
+            self.set_filter_source(&mut state, stored.map_or(FilterSource::None, FilterSource::Stored));
+        }
         Ok(())
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use weir_filter::consumer_filter::ConsumerFilter;
 use weir_pipeline::PartialBatches;
 use weir_store::Position;
 
@@ -32,9 +33,10 @@ impl Consumer {
         topic: &Arc<Topic>,
         subscription: &Arc<Subscription>,
         options: ConsumerOptions,
+        filter: Option<Arc<ConsumerFilter>>,
     ) -> Result<(Self, Deliveries), BrokerError> {
         let (name, batches) = (options.consumer_name.clone(), options.partial_batches);
-        let (id, deliveries) = subscription.add_consumer(options)?;
+        let (id, deliveries) = subscription.add_consumer(options, filter)?;
         let (topic, subscription) = (Arc::clone(topic), Arc::clone(subscription));
         Ok((Self { topic, subscription, id, name, batches }, deliveries))
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use weir_filter::consumer_filter::{stated, text_in};
 use weir_store::CursorFilterState;
 
 use super::consumer::Consumer;
@@ -61,6 +62,8 @@ impl Topic {
         check_subscription_name(&options.subscription)?;
         check_client("consumer", &options.consumer_name, &options.metadata)?;
         check_properties_of("subscription", &options.subscription_properties)?;
+        let filter =
+            self.core.admit_filter(stated(&options.subscription_properties, &options.metadata)?).await?;
         let exists = self.state.lock().subscriptions.contains_key(&options.subscription);
         // Declared first, so that it is dropped after the topic's lock has been released.
         let _guard = match exists {
@@ -84,7 +87,7 @@ impl Topic {
         let Some(subscription) = state.subscriptions.get(&options.subscription) else {
             return Err(BrokerError::SubscriptionNotFound(options.subscription));
         };
-        Consumer::attach(self, subscription, options)
+        Consumer::attach(self, subscription, options, filter)
     }
 
     /// Creates a durable subscription without a consumer.
@@ -111,6 +114,7 @@ impl Topic {
     ) -> Result<(), BrokerError> {
         check_subscription_name(name)?;
         check_properties_of("subscription", &properties)?;
+        let _counted = self.core.admit_filter(text_in(&properties)).await?;
         if !self.is_persistent() {
             let reason = format!(
                 "cannot create a durable subscription on the non-persistent topic {}; its \
@@ -222,6 +226,7 @@ impl Topic {
         properties: Properties,
     ) -> Result<(), BrokerError> {
         check_properties_of("subscription", &properties)?;
+        let _counted = self.core.admit_filter(text_in(&properties)).await?;
         let (topic, name) = (Arc::clone(self), subscription.to_owned());
         let set = move |_: &Arc<TopicCore>| {
             let _guard = topic.change_lock.lock();

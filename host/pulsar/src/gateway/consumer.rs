@@ -1,6 +1,6 @@
 //! A consumer on a relayed connection.
 //!
-//! Until a binding covers it, its frames are relayed and only its permits are counted. From then on it is
+//! Until a filter covers it, its frames are relayed and only its permits are counted. From then on it is
 //! filtered until it closes, even if the binding is removed, because the client may still hold rewritten
 //! batches.
 
@@ -20,10 +20,12 @@ use weir_wire::pulsar::command::{
 };
 
 use super::acks::{Acks, individual, whole};
+use super::admission::{Admission, SubscriptionFilter};
 use super::credentials::Credentials;
 use super::evaluation::Evaluator;
 use super::memory::Memory;
 use super::queue::{Evaluated, Queue, Received, Rules};
+use super::schemas::SchemaCache;
 use super::stream::Outbound;
 use super::subscriptions::ConsumerStatus;
 use super::tail::{Search, Tail};
@@ -47,6 +49,8 @@ pub(super) struct Consumer {
     pub(super) serial: u64,
     pub(super) topic: TopicName,
     pub(super) form: PartialBatches,
+    pub(super) admission: Admission,
+    pub(super) filter: Option<Arc<SubscriptionFilter>>,
     request: Box<CommandSubscribe>,
     role: Option<Arc<str>>,
     /// The generation of the bindings when they were last consulted.
@@ -85,6 +89,7 @@ pub(super) enum ConsumerEvent {
 
 impl Consumer {
     pub(super) fn new(
+        gateway: &Gateway,
         mut request: CommandSubscribe,
         client: ClientKind,
         role: Option<Arc<str>>,
@@ -97,6 +102,8 @@ impl Consumer {
         Ok(Self {
             id,
             serial,
+            admission: Admission::new(gateway, &topic, &request)?,
+            filter: None,
             topic,
             form,
             request: Box::new(request),
@@ -112,6 +119,11 @@ impl Consumer {
         properties(self.request.subscription_properties.clone())
     }
 
+    /// Returns the id of its SUBSCRIBE.
+    pub(super) fn request_id(&self) -> u64 {
+        self.request.request_id
+    }
+
     /// Returns whether both are for the same subscription.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         self.topic == other.topic && self.request.subscription == other.request.subscription
@@ -120,9 +132,12 @@ impl Consumer {
     /// Consults the bindings if they have changed, and returns the consumer's state if it is filtered.
     pub(super) fn filtered(&mut self, gateway: &Arc<Gateway>, memory: &Arc<Memory>) -> Option<&mut Filtered> {
         let generation = gateway.bindings.generation();
-        if self.generation.replace(generation) != Some(generation) {
+        let filter = self.filter.as_ref().and_then(|filter| filter.current());
+        let applied = self.filtered.as_ref().and_then(|filtered| filtered.chain.as_ref()?.consumer_filter());
+        let has_new_filter = applied.map(Arc::as_ptr) != filter.as_ref().map(Arc::as_ptr);
+        if self.generation.replace(generation) != Some(generation) || has_new_filter {
             let name = &self.request.subscription;
-            let chain = gateway.bindings.chain(&self.topic, name);
+            let chain = gateway.bindings.chain_with(&self.topic, name, filter);
             // After a reconnect, the client may still acknowledge batches that were rewritten.
             let was_bound = || {
                 gateway.subscriptions.get(&self.topic, name).is_some()
@@ -133,6 +148,9 @@ impl Consumer {
             }
             if let Some(filtered) = &mut self.filtered {
                 filtered.chain = chain.map(|chain| filtered.evaluator.subscription.share(chain));
+                if has_new_filter {
+                    filtered.restart(Instant::now());
+                }
             }
         }
         self.filtered.as_deref_mut()
@@ -170,6 +188,8 @@ impl Filtered {
             own_properties: (!is_stored)
                 .then(|| Arc::new(properties(request.subscription_properties.clone()))),
             stored_properties: parking_lot::Mutex::default(),
+            schemas: SchemaCache::new(gateway),
+            filter: consumer.filter.clone(),
             reads_compacted: request.read_compacted(),
         };
         Self {
@@ -222,9 +242,14 @@ impl Filtered {
     fn notice_changes(&mut self, now: Instant) {
         let generations = self.evaluator.gateway.bindings.generations();
         if std::mem::replace(&mut self.generations, generations) != generations {
-            self.queue.retry_now(now);
-            self.tail = None;
+            self.restart(now);
         }
+    }
+
+    /// Forgets what depends on filters that have changed.
+    fn restart(&mut self, now: Instant) {
+        self.queue.retry_now(now);
+        self.tail = None;
     }
 
     /// Starts the jobs and sends the frames that are due. `event` wraps the result of a job.
@@ -302,7 +327,7 @@ impl Filtered {
 impl Drop for Filtered {
     fn drop(&mut self) {
         self.memory.update(self.accounted, (0, false));
-        self.evaluator.subscription.consumers.lock().remove(&self.serial);
+        self.evaluator.subscription.remove_consumer(self.serial);
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use weir_broker::remote::RemoteTag;
-use weir_filter::{Chain, Panicked, Paused, Pinned, Worker};
+use weir_filter::{Chain, Panicked, PauseReason, Paused, Pinned, Worker};
 use weir_pipeline::{
     BatchResult, ConsumerIdentity, EntryTask, EvaluationPurpose, FollowingChunks, Indexes,
     SubscriptionContext, TaskAction, TaskResult, WaitReason,
@@ -17,9 +17,10 @@ use weir_wire::pulsar::codec::MAX_UNCOMPRESSED_SIZE;
 use weir_wire::pulsar::entry::{self, Entry};
 
 use super::Gateway;
+use super::admission::{SubscriptionFilter, fetch_properties};
 use super::queue::{Evaluated, Work};
+use super::schemas::SchemaCache;
 use super::subscriptions::Subscription;
-use crate::errors::RequestError;
 
 /// Delay after a failure that is not a filter's.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -47,6 +48,8 @@ pub(super) struct Evaluator {
     /// Not shared between consumers, because the subscription may be deleted and created with other properties
     /// before the next one connects.
     pub(super) stored_properties: Mutex<Option<(Properties, Instant)>>,
+    pub(super) schemas: Arc<SchemaCache>,
+    pub(super) filter: Option<Arc<SubscriptionFilter>>,
     pub(super) reads_compacted: bool,
 }
 
@@ -67,16 +70,14 @@ impl From<Panicked> for Pause {
 
 impl Evaluator {
     /// Returns the properties that the cluster stores with the subscription. A consumer need not repeat them.
-    async fn stored_properties(&self) -> Result<Properties, RequestError> {
+    async fn stored_properties(&self) -> Result<Properties, Pause> {
         let cached = self.stored_properties.lock().clone();
         if let Some((properties, _)) = cached.filter(|(_, at)| at.elapsed() < PROPERTIES_LIFETIME) {
             return Ok(properties);
         }
         let Subscription { topic, name, .. } = &*self.subscription;
-        let found = self.gateway.rest.get(topic, &["subscription", name, "properties"]).await?;
-        let missing =
-            || super::cluster::unavailable("the cluster's admin API does not know the subscription");
-        let properties: Properties = Arc::new(found.ok_or_else(missing)?);
+        let found = fetch_properties(&self.gateway, topic, name).await;
+        let properties = Arc::new(found.map_err(|error| Pause(error.text, RETRY_DELAY))?);
         *self.stored_properties.lock() = Some((Arc::clone(&properties), Instant::now()));
         Ok(properties)
     }
@@ -103,6 +104,13 @@ impl Evaluator {
     }
 
     async fn filter(self: Arc<Self>, chain: Arc<Chain>, work: Work) -> Result<Evaluated, Pause> {
+        if let Some(filter) = self.filter.as_ref().filter(|filter| filter.is_stored) {
+            let properties = self.stored_properties().await?;
+            let current = filter.follow(&self.gateway, &self.subscription.topic, &properties).await;
+            if current.map_err(|error| Pause(error.text, RETRY_DELAY))?.as_ref() != chain.consumer_filter() {
+                return Err(Pause("the subscription's filter has changed".to_owned(), Duration::ZERO));
+            }
+        }
         // Pinning a new version configures it, which can be slow.
         let chain = match chain.try_pin() {
             Some(pinned) => pinned,
@@ -115,13 +123,18 @@ impl Evaluator {
         let properties = match &self.own_properties {
             Some(properties) => Arc::clone(properties),
             None if chain.reads().iter().any(|field| matches!(field, Field::SubscriptionProperty(_))) => {
-                let properties = self.stored_properties().await;
-                let reason = |cause| format!("cannot get the subscription's properties: {cause}");
-                properties.map_err(|error| Pause(reason(error.text), RETRY_DELAY))?
+                self.stored_properties().await?
             }
             None => Arc::default(),
         };
-        let (context, purpose) = (self.context(properties), work.purpose);
+        let (mut context, purpose) = (self.context(properties), work.purpose);
+        if chain.reads().iter().any(Field::is_schema_field) {
+            let version = |task: &Task| Entry::parse(&task.bytes).ok()?.schema_version();
+            let versions = work.tasks.iter().chain(&work.probe).filter_map(version).collect();
+            let schemas = self.schemas.fetch(&context.topic, versions).await;
+            context.schemas =
+                Arc::new(schemas.map_err(|reason| Paused::unavailable(PauseReason::NoSchema { reason }))?);
+        }
         let begin = {
             let (this, context, chain) = (Arc::clone(&self), context.clone(), chain.clone());
             move |worker: &mut Worker| this.begin(worker, &context, &chain, work)
@@ -146,7 +159,13 @@ impl Evaluator {
 
     fn context(&self, properties: Arc<BTreeMap<String, String>>) -> SubscriptionContext {
         let Subscription { topic, name, .. } = &*self.subscription;
-        SubscriptionContext { topic: topic.clone(), subscription: Some(Arc::clone(name)), properties }
+        let schemas = Arc::clone(&self.schemas);
+        SubscriptionContext {
+            topic: topic.clone(),
+            subscription: Some(Arc::clone(name)),
+            properties,
+            schemas,
+        }
     }
 
     /// Runs a job on a worker. If a filter hangs, the job is abandoned and its late result is discarded.

@@ -1,5 +1,7 @@
 //! The protocol state of a relayed connection: which frames pass unchanged, and what happens to the others.
 
+mod subscribe;
+
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,7 +23,9 @@ use weir_wire::pulsar::command::{
 use weir_wire::pulsar::frame::Header;
 use weir_wire::pulsar::{Frame, Limits, NO_REQUEST, ServerError, entry};
 
+use self::subscribe::HeldFrame;
 use super::acks::{Acks, position};
+use super::admission::Admitted;
 use super::consumer::{Consumer, ConsumerEvent};
 use super::listing::{self, ListingEvent, Listings, PendingListing};
 use super::login::Login;
@@ -45,6 +49,8 @@ pub(super) struct Event {
     response: Option<Command>,
     /// The id and serial number of a consumer, and the result for it.
     consumer: Option<(u64, u64, ConsumerEvent)>,
+    /// The serial number of a new consumer, and the result of a step of its admission.
+    admitted: Option<(u64, Admitted)>,
     listing: Option<ListingEvent>,
 }
 
@@ -70,6 +76,8 @@ pub(super) struct Relay {
     requests: HashMap<u64, Request>,
     /// The number of requests that a job will answer.
     answering: usize,
+    /// The new consumers that wait for a job, by serial number.
+    admitting: HashMap<u64, (Consumer, HeldFrame)>,
     consumers: HashMap<u64, Consumer>,
     /// The filtered consumers that may have something to do.
     changed: HashSet<u64>,
@@ -95,6 +103,7 @@ impl Relay {
             client_limits: None,
             requests: HashMap::new(),
             answering: 0,
+            admitting: HashMap::new(),
             consumers: HashMap::new(),
             changed: HashSet::new(),
             side_connections: Arc::new(Semaphore::new(MAX_SIDE_CONNECTIONS)),
@@ -169,12 +178,7 @@ impl Relay {
             Command::WatchTopicList(request) => {
                 return self.request(request.request_id, Err(listing::watch_refusal()), bytes);
             }
-            Command::Subscribe(subscribe) => {
-                let request_id = subscribe.request_id;
-                let consumer = Consumer::new(subscribe, self.kind, self.client.role.clone())
-                    .and_then(|consumer| self.check_id(consumer));
-                return self.request(request_id, consumer.map(Request::Subscribe), bytes);
-            }
+            Command::Subscribe(request) => return self.subscribe(request, bytes),
             Command::Unsubscribe(request) => {
                 return self.request(
                     request.request_id,
@@ -190,7 +194,7 @@ impl Relay {
                 );
             }
             Command::CloseConsumer(CommandCloseConsumer { consumer_id, .. }) => {
-                self.consumers.remove(&consumer_id);
+                self.close_consumer(consumer_id);
                 self.requests.retain(|_, request| !matches!(request, Request::Subscribe(consumer) if consumer.id == consumer_id));
             }
             Command::Flow(flow) => {
@@ -236,37 +240,6 @@ impl Relay {
         self.to_broker.forward(bytes);
     }
 
-    /// The broker accepts a SUBSCRIBE for an id that is in use without looking at its topic.
-    fn check_id(&self, new: Consumer) -> Result<Consumer, RequestError> {
-        match self.with_id(new.id) {
-            Some(old) if !old.is_same(&new) => {
-                Err(RequestError::not_allowed(format!("consumer id {} is in use", new.id)))
-            }
-            _ => Ok(new),
-        }
-    }
-
-    /// Returns the consumer that has this id or is asking for it.
-    fn with_id(&self, id: u64) -> Option<&Consumer> {
-        let mut subscribing = self.requests.values().filter_map(|request| match request {
-            Request::Subscribe(consumer) => Some(consumer),
-            _ => None,
-        });
-        self.consumers.get(&id).or_else(|| subscribing.find(|consumer| consumer.id == id))
-    }
-
-    /// Makes sure that the broker has no consumer with an id that the gateway has forgotten. A client that reuses
-    /// request ids could otherwise have that consumer mistaken for one of another topic.
-    fn release_id(&mut self, consumer_id: u64) {
-        if self.with_id(consumer_id).is_none() {
-            self.to_broker.send(CommandCloseConsumer {
-                consumer_id,
-                request_id: OWN_REQUEST,
-                ..Default::default()
-            });
-        }
-    }
-
     /// Forwards a request and remembers it until the broker responds.
     fn request(&mut self, request_id: u64, request: Result<Request, RequestError>, bytes: &[u8]) {
         let limit = self.gateway.limits.handles_per_connection;
@@ -278,7 +251,7 @@ impl Relay {
             Ok(Request::Subscribe(_)) if self.consumers.len() >= limit => RequestError::not_allowed(format!(
                 "too many consumers on this connection; the limit is {limit}"
             )),
-            Ok(_) if self.requests.len() + self.answering >= limit => RequestError::new(
+            Ok(_) if !self.has_room_for_request() => RequestError::new(
                 ServerError::TooManyRequests,
                 format!("too many pending requests; the limit is {limit}"),
             ),
@@ -291,6 +264,14 @@ impl Relay {
             }
             Err(error) => error,
         };
+        self.refuse(request_id, error);
+    }
+
+    fn has_room_for_request(&self) -> bool {
+        self.requests.len() + self.answering < self.gateway.limits.handles_per_connection
+    }
+
+    fn refuse(&mut self, request_id: u64, error: RequestError) {
         self.to_client.send(CommandError { request_id, error: error.code.into(), message: error.text });
     }
 
@@ -383,12 +364,7 @@ impl Relay {
             Command::Success(CommandSuccess { request_id: OWN_REQUEST, .. })
             | Command::Error(CommandError { request_id: OWN_REQUEST, .. }) => return,
             Command::Success(CommandSuccess { request_id, .. }) => match self.requests.remove(&request_id) {
-                Some(Request::Subscribe(consumer)) => {
-                    self.gateway
-                        .listing
-                        .record_subscription(&self.client, consumer.subscription_properties());
-                    self.consumers.entry(consumer.id).or_insert(consumer);
-                }
+                Some(Request::Subscribe(consumer)) => return self.subscribed(consumer, bytes),
                 Some(Request::Unsubscribe(id)) => {
                     self.consumers.remove(&id);
                     self.release_id(id);
@@ -406,7 +382,9 @@ impl Relay {
                 _ => {}
             },
             Command::CloseConsumer(mut close) => {
-                self.consumers.remove(&close.consumer_id);
+                if !self.close_consumer(close.consumer_id) {
+                    return;
+                }
                 let url = &self.gateway.cluster.url;
                 url.align(&mut close.assigned_broker_service_url, &mut close.assigned_broker_service_url_tls);
                 return self.to_client.send(close);
@@ -459,7 +437,7 @@ impl Relay {
                 ..Default::default()
             }),
             ResourceType::Consumer => {
-                self.consumers.remove(&id);
+                self.close_consumer(id);
                 self.release_id(id);
                 self.to_client.send(CommandCloseConsumer {
                     consumer_id: id,
@@ -525,6 +503,9 @@ impl Relay {
             }
             Some(ListingEvent::Written(result)) => result?,
             None => {}
+        }
+        if let Some((serial, result)) = event.admitted {
+            self.admitted(serial, result);
         }
         if let Some(response) = event.response {
             self.answering -= 1;

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use weir_broker::Broker;
 use weir_broker::remote::RemoteEvaluator;
 use weir_filter::Chain;
+use weir_filter::consumer_filter::ConsumerFilter;
 use weir_model::GatewaySubscription;
 use weir_pipeline::FilterStats;
 use weir_types::TopicName;
@@ -73,6 +74,18 @@ impl Subscription {
         let mut chain = self.chain.lock();
         chain.take_if(|chain| !chain.is_same(&found));
         Arc::clone(chain.get_or_insert(found))
+    }
+
+    /// Returns the consumer filter that the connected consumers have.
+    pub(super) fn consumer_filter(&self) -> Option<Arc<ConsumerFilter>> {
+        self.chain.lock().as_ref()?.consumer_filter().cloned()
+    }
+
+    /// Removes a consumer. A consumer filter is released with the last one.
+    pub(super) fn remove_consumer(&self, serial: u64) {
+        let mut consumers = self.consumers.lock();
+        consumers.remove(&serial);
+        self.chain.lock().take_if(|chain| consumers.is_empty() && chain.consumer_filter().is_some());
     }
 
     pub(super) fn status(&self) -> GatewaySubscription {

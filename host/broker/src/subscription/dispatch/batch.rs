@@ -50,6 +50,7 @@ pub(super) async fn dispatch_batch(
         ((state.consumers.kind(), state.is_key_shared() || only_keys.is_some()), only_keys)
     };
     let newest = *subscription.topic.last.borrow();
+    let has_consumer_filter = chain.as_ref().is_some_and(|chain| chain.consumer_filter().is_some());
     let read = read_batch(subscription, (from, max_entries), prefetched, chain, sharing);
     let (mut entries, chain, metadata) = match dispatcher.schedule.read(read).await? {
         ReadResult::Entries(entries, chain, metadata) => {
@@ -71,7 +72,8 @@ pub(super) async fn dispatch_batch(
     let reads = |predicate: fn(&Field) -> bool| {
         chain.as_ref().is_some_and(|chain| chain.reads().iter().any(predicate))
     };
-    let reevaluates = reads(Field::is_per_attempt);
+    // An unacknowledged message may have been accepted for an earlier consumer with another filter.
+    let reevaluates = has_consumer_filter || reads(Field::is_per_attempt);
     let (mut tasks, parts, mut precomputed) = {
         let mut state = subscription.state.lock();
         if state.epoch() != epoch {

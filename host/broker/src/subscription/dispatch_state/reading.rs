@@ -249,6 +249,14 @@ impl DispatchState {
         }
     }
 
+    /// Discards the work that was done ahead with filters that have changed, and retries waiting messages.
+    pub(crate) fn restart_evaluation(&mut self, now: Instant) {
+        self.read.invalidate();
+        self.drop_prepared();
+        self.retry_waiting_now(now);
+        self.pause.unpause();
+    }
+
     pub(crate) fn record_metadata(
         &mut self,
         keys: BTreeMap<Position, KeyHash>,

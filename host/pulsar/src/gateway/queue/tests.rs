@@ -88,8 +88,12 @@ impl Pipeline {
         };
         bindings.put(binding, []).unwrap();
         let chain = bindings.chain(&topic, "s").unwrap();
-        let context =
-            SubscriptionContext { topic, subscription: Some("s".into()), properties: Arc::default() };
+        let context = SubscriptionContext {
+            topic,
+            subscription: Some("s".into()),
+            properties: Arc::default(),
+            schemas: Arc::new(weir_pipeline::Schemas::default()),
+        };
         Self { chain, worker: Worker::default(), context, _bindings: bindings }
     }
 

@@ -1,0 +1,75 @@
+//! The consumer filter of a subscription: which one applies, and which consumers may join.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use weir_filter::consumer_filter::{ConsumerFilter, Refusal, check_stored};
+
+use super::Subscription;
+use super::dispatch_state::DispatchState;
+use super::pause_status::ChainCache;
+use crate::error::BrokerError;
+use crate::topic_core::TopicCore;
+
+/// A subscription's filter, and where it comes from.
+#[derive(Clone, PartialEq)]
+pub(super) enum FilterSource {
+    None,
+    /// The subscription's properties.
+    Stored(Arc<ConsumerFilter>),
+    /// All connected consumers. It ends with the last of them.
+    Consumers(Arc<ConsumerFilter>),
+}
+
+impl FilterSource {
+    pub(super) fn filter(&self) -> Option<&Arc<ConsumerFilter>> {
+        match self {
+            Self::None => None,
+            Self::Stored(filter) | Self::Consumers(filter) => Some(filter),
+        }
+    }
+
+    /// Returns the source after a consumer that states this filter has joined.
+    pub(super) fn join(&self, stated: Option<Arc<ConsumerFilter>>, is_first: bool) -> Result<Self, Refusal> {
+        if let Self::Stored(stored) = self {
+            return check_stored(stored.text(), stated.as_deref()).map(|()| self.clone());
+        }
+        if is_first || self.filter() == stated.as_ref() {
+            return Ok(stated.map_or(Self::None, Self::Consumers));
+        }
+        let theirs =
+            self.filter().map_or("no filter".into(), |filter| format!("the filter {:?}", filter.text()));
+        Err(Refusal(format!(
+            "the subscription's other consumers have {theirs}, and all must have the same; use another \
+             subscription, or close them first"
+        )))
+    }
+}
+
+impl Subscription {
+    /// Changes the filter. The results of an evaluation in progress are discarded.
+    pub(super) fn set_filter_source(&self, state: &mut DispatchState, source: FilterSource) {
+        let mut cache = self.chain_cache.lock();
+        if cache.source != source {
+            *cache = ChainCache::new(source);
+            state.restart_evaluation(Instant::now());
+            self.wake.notify_one();
+        }
+    }
+
+    pub(super) fn filter_source(&self) -> FilterSource {
+        self.chain_cache.lock().source.clone()
+    }
+}
+
+impl TopicCore {
+    /// Checks the filter that a client states, if any.
+    pub(crate) async fn admit_filter(
+        self: &Arc<Self>,
+        text: Option<&str>,
+    ) -> Result<Option<Arc<ConsumerFilter>>, BrokerError> {
+        let Some(text) = text.map(str::to_owned) else { return Ok(None) };
+        let admit = move |core: &Arc<Self>| Ok(Some(core.context.consumer_filters.admit(&core.name, &text)?));
+        self.blocking("checking a consumer filter", admit).await
+    }
+}

@@ -1,0 +1,219 @@
+//! Filters that stock clients state in the property `weir.filter`, on the embedded broker and through the gateway.
+
+use serde_json::{Value, json};
+use weir_tests::artifacts::{self, Form};
+use weir_tests::http::HttpResponse;
+use weir_tests::pulsar_cluster::{PulsarCluster, topic_path};
+use weir_tests::stock::{CLIENTS, Client, DriverError};
+use weir_tests::weir::{Home, Weir};
+
+use crate::driver::Driver;
+
+const JAVA: Client = Client::Java("4.2.4");
+const LATE: &str = "demo.LateFlights";
+const EU: &str = "cel:properties.region == 'eu'";
+const US: &str = "sql92:region = 'us'";
+
+/// weir, and its cluster if it is a gateway.
+struct Server {
+    weir: Weir,
+    cluster: Option<&'static PulsarCluster>,
+    namespace: String,
+}
+
+impl Server {
+    fn embedded(home: Home) -> Self {
+        Self {
+            weir: home.with_long_deadline(LATE).start(),
+            cluster: None,
+            namespace: "public/default".into(),
+        }
+    }
+
+    /// Starts an embedded broker and a gateway.
+    fn both(namespace: &str, setting: &str) -> Option<[Self; 2]> {
+        let cluster = PulsarCluster::shared()?;
+        let setting = format!("broker.consumer-filters={setting}");
+        let gateway = Self {
+            weir: cluster.gateway().set(&setting).with_long_deadline(LATE).start(),
+            cluster: Some(cluster),
+            namespace: cluster.create_namespace(namespace),
+        };
+        Some([Self::embedded(Home::new().set(&setting)), gateway])
+    }
+
+    fn topic(&self, name: &str) -> String {
+        format!("persistent://{}/{name}", self.namespace)
+    }
+
+    fn client(&self, client: Client) -> Option<Driver> {
+        Driver::start(client, &self.weir.service_url())
+    }
+
+    /// Calls Pulsar's admin API for a topic.
+    fn admin(&self, method: &str, topic: &str, path: &str, body: &Value) -> HttpResponse {
+        let path = format!("{}/{path}", topic_path(topic));
+        match self.cluster {
+            Some(cluster) => cluster.call(method, &path, body),
+            None if body.is_null() => self.weir.call(method, &path, b""),
+            None => self.weir.put(&path, body),
+        }
+    }
+
+    fn store_filter(&self, topic: &str, filter: &str) -> HttpResponse {
+        self.admin("PUT", topic, "subscription/s/properties", &json!({ "weir.filter": filter }))
+    }
+}
+
+/// Builds messages such as `eu90`, which has the region `eu` and a delay of 90.
+fn flights(names: &str) -> Vec<String> {
+    names.split(' ').map(|name| format!("{name}\t.region={}\t.delay={}", &name[..2], &name[2..])).collect()
+}
+
+/// Subscribes to `s` as a further consumer.
+fn join(client: &mut Driver, topic: &str, options: &str) -> Result<(), DriverError> {
+    client.session.request(&format!("consume\tas=other\ttopic={topic}\tsubscription=s\t{options}")).map(drop)
+}
+
+#[track_caller]
+fn assert_refused(client: &mut Driver, topic: &str, options: &str, reason: &str) {
+    let result = join(client, topic, options);
+    assert!(
+        matches!(&result, Err(DriverError::Error(error)) if error.contains(reason)),
+        "{options}: {result:?}"
+    );
+}
+
+#[test]
+fn every_client_narrows_the_binding_with_each_form() {
+    let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
+    for server in Server::both("own-filter", "all").into_iter().flatten() {
+        let _ = server.weir.register(LATE, &late).ok();
+        for kind in CLIENTS {
+            let Some(mut client) = server.client(kind) else { return };
+            let topic = server.topic(&client.name);
+            let binding = json!({ "topic": topic, "subscription": "bound", "filters": [LATE] });
+            let _ = server.weir.put("/weir/v1/bindings", &binding).ok();
+            let very_late = r#"demo.LateFlights:{"minutes": 92}"#;
+            for (subscription, filter) in [("bound", EU), ("sql", US), ("class", very_late)] {
+                client.subscribe(&topic, subscription, &format!("\t.weir.filter={filter}"));
+            }
+            client.publish(&topic, "\tbatch=3", &flights("eu1 us90 eu91 us2 us93 eu94"));
+            client.consume("bound", &["eu91", "eu94"]);
+            client.consume("sql", &["us90", "us2", "us93"]);
+            client.consume("class", &["us93", "eu94"]);
+            if kind == Client::Go {
+                client.run(&format!("read\tas=reader\ttopic={topic}\t.weir.filter={US}"));
+                client.expect("reader", &["us90", "us2", "us93"]);
+            }
+        }
+    }
+}
+
+#[test]
+fn bad_filter_is_refused_with_the_reason_and_creates_no_subscription() {
+    for server in Server::both("bad-filter", "all").into_iter().flatten() {
+        let (Some(mut client), topic) = (server.client(JAVA), server.topic("t")) else { return };
+        client.publish(&topic, "", &flights("eu1"));
+        for (options, reason) in [
+            ("filter=sql92:region = ", "expected a name"),
+            (".weir.filter=cel:priority > 7", "payload.priority"),
+            (".weir.filter=region == 1", "expected cel:EXPRESSION"),
+            ("filter=my.Missing", "my.Missing is not registered"),
+            ("filter=cel:true\t.weir.filter=cel:false", "set only one"),
+        ] {
+            assert_refused(&mut client, &topic, options, reason);
+        }
+        assert_eq!(server.admin("GET", &topic, "subscriptions", &Value::Null).ok().json(), json!([]));
+    }
+}
+
+#[test]
+fn consumers_cannot_disagree_and_a_new_one_can_change_the_filter() {
+    for server in Server::both("disagree", "all").into_iter().flatten() {
+        let (Some(mut client), topic) = (server.client(JAVA), server.topic("t")) else { return };
+        client.subscribe(&topic, "s", "");
+        client.publish(&topic, "\tbatch=4", &flights("us1 eu2 us3 eu4"));
+        client.expect("s", &["us1"]);
+        client.run("close\tas=s");
+
+        // The new filter also applies to what the last consumer left unacknowledged.
+        client.subscribe(&topic, "s", &format!("\t.weir.filter={EU}"));
+        client.consume("s", &["eu2", "eu4"]);
+        client.run("close\tas=s");
+
+        client.subscribe(&topic, "s", "\ttype=shared");
+        let reasons = match server.cluster {
+            None => ["have no filter"; 2],
+            Some(_) => ["this is a consumer property", "created without it"],
+        };
+        assert_refused(&mut client, &topic, &format!("type=shared\t.weir.filter={EU}"), reasons[0]);
+        assert_refused(&mut client, &topic, &format!("type=shared\tfilter={EU}"), reasons[1]);
+        client.publish(&topic, "", &flights("us5 eu6"));
+        client.consume("s", &["us5", "eu6"]);
+        client.run("close\tas=s");
+
+        if server.cluster.is_none() {
+            client.subscribe(&topic, "s", &format!("\ttype=shared\t.weir.filter={EU}"));
+            assert_refused(&mut client, &topic, "type=shared", "all must have the same");
+            assert_refused(
+                &mut client,
+                &topic,
+                &format!("type=shared\t.weir.filter={US}"),
+                "properties.region",
+            );
+            join(&mut client, &topic, &format!("type=shared\t.weir.filter={EU}")).unwrap();
+            client.run("close\tas=s");
+            client.publish(&topic, "", &flights("us7 eu8"));
+            client.consume("other", &["eu8"]);
+        }
+    }
+}
+
+#[test]
+fn stored_filter_covers_all_consumers_and_changes_with_the_subscription() {
+    for mut server in Server::both("stored-filter", "all").into_iter().flatten() {
+        let (Some(mut client), topic) = (server.client(JAVA), server.topic("t")) else { return };
+        client.subscribe(&topic, "s", &format!("\ttype=shared\tfilter={EU}"));
+        client.run("close\tas=s");
+        assert_refused(
+            &mut client,
+            &topic,
+            &format!("type=shared\tfilter={US}"),
+            "update-subscription-properties",
+        );
+
+        server.weir = server.weir.kill().start();
+        let Some(mut client) = server.client(Client::Python) else { return };
+        client.subscribe(&topic, "s", "\ttype=shared");
+        client.publish(&topic, "", &flights("us1 eu2"));
+        client.consume("s", &["eu2"]);
+
+        // A gateway notices the change after a few seconds. Either filter passes one message of each batch.
+        let _ = server.store_filter(&topic, US).ok();
+        weir_tests::wait::until("the new filter", || {
+            client.publish(&topic, "\tbatch=2", &flights("eu3 us4"));
+            let payload = client.receive("s")["payload"].clone();
+            client.run(&format!("acknowledge\tas=s\tpayload={payload}"));
+            if payload == "us4" { Ok(()) } else { Err(payload) }
+        });
+        if server.cluster.is_none() {
+            assert!(server.store_filter(&topic, "cel:(").reason().contains("cannot use weir.filter"));
+        }
+        client.publish(&topic, "", &flights("eu5 us6"));
+        client.consume("s", &["us6"]);
+    }
+}
+
+#[test]
+fn configuration_turns_consumer_filters_off() {
+    for server in Server::both("no-filter", "off").into_iter().flatten() {
+        let Some(mut client) = server.client(Client::Go) else { return };
+        assert_refused(
+            &mut client,
+            &server.topic("t"),
+            &format!(".weir.filter={EU}"),
+            "broker.consumer-filters",
+        );
+    }
+}
