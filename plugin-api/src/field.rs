@@ -1,5 +1,7 @@
 //! Declarations of the message fields that a filter reads. The host passes only those fields to the filter.
 
+use crate::schema::SCHEMA_FIELDS;
+
 /// A message field that a filter can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Field {
@@ -137,9 +139,11 @@ pub struct Fields {
     len: usize,
     /// Properties that are named by the configuration. Their slots follow those of `declared`.
     configured: Vec<(Named, Box<str>)>,
-    /// Whether the role is read, in the last slot. It is not a [`Field`], because a new variant would break
+    /// Whether the role is read, in the next slot. It is not a [`Field`], because a new variant would break
     /// extensions that match on that enum.
     role: bool,
+    /// Whether the schema is read, in the last three slots.
+    schema: bool,
 }
 
 impl Fields {
@@ -148,8 +152,13 @@ impl Fields {
     pub const MAX: usize = 32;
 
     /// The empty list, for a filter whose verdict does not depend on the message.
-    pub const NONE: Self =
-        Self { declared: [Field::Key; Self::MAX], len: 0, configured: Vec::new(), role: false };
+    pub const NONE: Self = Self {
+        declared: [Field::Key; Self::MAX],
+        len: 0,
+        configured: Vec::new(),
+        role: false,
+        schema: false,
+    };
 
     /// Creates a list with one property, read as text.
     pub const fn property(name: &'static str) -> Self {
@@ -204,6 +213,13 @@ impl Fields {
         self
     }
 
+    /// Adds the message's schema, which [`Message::schema`](crate::Message::schema) returns.
+    #[must_use]
+    pub const fn and_schema(mut self) -> Self {
+        self.schema = true;
+        self
+    }
+
     /// Adds a property whose name comes from the configuration, read as text. Use it in
     /// [`MessageFilter::reads`](crate::MessageFilter::reads).
     #[must_use]
@@ -237,13 +253,19 @@ impl Fields {
     /// Returns whether `others` is a prefix of this list, so that its fields have the same slots in both.
     pub(crate) fn begins_with(&self, others: &Self) -> bool {
         let declared = self.declared[..self.len].starts_with(&others.declared[..others.len]);
-        declared && self.configured.starts_with(&others.configured) && (self.role || !others.role)
+        declared
+            && self.configured.starts_with(&others.configured)
+            && (self.role || !others.role)
+            && (self.schema || !others.schema)
     }
 
     /// Returns the number of fields.
     #[cfg(any(target_family = "wasm", test))]
     pub(crate) fn len(&self) -> usize {
-        self.len + self.configured.len() + usize::from(self.role)
+        self.len
+            + self.configured.len()
+            + usize::from(self.role)
+            + usize::from(self.schema) * SCHEMA_FIELDS.len()
     }
 
     /// Returns the number of declared fields, which have the first slots.
@@ -255,6 +277,12 @@ impl Fields {
     #[inline(always)]
     pub(crate) fn slot_of_role(&self) -> Option<usize> {
         self.role.then_some(self.len + self.configured.len())
+    }
+
+    /// Returns the slot of the first of the [`SCHEMA_FIELDS`].
+    #[inline(always)]
+    pub(crate) fn slot_of_schema(&self) -> Option<usize> {
+        self.schema.then_some(self.len + self.configured.len() + usize::from(self.role))
     }
 
     /// Returns the declared fields, indexed by slot.
@@ -300,6 +328,11 @@ impl Fields {
         }
         if self.role {
             push_pair(&mut json, "field", "role", "}");
+        }
+        if self.schema {
+            for name in SCHEMA_FIELDS {
+                push_pair(&mut json, "field", name, "}");
+            }
         }
         json.push(']');
         json

@@ -56,10 +56,16 @@ impl<F: MessageFilter> Ready<F> {
 
     pub(crate) fn new(config: &str) -> Result<Self, Error> {
         let filter = F::new(F::Config::parse(config)?)?;
+        let reads = Self::checked_reads(&filter)?;
+        Ok(Self { filter, reads })
+    }
+
+    /// Returns the fields that a filter reads, or an error if they do not extend `READS`.
+    pub(crate) fn checked_reads(filter: &F) -> Result<Fields, Error> {
         let reads = filter.reads();
         if !reads.begins_with(Self::READS) {
             return Err(Error::new("reads() must start with Self::READS and can only append fields to it"));
         }
-        Ok(Self { filter, reads })
+        Ok(reads)
     }
 }

@@ -40,6 +40,9 @@
 //!
 //! A lister implements [`TopicLister`], whose documentation has an example, and is exported with
 //! `export!(lister MyLister)`.
+//!
+//! [`Message::json`] decodes a payload into your own type, and so does `Message::avro` with the feature `avro`.
+//! The module `testing` runs filters and listers in unit tests.
 
 // The modules are listed in reading order.
 mod config;
@@ -48,8 +51,13 @@ mod filter;
 mod lister;
 pub mod log;
 mod message;
+mod schema;
+#[cfg(not(target_family = "wasm"))]
+pub mod testing;
 mod verdict;
 
+#[cfg(feature = "avro")]
+mod avro;
 mod export;
 mod json;
 
@@ -64,6 +72,7 @@ pub use field::{Field, Fields};
 pub use filter::MessageFilter;
 pub use lister::{Mode, Request, Set, TopicLister, Topics};
 pub use message::Message;
+pub use schema::MessageSchema;
 pub use verdict::{Error, Verdict};
 pub use weir_plugin_derive::Config;
 

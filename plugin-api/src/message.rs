@@ -3,7 +3,10 @@
 use std::borrow::Cow;
 use std::str::FromStr;
 
+use serde::de::DeserializeOwned;
+
 use crate::field::{Field, Fields, Named, Place};
+use crate::schema::MessageSchema;
 use crate::verdict::Error;
 
 #[cfg(target_family = "wasm")]
@@ -24,6 +27,7 @@ pub struct Message<'a> {
     reads: &'a Fields,
 }
 
+// `track_caller` makes panics and errors point to the filter's source. It does not reach into closures.
 impl<'a> Message<'a> {
     #[inline(always)]
     pub(crate) fn new(row: Row<'a>, declared: &'static Fields, reads: &'a Fields) -> Self {
@@ -36,6 +40,7 @@ impl<'a> Message<'a> {
     /// Panics if the property is not declared in [`READS`](crate::MessageFilter::READS) or
     /// [`reads`](crate::MessageFilter::reads).
     #[inline(always)]
+    #[track_caller]
     pub fn property(&self, name: &str) -> Option<&'a str> {
         self.row.text(self.named(Named::Property, name))
     }
@@ -45,6 +50,7 @@ impl<'a> Message<'a> {
     /// # Panics
     /// Same as [`property`](Self::property).
     #[inline(always)]
+    #[track_caller]
     pub fn property_as<T: FromStr>(&self, name: &str) -> Option<T> {
         // Unparsable text comes from the producer, so it counts as a missing value instead of a filter error.
         let text = self.property(name)?;
@@ -63,6 +69,7 @@ impl<'a> Message<'a> {
     /// # Panics
     /// Panics if the property is not declared as a [number](Fields::number).
     #[inline(always)]
+    #[track_caller]
     pub fn number(&self, name: &str) -> Option<i64> {
         self.row.number(self.named(Named::Number, name))
     }
@@ -72,6 +79,7 @@ impl<'a> Message<'a> {
     /// # Panics
     /// Panics if [`Field::Key`] is not declared.
     #[inline(always)]
+    #[track_caller]
     pub fn key(&self) -> Option<&'a str> {
         self.row.text(self.place(Field::Key))
     }
@@ -81,6 +89,7 @@ impl<'a> Message<'a> {
     /// # Panics
     /// Panics if [`Field::OrderingKey`] is not declared.
     #[inline(always)]
+    #[track_caller]
     pub fn ordering_key(&self) -> Option<&'a [u8]> {
         self.row.bytes(self.place(Field::OrderingKey))
     }
@@ -90,6 +99,7 @@ impl<'a> Message<'a> {
     /// # Panics
     /// Panics if [`Field::Topic`] is not declared.
     #[inline(always)]
+    #[track_caller]
     pub fn topic(&self) -> Option<&'a str> {
         self.row.text(self.place(Field::Topic))
     }
@@ -99,6 +109,7 @@ impl<'a> Message<'a> {
     /// # Panics
     /// Panics if [`Field::Producer`] is not declared.
     #[inline(always)]
+    #[track_caller]
     pub fn producer(&self) -> Option<&'a str> {
         self.row.text(self.place(Field::Producer))
     }
@@ -108,6 +119,7 @@ impl<'a> Message<'a> {
     /// # Panics
     /// Panics if [`Field::PublishTime`] is not declared.
     #[inline(always)]
+    #[track_caller]
     pub fn publish_time(&self) -> Option<i64> {
         self.row.number(self.place(Field::PublishTime))
     }
@@ -117,6 +129,7 @@ impl<'a> Message<'a> {
     /// # Panics
     /// Panics if [`Field::EventTime`] is not declared.
     #[inline(always)]
+    #[track_caller]
     pub fn event_time(&self) -> Option<i64> {
         self.row.number(self.place(Field::EventTime))
     }
@@ -126,6 +139,7 @@ impl<'a> Message<'a> {
     /// # Panics
     /// Panics if [`Field::SequenceId`] is not declared.
     #[inline(always)]
+    #[track_caller]
     pub fn sequence_id(&self) -> Option<i64> {
         self.row.number(self.place(Field::SequenceId))
     }
@@ -141,6 +155,7 @@ impl<'a> Message<'a> {
     /// # Panics
     /// Panics if [`Field::Payload`] is not declared.
     #[inline(always)]
+    #[track_caller]
     pub fn payload(&self) -> Result<Cow<'a, [u8]>, Error> {
         match self.row.bytes(self.place(Field::Payload)) {
             Some(payload) => Ok(Cow::Borrowed(payload)),
@@ -148,11 +163,67 @@ impl<'a> Message<'a> {
         }
     }
 
+    /// Decodes a JSON payload. Fields that `T` does not have are skipped.
+    ///
+    /// # Errors
+    /// Fails if the payload is not JSON or does not fit `T`. The error can quote the value that does not fit.
+    ///
+    /// # Panics
+    /// Panics if [`Field::Payload`] is not declared.
+    #[track_caller]
+    pub fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        match serde_json::from_slice(&self.payload()?) {
+            Ok(value) => Ok(value),
+            Err(error) => Err(Error::new(format_args!("cannot decode the JSON payload: {error}"))),
+        }
+    }
+
+    /// Decodes an Avro payload by the schema that it was written with. Requires the feature `avro`.
+    ///
+    /// Fields are matched by name, and those that `T` does not have are ignored. Use an `Option` for a field
+    /// that can be null or that some schema versions lack. A NaN or an infinity is read as null.
+    ///
+    /// # Errors
+    /// Fails if the message has no Avro schema, or if the payload does not fit that schema or `T`. The error
+    /// can quote the value that does not fit.
+    ///
+    /// # Panics
+    /// Panics unless both [`Field::Payload`] and [the schema](Fields::and_schema) are declared.
+    #[cfg(feature = "avro")]
+    #[track_caller]
+    pub fn avro<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        let decoded = match self.schema() {
+            Some(schema) if schema.kind == "AVRO" => crate::avro::decode(schema.definition, &self.payload()?),
+            Some(schema) => Err(format!("the message's schema type is {}", schema.kind).into()),
+            None => Err("the message has no schema".into()),
+        };
+        match decoded {
+            Ok(value) => Ok(value),
+            Err(error) => Err(Error::new(format_args!("cannot decode the Avro payload: {error}"))),
+        }
+    }
+
+    /// Returns the schema that the message was written with, or `None` if it has none.
+    ///
+    /// # Panics
+    /// Panics if the schema is not declared with [`Fields::and_schema`].
+    #[inline(always)]
+    #[track_caller]
+    pub fn schema(&self) -> Option<MessageSchema<'a>> {
+        let Some(slot) = self.reads.slot_of_schema() else { undeclared("and_schema()") };
+        Some(MessageSchema {
+            kind: self.row.text(Place::Added(slot))?,
+            definition: self.row.bytes(Place::Added(slot + 1)).unwrap_or_default(),
+            version: self.row.number(Place::Added(slot + 2)),
+        })
+    }
+
     /// Returns the name of the subscription that the message is evaluated for.
     ///
     /// # Panics
     /// Panics if [`Field::Subscription`] is not declared.
     #[inline(always)]
+    #[track_caller]
     pub fn subscription(&self) -> Option<&'a str> {
         self.row.text(self.place(Field::Subscription))
     }
@@ -162,6 +233,7 @@ impl<'a> Message<'a> {
     /// # Panics
     /// Panics if no [`Field::SubscriptionProperty`] with this name is declared.
     #[inline(always)]
+    #[track_caller]
     pub fn subscription_property(&self, name: &str) -> Option<&'a str> {
         self.row.text(self.named(Named::SubscriptionProperty, name))
     }
@@ -172,6 +244,7 @@ impl<'a> Message<'a> {
     /// # Panics
     /// Panics if [`Field::Consumer`] is not declared.
     #[inline(always)]
+    #[track_caller]
     pub fn consumer(&self) -> Option<&'a str> {
         self.row.text(self.place(Field::Consumer))
     }
@@ -181,6 +254,7 @@ impl<'a> Message<'a> {
     /// # Panics
     /// Panics if no [`Field::ConsumerProperty`] with this name is declared.
     #[inline(always)]
+    #[track_caller]
     pub fn consumer_property(&self, name: &str) -> Option<&'a str> {
         self.row.text(self.named(Named::ConsumerProperty, name))
     }
@@ -193,8 +267,10 @@ impl<'a> Message<'a> {
     /// # Panics
     /// Panics if the role is not declared with [`Fields::and_role`].
     #[inline(always)]
+    #[track_caller]
     pub fn role(&self) -> Option<&'a str> {
-        self.row.text(Place::Added(self.reads.slot_of_role().unwrap_or_else(|| undeclared("and_role()"))))
+        let Some(slot) = self.reads.slot_of_role() else { undeclared("and_role()") };
+        self.row.text(Place::Added(slot))
     }
 
     /// Returns the number of times that a consumer has received the message and requested redelivery.
@@ -202,11 +278,13 @@ impl<'a> Message<'a> {
     /// # Panics
     /// Panics if [`Field::RedeliveryCount`] is not declared.
     #[inline(always)]
+    #[track_caller]
     pub fn redelivery_count(&self) -> Option<i64> {
         self.row.number(self.place(Field::RedeliveryCount))
     }
 
     #[inline(always)]
+    #[track_caller]
     fn named(&self, named: Named, name: &str) -> Place {
         match self.declared.slot_of_named(named, name) {
             Some(slot) if matches!(named, Named::Property | Named::Number) => Place::Property(slot),
@@ -216,6 +294,7 @@ impl<'a> Message<'a> {
     }
 
     #[inline(always)]
+    #[track_caller]
     fn place(&self, field: Field) -> Place {
         match self.declared.slot_of(field) {
             Some(slot) => Place::Declared(slot),
@@ -226,15 +305,21 @@ impl<'a> Message<'a> {
     // Lookups of fields that the configuration added. They are not inlined, because they would bloat every
     // lookup of a declared field.
     #[inline(never)]
+    #[track_caller]
     fn added_by_name(&self, named: Named, name: &str) -> Place {
-        let slot = self.reads.slot_of_named(named, name);
-        Place::Added(slot.unwrap_or_else(|| undeclared(&format!("{}({name:?})", named.declared_as()))))
+        match self.reads.slot_of_named(named, name) {
+            Some(slot) => Place::Added(slot),
+            None => undeclared(&format!("{}({name:?})", named.declared_as())),
+        }
     }
 
     #[inline(never)]
+    #[track_caller]
     fn added(&self, field: Field) -> Place {
-        let slot = self.reads.slot_of(field);
-        Place::Added(slot.unwrap_or_else(|| undeclared(&format!("Field::{field:?}"))))
+        match self.reads.slot_of(field) {
+            Some(slot) => Place::Added(slot),
+            None => undeclared(&format!("Field::{field:?}")),
+        }
     }
 }
 
@@ -245,6 +330,7 @@ fn parse_outlined<T: FromStr>(text: &str) -> Option<T> {
 }
 
 #[cold]
+#[track_caller]
 fn undeclared(field: &str) -> ! {
     panic!("{field} is not among the fields that this filter reads: add it to READS, or to reads()")
 }

@@ -1,6 +1,7 @@
 //! Filter verdicts and the extension error type.
 
 use std::fmt;
+use std::panic::Location;
 use std::time::Duration;
 
 /// A filter's decision on one message.
@@ -28,18 +29,23 @@ impl Verdict {
 /// An error is neither a rejection nor an empty listing. For a filter, the binding's failure policy decides
 /// what happens to the message; for a lister, the client receives an error.
 ///
-/// The `?` operator converts any [`std::error::Error`] to this type.
-pub struct Error(String);
+/// The `?` operator converts any [`std::error::Error`] to this type. The log shows the source location at which
+/// the error was created or converted.
+pub struct Error {
+    message: String,
+    location: &'static Location<'static>,
+}
 
 impl Error {
     /// Creates an error with the given message.
+    #[track_caller]
     pub fn new(message: impl fmt::Display) -> Self {
-        Self(message.to_string())
+        Self { message: message.to_string(), location: Location::caller() }
     }
 
     /// Returns the error message.
     pub fn message(&self) -> &str {
-        &self.0
+        &self.message
     }
 
     /// The former name of [`message`](Self::message).
@@ -48,12 +54,27 @@ impl Error {
         self.message()
     }
 
+    /// Returns the message, followed by its source location if that is known.
+    pub(crate) fn with_location(&self) -> String {
+        // The caller in `map_err(Error::new)` is the standard library.
+        match self.location.file().contains("library/core/") {
+            true => self.message.clone(),
+            false => format!("{} (at {})", self.message, self.location),
+        }
+    }
+
+    #[cold]
+    pub(crate) fn log(&self) {
+        crate::log::warn(&self.with_location());
+    }
+
     pub(crate) fn into_message(self) -> String {
-        self.0
+        self.message
     }
 }
 
 impl<E: std::error::Error> From<E> for Error {
+    #[track_caller]
     fn from(error: E) -> Self {
         Self::new(error)
     }
@@ -61,13 +82,13 @@ impl<E: std::error::Error> From<E> for Error {
 
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.message)
     }
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.message)
     }
 }
 
@@ -81,7 +102,7 @@ pub(crate) fn encode(verdict: Result<Verdict, Error>) -> (u8, u32) {
         // Cap the delay at `u32::MAX` milliseconds, about 49 days. A broker would not keep a longer one.
         Ok(Verdict::Reschedule(delay)) => (2, u32::try_from(delay.as_millis()).unwrap_or(u32::MAX)),
         Err(error) => {
-            crate::log::warn(error.message());
+            error.log();
             (3, 0)
         }
     }

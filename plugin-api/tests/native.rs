@@ -148,7 +148,7 @@ fn panic_is_caught_with_its_message_and_location() {
     for (action, expected) in [("panic", "in judge"), ("undeclared", "Field::Key is not among the fields")] {
         let columns: [&[_]; 3] = [&[Slot::text(action)], &[Slot::MISSING], &[Slot::MISSING]];
         let text = evaluate(&mut new_filter("{}").unwrap(), &columns, &[0], &mut [0]).unwrap();
-        assert!(text.contains(expected) && text.contains(".rs:"), "{text}");
+        assert!(text.contains(expected) && text.contains(file!()), "{text}");
     }
 }
 

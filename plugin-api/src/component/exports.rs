@@ -185,8 +185,9 @@ impl<L: TopicLister> Lister<L> {
         let request = Request::parse(unsafe { text(request, len) });
         // SAFETY: the request was copied.
         unsafe { arena::reset() };
-        let answer: Result<u32, Error> =
-            request.and_then(|request| Ok(lister.answer(&request, &Topics::new(&Sets))?.into_handle()));
+        let answer: Result<u32, Error> = request.and_then(|request| {
+            Ok(lister.answer(&request, &Topics::new(&Sets)).inspect_err(Error::log)?.into_handle())
+        });
         match answer {
             Ok(handle) => {
                 // SAFETY: the host reads `RESULT` before the next call.

@@ -129,7 +129,7 @@ impl<L: TopicLister> Lister for Guarded<L> {
         let sets = Sets(topics);
         catch_failure(|| {
             let request = Request::parse(request.as_str())?;
-            Ok(self.0.answer(&request, &Topics::new(&sets))?.into_handle())
+            Ok(self.0.answer(&request, &Topics::new(&sets)).inspect_err(Error::log)?.into_handle())
         })
         .into()
     }

@@ -1,0 +1,156 @@
+//! A hand-made message for a filter's unit tests.
+
+use std::collections::BTreeMap;
+
+use abi_stable::std_types::{RResult, RSlice, RString};
+
+use crate::filter::Ready;
+use crate::native::{Batch, Payloads, Slot};
+use crate::{Error, Message, MessageFilter, Verdict};
+
+/// A message for a unit test. Its payload is empty and its other fields are missing until they are set.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct TestMessage {
+    /// Keyed as the contract requests a field, for example `("property", "region")`.
+    cells: BTreeMap<(String, String), Cell>,
+}
+
+#[derive(Clone, Debug)]
+enum Cell {
+    Text(String),
+    Bytes(Vec<u8>),
+    Number(i64),
+}
+
+impl TestMessage {
+    /// Creates an empty message.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Returns the filter's verdict on this message.
+    ///
+    /// # Errors
+    /// Returns the filter's error.
+    ///
+    /// # Panics
+    /// Panics if the filter reads a field that it has not declared, as it would in weir.
+    pub fn evaluate<F: MessageFilter>(&self, filter: &mut F) -> Result<Verdict, Error> {
+        let reads = Ready::checked_reads(&*filter)?;
+        let requests: Vec<BTreeMap<String, String>> = serde_json::from_str(&reads.to_json())?;
+        let slots: Vec<_> = requests.into_iter().map(|request| self.slot(request)).collect();
+        let columns: Vec<_> = slots.iter().map(RSlice::from_ref).collect();
+        let batch = Batch::new(&columns, &[0], &EmptyPayload);
+        let declared = batch.declared(Ready::<F>::READS.n_declared());
+        let row = batch.messages(&declared).next().expect("the batch has one row");
+        filter.judge(&Message::new(row, Ready::<F>::READS, &reads))
+    }
+
+    /// Sets a message property.
+    pub fn property(self, name: &str, value: &str) -> Self {
+        self.with("property", name, Cell::Text(value.to_owned()))
+    }
+
+    /// Sets a property of the subscription.
+    pub fn subscription_property(self, name: &str, value: &str) -> Self {
+        self.with("subscription-property", name, Cell::Text(value.to_owned()))
+    }
+
+    /// Sets a metadata property of the consumer.
+    pub fn consumer_property(self, name: &str, value: &str) -> Self {
+        self.with("consumer-property", name, Cell::Text(value.to_owned()))
+    }
+
+    /// Sets the payload.
+    pub fn payload(self, payload: impl AsRef<[u8]>) -> Self {
+        self.with("field", "payload", Cell::Bytes(payload.as_ref().to_vec()))
+    }
+
+    /// Sets the ordering key.
+    pub fn ordering_key(self, key: impl AsRef<[u8]>) -> Self {
+        self.with("field", "ordering-key", Cell::Bytes(key.as_ref().to_vec()))
+    }
+
+    /// Sets the partition key.
+    pub fn key(self, key: &str) -> Self {
+        self.with("field", "key", Cell::Text(key.to_owned()))
+    }
+
+    /// Sets the full topic name.
+    pub fn topic(self, name: &str) -> Self {
+        self.with("field", "topic", Cell::Text(name.to_owned()))
+    }
+
+    /// Sets the producer name.
+    pub fn producer(self, name: &str) -> Self {
+        self.with("field", "producer", Cell::Text(name.to_owned()))
+    }
+
+    /// Sets the subscription name.
+    pub fn subscription(self, name: &str) -> Self {
+        self.with("field", "subscription", Cell::Text(name.to_owned()))
+    }
+
+    /// Sets the consumer name.
+    pub fn consumer(self, name: &str) -> Self {
+        self.with("field", "consumer", Cell::Text(name.to_owned()))
+    }
+
+    /// Sets the consumer's authenticated role.
+    pub fn role(self, role: &str) -> Self {
+        self.with("field", "role", Cell::Text(role.to_owned()))
+    }
+
+    /// Sets the publish time, in milliseconds since the Unix epoch.
+    pub fn publish_time(self, millis: i64) -> Self {
+        self.with("field", "publish-time", Cell::Number(millis))
+    }
+
+    /// Sets the event time, in milliseconds since the Unix epoch.
+    pub fn event_time(self, millis: i64) -> Self {
+        self.with("field", "event-time", Cell::Number(millis))
+    }
+
+    /// Sets the producer's sequence id.
+    pub fn sequence_id(self, id: i64) -> Self {
+        self.with("field", "sequence-id", Cell::Number(id))
+    }
+
+    /// Sets the redelivery count.
+    pub fn redelivery_count(self, count: i64) -> Self {
+        self.with("field", "redelivery-count", Cell::Number(count))
+    }
+
+    /// Sets the schema: its type, such as `AVRO`, its definition and its version.
+    pub fn schema(self, kind: &str, definition: impl AsRef<[u8]>, version: i64) -> Self {
+        self.with("field", "schema-type", Cell::Text(kind.to_owned()))
+            .with("field", "schema-definition", Cell::Bytes(definition.as_ref().to_vec()))
+            .with("field", "schema-version", Cell::Number(version))
+    }
+
+    fn with(mut self, kind: &str, name: &str, cell: Cell) -> Self {
+        self.cells.insert((kind.to_owned(), name.to_owned()), cell);
+        self
+    }
+
+    fn slot(&self, mut request: BTreeMap<String, String>) -> Slot<'_> {
+        let as_number = request.remove("as").is_some();
+        match request.pop_first().and_then(|field| self.cells.get(&field)) {
+            None => Slot::MISSING,
+            Some(Cell::Text(text)) if as_number => text.parse().map_or(Slot::MISSING, Slot::number),
+            Some(Cell::Text(text)) => Slot::text(text),
+            Some(Cell::Bytes(bytes)) => Slot::bytes(bytes),
+            Some(Cell::Number(number)) => Slot::number(*number),
+        }
+    }
+}
+
+/// Supplies the payload if the test has not set one.
+struct EmptyPayload;
+
+impl Payloads for EmptyPayload {
+    fn payload(&self, _row: u32) -> RResult<RSlice<'_, u8>, RString> {
+        RResult::ROk(RSlice::EMPTY)
+    }
+}
