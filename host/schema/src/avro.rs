@@ -1,9 +1,10 @@
-//! Avro schema parser, covering what is needed for equality and compatibility checks.
+//! Avro schema parser, covering what is needed for decoding, and for equality and compatibility checks.
 //!
 //! Names are not validated against Avro's naming rules: client libraries generate them, and some use `$`.
 //!
 //! Source: the Avro specification, 1.12.
 
+mod decoder;
 mod resolution;
 
 #[cfg(test)]
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde_json::{Map, Value};
 
+pub use self::decoder::AvroDecoder;
 pub(crate) use self::resolution::{StepBudget, can_read};
 
 /// Index of a [`Node`].

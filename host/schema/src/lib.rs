@@ -9,7 +9,7 @@
 //! | [`kind`] | Schema types, with Pulsar's names and numbers |
 //! | [`compatibility`] | Validation and compatibility checks |
 //! | `parsed` | A schema with its lazily parsed definition |
-//! | `avro` | Avro schema parsing and resolution |
+//! | `avro` | Avro schema parsing and resolution, and decoding of Avro data |
 //! | [`key_value`] | Layout of key/value schemas |
 
 mod avro;
@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use avro::AvroDecoder;
 pub use compatibility::{Compatibility, SchemaError};
 pub use kind::SchemaKind;
 
