@@ -5,16 +5,18 @@ use std::sync::Arc;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use weir_cel::{CelFilter, MAX_CEL_EXPRESSION};
 use weir_registry::Builtin;
+use weir_runtime::log_builtin_failure;
 use weir_types::message::ColumnMapping;
 use weir_types::{CallFailure, CallFailureKind, ClassName, Field, MessageFilter, Messages, Verdict};
 
 use crate::sql92::{MAX_SQL92_EXPRESSION, Sql92};
 use crate::tag::TagExpression;
 
-/// Returns `weir.Tag` and `weir.Sql92`, for registration with [`Registry`](weir_registry::Registry).
+/// Returns `weir.Tag`, `weir.Sql92` and `weir.Cel`, for the [`Registry`](weir_registry::Registry).
 pub fn builtins() -> Vec<Builtin> {
-    vec![tag(), sql92()]
+    vec![tag(), sql92(), cel()]
 }
 
 /// Default name of the property that holds a message's tag.
@@ -45,7 +47,7 @@ fn tag() -> Builtin {
         "required": ["expression"],
         "additionalProperties": false,
     });
-    builtin("weir.Tag", schema, |TagConfig { expression, property }| {
+    builtin("weir.Tag", schema, PropertyFilter::fields, |TagConfig { expression, property }| {
         let expression = TagExpression::new(&expression).map_err(error)?;
         let fields = vec![Field::Property(property.unwrap_or_else(|| TAGS.into()))];
         Ok(PropertyFilter::new(fields, move |row| expression.matches(row.text(0))))
@@ -53,7 +55,7 @@ fn tag() -> Builtin {
 }
 
 #[derive(Deserialize)]
-struct Sql92Config {
+struct ExpressionConfig {
     expression: String,
 }
 
@@ -74,7 +76,7 @@ fn sql92() -> Builtin {
         "required": ["expression"],
         "additionalProperties": false,
     });
-    builtin("weir.Sql92", schema, |Sql92Config { expression }| {
+    builtin("weir.Sql92", schema, PropertyFilter::fields, |ExpressionConfig { expression }| {
         let expression = Sql92::new(&expression).map_err(error)?;
         if let Some(trailing_input) = expression.trailing_input() {
             return Err(error(trailing_input));
@@ -84,15 +86,38 @@ fn sql92() -> Builtin {
     })
 }
 
-fn builtin<Config: DeserializeOwned + 'static, F: Fn(&Row<'_>) -> bool + Send + 'static>(
+/// Returns the filter that accepts messages whose payload and metadata satisfy a CEL expression.
+fn cel() -> Builtin {
+    const CLASS: &str = "weir.Cel";
+    let schema = json!({
+        "type": "object",
+        "properties": {
+            "expression": {
+                "type": "string",
+                "description": format!(
+                    "A CEL condition, at most {MAX_CEL_EXPRESSION} bytes long: \
+                     \"payload.priority > 7 && properties.region == 'eu'\""
+                ),
+            },
+        },
+        "required": ["expression"],
+        "additionalProperties": false,
+    });
+    builtin(CLASS, schema, CelFilter::fields, |ExpressionConfig { expression }| {
+        CelFilter::new(&expression, |reason| log_builtin_failure(CLASS, reason)).map_err(error)
+    })
+}
+
+fn builtin<Config: DeserializeOwned + 'static, F: MessageFilter + 'static>(
     class: &str,
     schema: Value,
-    compile: fn(Config) -> Result<PropertyFilter<F>, CallFailure>,
+    fields: fn(&F) -> &[Field],
+    compile: fn(Config) -> Result<F, CallFailure>,
 ) -> Builtin {
     let new = move |config: &Value| compile(Config::deserialize(config).map_err(error)?);
     let class = ClassName::new(class).expect("valid class name");
     Builtin::filter(class, Vec::new(), move |config| Ok(Box::new(new(config)?)))
-        .with_reads(move |config| Ok(new(config)?.fields))
+        .with_reads(move |config| Ok(fields(&new(config)?).to_vec()))
         .with_schema(schema)
 }
 
@@ -125,6 +150,10 @@ impl<'a> Row<'a> {
 impl<F: Fn(&Row<'_>) -> bool> PropertyFilter<F> {
     fn new(fields: Vec<Field>, matches: F) -> Self {
         Self { fields, mapping: None, matches }
+    }
+
+    fn fields(&self) -> &[Field] {
+        &self.fields
     }
 }
 

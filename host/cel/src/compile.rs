@@ -1,0 +1,91 @@
+//! Parsing, and errors with their position in the expression.
+
+use std::thread;
+
+use cel::parser::PrattParser;
+use cel::{IdedExpr, ParseErrors};
+
+use crate::program::Program;
+use crate::rewrite::{Invalid, MAX_DEPTH, rewrite, too_deep};
+
+/// Maximum length of an expression, in bytes. The parser takes quadratic time on a chain of calls.
+pub const MAX_CEL_EXPRESSION: usize = 4096;
+
+/// The parser limits only brackets. A chain such as `1+1+...` nests by up to one level for each byte, and is
+/// copied and dropped recursively. Untouched stack pages cost no memory.
+const PARSER_STACK_BYTES: usize = MAX_CEL_EXPRESSION * 4096;
+
+/// Reason that an expression cannot be compiled.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants and their fields")]
+pub enum CelError {
+    #[error("the expression has {length} bytes; the limit is {MAX_CEL_EXPRESSION}")]
+    TooLong { length: usize },
+    /// The position starts at 1.
+    #[error("at character {position} of the expression: {reason}")]
+    At { position: usize, reason: String },
+    #[error("cannot start a thread to parse the expression: {0}")]
+    Thread(#[from] std::io::Error),
+    #[error("the CEL parser failed on the expression")]
+    Panicked,
+}
+
+pub(crate) fn compile(text: &str) -> Result<Program, CelError> {
+    if text.len() > MAX_CEL_EXPRESSION {
+        return Err(CelError::TooLong { length: text.len() });
+    }
+    let work = || {
+        let tree = parse(text).map_err(|errors| syntax_error(text, &errors))?;
+        rewrite(tree).map_err(|Invalid { node, reason }| {
+            error_at(text, node.and_then(|node| offset_of(text, node)).unwrap_or(0), reason)
+        })
+    };
+    let parser = thread::Builder::new().name("cel-parser".to_owned()).stack_size(PARSER_STACK_BYTES);
+    thread::scope(|scope| parser.spawn_scoped(scope, work)?.join().unwrap_or(Err(CelError::Panicked)))
+}
+
+fn parse(text: &str) -> Result<IdedExpr, ParseErrors> {
+    PrattParser::new().max_recursion_depth(MAX_DEPTH).enable_ident_escape_syntax(true).parse(text)
+}
+
+/// Returns the byte offset of a node. The parser reveals offsets only with an error, so this provokes one.
+fn offset_of(text: &str, node: u64) -> Option<usize> {
+    let errors = parse(&format!("{text}\n)")).err()?.errors;
+    Some(errors.first()?.source_info.as_ref()?.offset_for(node)?.0 as usize)
+}
+
+fn syntax_error(text: &str, ParseErrors { errors }: &ParseErrors) -> CelError {
+    let is_too_deep = errors.iter().any(|error| error.msg.starts_with("expression recursion limit"));
+    let Some(first) = errors.iter().find(|error| error.pos.0 > 0) else {
+        return error_at(text, 0, too_deep());
+    };
+    let (line, column) = (first.pos.0.unsigned_abs(), first.pos.1.unsigned_abs());
+    let line_start: usize = text.split_inclusive('\n').take(line - 1).map(str::len).sum();
+    let offset = text.floor_char_boundary(line_start + column.saturating_sub(1));
+    if is_too_deep {
+        return error_at(text, offset, too_deep());
+    }
+    let message = first.msg.trim_start_matches("Syntax error: ").replace("mismatched input", "unexpected");
+    let message =
+        message.replace(" expecting", ", expected").replace("'<EOF>'", "end").replace("<EOF>", "the end");
+    let hint = hint(&message, &text[offset..]).map(|hint| format!("; {hint}")).unwrap_or_default();
+    error_at(text, offset, format!("syntax error: {message}{hint}"))
+}
+
+/// Returns advice for common mistakes, most of which are habits from SQL. `rest` starts at the error.
+fn hint(message: &str, rest: &str) -> Option<&'static str> {
+    let word = rest.split(|c: char| !c.is_ascii_alphabetic()).next()?.to_ascii_lowercase();
+    Some(match word.as_str() {
+        _ if message.contains("has()") => "write has(payload.name), \"name\" in properties, or key != null",
+        "and" => "use && for AND",
+        "or" => "use || for OR",
+        "like" => "use startsWith, endsWith, contains or matches",
+        "is" => "use has(...) to test for a field",
+        _ if rest.starts_with(['=', '>']) => "use == for equality and != for inequality",
+        _ => return None,
+    })
+}
+
+fn error_at(text: &str, offset: usize, reason: String) -> CelError {
+    CelError::At { position: text[..text.floor_char_boundary(offset)].chars().count() + 1, reason }
+}

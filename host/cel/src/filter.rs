@@ -1,0 +1,84 @@
+//! The message filter, which runs a program on a batch within a time limit.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use weir_types::clock::Stopwatch;
+use weir_types::message::ColumnMapping;
+use weir_types::{
+    CallFailure, CallFailureKind, Field, MessageFilter, Messages, Verdict, YIELD_INTERVAL, yield_cpu,
+};
+
+use crate::compile::{CelError, compile};
+use crate::evaluate::evaluate;
+use crate::program::Program;
+
+/// CPU time after which a call starts no further message. The caller then continues with smaller calls.
+const CALL_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Accepts the messages for which a CEL expression is true.
+pub struct CelFilter {
+    program: Program,
+    mapping: Option<ColumnMapping>,
+    report: fn(&str),
+}
+
+impl CelFilter {
+    /// Compiles an expression. `report` receives the reason why a message failed, unless it repeats the previous
+    /// reason of the same call. A reason never quotes the message.
+    ///
+    /// # Errors
+    /// Fails if the expression is invalid or exceeds a limit.
+    pub fn new(expression: &str, report: fn(&str)) -> Result<Self, CelError> {
+        Ok(Self { program: compile(expression)?, mapping: None, report })
+    }
+
+    /// Returns the message fields that the expression needs.
+    pub fn fields(&self) -> &[Field] {
+        &self.program.fields
+    }
+}
+
+impl MessageFilter for CelFilter {
+    fn evaluate(
+        &mut self,
+        messages: &Messages<'_>,
+        rows: &[u32],
+        verdicts: &mut Vec<Verdict>,
+    ) -> Result<(), CallFailure> {
+        let program = &self.program;
+        let mapping = ColumnMapping::of(&mut self.mapping, &program.fields, messages.fields());
+        if let Some(index) = mapping.columns().position(|column| column.is_none()) {
+            let reason =
+                format!("the batch lacks the field {:?}, which this filter reads", program.fields[index]);
+            return Err(CallFailure::new(CallFailureKind::Error, reason));
+        }
+        let (mut stopwatch, mut active) = (Stopwatch::start(false), Duration::ZERO);
+        let mut reported = String::new();
+        for (done, &row) in rows.iter().enumerate() {
+            if stopwatch.last_lap().elapsed() > YIELD_INTERVAL {
+                yield_cpu();
+                active += stopwatch.lap();
+            }
+            if active > CALL_TIMEOUT {
+                verdicts.truncate(verdicts.len() - done);
+                let reason = format!("evaluating {} messages took longer than {CALL_TIMEOUT:?}", rows.len());
+                return Err(CallFailure::new(CallFailureKind::Deadline, reason));
+            }
+            // Evaluation does not modify the program, so it stays usable after a panic.
+            let result = catch_unwind(AssertUnwindSafe(|| evaluate(program, messages, mapping, row)));
+            verdicts.push(match result.unwrap_or_else(|_| Err("the CEL evaluator panicked".to_owned())) {
+                Ok(true) => Verdict::Accept,
+                Ok(false) => Verdict::Reject,
+                Err(reason) => {
+                    if reason != reported {
+                        (self.report)(&reason);
+                        reported = reason;
+                    }
+                    Verdict::Failed
+                }
+            });
+        }
+        Ok(())
+    }
+}

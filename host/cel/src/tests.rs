@@ -1,0 +1,325 @@
+use std::cell::RefCell;
+
+use serde_json::{Value, json};
+use weir_types::{CallFailureKind, Field, MessageFilter, Messages, Verdict};
+
+use crate::{CelError, CelFilter, MAX_CEL_EXPRESSION};
+
+thread_local! {
+    static REASONS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+}
+
+const ORDER: &[u8] =
+    br#"{"priority": 8, "price": 10, "ratio": 0.5, "big": 18446744073709551615, "note": null,
+    "name": "Secret\n", "a-b": true, "customer": {"tier": "gold", "id": 1}, "tags": ["x", "y"],
+    "items": [{"n": 1, "gift": null}, {"n": 2.5, "gift": true}], "twice": {"a": 1}, "twice": {"b": 2}}"#;
+
+fn compile(expression: &str) -> Result<CelFilter, CelError> {
+    CelFilter::new(expression, |reason| REASONS.with_borrow_mut(|reasons| reasons.push(reason.to_owned())))
+}
+
+fn batch<'a>(
+    filter: &CelFilter,
+    payload: &[u8],
+    schema: Option<(&'a str, &'a str)>,
+    n: usize,
+) -> Messages<'a> {
+    let (mut messages, payload) = (Messages::new(filter.fields().into()), payload.to_vec().into());
+    for _ in 0..n {
+        let mut row = messages.row();
+        row.payload(&payload);
+        row.property("region", "eu");
+        row.property("app.level", "3");
+        row.text(&Field::Topic, "persistent://a/b/orders");
+        row.number(&Field::PublishTime, 1_735_689_600_000);
+        if let Some((schema_type, definition)) = schema {
+            row.text(&Field::SchemaType, schema_type);
+            row.bytes(&Field::SchemaDefinition, definition.as_bytes());
+        }
+    }
+    messages
+}
+
+fn run(filter: &mut CelFilter, payload: &[u8], schema: Option<(&str, &str)>) -> Result<bool, String> {
+    let mut verdicts = Vec::new();
+    filter.evaluate(&batch(filter, payload, schema, 1), &[0], &mut verdicts).unwrap();
+    let reason = REASONS.take().concat();
+    assert!(!reason.contains("panicked"));
+    if verdicts == [Verdict::Failed] { Err(reason) } else { Ok(verdicts == [Verdict::Accept]) }
+}
+
+fn on_json(expression: &str, payload: &[u8]) -> Result<bool, String> {
+    run(&mut compile(expression).unwrap_or_else(|error| panic!("{expression}: {error}")), payload, None)
+}
+
+fn on_avro(expression: &str, schema: &Value, payload: &[u8]) -> Result<bool, String> {
+    run(&mut compile(expression).unwrap(), payload, Some(("AVRO", &schema.to_string())))
+}
+
+#[track_caller]
+fn assert_fails(result: Result<bool, String>, expected: &str) {
+    let reason = result.expect_err(expected);
+    assert!(reason.contains(expected) && !reason.contains("Secret"), "expected {expected:?}: {reason}");
+}
+
+const TRUE_OF_ORDER: [&str; 22] = [
+    r#"payload.priority > 7 && properties.region == "eu""#,
+    "payload.priority > 7.5 && payload.priority == 8.0 && payload.ratio < 1 && payload.big > 1",
+    "payload.price * 1.5 == 15 && payload.ratio + 1 == 1.5 && payload.price / 4 == 2 && -payload.price % 3 == -1",
+    "payload.priority in [7.0, 8.0] && 'x' in payload.tags && !('z' in payload.tags)",
+    "payload.customer.tier == 'gold' && payload['customer']['id'] == 1 && payload.`a-b`",
+    "payload.customer.id == 1 && size(payload.customer) == 2 && has(payload.customer.tier)",
+    "payload.customer == {'tier': 'gold', 'id': 1} && payload['pri' + 'ce'] == 10",
+    "has(payload.tags) && has(payload.customer) && has(payload.name) && !has(payload.absent)",
+    "!has(payload.note) && !has(payload.absent.deeper) && !has(payload.price.deeper)",
+    "payload.note == null && 'note' in payload && !has(payload.note)",
+    "!has(payload.twice.a) && payload.twice.b == 2",
+    "has(properties.region) && !has(properties.zone) && 'app.level' in properties",
+    "int(properties['app.level']) - 1 == 2",
+    "key == null && event_time == null && topic.endsWith('/orders')",
+    "publish_time == timestamp('2024-12-31T22:30:00Z') + duration('1h30m')",
+    "payload.items.all(item, item.n >= 1) && payload.items.exists_one(item, has(item.gift))",
+    "payload.items.filter(item, item.n > 2).map(item, item.n * 2) == [5]",
+    "payload.items.exists(payload, payload.n == 1) && payload.tags.exists(key, key == 'y')",
+    r"payload.name.matches('^S\\w+') && !matches(topic, '^orders')",
+    "payload.name.trim().lowerAscii() == 'secret' && type(payload.name) == string",
+    "payload.absent > 1 || payload.items[1].gift",
+    "(has(payload.absent) ? payload.absent : 3) == 3 // a comment",
+];
+
+#[test]
+fn expressions_read_json_and_metadata() {
+    for expression in TRUE_OF_ORDER {
+        assert_eq!(on_json(expression, ORDER), Ok(true), "{expression}");
+        assert_eq!(on_json(&format!("!({expression}\n)"), ORDER), Ok(false), "{expression}");
+    }
+    assert_eq!(on_json("payload == 7", "\u{feff}7\r\n".as_bytes()), Ok(true));
+    assert_eq!(on_json("properties.region == 'us' && payload.a", b"not JSON"), Ok(false));
+}
+
+#[test]
+fn only_used_fields_are_declared_and_decoded() {
+    let filter = compile("has(properties.a) && properties['a'] == key").unwrap();
+    assert_eq!(filter.fields(), [Field::Property("a".into()), Field::Key]);
+    let (open, close) = ("[".repeat(10_000), "]".repeat(10_000));
+    let large = format!(r#"{{"deep": {open}{close}, "long": [{}0], "n": 1}}"#, "0,".repeat(300_000));
+    assert_eq!(
+        on_json("payload.n == 1 && has(payload.long) && has(payload.deep)", large.as_bytes()),
+        Ok(true)
+    );
+    assert_fails(on_json("size(payload.long) > 0", large.as_bytes()), "more than 250000 steps");
+    assert_fails(on_json("size(payload.deep) > 0", large.as_bytes()), "recursion limit");
+}
+
+#[test]
+fn failures_give_a_reason_without_quoting_the_message() {
+    for (expression, reason) in [
+        ("payload.customer.age > 1", "payload.customer.age is missing"),
+        ("properties.zone == 'a'", "properties.zone is missing"),
+        ("payload.items.all(item, item.m > 0)", "the field `m` is missing"),
+        ("payload.customer[payload.name] == 1", "lacks the computed key"),
+        ("payload.name > 1", "string and int"),
+        ("payload.name + 1 == 2", "cannot apply `+` to string and int"),
+        ("payload.name % 2 == 0", "string and int"),
+        ("int(payload.name) == 1", "int(...) cannot convert"),
+        ("payload.price.matches('1')", "cannot apply `matches` to int"),
+        ("payload.name", "expected the result to be a bool, found string"),
+        ("payload.tags[2] == 'z'", "out of range"),
+        ("payload.price / 0 == 1", "division by zero"),
+        ("payload.price * 9223372036854775807 > 0", "overflow"),
+        ("-(-9223372036854775807 - 1) > 0", "overflow"),
+    ] {
+        assert_fails(on_json(expression, ORDER), reason);
+    }
+    for payload in [&b""[..], b"Secret", br#"{"a": 1"#, br#"{"a": 1} Secret"#, b"\xff"] {
+        assert_fails(on_json("has(payload.a)", payload), "cannot decode the payload as JSON");
+    }
+    assert_fails(on_json("payload.a", br#""Secret""#), "payload.a is missing");
+    let mut filter = compile("payload.a").unwrap();
+    assert_fails(run(&mut filter, b"{}", Some(("PROTOBUF", ""))), "schema type PROTOBUF");
+    assert_fails(run(&mut filter, b"{}", Some(("AVRO", "{"))), "Avro schema is invalid");
+}
+
+#[test]
+fn invalid_expressions_are_refused_with_position_and_hint() {
+    for (expression, position, reason) in [
+        ("priority > 7", 1, "write payload.priority or properties.priority"),
+        ("key == 'ü' &&\n size(x) > 1 // why", 21, "unknown variable `x`"),
+        ("payload.a >", 12, "syntax error: unexpected end, expected expression"),
+        ("key == 'ü'\nAND true", 12, "use && for AND"),
+        ("payload.a = 1", 11, "use == for equality"),
+        ("", 1, "syntax error"),
+        ("has(key)", 5, "key != null"),
+        ("key.startswith('a')", 15, "unknown function `startswith`"),
+        ("_f(1)", 1, "unknown function"),
+        (".matches(key, key)", 1, "unknown function"),
+        ("contains(key, 'a')", 1, "write text.contains("),
+        ("properties.n == 7", 14, "convert the string with int("),
+        ("properties.n in [1, 2]", 14, "convert the string with int("),
+        ("list == 'a'", 6, "a type and a string"),
+        ("properties[key] == 'a'", 1, "by its literal name"),
+        ("payload.a + 1", 1, "expected a condition, found a number"),
+        ("key.matches(payload.a)", 12, "needs a string literal"),
+        ("key.matches('(')", 12, "invalid pattern"),
+        ("key.matches('(a{999}){999}')", 12, "size limit"),
+        ("publish_time > timestamp('today')", 16, "expected a time in UTC"),
+        ("A{b: 1} == 1", 1, "not supported"),
+    ] {
+        let error = compile(expression).err().expect(expression).to_string();
+        let is_located = error.starts_with(&format!("at character {position} of"));
+        assert!(is_located && error.contains(reason), "{expression}: {error}");
+    }
+    assert!(matches!(compile(&" ".repeat(MAX_CEL_EXPRESSION + 1)), Err(CelError::TooLong { .. })));
+}
+
+#[test]
+fn nesting_is_refused_or_fits_half_a_worker_stack() {
+    let check = || {
+        let payload = format!("{}1{}", r#"{"a":"#.repeat(127), "}".repeat(127));
+        for (before, after) in [
+            ("[", "]"),
+            ("{1:", "}"),
+            ("dyn(", ")"),
+            ("!-", ""),
+            ("", "+1"),
+            ("", ".a"),
+            ("", "[0]"),
+            ("", ".trim()"),
+            ("true?1:", ""),
+            ("", ".map(x,[[[[[x]]]]])"),
+            ("[1].map(x,", ")"),
+        ] {
+            let nested = |n| compile(&format!("{}payload{}!=null", before.repeat(n), after.repeat(n)));
+            let error = nested((MAX_CEL_EXPRESSION - 13) / (before.len() + after.len())).err().unwrap();
+            assert!(error.to_string().contains("deeper than 50 levels"), "{before}{after}: {error}");
+            let mut deepest = (0..=50).rev().find_map(|n| nested(n).ok()).unwrap();
+            assert_ne!(run(&mut deepest, payload.as_bytes(), None), Ok(false));
+        }
+    };
+    std::thread::Builder::new().stack_size(1 << 20).spawn(check).unwrap().join().unwrap();
+}
+
+#[test]
+fn work_and_growth_are_bounded() {
+    let payload = json!({ "list": vec![1; 5000], "text": "a".repeat(200_000) }).to_string();
+    let ordinary = "payload.list.map(x, x + 1).all(x, x == 2) && payload.text.contains('aa')";
+    assert_eq!(on_json(ordinary, payload.as_bytes()), Ok(true));
+    for expression in [
+        &format!("{}true{} || true", "[0,1,2,3,4,5,6,7,8,9].all(x,".repeat(15), ")".repeat(15)),
+        &format!("size(['aaaaaaaa']{}) > 0", ".map(x, x + x)".repeat(40)),
+        &format!("size([1]{}) > 0", ".map(x, [x, x])".repeat(40)),
+        "payload.list.all(x, payload.list.all(y, true))",
+        "payload.list.exists(x, payload.text.contains('b'))",
+        "[payload.text].all(text, payload.list.exists(x, x == text))",
+        "payload.text in payload.list",
+        "payload.text.matches('a{500}b')",
+    ] {
+        assert_fails(on_json(expression, payload.as_bytes()), "more than 250000 steps");
+    }
+}
+
+#[test]
+fn expensive_batch_is_abandoned_without_verdicts() {
+    let mut filter = compile("payload.all(x, payload.all(y, x == y))").unwrap();
+    let messages = batch(&filter, json!(vec![1; 100]).to_string().as_bytes(), None, 100_000);
+    let (rows, mut verdicts) = (Vec::from_iter(0..100_000), vec![Verdict::Reject]);
+    assert_eq!(filter.evaluate(&messages, &rows, &mut verdicts).unwrap_err().kind, CallFailureKind::Deadline);
+    filter.evaluate(&messages, &[0], &mut verdicts).unwrap();
+    assert_eq!(verdicts, [Verdict::Reject, Verdict::Accept]);
+}
+
+fn record(name: &str, fields: &[(&str, Value)]) -> Value {
+    let fields: Vec<_> = fields.iter().map(|(name, kind)| json!({ "name": name, "type": kind })).collect();
+    json!({ "type": "record", "name": name, "fields": fields })
+}
+
+/// Returns a record with every Avro type, its encoding, and a condition that is true of each field.
+fn avro_sample() -> (Value, Vec<u8>, Vec<String>) {
+    let fields: [(&str, Value, &[u8], &str); 14] = [
+        ("flag", json!("boolean"), b"\x01", "true"),
+        ("small", json!("int"), b"\x7f", "-64"),
+        ("large", json!("long"), b"\xfe\xff\xff\xff\xff\xff\xff\xff\xff\x01", "9223372036854775807"),
+        ("single", json!("float"), &0.1_f32.to_le_bytes(), "0.1"),
+        ("wide", json!("double"), &2_f64.to_le_bytes(), "2"),
+        ("raw", json!("bytes"), b"\x02a", "b'a'"),
+        ("text", json!(["null", "string"]), b"\x02\x04eu", "'eu'"),
+        ("unset", json!(["null", "R"]), b"\x00", "null"),
+        ("id", json!({ "type": "fixed", "name": "F", "size": 2 }), b"ab", "b'ab'"),
+        ("tier", json!({ "type": "enum", "name": "E", "symbols": ["A", "B"] }), b"\x02", "'B'"),
+        ("blocks", json!({ "type": "array", "items": "int" }), b"\x03\x04\x02\x04\x02\x06\x00", "[1, 2, 3]"),
+        ("pairs", json!({ "type": "map", "values": "E" }), b"\x02\x02k\x00\x00", "{'k': 'A'}"),
+        (
+            "price",
+            json!({ "type": "bytes", "logicalType": "decimal", "scale": 2 }),
+            b"\x04\xf8\x31",
+            "-19.99",
+        ),
+        ("inner", record("I", &[("n", json!("int"))]), b"\x80\x01", "{'n': 64}"),
+    ];
+    let schema = record("R", &fields.clone().map(|(name, kind, ..)| (name, kind)));
+    let conditions = fields.iter().map(|(name, .., value)| format!("payload.{name} == {value}")).collect();
+    (schema, fields.map(|(_, _, bytes, _)| bytes).concat(), conditions)
+}
+
+#[test]
+fn each_avro_type_is_decoded_and_skipped() {
+    let (schema, payload, mut conditions) = avro_sample();
+    conditions.push("payload.pairs.k == 'A' && has(payload.inner.n) && !has(payload.unset)".to_owned());
+    for condition in &conditions {
+        assert_eq!(on_avro(condition, &schema, &payload), Ok(true), "{condition}");
+    }
+    for length in 0..payload.len() {
+        assert_fails(on_avro("payload.flag", &schema, &payload[..length]), "past the end");
+    }
+}
+
+#[test]
+fn malformed_and_unbounded_avro_fails() {
+    let doubling = (1..30).fold(record("R0", &[]), |inner, n| {
+        record(&format!("R{n}"), &[("a", inner), ("b", json!(format!("R{}", n - 1)))])
+    });
+    for (schema, payload, reason) in [
+        (
+            json!({ "type": "array", "items": "null" }),
+            &b"\xfe\xff\xff\xff\xff\x7f\x00"[..],
+            "too many values",
+        ),
+        (doubling, b"", "too many values"),
+        (record("R", &[("a", json!("R"))]), b"", "deeper than 128 levels"),
+        (json!(["null", "int"]), b"\x04", "out of range"),
+        (json!("string"), b"\x01", "past the end"),
+        (json!("long"), &[0xff; 11], "more than 10 bytes"),
+        (json!("int"), b"\x00Secret", "after the end"),
+    ] {
+        for expression in ["has(payload.other)", "payload != null"] {
+            assert_fails(on_avro(expression, &schema, payload), reason);
+        }
+    }
+}
+
+#[test]
+fn fuzz_expressions() {
+    weir_fuzz::fuzz(&TRUE_OF_ORDER.map(Vec::from), |input, _| {
+        match compile(&String::from_utf8_lossy(input)) {
+            Ok(mut filter) => drop(run(&mut filter, ORDER, None)),
+            Err(error) => assert!(!matches!(error, CelError::Panicked)),
+        }
+    });
+}
+
+#[test]
+fn fuzz_selected_fields_agree_with_the_whole_payload() {
+    let (schema, avro, _) = avro_sample();
+    let schema = schema.to_string();
+    let condition = "has(payload.inner) ? payload.inner.n > 60 : payload.customer.id == 1";
+    let mut selective = compile(condition).unwrap();
+    let mut whole = compile(&format!("[payload].all(payload, {condition})")).unwrap();
+    weir_fuzz::fuzz(&[avro, ORDER.to_vec()], |payload, _| {
+        for schema in [None, Some(("AVRO", schema.as_str()))] {
+            let selected = run(&mut selective, payload, schema);
+            if let Ok(expected) = run(&mut whole, payload, schema) {
+                assert_eq!(selected, Ok(expected));
+            }
+        }
+    });
+}
