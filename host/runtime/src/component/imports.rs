@@ -1,10 +1,8 @@
 //! Host functions available to components: logging, payloads, topic sets and a subset of WASI.
 //!
-//! Standard output and error go to the guest log, the environment is empty, hash table seeds are provided,
-//! and clocks are readable if granted. All other WASI functions can be imported but trap when called.
+//! Standard output and error go to the guest log, the environment and arguments are empty, random numbers are
+//! provided, and clocks are readable if granted. All other WASI functions can be imported but trap when called.
 
-use std::collections::hash_map::RandomState;
-use std::hash::{BuildHasher, Hasher};
 use std::sync::LazyLock;
 use std::time::{Instant, SystemTime};
 
@@ -16,6 +14,7 @@ use wasmtime::component::{
 
 use super::deadline::CHECK_INTERVAL_BYTES;
 use super::instance_state::{Context, InstanceState, Stream};
+use super::limits::MAX_HOST_CALL_BYTES;
 use super::topic_sets;
 use crate::guest_log::truncate_reason;
 use crate::limits::{Grant, Grants};
@@ -208,11 +207,23 @@ fn wasi(
             .func_wrap("get-stdout", |_: Context<'_>, (): ()| Ok((Resource::<Stream>::new_own(OUTPUT),))),
         "wasi:cli/stderr" => instance
             .func_wrap("get-stderr", |_: Context<'_>, (): ()| Ok((Resource::<Stream>::new_own(ERROR),))),
-        // A Rust panic reads RUST_BACKTRACE. Trapping here would lose the panic message.
-        "wasi:cli/environment" => instance
-            .func_wrap("get-environment", |_: Context<'_>, (): ()| Ok((Vec::<(String, String)>::new(),))),
+        // A Rust panic reads RUST_BACKTRACE, and Python reads both lists in its first call.
+        "wasi:cli/environment" => {
+            instance.func_wrap("get-environment", |_: Context<'_>, (): ()| {
+                Ok((Vec::<(String, String)>::new(),))
+            })?;
+            instance.func_wrap("get-arguments", |_: Context<'_>, (): ()| Ok((Vec::<String>::new(),)))
+        }
         // Both clocks are read-only: the functions that sleep are not defined.
-        "wasi:clocks/wall-clock" if grants.has(Grant::Clock) => {
+        "wasi:clocks/wall-clock" => {
+            // A resolution of zero tells a language runtime that reading the time would trap.
+            let granted = grants.has(Grant::Clock);
+            instance.func_wrap("resolution", move |_: Context<'_>, (): ()| {
+                Ok((DateTime { seconds: 0, nanoseconds: granted.into() },))
+            })?;
+            if !granted {
+                return Ok(());
+            }
             instance.func_wrap("now", |_: Context<'_>, (): ()| {
                 let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
                 Ok((DateTime { seconds: now.as_secs(), nanoseconds: now.subsec_nanos() },))
@@ -223,12 +234,46 @@ fn wasi(
                 Ok((u64::try_from(START.elapsed().as_nanos()).unwrap_or(u64::MAX),))
             }),
         // Every Rust `HashMap` requests a seed, so that key collisions are unpredictable.
-        "wasi:random/insecure-seed" => instance.func_wrap("insecure-seed", |_: Context<'_>, (): ()| {
-            let random = || RandomState::new().build_hasher().finish();
-            Ok(((random(), random()),))
-        }),
+        "wasi:random/insecure-seed" => instance
+            .func_wrap("insecure-seed", |mut context: Context<'_>, (): ()| {
+                Ok(((random_u64(&mut context)?, random_u64(&mut context)?),))
+            }),
+        // Python and Go seed their generators when an instance starts.
+        "wasi:random/random" => random(instance, "get-random-bytes", "get-random-u64"),
+        "wasi:random/insecure" => random(instance, "get-insecure-random-bytes", "get-insecure-random-u64"),
         _ => Ok(()),
     }
+}
+
+/// Defines the two functions of a WASI random interface, with the operating system as their source.
+fn random(
+    instance: &mut LinkerInstance<'_, InstanceState>,
+    bytes_name: &str,
+    u64_name: &str,
+) -> wasmtime::Result<()> {
+    instance.func_wrap(bytes_name, |mut context: Context<'_>, (len,): (u64,)| {
+        let Some(len) = usize::try_from(len).ok().filter(|len| *len <= MAX_HOST_CALL_BYTES) else {
+            wasmtime::bail!("the component requested {len} random bytes; the limit is {MAX_HOST_CALL_BYTES}");
+        };
+        let mut bytes = vec![0; len];
+        fill_random(&mut context, &mut bytes)?;
+        Ok((bytes,))
+    })?;
+    instance.func_wrap(u64_name, |mut context: Context<'_>, (): ()| Ok((random_u64(&mut context)?,)))
+}
+
+fn random_u64(context: &mut Context<'_>) -> wasmtime::Result<u64> {
+    let mut bytes = [0; 8];
+    fill_random(context, &mut bytes)?;
+    Ok(u64::from_le_bytes(bytes))
+}
+
+fn fill_random(context: &mut Context<'_>, bytes: &mut [u8]) -> wasmtime::Result<()> {
+    for chunk in bytes.chunks_mut(CHECK_INTERVAL_BYTES) {
+        context.data_mut().time_budget.charge(chunk.len())?;
+        getrandom::fill(chunk)?;
+    }
+    Ok(())
 }
 
 /// Adds a hint to the error of a component that called an unavailable clock function. Those that sleep are

@@ -288,6 +288,30 @@ fn handle_count_is_limited() {
 }
 
 #[test]
+fn random_bytes_are_limited_in_size_and_time() {
+    let import = r#"
+        (import "wasi:random/random@0.2.0"
+          (instance $random (export "get-random-bytes" (func (param "len" u64) (result (list u8))))))
+        (core module $buffer
+          (memory (export "memory") 17)
+          (func (export "realloc") (param i32 i32 i32 i32) (result i32) (i32.const 8)))
+        (core instance $b (instantiate $buffer))
+        (alias core export $b "memory" (core memory $bytes))
+        (alias core export $b "realloc" (core func $allocate))
+        (core func $get (canon lower (func $random "get-random-bytes") (memory $bytes) (realloc $allocate)))"#;
+    let wat = include_str!("../../../../tests/wat/takes-handles-without-end.wat")
+        .replace(r#"(core func $get (canon lower (func $stdout "get-stdout")))"#, import)
+        .replace("(func $get (result i32))", "(func $get (param i64 i32))");
+    for (len, kind, expected) in [
+        (1 << 20, CallFailureKind::Deadline, "exceeded its deadline"),
+        (u64::MAX, CallFailureKind::Trap, "random bytes; the limit is 16777216"),
+    ] {
+        let wat = wat.replace("(drop (call $get))", &format!("(call $get (i64.const {len}) (i32.const 0))"));
+        assert_stopped("requests random bytes", &wat::parse_str(wat).unwrap(), LIMITS, kind, expected);
+    }
+}
+
+#[test]
 fn endless_output_is_interrupted() {
     for winch_from in [0, usize::MAX] {
         let fixture = LoaderFixture::with(|options| options.winch_from = winch_from);
