@@ -1,0 +1,14 @@
+from dataclasses import dataclass
+
+import weir
+
+
+@dataclass
+class Config:
+    above: int = 5
+
+
+@weir.filter("{{class}}", version="0.1.0", numbers=["priority"])
+def is_urgent(message: weir.Message, config: Config) -> bool:
+    priority = message.number("priority")
+    return priority is not None and priority > config.above

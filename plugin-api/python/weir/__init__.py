@@ -1,0 +1,24 @@
+"""The Python SDK for weir's message filters and topic listers. README.md is its manual."""
+
+from ._filter import ACCEPT, REJECT, Filter, Verdict, filter, reschedule
+from ._lister import Lister, Mode, Request, Topics, TopicSet, lister
+from ._message import Field, Message, Schema, UndeclaredFieldError
+
+__all__ = [
+    "ACCEPT",
+    "REJECT",
+    "Field",
+    "Filter",
+    "Lister",
+    "Message",
+    "Mode",
+    "Request",
+    "Schema",
+    "TopicSet",
+    "Topics",
+    "UndeclaredFieldError",
+    "Verdict",
+    "filter",
+    "lister",
+    "reschedule",
+]

@@ -1,0 +1,127 @@
+"""The exports of weir.wit. `weir build` calls `load`, and componentize-py then snapshots the interpreter."""
+
+import importlib
+import json
+import os
+from typing import Any
+
+from componentize_py_types import Err
+from wit_world.imports import host
+
+from . import _columns, _filter, _lister, _sandbox
+from ._extension import Extension
+from ._message import Message, Slot
+from ._traceback import Formatter
+
+_CODES = {"accept": 0, "reject": 1, "reschedule": 2}
+_FAILED = 3
+
+# Where componentize-py mounts the first directory of the Python path.
+_PROJECT_DIR = "/0"
+
+_extension: Extension
+_formatter: Formatter
+_topics: Any
+_config: object
+_slots: list[Slot]
+
+
+def load(kind: str) -> None:
+    """Imports the author's module, which is named after the kind of extension."""
+    global _extension, _formatter, _topics
+    _sandbox.redirect_output()
+    try:
+        _extension = _find(kind)
+    except Exception as error:
+        _sandbox.log(_sandbox.ERROR, Formatter(_PROJECT_DIR).traceback(error))
+        os._exit(1)
+    _formatter = Formatter(_PROJECT_DIR)
+    if kind == "lister":
+        _topics = importlib.import_module("wit_world.imports.topics")
+    _sandbox.finish_build()
+
+
+def _find(kind: str) -> Extension:
+    values = vars(importlib.import_module(kind)).values()
+    found = {value for value in values if isinstance(value, Extension) and value.kind == kind}
+    if len(found) != 1:
+        raise TypeError(f'{kind}.py must have one function with @weir.{kind}("CLASS"), but has {len(found)}')
+    return found.pop()
+
+
+def _report(error: BaseException) -> str:
+    """Logs an exception's traceback and returns its summary."""
+    _sandbox.flush()
+    _sandbox.log(_sandbox.WARN, _formatter.traceback(error))
+    return _sandbox.well_formed(_formatter.summary(error))
+
+
+def _declaration(slot: Slot) -> dict[str, str]:
+    return {
+        "properties": {"property": slot.name},
+        "numbers": {"property": slot.name, "as": "i64"},
+        "subscription_properties": {"subscription-property": slot.name},
+        "consumer_properties": {"consumer-property": slot.name},
+        "fields": {"field": slot.name.replace("_", "-")},
+    }[slot.group]
+
+
+class Meta:
+    def describe(self) -> str:
+        return _extension.description
+
+    def configure(self, config: str) -> str:
+        global _config, _slots
+        _sandbox.start_instance()
+        try:
+            _config = _extension.config_type.convert(json.loads(config))
+            _slots = _extension.slots(_config) if isinstance(_extension, _filter.Filter) else []
+            return json.dumps([_declaration(slot) for slot in _slots])
+        except BaseException as error:
+            raise Err(_report(error)) from None
+        finally:
+            _sandbox.flush()
+
+
+class Filter:
+    def judge(self, batch: bytes) -> bytes:
+        try:
+            rows, columns = _columns.decode(batch, len(_slots))
+        except ValueError as error:
+            raise Err(str(error)) from None
+        message = Message(zip(_slots, columns, strict=True), host.payload)
+        function, config = _extension.function, _config
+        accept, reject = _filter.ACCEPT, _filter.REJECT
+        response = bytearray([_CODES["reject"]]) * rows
+        for row in range(rows):
+            message._row = row
+            try:
+                result = function(message) if config is None else function(message, config)
+                if result is False or result is reject:
+                    continue
+                if result is True or result is accept:
+                    response[row] = 0
+                    continue
+                verdict = _filter.to_verdict(result)
+                response[row] = _CODES[verdict.action]
+                if verdict.action == "reschedule":
+                    response += verdict.delay_ms.to_bytes(4, "little")
+            except BaseException as error:
+                # The host takes the last warning as the reason for the failure.
+                _sandbox.log(_sandbox.WARN, _report(error))
+                response[row] = _FAILED
+        _sandbox.flush()
+        return bytes(response)
+
+
+class Lister:
+    def answer(self, request: str) -> _lister.Handle:
+        assert isinstance(_extension, _lister.Lister)
+        try:
+            keys = json.loads(request)
+            parsed = _lister.Request(keys["namespace"], keys["mode"], keys["properties"], keys.get("role"))
+            return _extension.answer(parsed, _topics, _config)
+        except BaseException as error:
+            raise Err(_report(error)) from None
+        finally:
+            _sandbox.flush()

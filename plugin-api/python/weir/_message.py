@@ -1,0 +1,184 @@
+"""The filter's view of one message, limited to the fields that the filter declared."""
+
+import builtins
+import json
+from collections.abc import Callable, Iterable
+from typing import Any, Literal, NamedTuple
+
+from ._columns import Column
+
+Field = Literal[
+    "payload",
+    "schema",
+    "key",
+    "ordering_key",
+    "topic",
+    "producer",
+    "publish_time",
+    "event_time",
+    "sequence_id",
+    "subscription",
+    "consumer",
+    "role",
+    "redelivery_count",
+]
+
+SCHEMA_FIELDS = ("schema_type", "schema_definition", "schema_version")
+
+_decode_json = json.JSONDecoder().decode
+
+
+class Slot(NamedTuple):
+    """A field that a filter reads. `group` is the argument of `weir.filter` that declares it."""
+
+    group: str
+    name: str
+
+
+class Schema(NamedTuple):
+    """The schema that a message was written with."""
+
+    type: str
+    """Pulsar's name of the schema type, such as `AVRO` or `JSON`."""
+    definition: bytes
+    """The definition. Cache parsed schemas by this value, because versions are counted per topic."""
+    version: int
+
+
+class UndeclaredFieldError(BaseException):
+    """The filter read a field that it did not declare.
+
+    This is a bug in the filter. It is not an `Exception`, so that a handler for bad payloads cannot turn it
+    into a rejection of every message.
+    """
+
+    def __init__(self, group: str, name: str) -> None:
+        super().__init__(f"{name!r} is not declared: add it to {group}=[...] in @weir.filter")
+
+
+class Message:
+    """The message that is being evaluated. The object is reused, so keep its values instead of itself."""
+
+    # The accessors of properties repeat their lookup, because a call to a helper would double their cost.
+
+    def __init__(self, columns: Iterable[tuple[Slot, Column[Any]]], fetch: Callable[[int], bytes]) -> None:
+        self._row = 0
+        self._fetch = fetch
+        self._properties: dict[str, Column[str]] = {}
+        self._numbers: dict[str, Column[int]] = {}
+        self._subscription_properties: dict[str, Column[str]] = {}
+        self._consumer_properties: dict[str, Column[str]] = {}
+        self._fields: dict[str, Column[Any]] = {}
+        for (group, name), column in columns:
+            getattr(self, "_" + group)[name] = column
+
+    def property(self, name: str) -> str | None:
+        """Returns a property, or `None` if the producer did not set it."""
+        try:
+            return self._properties[name][self._row]
+        except KeyError:
+            raise UndeclaredFieldError("properties", name) from None
+
+    def number(self, name: str) -> int | None:
+        """Returns a property as an integer, or `None` if it is missing or not a 64-bit decimal integer."""
+        try:
+            return self._numbers[name][self._row]
+        except KeyError:
+            raise UndeclaredFieldError("numbers", name) from None
+
+    def subscription_property(self, name: str) -> str | None:
+        """Returns a property of the subscription, or `None` if it is not set."""
+        try:
+            return self._subscription_properties[name][self._row]
+        except KeyError:
+            raise UndeclaredFieldError("subscription_properties", name) from None
+
+    def consumer_property(self, name: str) -> str | None:
+        """Returns a property of the consumer, or `None` if it is not set."""
+        try:
+            return self._consumer_properties[name][self._row]
+        except KeyError:
+            raise UndeclaredFieldError("consumer_properties", name) from None
+
+    @builtins.property
+    def payload(self) -> bytes:
+        """The decompressed payload. A large one is copied from the host on each access."""
+        payload: bytes | None = self._field("payload")
+        return self._fetch(self._row) if payload is None else payload
+
+    def text(self) -> str:
+        """Returns the payload as text. Raises `ValueError` if it is not UTF-8."""
+        return self.payload.decode()
+
+    def json(self) -> Any:
+        """Returns the parsed payload. Raises `ValueError` if it is not JSON."""
+        return _decode_json(self.payload.decode())
+
+    @builtins.property
+    def schema(self) -> Schema | None:
+        """The schema that the producer used, or `None` if it used none."""
+        if SCHEMA_FIELDS[0] not in self._fields:
+            raise UndeclaredFieldError("fields", "schema")
+        kind, definition, version = map(self._field, SCHEMA_FIELDS)
+        return None if kind is None else Schema(kind, definition or b"", version or 0)
+
+    @builtins.property
+    def key(self) -> str | None:
+        """The partition key."""
+        return self._field("key")
+
+    @builtins.property
+    def ordering_key(self) -> bytes | None:
+        """The ordering key."""
+        return self._field("ordering_key")
+
+    @builtins.property
+    def topic(self) -> str | None:
+        """The full topic name."""
+        return self._field("topic")
+
+    @builtins.property
+    def producer(self) -> str | None:
+        """The producer's name."""
+        return self._field("producer")
+
+    @builtins.property
+    def publish_time(self) -> int | None:
+        """The publish time, in milliseconds since the Unix epoch."""
+        return self._field("publish_time")
+
+    @builtins.property
+    def event_time(self) -> int | None:
+        """The event time, in milliseconds since the Unix epoch."""
+        return self._field("event_time")
+
+    @builtins.property
+    def sequence_id(self) -> int | None:
+        """The producer's sequence id."""
+        return self._field("sequence_id")
+
+    @builtins.property
+    def subscription(self) -> str | None:
+        """The subscription's name."""
+        return self._field("subscription")
+
+    @builtins.property
+    def consumer(self) -> str | None:
+        """The name of the consumer that would receive the message."""
+        return self._field("consumer")
+
+    @builtins.property
+    def role(self) -> str | None:
+        """The consumer's authenticated role, or `None` if authentication is off."""
+        return self._field("role")
+
+    @builtins.property
+    def redelivery_count(self) -> int | None:
+        """How often a consumer has received the message and requested redelivery."""
+        return self._field("redelivery_count")
+
+    def _field(self, name: str) -> Any | None:
+        try:
+            return self._fields[name][self._row]
+        except KeyError:
+            raise UndeclaredFieldError("fields", name) from None

@@ -1,0 +1,117 @@
+"""Runs filters and listers in unit tests, without a component or a server. Exceptions reach the test."""
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any, Self, TypedDict, Unpack
+
+from ._filter import Filter, Verdict, to_verdict
+from ._lister import Lister, Mode, Request, TopicSet
+from ._message import SCHEMA_FIELDS, Message, Schema, Slot
+
+__all__ = ["MessageValues", "evaluate", "list_topics"]
+
+
+class MessageValues(TypedDict, total=False):
+    """The content of a test message. What is left out is missing, except that the payload is empty."""
+
+    properties: Mapping[str, str]
+    subscription_properties: Mapping[str, str]
+    consumer_properties: Mapping[str, str]
+    payload: object
+    """Bytes, text, or any other value, which is written as JSON."""
+    schema: Schema
+    key: str
+    ordering_key: bytes
+    topic: str
+    producer: str
+    publish_time: int
+    event_time: int
+    sequence_id: int
+    subscription: str
+    consumer: str
+    role: str
+    redelivery_count: int
+
+
+def evaluate(filter: Filter, config: object = None, **values: Unpack[MessageValues]) -> Verdict:
+    """Returns the verdict on one message. `config` is an instance of the filter's dataclass."""
+    if unknown := values.keys() - MessageValues.__optional_keys__:
+        raise TypeError(f"a message has no {', '.join(sorted(unknown))}")
+    config = filter.config_type.convert({}) if config is None else config
+    payload = _to_bytes(values.get("payload", b""))
+    cells: dict[str, Any] = {**values, "payload": payload}
+    if "schema" in values:
+        cells.update(zip(SCHEMA_FIELDS, values["schema"], strict=True))
+    message = Message([(slot, [_cell(slot, cells)]) for slot in filter.slots(config)], lambda _: payload)
+    return to_verdict(filter.function(message) if config is None else filter.function(message, config))
+
+
+def _to_bytes(payload: object) -> bytes:
+    if isinstance(payload, bytes):
+        return payload
+    return (payload if isinstance(payload, str) else json.dumps(payload, separators=(",", ":"))).encode()
+
+
+def _cell(slot: Slot, cells: Mapping[str, Any]) -> object:
+    if slot.group == "fields":
+        return cells.get(slot.name)
+    if slot.group != "numbers":
+        return cells.get(slot.group, {}).get(slot.name)
+    text = cells.get("properties", {}).get(slot.name, "")
+    return int(text) if re.fullmatch("[+-]?[0-9]+", text) and -(2**63) <= int(text) < 2**63 else None
+
+
+def list_topics(
+    lister: Lister,
+    topics: Mapping[str, Mapping[str, str]],
+    config: object = None,
+    *,
+    properties: Mapping[str, str] | None = None,
+    role: str | None = None,
+    namespace: str = "public/default",
+    mode: Mode = "PERSISTENT",
+) -> list[str]:
+    """Returns the sorted names that a client would see.
+
+    `topics` maps short or full names to topic properties. The result spells the names as `topics` does.
+    """
+    config = lister.config_type.convert({}) if config is None else config
+    domains = {"PERSISTENT": [""], "NON_PERSISTENT": ["non-"], "ALL": ["", "non-"]}[mode]
+    scope = tuple(f"{domain}persistent://{namespace}/" for domain in domains)
+    given = {name if "://" in name else scope[0] + name: name for name in topics}
+    host = _Host({full: topics[name] for full, name in given.items() if full.startswith(scope)})
+    answer = lister.answer(Request(namespace, mode, properties or {}, role), host, config)
+    return sorted(given.get(full, full) for full in TopicSet(host, answer) if full.startswith(scope))
+
+
+class _Names(frozenset[str]):
+    def intersect(self, other: Self) -> Self:
+        return type(self)(self & other)
+
+    def unite(self, other: Self) -> Self:
+        return type(self)(self | other)
+
+    def without(self, other: Self) -> Self:
+        return type(self)(self - other)
+
+
+class _Host:
+    def __init__(self, topics: Mapping[str, Mapping[str, str]]) -> None:
+        self._topics = topics
+
+    def all(self) -> _Names:
+        return _Names(self._topics)
+
+    def with_property(self, key: str, value: str) -> _Names:
+        return _Names(name for name, properties in self._topics.items() if properties.get(key) == value)
+
+    def matching(self, pattern: str) -> _Names:
+        matches = re.compile(pattern).fullmatch
+        return _Names(name for name in self._topics if matches(name.partition("://")[2]))
+
+    def named(self, names: bytes) -> _Names:
+        return _Names(names.decode().split("\n") if names else ())
+
+    def names(self, of: _Names, start: int, limit: int) -> bytes:
+        return "\n".join(sorted(of)[start : start + limit]).encode()

@@ -1,0 +1,90 @@
+"""The conformance filter, which does what the property `do` says."""
+
+import logging
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any, get_args
+
+import weir
+
+
+@dataclass
+class Config:
+    label: str = "none"
+    limit: int = 5
+
+    def __post_init__(self) -> None:
+        if self.limit < 0:
+            raise ValueError("limit must not be negative")
+
+
+def values(message: weir.Message, config: Config) -> dict[str, str | int | bytes | None]:
+    schema = message.schema
+    return {
+        "label": config.label,
+        "limit": config.limit,
+        "text": message.property("text"),
+        "größe": message.property("größe"),
+        "number": message.number("number"),
+        "tier": message.subscription_property("tier"),
+        "zone": message.consumer_property("zone"),
+        "key": message.key,
+        "ordering-key": message.ordering_key,
+        "topic": message.topic,
+        "producer": message.producer,
+        "publish-time": message.publish_time,
+        "event-time": message.event_time,
+        "sequence-id": message.sequence_id,
+        "payload": message.payload,
+        "subscription": message.subscription,
+        "consumer": message.consumer,
+        "role": message.role,
+        "redelivery-count": message.redelivery_count,
+        "schema-type": schema.type if schema else None,
+        "schema-definition": schema.definition if schema else None,
+        "schema-version": schema.version if schema else None,
+    }
+
+
+def render(value: str | int | bytes | None) -> str:
+    if isinstance(value, bytes):
+        return f"{len(value)}:{sum(value)}"
+    return "missing" if value is None else str(value)
+
+
+@weir.filter(
+    "conformance.Filter",
+    properties=["do", "want", "text", "größe"],
+    numbers=["number"],
+    subscription_properties=["tier"],
+    consumer_properties=["zone"],
+    fields=get_args(weir.Field),
+)
+def conform(message: weir.Message, config: Config) -> bool | weir.Verdict:
+    text = message.property("text")
+    match message.property("do"):
+        case "accept":
+            return weir.ACCEPT
+        case "reschedule":
+            return weir.reschedule(timedelta(milliseconds=message.number("number") or 0))
+        case "throw":
+            raise RuntimeError("thrown on purpose")
+        case "log":
+            logging.info("info: %s", text)
+            logging.warning("warn: %s", text)
+            logging.error("error: %s", text)
+        case "print":
+            print("printed:", text)
+        case "eval":
+            # For tests of how the interpreter behaves in the sandbox.
+            scope: dict[str, Any] = {"message": message, "result": True}
+            exec(text or "", scope)
+            result: bool = scope["result"]
+            return result
+        case name:
+            known = values(message, config)
+            if name not in known:
+                return False
+            if (got := render(known[name])) != message.property("want"):
+                raise ValueError(f"got {got}")
+    return True
