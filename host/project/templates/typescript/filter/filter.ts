@@ -1,0 +1,14 @@
+import { defineFilter } from "weir";
+
+export default defineFilter(
+  {
+    class: "{{class}}",
+    version: "0.1.0",
+    config: { above: { type: "integer", default: 5 } },
+    numbers: ["priority"],
+  },
+  (message, config) => {
+    const priority = message.number("priority");
+    return priority !== undefined && priority > config.above;
+  },
+);

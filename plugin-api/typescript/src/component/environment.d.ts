@@ -1,0 +1,14 @@
+/** What the host and the build provide to a component. */
+
+declare module "weir:extension/host@1.0.0" {
+  export function log(level: number, text: string): void;
+  export function payload(index: number): Uint8Array;
+}
+
+declare module "weir:extension/topics@1.0.0" {
+  const topics: import("../lister.ts").Host;
+  export default topics;
+}
+
+/** For each line of the bundle, its spans `COLUMN,FILE,LINE`, separated by spaces. `FILE` indexes `files`. */
+declare const WEIR_SOURCE_LINES: { files: string[]; lines: string[] };

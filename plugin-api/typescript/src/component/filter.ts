@@ -1,0 +1,71 @@
+/** The exports of the world `filter-guest`. */
+
+import * as host from "weir:extension/host@1.0.0";
+
+import { type FilterInstance, toReschedule } from "../filter.ts";
+import { Cursor, type Slot } from "../message.ts";
+import { decode } from "./columns.ts";
+import { LEVELS, log, report } from "./log.ts";
+import { createMeta, type Load, type Meta } from "./meta.ts";
+
+const ACCEPT = 0;
+const REJECT = 1;
+const RESCHEDULE = 2;
+const FAILED = 3;
+
+export function start(load: Load<FilterInstance>): { meta: Meta; filter: object } {
+  let instance: FilterInstance;
+  const message = new Cursor(host.payload);
+  const meta = createMeta("filter", load, (configured) => {
+    instance = configured;
+    return instance.slots.map(declaration);
+  });
+  return { meta, filter: { judge: (batch: Uint8Array) => judge(instance, message, batch) } };
+}
+
+function declaration({ group, name }: Slot): object {
+  return {
+    properties: { property: name },
+    numbers: { property: name, as: "i64" },
+    subscriptionProperties: { "subscription-property": name },
+    consumerProperties: { "consumer-property": name },
+    fields: { field: name.replace(/[A-Z]/g, "-$&").toLowerCase() },
+  }[group];
+}
+
+function missing(): undefined {
+  return undefined;
+}
+
+function judge({ slots, config, evaluate }: FilterInstance, message: Cursor, batch: Uint8Array): Uint8Array {
+  const { rows, columns } = decode(batch);
+  slots.forEach((slot, index) => {
+    message.setColumn(slot, columns[index] ?? missing);
+  });
+  const codes = new Uint8Array(rows).fill(REJECT);
+  const delays: number[] = [];
+  for (let row = 0; row < rows; row++) {
+    message.row = row;
+    try {
+      const result = evaluate(message, config);
+      if (message.undeclaredRead) throw message.undeclaredRead;
+      if (result === false) continue;
+      if (result === true) {
+        codes[row] = ACCEPT;
+      } else {
+        delays.push(toReschedule(result).delayMs);
+        codes[row] = RESCHEDULE;
+      }
+    } catch (error) {
+      // The host takes the last warning as the reason for the failure.
+      log(LEVELS.warn, report(error));
+      message.undeclaredRead = undefined;
+      codes[row] = FAILED;
+    }
+  }
+  if (delays.length === 0) return codes;
+  const response = new Uint8Array(rows + 4 * delays.length);
+  response.set(codes);
+  response.set(new Uint8Array(Uint32Array.from(delays).buffer), rows);
+  return response;
+}

@@ -1,0 +1,40 @@
+/** The host's log. */
+
+import * as host from "weir:extension/host@1.0.0";
+
+import { describeError } from "./format.ts";
+
+export const LEVELS = { trace: 0, debug: 1, info: 2, warn: 3, error: 4 } as const;
+
+const MAX_LINE_LENGTH = 4096;
+
+/** Lines from top-level code, which runs during the build, when there is no host. */
+let pending: [number, string][] | undefined = [];
+
+export function log(level: number, text: string): void {
+  if (pending) pending.push([level, text]);
+  else host.log(level, text.slice(0, MAX_LINE_LENGTH).toWellFormed());
+}
+
+/** Starts to use the host. */
+export function connect(): void {
+  const lines = pending ?? [];
+  pending = undefined;
+  for (const line of lines) log(...line);
+}
+
+/** Logs an exception's stack trace and returns its summary. */
+export function report(error: unknown): string {
+  const { trace, summary } = describeError(error);
+  if (trace !== summary) log(LEVELS.warn, trace);
+  return summary.toWellFormed();
+}
+
+/** Runs the body of an export. The bindings return an exception's message as the export's error. */
+export function reporting<T>(body: () => T): T {
+  try {
+    return body();
+  } catch (error) {
+    throw new Error(report(error), { cause: error });
+  }
+}

@@ -1,0 +1,40 @@
+/** The interface `meta` of weir.wit. */
+
+import type { Extension } from "../extension.ts";
+import { describeError } from "./format.ts";
+import { connect, reporting } from "./log.ts";
+
+/** Evaluates the author's module. */
+export type Load<Instance> = () => { default?: Extension<object, Instance> };
+
+export interface Meta {
+  describe(): string;
+  configure(config: string): string;
+}
+
+/** Loads the extension during the build. `configured` receives the instance, and returns its field list. */
+export function createMeta<Instance>(
+  kind: "filter" | "lister",
+  load: Load<Instance>,
+  configured: (instance: Instance) => object[],
+): Meta {
+  try {
+    const extension = load().default;
+    if (extension?.kind !== kind) {
+      const define = kind === "filter" ? "defineFilter" : "defineLister";
+      throw new TypeError(`${kind}.ts must contain \`export default ${define}(...)\``);
+    }
+    return {
+      describe: () => extension.description,
+      configure(config) {
+        connect();
+        return reporting(() =>
+          JSON.stringify(configured(extension.instantiate(JSON.parse(config) as object))),
+        );
+      },
+    };
+  } catch (error) {
+    // The build prints the stack too, whose lines would be those of the bundle.
+    throw Object.assign(new Error(describeError(error).trace), { stack: "" });
+  }
+}

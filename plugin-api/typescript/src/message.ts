@@ -1,0 +1,214 @@
+/** The filter's view of one message, limited to the fields that the filter declared. */
+
+export const FIELDS = [
+  "payload",
+  "schema",
+  "key",
+  "orderingKey",
+  "topic",
+  "producer",
+  "publishTime",
+  "eventTime",
+  "sequenceId",
+  "subscription",
+  "consumer",
+  "role",
+  "redeliveryCount",
+] as const;
+
+export type Field = (typeof FIELDS)[number];
+
+export const SCHEMA_FIELDS = ["schemaType", "schemaDefinition", "schemaVersion"] as const;
+
+export const GROUPS = [
+  "properties",
+  "numbers",
+  "fields",
+  "subscriptionProperties",
+  "consumerProperties",
+] as const;
+
+/** An option of `defineFilter` that declares fields. */
+export type Group = (typeof GROUPS)[number];
+
+/** A field that a filter reads. */
+export interface Slot {
+  readonly group: Group;
+  readonly name: string;
+}
+
+/** The values of one field, by row. */
+export type Column = (row: number) => unknown;
+
+/** The schema that a message was written with. */
+export interface Schema {
+  /** Pulsar's name of the schema type, such as `AVRO` or `JSON`. */
+  readonly type: string;
+  /** Cache parsed schemas by the definition, because versions are counted per topic. */
+  readonly definition: Uint8Array;
+  readonly version: number;
+}
+
+/** The message that is being evaluated. The object is reused, so keep its values instead of itself. */
+export type Message = Omit<Cursor, "row" | "undeclaredRead" | "setColumn">;
+
+const utf8 = new TextDecoder("utf-8", { fatal: true });
+
+function noColumns(): Record<string, Column | undefined> {
+  return Object.create(null) as Record<string, Column>;
+}
+
+/** A position in a batch. Its accessors repeat their lookup, because calls are expensive in QuickJS. */
+export class Cursor {
+  row = 0;
+  /** Fails the message even if the filter catches it, which could otherwise reject every message. */
+  undeclaredRead: Error | undefined = undefined;
+
+  readonly #properties = noColumns();
+  readonly #numbers = noColumns();
+  readonly #subscriptionProperties = noColumns();
+  readonly #consumerProperties = noColumns();
+  readonly #fields = noColumns();
+  readonly #groups = {
+    properties: this.#properties,
+    numbers: this.#numbers,
+    subscriptionProperties: this.#subscriptionProperties,
+    consumerProperties: this.#consumerProperties,
+    fields: this.#fields,
+  };
+
+  constructor(private readonly fetchPayload: (row: number) => Uint8Array) {}
+
+  setColumn(slot: Slot, column: Column): void {
+    this.#groups[slot.group][slot.name] = column;
+  }
+
+  /** Returns a property, or `undefined` if the producer did not set it. */
+  property(name: string): string | undefined {
+    return (this.#properties[name] ?? this.undeclared("properties", name))(this.row) as string | undefined;
+  }
+
+  /** Returns a property that is a 64-bit decimal integer, or `undefined`. It is rounded beyond 2^53. */
+  number(name: string): number | undefined {
+    return (this.#numbers[name] ?? this.undeclared("numbers", name))(this.row) as number | undefined;
+  }
+
+  /** Returns a property of the subscription, or `undefined` if it is not set. */
+  subscriptionProperty(name: string): string | undefined {
+    const column = this.#subscriptionProperties[name] ?? this.undeclared("subscriptionProperties", name);
+    return column(this.row) as string | undefined;
+  }
+
+  /** Returns a property of the consumer, or `undefined` if it is not set. */
+  consumerProperty(name: string): string | undefined {
+    const column = this.#consumerProperties[name] ?? this.undeclared("consumerProperties", name);
+    return column(this.row) as string | undefined;
+  }
+
+  /** The decompressed payload. A large one is copied from the host on each access. */
+  get payload(): Uint8Array {
+    return (this.field("payload") as Uint8Array | undefined) ?? this.fetchPayload(this.row);
+  }
+
+  /** Returns the payload as text. Throws if it is not UTF-8. */
+  text(): string {
+    return utf8.decode(this.payload);
+  }
+
+  /** Returns the parsed payload. Throws if it is not JSON. */
+  json(): unknown {
+    return JSON.parse(this.text());
+  }
+
+  /** The schema that the producer used, or `undefined` if it used none. */
+  get schema(): Schema | undefined {
+    if (!this.#fields[SCHEMA_FIELDS[0]]) this.undeclared("fields", "schema");
+    const [type, definition = new Uint8Array(), version = 0] = SCHEMA_FIELDS.map((name) => this.field(name));
+    return type === undefined ? undefined : ({ type, definition, version } as Schema);
+  }
+
+  /** The partition key. */
+  get key(): string | undefined {
+    return this.field("key") as string | undefined;
+  }
+
+  /** The ordering key. */
+  get orderingKey(): Uint8Array | undefined {
+    return this.field("orderingKey") as Uint8Array | undefined;
+  }
+
+  /** The full topic name. */
+  get topic(): string | undefined {
+    return this.field("topic") as string | undefined;
+  }
+
+  /** The producer's name. */
+  get producer(): string | undefined {
+    return this.field("producer") as string | undefined;
+  }
+
+  /** The publish time, in milliseconds since the Unix epoch. */
+  get publishTime(): number | undefined {
+    return this.field("publishTime") as number | undefined;
+  }
+
+  /** The event time, in milliseconds since the Unix epoch. */
+  get eventTime(): number | undefined {
+    return this.field("eventTime") as number | undefined;
+  }
+
+  /** The producer's sequence id. */
+  get sequenceId(): number | undefined {
+    return this.field("sequenceId") as number | undefined;
+  }
+
+  /** The subscription's name. */
+  get subscription(): string | undefined {
+    return this.field("subscription") as string | undefined;
+  }
+
+  /** The name of the consumer that would receive the message. */
+  get consumer(): string | undefined {
+    return this.field("consumer") as string | undefined;
+  }
+
+  /** The consumer's authenticated role, or `undefined` if authentication is off. */
+  get role(): string | undefined {
+    return this.field("role") as string | undefined;
+  }
+
+  /** How often a consumer has received the message and requested redelivery. */
+  get redeliveryCount(): number | undefined {
+    return this.field("redeliveryCount") as number | undefined;
+  }
+
+  private field(name: string): unknown {
+    return (this.#fields[name] ?? this.undeclared("fields", name))(this.row);
+  }
+
+  private undeclared(group: Group, name: string): never {
+    this.undeclaredRead = new ReferenceError(
+      `"${name}" is not declared: add it to ${group}: [...] in defineFilter`,
+    );
+    throw this.undeclaredRead;
+  }
+}
+
+// The build does not check types, so a misspelled member such as `message.priority` has to fail when it is read.
+Object.setPrototypeOf(
+  Cursor.prototype,
+  new Proxy(
+    {},
+    {
+      get(base, name, cursor: Cursor): unknown {
+        if (typeof name === "symbol" || name in base || name === "toJSON" || name === "then") {
+          return Reflect.get(base, name);
+        }
+        cursor.undeclaredRead = new TypeError(
+          `a message has no member "${name}": use property(name), number(name), json() or a declared field`,
+        );
+        throw cursor.undeclaredRead;
+      },
+    },
+  ),
+);

@@ -1,0 +1,112 @@
+/** Runs filters and listers in unit tests, without a component or a server. Exceptions reach the test. */
+
+import { type Filter, toReschedule, type Verdict } from "./filter.ts";
+import {
+  decodeNames,
+  encodeNames,
+  type Handle,
+  type Host,
+  type Lister,
+  type Request,
+  TopicSet,
+} from "./lister.ts";
+import { Cursor, type Field, type Message, type Slot } from "./message.ts";
+
+type Properties = Readonly<Record<string, string>>;
+
+/** The content of a test message. What is left out is missing, except that the payload is empty. */
+export interface MessageValues extends Partial<Pick<Message, Exclude<Field, "payload">>> {
+  properties?: Properties;
+  subscriptionProperties?: Properties;
+  consumerProperties?: Properties;
+  /** Bytes, text, or any other value, which is written as JSON. */
+  payload?: unknown;
+}
+
+/** Returns the verdict on one message. */
+export function evaluate<Config>(
+  filter: Filter<Config>,
+  values: MessageValues = {},
+  config: Partial<NoInfer<Config>> = {},
+): Verdict {
+  const instance = filter.instantiate(config);
+  const message = new Cursor(() => toBytes(values.payload));
+  for (const slot of instance.slots) message.setColumn(slot, () => cell(slot, values));
+  const result = instance.evaluate(message, instance.config);
+  if (message.undeclaredRead) throw message.undeclaredRead;
+  return typeof result === "boolean" ? result : toReschedule(result);
+}
+
+function toBytes(payload: unknown = ""): Uint8Array {
+  if (payload instanceof Uint8Array) return payload;
+  return new TextEncoder().encode(typeof payload === "string" ? payload : JSON.stringify(payload));
+}
+
+function cell({ group, name }: Slot, values: MessageValues): unknown {
+  if (group === "fields") {
+    const fields: Record<string, unknown> = {
+      ...values,
+      payload: toBytes(values.payload),
+      schemaType: values.schema?.type,
+      schemaDefinition: values.schema?.definition,
+      schemaVersion: values.schema?.version,
+    };
+    return fields[name];
+  }
+  if (group !== "numbers") return values[group]?.[name];
+  const text = values.properties?.[name] ?? "";
+  return /^[+-]?\d+$/.test(text) && BigInt.asIntN(64, BigInt(text)) === BigInt(text)
+    ? Number(text)
+    : undefined;
+}
+
+/**
+ * Returns the sorted names that a client would see. `topics` maps short or full names to topic properties. The
+ * result spells the names as `topics` does.
+ */
+export function listTopics<Config>(
+  lister: Lister<Config>,
+  topics: Readonly<Record<string, Properties>>,
+  request: Partial<Request> = {},
+  config: Partial<NoInfer<Config>> = {},
+): string[] {
+  const { namespace = "public/default", mode = "PERSISTENT", properties = {} } = request;
+  const prefix = `${mode === "NON_PERSISTENT" ? "non-" : ""}persistent://${namespace}/`;
+  const inScope = (full: string) =>
+    full.startsWith(prefix) || (mode === "ALL" && full.startsWith(`non-${prefix}`));
+  const given = new Map(
+    Object.keys(topics).map((name) => [name.includes("://") ? name : prefix + name, name]),
+  );
+  const asGiven = (full: string) => given.get(full) ?? full;
+  const all = new Names([...given.keys()].filter(inScope));
+  const host: Host = {
+    all: () => all,
+    withProperty: (key, value) => all.where((full) => topics[asGiven(full)]?.[key] === value),
+    matching(pattern) {
+      const expression = new RegExp(`^(?:${pattern})$`);
+      return all.where((full) => expression.test(full.replace(/^.*?:\/\//, "")));
+    },
+    named: (names) => new Names(decodeNames(names)),
+    names: (of: Names, start, limit) => encodeNames([...of].sort().slice(start, start + limit)),
+  };
+  const answer = lister.instantiate(config)({ ...request, namespace, mode, properties }, host);
+  return [...new TopicSet(host, answer)].filter(inScope).map(asGiven).sort();
+}
+
+class Names extends Set<string> implements Handle {
+  where(test: (name: string) => boolean): Names {
+    return new Names([...this].filter(test));
+  }
+
+  intersect(other: Names): Names {
+    return this.where((name) => other.has(name));
+  }
+
+  unite(other: Names): Names {
+    return new Names([...this, ...other]);
+  }
+
+  without(other: Names): Names {
+    return this.where((name) => !other.has(name));
+  }
+}

@@ -1,0 +1,94 @@
+/** The conformance filter, which does what the property `do` says. */
+
+import { defineFilter, type Message, reschedule, type Verdict } from "weir";
+
+type Value = string | number | Uint8Array | undefined;
+
+function values(message: Message): Record<string, Value> {
+  return {
+    text: message.property("text"),
+    größe: message.property("größe"),
+    number: message.number("number"),
+    tier: message.subscriptionProperty("tier"),
+    zone: message.consumerProperty("zone"),
+    key: message.key,
+    "ordering-key": message.orderingKey,
+    topic: message.topic,
+    producer: message.producer,
+    "publish-time": message.publishTime,
+    "event-time": message.eventTime,
+    "sequence-id": message.sequenceId,
+    payload: message.payload,
+    subscription: message.subscription,
+    consumer: message.consumer,
+    role: message.role,
+    "redelivery-count": message.redeliveryCount,
+    "schema-type": message.schema?.type,
+    "schema-definition": message.schema?.definition,
+    "schema-version": message.schema?.version,
+  };
+}
+
+function render(value: Value): string {
+  if (value instanceof Uint8Array)
+    return [value.length, value.reduce((sum, byte) => sum + byte, 0)].join(":");
+  return String(value ?? "missing");
+}
+
+export default defineFilter(
+  {
+    class: "conformance.Filter",
+    config: { label: { type: "string", default: "none" }, limit: { type: "integer", default: 5 } },
+    setup(config) {
+      if (config.limit < 0) throw new RangeError("limit must not be negative");
+      return config;
+    },
+    properties: ["do", "want", "text", "größe"],
+    numbers: ["number"],
+    subscriptionProperties: ["tier"],
+    consumerProperties: ["zone"],
+    fields: [
+      "payload",
+      "schema",
+      "key",
+      "orderingKey",
+      "topic",
+      "producer",
+      "publishTime",
+      "eventTime",
+      "sequenceId",
+      "subscription",
+      "consumer",
+      "role",
+      "redeliveryCount",
+    ],
+  },
+  (message, config) => {
+    const action = message.property("do") ?? "reject";
+    const text = message.property("text") ?? "";
+    switch (action) {
+      case "accept":
+        return true;
+      case "reschedule":
+        return reschedule(message.number("number") ?? 0);
+      case "throw":
+        throw new Error("thrown on purpose");
+      case "log":
+        console.info("info: %s", text);
+        console.warn("warn:", text);
+        console.error(`error: ${text}`);
+        return true;
+      case "print":
+        console.log("printed:", text);
+        return true;
+      case "eval":
+        // For tests of how the interpreter behaves in the sandbox.
+        return (globalThis.eval(`(message) => { ${text} }`) as (message: Message) => Verdict)(message);
+    }
+    const known: Record<string, Value> = { ...config, ...values(message) };
+    if (!Object.hasOwn(known, action)) return false;
+    const got = render(known[action]);
+    if (got !== message.property("want")) throw new Error(`got ${got}`);
+    return true;
+  },
+);

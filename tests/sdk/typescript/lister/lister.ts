@@ -1,0 +1,32 @@
+/** The conformance lister, which does what the request's property `do` says. */
+
+import { defineLister } from "weir";
+
+export default defineLister(
+  { class: "conformance.Lister", config: { key: { type: "string", default: "team" } } },
+  ({ namespace, mode, role = "missing", properties }, topics, config) => {
+    const { arg = "" } = properties;
+    const selected = topics.withProperty(config.key, arg);
+    const gold = topics.withProperty("tier", "gold");
+    switch (properties.do) {
+      case "all":
+        return topics.all();
+      case "property":
+        return selected;
+      case "union":
+        return selected.union(gold);
+      case "intersect":
+        return selected.intersection(gold);
+      case "difference":
+        return selected.difference(gold);
+      case "matching":
+        return topics.matching(arg);
+      case "page":
+        return topics.named(topics.all().names(1, 2));
+      case "request":
+        return topics.withProperty("request", `${namespace} ${mode} ${role}`);
+      default:
+        throw new Error("thrown on purpose");
+    }
+  },
+);
