@@ -3,6 +3,13 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+/// Names one build of an extension by its declared version and the first eight digits of its SHA-256:
+/// `1.2.0+3fa9c1d2`. A part that is empty, such as the digest of a built-in, is left out.
+pub fn build_label(version: &str, sha256: &str) -> String {
+    let separator = if version.is_empty() || sha256.is_empty() { "" } else { "+" };
+    format!("{version}{separator}{sha256:.8}")
+}
+
 /// An extension, as returned by `GET /weir/v1/extensions`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
@@ -63,6 +70,25 @@ pub struct LogLine {
     pub about: Option<String>,
     /// The text, with control characters escaped.
     pub text: String,
+}
+
+/// A line of an extension's log, with the digest of the build that logged it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LogEntry {
+    /// The line.
+    #[serde(flatten)]
+    pub line: LogLine,
+    /// The SHA-256 of the artifact, in hex. Empty for a line from weir itself.
+    #[serde(default)]
+    pub sha256: String,
+}
+
+impl LogEntry {
+    /// Creates an entry.
+    pub fn new(line: LogLine, sha256: String) -> Self {
+        Self { line, sha256 }
+    }
 }
 
 /// The result of a registration.

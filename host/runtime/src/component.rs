@@ -149,12 +149,14 @@ impl LoadedComponent {
         tier: Tier,
         limits: Limits,
         tenant: Option<&str>,
+        sha256: &str,
     ) -> Result<Self, String> {
         let mut settings = InstanceSettings::new(runtime, limits, tenant);
         let linked = LinkedComponent::new(component, tier, &limits)?;
         let description = linked.describe(&settings)?;
-        settings.log_source =
-            LogSource::new(description.class.as_str(), &description.version).owned_by(tenant);
+        settings.log_source = LogSource::new(description.class.as_str(), &description.version)
+            .with_digest(sha256)
+            .owned_by(tenant);
         let Exports { judge, answer, .. } = &linked.exports;
         for (kind, export, name) in
             [(Kind::Filter, judge, imports::FILTER), (Kind::Lister, answer, imports::LISTER)]

@@ -1,19 +1,22 @@
 //! Guest log: the log output of extensions. Each message becomes exactly one line, whatever it contains.
 //!
 //! `guest_log/buffer.rs` rate-limits and retains the lines of each class. `guest_log/context.rs` tracks the
-//! topic and subscription that a thread is working on.
+//! topic and subscription that a thread is working on. `guest_log/capture.rs` diverts all lines to the caller.
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
 use tracing::{debug, error, info, trace, warn};
 
 mod buffer;
+mod capture;
 mod context;
 
 use buffer::LOG_BUFFER;
 pub use buffer::{LogLagged, LogMetrics, last_lines, lines_after, log_metrics};
+pub use capture::{CapturedLine, LogCapture};
 pub use context::LogContext;
 
 /// Maximum length of a logged message, in bytes. Longer text is truncated.
@@ -22,22 +25,31 @@ pub(crate) const MAX_LINE_BYTES: usize = 4 << 10;
 /// Maximum length of the text returned by [`take_last_warning`], in bytes.
 const MAX_WARNING_BYTES: usize = 512;
 
+/// Maximum number of warnings retained on a thread.
+const MAX_WARNINGS: usize = 1024;
+
 thread_local! {
-    static LAST_WARNING: RefCell<Option<String>> = const { RefCell::new(None) };
+    static WARNINGS: RefCell<Warnings> = RefCell::default();
     static IN_SHADOW_MODE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The registered class and declared version that a log line comes from.
+/// The registered class, declared version and digest that a log line comes from.
 #[derive(Clone, Debug)]
 pub(crate) struct LogSource {
     pub(crate) class: Arc<str>,
     version: Arc<str>,
+    sha256: Arc<str>,
 }
 
 impl LogSource {
     /// Escapes control characters in `version`, because the extension supplies that text.
     pub(crate) fn new(class: &str, version: &str) -> Self {
-        Self { class: class.into(), version: one_line(version).into() }
+        Self { class: class.into(), version: one_line(version).into(), sha256: Arc::default() }
+    }
+
+    /// Returns the source for the artifact with this digest.
+    pub(crate) fn with_digest(self, sha256: &str) -> Self {
+        Self { sha256: sha256.into(), ..self }
     }
 
     /// Returns the source for this class as `tenant` registered it.
@@ -54,7 +66,7 @@ impl LogSource {
     /// Returns the source for the class's candidate, which has a separate rate limit.
     fn for_candidate(&self) -> Self {
         let class = format!("{}$candidate", self.declared_class()).into();
-        Self { class, version: self.version.clone() }.owned_by(tenant_of(&self.class))
+        Self { class, ..self.clone() }.owned_by(tenant_of(&self.class))
     }
 
     /// Returns the source for an extension that has not described itself yet.
@@ -73,7 +85,21 @@ fn tenant_of(class: &str) -> Option<&str> {
 /// The contract cannot attach text to a verdict, so the SDK logs the reason when it returns an error for a
 /// message.
 pub fn take_last_warning() -> Option<String> {
-    LAST_WARNING.take()
+    take_failure_reasons(1).pop_back()
+}
+
+/// The warnings that a thread has logged since they were last taken.
+#[derive(Default)]
+struct Warnings {
+    count: usize,
+    latest: VecDeque<String>,
+}
+
+/// Like [`take_last_warning`], after a call that failed on `failures` messages. Returns the reasons for the last
+/// of those messages, in order. Unless the call logged one warning for each, only the last reason is known.
+pub fn take_failure_reasons(failures: usize) -> VecDeque<String> {
+    let Warnings { count, mut latest } = WARNINGS.take();
+    if count == failures { latest } else { latest.pop_back().into_iter().collect() }
 }
 
 /// Runs `work` in shadow mode: messages that extensions log on this thread are attributed to the separate
@@ -92,7 +118,13 @@ pub fn in_shadow_mode<T>(work: impl FnOnce() -> T) -> T {
 /// Retains a message for [`take_last_warning`], even if it is not logged.
 fn retain_warning(level: u8, text: &str) {
     if level >= 3 {
-        LAST_WARNING.set(Some(one_line(&text[..text.floor_char_boundary(MAX_WARNING_BYTES)])));
+        WARNINGS.with_borrow_mut(|Warnings { count, latest }| {
+            *count += 1;
+            if latest.len() == MAX_WARNINGS {
+                latest.pop_front();
+            }
+            latest.push_back(one_line(&text[..text.floor_char_boundary(MAX_WARNING_BYTES)]));
+        });
     }
 }
 
@@ -102,17 +134,26 @@ fn retain_warning(level: u8, text: &str) {
 /// Control characters are escaped, because a line feed would let an extension forge weir's own log lines.
 pub(crate) fn log(source: &LogSource, level: u8, text: &str) {
     retain_warning(level, text);
+    if let Some(capture) = capture::CAPTURE.get() {
+        return capture.push(level, text);
+    }
     let candidate = IN_SHADOW_MODE.get().then(|| source.for_candidate());
     let source = candidate.as_ref().unwrap_or(source);
     let Some(line) = LOG_BUFFER.append(source, level, text, Instant::now()) else { return };
     let (class, version, about, text) = (&*source.class, &*source.version, line.about.as_deref(), &line.text);
+    let digest = source.sha256.get(..8);
     match level {
-        0 => trace!(class, version, about, "{text}"),
-        1 => debug!(class, version, about, "{text}"),
-        2 => info!(class, version, about, "{text}"),
-        3 => warn!(class, version, about, "{text}"),
-        _ => error!(class, version, about, "{text}"),
+        0 => trace!(class, version, digest, about, "{text}"),
+        1 => debug!(class, version, digest, about, "{text}"),
+        2 => info!(class, version, digest, about, "{text}"),
+        3 => warn!(class, version, digest, about, "{text}"),
+        _ => error!(class, version, digest, about, "{text}"),
     }
+}
+
+/// Logs why a built-in filter failed on a message, as an SDK does for an extension.
+pub fn log_builtin_failure(class: &str, reason: &str) {
+    log(&LogSource::new(class, env!("CARGO_PKG_VERSION")), 3, reason);
 }
 
 /// Closes expired rate-limit windows and reports their dropped lines. Call this about once a second, because
@@ -170,6 +211,16 @@ mod tests {
     }
 
     #[test]
+    fn warnings_are_matched_to_failures_only_if_their_numbers_agree() {
+        for (warnings, failures, expected) in
+            [(3, 3, 0..3), (3, 2, 2..3), (0, 1, 0..0), (1030, 1030, 6..1030)]
+        {
+            (0..warnings).for_each(|n| retain_warning(3, &n.to_string()));
+            assert_eq!(take_failure_reasons(failures), Vec::from_iter(expected.map(|n| n.to_string())));
+        }
+    }
+
+    #[test]
     fn lines_carry_the_context_of_their_thread() {
         let source = LogSource::new("test.About", "1");
         let class = weir_types::ClassName::new("test.About").unwrap();
@@ -178,7 +229,7 @@ mod tests {
         log(&source, 2, "of a batch");
         let elsewhere = source.clone();
         std::thread::spawn(move || log(&elsewhere, 2, "of a thread of its own")).join().unwrap();
-        let about: Vec<_> = last_lines(&class, 3).into_iter().map(|line| line.about).collect();
+        let about: Vec<_> = last_lines(&class, 3).into_iter().map(|entry| entry.line.about).collect();
         assert_eq!(about, [None, Some("demo\\n, subscription s".into()), None]);
     }
 
@@ -187,7 +238,7 @@ mod tests {
         let source = LogSource::new("test.Aside", "1");
         let logged = |class: &str| {
             let lines = last_lines(&weir_types::ClassName::new(class).unwrap(), 1000);
-            lines.into_iter().map(|line| line.text).collect::<Vec<_>>()
+            lines.into_iter().map(|entry| entry.line.text).collect::<Vec<_>>()
         };
         in_shadow_mode(|| (0..1000).for_each(|n| log(&source, 2, &n.to_string())));
         log(&source, 2, "heard");

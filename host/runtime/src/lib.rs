@@ -32,8 +32,8 @@ pub use artifact::{
 };
 pub use child::child_main;
 pub use guest_log::{
-    LogContext, LogLagged, LogMetrics, in_shadow_mode, last_lines, lines_after, log_metrics,
-    take_last_warning,
+    CapturedLine, LogCapture, LogContext, LogLagged, LogMetrics, in_shadow_mode, last_lines, lines_after,
+    log_builtin_failure, log_metrics, take_failure_reasons, take_last_warning,
 };
 pub use limits::{Grant, Grants, Limits, SharedLimits};
 pub use loader::{Loader, LoaderMetrics, LoaderOptions};

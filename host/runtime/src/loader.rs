@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use weir_types::Form;
 
-use crate::artifact::{LoadedArtifact, OpenError, sniff};
+use crate::artifact::{Description, LoadedArtifact, OpenError, sniff};
 use crate::compiled::{CodeCache, Compiler, TierUpWorker};
 use crate::component::{LoadedComponent, Runtime, Tier};
 use crate::limits::{Limits, SharedLimits};
@@ -117,19 +117,45 @@ impl Loader {
         sha256: &str,
         limits: Limits,
     ) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
+        let (extension, tier) = self.open_component(tenant, bytes, sha256, limits)?;
+        if tier == Tier::Winch {
+            self.tier_up.enqueue(bytes, sha256, &extension.code);
+        }
+        Ok(Arc::new(extension))
+    }
+
+    /// Reads the description of a component. Its code stays in the cache, and is not optimized.
+    ///
+    /// # Errors
+    /// As for [`component`](Self::component).
+    pub fn describe(
+        &self,
+        tenant: Option<&str>,
+        bytes: &[u8],
+        sha256: &str,
+        limits: Limits,
+    ) -> Result<Description, OpenError> {
+        let (extension, _) = self.open_component(tenant, bytes, sha256, limits)?;
+        Ok(extension.description().clone())
+    }
+
+    fn open_component(
+        &self,
+        tenant: Option<&str>,
+        bytes: &[u8],
+        sha256: &str,
+        limits: Limits,
+    ) -> Result<(LoadedComponent, Tier), OpenError> {
         if sniff(bytes).map_err(OpenError::Rejected)? != Form::Component {
             let reason = "found a native library; only WebAssembly components are accepted here";
             return Err(OpenError::Rejected(reason.into()));
         }
         let start = Instant::now();
         let (component, tier) = self.compiler.initial_code(&self.runtime, bytes, sha256)?;
-        let extension = LoadedComponent::open(&self.runtime, &component, tier, limits, tenant)
+        let extension = LoadedComponent::open(&self.runtime, &component, tier, limits, tenant, sha256)
             .map_err(OpenError::Rejected)?;
         extension.code.settings.cost.add_compile_time_since(start);
-        if tier == Tier::Winch {
-            self.tier_up.enqueue(bytes, sha256, &extension.code);
-        }
-        Ok(Arc::new(extension))
+        Ok((extension, tier))
     }
 
     /// Loads a native library from a private copy of `bytes` at a unique path. It has no limits, because

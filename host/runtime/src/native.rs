@@ -54,8 +54,8 @@ pub(crate) struct LoadedLibrary {
 }
 
 impl LoadedLibrary {
-    /// Starts a library and reads its description.
-    pub(crate) fn open(library: Library) -> Result<Self, String> {
+    /// Starts a library and reads its description. `sha256` identifies it in the log.
+    pub(crate) fn open(library: Library, sha256: &str) -> Result<Self, String> {
         let context = {
             let mut names = LOG_SOURCES.write();
             names.push(LogSource::unknown());
@@ -63,7 +63,8 @@ impl LoadedLibrary {
         };
         (library.start)(Host { context: context as u64, log });
         let description = Description::parse((library.describe)().as_str())?;
-        LOG_SOURCES.write()[context] = LogSource::new(description.class.as_str(), &description.version);
+        LOG_SOURCES.write()[context] =
+            LogSource::new(description.class.as_str(), &description.version).with_digest(sha256);
         debug!(class = %description.class, contract = library.version, "read the description of a native library");
         Ok(Self { description, library, config_probe: None })
     }

@@ -99,7 +99,7 @@ impl Compiler {
 
     fn open(&self, runtime: &Runtime, bytes: &[u8]) -> (LoadedComponent, Tier) {
         let (component, tier) = self.initial_code(runtime, bytes, &sha256(bytes)).unwrap();
-        (LoadedComponent::open(runtime, &component, tier, RELAXED_LIMITS, None).unwrap(), tier)
+        (LoadedComponent::open(runtime, &component, tier, RELAXED_LIMITS, None, "").unwrap(), tier)
     }
 }
 

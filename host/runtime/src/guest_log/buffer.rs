@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
 use tracing::warn;
-use weir_model::{LogLine, timestamp};
+use weir_model::{LogEntry, LogLine, timestamp};
 use weir_types::ClassName;
 
 use super::{LogContext, LogSource, one_line, tenant_of};
@@ -51,8 +51,8 @@ impl RetainedLine {
         self.text.len() + self.about.as_ref().map_or(0, |about| about.len())
     }
 
-    fn into_model(self) -> LogLine {
-        LogLine {
+    fn into_model(self) -> LogEntry {
+        let line = LogLine {
             number: self.number,
             at: timestamp(self.at),
             class: self.source.class.to_string(),
@@ -60,7 +60,8 @@ impl RetainedLine {
             level: self.level.to_owned(),
             about: self.about.as_deref().map(str::to_owned),
             text: self.text,
-        }
+        };
+        LogEntry::new(line, self.source.sha256.to_string())
     }
 }
 
@@ -84,7 +85,7 @@ pub struct LogMetrics {
 }
 
 /// Returns the last `n` lines of a class, oldest first. At most a thousand are retained.
-pub fn last_lines(class: &ClassName, n: usize) -> Vec<LogLine> {
+pub fn last_lines(class: &ClassName, n: usize) -> Vec<LogEntry> {
     LOG_BUFFER.last(class.as_str(), n).into_iter().map(RetainedLine::into_model).collect()
 }
 
@@ -92,7 +93,7 @@ pub fn last_lines(class: &ClassName, n: usize) -> Vec<LogLine> {
 ///
 /// # Errors
 /// Fails if some of those lines have already been evicted.
-pub fn lines_after(class: &ClassName, number: u64) -> Result<Vec<LogLine>, LogLagged> {
+pub fn lines_after(class: &ClassName, number: u64) -> Result<Vec<LogEntry>, LogLagged> {
     Ok(LOG_BUFFER.after(class.as_str(), number)?.into_iter().map(RetainedLine::into_model).collect())
 }
 
@@ -223,7 +224,7 @@ impl ClassLog {
                      each class"
             );
             warn!(%class, lines = dropped, "extension exceeded its log rate limit; lines were dropped");
-            let host_source = LogSource { class: class.clone(), version: "-".into() };
+            let host_source = LogSource::new(class, "-");
             self.push(host_source, "warn", None, text);
         }
     }
@@ -247,7 +248,7 @@ impl ClassLog {
     }
 }
 
-fn level_name(level: u8) -> &'static str {
+pub(super) fn level_name(level: u8) -> &'static str {
     match level {
         0 => "trace",
         1 => "debug",

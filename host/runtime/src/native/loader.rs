@@ -103,7 +103,7 @@ impl LibraryLoader {
         };
         let library = Library::from_header(header)?;
         let contract = library.version.clone();
-        let mut extension = LoadedLibrary::open(library).map_err(OpenError::Rejected)?;
+        let mut extension = LoadedLibrary::open(library, sha256).map_err(OpenError::Rejected)?;
         extension.config_probe = Some(ConfigProbe {
             command: self.child.clone(),
             directory: self.directory.clone(),

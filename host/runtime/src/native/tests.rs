@@ -157,7 +157,7 @@ fn hosts_and_libraries_of_both_minors_are_compatible() {
     let newer_on_older_host = Library::from_v1_0(next, "1.1.0".into()).unwrap();
     let same_minor = open_as_next_minor(next, "1.1.0".into()).unwrap();
     for library in [newer_on_older_host, same_minor] {
-        let loaded = LoadedLibrary::open(library).unwrap();
+        let loaded = LoadedLibrary::open(library, "").unwrap();
         assert_eq!(loaded.description().contract, "1.1");
         assert_eq!(run_commands(&loaded, &["accept", "reject"]).unwrap(), [Verdict::Accept, Verdict::Reject]);
     }
@@ -165,7 +165,7 @@ fn hosts_and_libraries_of_both_minors_are_compatible() {
     // one.
     assert!(open_as_next_minor(first, "1.0.0".into()).is_err());
     let older_on_newer_host = Library::from_header(first).unwrap();
-    let loaded = LoadedLibrary::open(older_on_newer_host).unwrap();
+    let loaded = LoadedLibrary::open(older_on_newer_host, "").unwrap();
     assert_eq!(loaded.description().contract, "1.0");
     let (mut filter, fields) = filter(&loaded, "{}").unwrap();
     let mut messages = Messages::new(fields);
