@@ -8,6 +8,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+use tracing::warn;
 use weir_model::{AuditRecord, Extension, MissingClass, Registered, RolledBack};
 use weir_registry::{ExtensionInfo, Registry, RejectedFile};
 use weir_types::{ClassName, Scope};
@@ -16,7 +17,7 @@ use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{ForceParams, NoBody, QueryParams, RequestBody, from_json};
 use super::route_builder::{Api, get, post};
-use super::upload::read_artifact;
+use super::upload::read_upload;
 use super::{Admin, Shared, audit, bindings};
 
 pub(super) fn routes() -> Api {
@@ -34,8 +35,12 @@ pub(super) fn routes() -> Api {
         .put(set_config, "Set the configuration of a class, effective immediately")
         .body("JSON that matches the configuration schema of the class")
         .delete(clear_config, "Remove the configuration of a class");
+    let extensions = get(list, "List extensions")
+        .post(register_declared, "Register a component under the class that it declares")
+        .query(&["tenant", "force", "shadow"])
+        .body("the component");
     Api::new()
-        .route("/extensions", get(list, "List extensions"))
+        .route("/extensions", extensions)
         .route("/extensions/{class}", extension)
         .route("/extensions/{class}/config", config)
         .route(
@@ -86,9 +91,11 @@ async fn rejected_files(access: Access) -> ApiResult<Json<Vec<RejectedFile>>> {
 /// Lists the unregistered classes that `listing.class` or a binding references, with the consequence of each.
 async fn missing(admin: Shared, access: Access) -> ApiResult<Json<Vec<MissingClass>>> {
     let mut missing = Vec::new();
-    let lister = &admin.options.lister_class;
+    let choice = admin.listing.choice();
+    let lister = &choice.class;
     if access.caller.is_superuser && admin.extensions.info(lister).is_none() {
-        let reason = "referenced by listing.class: topic listing fails until it is registered".to_owned();
+        let by = if choice.is_configured { "listing.class" } else { "weir listing use" };
+        let reason = format!("referenced by {by}: topic listing fails until it is registered");
         missing.push(MissingClass { class: lister.to_string(), reason, other: Map::new() });
     }
     let mut bindings: BTreeMap<ClassName, usize> = BTreeMap::new();
@@ -109,7 +116,7 @@ async fn missing(admin: Shared, access: Access) -> ApiResult<Json<Vec<MissingCla
     Ok(Json(missing))
 }
 
-/// Query parameters of `/extensions/{class}`. Each method accepts only those that its route declares.
+/// Query parameters of the extension routes. Each method accepts only those that its route declares.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct ExtensionParams {
@@ -118,6 +125,8 @@ struct ExtensionParams {
     shadow: bool,
     /// `TOPIC@GROUP` selects a RocketMQ group's own registration instead of the installed extension.
     scope: Option<String>,
+    /// The owner of an upload that names no class.
+    tenant: Option<String>,
 }
 
 async fn show(
@@ -151,11 +160,36 @@ async fn show(
 /// - `?shadow=true` registers the component as the candidate of its class, which runs in shadow mode. Returns
 ///   201 for the first candidate and 200 for a replacement.
 async fn register(
-    admin: Shared,
     class: ClassName,
     access: Access,
-    QueryParams(ExtensionParams { force, shadow, .. }): QueryParams<ExtensionParams>,
+    QueryParams(params): QueryParams<ExtensionParams>,
     headers: HeaderMap,
+    body: Body,
+) -> ApiResult<(StatusCode, Json<Registered>)> {
+    register_as(Some(class), &access, params, &headers, body).await
+}
+
+/// Like [`register`], for the class that the component declares. With `?tenant=`, that is `CLASS@TENANT`.
+async fn register_declared(
+    access: Access,
+    QueryParams(params): QueryParams<ExtensionParams>,
+    headers: HeaderMap,
+    body: Body,
+) -> ApiResult<(StatusCode, Json<Registered>)> {
+    if let Some(tenant) = &params.tenant
+        && ClassName::new(&format!("C@{tenant}")).is_err()
+    {
+        return Err(ApiError::bad_request(format!("{tenant:?} is not a valid tenant name")));
+    }
+    access.require_owner(params.tenant.as_deref()).await?;
+    register_as(None, &access, params, &headers, body).await
+}
+
+async fn register_as(
+    class: Option<ClassName>,
+    access: &Access,
+    ExtensionParams { force, shadow, tenant, .. }: ExtensionParams,
+    headers: &HeaderMap,
     body: Body,
 ) -> ApiResult<(StatusCode, Json<Registered>)> {
     if force && shadow {
@@ -164,9 +198,19 @@ async fn register(
         ));
     }
     access.admit_upload()?;
-    let (from, record) = (format!("PUT from {}", access.peer), audit::of_class(&class));
-    let (source, _permit) = read_artifact(&admin, class, force, from, &headers, body).await?;
-    let registered = blocking(&admin, move |extensions| match shadow {
+    let Access { admin, peer, .. } = access;
+    let from = format!("{} from {peer}", if class.is_some() { "PUT" } else { "POST" });
+    let (upload, _permit) = read_upload(admin, force, from, headers, body).await?;
+    let class = match class {
+        Some(class) => class,
+        None => {
+            let upload = upload.clone();
+            let class = blocking(admin, move |extensions| extensions.class_of(&upload, tenant.as_deref()));
+            class.await?.inspect_err(|error| warn!(%peer, %error, "upload rejected"))?
+        }
+    };
+    let (record, source) = (audit::of_class(&class), upload.into_source(class));
+    let registered = blocking(admin, move |extensions| match shadow {
         false => extensions.register(source),
         true => extensions.put_candidate(source),
     });
@@ -207,7 +251,7 @@ async fn remove(
     admin: Shared,
     access: Access,
     class: ClassName,
-    QueryParams(ExtensionParams { force, shadow, scope }): QueryParams<ExtensionParams>,
+    QueryParams(ExtensionParams { force, shadow, scope, .. }): QueryParams<ExtensionParams>,
     _: NoBody,
 ) -> ApiResult<StatusCode> {
     if shadow && scope.is_some() {

@@ -56,6 +56,7 @@ pub(super) const KNOWN_PARAMS: &[&str] = &[
     "since",
     "subscription",
     "target",
+    "tenant",
     "topic",
 ];
 

@@ -3,7 +3,7 @@
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderMap, StatusCode, header};
 use tokio::sync::SemaphorePermit;
-use weir_registry::{MAX_SIGNATURE_BYTES, Source};
+use weir_registry::{MAX_SIGNATURE_BYTES, Source, Upload};
 use weir_types::ClassName;
 
 use super::Admin;
@@ -14,14 +14,13 @@ use super::upload_config::UploadConfig;
 ///
 /// An oversized body is rejected by its declared length before it is buffered. Any bytes that the client
 /// still sends are discarded so that it receives the error (see `drain_body.rs`).
-pub(super) async fn read_artifact<'a>(
+pub(super) async fn read_upload<'a>(
     admin: &'a Admin,
-    class: ClassName,
     force: bool,
     from: String,
     headers: &HeaderMap,
     body: Body,
-) -> ApiResult<(Source, SemaphorePermit<'a>)> {
+) -> ApiResult<(Upload, SemaphorePermit<'a>)> {
     let limit = admin.options.max_artifact_size;
     let declared_len =
         header_text(headers, header::CONTENT_LENGTH.as_str())?.and_then(|length| length.parse::<u64>().ok());
@@ -55,7 +54,20 @@ pub(super) async fn read_artifact<'a>(
         let reason = "X-Weir-Config, X-Weir-Crc32 and X-Weir-Sha256 require a component in the request body";
         return Err(ApiError::bad_request(reason));
     }
-    Ok((Source::Upload { class, bytes, crc32, sha256, signature, config, force, from }, permit))
+    Ok((Upload { bytes, crc32, sha256, signature, config, force, from }, permit))
+}
+
+/// Like [`read_upload`], for a request that names the class.
+pub(super) async fn read_artifact<'a>(
+    admin: &'a Admin,
+    class: ClassName,
+    force: bool,
+    from: String,
+    headers: &HeaderMap,
+    body: Body,
+) -> ApiResult<(Source, SemaphorePermit<'a>)> {
+    let (upload, permit) = read_upload(admin, force, from, headers, body).await?;
+    Ok((upload.into_source(class), permit))
 }
 
 /// Returns the length of the signature, which is in the body between any configuration and the artifact.

@@ -287,7 +287,7 @@ impl Shadow {
                 .spend(thread_cpu_time().saturating_sub(start), self.running.load(Ordering::Relaxed));
             if let Some(reason) = self.candidate.stopped() {
                 let (class, version) = (self.candidate.class(), self.candidate.version());
-                warn!(%class, version, reason, "candidate stopped; the active version is unaffected");
+                warn!(%class, version, sha256 = self.candidate.sha256(), reason, "candidate stopped; the active version is unaffected");
                 self.end();
                 return;
             }

@@ -35,6 +35,12 @@ pub struct VersionIdentity {
     pub sha256: String,
 }
 
+impl std::fmt::Display for VersionIdentity {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&weir_model::build_label(&self.version, &self.sha256))
+    }
+}
+
 /// A version with one configuration applied, from which instances are created.
 pub struct ConfiguredExtension {
     id: u64,

@@ -377,8 +377,8 @@ fn describe_usage(kind: Kind) -> &'static str {
                  extension list)"
         }
         Kind::Lister => {
-            "the lister ([listing] class), and without it topics cannot be listed; configure a \
-                 different class"
+            "the lister, and without it topics cannot be listed; choose another with weir listing use or \
+                 listing.class"
         }
     }
 }

@@ -378,3 +378,8 @@ impl ChangeWaiter {
         }
     }
 }
+
+/// Returns how messages name this version of the [`component`] `demo.F`.
+pub(crate) fn label(version: &str) -> String {
+    format!("{version}+{:.8}", crate::digest_of(&component("demo.F", version)))
+}

@@ -69,7 +69,7 @@ pub use registry::Registry;
 pub use schema::{MAX_CONFIG_BYTES, check_config_limits};
 pub use shared::{SharedExtensions, TrialOutcomes};
 pub use signatures::{MAX_SIGNATURE_BYTES, SignatureVerifier};
-pub use source::Source;
+pub use source::{Source, Upload};
 pub use state::ClassUsage;
 pub use stats::{BatchStats, CallStats};
 pub use trial::Trial;

@@ -90,7 +90,7 @@ impl ArtifactLoader {
     }
 
     /// Checks the signature if one is required. A reference needs none, because it has no code.
-    fn check_signature(
+    pub(crate) fn check_signature(
         &self,
         bytes: &[u8],
         form: Form,
@@ -182,7 +182,10 @@ impl ArtifactLoader {
 }
 
 /// Returns the name under which an artifact that declares `declared` is registered. Only a request can name a tenant.
-fn registered_name(declared: &ClassName, expected: Option<&ClassName>) -> Result<ClassName, RegisterError> {
+pub(crate) fn registered_name(
+    declared: &ClassName,
+    expected: Option<&ClassName>,
+) -> Result<ClassName, RegisterError> {
     if declared.tenant().is_some() {
         return Err(RegisterError::DeclaresTenant(declared.clone()));
     }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use weir_runtime::{Limits, LoadedArtifact, Loader, LoaderMetrics, OpenError};
+use weir_runtime::{Description, Limits, LoadedArtifact, Loader, LoaderMetrics, OpenError};
 use weir_types::Form;
 
 /// Opens artifacts. [`Loader`] implements it; the trait lets tests exercise the registry without a compiler.
@@ -21,6 +21,17 @@ pub(crate) trait Opener: Send + Sync {
     ) -> Result<Arc<dyn LoadedArtifact>, OpenError>;
 
     fn native(&self, bytes: &[u8], sha256: &str, from: &Path) -> Result<Arc<dyn LoadedArtifact>, OpenError>;
+
+    /// Reads the description of a component that is not going to run yet.
+    fn describe(
+        &self,
+        tenant: Option<&str>,
+        bytes: &[u8],
+        sha256: &str,
+        limits: Limits,
+    ) -> Result<Description, OpenError> {
+        Ok(self.component(tenant, bytes, sha256, limits)?.description().clone())
+    }
 
     fn metrics(&self) -> LoaderMetrics {
         LoaderMetrics::default()
@@ -44,6 +55,16 @@ impl Opener for Loader {
 
     fn native(&self, bytes: &[u8], sha256: &str, from: &Path) -> Result<Arc<dyn LoadedArtifact>, OpenError> {
         self.native(bytes, sha256, from)
+    }
+
+    fn describe(
+        &self,
+        tenant: Option<&str>,
+        bytes: &[u8],
+        sha256: &str,
+        limits: Limits,
+    ) -> Result<Description, OpenError> {
+        self.describe(tenant, bytes, sha256, limits)
     }
 
     fn metrics(&self) -> LoaderMetrics {

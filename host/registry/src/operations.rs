@@ -19,6 +19,7 @@ pub(crate) mod config;
 pub(crate) mod config_check;
 pub(crate) mod end_trial;
 pub(crate) mod files;
+pub(crate) mod inspect;
 pub(crate) mod publish;
 pub(crate) mod register;
 pub(crate) mod remove;

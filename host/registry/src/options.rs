@@ -118,12 +118,18 @@ impl Options {
     pub(crate) fn limits_of(&self, class: Option<&ClassName>) -> Limits {
         match class {
             Some(class) => self.classes.get(class).map_or(self.limits, |options| options.limits),
-            // The class is not known yet and may need a grant, so use the union of all grants.
-            None => {
-                let granted = self.classes.values().flat_map(|options| options.limits.grants.list());
-                Limits { grants: granted.collect(), ..self.limits }
-            }
+            None => self.widest_limits(None),
         }
+    }
+
+    /// Returns the limits for reading the description of an artifact that may be any class of `tenant`.
+    pub(crate) fn widest_limits(&self, tenant: Option<&str>) -> Limits {
+        let owned = self.classes.iter().filter(|(class, _)| class.tenant() == tenant);
+        owned.fold(self.limits, |widest, (_, ClassOptions { limits, .. })| Limits {
+            memory: widest.memory.max(limits.memory),
+            grants: widest.grants.list().into_iter().chain(limits.grants.list()).collect(),
+            ..widest
+        })
     }
 
     pub(crate) fn config_of(&self, class: &ClassName) -> Option<&Value> {

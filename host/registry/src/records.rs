@@ -202,6 +202,11 @@ impl Registration {
 }
 
 impl VersionRecord {
+    /// Returns the version with a short digest, because two builds can declare the same version.
+    pub(crate) fn label(&self) -> String {
+        weir_model::build_label(&self.version, &self.checksums.sha256)
+    }
+
     /// Creates the record of a version that is registered now.
     pub(crate) fn new(description: &Description, checksums: Checksums, form: Form, origin: Origin) -> Self {
         Self {

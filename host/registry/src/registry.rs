@@ -22,14 +22,14 @@ use crate::operations::adopt::{self, FetchArtifact};
 use crate::operations::config_check::ConfigCheck;
 use crate::operations::publish::{self, ExtensionStore, Sharing, on_newest};
 use crate::operations::{
-    builtins, candidates, checks, config, config_check, end_trial, files, register, remove, restore,
+    builtins, candidates, checks, config, config_check, end_trial, files, inspect, register, remove, restore,
     rollback, status,
 };
 use crate::options::{Options, TrialRule};
 use crate::persistence::{RegistryStore, StoredFiles, StoredState};
 use crate::schema::ClassConfigs;
 use crate::shared::{SharedExtensions, TrialOutcomes};
-use crate::source::Source;
+use crate::source::{Source, Upload};
 use crate::state::{ClassUsage, State};
 use crate::trial::{RunningTrial, Trial, TrialOutcome};
 use crate::version_metrics::VersionTotals;
@@ -486,7 +486,22 @@ impl Registry {
     /// # Errors
     /// Fails like [`register`](Self::register), for causes that concern only the artifact.
     pub fn inspect(&self, path: &Path) -> Result<Inspection, RegisterError> {
-        register::inspect(&self.state, path)
+        inspect::inspect(&self.state, path)
+    }
+
+    /// Returns the class under which `tenant` would register an upload. Blocks while it is compiled; the
+    /// registration then finds the code in the cache.
+    ///
+    /// # Errors
+    /// Fails like [`register`](Self::register), for causes that concern only the artifact and its signature.
+    pub fn class_of(&self, upload: &Upload, tenant: Option<&str>) -> Result<ClassName, RegisterError> {
+        inspect::class_of(&self.state, upload, tenant)
+    }
+
+    /// Activates an artifact in a temporary registry, without storing it or checking its signature. Fails like
+    /// [`inspect`](Self::inspect).
+    pub fn activate_unstored(&self, path: &Path, config: &Value) -> Result<ClassName, RegisterError> {
+        inspect::activate_unstored(&self.state, path, config)
     }
 
     /// Returns monotonic counters since startup for each version, summed over its artifacts, whether or not

@@ -50,6 +50,27 @@ pub enum Source {
     },
 }
 
+/// The content of an upload request, before its class is known. [`Source::Upload`] describes the fields.
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "the fields are those of `Source::Upload`")]
+pub struct Upload {
+    pub bytes: Bytes,
+    pub crc32: Option<u32>,
+    pub sha256: Option<String>,
+    pub signature: Option<String>,
+    pub config: Option<Value>,
+    pub force: bool,
+    pub from: String,
+}
+
+impl Upload {
+    /// Returns the source that registers this upload as `class`.
+    pub fn into_source(self, class: ClassName) -> Source {
+        let Self { bytes, crc32, sha256, signature, config, force, from } = self;
+        Source::Upload { class, bytes, crc32, sha256, signature, config, force, from }
+    }
+}
+
 /// An artifact that has been read and checksummed and is waiting to be registered.
 pub(crate) struct IncomingArtifact {
     /// The scope to register in.

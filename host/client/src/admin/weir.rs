@@ -6,8 +6,8 @@ use serde_json::Value;
 
 use super::json_lines::Lines;
 use super::model::{
-    Binding, Extension, GatewayStatus, LogLine, MissingClass, RefusedFile, Registered, RocketmqTopic,
-    RolledBack,
+    Binding, Extension, GatewayStatus, LogEntry, LogLine, MissingClass, RefusedFile, Registered,
+    RocketmqTopic, RolledBack,
 };
 use super::pulsar::namespace;
 use super::{Admin, AdminError, Call, REGISTER_TIMEOUT};
@@ -18,6 +18,22 @@ const MAX_CONFIG_HEADER: usize = 4 << 10;
 
 /// The path of the extensions endpoint.
 pub(super) const EXTENSIONS: [&str; 3] = ["weir", "v1", "extensions"];
+
+/// Options of [`Admin::upload`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct UploadOptions {
+    /// Registers the component for this tenant only, as `CLASS@TENANT`.
+    pub tenant: Option<String>,
+    /// The content of the file that `cosign sign-blob --bundle` writes.
+    pub signature: Option<String>,
+    /// A configuration that is activated atomically with the component.
+    pub config: Option<Value>,
+    /// Activates the component without a trial, even if it was rolled back.
+    pub force: bool,
+    /// Registers the component as a candidate.
+    pub shadow: bool,
+}
 
 impl Admin {
     /// Checks that the server is ready to serve requests.
@@ -135,6 +151,19 @@ impl Admin {
         self.fetch_json(self::artifact(call, artifact, signature, config)).await
     }
 
+    /// Registers a component under the class that it declares, which the server determines.
+    ///
+    /// # Errors
+    /// Same as [`register_with_signature`](Self::register_with_signature). 405 if the server needs the class name.
+    pub async fn upload(&self, artifact: Bytes, options: &UploadOptions) -> Result<Registered, AdminError> {
+        let UploadOptions { tenant, signature, config, force, shadow } = options;
+        let mut query = force_query(*force).to_vec();
+        query.extend(shadow.then_some(("shadow", "true")));
+        query.extend(tenant.as_deref().map(|tenant| ("tenant", tenant)));
+        let call = self.call(Method::POST, &EXTENSIONS, &query);
+        self.fetch_json(self::artifact(call, artifact, signature.as_deref(), config.as_ref())).await
+    }
+
     /// Removes an extension. With `force`, removes it even if bindings use it.
     ///
     /// # Errors
@@ -180,10 +209,26 @@ impl Admin {
         n: usize,
         follow: bool,
     ) -> Result<Lines<LogLine>, AdminError> {
+        self.lines(self.logs_call(class, n, follow)).await
+    }
+
+    /// Like [`extension_logs`](Self::extension_logs), with the digest of the build that logged each line.
+    ///
+    /// # Errors
+    /// Same as `extension_logs`.
+    pub async fn extension_log_entries(
+        &self,
+        class: &str,
+        n: usize,
+        follow: bool,
+    ) -> Result<Lines<LogEntry>, AdminError> {
+        self.lines(self.logs_call(class, n, follow)).await
+    }
+
+    fn logs_call(&self, class: &str, n: usize, follow: bool) -> Call {
         let [a, b, c, class] = extension(class);
         let (n, follow) = (n.to_string(), follow.to_string());
-        let call = self.call(Method::GET, &[a, b, c, class, "logs"], &[("lines", &n), ("follow", &follow)]);
-        self.lines(call).await
+        self.call(Method::GET, &[a, b, c, class, "logs"], &[("lines", &n), ("follow", &follow)])
     }
 
     /// Returns the configuration of a class.

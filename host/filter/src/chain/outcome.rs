@@ -111,10 +111,16 @@ pub enum PauseReason {
     /// immediately with the current chain.
     #[error("{class} has been replaced or unbound")]
     Replaced { class: ClassName },
+    #[error("cannot get the schema of a message: {reason}")]
+    NoSchema { reason: String },
+    /// The subscription's stored `weir.filter` cannot be used.
+    #[error("{reason}")]
+    BadConsumerFilter { reason: String },
 }
 
 impl Paused {
-    pub(crate) fn unavailable(reason: impl Into<PauseReason>) -> Self {
+    /// Returns a pause for something that may be available again soon.
+    pub fn unavailable(reason: impl Into<PauseReason>) -> Self {
         Self { reason: reason.into(), retry_after: UNAVAILABLE_RETRY_DELAY }
     }
 
@@ -130,7 +136,7 @@ impl Paused {
 
 impl PauseReason {
     pub(super) fn hung(filter: &ConfiguredExtension) -> Self {
-        Self::Hung { class: filter.class().clone(), version: filter.identity().version.clone() }
+        Self::Hung { class: filter.class().clone(), version: filter.identity().to_string() }
     }
 }
 

@@ -203,7 +203,8 @@ impl WatchdogSlot {
             return false;
         };
         tracing::error!(
-            class = %filter.class(), version = filter.identity().version, about = %chain.log_context(), ?call_duration,
+            class = %filter.class(), version = filter.identity().version, sha256 = filter.identity().sha256,
+            about = %chain.log_context(), ?call_duration,
             "a filter call hangs and cannot be interrupted; activate another version"
         );
         filter.begin_hung_call();

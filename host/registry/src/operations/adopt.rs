@@ -139,9 +139,9 @@ impl Adoption<'_> {
         let works = |entry: &Entry| entry.opened.is_ok() && entry.is_configured();
         if !works(&entry) {
             let Registration { key, active, .. } = &entry.registration;
-            let problem = format!("version {} of {key}: {}", active.version, entry.state());
+            let problem = format!("version {} of {key}: {}", active.label(), entry.state());
             if let Some(working) = local.entry.as_deref().filter(|old| works(old)) {
-                let version = &working.registration.active.version;
+                let version = working.registration.active.label();
                 problems.push(format!("{problem}; version {version} remains active"));
                 return None;
             }

@@ -90,7 +90,7 @@ pub(crate) fn promote(
     // If the artifact was already active, only its configuration was applied and the candidate still
     // exists.
     delete_candidate(state, loader, class, Some(&candidate.stored)).map_err(RegisterError::Store)?;
-    info!(%class, version = candidate.version(), by, "candidate promoted");
+    info!(%class, version = candidate.version(), sha256 = candidate.sha256(), by, "candidate promoted");
     Ok(registered)
 }
 

@@ -71,7 +71,7 @@ pub(crate) fn check_not_rolled_back(
     match rolled_back {
         Some(RollbackRecord { version, reason, .. }) => Err(RegisterError::RolledBack {
             class: class.clone(),
-            version: version.clone(),
+            version: weir_model::build_label(version, sha256),
             reason: reason.clone(),
             remedy: how_to_force(incoming),
         }),

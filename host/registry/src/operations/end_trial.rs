@@ -49,12 +49,14 @@ fn fail_trial(
     }
     let record = entry.registration.previous.iter().find(|record| record.checksums.sha256 == *sha256);
     let record = record.ok_or_else(|| format!("the artifact {sha256} is no longer retained"))?;
-    let reason = trial.describe_failure(end, &format!("version {}", record.version));
+    let reason = trial.describe_failure(end, &format!("version {}", record.label()));
     let done = roll_back_to(state, entry, record, version, RollbackCause::TrialFailed, &reason);
     let Some(done) = done.map_err(|error| error.to_string())? else { return Ok(false) };
     audit(format!(
         "to version {} from version {}, sha256 {}",
-        done.version, done.from_version, done.from_sha256
+        record.label(),
+        done.from_version,
+        done.from_sha256
     ));
     Ok(true)
 }
@@ -85,7 +87,7 @@ fn pass_trial(
         return Ok(true);
     }
     let version = &entry.registration.active.version;
-    info!(class = %key, version, evaluated, failures, "extension passed its trial");
+    info!(class = %key, version, sha256 = entry.sha256(), evaluated, failures, "extension passed its trial");
     if let Ok(version) = &entry.opened {
         trial.warn_on_reject_rate_change(&version.counts());
     }

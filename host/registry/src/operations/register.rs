@@ -6,22 +6,19 @@
 
 use std::io;
 use std::panic::resume_unwind;
-use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
 use tracing::{debug, info, warn};
 use weir_model::Registered;
-use weir_types::{ClassName, Field, Key, Scope};
+use weir_types::{ClassName, Key, Scope};
 
 use super::checks::{check_class, check_new_config, check_not_rolled_back, check_tenant_limit, unchanged};
 use super::commit::{commit, configure_unchanged};
 use super::publish::{When, is_outdated, publish, replaces_file};
-use crate::checksums::Checksums;
 use crate::entry::Entry;
 use crate::errors::{RegisterError, RegisterFailure};
-use crate::info::Inspection;
-use crate::loader::{ArtifactLoader, read_artifact};
+use crate::loader::ArtifactLoader;
 use crate::records::Origin;
 use crate::source::{IncomingArtifact, Source};
 use crate::state::State;
@@ -110,36 +107,12 @@ pub(crate) fn prepare_upload(
     ))
 }
 
-pub(crate) fn inspect(state: &State, path: &Path) -> Result<Inspection, RegisterError> {
-    let loader = state.loader()?;
-    let bytes = read_artifact(path, loader.options.max_artifact_size)?;
-    let checksums = Checksums::of(&bytes);
-    let origin = Origin::File(path.to_owned());
-    let form = loader.form(&bytes, &origin, &Scope::Installed)?;
-    let version = loader.open(&bytes, &checksums.sha256, form, &origin, None)?;
-    let description = version.description();
-    let unconfigured = version.configured_or_empty(None);
-    Ok(Inspection {
-        reads: unconfigured.as_ref().ok().map(|configured| Field::names(configured.reads())),
-        reads_note: unconfigured.err().map(|rejection| rejection.to_string()),
-        class: description.class.clone(),
-        kinds: description.kinds.clone(),
-        form,
-        version: description.version.clone(),
-        contract: description.contract.clone(),
-        crc32: format!("{:08x}", checksums.crc32),
-        sha256: checksums.sha256,
-        size: checksums.size,
-        schema: description.schema.clone(),
-    })
-}
-
 /// Returns a log message suffix that names the version that remains active, or an empty string if there
 /// is none.
 pub(crate) fn still_active_suffix(state: &State, key: Option<&Key>) -> String {
     let entry = key.and_then(|key| state.table.get(key)).filter(|entry| entry.opened.is_ok());
     entry.map_or_else(String::new, |entry| {
-        format!("; version {} remains active", entry.registration.active.version)
+        format!("; version {} remains active", entry.registration.active.label())
     })
 }
 

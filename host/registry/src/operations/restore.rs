@@ -36,10 +36,10 @@ pub(crate) fn restore(state: &State, registration: Registration) {
         }
         // This was also the state before shutdown. Bindings may supply their own configurations.
         entry_state @ (EntryState::Unconfigured(_) | EntryState::PerBinding(_)) => {
-            info!(class = %key, version, state = %entry_state, "extension restored without a class configuration");
+            info!(class = %key, version, sha256 = checksums.sha256, state = %entry_state, "extension restored without a class configuration");
         }
         entry_state => {
-            error!(class = %key, version, state = %entry_state, "extension is inactive after startup");
+            error!(class = %key, version, sha256 = checksums.sha256, state = %entry_state, "extension is inactive after startup");
         }
     }
     let writer = state.lock();
@@ -82,8 +82,10 @@ pub(super) fn restore_candidate(
     let candidate = Candidate::new(class.clone(), stored, opened, class_config);
     let (version, candidate_state) = (candidate.version(), candidate.state());
     match candidate.stopped() {
-        None => info!(%class, version, "candidate restored"),
-        Some(_) => warn!(%class, version, state = candidate_state, "failed to restore the candidate"),
+        None => info!(%class, version, sha256 = candidate.sha256(), "candidate restored"),
+        Some(_) => {
+            warn!(%class, version, sha256 = candidate.sha256(), state = candidate_state, "failed to restore the candidate")
+        }
     }
     candidate
 }
@@ -98,7 +100,7 @@ fn restore_version_trial(
     let (key, sha256) = (&registration.key, registration.last_good.clone()?);
     let record = registration.previous.iter().find(|record| record.checksums.sha256 == sha256)?;
     let version = open(record).inspect_err(|reason| {
-        warn!(class = %key, version = record.version, reason, "cannot load the last good version for the trial");
+        warn!(class = %key, version = record.version, sha256 = record.checksums.sha256, reason, "cannot load the last good version for the trial");
     });
     let config = match &record.deactivation {
         Some(deactivation) => deactivation.config.clone().map(Arc::new),

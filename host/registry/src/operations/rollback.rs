@@ -55,18 +55,13 @@ pub(crate) fn rollback(
             return Err(RollbackError::BuiltIn(class.clone()));
         }
         let Some(record) = entry.registration.previous.first() else {
-            let version = entry.registration.active.version.clone();
+            let version = entry.registration.active.label();
             return Err(RollbackError::NoPreviousVersion { class: class.clone(), version });
         };
         let version = state.reopen(&entry.registration.key, record).map_err(|reason| {
-            RollbackError::Rejected { class: class.clone(), version: record.version.clone(), reason }
+            RollbackError::Rejected { class: class.clone(), version: record.label(), reason }
         })?;
-        // Two builds can declare the same version.
-        let build = match record.version == entry.registration.active.version {
-            true => format!(", sha256 {}", record.checksums.sha256),
-            false => String::new(),
-        };
-        let reason = format!("manually rolled back to version {}{build} ({by})", record.version);
+        let reason = format!("manually rolled back to version {} ({by})", record.label());
         let cause = if force { RollbackCause::Forced } else { RollbackCause::Manual };
         if let Some(outcome) = roll_back_to(state, &entry, record, &version, cause, &reason)? {
             return Ok(outcome);
@@ -149,8 +144,8 @@ pub(crate) fn roll_back_to(
         warn!(%class, %error, "failed to persist the list of rejected files");
     }
     warn!(
-        class = %key, version = outcome.version, from = outcome.from_version, from_sha256 = outcome.from_sha256,
-        reason, "extension rolled back to its previous version"
+        class = %key, version = outcome.version, sha256 = outcome.sha256, from = outcome.from_version,
+        from_sha256 = outcome.from_sha256, reason, "extension rolled back to its previous version"
     );
     let stale = entry.registration.artifacts();
     let opened = Ok(Arc::clone(version));
@@ -193,7 +188,7 @@ fn rollback_config(
     // Report the rejection of the current configuration, which is the more relevant one.
     let rejected = || RollbackError::Rejected {
         class: class.clone(),
-        version: record.version.clone(),
+        version: record.label(),
         reason: error.to_string(),
     };
     let may_restore =

@@ -10,7 +10,7 @@ use weir_types::testing::wait_until;
 
 use crate::audit::AuditHook;
 use crate::checksums::digest_of;
-use crate::fixture::{RegistryFixture, class, component};
+use crate::fixture::{RegistryFixture, class, component, label};
 
 fn audited() -> (RegistryFixture, Arc<Mutex<Vec<AuditRecord>>>) {
     let records = Arc::new(Mutex::new(Vec::new()));
@@ -71,6 +71,7 @@ fn automatic_rollbacks_are_recorded_and_requests_are_not() {
         detail: Some(detail),
         ..AuditRecord::default()
     };
-    let version = format!("to version 1 from version 2, sha256 {}", digest_of(&component("demo.F", "2")));
+    let version =
+        format!("to version {} from version 2, sha256 {}", label("1"), digest_of(&component("demo.F", "2")));
     assert_eq!(*records.lock(), [version, "to the previous configuration".to_owned()].map(rollback));
 }

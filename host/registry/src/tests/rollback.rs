@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 use weir_model::{Registered, RolledBack};
 
 use crate::builtin::Builtin;
+use crate::checksums::digest_of;
 use crate::errors::{RegisterError, RollbackError};
-use crate::fixture::{RegistryFixture, artifact, class, component, configurable, native, upload};
+use crate::fixture::{RegistryFixture, artifact, class, component, configurable, label, native, upload};
 use crate::options::ClassOptions;
 use crate::source::Source;
 
@@ -39,7 +40,10 @@ fn assert_rejected_as_rolled_back(fixture: &RegistryFixture, bytes: &[u8], versi
     let error = fixture.upload("demo.F", bytes).unwrap_err();
     assert!(matches!(error, RegisterError::RolledBack { .. }), "{error}");
     let message = error.to_string();
-    assert!(message.contains(&format!("demo.F: version {version} was rolled back")), "{message}");
+    assert!(
+        message.contains(&format!("demo.F: version {version}+{:.8} was rolled back", digest_of(bytes))),
+        "{message}"
+    );
     assert!(message.contains("to force it, run weir extension register FILE --force"), "{message}");
     assert!(message.contains("(a test)"), "{message}");
     assert_eq!(
@@ -57,7 +61,7 @@ fn rollback_activates_previous_version_and_survives_restart() {
     let info = fixture.extensions.info(&class("demo.F")).unwrap();
     let previous: Vec<&str> = info.previous.iter().map(|previous| previous.version.as_str()).collect();
     assert_eq!((previous, fixture.artifacts().len()), (vec!["2", "1"], 3));
-    assert_eq!(info.previous[0].reason, "replaced by version 3 from PUT from a test");
+    assert_eq!(info.previous[0].reason, format!("replaced by version {} from PUT from a test", label("3")));
     assert!(info.previous[0].until >= Some(info.previous[0].since));
 
     let rolled_back = roll_back(&fixture).unwrap();
@@ -68,7 +72,10 @@ fn rollback_activates_previous_version_and_survives_restart() {
         let info = fixture.extensions.info(&class("demo.F")).unwrap();
         assert_eq!((info.summary.sha256.clone(), info.previous_count), (rolled_back.sha256.clone(), 1));
         assert_eq!(info.rolled_back[0].sha256, rolled_back.from_sha256);
-        assert_eq!(info.rolled_back[0].reason, "manually rolled back to version 2 (a test)");
+        assert_eq!(
+            info.rolled_back[0].reason,
+            format!("manually rolled back to version {} (a test)", label("2"))
+        );
         assert_eq!(fixture.artifacts().len(), 2, "the rolled-back artifact is deleted");
         assert_rejected_as_rolled_back(&fixture, &component("demo.F", "3"), "3");
         fixture.restart();
@@ -81,10 +88,7 @@ fn reason_includes_digest_when_versions_are_equal() {
     fixture.upload("demo.F", &configurable("demo.F", "1")).unwrap();
     let sha256 = roll_back(&fixture).unwrap().sha256;
     let info = fixture.extensions.info(&class("demo.F")).unwrap();
-    assert_eq!(
-        info.rolled_back[0].reason,
-        format!("manually rolled back to version 1, sha256 {sha256} (a test)")
-    );
+    assert_eq!(info.rolled_back[0].reason, format!("manually rolled back to version 1+{sha256:.8} (a test)"));
 }
 
 #[test]
@@ -173,7 +177,8 @@ fn plugin_directory_does_not_reactivate_a_rolled_back_artifact() {
             assert!(matches!(error, RegisterError::RolledBack { .. }), "{error}");
             let rejected = fixture.extensions.rejected_files();
             assert_eq!((rejected.len(), &rejected[0].path), (1, &path));
-            assert!(rejected[0].reason.contains("version 2 was rolled back"), "{rejected:?}");
+            let reason = format!("version 2+{:.8} was rolled back", digest_of(&artifact("demo.F", "2")));
+            assert!(rejected[0].reason.contains(&reason), "{rejected:?}");
             assert_eq!(fixture.active_version("demo.F").as_deref(), Some("1"));
             fixture.restart();
         }
@@ -251,7 +256,9 @@ fn failed_rollback_leaves_the_active_version() {
     fs::write(fixture.options.directory.join("artifacts").join(first), b"rot").unwrap();
     let error = roll_back(&fixture).unwrap_err();
     assert!(
-        error.to_string().contains("cannot roll back demo.F to version 1: the stored artifact"),
+        error
+            .to_string()
+            .contains(&format!("cannot roll back demo.F to version 1+{first:.8}: the stored artifact")),
         "{error}"
     );
     assert!(error.to_string().contains("is corrupt"), "{error}");
@@ -277,8 +284,11 @@ fn rollback_does_not_change_a_file_configuration() {
         options.classes.insert(class("demo.F"), ClassOptions { limits: options.limits, config });
     });
     let error = roll_back(&fixture).unwrap_err();
+    let first = digest_of(&configurable("demo.F", "1"));
     assert!(
-        error.to_string().contains("cannot roll back demo.F to version 1: demo.F rejects its"),
+        error
+            .to_string()
+            .contains(&format!("cannot roll back demo.F to version 1+{first:.8}: demo.F rejects its")),
         "{error}"
     );
     assert_eq!(fixture.active_version("demo.F").as_deref(), Some("2"));

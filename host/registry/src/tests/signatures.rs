@@ -9,7 +9,7 @@ use crate::errors::RegisterError;
 use crate::fixture::{RegistryFixture, class, component, native, upload};
 use crate::options::Options;
 use crate::signatures::SignatureVerifier;
-use crate::source::Source;
+use crate::source::{Source, Upload};
 use crate::watch::{WatchOptions, Watcher};
 
 /// Trusts one key. A signature is the name of a key and the digest of the artifact.
@@ -45,7 +45,12 @@ fn uploads_without_a_valid_signature_are_not_loaded() {
     let extensions = &fixture.extensions;
     extensions.register(version("1", Some("a"))).unwrap();
     for (key, expected) in [(None, "is not signed"), (Some("b"), "no valid signature")] {
+        let Source::Upload { bytes, crc32, sha256, signature, config, force, from, .. } = version("2", key)
+        else {
+            unreachable!()
+        };
         for error in [
+            extensions.class_of(&Upload { bytes, crc32, sha256, signature, config, force, from }, None).err(),
             extensions.register(version("1", key)).err(),
             extensions.register(version("2", key)).err(),
             extensions.put_candidate(version("2", key)).err(),

@@ -4,7 +4,9 @@ use serde_json::json;
 use weir_types::{CallFailure, CallFailureKind, Kind};
 
 use crate::errors::RegisterError;
-use crate::fixture::{ChangeWaiter, RegistryFixture, artifact, class, component, configurable, upload};
+use crate::fixture::{
+    ChangeWaiter, RegistryFixture, artifact, class, component, configurable, label, upload,
+};
 use crate::info::ExtensionInfo;
 use crate::source::Source;
 use crate::stats::CallStats;
@@ -73,8 +75,10 @@ fn version_that_fails_too_often_is_rolled_back_permanently() {
         assert_eq!((rolled_back.len(), rolled_back[0].version.as_str()), (1, "2"));
         assert_eq!(
             rolled_back[0].reason,
-            "failed on 2 of its first 100 messages, which version 1 handled; last failure: trap: \
-                 unreachable"
+            format!(
+                "failed on 2 of its first 100 messages, which version {} handled; last failure: trap: unreachable",
+                label("1")
+            )
         );
         let error = fixture.upload("demo.F", &component("demo.F", "2")).unwrap_err();
         assert!(matches!(error, RegisterError::RolledBack { .. }), "{error}");
