@@ -32,6 +32,11 @@ pub(super) fn line(text: &str) {
     write(&format!("{}\n", escape(text)));
 }
 
+/// Like [`line()`], for a command that must finish its work even if the reader has closed the pipe.
+pub(super) fn line_if_open(text: &str) {
+    let _write_result = writeln!(std::io::stdout(), "{}", escape(text));
+}
+
 /// Prints a confirmation in table format. JSON output has none.
 pub(super) fn confirm(format: Format, text: &str) -> anyhow::Result<()> {
     if format == Format::Table {
@@ -280,7 +285,7 @@ fn rejection_hint(path: &str, status: u16, reason: &str) -> Option<String> {
         (404, ["weir", "v1", "quarantine", ..]) if reason.contains("quarantine") => {
             Some("weir quarantine list TOPIC shows the quarantined messages".to_owned())
         }
-        (404, ["weir", "v1", "bindings", ..]) => Some("weir filter list shows the bindings".to_owned()),
+        (404, ["weir", "v1", "bindings"]) => Some("weir filter list shows the bindings".to_owned()),
         (404, ["admin", ..]) if is_missing_namespace(reason) => Some(NAMESPACE_HINT.to_owned()),
         (404, ["admin", "v2", _, tenant, namespace, ..]) => {
             Some(format!("weir topic list {tenant}/{namespace} shows the topics"))
@@ -298,6 +303,37 @@ pub(super) fn pluralize(number: u64, singular: &str, plural: &str) -> String {
 pub(super) fn format_time(millis: u64) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(millis.min(MAX_TIMESTAMP_MILLIS)))
         .to_string()
+}
+
+/// Formats a duration with about three digits: `850 ns`, `1.25 ms`.
+pub(super) fn format_duration(duration: Duration) -> String {
+    let units = [("ns", 1.0), ("µs", 1e3), ("ms", 1e6), ("s", 1e9), ("min", 60e9), ("h", 3600e9)];
+    format_quantity(duration.as_nanos() as f64, &units)
+}
+
+/// Formats a number of bytes with about three digits: `188 KiB`, `18.4 MiB`.
+pub(super) fn format_size(bytes: u64) -> String {
+    let units = [("B", 0), ("KiB", 1), ("MiB", 2), ("GiB", 3), ("TiB", 4)];
+    format_quantity(bytes as f64, &units.map(|(unit, power)| (unit, 1024_f64.powi(power))))
+}
+
+/// `units` are names with their factors, in ascending order.
+fn format_quantity(quantity: f64, units: &[(&str, f64)]) -> String {
+    let (unit, factor) = units.iter().rfind(|(_, factor)| quantity >= *factor).unwrap_or(&units[0]);
+    let number = quantity / factor;
+    let precision = match number {
+        ..10.0 => 100.0,
+        ..100.0 => 10.0,
+        _ => 1.0,
+    };
+    format!("{} {unit}", (number * precision).round() / precision)
+}
+
+/// Cuts text off after `max_chars` characters, with an ellipsis.
+pub(super) fn shorten(text: &str, max_chars: usize) -> String {
+    text.char_indices()
+        .nth(max_chars)
+        .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
 
 pub(super) fn or_dash(text: &str) -> String {
@@ -377,6 +413,13 @@ mod tests {
         // This is wider than the maximum padding of a format string.
         table.row(["x".repeat(70_000), "y".into()]);
         assert!(table.render().ends_with("xx  y\n"));
+    }
+
+    #[test]
+    fn quantities_have_readable_units() {
+        let durations = [0, 850, 1254, 50_000_000, 90_000_000_000].map(Duration::from_nanos);
+        assert_eq!(durations.map(format_duration), ["0 ns", "850 ns", "1.25 µs", "50 ms", "1.5 min"]);
+        assert_eq!([1023, 192_600, 19_293_798].map(format_size), ["1023 B", "188 KiB", "18.4 MiB"]);
     }
 
     #[test]

@@ -1,19 +1,22 @@
 //! `weir produce`: publishes lines of input as messages.
 
+pub(super) mod json_line;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufRead, BufReader};
 use std::path::PathBuf;
 use std::pin::Pin;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, bail};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use serde::{Deserialize, Deserializer};
-use serde_json::value::RawValue;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use tokio::sync::mpsc;
 use weir_client::{OutgoingMessage, Producer, ProducerOptions, Receipt};
 
-use super::{GlobalOptions, arguments, key_value, output};
+use super::{Format, GlobalOptions, arguments, key_value, output};
+use json_line::{Content, parse_message};
 
 #[derive(Debug, Args)]
 #[command(
@@ -22,7 +25,7 @@ use super::{GlobalOptions, arguments, key_value, output};
          --file README.md\n\nWith --json each line is an object: {\"payload\": …, \"properties\": {…}, \
          \"key\": \"…\"}. A payload that is not\na string is sent as JSON. The properties and key of a \
          line override the options. Blank lines are\nskipped with --json, and sent as empty messages \
-         without it."
+         without it. A line can also have \"event-time\", and\n\"payload-base64\" for a binary payload."
 )]
 pub(super) struct Produce {
     /// Topic, as a short name or persistent://tenant/namespace/name.
@@ -40,6 +43,9 @@ pub(super) struct Produce {
     /// Parse each line as a JSON message instead of using it as the payload.
     #[arg(long)]
     json: bool,
+    /// Print the id of each message once it is stored, one per line, in input order.
+    #[arg(long)]
+    print_ids: bool,
 }
 
 /// Maximum number of messages awaiting a receipt.
@@ -52,20 +58,17 @@ const READ_AHEAD_LINES: usize = 100;
 type PendingReceipt = Pin<Box<dyn Future<Output = anyhow::Result<()>>>>;
 
 /// An input line in `--json` mode.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case", expecting = "an object")]
 struct JsonLine {
-    /// Raw JSON, so that numbers keep all their digits.
-    #[serde(default, deserialize_with = "present")]
-    payload: Option<Box<RawValue>>,
-    #[serde(default)]
+    payload: Content,
+    payload_base64: Option<String>,
     properties: BTreeMap<String, String>,
     key: Option<String>,
-}
-
-/// Deserializes `null` as a payload instead of as a missing field.
-fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
-    Deserialize::deserialize(deserializer).map(Some)
+    event_time: Option<u64>,
+    /// Accepted so that the sample input of `weir try` can be published.
+    #[serde(rename = "expect")]
+    _expect: IgnoredAny,
 }
 
 impl Produce {
@@ -75,10 +78,12 @@ impl Produce {
         let producer = client.producer(&self.topic, ProducerOptions::default()).await?;
         let mut lines = self.lines()?;
         let style = ProgressStyle::with_template("{spinner} messages sent: {pos}, {per_sec}")?;
-        let progress = ProgressBar::new_spinner().with_style(style);
+        let progress =
+            if self.print_ids { ProgressBar::hidden() } else { ProgressBar::new_spinner().with_style(style) };
+        let id_format = self.print_ids.then_some(global.output);
         let mut pending = VecDeque::<PendingReceipt>::new();
         let mut sent = 0;
-        let result = self.send(&producer, &mut lines, &mut pending, &mut sent, &progress).await;
+        let result = self.send(&producer, &mut lines, &mut pending, &mut sent, &progress, id_format).await;
         if let Err(error) = result {
             // Messages in flight may still be accepted.
             for receipt in pending {
@@ -93,13 +98,12 @@ impl Produce {
         }
         producer.close().await?;
         progress.finish_and_clear();
-        output::result(global.output, &serde_json::json!({ "sent": sent }), |_| {
-            output::line(&format!(
-                "{} sent to {}",
-                output::pluralize(sent, "message", "messages"),
-                self.topic
-            ));
-        })
+        let summary = format!("{} sent to {}", output::pluralize(sent, "message", "messages"), self.topic);
+        if self.print_ids {
+            output::note(&summary);
+            return Ok(());
+        }
+        output::result(global.output, &serde_json::json!({ "sent": sent }), |_| output::line(&summary))
     }
 
     /// Sends each line and counts the receipts in `sent`. On failure, `pending` holds the messages still in
@@ -111,6 +115,7 @@ impl Produce {
         pending: &mut VecDeque<PendingReceipt>,
         sent: &mut u64,
         progress: &ProgressBar,
+        id_format: Option<Format>,
     ) -> anyhow::Result<()> {
         let (mut ended, mut has_blank) = (false, false);
         while !(ended && pending.is_empty()) {
@@ -143,7 +148,7 @@ impl Produce {
                         }
                         let message = self.message(&line).with_context(|| format!("line {number}"))?;
                         let receipt = producer.enqueue(message).await?;
-                        pending.push_back(Box::pin(wait_for_receipt(number, receipt)));
+                        pending.push_back(Box::pin(wait_for_receipt(number, receipt, id_format)));
                     }
                 },
             }
@@ -178,43 +183,31 @@ impl Produce {
     }
 
     fn message(&self, line: &str) -> anyhow::Result<OutgoingMessage> {
-        let mut properties = self.properties.clone();
-        let mut key = self.key.clone();
-        let payload = if self.json {
-            let not_a_message = |reason: &str| {
-                let expected = r#"expected {"payload": …, "properties": {…}, "key": "…"} on each line"#;
-                anyhow!("invalid JSON message ({reason}); {expected}")
-            };
-            // Serde would accept the items of an array as the fields.
-            if line.trim_start().starts_with('[') {
-                return Err(not_a_message("found an array"));
-            }
-            let parsed: JsonLine = serde_json::from_str(line).map_err(|error| {
-                // The context already names the input line, and serde's line number is always 1.
-                let reason = error.to_string().replace(" at line 1 column ", ", at character ");
-                match weir_text::json::hint(line, &error) {
-                    Some(hint) => not_a_message(&format!("{reason}: {hint}")),
-                    None => not_a_message(&reason),
-                }
-            })?;
-            properties.extend(parsed.properties);
-            key = parsed.key.or(key);
-            let payload = parsed.payload.context("the message has no payload")?;
-            let payload = match payload.get() {
-                text if text.starts_with('"') => {
-                    serde_json::from_str(text).context("the payload is not a valid string")?
-                }
-                other => weir_text::json::compact(other),
-            };
-            payload.into_bytes()
-        } else {
-            line.as_bytes().to_vec()
-        };
-        Ok(OutgoingMessage { payload: payload.into(), properties, key, event_time: None })
+        let (mut properties, key) = (self.properties.clone(), self.key.clone());
+        if !self.json {
+            return Ok(OutgoingMessage {
+                payload: line.to_owned().into(),
+                properties,
+                key,
+                event_time: None,
+            });
+        }
+        let line: JsonLine = parse_message(line)?;
+        let payload =
+            line.payload.or_base64(line.payload_base64, "payload")?.context("the message has no payload")?;
+        properties.extend(line.properties);
+        Ok(OutgoingMessage { payload, properties, key: line.key.or(key), event_time: line.event_time })
     }
 }
 
-async fn wait_for_receipt(number: u64, receipt: Receipt) -> anyhow::Result<()> {
-    receipt.wait().await.with_context(|| format!("failed to publish line {number}"))?;
+/// Waits for the receipt of line `number`, and prints the message id if a format is given.
+async fn wait_for_receipt(number: u64, receipt: Receipt, id_format: Option<Format>) -> anyhow::Result<()> {
+    let id = receipt.wait().await.with_context(|| format!("failed to publish line {number}"))?;
+    let text = match id_format {
+        None => return Ok(()),
+        Some(Format::Table) => id.to_string(),
+        Some(Format::Json) => serde_json::json!({ "line": number, "id": id.to_string() }).to_string(),
+    };
+    output::line_if_open(&text);
     Ok(())
 }

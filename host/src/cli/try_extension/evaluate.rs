@@ -1,0 +1,201 @@
+//! The calls that `weir try` makes to a filter.
+//!
+//! Each message is first evaluated alone, so that logs and failures can be attributed to it. A server evaluates
+//! batches, so a second instance then gets the messages together: once to compare the verdicts, and repeatedly to
+//! measure the cost.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use tokio::sync::watch;
+use weir_registry::ConfiguredExtension;
+use weir_runtime::{CapturedLine, LogCapture, take_last_warning};
+use weir_types::clock::Stopwatch;
+use weir_types::{CallFailure, CallFailureKind, MessageFilter, Messages, Verdict};
+
+use super::sample::Sample;
+
+/// Maximum number of messages in one call.
+const MAX_BATCH_SIZE: usize = 256;
+
+/// A slow filter gets batches that take about this long, to stay well within its deadline.
+const MAX_BATCH_DURATION: Duration = Duration::from_millis(100);
+
+/// Large messages get batches with about this many bytes of payload.
+const MAX_BATCH_BYTES: usize = 4 << 20;
+
+/// Minimum duration of the cost measurement.
+const MEASUREMENT_DURATION: Duration = Duration::from_millis(100);
+
+/// The result for one message.
+pub(super) struct Outcome {
+    /// The verdict of the call with only this message.
+    pub(super) verdict: Verdict,
+    /// The verdict within a batch, if the message was in one.
+    pub(super) batch_verdict: Option<Verdict>,
+    pub(super) failure: Option<CallFailure>,
+    pub(super) logs: Vec<CapturedLine>,
+    /// The active time of the call, or `None` if the whole call failed.
+    duration: Option<Duration>,
+}
+
+/// The measured cost of batched calls.
+pub(super) struct Cost {
+    pub(super) per_message: Duration,
+    pub(super) evaluations: u32,
+    pub(super) batch_size: usize,
+}
+
+pub(super) struct Evaluation {
+    /// One for each sample.
+    pub(super) outcomes: Vec<Outcome>,
+    /// `None` if no message got a verdict, and an error if a batched call failed.
+    pub(super) cost: Result<Option<Cost>, CallFailure>,
+}
+
+pub(super) struct Evaluator {
+    pub(super) filter: Arc<ConfiguredExtension>,
+    pub(super) samples: Arc<[Sample]>,
+    pub(super) log: &'static LogCapture,
+    /// Receives the index of the first sample of each call, before the call.
+    pub(super) progress: watch::Sender<usize>,
+}
+
+/// The arguments of one call.
+struct Batch<'a> {
+    first_sample: usize,
+    messages: Messages<'a>,
+    rows: Vec<u32>,
+}
+
+impl Evaluator {
+    pub(super) fn run(&self) -> anyhow::Result<Evaluation> {
+        let mut instance = None;
+        let outcomes = (0..self.samples.len()).map(|index| self.evaluate_alone(index, &mut instance));
+        let mut outcomes = outcomes.collect::<anyhow::Result<Vec<_>>>()?;
+        drop(instance);
+        let cost = self.evaluate_together(&mut outcomes);
+        Ok(Evaluation { outcomes, cost })
+    }
+
+    /// As in the server, a failed call discards its instance. Unless it missed the deadline, a call that fails on a
+    /// used instance is repeated on a new one.
+    fn evaluate_alone(
+        &self,
+        index: usize,
+        used: &mut Option<Box<dyn MessageFilter>>,
+    ) -> anyhow::Result<Outcome> {
+        let is_fresh = used.is_none();
+        let mut instance =
+            used.take().map_or_else(|| self.filter.filter(), Ok).context("cannot create an instance")?;
+        // What `configure` logs does not belong to this message.
+        drop((self.log.take(), take_last_warning()));
+        let (batch, mut stopwatch) = (self.batch(&[index]), self.stopwatch());
+        let result = self.call(&mut *instance, &batch);
+        let (duration, logs) = (stopwatch.lap(), self.log.take());
+        match result {
+            Ok(verdicts) => {
+                *used = Some(instance);
+                let failure = (verdicts[0] == Verdict::Failed).then(|| {
+                    let reason = take_last_warning();
+                    CallFailure::new(
+                        CallFailureKind::Error,
+                        reason.as_deref().unwrap_or("the filter logged no reason"),
+                    )
+                });
+                Ok(Outcome {
+                    verdict: verdicts[0],
+                    batch_verdict: None,
+                    failure,
+                    logs,
+                    duration: Some(duration),
+                })
+            }
+            Err(failure) if is_fresh || failure.kind == CallFailureKind::Deadline => Ok(Outcome {
+                verdict: Verdict::Failed,
+                batch_verdict: None,
+                failure: Some(failure),
+                logs,
+                duration: None,
+            }),
+            Err(failure) => {
+                drop(instance);
+                let mut outcome = self.evaluate_alone(index, used)?;
+                if outcome.duration.is_some() {
+                    let text =
+                        format!("weir repeated this call on a new instance after a failure ({failure})");
+                    outcome.logs.insert(0, CapturedLine { level: "warn", text });
+                }
+                Ok(outcome)
+            }
+        }
+    }
+
+    /// Records the verdicts of batched calls, and measures their cost on the messages that do not fail.
+    fn evaluate_together(&self, outcomes: &mut [Outcome]) -> Result<Option<Cost>, CallFailure> {
+        let mut indices: Vec<usize> =
+            (0..outcomes.len()).filter(|index| outcomes[*index].duration.is_some()).collect();
+        let batch_size = self.batch_size(&indices, outcomes);
+        let mut instance = self.filter.filter()?;
+        for chunk in indices.chunks(batch_size) {
+            for (index, verdict) in chunk.iter().zip(self.call(&mut *instance, &self.batch(chunk))?) {
+                outcomes[*index].batch_verdict = Some(verdict);
+            }
+        }
+        indices.retain(|index| outcomes[*index].verdict != Verdict::Failed);
+        if indices.is_empty() {
+            return Ok(None);
+        }
+        self.measure(&mut *instance, &indices, self.batch_size(&indices, outcomes)).map(Some)
+    }
+
+    fn batch_size(&self, indices: &[usize], outcomes: &[Outcome]) -> usize {
+        let time: Duration = indices.iter().filter_map(|index| outcomes[*index].duration).sum();
+        let by_time = MAX_BATCH_DURATION.div_duration_f64(time) * indices.len() as f64;
+        let bytes: usize = indices.iter().map(|index| self.samples[*index].payload.len()).sum();
+        let by_bytes = MAX_BATCH_BYTES.saturating_mul(indices.len()) / bytes.max(1);
+        by_bytes.min(by_time as usize).clamp(1, MAX_BATCH_SIZE)
+    }
+
+    fn measure(
+        &self,
+        instance: &mut dyn MessageFilter,
+        indices: &[usize],
+        batch_size: usize,
+    ) -> Result<Cost, CallFailure> {
+        // Repeat the messages to fill the batches, as a backlog would.
+        let filled: Vec<usize> =
+            indices.iter().copied().cycle().take(indices.len().next_multiple_of(batch_size)).collect();
+        let batches: Vec<Batch<'_>> = filled.chunks(batch_size).map(|chunk| self.batch(chunk)).collect();
+        // The first full batch grows the instance's memory.
+        self.call(instance, &batches[0])?;
+        let (mut stopwatch, mut time, mut evaluations) = (self.stopwatch(), Duration::ZERO, 0);
+        while time < MEASUREMENT_DURATION {
+            for batch in &batches {
+                evaluations += self.call(instance, batch)?.len() as u32;
+            }
+            time += stopwatch.lap();
+        }
+        Ok(Cost { per_message: time / evaluations, evaluations, batch_size })
+    }
+
+    fn batch(&self, indices: &[usize]) -> Batch<'_> {
+        let fields = Arc::clone(self.filter.reads());
+        let mut messages =
+            if self.filter.is_component() { Messages::for_components(fields) } else { Messages::new(fields) };
+        indices.iter().for_each(|index| self.samples[*index].append_to(&mut messages));
+        Batch { first_sample: indices[0], messages, rows: (0..).take(indices.len()).collect() }
+    }
+
+    fn call(&self, instance: &mut dyn MessageFilter, batch: &Batch<'_>) -> Result<Vec<Verdict>, CallFailure> {
+        self.progress.send_replace(batch.first_sample);
+        let mut verdicts = Vec::with_capacity(batch.rows.len());
+        instance.evaluate(&batch.messages, &batch.rows, &mut verdicts)?;
+        Ok(verdicts)
+    }
+
+    fn stopwatch(&self) -> Stopwatch {
+        Stopwatch::start(!self.filter.is_component())
+    }
+}
