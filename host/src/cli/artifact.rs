@@ -95,6 +95,7 @@ pub(super) async fn push(file: &Path, reference: &str, format: Format) -> anyhow
             &json!({ "class": class, "version": version, "sha256": sha256, "image": image }),
         );
     }
+    let version = weir_model::build_label(&version, &sha256);
     output::line(&format!("pushed version {version} of {class} to {reference}"));
     output::line(&format!("to sign it: cosign sign --key cosign.key {image}"));
     Ok(())

@@ -9,12 +9,12 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 use weir_client::admin::ReplayOptions;
-use weir_client::admin::model::{ComparedVersion, Cost, Diff, Difference, Extension, Registered};
+use weir_client::admin::model::{Cost, Diff, Difference, Extension, build_label};
 
-use super::artifact::{self, Component};
 use super::config_argument::read_config;
+use super::extension::register::describe_build;
 use super::output::{self, Table};
-use super::{Format, GlobalOptions, arguments};
+use super::{Format, GlobalOptions, arguments, artifact};
 
 /// Arguments of `weir extension replay`.
 #[derive(Debug, Args)]
@@ -59,43 +59,22 @@ pub(super) struct Replay {
 pub(super) fn list_note(extension: &Extension) -> Option<String> {
     let candidate = extension.other.get("candidate")?;
     let text = |key: &str| candidate.get(key).and_then(Value::as_str).unwrap_or("?");
-    let (class, version, state) = (&extension.class, text("version"), text("state"));
+    let (class, version, state) =
+        (&extension.class, build_label(text("version"), text("sha256")), text("state"));
     candidate.is_object().then(|| {
         format!("{class}: candidate {version} in shadow mode, state {state} (weir extension diff {class})")
     })
 }
 
-pub(super) async fn register(
-    global: &GlobalOptions,
-    class: &str,
-    Component { bytes, signature }: Component,
-    config: Option<&Value>,
-) -> anyhow::Result<()> {
-    let registered = global
-        .admin()?
-        .register_candidate_with_signature(class, bytes.into(), signature.as_deref(), config)
-        .await?;
-    if global.output == Format::Json {
-        return output::json(&registered);
-    }
-    let status = match (registered.unchanged, registered.replaced) {
-        (true, _) => "is already running in shadow mode; nothing changed",
-        (false, true) => "is running in shadow mode and replaces the previous candidate",
-        (false, false) => "is running in shadow mode",
-    };
-    output::line(&format!("the candidate of {class} {status} (sha256 {})", registered.sha256));
-    output::line(&format!("compare it with the active version: weir extension diff {class}"));
-    Ok(())
-}
-
 pub(super) async fn promote(global: &GlobalOptions, class: &str, force: bool) -> anyhow::Result<()> {
-    let registered = global.admin()?.promote_candidate(class, force).await?;
+    let admin = global.admin()?;
+    let registered = admin.promote_candidate(class, force).await?;
     if global.output == Format::Json {
         return output::json(&registered);
     }
-    let Registered { sha256, unchanged, .. } = registered;
-    let promoted = if unchanged { "configuration" } else { "version" };
-    output::line(&format!("the candidate's {promoted} of {class} is now active (sha256 {sha256})"));
+    let build = describe_build(&admin, &registered).await;
+    let promoted = if registered.unchanged { "configuration" } else { "version" };
+    output::line(&format!("the candidate's {promoted} of {class} is now active ({build})"));
     Ok(())
 }
 
@@ -181,13 +160,11 @@ fn start_position(from: &str) -> String {
 fn print(diff: &Diff) {
     let Diff { in_force, candidate, in_force_cost, candidate_cost, .. } = diff;
     let mut table = Table::new(&[&diff.class, "active", "candidate"]);
-    let versions =
-        |field: fn(&ComparedVersion) -> &str| [field(in_force).to_owned(), field(candidate).to_owned()];
+    let versions = [in_force, candidate].map(|build| build_label(&build.version, &build.sha256));
     let costs =
         |field: fn(&Cost) -> u64| [field(in_force_cost).to_string(), field(candidate_cost).to_string()];
     for (name, [active_value, candidate_value]) in [
-        ("version", versions(|version| &version.version)),
-        ("sha256", versions(|version| &version.sha256)),
+        ("version", versions),
         ("ns per message, mean", costs(|cost| cost.mean_ns)),
         ("ns per message, p99", costs(|cost| cost.p99_ns)),
     ] {

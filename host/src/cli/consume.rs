@@ -1,6 +1,7 @@
 //! `weir consume`: receives and prints messages.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ const ACK_BATCH_SIZE: u64 = 256;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  weir consume flights -s late -n 10\n  weir consume orders payments -s audit\n  weir consume --pattern 'public/default/orders.*' -s audit -p env=prod"
+    after_help = "Example:\n  weir consume flights -s late -n 10\n  weir consume flights -s all --from-start --timeout 2s\n  weir consume orders payments -s audit\n  weir consume --pattern 'public/default/orders.*' -s audit -p env=prod"
 )]
 pub(super) struct Consume {
     #[command(flatten)]
@@ -31,6 +32,9 @@ pub(super) struct Consume {
     /// Stop after N messages instead of running until interrupted.
     #[arg(short = 'n', long = "number", value_name = "N", value_parser = arguments::number, allow_negative_numbers = true)]
     number: Option<u64>,
+    /// Stop when no message has arrived for this long, such as 5s. With -n, that is a failure.
+    #[arg(long, value_name = "DURATION", value_parser = weir_units::duration::parse)]
+    timeout: Option<Duration>,
     /// Client property. With --pattern it is passed to the active lister.
     #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = key_value::parse_pair)]
     properties: Vec<(String, String)>,
@@ -148,13 +152,26 @@ impl Consume {
         let mut consumer = self.subscribe(&client).await?;
         let mut remaining = self.number.unwrap_or(u64::MAX);
         let (mut check_delay, mut pause_reported) = (FIRST_PAUSE_CHECK, false);
+        let timeout = self.timeout.unwrap_or(Duration::MAX);
+        let mut idle = pin!(tokio::time::sleep(timeout));
         while remaining > 0 {
             let message = tokio::select! {
                 message = consumer.receive() => message?,
+                // A message may have arrived during the check for paused delivery.
+                () = &mut idle => match consumer.try_receive().await? {
+                    Some(message) => message,
+                    None => {
+                        if !pause_reported {
+                            self.check_for_pause(global, consumer.inner()).await;
+                        }
+                        consumer.close().await?;
+                        let Some(number) = self.number else { return Ok(()) };
+                        let (received, timeout) = (number - remaining, output::format_duration(timeout));
+                        anyhow::bail!("received {received} of {number} messages, then none for {timeout} (--timeout)");
+                    }
+                },
                 () = tokio::time::sleep(check_delay), if !pause_reported => {
-                    let check = self.report_paused_delivery(global, consumer.inner());
-                    // Limit the check, because no messages are received while it runs.
-                    pause_reported = tokio::time::timeout(FIRST_PAUSE_CHECK, check).await.unwrap_or(false);
+                    pause_reported = self.check_for_pause(global, consumer.inner()).await;
                     check_delay = PAUSE_CHECK_INTERVAL;
                     continue;
                 }
@@ -177,8 +194,16 @@ impl Consume {
             }
             consumer.inner().acknowledge_all(&messages).await?;
             remaining -= messages.len() as u64;
+            idle.set(tokio::time::sleep(timeout));
         }
         Ok(consumer.close().await?)
+    }
+
+    /// Reports paused delivery within a time limit, because no messages are received meanwhile.
+    async fn check_for_pause(&self, global: &GlobalOptions, consumer: &Consumer) -> bool {
+        tokio::time::timeout(FIRST_PAUSE_CHECK, self.report_paused_delivery(global, consumer))
+            .await
+            .unwrap_or(false)
     }
 
     /// Prints the reason if delivery is paused and the admin API is reachable. Returns whether it printed

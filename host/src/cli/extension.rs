@@ -1,13 +1,15 @@
 //! `weir extension`: commands that manage extensions.
 
+pub(super) mod register;
+mod show;
+
 use std::path::PathBuf;
 
 use clap::Subcommand;
 use serde_json::Value;
-use weir_client::admin::model;
+use weir_client::admin::model::{self, build_label};
 use weir_registry::Inspection;
 
-use super::artifact::Component;
 use super::candidate::Replay;
 use super::config_argument::read_config;
 use super::output::{self, Table, confirm, or_dash};
@@ -15,11 +17,11 @@ use super::{Format, GlobalOptions, arguments, artifact, candidate};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Extension {
-    /// List extensions with their class, form, version, checksum and state, plus missing classes and rejected
-    /// files.
+    /// List extensions with their class, form, version, digest and state, plus missing classes and rejected
+    /// files. The lister in use is marked.
     #[command(after_help = "Example:\n  weir extension list -o json")]
     List,
-    /// Show the details of an extension.
+    /// Show the state, limits, counters and versions of an extension. JSON output has further details.
     #[command(after_help = "Example:\n  weir extension show demo.LateFlights")]
     Show {
         /// Class name.
@@ -49,31 +51,7 @@ pub(super) enum Extension {
     #[command(
         after_help = "Examples:\n  weir extension register plugins/late-flights.wasm --config '{\"minutes\": 30}'\n  weir extension register oci://registry.example.com/filters/late-flights:1.0 --tenant acme"
     )]
-    Register {
-        /// Component file, a pipe such as /dev/stdin, or oci://REGISTRY/NAME:TAG, which is pulled with its
-        /// signatures. Native libraries can only be loaded from the plugin directory.
-        file: PathBuf,
-        /// Signature of the component: the file that cosign sign-blob --bundle writes.
-        #[arg(long, value_name = "BUNDLE")]
-        signature: Option<PathBuf>,
-        /// Class name to register. Defaults to the class that the component declares.
-        #[arg(long, value_parser = arguments::class)]
-        class: Option<String>,
-        /// Register it for this tenant only, as the class CLASS@TENANT.
-        #[arg(long)]
-        tenant: Option<String>,
-        /// Configuration: inline JSON or the path of a JSON file. It is activated atomically with the
-        /// component.
-        #[arg(long, value_name = "FILE|JSON")]
-        config: Option<String>,
-        /// Activate without a trial, even if this artifact was rolled back or rejects a binding's
-        /// configuration. Delivery pauses for such a binding unless its failure policy is `deliver`.
-        #[arg(long)]
-        force: bool,
-        /// Register as a candidate, which runs in shadow mode and does not affect delivery.
-        #[arg(long, conflicts_with = "force")]
-        shadow: bool,
-    },
+    Register(register::Register),
     /// Publish a component to an OCI registry. Credentials come from Docker's config.json.
     #[command(
         after_help = "Example:\n  weir extension push plugins/late-flights.wasm oci://registry.example.com/filters/late-flights:1.0"
@@ -173,16 +151,7 @@ impl Extension {
             Self::Promote { class, force } => candidate::promote(global, &class, force).await,
             Self::Replay(replay) => replay.run(global).await,
             Self::Push { file, reference } => artifact::push(&file, &reference, global.output).await,
-            Self::Register { file, signature, class, tenant, config, force, shadow } => {
-                let component = artifact::fetch(&file, signature.as_deref(), global.output).await?;
-                let config = config.as_deref().map(read_config).transpose()?;
-                let class = class.map_or_else(|| artifact::class_of(&component.bytes, &file), Ok)?;
-                let class = artifact::full_name(class, tenant.as_deref())?;
-                match shadow {
-                    true => candidate::register(global, &class, component, config.as_ref()).await,
-                    false => register(global, &class, component, config.as_ref(), force).await,
-                }
-            }
+            Self::Register(register) => register.run(global).await,
             Self::Rollback { class, force } => roll_back(global, &class, force).await,
             Self::Configure { class, config: Some(config), .. } => {
                 let config = read_config(&config)?;
@@ -215,8 +184,14 @@ async fn list(global: &GlobalOptions) -> anyhow::Result<()> {
     let extensions = admin.extensions().await?;
     let rejected = admin.rejected_files().await?;
     let missing = admin.missing_classes().await?;
+    let lister = match admin.lister().await {
+        Ok(lister) => Some(lister.class),
+        // An older server does not have this route.
+        Err(error) if error.status().is_some() => None,
+        Err(error) => return Err(error.into()),
+    };
     if global.output == Format::Json {
-        let all = serde_json::json!({ "extensions": extensions, "refused": rejected, "missing": missing });
+        let all = serde_json::json!({ "extensions": extensions, "refused": rejected, "missing": missing, "lister": lister });
         return output::json(&all);
     }
     let mut table = Table::new(&["class", "kind", "form", "version", "crc32", "state", "source"]);
@@ -225,11 +200,12 @@ async fn list(global: &GlobalOptions) -> anyhow::Result<()> {
             None => extension.class.clone(),
             Some(group) => format!("{} of {group}", extension.class),
         };
+        let is_in_use = extension.scope.is_none() && lister.as_ref() == Some(&extension.class);
         table.row([
             class,
-            extension.kinds.join(", "),
+            extension.kinds.join(", ") + if is_in_use { " (in use)" } else { "" },
             extension.form.clone(),
-            or_dash(&extension.version),
+            or_dash(&build_label(&extension.version, &extension.sha256)),
             or_dash(&extension.crc32),
             match extension.other.get("trial") {
                 Some(Value::Object(_)) => format!("{}, on trial", extension.state),
@@ -279,147 +255,23 @@ async fn show(global: &GlobalOptions, class: &str, scope: Option<&str>) -> anyho
         Some(scope) => admin.extension_of_group(class, scope).await?,
         None => admin.extension(class).await?,
     };
-    if global.output == Format::Json {
-        return output::json(&extension);
-    }
-    let last_error_text = last_error_text(&extension);
-    let model::Extension { kinds, form, version, state, since, source, crc32, sha256, mut other, .. } =
-        extension;
-    let config = match (other.remove("config"), other.remove("config-set-by")) {
-        (Some(Value::Null), _) => "none (defaults to {})".to_owned(),
-        (Some(config), Some(Value::String(by))) => format!("{config} (set by {by})"),
-        (config, _) => config.map_or_else(|| "-".to_owned(), |config| config.to_string()),
-    };
-    let reads = match other.remove("reads") {
-        Some(Value::Array(reads)) => reads.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", "),
-        _ => String::new(),
-    };
-    let mut table = Table::default();
-    table.pairs([
-        ("class", class.to_owned()),
-        ("kind", kinds.join(", ")),
-        ("form", form),
-        ("version", version),
-        ("state", state),
-        ("since", output::format_time(since)),
-        ("source", source),
-        ("configuration", config),
-        ("reads", or_dash(&reads)),
-        ("crc32", or_dash(&crc32)),
-        ("sha256", or_dash(&sha256)),
-        ("last error", last_error_text.unwrap_or_else(|| "-".into())),
-    ]);
-    for (name, value) in &other {
-        add_rows(label(name), value, &mut table);
-    }
-    table.print();
-    Ok(())
+    output::result(global.output, &extension, show::print)
 }
 
 async fn logs(global: &GlobalOptions, class: &str, follow: bool, n: u64) -> anyhow::Result<()> {
     let n = usize::try_from(n).unwrap_or(usize::MAX);
-    let mut lines = global.admin()?.extension_logs(class, n, follow).await?;
-    while let Some(line) = lines.next().await? {
+    let mut lines = global.admin()?.extension_log_entries(class, n, follow).await?;
+    while let Some(entry) = lines.next().await? {
         if global.output == Format::Json {
-            output::json_line(&line)?;
+            output::json_line(&entry)?;
             continue;
         }
-        let model::LogLine { at, level, version, about, text, .. } = line;
+        let model::LogLine { at, level, version, about, text, .. } = entry.line;
+        let version = build_label(&version, &entry.sha256);
         let level = level.to_uppercase();
         let context = about.map(|context| format!("[{context}] ")).unwrap_or_default();
         output::line(&format!("{} {level:5} {version} {context}{text}", output::format_time(at)));
     }
-    Ok(())
-}
-
-/// Returns the standard term for a JSON field.
-fn label(field: &str) -> &str {
-    match field {
-        "kept" => "previous",
-        "versions-kept" => "previous versions",
-        "taken-back" => "rolled back",
-        "judged" => "evaluated",
-        "broke" => "failed",
-        "broken-calls" => "failed calls",
-        "last-broke" => "last failure",
-        "passed-alone" => "passed on retry",
-        "calls-away" => "hung calls",
-        "answered" => "listings",
-        field => field,
-    }
-}
-
-/// Adds a row for a scalar, or one for each nested value. For example, `counts` becomes "counts calls",
-/// "counts accepted" and so on.
-fn add_rows(name: &str, value: &Value, table: &mut Table) {
-    let name = name.replace('-', " ");
-    let explained = |value: String| match explanation(&name) {
-        Some(note) => format!("{value} ({note})"),
-        None => value,
-    };
-    match value {
-        Value::Object(values) => {
-            values.iter().for_each(|(key, value)| add_rows(&format!("{name} {}", label(key)), value, table));
-        }
-        Value::Array(values) => {
-            // Array elements are numbered from 1.
-            (1_usize..).zip(values).for_each(|(n, value)| add_rows(&format!("{name} {n}"), value, table));
-        }
-        Value::String(text) => table.row([name.clone(), explained(text.clone())]),
-        Value::Number(millis) if [" since", " until", " at"].iter().any(|key| name.ends_with(key)) => {
-            table.row([name, millis.as_u64().map_or_else(|| "-".into(), output::format_time)]);
-        }
-        Value::Null => table.row([name, "-".into()]),
-        other => table.row([name.clone(), explained(other.to_string())]),
-    }
-}
-
-/// Returns an explanation for a row whose name is not self-explanatory.
-fn explanation(name: &str) -> Option<&'static str> {
-    Some(match name {
-        "code" => "the code that is running",
-        "contract" => "plugin API it was built against",
-        "size" => "bytes",
-        "deadline micros" => "per message",
-        "memory limit" => "bytes per instance, components only",
-        "previous versions" => "available for rollback",
-        "counts calls" => "since the server started, like all counts",
-        "counts messages" => "evaluated",
-        "counts failed" => "messages that failed when evaluated individually",
-        "counts passed on retry" => "failed batches whose messages all passed when retried individually",
-        "counts late calls" => "exceeded the deadline and could not be interrupted",
-        "counts hung calls" => "each blocks a thread",
-        "counts instances" => "live instances, one per configuration and filter worker thread",
-        "counts memory" => "bytes used by all instances, components only",
-        "counts compile micros" => "time to compile or load from the cache",
-        "counts micros" => "total time of all calls",
-        "counts p50 micros" => "median batch duration",
-        "counts p99 micros" => "99th percentile of batch duration",
-        _ => return None,
-    })
-}
-
-async fn register(
-    global: &GlobalOptions,
-    class: &str,
-    Component { bytes, signature }: Component,
-    config: Option<&Value>,
-    force: bool,
-) -> anyhow::Result<()> {
-    let registered = global
-        .admin()?
-        .register_with_signature(class, bytes.into(), signature.as_deref(), config, force)
-        .await?;
-    if global.output == Format::Json {
-        return output::json(&registered);
-    }
-    let status = match (registered.unchanged, registered.replaced) {
-        (true, _) if registered.configured => "was already active; its configuration was updated",
-        (true, _) => "was already active; nothing changed",
-        (false, true) => "is now active and replaces the previous version",
-        (false, false) => "is now active",
-    };
-    output::line(&format!("{class} {status} (sha256 {})", registered.sha256));
     Ok(())
 }
 
@@ -430,10 +282,9 @@ async fn roll_back(global: &GlobalOptions, class: &str, force: bool) -> anyhow::
     }
     let model::RolledBack { version, sha256, from_version, from_sha256, configuration_too, .. } = rolled_back;
     let config_note = if configuration_too { " and its previous configuration" } else { "" };
-    output::line(&format!("rolled back {class} to version {version}{config_note} (sha256 {sha256})"));
-    output::line(&format!(
-        "version {from_version} can be activated again only with --force (sha256 {from_sha256})"
-    ));
+    let (to, from) = (build_label(&version, &sha256), build_label(&from_version, &from_sha256));
+    output::line(&format!("rolled back {class} to version {to}{config_note}"));
+    output::line(&format!("version {from} can be activated again only with --force"));
     Ok(())
 }
 
@@ -450,11 +301,11 @@ fn print_inspection(inspection: &Inspection) {
         ("class", inspection.class.to_string()),
         ("kind", kinds.join(", ")),
         ("form", inspection.form.as_str().to_owned()),
-        ("version", inspection.version.clone()),
+        ("version", build_label(&inspection.version, &inspection.sha256)),
         ("contract", inspection.contract.clone()),
         ("crc32", inspection.crc32.clone()),
         ("sha256", inspection.sha256.clone()),
-        ("size", output::pluralize(inspection.size, "byte", "bytes")),
+        ("size", output::format_size(inspection.size)),
         ("reads", reads),
         ("configuration", inspection.schema.to_string()),
     ]);

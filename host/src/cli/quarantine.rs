@@ -174,7 +174,7 @@ fn print_message(found: &QuarantinedMessage) {
         ("quarantined at", output::format_time(record.quarantined_at)),
         ("failure", record.kind.clone()),
         ("class", or_dash(&record.class)),
-        ("version", or_dash(&record.version)),
+        ("version", or_dash(&weir_model::build_label(&record.version, &record.sha256))),
         ("sha256", or_dash(&record.sha256)),
         ("reason", record.reason.clone()),
     ]);

@@ -15,11 +15,11 @@ use super::{Format, GlobalOptions, arguments, filter, key_value, offload};
 pub(super) enum Topic {
     /// List the topics of a namespace that are visible to a client with the given properties.
     #[command(
-        after_help = "Example:\n  weir topic list public/default -p env=prod --pattern 'public/default/orders.*'"
+        after_help = "Examples:\n  weir topic list\n  weir topic list public/default -p env=prod --pattern 'public/default/orders.*'"
     )]
     List {
         /// Namespace, as tenant/namespace.
-        #[arg(value_parser = arguments::namespace)]
+        #[arg(value_parser = arguments::namespace, default_value = "public/default")]
         namespace: String,
         /// Client property to pass to the active lister.
         #[arg(short = 'p', long = "property", value_name = "KEY=VALUE", value_parser = key_value::parse_pair)]

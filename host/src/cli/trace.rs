@@ -2,7 +2,7 @@
 
 use clap::Args;
 use weir_client::TraceOptions;
-use weir_client::admin::model::{Decision, TraceLine, TraceRecord};
+use weir_client::admin::model::{Decision, TraceLine, TraceRecord, build_label};
 
 use super::output;
 use super::{Format, GlobalOptions, arguments};
@@ -59,8 +59,12 @@ fn print(TraceLine { decision, lost }: &TraceLine) {
     }
     let Some(TraceRecord { topic, subscription, id, decision }) = decision else { return };
     let Decision { at, outcome, filters, reason } = decision;
-    let chain: Vec<String> =
-        filters.iter().map(|filter| format!("{} {} {}", filter.class, filter.version, filter.said)).collect();
+    let chain: Vec<String> = filters
+        .iter()
+        .map(|filter| {
+            format!("{} {} {}", filter.class, build_label(&filter.version, &filter.sha256), filter.said)
+        })
+        .collect();
     let reason = reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
     let text =
         format!("{outcome:11} {id} {topic}, subscription {subscription}: {}{reason}", chain.join(", "));

@@ -95,7 +95,8 @@ pub(super) fn render(info: &BannerInfo<'_>) -> String {
 fn rows(extensions: &[ExtensionInfo]) -> Vec<String> {
     let shown = extensions.iter().take(MAX_LISTED).map(|extension| &extension.summary);
     let width = shown.clone().map(|e| e.class.len()).max().unwrap_or(0);
-    shown.map(|e| format!("{:width$}  {:9}  {:8}  {}", e.class, e.form, e.version, e.state)).collect()
+    let build = |e: &weir_model::Extension| weir_model::build_label(&e.version, &e.sha256);
+    shown.map(|e| format!("{:width$}  {:9}  {:14}  {}", e.class, e.form, build(e), e.state)).collect()
 }
 
 /// Returns three example commands that can be pasted into another terminal.
@@ -157,6 +158,14 @@ mod tests {
         }
         assert!(!text.contains("--url"), "{text}");
         assert!(text.lines().count() <= 24);
+    }
+
+    #[test]
+    fn versions_have_a_short_digest() {
+        let mut extensions = weir_registry::Registry::with_builtins(crate::config::builtins()).list();
+        extensions[0].summary.sha256 = "3fa9c1d2".repeat(8);
+        let rows = rows(&extensions);
+        assert!(rows[0].contains("+3fa9c1d2 ") && !rows[1].contains('+'), "{rows:?}");
     }
 
     #[test]

@@ -83,6 +83,27 @@ fn consume_accepts_multiple_topics_and_patterns() {
 }
 
 #[test]
+fn produce_prints_ids_and_consume_stops_at_its_timeout() {
+    let weir = Home::new().start();
+    let produce = |format: &str| {
+        let mut producer = weir.start_command(&["produce", TOPIC, "--json", "--print-ids", "-o", format]);
+        producer.write_line(r#"{"payload-base64": "YQ==", "event-time": 5, "expect": "accept"}"#);
+        text(&producer.end().stdout)
+    };
+    let (first, second) = (produce("table"), produce("json").parse::<Value>().unwrap());
+    let consume = |options: &[&str], code| {
+        run(&weir, &[&["consume", TOPIC, "-s", "s", "--from-start"], options].concat(), code)
+    };
+    let received = text(&consume(&["-n", "2", "--timeout", "1h", "-o", "json"], 0).stdout);
+    let received = received.lines().map(|line| line.parse::<Value>().unwrap());
+    let received: Value = received.map(|message| json!([message["id"], message["payload"]])).collect();
+    assert_eq!(received, json!([[first.trim_end(), "a"], [second["id"], "a"]]));
+    assert!(consume(&["--timeout", "50ms"], 0).stdout.is_empty());
+    let output = consume(&["--timeout", "50ms", "-n", "3"], 1);
+    assert!(text(&output.stderr).contains("received 0 of 3 messages, then none for 50 ms"), "{output:?}");
+}
+
+#[test]
 fn consume_pattern_discovers_new_topics() {
     let weir = Home::new().start();
     let consuming = weir.start_command(&[
@@ -115,7 +136,7 @@ fn commands_support_json_output() {
         let output = run(&weir, &[arguments, &["-o", "json"]].concat(), 0);
         serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
     };
-    assert_eq!(json_of(&["topic", "list", "public/default"]), json!(["persistent://public/default/orders"]));
+    assert_eq!(json_of(&["topic", "list"]), json!(["persistent://public/default/orders"]));
     assert!(json_of(&["topic", "stats", "orders"]).is_object());
     let stats = text(&run(&weir, &["topic", "stats", "orders"], 0).stdout);
     assert!(has_row(&stats, &["env", "prod"]), "{stats}");
@@ -356,7 +377,7 @@ fn errors_support_json_output() {
         (&["config", "check", "/no/such/file.toml"], 1, "cannot read"),
         (&["filter", "bind", "demo.A"], 2, "required arguments"),
         (&["nonsense"], 2, "unrecognized subcommand 'nonsense'"),
-        (&["topic", "list"], 2, "required arguments"),
+        (&["topic", "stats"], 2, "required arguments"),
         (&["consume", "t", "-s", "s", "-n", "many"], 2, "invalid value 'many'"),
     ] {
         let error = error_of(&run(&weir, &[arguments, &["-o", "json"]].concat(), code));
@@ -411,7 +432,7 @@ fn errors_use_cli_terms() {
             1,
             "\"no.json\" is neither JSON, such as",
         ),
-        (&["extension", "remove", "weir.PropertyEquality"], 1, "the lister ([listing] class)"),
+        (&["extension", "remove", "weir.PropertyEquality"], 1, "choose another with weir listing use"),
         (&["topic", "stats", "nowhere"], 1, "not found\nweir topic list public/default shows the topics"),
         (
             &["topic", "create", "none/at-all/x"],

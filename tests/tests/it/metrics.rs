@@ -198,7 +198,7 @@ fn metrics_parse_with_prometheus_and_are_correct() {
     assert!(0 < p50 && p50 <= p99, "{counts}");
     let shown = weir.command(&["extension", "show", CLASS]);
     let shown = String::from_utf8_lossy(&shown.stdout).into_owned();
-    assert!(shown.contains("counts p99 micros") && shown.contains("counts instances"), "{shown}");
+    assert!(shown.contains(", p99 ") && shown.contains("\ninstances "), "{shown}");
     let active_labels = [("class", CLASS), ("version", &version), ("form", "component")];
     assert_eq!(value(&scraped, "weir_extension_in_force", &active_labels), 1.0);
 }

@@ -83,7 +83,7 @@ fn rollback_survives_kill_and_reactivation_needs_force() {
     );
     let shown = command(&weir, &["extension", "show", CLASS], 0);
     assert!(
-        shown.contains("rolled back 1 reason")
+        shown.contains("\nrolled back ")
             && shown.contains("manually rolled back to version")
             && shown.contains(" (POST from 127.0.0.1"),
         "{shown}"
@@ -191,10 +191,8 @@ fn failing_version_rolls_back_automatically_without_loss() {
     );
 
     let shown = command(&weir, &["extension", "show", CLASS], 0);
-    let reason = shown
-        .lines()
-        .find(|line| line.contains("rolled back 1 reason"))
-        .expect("the rollback reason is shown");
+    let reason =
+        shown.lines().find(|line| line.starts_with("rolled back ")).expect("the rollback reason is shown");
     assert!(reason.contains("failed on ") && reason.contains("last failure: trap"), "{reason}");
     wait::until("the rollback to be logged", || {
         let log = weir.log();

@@ -190,7 +190,8 @@ fn candidate_has_no_effect_and_differences_are_reported() {
     }
     let list = command(&weir, &["extension", "list"], 0);
     assert!(list.contains("in shadow mode, state judging (weir extension diff demo.Swap)"), "{list}");
-    assert!(command(&weir, &["extension", "show", SWAP], 0).contains("candidate state"), "{list}");
+    let shown = command(&weir, &["extension", "show", SWAP], 0);
+    assert!(shown.lines().any(|line| line.starts_with("candidate ") && line.ends_with("judging")), "{shown}");
     let metrics = weir.call("GET", "/metrics", b"").ok().to_string();
     let differed = metrics.lines().find(|line| {
         line.starts_with("weir_extension_candidate_messages_total{") && line.contains("differed")
