@@ -1,0 +1,112 @@
+//! The context of one build: its directories, progress reports, and the tools that it runs.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use crate::{Error, Kind, files};
+
+/// What a language needs to compile a project. All paths are absolute, and the directories exist.
+pub(crate) struct Build<'a> {
+    pub(crate) kind: Kind,
+    /// The project's directory.
+    pub(crate) dir: &'a Path,
+    /// The project's copy of the SDK.
+    pub(crate) sdk: PathBuf,
+    /// The directory that contains `weir.wit`.
+    pub(crate) wit: PathBuf,
+    /// A directory for intermediate files, which is kept between builds.
+    pub(crate) scratch: PathBuf,
+    /// Where tools are installed if several projects share them.
+    pub(crate) shared_tools: Option<PathBuf>,
+    pub(crate) progress: &'a dyn Fn(&str),
+}
+
+impl Build<'_> {
+    /// Reports the start of a step, such as `Compiling filter.py`.
+    pub(crate) fn step(&self, text: &str) {
+        (self.progress)(text);
+    }
+
+    /// Returns a command that runs in the project's directory, without input.
+    pub(crate) fn command(&self, program: impl AsRef<Path>) -> Command {
+        let mut command = Command::new(program.as_ref());
+        command.current_dir(self.dir).stdin(Stdio::null());
+        command
+    }
+
+    /// Runs a query such as `go version` and returns its trimmed output, or `None` if the program is missing
+    /// or fails.
+    pub(crate) fn probe(&self, program: impl AsRef<Path>, args: &[&str]) -> Option<String> {
+        let output = self.command(program).args(args).output().ok()?;
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    }
+
+    /// Runs a command. All its output goes to standard error, because standard output is for the result.
+    pub(crate) fn run(&self, command: &mut Command) -> Result<(), Error> {
+        finish(command.stdout(io::stderr())).map(drop)
+    }
+
+    /// Runs a command and returns its standard output. Its diagnostics go to standard error.
+    pub(crate) fn output(&self, command: &mut Command) -> Result<String, Error> {
+        finish(command.stdout(Stdio::piped()))
+    }
+
+    /// Returns the directory of a pinned tool, which the project sees as `.weir/tools/NAME`. Unless that
+    /// version is already installed, this reports a step and calls `install` with the empty directory.
+    pub(crate) fn tool(
+        &self,
+        name: &str,
+        version: &str,
+        install: impl FnOnce(&Path) -> Result<(), Error>,
+    ) -> Result<PathBuf, Error> {
+        let own_tools = self.dir.join(".weir/tools");
+        let tools = self.shared_tools.as_ref().unwrap_or(&own_tools);
+        let dir = tools.join(format!("{name}-{version}"));
+        let _lock = self.lock(&tools.join(format!("{name}.lock")))?;
+
+        // The marker holds the path, because an installation such as a Python environment breaks when moved.
+        let marker = dir.join(".installed");
+        let location = dir.as_os_str().as_encoded_bytes();
+        if !files::has_content(&marker, location) {
+            self.step(&format!("Installing {name} {version}"));
+            files::remove(&dir)?;
+            files::create_dir(&dir)?;
+            install(&dir)?;
+            files::write(&marker, location)?;
+        }
+
+        let link = own_tools.join(name);
+        files::create_dir(&own_tools)?;
+        files::remove(&link)?;
+        std::os::unix::fs::symlink(&dir, &link).map_err(Error::io("create", &link))?;
+        Ok(dir)
+    }
+
+    /// Excludes other builds until the returned file is dropped.
+    pub(crate) fn lock(&self, path: &Path) -> Result<File, Error> {
+        files::create_parent(path)?;
+        let file = File::create(path).map_err(Error::io("create", path))?;
+        match file.try_lock() {
+            Ok(()) => Ok(()),
+            Err(fs::TryLockError::WouldBlock) => {
+                self.step("Waiting for another build");
+                file.lock()
+            }
+            Err(fs::TryLockError::Error(error)) => Err(error),
+        }
+        .map_err(Error::io("lock", path))?;
+        Ok(file)
+    }
+}
+
+fn finish(command: &mut Command) -> Result<String, Error> {
+    let path = PathBuf::from(command.get_program());
+    let output = command.stderr(Stdio::inherit()).output().map_err(Error::io("run", &path))?;
+    if !output.status.success() {
+        let program = path.file_name().unwrap_or_default().display().to_string();
+        return Err(Error::ToolFailed { program, status: output.status });
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}

@@ -1,0 +1,72 @@
+//! File operations whose errors name the file.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use crate::Error;
+
+/// The contents of files, by relative path.
+pub(crate) type Tree = BTreeMap<PathBuf, Vec<u8>>;
+
+pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Error> {
+    fs::read(path).map_err(Error::io("read", path))
+}
+
+pub(crate) fn has_content(path: &Path, content: &[u8]) -> bool {
+    fs::read(path).is_ok_and(|found| found == content)
+}
+
+/// Writes a file, and creates its directory if necessary.
+pub(crate) fn write(path: &Path, content: &[u8]) -> Result<(), Error> {
+    create_parent(path)?;
+    fs::write(path, content).map_err(Error::io("write", path))
+}
+
+/// Replaces a file atomically, so that a server that watches it never reads a part.
+pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<(), Error> {
+    let temporary = path.with_extension("tmp");
+    write(&temporary, content)?;
+    fs::rename(temporary, path).map_err(Error::io("replace", path))
+}
+
+pub(crate) fn create_dir(path: &Path) -> Result<(), Error> {
+    fs::create_dir_all(path).map_err(Error::io("create", path))
+}
+
+pub(crate) fn create_parent(path: &Path) -> Result<(), Error> {
+    path.parent().map_or(Ok(()), create_dir)
+}
+
+/// Removes a file, link or directory, if it exists. It does not follow links.
+pub(crate) fn remove(path: &Path) -> Result<(), Error> {
+    match fs::symlink_metadata(path) {
+        Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
+        Ok(_) => fs::remove_file(path),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+    .map_err(Error::io("remove", path))
+}
+
+pub(crate) fn write_tree(dir: &Path, tree: &Tree) -> Result<(), Error> {
+    tree.iter().try_for_each(|(path, content)| write(&dir.join(path), content))
+}
+
+/// Makes a directory hold exactly these files. If it already does, their times do not change, so compilers
+/// can reuse their output.
+pub(crate) fn mirror(dir: &Path, tree: &Tree) -> Result<(), Error> {
+    let is_current = count_files(dir).is_ok_and(|count| count == tree.len())
+        && tree.iter().all(|(path, content)| has_content(&dir.join(path), content));
+    if is_current {
+        return Ok(());
+    }
+    remove(dir)?;
+    write_tree(dir, tree)
+}
+
+fn count_files(dir: &Path) -> io::Result<usize> {
+    let count =
+        |entry: fs::DirEntry| if entry.file_type()?.is_dir() { count_files(&entry.path()) } else { Ok(1) };
+    fs::read_dir(dir)?.map(|entry| count(entry?)).sum()
+}

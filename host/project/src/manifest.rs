@@ -1,0 +1,111 @@
+//! A project's manifest, `weir.toml`.
+
+use std::io;
+use std::path::Path;
+
+use serde::Deserialize;
+
+use crate::{Error, Language};
+
+const FILE_NAME: &str = "weir.toml";
+
+const MAX_NAME_LEN: usize = 64;
+
+/// The kind of extension that a project builds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    /// A message filter.
+    #[default]
+    Filter,
+    /// A topic lister.
+    Lister,
+}
+
+impl Kind {
+    /// Returns `filter` or `lister`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Filter => "filter",
+            Self::Lister => "lister",
+        }
+    }
+
+    /// Returns the WIT world that such a component implements.
+    pub(crate) fn world(self) -> &'static str {
+        match self {
+            Self::Filter => "filter-guest",
+            Self::Lister => "lister-guest",
+        }
+    }
+}
+
+/// What a project builds, and from which language.
+#[derive(Debug)]
+pub struct Manifest {
+    pub(crate) name: String,
+    pub(crate) language: &'static Language,
+    pub(crate) kind: Kind,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ManifestFile {
+    name: String,
+    language: String,
+    #[serde(default)]
+    kind: Kind,
+}
+
+impl Manifest {
+    /// Creates a manifest.
+    ///
+    /// # Errors
+    /// Fails if the name would not be valid for a file, a class and a package in every language.
+    pub fn new(name: &str, language: &'static Language, kind: Kind) -> Result<Self, Error> {
+        let is_valid = name.len() <= MAX_NAME_LEN
+            && name.starts_with(|c: char| c.is_ascii_alphabetic())
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+        if !is_valid {
+            return Err(Error::Invalid(format!(
+                "invalid project name {name:?}: it must start with a letter, and have at most \
+                 {MAX_NAME_LEN} ASCII letters, digits, hyphens and underscores"
+            )));
+        }
+        Ok(Self { name: name.to_owned(), language, kind })
+    }
+
+    /// Reads the manifest of the project in `dir`.
+    pub(crate) fn read(dir: &Path) -> Result<Self, Error> {
+        let path = dir.join(FILE_NAME);
+        let text = weir_text::read(&path).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Error::Invalid(format!(
+                "{} does not exist: name a project's directory, or create one with `weir new`",
+                path.display()
+            )),
+            _ => Error::io("read", &path)(error),
+        })?;
+        let file: ManifestFile = toml::from_str(&text).map_err(|error| {
+            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+            let line = before.matches('\n').count() + 1;
+            Error::Invalid(format!("{}:{line}: {}", path.display(), error.message()))
+        })?;
+        Language::named(&file.language)
+            .and_then(|language| Self::new(&file.name, language, file.kind))
+            .map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))
+    }
+
+    /// Returns the class name in a new project's source: `my.BigOrders` for `big-orders`.
+    #[must_use]
+    pub fn initial_class(&self) -> String {
+        let words = self.name.split(['-', '_']).filter_map(|word| word.split_at_checked(1));
+        words.fold("my.".to_owned(), |class, (first, rest)| class + &first.to_ascii_uppercase() + rest)
+    }
+
+    /// Returns the source file of a new project, relative to its directory.
+    #[must_use]
+    pub fn source(&self) -> String {
+        self.language.source.replace("{{kind}}", self.kind.name())
+    }
+}

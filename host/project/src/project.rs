@@ -1,0 +1,98 @@
+//! Creating and building a project.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use crate::files::{self, Tree};
+use crate::{Build, Error, Manifest, WIT, embedded};
+
+const SDK_DIR: &str = ".weir/sdk";
+const WIT_DIR: &str = ".weir/wit";
+const SCRATCH_DIR: &str = ".weir/build";
+
+/// Options of [`build`].
+#[derive(Debug, Default)]
+pub struct BuildOptions {
+    /// Whether to build a native library as well as the component.
+    pub native: bool,
+    /// Where to install build tools, instead of inside the project.
+    pub tools_dir: Option<PathBuf>,
+}
+
+/// The files that a build wrote.
+#[derive(Debug, serde::Serialize)]
+pub struct Artifacts {
+    /// The component.
+    pub component: PathBuf,
+    /// The native library, if it was requested.
+    pub native: Option<PathBuf>,
+}
+
+/// Writes a new project into `dir`.
+///
+/// # Errors
+/// Fails without writing anything if the directory contains more than a Git repository, or if the language
+/// does not support the kind.
+pub fn create(dir: &Path, manifest: &Manifest) -> Result<(), Error> {
+    let template = embedded::template(manifest)?;
+    let is_empty = match fs::read_dir(dir) {
+        Ok(mut entries) => entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == ".git")),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => true,
+        Err(error) => return Err(Error::io("create a project in", dir)(error)),
+    };
+    if !is_empty {
+        return Err(Error::Invalid(format!("{} is not empty: name a new directory", dir.display())));
+    }
+    files::write_tree(dir, &template)?;
+    refresh_sdk(dir, manifest)
+}
+
+/// Builds the project in `dir` into its `dist` directory, and reports each step to `progress`. The tools that
+/// it runs write to standard error.
+///
+/// # Errors
+/// Fails if the manifest is not valid, a tool is missing, or the source does not compile. An artifact that
+/// could not be built keeps its previous content.
+pub fn build(dir: &Path, options: &BuildOptions, progress: &dyn Fn(&str)) -> Result<Artifacts, Error> {
+    let manifest = Manifest::read(dir)?;
+    let language = manifest.language;
+    if options.native && language.native.is_none() {
+        let name = language.name;
+        return Err(Error::Invalid(format!(
+            "a {name} project has no native form: build it without --native"
+        )));
+    }
+
+    let absolute = existing_dir(dir)?;
+    let build = Build {
+        kind: manifest.kind,
+        dir: &absolute,
+        sdk: absolute.join(SDK_DIR),
+        wit: absolute.join(WIT_DIR),
+        scratch: existing_dir(&absolute.join(SCRATCH_DIR))?,
+        shared_tools: options.tools_dir.as_deref().map(existing_dir).transpose()?,
+        progress,
+    };
+    let _lock = build.lock(&absolute.join(".weir/lock"))?;
+    refresh_sdk(dir, &manifest)?;
+
+    let publish = |compiled: PathBuf, extension: &str| {
+        let path = dir.join("dist").join(&manifest.name).with_extension(extension);
+        files::replace(&path, &files::read(&compiled)?).map(|()| path)
+    };
+    let component = publish((language.component)(&build)?, "wasm")?;
+    let native = language.native.filter(|_| options.native).map(|compile| publish(compile(&build)?, "so"));
+    Ok(Artifacts { component, native: native.transpose()? })
+}
+
+/// Creates a directory if necessary, and returns its canonical path.
+fn existing_dir(path: &Path) -> Result<PathBuf, Error> {
+    files::create_dir(path)?;
+    path.canonicalize().map_err(Error::io("open", path))
+}
+
+/// Makes the project's copies of the SDK and the contract equal to this binary's.
+pub(crate) fn refresh_sdk(dir: &Path, manifest: &Manifest) -> Result<(), Error> {
+    files::mirror(&dir.join(SDK_DIR), &embedded::sdk(manifest.language))?;
+    files::mirror(&dir.join(WIT_DIR), &Tree::from([("weir.wit".into(), WIT.into())]))
+}

@@ -1,0 +1,13 @@
+use weir_plugin_api::testing::TestMessage;
+
+use super::*;
+
+#[test]
+fn accepts_only_priorities_above_the_threshold() -> Result<(), Error> {
+    let mut filter = Filter { above: 5 };
+    let message = |priority| TestMessage::new().property("priority", priority);
+    assert_eq!(message("6").evaluate(&mut filter)?, Verdict::Accept);
+    assert_eq!(message("5").evaluate(&mut filter)?, Verdict::Reject);
+    assert_eq!(TestMessage::new().evaluate(&mut filter)?, Verdict::Reject);
+    Ok(())
+}

@@ -1,0 +1,100 @@
+//! `weir new` and `weir build`.
+
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use anyhow::{Context, anyhow};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Args, ValueEnum};
+use serde_json::json;
+use weir_project::{BuildOptions, Kind, Language, Manifest};
+
+use super::{GlobalOptions, env_var, output};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  weir new urgent --lang python")]
+pub(super) struct New {
+    /// Directory of the project. It must be new or empty.
+    dir: PathBuf,
+    /// Programming language.
+    #[arg(long, value_parser = language_parser())]
+    lang: &'static Language,
+    /// Kind of extension.
+    #[arg(long, value_enum, default_value_t = KindArg::Filter)]
+    kind: KindArg,
+    /// Name of the project and its artifacts [default: the directory's name]
+    #[arg(long)]
+    name: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum KindArg {
+    /// Decides which messages a subscription receives.
+    Filter,
+    /// Decides which topics a client sees.
+    Lister,
+}
+
+fn language_parser() -> impl TypedValueParser<Value = &'static Language> {
+    PossibleValuesParser::new(Language::ALL.map(|language| language.name))
+        .try_map(|name| Language::named(&name))
+}
+
+impl New {
+    pub(super) fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        let kind = match self.kind {
+            KindArg::Filter => Kind::Filter,
+            KindArg::Lister => Kind::Lister,
+        };
+        let name = self.name.map_or_else(|| directory_name(&self.dir), Ok)?;
+        let manifest = Manifest::new(&name, self.lang, kind)
+            .map_err(|error| anyhow!("{error}; choose another with --name"))?;
+        weir_project::create(&self.dir, &manifest)?;
+
+        let (class, source) = (manifest.initial_class(), self.dir.join(manifest.source()));
+        let (dir, source) = (self.dir.to_string_lossy(), source.to_string_lossy());
+        let created = json!({ "directory": dir, "name": name, "class": class, "source": source });
+        output::result(global.output, &created, |_| {
+            output::line(&format!("created the {} {class} in {source}", kind.name()));
+            output::paragraph(&format!("Next, in {dir}:"));
+            output::line("  weir build");
+            output::line(&format!("  weir try dist/{name}.wasm --input messages.jsonl"));
+            output::line(&format!("  weir extension register dist/{name}.wasm"));
+        })
+    }
+}
+
+fn directory_name(dir: &Path) -> anyhow::Result<String> {
+    let dir = std::path::absolute(dir).context("cannot determine the current directory")?;
+    Ok(dir.file_name().unwrap_or_default().to_string_lossy().into_owned())
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  weir build urgent")]
+pub(super) struct Build {
+    /// Directory of the project. The component is written to `dist/NAME.wasm` in it.
+    #[arg(default_value = ".")]
+    dir: PathBuf,
+    /// Also build the native library `dist/NAME.so` (Rust only).
+    #[arg(long)]
+    native: bool,
+    /// Install build tools here, to share them between projects [env: WEIR_TOOLS_DIR] [default: .weir/tools in
+    /// the project]
+    #[arg(long, value_name = "DIR")]
+    tools_dir: Option<PathBuf>,
+}
+
+impl Build {
+    pub(super) fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        let tools_dir = self.tools_dir.or_else(|| env_var("WEIR_TOOLS_DIR").map(PathBuf::from));
+        let options = BuildOptions { native: self.native, tools_dir };
+        let start = Instant::now();
+        let artifacts = weir_project::build(&self.dir, &options, &output::note)?;
+        output::note(&format!("Finished in {:.1} s", start.elapsed().as_secs_f64()));
+        output::result(global.output, &artifacts, |artifacts| {
+            for path in [&artifacts.component].into_iter().chain(&artifacts.native) {
+                output::line(&format!("built {}", path.display()));
+            }
+        })
+    }
+}
