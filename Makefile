@@ -56,14 +56,15 @@ test-crate: guests ## run the unit tests of one crate (CRATE=broker [FILTER=curs
 
 # The test dependencies that are downloaded rather than compiled.
 .PHONY: downloads
-downloads: python java rocketmq azure promtool oci pulsar-broker $(TOOLS)/linters/.ready
+downloads: python java rocketmq azure promtool oci compilers pulsar-broker $(TOOLS)/linters/.ready
 
 .PHONY: test
 test: fmt lint deny clippy doc guests downloads go s3 pulsar-clients build-for-tests ## install the test dependencies, then run all checks and tests
 	cargo test --locked --workspace --no-fail-fast $(WITHOUT_GUESTS) $(FOR_TESTS)
 
 .PHONY: test-full
-test-full: test ## run `make test`, then the subscription model tests with many more cases
+test-full: export WEIR_TESTS_FULL := 1
+test-full: test ## run `make test` with every project template, then the subscription model tests with many more cases
 	PROPTEST_CASES=$(or $(CASES),400) cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --lib -- \
 		tests::model:: tests::shared_model:: queue::tests::model
 
@@ -75,15 +76,26 @@ soak: guests python pulsar-broker build-for-tests ## kill gateways and brokers a
 LINTED_PYTHON := tests/python/rocketmq_client.py $(wildcard tests/python/gateway_*.py)
 LINTED_JAVA := tests/java/Secured.java tests/java/Traced.java
 LINTED_PULSAR_JAVA := tests/pulsar/broker/Storage.java
-LINTED_SHELL := tests/oci/install tests/promtool/install tests/pulsar/proxy/start $(addprefix tests/pulsar/broker/,common.sh start start-cluster)
+SDK_LINTS := $(wildcard tests/sdk/*/lint)
+SDK_INSTALLS := $(wildcard tests/sdk/*/install)
+LINTED_SHELL := $(SDK_LINTS) $(SDK_INSTALLS) \
+	tests/oci/install tests/promtool/install tests/pulsar/proxy/start $(addprefix tests/pulsar/broker/,common.sh start start-cluster)
 
 .PHONY: lint
-lint: $(TOOLS)/linters/.ready $(TARGET)/java/5.4.0/.ready pulsar-broker ## lint the non-Rust code
+lint: lint-sdks $(TOOLS)/linters/.ready $(TARGET)/java/5.4.0/.ready pulsar-broker ## lint the non-Rust code
 	$(TOOLS)/linters/bin/ruff check --no-cache --quiet $(LINTED_PYTHON)
 	$(TOOLS)/linters/bin/shellcheck $(LINTED_SHELL)
 	javac -Xlint:all,-path -Werror -proc:none -cp '$(TARGET)/java/5.4.0/*' -d $(TOOLS)/linters/classes $(LINTED_JAVA)
 	javac -Xlint:all,-path,-classfile -Werror -proc:none -cp "$$(cat $(TARGET)/pulsar/broker/classpath)" \
 		-d $(TOOLS)/linters/classes $(LINTED_PULSAR_JAVA)
+
+.PHONY: lint-sdks
+lint-sdks: compilers $(TOOLS)/linters/.ready ## lint and type-check the SDKs, templates and guests in other languages
+	for lint in $(SDK_LINTS); do $$lint; done
+
+.PHONY: compilers
+compilers: ## install the compilers that `weir build` needs and cannot install itself
+	for install in $(SDK_INSTALLS); do $$install; done
 
 $(TOOLS)/linters/.ready:
 	python3 -m venv $(@D)
@@ -268,7 +280,7 @@ bench-rocketmq: guests rocketmq ## compare weir with RocketMQ's own filter serve
 
 # Uses the same package selection as `make test`, so that wasmtime is built only once. A missed target fails
 # the run after all results have been printed.
-BENCHES := register append archive object listing loopback many neighbour siblings start swaps tenants tls
+BENCHES := register append archive object listing languages loopback many neighbour siblings start swaps tenants tls
 
 .PHONY: bench
 bench: bench-guests python s3 ## run the benchmarks, which report ratios measured within one run

@@ -18,6 +18,7 @@
 //! | [`reference`](mod@reference) | recorded responses of a real Pulsar broker |
 //! | [`golden_files`] | golden files that tests generate and compare |
 //! | [`wait`] | polling for a condition with a timeout |
+//! | [`projects`] | extension projects outside the checkout |
 //! | [`flights`] | the public flights data set |
 //! | [`artifacts`] | extensions built from `plugins/` and `tests/guests/`, and invalid ones |
 //!
@@ -33,6 +34,7 @@ pub mod http;
 pub mod java;
 pub mod load;
 pub mod process;
+pub mod projects;
 pub mod pulsar;
 pub mod pulsar_cluster;
 pub mod python;

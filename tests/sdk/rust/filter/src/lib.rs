@@ -1,0 +1,109 @@
+//! The conformance filter. `tests/sdk/README.md` specifies it.
+
+use std::time::Duration;
+
+use weir_plugin_api::{Config, Error, Field, Fields, Message, MessageFilter, Verdict, export, log};
+
+#[derive(Config)]
+struct Filter {
+    #[config(default = "none")]
+    label: String,
+    #[config(default = 5)]
+    limit: i64,
+}
+
+fn show(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "missing".to_owned(), |value| value.to_string())
+}
+
+fn checksum(bytes: &[u8]) -> String {
+    format!("{}:{}", bytes.len(), bytes.iter().copied().map(u64::from).sum::<u64>())
+}
+
+impl Filter {
+    fn check(&self, name: &str, message: &Message<'_>) -> Result<Verdict, Error> {
+        let rendered = match name {
+            "label" => self.label.clone(),
+            "limit" => self.limit.to_string(),
+            "text" | "größe" => show(message.property(name)),
+            "number" => show(message.number(name)),
+            "tier" => show(message.subscription_property(name)),
+            "zone" => show(message.consumer_property(name)),
+            "key" => show(message.key()),
+            "ordering-key" => show(message.ordering_key().map(checksum)),
+            "topic" => show(message.topic()),
+            "producer" => show(message.producer()),
+            "publish-time" => show(message.publish_time()),
+            "event-time" => show(message.event_time()),
+            "sequence-id" => show(message.sequence_id()),
+            "payload" => checksum(&message.payload()?),
+            "subscription" => show(message.subscription()),
+            "consumer" => show(message.consumer()),
+            "role" => show(message.role()),
+            "redelivery-count" => show(message.redelivery_count()),
+            "schema-type" => show(message.schema().map(|schema| schema.kind)),
+            "schema-definition" => show(message.schema().map(|schema| checksum(schema.definition))),
+            "schema-version" => show(message.schema().and_then(|schema| schema.version)),
+            _ => return Ok(Verdict::Reject),
+        };
+        if message.property("want") != Some(&rendered) {
+            return Err(Error::new(format_args!("got {rendered}")));
+        }
+        Ok(Verdict::Accept)
+    }
+}
+
+impl MessageFilter for Filter {
+    type Config = Self;
+    const CLASS: &'static str = "conformance.Filter";
+    const READS: Fields = Fields::property("do")
+        .and_property("want")
+        .and_property("text")
+        .and_property("größe")
+        .and_number("number")
+        .and(Field::SubscriptionProperty("tier"))
+        .and(Field::ConsumerProperty("zone"))
+        .and(Field::Key)
+        .and(Field::OrderingKey)
+        .and(Field::Topic)
+        .and(Field::Producer)
+        .and(Field::PublishTime)
+        .and(Field::EventTime)
+        .and(Field::SequenceId)
+        .and(Field::Payload)
+        .and(Field::Subscription)
+        .and(Field::Consumer)
+        .and(Field::RedeliveryCount)
+        .and_role()
+        .and_schema();
+
+    fn new(config: Self) -> Result<Self, Error> {
+        if config.limit < 0 {
+            return Err(Error::new("limit must not be negative"));
+        }
+        Ok(config)
+    }
+
+    #[expect(clippy::print_stdout, reason = "the suite checks where printed text goes")]
+    fn judge(&mut self, message: &Message<'_>) -> Result<Verdict, Error> {
+        let text = message.property("text").unwrap_or_default();
+        match message.property("do").unwrap_or_default() {
+            "accept" => {}
+            "reschedule" => {
+                let millis = message.number("number").unwrap_or_default().try_into()?;
+                return Ok(Verdict::Reschedule(Duration::from_millis(millis)));
+            }
+            "throw" => return Err(Error::new("thrown on purpose")),
+            "log" => {
+                log::info(&format!("info: {text}"));
+                log::warn(&format!("warn: {text}"));
+                log::error(&format!("error: {text}"));
+            }
+            "print" => println!("printed: {text}"),
+            name => return self.check(name, message),
+        }
+        Ok(Verdict::Accept)
+    }
+}
+
+export!(Filter);
