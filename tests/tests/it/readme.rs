@@ -1,19 +1,21 @@
 //! Runs the README's five-minute tutorial verbatim. It writes the files, runs the commands in one shell, and
-//! compares each `text` block with the output of the preceding commands.
+//! compares each `text` block with the output of the preceding commands, and each excerpt with its file.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
-use weir_tests::weir::Home;
-use weir_tests::{python, target, workspace};
+use weir_tests::weir::{Home, binary};
+use weir_tests::{projects, python, workspace};
 
 const SECTION: &str = "## A filter in five minutes";
 
-/// A fenced code block with its language, optional file name, and text.
+/// A fenced code block with its language and text.
 struct Block<'a> {
     language: &'a str,
+    /// The file that the reader saves the text in.
     title: Option<&'a str>,
+    /// The generated file that the text is quoted from.
+    excerpt: Option<&'a str>,
     text: String,
 }
 
@@ -24,7 +26,12 @@ fn blocks(section: &str) -> Vec<Block<'_>> {
         let Some(info) = line.strip_prefix("```") else { continue };
         let (language, rest) = info.split_once(' ').unwrap_or((info, ""));
         let text = lines.by_ref().take_while(|line| *line != "```").map(|line| format!("{line}\n")).collect();
-        blocks.push(Block { language, title: rest.strip_prefix("title="), text });
+        blocks.push(Block {
+            language,
+            title: rest.strip_prefix("title="),
+            excerpt: rest.strip_prefix("excerpt="),
+            text,
+        });
     }
     blocks
 }
@@ -32,7 +39,7 @@ fn blocks(section: &str) -> Vec<Block<'_>> {
 /// Joins all `sh` blocks into one script that prints a separator after each block. Also returns the expected
 /// output of each block.
 fn script(blocks: &[Block<'_>]) -> (String, Vec<String>) {
-    let (mut script, mut expected) = (String::from("set -euo pipefail\n"), vec![String::new()]);
+    let (mut script, mut expected) = (String::from("set -euxo pipefail\n"), vec![String::new()]);
     for block in blocks {
         match block.language {
             "sh" => {
@@ -41,7 +48,12 @@ fn script(blocks: &[Block<'_>]) -> (String, Vec<String>) {
                 expected.push(String::new());
             }
             "text" => *expected.last_mut().expect("not empty") = block.text.clone(),
-            _ => {}
+            _ => {
+                let Some(file) = block.excerpt else { continue };
+                for line in block.text.lines() {
+                    script.push_str(&format!("grep -qFf - {file} <<'LINE'\n{line}\nLINE\n"));
+                }
+            }
         }
     }
     (script, expected[1..].to_vec())
@@ -56,17 +68,12 @@ fn readme_tutorial_works_as_written() {
     let blocks = blocks(section);
 
     let weir = Home::new().start();
-    // Map the README's paths into the checkout to the test's directories.
-    let relocate = |text: &str| {
-        text.replace("../weir/plugins/", &format!("{}/", weir.home().plugins().display()))
-            .replace("../weir/", &format!("{}/", workspace().display()))
-    };
     let directory = tempfile::tempdir().unwrap();
     for block in &blocks {
         let Some(title) = block.title else { continue };
         let file = directory.path().join(title);
         fs::create_dir_all(file.parent().unwrap()).unwrap();
-        fs::write(file, relocate(&block.text)).unwrap();
+        fs::write(file, &block.text).unwrap();
     }
     let (script, expected) = script(&blocks);
     assert!(
@@ -74,18 +81,14 @@ fn readme_tutorial_works_as_written() {
         "the README should show command output"
     );
 
-    let path = [target().join("debug").as_path(), python.parent().unwrap(), Path::new("")]
-        .map(|directory| directory.display().to_string())
-        .join(":");
+    let path = [binary(), python].map(|program| format!("{}:", program.parent().unwrap().display())).concat();
     let output = Command::new("bash")
-        .args(["-c", &relocate(&script)])
+        .args(["-c", &script])
         .current_dir(directory.path())
+        .envs(projects::environment())
         .env("PATH", path + &std::env::var("PATH").unwrap())
         .env("WEIR_URL", format!("http://{}", weir.admin))
         .env("WEIR_SERVICE_URL", weir.service_url())
-        // Use only dependencies that this workspace has already fetched.
-        .env("CARGO_NET_OFFLINE", "true")
-        .env("CARGO_TARGET_DIR", directory.path().join("urgent/target"))
         .output()
         .unwrap();
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
