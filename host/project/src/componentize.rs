@@ -1,0 +1,78 @@
+//! Componentizer for compilers that emit only core modules for WASI preview 1.
+//!
+//! It attaches the contract's types to the module and links it with `componentize/adapter.wat`, so that
+//! authors need no WebAssembly tools besides their compiler.
+
+use std::path::{Path, PathBuf};
+
+use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
+use wit_parser::Resolve;
+
+use crate::{Build, Error, Kind, WIT, files};
+
+const ADAPTER: &str = include_str!("componentize/adapter.wat");
+const ADAPTER_WIT: &str = include_str!("componentize/adapter.wit");
+
+/// What happens when a component reads a clock without the grant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DeniedClock {
+    /// The call fails, and the host's error names the grant.
+    Trap,
+    /// The time is the Unix epoch. This is for runtimes that read the clocks themselves.
+    Simulate,
+}
+
+/// Makes a component from the core module in a file, and returns its path.
+pub(crate) fn componentize(build: &Build<'_>, module: &Path, clock: DeniedClock) -> Result<PathBuf, Error> {
+    build.step("Linking the component");
+    let path = build.scratch.join("component.wasm");
+    files::write(&path, &encode(files::read(module)?, build.kind, clock)?)?;
+    Ok(path)
+}
+
+fn encode(module: Vec<u8>, kind: Kind, clock: DeniedClock) -> Result<Vec<u8>, Error> {
+    ComponentEncoder::default()
+        .validate(true)
+        .module(&with_world(module, WIT, kind.world()))
+        .and_then(|encoder| encoder.adapter("wasi_snapshot_preview1", &adapter(clock)))
+        .and_then(|mut encoder| encoder.encode())
+        .map_err(|error| {
+            Error::Invalid(format!(
+                "cannot link the component: {error:#}; the program must use weir's SDK, and can import only \
+                 the functions of weir and WASI"
+            ))
+        })
+}
+
+fn adapter(clock: DeniedClock) -> Vec<u8> {
+    let simulates = u8::from(clock == DeniedClock::Simulate);
+    let text = format!("{ADAPTER}(global $simulates_clocks i32 (i32.const {simulates}))");
+    with_world(wat::parse_str(text).expect("the adapter is valid"), ADAPTER_WIT, "adapter")
+}
+
+/// Appends the section that states which world a module implements.
+fn with_world(mut module: Vec<u8>, wit: &str, world: &str) -> Vec<u8> {
+    let mut resolve = Resolve::default();
+    resolve
+        .push_str("embedded.wit", wit)
+        .and_then(|package| resolve.select_world(&[package], Some(world)))
+        .and_then(|world| embed_component_metadata(&mut module, &resolve, world, StringEncoding::UTF8))
+        .expect("the embedded WIT is valid and has the world");
+    module
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_names_what_the_module_lacks_or_cannot_import() {
+        for (module, cause) in [
+            ("(module)", "weir:extension/meta@1.0.0"),
+            (r#"(module (import "env" "launch" (func)))"#, "launch"),
+        ] {
+            let error = encode(wat::parse_str(module).unwrap(), Kind::Filter, DeniedClock::Trap).unwrap_err();
+            assert!(error.to_string().contains(cause), "{error}");
+        }
+    }
+}

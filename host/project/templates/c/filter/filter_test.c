@@ -1,0 +1,17 @@
+#undef NDEBUG
+#include <assert.h>
+#include <stdio.h>
+#include <weir_test.h>
+
+static weir_outcome outcome_for(const char *priority) {
+    return weir_test({.kind = WEIR_PROPERTY, .name = "priority", .value = priority}).outcome;
+}
+
+int main(void) {
+    assert(weir_test_configure("{\"above\": 7}") == NULL);
+    assert(outcome_for("8") == WEIR_ACCEPTED);
+    assert(outcome_for("7") == WEIR_REJECTED);
+    assert(outcome_for("high") == WEIR_REJECTED);
+    puts("ok");
+    return 0;
+}

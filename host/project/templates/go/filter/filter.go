@@ -1,0 +1,20 @@
+package main
+
+import "weir"
+
+type config struct {
+	Above int64 `json:"above" description:"Accept priorities above this one."`
+}
+
+func judge(c *config, m *weir.Message) (weir.Verdict, error) {
+	priority, ok := m.Number("priority")
+	return weir.AcceptIf(ok && priority > c.Above), nil
+}
+
+var filter = weir.Filter[config]{
+	Class: "{{class}}", Version: "0.1.0", Defaults: config{Above: 5},
+	Reads: []weir.Field{weir.Number("priority")}, Judge: judge,
+}
+
+func init() { weir.Register(filter) }
+func main() {}

@@ -1,0 +1,20 @@
+package main
+
+import (
+	"testing"
+
+	"weir"
+)
+
+func TestAcceptsPrioritiesAboveTheLimit(t *testing.T) {
+	instance, err := filter.New(`{"above": 7}`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for priority, want := range map[string]weir.Verdict{"8": weir.Accept, "7": weir.Reject, "high": weir.Reject} {
+		got, err := instance.Test(weir.Sample{weir.Property("priority"): priority})
+		if err != nil || got != want {
+			t.Errorf("priority %s: got %v, %v; want %v", priority, got, err, want)
+		}
+	}
+}

@@ -1,0 +1,59 @@
+// Messages and logging in unit tests, where there is no host.
+
+#include <ctype.h>
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "weir_internal.h"
+#include "weir_test.h"
+
+#ifndef __wasm__
+
+struct weir_row {
+    const weir_sample *samples;
+};
+
+static weir_field_kind stored_as(weir_field_kind kind) { return kind == WEIR_NUMBER ? WEIR_PROPERTY : kind; }
+
+weir_bytes weir_row_bytes(const weir_row *row, size_t slot) {
+    weir_field field = {stored_as(weir_fields[slot].kind), weir_fields[slot].name};
+    for (const weir_sample *sample = row->samples; sample->kind; sample++) {
+        if (sample->value && weir_field_is(field, stored_as(sample->kind), sample->name)) {
+            size_t length = sample->length > 0 ? sample->length : strlen(sample->value);
+            return (weir_bytes){(const uint8_t *)sample->value, length};
+        }
+    }
+    return (weir_bytes){0};
+}
+
+weir_integer weir_row_integer(const weir_row *row, size_t slot) {
+    weir_bytes bytes = weir_row_bytes(row, slot);
+    if (bytes.length == 0 || isspace(bytes.data[0])) {
+        return (weir_integer){0};
+    }
+    char *text = memcpy(weir_allocated(calloc(bytes.length + 1, 1)), bytes.data, bytes.length);
+    char *end = NULL;
+    errno = 0;
+    int64_t value = strtoll(text, &end, 10);
+    bool valid = errno == 0 && end == text + bytes.length;
+    free(text);
+    return (weir_integer){valid, valid ? value : 0};
+}
+
+bool weir_row_fetch_payload(weir_row *row, weir_bytes *result) {
+    (void)row;
+    *result = (weir_bytes){(const uint8_t *)"", 0};
+    return true;
+}
+
+void weir_write_log(weir_level level, char *text) {
+    static const char *const LEVELS[] = {"trace", "debug", "info", "warn", "error"};
+    fprintf(stderr, "%s: %s\n", LEVELS[level < WEIR_ERROR ? level : WEIR_ERROR], text);
+}
+
+const char *weir_test_configure(const char *json) { return weir_configure(json); }
+
+weir_verdict weir_test_samples(const weir_sample *samples) { return weir_evaluate(&(weir_row){samples}); }
+
+#endif

@@ -1,0 +1,208 @@
+// The SDK for message filters in C. A project defines `weir_extension`.
+
+#ifndef WEIR_H
+#define WEIR_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+// --- Values ---
+
+/// UTF-8 text, which is NOT terminated by a null byte. `data` is NULL if the field is missing.
+typedef struct {
+    const char *data;
+    size_t length;
+} weir_text;
+
+/// Binary data. `data` is NULL if the field is missing.
+typedef struct {
+    const uint8_t *data;
+    size_t length;
+} weir_bytes;
+
+/// An integer. `value` is 0 if the field is missing.
+typedef struct {
+    bool present;
+    int64_t value;
+} weir_integer;
+
+/// Returns whether `text` is present and equal to `string`. A NULL string equals nothing.
+bool weir_equals(weir_text text, const char *string);
+
+/// Expands to the two arguments that print a `weir_text` with the format `%.*s`.
+#define WEIR_PRINT(text) (int)(text).length, ((text).data ? (text).data : "")
+
+// --- Messages ---
+
+/// What a filter can read. Each has an accessor of the same name in lower case.
+typedef enum {
+    /// Ends a list. The macros add it.
+    WEIR_END,
+
+    // These four need the name of a property.
+    WEIR_PROPERTY,
+    WEIR_NUMBER,
+    WEIR_SUBSCRIPTION_PROPERTY,
+    WEIR_CONSUMER_PROPERTY,
+
+    WEIR_KEY,
+    WEIR_ORDERING_KEY,
+    WEIR_TOPIC,
+    WEIR_PRODUCER,
+    WEIR_PUBLISH_TIME,
+    WEIR_EVENT_TIME,
+    WEIR_SEQUENCE_ID,
+    WEIR_PAYLOAD,
+    WEIR_SUBSCRIPTION,
+    WEIR_CONSUMER,
+    WEIR_ROLE,
+    WEIR_REDELIVERY_COUNT,
+    WEIR_SCHEMA_TYPE,
+    WEIR_SCHEMA_DEFINITION,
+    WEIR_SCHEMA_VERSION,
+} weir_field_kind;
+
+/// A field, such as `{WEIR_PROPERTY, "region"}` or `{WEIR_PAYLOAD, NULL}`.
+typedef struct {
+    weir_field_kind kind;
+    const char *name;
+} weir_field;
+
+/// The message that is being evaluated. It and its values are valid until `judge` returns.
+///
+/// Reading a field that the filter did not declare fails the message, whatever `judge` returns.
+typedef struct weir_message weir_message;
+
+// These return a `weir_text`.
+#define weir_property(m, name) weir_text_at(m, WEIR_PROPERTY, name, WEIR_HERE)
+#define weir_subscription_property(m, name) weir_text_at(m, WEIR_SUBSCRIPTION_PROPERTY, name, WEIR_HERE)
+#define weir_consumer_property(m, name) weir_text_at(m, WEIR_CONSUMER_PROPERTY, name, WEIR_HERE)
+#define weir_key(m) weir_text_at(m, WEIR_KEY, NULL, WEIR_HERE)
+#define weir_topic(m) weir_text_at(m, WEIR_TOPIC, NULL, WEIR_HERE)
+#define weir_producer(m) weir_text_at(m, WEIR_PRODUCER, NULL, WEIR_HERE)
+#define weir_subscription(m) weir_text_at(m, WEIR_SUBSCRIPTION, NULL, WEIR_HERE)
+#define weir_consumer(m) weir_text_at(m, WEIR_CONSUMER, NULL, WEIR_HERE)
+#define weir_role(m) weir_text_at(m, WEIR_ROLE, NULL, WEIR_HERE)
+#define weir_schema_type(m) weir_text_at(m, WEIR_SCHEMA_TYPE, NULL, WEIR_HERE)
+
+// These return a `weir_integer`. A property that is not a 64-bit decimal integer counts as missing. Times are
+// in milliseconds since the Unix epoch.
+#define weir_number(m, name) weir_integer_at(m, WEIR_NUMBER, name, WEIR_HERE)
+#define weir_publish_time(m) weir_integer_at(m, WEIR_PUBLISH_TIME, NULL, WEIR_HERE)
+#define weir_event_time(m) weir_integer_at(m, WEIR_EVENT_TIME, NULL, WEIR_HERE)
+#define weir_sequence_id(m) weir_integer_at(m, WEIR_SEQUENCE_ID, NULL, WEIR_HERE)
+#define weir_redelivery_count(m) weir_integer_at(m, WEIR_REDELIVERY_COUNT, NULL, WEIR_HERE)
+#define weir_schema_version(m) weir_integer_at(m, WEIR_SCHEMA_VERSION, NULL, WEIR_HERE)
+
+// These return a `weir_bytes`. A large payload is copied from the host when it is first read.
+#define weir_payload(m) weir_bytes_at(m, WEIR_PAYLOAD, NULL, WEIR_HERE)
+#define weir_ordering_key(m) weir_bytes_at(m, WEIR_ORDERING_KEY, NULL, WEIR_HERE)
+#define weir_schema_definition(m) weir_bytes_at(m, WEIR_SCHEMA_DEFINITION, NULL, WEIR_HERE)
+
+// --- Verdicts ---
+
+typedef enum { WEIR_ACCEPTED, WEIR_REJECTED, WEIR_RESCHEDULED, WEIR_FAILED } weir_outcome;
+
+/// A filter's decision on one message.
+typedef struct {
+    weir_outcome outcome;
+    uint32_t delay_ms;
+} weir_verdict;
+
+/// Delivers the message, unless another filter decides otherwise.
+weir_verdict weir_accept(void);
+
+/// Acknowledges the message for this subscription without delivering it.
+weir_verdict weir_reject(void);
+
+/// Accepts the message if the condition is true, and rejects it otherwise.
+weir_verdict weir_accept_if(bool condition);
+
+/// Evaluates the message again after a delay.
+weir_verdict weir_reschedule(uint32_t delay_ms);
+
+/// Fails the message and returns that verdict. It logs the reason, formatted as by printf, and the location.
+#define weir_fail(m, ...) weir_fail_at(m, WEIR_HERE, __VA_ARGS__)
+
+// --- Logging ---
+
+typedef enum { WEIR_TRACE, WEIR_DEBUG, WEIR_INFO, WEIR_WARN, WEIR_ERROR } weir_level;
+
+/// Writes a line to the extension's log, or to standard error in a unit test.
+__attribute__((format(printf, 2, 3))) void weir_log(weir_level level, const char *format, ...);
+
+// --- Configuration ---
+
+/// A list of strings in the configuration.
+typedef struct {
+    const char *const *items;
+    size_t count;
+} weir_strings;
+
+typedef enum { WEIR_TYPE_BOOL, WEIR_TYPE_INT64, WEIR_TYPE_DOUBLE, WEIR_TYPE_STRING, WEIR_TYPE_STRINGS } weir_type;
+
+/// A key of the configuration. Create it with `WEIR_OPTION` or `WEIR_REQUIRED`.
+typedef struct {
+    const char *key;
+    void *variable;
+    const char *description;
+    weir_type type;
+    bool required;
+} weir_option;
+
+// clang-format off
+/// A key that sets a static `bool`, `int64_t`, `double`, `const char *` or `weir_strings`, given by its
+/// address. The variable's initial value is the default.
+#define WEIR_OPTION(key, address, description) {key, (void *)(address), description, WEIR_TYPE(address), false}
+
+/// Like `WEIR_OPTION`, for a key that every configuration must have.
+#define WEIR_REQUIRED(key, address, description) {key, (void *)(address), description, WEIR_TYPE(address), true}
+
+#define WEIR_TYPE(address) _Generic((address), \
+    bool *: WEIR_TYPE_BOOL,                    \
+    int64_t *: WEIR_TYPE_INT64,                \
+    double *: WEIR_TYPE_DOUBLE,                \
+    const char **: WEIR_TYPE_STRING,           \
+    weir_strings *: WEIR_TYPE_STRINGS)
+// clang-format on
+
+// --- The filter ---
+
+#define WEIR_OPTIONS(...) ((const weir_option[]){__VA_ARGS__, {0}})
+#define WEIR_READS(...) ((const weir_field[]){__VA_ARGS__, {0}})
+
+typedef struct {
+    /// The name by which bindings refer to the filter, such as "com.example.Urgent".
+    const char *class_name;
+    /// The filter's own version, as free text.
+    const char *version;
+    /// The keys of the configuration, from `WEIR_OPTIONS`. Optional.
+    const weir_option *options;
+    /// The fields that `judge` may read, from `WEIR_READS`. Optional.
+    const weir_field *reads;
+    /// Runs once the options are set. Returns NULL, or the reason to refuse the configuration. Optional.
+    const char *(*configure)(void);
+    /// Evaluates one message.
+    weir_verdict (*judge)(weir_message *message);
+} weir_filter;
+
+/// The filter, which the project defines.
+extern const weir_filter weir_extension;
+
+/// Declares one more field. Call it only from `configure`, with a name that stays valid.
+void weir_read(weir_field_kind kind, const char *name);
+
+// --- The functions behind the macros ---
+
+#define WEIR_QUOTE(text) #text
+#define WEIR_QUOTE_VALUE(macro) WEIR_QUOTE(macro)
+#define WEIR_HERE __FILE__ ":" WEIR_QUOTE_VALUE(__LINE__)
+
+weir_text weir_text_at(weir_message *message, weir_field_kind kind, const char *name, const char *location);
+weir_bytes weir_bytes_at(weir_message *message, weir_field_kind kind, const char *name, const char *location);
+weir_integer weir_integer_at(weir_message *message, weir_field_kind kind, const char *name, const char *location);
+__attribute__((format(printf, 3, 4))) weir_verdict weir_fail_at(weir_message *message, const char *location,
+                                                                const char *format, ...);
+
+#endif

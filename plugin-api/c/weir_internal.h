@@ -1,0 +1,56 @@
+// Declarations that the SDK's files share. Filters do not include this.
+
+#ifndef WEIR_INTERNAL_H
+#define WEIR_INTERNAL_H
+
+#include <stdio.h>
+
+#include "weir.h"
+
+/// The host's limits.
+enum { WEIR_MAX_FIELDS = 256, WEIR_MAX_LINE_BYTES = 4096 };
+
+/// The values of one message: a row of a batch in component.c, or samples in native.c.
+typedef struct weir_row weir_row;
+
+// component.c or native.c. A slot is an index into `weir_fields`.
+
+weir_bytes weir_row_bytes(const weir_row *row, size_t slot);
+weir_integer weir_row_integer(const weir_row *row, size_t slot);
+/// Gets a payload that the row lacks. If that fails, `result` is the reason.
+bool weir_row_fetch_payload(weir_row *row, weir_bytes *result);
+/// May modify the text.
+void weir_write_log(weir_level level, char *text);
+
+// evaluate.c
+
+extern weir_field weir_fields[WEIR_MAX_FIELDS];
+extern size_t weir_field_count;
+
+/// Sets the options and declares the fields. Returns NULL or an error.
+const char *weir_configure(const char *json);
+weir_verdict weir_evaluate(weir_row *row);
+bool weir_field_is(weir_field field, weir_field_kind kind, const char *name);
+/// Returns the result of an allocation, or aborts if it is NULL.
+void *weir_allocated(void *memory);
+
+// config.c
+
+/// Restores the defaults, then sets the options from a JSON object. Returns NULL or an error.
+const char *weir_set_options(const char *json);
+
+// describe.c
+
+/// Returns the constant's name, such as "WEIR_KEY".
+const char *weir_kind_identifier(weir_field_kind kind);
+/// Writes the result of the contract's `describe`. The options' current values appear as their defaults.
+void weir_write_description(FILE *out);
+/// Writes the result of the contract's `configure`.
+void weir_write_fields(FILE *out);
+
+// utf8.c
+
+/// Replaces each byte that is not part of valid UTF-8 with a question mark.
+void weir_repair_utf8(char *text);
+
+#endif

@@ -1,0 +1,26 @@
+// Unit tests of a filter, compiled for the local machine.
+
+#ifndef WEIR_TEST_H
+#define WEIR_TEST_H
+
+#include "weir.h"
+
+/// One field of a test message. Numbers are decimal. `WEIR_PROPERTY` and `WEIR_NUMBER` name the same value.
+typedef struct {
+    weir_field_kind kind;
+    const char *name;
+    const char *value;
+    /// The length of a binary value, or 0 for one that ends with a null byte.
+    size_t length;
+} weir_sample;
+
+/// Restores the defaults and applies a configuration. Returns NULL, or the reason why it was refused.
+const char *weir_test_configure(const char *json);
+
+/// Evaluates a message with the given `weir_sample` values, after `weir_test_configure`. Other fields are
+/// missing, except that the payload is empty.
+#define weir_test(...) weir_test_samples((const weir_sample[]){__VA_ARGS__, {0}})
+
+weir_verdict weir_test_samples(const weir_sample *samples);
+
+#endif

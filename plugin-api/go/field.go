@@ -1,0 +1,74 @@
+package weir
+
+import "fmt"
+
+// Field names something that a filter reads. Each field has a method of the same name on [Message].
+type Field struct {
+	kind *fieldKind
+	name string
+}
+
+// fieldKind is compared by address, which keeps the lookup of a field cheap.
+type fieldKind struct {
+	// identifier declares the field in Go, and key declares it in the contract.
+	identifier, key string
+}
+
+const fixedKey = "field"
+
+var (
+	property             = &fieldKind{"Property", "property"}
+	number               = &fieldKind{"Number", "property"}
+	subscriptionProperty = &fieldKind{"SubscriptionProperty", "subscription-property"}
+	consumerProperty     = &fieldKind{"ConsumerProperty", "consumer-property"}
+)
+
+// The fields with a fixed name.
+var (
+	Key              = fixed("Key", "key")
+	OrderingKey      = fixed("OrderingKey", "ordering-key")
+	Topic            = fixed("Topic", "topic")
+	Producer         = fixed("Producer", "producer")
+	PublishTime      = fixed("PublishTime", "publish-time")
+	EventTime        = fixed("EventTime", "event-time")
+	SequenceID       = fixed("SequenceID", "sequence-id")
+	Payload          = fixed("Payload", "payload")
+	Subscription     = fixed("Subscription", "subscription")
+	Consumer         = fixed("Consumer", "consumer")
+	Role             = fixed("Role", "role")
+	RedeliveryCount  = fixed("RedeliveryCount", "redelivery-count")
+	SchemaType       = fixed("SchemaType", "schema-type")
+	SchemaDefinition = fixed("SchemaDefinition", "schema-definition")
+	SchemaVersion    = fixed("SchemaVersion", "schema-version")
+)
+
+func fixed(identifier, name string) Field { return Field{&fieldKind{identifier, fixedKey}, name} }
+
+// Property is a message property, as text.
+func Property(name string) Field { return Field{property, name} }
+
+// Number is a message property, as an integer.
+func Number(name string) Field { return Field{number, name} }
+
+// SubscriptionProperty is a property of the subscription.
+func SubscriptionProperty(name string) Field { return Field{subscriptionProperty, name} }
+
+// ConsumerProperty is a property of the consumer.
+func ConsumerProperty(name string) Field { return Field{consumerProperty, name} }
+
+// String returns the Go expression that declares the field.
+func (f Field) String() string {
+	if f.kind.key == fixedKey {
+		return "weir." + f.kind.identifier
+	}
+	return fmt.Sprintf("weir.%s(%q)", f.kind.identifier, f.name)
+}
+
+// declaration returns the field as the contract spells it.
+func (f Field) declaration() map[string]string {
+	declaration := map[string]string{f.kind.key: f.name}
+	if f.kind == number {
+		declaration["as"] = "i64"
+	}
+	return declaration
+}

@@ -1,0 +1,126 @@
+package weir
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Message is the message that is being evaluated. It is valid until Judge returns.
+//
+// The bool that a method returns is false if the message lacks the field. Byte slices are shared and must not be
+// modified. A method panics if the filter did not declare its field.
+type Message struct {
+	fields []Field
+	row    row
+}
+
+// row holds the values of one message. A slot is an index into the declared fields.
+type row interface {
+	bytes(slot int) ([]byte, bool)
+	number(slot int) (int64, bool)
+	fetchPayload() ([]byte, error)
+}
+
+// Property returns a message property.
+func (m *Message) Property(name string) (string, bool) { return m.text(Property(name)) }
+
+// Number returns a message property as an integer. Text that is not a 64-bit decimal integer counts as missing.
+func (m *Message) Number(name string) (int64, bool) { return m.number(Number(name)) }
+
+// SubscriptionProperty returns a property of the subscription.
+func (m *Message) SubscriptionProperty(name string) (string, bool) {
+	return m.text(SubscriptionProperty(name))
+}
+
+// ConsumerProperty returns a property of the consumer.
+func (m *Message) ConsumerProperty(name string) (string, bool) { return m.text(ConsumerProperty(name)) }
+
+// Key returns the partition key.
+func (m *Message) Key() (string, bool) { return m.text(Key) }
+
+// OrderingKey returns the ordering key.
+func (m *Message) OrderingKey() ([]byte, bool) { return m.bytes(OrderingKey) }
+
+// Topic returns the full topic name.
+func (m *Message) Topic() (string, bool) { return m.text(Topic) }
+
+// Producer returns the producer's name.
+func (m *Message) Producer() (string, bool) { return m.text(Producer) }
+
+// PublishTime returns the time at which the message was published.
+func (m *Message) PublishTime() (time.Time, bool) { return m.time(PublishTime) }
+
+// EventTime returns the event time, if the producer set one.
+func (m *Message) EventTime() (time.Time, bool) { return m.time(EventTime) }
+
+// SequenceID returns the producer's sequence id.
+func (m *Message) SequenceID() (int64, bool) { return m.number(SequenceID) }
+
+// Subscription returns the subscription's name.
+func (m *Message) Subscription() (string, bool) { return m.text(Subscription) }
+
+// Consumer returns the name of the consumer that would receive the message.
+func (m *Message) Consumer() (string, bool) { return m.text(Consumer) }
+
+// Role returns the consumer's authenticated role, which is missing if authentication is off.
+func (m *Message) Role() (string, bool) { return m.text(Role) }
+
+// RedeliveryCount returns how often consumers have requested the message again.
+func (m *Message) RedeliveryCount() (int64, bool) { return m.number(RedeliveryCount) }
+
+// SchemaType returns the type of the message's schema, such as "AVRO" or "JSON".
+func (m *Message) SchemaType() (string, bool) { return m.text(SchemaType) }
+
+// SchemaDefinition returns the definition of the message's schema.
+func (m *Message) SchemaDefinition() ([]byte, bool) { return m.bytes(SchemaDefinition) }
+
+// SchemaVersion returns the version of the message's schema within its topic.
+func (m *Message) SchemaVersion() (int64, bool) { return m.number(SchemaVersion) }
+
+// Payload returns the decompressed payload. A large one is copied from the host on every call.
+func (m *Message) Payload() ([]byte, error) {
+	if payload, ok := m.bytes(Payload); ok {
+		return payload, nil
+	}
+	return m.row.fetchPayload()
+}
+
+// JSON decodes the payload into target, as [json.Unmarshal] does.
+func (m *Message) JSON(target any) error {
+	payload, err := m.Payload()
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(payload, target); err != nil {
+		return Errorf("cannot decode the payload as JSON: %w", err)
+	}
+	return nil
+}
+
+func (m *Message) slot(field Field) int {
+	slot := slices.Index(m.fields, field)
+	if slot < 0 {
+		panic(fmt.Sprintf("the filter did not declare %v: add it to Reads", field))
+	}
+	return slot
+}
+
+func (m *Message) bytes(field Field) ([]byte, bool) { return m.row.bytes(m.slot(field)) }
+
+func (m *Message) number(field Field) (int64, bool) { return m.row.number(m.slot(field)) }
+
+// text copies the value, so that a string that the filter keeps does not keep a whole batch alive.
+func (m *Message) text(field Field) (string, bool) {
+	value, ok := m.bytes(field)
+	return string(value), ok
+}
+
+func (m *Message) time(field Field) (time.Time, bool) {
+	millis, ok := m.number(field)
+	if !ok {
+		return time.Time{}, false
+	}
+	return time.UnixMilli(millis).UTC(), true
+}

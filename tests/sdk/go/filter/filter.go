@@ -1,0 +1,151 @@
+// The Go guest of the conformance suite. The property "do" selects what it does.
+package main
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"time"
+
+	"weir"
+)
+
+type config struct {
+	Label string `json:"label"`
+	Limit int64  `json:"limit"`
+}
+
+var filter = weir.Filter[config]{
+	Class:    "conformance.Filter",
+	Version:  "0.1.0",
+	Defaults: config{Label: "none", Limit: 5},
+	Reads: []weir.Field{
+		weir.Property("do"), weir.Property("want"), weir.Property("text"), weir.Number("number"),
+		weir.SubscriptionProperty("tier"), weir.ConsumerProperty("zone"),
+		weir.Key, weir.OrderingKey, weir.Topic, weir.Producer, weir.PublishTime, weir.EventTime, weir.SequenceID,
+		weir.Payload, weir.Subscription, weir.Consumer, weir.Role, weir.RedeliveryCount,
+		weir.SchemaType, weir.SchemaDefinition, weir.SchemaVersion,
+	},
+	Configure: func(c *config) ([]weir.Field, error) {
+		if c.Limit < 0 {
+			return nil, errors.New("limit must not be negative")
+		}
+		return []weir.Field{weir.Property("größe"), weir.Property("do")}, nil
+	},
+	Judge: judge,
+}
+
+func judge(c *config, m *weir.Message) (weir.Verdict, error) {
+	action, _ := m.Property("do")
+	text, _ := m.Property("text")
+	number, _ := m.Number("number")
+	switch action {
+	case "accept":
+	case "reschedule":
+		return weir.Reschedule(time.Duration(number) * time.Millisecond), nil
+	case "throw":
+		panic("thrown on purpose")
+	case "log":
+		weir.Log.Infof("info: %s", text)
+		weir.Log.Warnf("warn: %s", text)
+		weir.Log.Errorf("error: %s", text)
+	case "print":
+		fmt.Println("printed:", text)
+	case "stderr":
+		log.Println("stderr:", text)
+	case "invalid-text":
+		weir.Log.Infof("before \xff after")
+	case "undeclared":
+		m.Property("other")
+	case "random":
+		bytes := make([]byte, 13)
+		_, err := rand.Read(bytes)
+		fmt.Printf("%x\n", bytes)
+		return weir.Accept, err
+	case "clock":
+		return weir.AcceptIf(time.Now().Unix() >= number), nil
+	case "open":
+		_, err := os.ReadFile("weir.toml")
+		return weir.AcceptIf(err == nil), nil
+	case "exit":
+		os.Exit(1)
+	default:
+		got, known := value(c, m, action)
+		if want, _ := m.Property("want"); known && got != want {
+			return 0, fmt.Errorf("got %s", got)
+		}
+		return weir.AcceptIf(known), nil
+	}
+	return weir.Accept, nil
+}
+
+func value(c *config, m *weir.Message, name string) (rendered string, known bool) {
+	switch name {
+	case "label":
+		return render(c.Label, true), true
+	case "limit":
+		return render(c.Limit, true), true
+	case "text", "größe":
+		return render(m.Property(name)), true
+	case "number":
+		return render(m.Number(name)), true
+	case "tier":
+		return render(m.SubscriptionProperty(name)), true
+	case "zone":
+		return render(m.ConsumerProperty(name)), true
+	case "key":
+		return render(m.Key()), true
+	case "ordering-key":
+		return render(m.OrderingKey()), true
+	case "topic":
+		return render(m.Topic()), true
+	case "producer":
+		return render(m.Producer()), true
+	case "publish-time":
+		return render(m.PublishTime()), true
+	case "event-time":
+		return render(m.EventTime()), true
+	case "sequence-id":
+		return render(m.SequenceID()), true
+	case "subscription":
+		return render(m.Subscription()), true
+	case "consumer":
+		return render(m.Consumer()), true
+	case "role":
+		return render(m.Role()), true
+	case "redelivery-count":
+		return render(m.RedeliveryCount()), true
+	case "schema-type":
+		return render(m.SchemaType()), true
+	case "schema-definition":
+		return render(m.SchemaDefinition()), true
+	case "schema-version":
+		return render(m.SchemaVersion()), true
+	case "payload":
+		payload, err := m.Payload()
+		return render(payload, err == nil), true
+	}
+	return "", false
+}
+
+func render(value any, present bool) string {
+	if !present {
+		return "missing"
+	}
+	switch value := value.(type) {
+	case time.Time:
+		return fmt.Sprint(value.UnixMilli())
+	case []byte:
+		sum := 0
+		for _, b := range value {
+			sum += int(b)
+		}
+		return fmt.Sprintf("%d:%d", len(value), sum)
+	}
+	return fmt.Sprint(value)
+}
+
+func init() { weir.Register(filter) }
+func main() {}
