@@ -106,11 +106,6 @@ pub fn check_stored(stored: &str, stated: Option<&ConsumerFilter>) -> Result<(),
     }
 }
 
-/// Returns whether the value names a class, so that checking it reveals what is installed.
-pub fn names_class(text: &str) -> bool {
-    parse(text).is_ok_and(|filter| !is_expression(&filter))
-}
-
 /// The consumer filters in use.
 pub struct ConsumerFilters {
     extensions: Arc<Registry>,

@@ -136,7 +136,7 @@ impl<'a, H: Hooks> Job<'a, H> {
         // Sized for the worst case of one message per entry.
         let capacity = tasks.len().min(MAX_GROUP_MESSAGES);
         let (mut group, mut rows, mut bytes) = (Vec::with_capacity(capacity), 0, 0);
-        let reads_definition = chain.reads().contains(&Field::SchemaDefinition);
+        let reads_definition = chain.is_read_by_component(&Field::SchemaDefinition);
         // Evaluates the group, and returns whether the job goes on.
         let flush = |job: &mut Self, group: &mut Vec<_>| {
             let full = std::mem::replace(group, Vec::with_capacity(group.len()));
@@ -366,7 +366,7 @@ impl<'a, H: Hooks> Job<'a, H> {
     /// failure policy, but never discarded.
     fn handle_unreadable(&mut self, chain: &Pinned, task: EntryTask<H::Tag>, error: &DecodeError) {
         let is_delivered = match chain.on_failure() {
-            OnFailure::Deliver => true,
+            OnFailure::Deliver => !chain.has_consumer_filter(),
             // `discard` is for messages on which the filter fails when they are evaluated alone. This entry
             // was not evaluated at all. If its producer encrypts, for example, discarding would lose the
             // whole backlog unseen.

@@ -217,3 +217,28 @@ fn configuration_turns_consumer_filters_off() {
         );
     }
 }
+
+#[test]
+fn reading_an_encrypted_payload_does_not_evade_a_binding_that_delivers_on_failure() {
+    let server = Server::embedded(Home::new());
+    let (Some(mut client), topic) = (server.client(JAVA), server.topic("t")) else { return };
+    server.weir.bind("t", "s", "weir.Sql92", &json!({ "expression": "region = 'eu'" }), "deliver");
+    client.subscribe(&topic, "s", "\tencrypted=1\t.weir.filter=cel:true || has(payload.x)");
+    client.publish(&topic, "\tencrypted=1", &flights("us1"));
+    client.publish(&topic, "", &flights("us2 eu3"));
+    client.consume("s", &["eu3"]);
+}
+
+#[test]
+fn gateway_without_the_admin_api_still_serves_consumers_that_state_no_filter() {
+    let Some(cluster) = PulsarCluster::shared() else { return };
+    // Another weir answers 404 for the cluster's subscriptions.
+    let stranger = Home::new().start();
+    let weir = cluster.gateway().set(&format!("gateway.pulsar-admin-url=http://{}", stranger.admin)).start();
+    let server = Server { weir, cluster: Some(cluster), namespace: cluster.create_namespace("no-admin") };
+    let (Some(mut client), topic) = (server.client(Client::Go), server.topic("t")) else { return };
+    client.subscribe(&topic, "s", "");
+    client.publish(&topic, "", &flights("us1"));
+    client.consume("s", &["us1"]);
+    assert!(server.weir.log().iter().any(|line| line.contains("ignoring any weir.filter")));
+}

@@ -68,6 +68,17 @@ impl Pinned {
         self.chain.on_failure()
     }
 
+    /// Returns whether the last filter is a consumer's. No message may then skip the chain because of the fields
+    /// that it reads, or the consumer could evade the binding.
+    pub fn has_consumer_filter(&self) -> bool {
+        self.chain.consumer_filter.is_some()
+    }
+
+    /// Returns whether a component reads this field.
+    pub fn is_read_by_component(&self, field: &Field) -> bool {
+        self.resolved.callable().any(|filter| filter.is_component() && filter.reads().contains(field))
+    }
+
     /// Returns the subscription name.
     pub fn subscription(&self) -> &str {
         &self.chain.subscription

@@ -11,9 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tracing::warn;
 use weir_filter::Panicked;
-use weir_filter::consumer_filter::{
-    Allowed, ConsumerFilter, Refusal, check_stored, names_class, stated, text_in,
-};
+use weir_filter::consumer_filter::{Allowed, ConsumerFilter, Refusal, check_stored, stated, text_in};
 use weir_types::{Domain, TopicName};
 use weir_wire::pulsar::command::{CommandSubscribe, SubType};
 
@@ -113,10 +111,8 @@ impl Admission {
     /// Checks the stated filter.
     pub(super) async fn before_subscribe(self, gateway: Arc<Gateway>, credentials: Credentials) -> Admitted {
         let Some(text) = &self.stated else { return Ok(None) };
-        if names_class(text) {
-            // Only a client that may use the topic may learn about its tenant's classes.
-            in_time(SideConnection::to_owner(&gateway.cluster, &credentials, &self.topic)).await?;
-        }
+        // Only a client that may use the topic may learn about its tenant's classes, or count towards its limits.
+        in_time(SideConnection::to_owner(&gateway.cluster, &credentials, &self.topic)).await?;
         Ok(Some(SubscriptionFilter::new(admit(&gateway, &self.topic, text).await?, false)))
     }
 

@@ -194,14 +194,13 @@ impl Evaluator {
         chain: &Pinned,
         work: Work,
     ) -> BatchResult<RemoteTag> {
-        let (evaluator, reads_payload) =
-            (&self.subscription.evaluator, chain.reads().contains(&Field::Payload));
-        if let Some(Ok(probe)) = work.probe.map(|task| self.prepare(task, reads_payload)) {
+        let evaluator = &self.subscription.evaluator;
+        if let Some(Ok(probe)) = work.probe.map(|task| self.prepare(task, chain)) {
             evaluator.probe(worker, context, chain, &probe);
         }
         let (mut tasks, mut decided) = (Vec::with_capacity(work.tasks.len()), Vec::new());
         for task in work.tasks {
-            match self.prepare(task, reads_payload) {
+            match self.prepare(task, chain) {
                 Ok(task) => tasks.push(task),
                 Err(result) => decided.push(*result),
             }
@@ -212,19 +211,21 @@ impl Evaluator {
     }
 
     /// Completes a task, or returns its result if it needs no evaluation.
-    fn prepare(&self, mut task: Task, reads_payload: bool) -> Result<Task, Box<TaskResult<RemoteTag>>> {
+    fn prepare(&self, mut task: Task, chain: &Pinned) -> Result<Task, Box<TaskResult<RemoteTag>>> {
         task.target.consumer = Some(self.consumer.clone());
         let open = |bytes: &Bytes| Entry::parse(bytes).and_then(|entry| entry.open(MAX_UNCOMPRESSED_SIZE));
         if task.messages > MAX_UNCHECKED_MESSAGES && !open(&task.bytes).is_ok_and(|batch| batch.is_batch()) {
             (task.messages, task.action) = (1, TaskAction::Evaluate(Indexes::All));
         }
-        if !reads_payload {
+        if !chain.reads().contains(&Field::Payload) {
             task.chunks = FollowingChunks::None;
         } else if let Some(chunk) = entry::dispatch_metadata(&task.bytes).chunk {
             match task.chunks {
                 FollowingChunks::Missing(_) => {}
                 // Its first chunk went elsewhere. The client cannot assemble it either, and discards it.
-                _ if chunk.index > 0 => return Err(Box::new(task.accept())),
+                _ if chunk.index > 0 && !chain.has_consumer_filter() => return Err(Box::new(task.accept())),
+                // A reader has no quarantine, and loses nothing by skipping it.
+                _ if chunk.index > 0 && self.own_properties.is_some() => return Err(Box::new(task.reject())),
                 FollowingChunks::Incomplete => {
                     return Err(Box::new(task.wait(&WaitReason::NotEvaluated(CHUNK_POLL_INTERVAL))));
                 }

@@ -50,7 +50,6 @@ pub(super) async fn dispatch_batch(
         ((state.consumers.kind(), state.is_key_shared() || only_keys.is_some()), only_keys)
     };
     let newest = *subscription.topic.last.borrow();
-    let has_consumer_filter = chain.as_ref().is_some_and(|chain| chain.consumer_filter().is_some());
     let read = read_batch(subscription, (from, max_entries), prefetched, chain, sharing);
     let (mut entries, chain, metadata) = match dispatcher.schedule.read(read).await? {
         ReadResult::Entries(entries, chain, metadata) => {
@@ -73,7 +72,7 @@ pub(super) async fn dispatch_batch(
         chain.as_ref().is_some_and(|chain| chain.reads().iter().any(predicate))
     };
     // An unacknowledged message may have been accepted for an earlier consumer with another filter.
-    let reevaluates = has_consumer_filter || reads(Field::is_per_attempt);
+    let reevaluates = chain.as_ref().is_some_and(Pinned::has_consumer_filter) || reads(Field::is_per_attempt);
     let (mut tasks, parts, mut precomputed) = {
         let mut state = subscription.state.lock();
         if state.epoch() != epoch {
