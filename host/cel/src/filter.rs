@@ -24,8 +24,8 @@ pub struct CelFilter {
 }
 
 impl CelFilter {
-    /// Compiles an expression. `report` receives the reason why a message failed, unless it repeats the previous
-    /// reason of the same call. A reason never quotes the message.
+    /// Compiles an expression. `report` receives the reason for each failed message, which never quotes that
+    /// message.
     ///
     /// # Errors
     /// Fails if the expression is invalid or exceeds a limit.
@@ -54,7 +54,6 @@ impl MessageFilter for CelFilter {
             return Err(CallFailure::new(CallFailureKind::Error, reason));
         }
         let (mut stopwatch, mut active) = (Stopwatch::start(false), Duration::ZERO);
-        let mut reported = String::new();
         for (done, &row) in rows.iter().enumerate() {
             if stopwatch.last_lap().elapsed() > YIELD_INTERVAL {
                 yield_cpu();
@@ -71,10 +70,7 @@ impl MessageFilter for CelFilter {
                 Ok(true) => Verdict::Accept,
                 Ok(false) => Verdict::Reject,
                 Err(reason) => {
-                    if reason != reported {
-                        (self.report)(&reason);
-                        reported = reason;
-                    }
+                    (self.report)(&reason);
                     Verdict::Failed
                 }
             });

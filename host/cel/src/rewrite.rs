@@ -192,7 +192,7 @@ impl Rewriter {
                 expr.func_name = functions::ARITHMETIC.to_owned();
             }
             operators::INDEX => {
-                self.program.selected_names.extend(string_literal(&expr.args[1]).map(str::to_owned))
+                self.program.selected_names.extend(string_literal(&expr.args[1]).map(str::to_owned));
             }
             _ => {}
         }

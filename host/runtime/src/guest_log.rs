@@ -96,10 +96,17 @@ struct Warnings {
 }
 
 /// Like [`take_last_warning`], after a call that failed on `failures` messages. Returns the reasons for the last
-/// of those messages, in order. Unless the call logged one warning for each, only the last reason is known.
+/// of those messages, in order. For each failure, an SDK logs a reason, or a traceback and a reason. With any
+/// other number of warnings, only the last reason is known.
 pub fn take_failure_reasons(failures: usize) -> VecDeque<String> {
     let Warnings { count, mut latest } = WARNINGS.take();
-    if count == failures { latest } else { latest.pop_back().into_iter().collect() }
+    if count == failures {
+        latest
+    } else if count == 2 * failures {
+        latest.into_iter().rev().step_by(2).rev().collect()
+    } else {
+        latest.pop_back().into_iter().collect()
+    }
 }
 
 /// Runs `work` in shadow mode: messages that extensions log on this thread are attributed to the separate
@@ -218,6 +225,10 @@ mod tests {
             (0..warnings).for_each(|n| retain_warning(3, &n.to_string()));
             assert_eq!(take_failure_reasons(failures), Vec::from_iter(expected.map(|n| n.to_string())));
         }
+        for text in ["traceback", "one", "traceback", "two"] {
+            retain_warning(3, text);
+        }
+        assert_eq!(take_failure_reasons(2), ["one", "two"]);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_registry::{BatchStats, ConfiguredExtension, Unavailable};
-use weir_runtime::{LogContext, take_last_warning};
+use weir_runtime::{LogContext, take_failure_reasons, take_last_warning};
 use weir_types::{CallFailure, CallFailureKind, MessageFilter, Messages, Verdict, yield_cpu};
 
 use super::FilterCaller;
@@ -177,15 +177,13 @@ fn instantiate(filter: &Arc<ConfiguredExtension>) -> Result<Box<dyn MessageFilte
     })
 }
 
-/// Converts a call's verdicts to results. The guest's last log message belongs to the last message that it
-/// returned an error for.
+/// Converts a call's verdicts to results, with the reasons that the guest logged for its errors.
 fn row_results(verdicts: &[Verdict]) -> impl Iterator<Item = RowResult> + '_ {
-    let last_error = verdicts.iter().rposition(|verdict| *verdict == Verdict::Failed);
-    let guest_message = move |at| if Some(at) == last_error { take_last_warning() } else { None };
-    verdicts
-        .iter()
-        .enumerate()
-        .map(move |(at, verdict)| RowResult::from_verdict(*verdict, || guest_message(at)))
+    let failures = verdicts.iter().filter(|verdict| **verdict == Verdict::Failed).count();
+    let known = take_failure_reasons(failures);
+    let unknown = std::iter::repeat_n(None, failures.saturating_sub(known.len()));
+    let mut reasons = unknown.chain(known.into_iter().map(Some));
+    verdicts.iter().map(move |verdict| RowResult::from_verdict(*verdict, || reasons.next().flatten()))
 }
 
 fn panicked(panic: &(dyn Any + Send)) -> CallFailure {
