@@ -35,6 +35,12 @@ public class Schemas {
         public String amount;
     }
 
+    /** Number with a leading optional field, which moves the amount in Avro's encoding. */
+    public static class WithAccount {
+        public String account;
+        public int amount;
+    }
+
     static PulsarClient client;
 
     public static void main(String[] arguments) throws Exception {
@@ -90,6 +96,8 @@ public class Schemas {
                 return Schema.JSON(Text.class);
             case "avro":
                 return Schema.AVRO(Number.class);
+            case "avro-account":
+                return Schema.AVRO(WithAccount.class);
             case "key-value":
                 return Schema.KeyValue(Schema.STRING, Schema.AVRO(Number.class));
             default:
@@ -104,6 +112,9 @@ public class Schemas {
             case "number":
             case "avro":
                 value = number(amount);
+                break;
+            case "avro-account":
+                value = withAccount(amount);
                 break;
             case "wider":
                 value = wider(amount);
@@ -154,6 +165,14 @@ public class Schemas {
         Number number = new Number();
         number.amount = amount;
         return number;
+    }
+
+    /** Only odd amounts have an account. */
+    static WithAccount withAccount(int amount) {
+        WithAccount order = new WithAccount();
+        order.account = amount % 2 == 1 ? "a" + amount : null;
+        order.amount = amount;
+        return order;
     }
 
     static Wider wider(int amount) {
