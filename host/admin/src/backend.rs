@@ -75,6 +75,23 @@ pub(super) async fn replay(
     admin.broker.topic(topic, false).await?.replay(subscription.map(str::to_owned), from).await
 }
 
+/// Returns the first stored entry that a subscription has not acknowledged, if there is one.
+pub(super) async fn first_unacknowledged(
+    admin: &Admin,
+    topic: &TopicName,
+    subscription: &str,
+) -> Result<Option<Position>, BrokerError> {
+    let Some(gateway) = &admin.gateway else {
+        return match admin.broker.topic(topic, false).await?.peek(subscription, 1).await {
+            Err(BrokerError::MessageNotFound(_) | BrokerError::SubscriptionNotFound(_)) => Ok(None),
+            entry => Ok(Some(entry?.0)),
+        };
+    };
+    let Some(start) = gateway.backlog_start(topic, subscription).await? else { return Ok(None) };
+    let end = gateway.ledger_ends(topic).await?.into_iter().find(|end| end.entry > 0 && *end > start);
+    Ok(end.map(|end| start.max(Position { entry: 0, ..end })))
+}
+
 pub(super) async fn seek(
     admin: &Admin,
     topic: &TopicName,

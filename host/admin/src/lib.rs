@@ -71,7 +71,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 use weir_auth::{AuditLog, Authenticator};
 use weir_broker::queues::Queues;
-use weir_broker::{Broker, Retention};
+use weir_broker::{Broker, DryRuns, Retention};
 use weir_filter::Bindings;
 use weir_listing::Listing;
 use weir_net::memory::Pool;
@@ -168,6 +168,8 @@ pub struct Permits {
     /// Clients that follow extension logs.
     followers: Arc<Semaphore>,
     replays: Arc<Semaphore>,
+    /// Scans of recent messages. They can be long, and readers wait for the broker's own dry runs.
+    scans: DryRuns,
     /// Each read of the audit log uses a blocking thread. Other roles share the first permit, and superusers the second.
     audit_reads: [Arc<Semaphore>; 2],
 }
@@ -178,6 +180,7 @@ impl Default for Permits {
             uploads: Semaphore::new(MAX_UPLOADS),
             followers: Arc::new(Semaphore::new(MAX_FOLLOWERS)),
             replays: Arc::new(Semaphore::new(MAX_REPLAYS)),
+            scans: DryRuns::default(),
             audit_reads: std::array::from_fn(|_| Arc::new(Semaphore::new(1))),
         }
     }

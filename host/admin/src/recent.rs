@@ -153,7 +153,7 @@ impl Scan {
         let _cancel = stop.clone().drop_guard();
         let work =
             move |worker: &mut Worker| self.read(&shared, &runtime, &stop, |batch| select(worker, batch));
-        Ok(admin.broker.dry_run(work).await?)
+        Ok(admin.permits.scans.run(work).await?)
     }
 
     fn read<T>(

@@ -7,12 +7,15 @@ use axum::http::StatusCode;
 use futures_util::{StreamExt as _, stream};
 use serde::Deserialize;
 use weir_broker::{BrokerError, SeekTo};
+use weir_filter::consumer_filter::{Allowed, PROPERTY};
 use weir_model::{AuditRecord, SubscriptionSummary};
+use weir_pulsar::gateway::Start;
 use weir_store::{MessagePosition, Position};
 use weir_types::TopicName;
 
 use super::access::Access;
 use super::errors::{ApiError, ApiResult};
+use super::extensions::blocking;
 use super::extractors::{NoBody, QueryParams};
 use super::lookup::combine_results;
 use super::quarantine::MessageId;
@@ -30,7 +33,7 @@ pub(super) fn routes() -> Api {
     let rewind = post(rewind, "Move a subscription to earliest, latest, a time or a message id");
     Api::new()
         .route("/subscriptions", methods)
-        .route("/subscriptions/rewind", rewind.query(&["topic", "subscription", "position"]))
+        .route("/subscriptions/rewind", rewind.query(&["topic", "subscription", "position", "force"]))
 }
 
 #[derive(Deserialize)]
@@ -51,6 +54,8 @@ struct RewindParams {
     topic: TopicName,
     subscription: String,
     position: String,
+    #[serde(default)]
+    force: bool,
 }
 
 async fn list(
@@ -100,6 +105,12 @@ async fn summaries(
             if let Some(kind) = stats["type"].as_str().filter(|kind| !["", "None"].contains(kind)) {
                 kind.clone_into(&mut summary.kind);
             }
+            let stated = [&stats["subscriptionProperties"], &stats["consumers"][0]["metadata"]];
+            if admin.broker.options().consumer_filters != Allowed::Off
+                && let Some(filter) = stated.iter().find_map(|properties| properties[PROPERTY].as_str())
+            {
+                summary.consumer_filter = Some(filter.to_owned());
+            }
             if let Some(reason) = stats["paused"]["reason"].as_str() {
                 summary.paused = Some(reason.to_owned());
             }
@@ -136,7 +147,7 @@ async fn rewind(
     QueryParams(params): QueryParams<RewindParams>,
     _: NoBody,
 ) -> ApiResult<StatusCode> {
-    let (admin, RewindParams { topic, subscription, position }) = (&access.admin, params);
+    let (admin, RewindParams { topic, subscription, position, force }) = (&access.admin, params);
     let mut partitions = backend::partitions(admin, &topic).await?;
     let to = match (position.as_str(), position.parse()) {
         ("earliest", _) => SeekTo::Earliest,
@@ -152,6 +163,13 @@ async fn rewind(
         }
     };
     find(admin, &partitions, &subscription).await?;
+    for partition in &partitions {
+        if !force && skips_backlog(admin, partition, &subscription, to).await? {
+            return Err(ApiError::conflict(format!(
+                "this would skip unacknowledged messages of {partition}; choose an earlier position, or force the move"
+            )));
+        }
+    }
     let changes = partitions.iter().map(|it| backend::seek(admin, it, &subscription, to)).collect();
     apply(
         &access,
@@ -161,6 +179,23 @@ async fn rewind(
         changes,
     )
     .await
+}
+
+/// Returns whether a time or id is after the start of the backlog.
+async fn skips_backlog(admin: &Admin, topic: &TopicName, subscription: &str, to: SeekTo) -> ApiResult<bool> {
+    let first = backend::first_unacknowledged(admin, topic, subscription);
+    Ok(match to {
+        SeekTo::Earliest | SeekTo::Latest => false,
+        SeekTo::Position(position) => first.await?.is_some_and(|first| first < position),
+        SeekTo::Message(MessagePosition { position, index }) => {
+            first.await?.is_some_and(|first| (first, 0) < (position, index))
+        }
+        SeekTo::PublishTime(time) => {
+            let Some(first) = first.await? else { return Ok(false) };
+            let mut replay = backend::replay(admin, topic, None, Start::At(first)).await?;
+            blocking(admin, move |_| replay.next_publish_time()).await??.is_some_and(|first| first < time)
+        }
+    })
 }
 
 /// Returns the partition and position of a stored message. Seeking to a mistyped id could skip the whole backlog.

@@ -232,14 +232,6 @@ impl Broker {
         self.inner.context.decisions.traces.open(query)
     }
 
-    /// Runs an operator's read-only `work` on a low-priority thread. Fails if that takes too long.
-    pub async fn dry_run<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&mut weir_filter::Worker) -> Result<T, BrokerError> + Send + 'static,
-    ) -> Result<T, BrokerError> {
-        self.inner.context.dry_runs.run(work).await
-    }
-
     /// Creates an evaluator for a subscription of another broker, with a decision log of its own.
     pub fn remote_evaluator(&self) -> RemoteEvaluator {
         let BrokerContext { decoder, decisions, dry_runs, .. } = &*self.inner.context;

@@ -14,8 +14,9 @@ const MAX_DRY_RUNS: usize = 2;
 /// Time that a caller waits for a dry run. A call into a native library cannot be interrupted.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(50);
 
+/// A limit on concurrent dry runs. Clones share it.
 #[derive(Clone)]
-pub(crate) struct DryRuns(Arc<Semaphore>);
+pub struct DryRuns(Arc<Semaphore>);
 
 impl Default for DryRuns {
     fn default() -> Self {
@@ -25,7 +26,7 @@ impl Default for DryRuns {
 
 impl DryRuns {
     /// Runs `work` on a dedicated low-priority thread.
-    pub(crate) async fn run<T: Send + 'static>(
+    pub async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Worker) -> Result<T, BrokerError> + Send + 'static,
     ) -> Result<T, BrokerError> {

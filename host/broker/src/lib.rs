@@ -65,6 +65,7 @@ pub use broker::{Broker, namespace_target};
 pub use catalogue::TopicInfo;
 pub use decisions::{Decision, OutcomeKind, Trace, TraceQuery, TraceRecord};
 pub use delivery_budget::{ConnectionBudget, Reservation};
+pub use dry_run::DryRuns;
 pub use error::BrokerError;
 pub use internal_stats::{InternalCursor, InternalLedger, InternalStats};
 pub use metrics::{BrokerMetrics, SubscriptionFilterStats};

@@ -175,6 +175,12 @@ impl Replay {
         Self { last: self.last.min(Some(last)), ..self }
     }
 
+    /// Returns the publish time of the next entry, if it has one. Blocks on I/O.
+    pub fn next_publish_time(&mut self) -> Result<Option<u64>, BrokerError> {
+        let entries = self.source.read(self.next, 1, 1)?;
+        Ok(entries.first().and_then(|entry| self.decoder.publish_time(&entry.bytes).ok()))
+    }
+
     /// Reads the next batch, or returns `None` at the end. Blocks on I/O.
     pub fn read(&mut self) -> Result<Option<ReplayBatch>, BrokerError> {
         let started = Instant::now();

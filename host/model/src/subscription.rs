@@ -21,6 +21,8 @@ pub struct SubscriptionSummary {
     pub properties: BTreeMap<String, String>,
     /// The classes of its binding, in evaluation order.
     pub filters: Vec<String>,
+    /// The value of `weir.filter` that the subscription or its consumers state.
+    pub consumer_filter: Option<String>,
     /// The reason why delivery is paused on this instance, if it is.
     pub paused: Option<String>,
 }

@@ -148,7 +148,7 @@ impl Bind {
         if self.dry_run {
             let preview = admin.preview_binding(&binding, self.count).await?;
             return output::result(global.output, &preview, |preview| {
-                print_preview(preview, self.on_failure)
+                print_preview(preview, self.on_failure);
             });
         }
         let classes: Vec<&str> = binding.filters.iter().map(FilterSpec::class).collect();
@@ -176,8 +176,13 @@ impl Bind {
         }
         confirm(global.output, &format!("{scope}: filtered by {}", classes.join(", then ")))?;
         // The binding is set, so a check that fails or is slow only costs its advice.
-        if let Ok(Ok(warnings)) = tokio::time::timeout(CHECK_TIMEOUT, admin.check_binding(&binding)).await {
-            warn(&warnings);
+        match tokio::time::timeout(CHECK_TIMEOUT, admin.check_binding(&binding)).await {
+            Ok(Ok(warnings)) => warn(&warnings),
+            // There is nothing to check, as for a RocketMQ group or a non-persistent topic.
+            Ok(Err(error)) if error.status().is_some_and(|status| status.is_client_error()) => {}
+            Ok(Err(_)) | Err(_) => output::note(
+                "recent messages could not be checked; --dry-run waits longer and reports errors",
+            ),
         }
         Ok(())
     }

@@ -23,9 +23,11 @@ pub(super) enum Subscription {
         #[command(flatten)]
         which: Selector,
         /// earliest, latest, an age such as 15m, a time in UTC, or a message ID, which moves only its partition.
-        /// Messages before this position count as acknowledged.
         #[arg(long, value_name = "POSITION", default_value = "earliest", value_parser = position)]
         to: String,
+        /// Allow a time or ID that skips unacknowledged messages. They then count as acknowledged.
+        #[arg(long)]
+        force: bool,
     },
     /// Delete a subscription and its backlog. Its binding stays.
     #[command(after_help = "Example:\n  weir subscription delete orders -s urgent")]
@@ -55,8 +57,8 @@ impl Subscription {
             Self::List { topic } => {
                 output::result(global.output, &admin.subscriptions(&topic).await?, |all| print(all))
             }
-            Self::Rewind { which: Selector { topic, subscription }, to } => {
-                admin.rewind_subscription(&topic, &subscription, &to).await?;
+            Self::Rewind { which: Selector { topic, subscription }, to, force } => {
+                admin.rewind_subscription(&topic, &subscription, &to, force).await?;
                 let to = to.parse().map_or(to, output::format_time);
                 confirm(global.output, &format!("subscription {subscription} of {topic}: moved to {to}"))
             }
@@ -83,9 +85,9 @@ fn position(text: &str) -> Result<String, String> {
 
 fn print(subscriptions: &[SubscriptionSummary]) {
     let mut table = Table::new(&["subscription", "type", "consumers", "backlog", "filters"]);
-    for SubscriptionSummary { name, kind, consumers, backlog, filters, properties, .. } in subscriptions {
-        let filters: Vec<&str> =
-            filters.iter().chain(properties.get("weir.filter")).map(String::as_str).collect();
+    for SubscriptionSummary { name, kind, consumers, backlog, filters, consumer_filter, .. } in subscriptions
+    {
+        let filters: Vec<&str> = filters.iter().chain(consumer_filter).map(String::as_str).collect();
         table.row([
             name.clone(),
             or_dash(kind),

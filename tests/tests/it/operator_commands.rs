@@ -150,12 +150,15 @@ fn check_subscriptions(site: &Site) {
     expect("consumers", json!([0, 0]));
 
     let found = site.json(&format!("message find {topic} --payload b"));
-    for (to, backlog) in [(found["messages"][0]["id"].as_str().unwrap(), 1), ("1h", 3), ("latest", 0)] {
+    let id = found["messages"][0]["id"].as_str().unwrap();
+    for (to, backlog) in [(id, 1), ("1h", 3), (&format!("{id} --force"), 2), ("latest", 0)] {
         site.run(&format!("subscription rewind {topic} -s s --to {to}"), 0);
         expect("backlog", json!([3, backlog]));
     }
     for (options, reason) in [
         ("-s keep --to 99999999:0:0", "stores no message"),
+        ("-s keep --to 1ms", "would skip unacknowledged"),
+        (&format!("-s keep --to {id}"), "would skip unacknowledged"),
         ("-s keep --to 1:0", "does not name a partition"),
         ("-s keep --to 2999-01-01", "in the future"),
         ("-s nobody", "subscription nobody does not exist"),
@@ -170,7 +173,8 @@ fn check_subscriptions(site: &Site) {
     let actions = each(&site.weir.get("/weir/v1/audit?limit=2"), "action");
     assert_eq!(actions, json!(["subscription.rewind", "subscription.delete"]));
 
-    client.subscribe(&topic, "busy", "");
+    client.subscribe(&topic, "busy", "\t.weir.filter=cel:true");
+    expect("consumer-filter", json!(["cel:true", null]));
     site.run(&format!("subscription delete {topic} -s busy --force"), 0);
 }
 

@@ -20,14 +20,21 @@ impl Admin {
     /// id. An id moves only its own partition. Consumers reconnect.
     ///
     /// # Errors
+    /// 409 if a time or id would skip unacknowledged messages, unless `force` is set.
     /// 404 if the topic or subscription does not exist. See [`AdminError`].
     pub async fn rewind_subscription(
         &self,
         topic: &str,
         subscription: &str,
         to: &str,
+        force: bool,
     ) -> Result<(), AdminError> {
-        let query = [("topic", topic), ("subscription", subscription), ("position", to)];
+        let query = [
+            ("topic", topic),
+            ("subscription", subscription),
+            ("position", to),
+            ("force", &force.to_string()),
+        ];
         self.execute(self.call(Method::POST, &[PATH, &["rewind"]].concat(), &query)).await
     }
 

@@ -14,6 +14,9 @@ use crate::call::RowResult;
 use crate::chain::{CallableFilter, Chain, Evaluation, Failure, Pinned};
 use crate::shadow::ShadowReplay;
 
+/// Rows in one call of [`Worker::evaluate_steps`]. The runtime keeps no more failure reasons for a call.
+const MAX_STEP_ROWS: usize = 1024;
+
 /// One filter's verdict in [`Worker::evaluate_steps`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StepVerdict {
@@ -88,7 +91,8 @@ impl Worker {
                     RowResult::fail_all(&rows, Failure::Hung { class: filter.class().clone() }.to_string())
                 }
                 Ok(CallableFilter { filter, .. }) => {
-                    self.caller.evaluate_uncounted(filter, messages, &rows).0
+                    let call = |rows| self.caller.evaluate_uncounted(filter, messages, rows).0;
+                    rows.chunks(MAX_STEP_ROWS).flat_map(call).collect()
                 }
             };
             for (row, result) in std::mem::take(&mut rows).into_iter().zip(results) {

@@ -9,6 +9,7 @@ use weir_store::{MessagePosition, Position};
 use weir_types::{NamespaceName, TopicName};
 
 use super::Gateway;
+use super::cursor::Cursor;
 use super::rest::encode;
 
 impl Gateway {
@@ -65,6 +66,15 @@ impl Gateway {
             Position { ledger: ledger_id, entry: last.map_or(entries, |last| last.saturating_add(1)) }
         };
         Ok(ledgers.into_iter().map(end).collect())
+    }
+
+    /// Returns the position after a subscription's mark-delete position, or `None` if it does not exist.
+    pub async fn backlog_start(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+    ) -> Result<Option<Position>, BrokerError> {
+        Ok(Cursor::fetch(&self.rest, topic, subscription).await?.map(|cursor| cursor.start()))
     }
 
     /// Moves a subscription of a non-partitioned topic or a partition.

@@ -148,8 +148,8 @@ async fn shared_watch_splits_by_role_when_the_lister_is_switched() {
             .push((listing.watch(request).await.unwrap(), [format!("persistent://public/default/{other}")]));
     }
     // A lister that cannot be used takes no topic away.
-    listing.choose(Some((weir_types::ClassName::new("demo.None").unwrap(), None)));
-    let silence = std::time::Duration::from_millis(50);
+    listing.choose(Some((ClassName::new("demo.None").unwrap(), None)));
+    let silence = Duration::from_millis(50);
     assert!(tokio::time::timeout(silence, watches[0].0.changed()).await.is_err());
     listing.choose(Some((scripted_class(), None)));
     for (watch, other) in &mut watches {
