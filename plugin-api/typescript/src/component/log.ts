@@ -26,7 +26,7 @@ export function connect(): void {
 /** Logs an exception's stack trace and returns its summary. */
 export function report(error: unknown): string {
   const { trace, summary } = describeError(error);
-  if (trace !== summary) log(LEVELS.warn, trace);
+  log(LEVELS.warn, trace);
   return summary.toWellFormed();
 }
 
