@@ -13,8 +13,8 @@ use crate::errors::ConfigRejection;
 
 /// Number of cached configurations at which unused ones are evicted.
 ///
-/// Configurations in use are never evicted. Their number is bounded by the bindings that have their own
-/// configuration.
+/// Configurations in use are never evicted. Their number is bounded by the bindings and consumer filters that
+/// have their own configuration.
 const EVICTION_THRESHOLD: usize = 64;
 
 /// A failure that took at least this long is cached for a backoff period.
@@ -53,7 +53,11 @@ impl CacheEntry {
     }
 
     fn is_in_use(&self) -> bool {
-        matches!(self, Self::Ready(Ok(configured)) if Arc::strong_count(configured) > 1)
+        match self {
+            Self::Pending => true,
+            Self::Ready(result) => result.as_ref().is_ok_and(|configured| Arc::strong_count(configured) > 1),
+            Self::Backoff(_, until) => Instant::now() < *until,
+        }
     }
 
     /// Returns the entry to cache for a result. A quick failure is not cached, because it may be transient.
@@ -81,7 +85,7 @@ impl ConfigCache {
             }
         }
         if entries.len() >= EVICTION_THRESHOLD {
-            entries.retain(|_, cached| cached.is_in_use() || !matches!(cached, CacheEntry::Ready(_)));
+            entries.retain(|_, cached| cached.is_in_use());
         }
         entries.insert(config.clone(), CacheEntry::Pending);
         drop(entries);
@@ -147,6 +151,16 @@ mod tests {
         assert!(is_retried(&rejection(true), short), "a quick failure may be transient");
         assert!(!is_retried(&rejection(true), long));
         assert!(!is_retried(&rejection(false), short), "a rejection is cached");
+    }
+
+    #[test]
+    fn expired_backoffs_are_evicted() {
+        let (cache, now) = (ConfigCache::default(), Instant::now());
+        let backoff = |until| CacheEntry::Backoff(ConfigRejection::whole("no".to_owned()), until);
+        cache.entries.lock().extend((0..EVICTION_THRESHOLD).map(|n| (json!(n), backoff(now))));
+        cache.entries.lock().insert(json!("running"), backoff(now + Duration::from_secs(3600)));
+        assert!(cache.get(&json!("new"), || rejection(false)).is_err());
+        assert_eq!(cache.entries.lock().len(), 2);
     }
 
     #[test]

@@ -84,7 +84,7 @@ pub(super) fn restore_candidate(
     match candidate.stopped() {
         None => info!(%class, version, sha256 = candidate.sha256(), "candidate restored"),
         Some(_) => {
-            warn!(%class, version, sha256 = candidate.sha256(), state = candidate_state, "failed to restore the candidate")
+            warn!(%class, version, sha256 = candidate.sha256(), state = candidate_state, "failed to restore the candidate");
         }
     }
     candidate

@@ -100,10 +100,11 @@ fn repeated_rollbacks_stop_at_the_oldest_version() {
     let error = roll_back(&fixture).unwrap_err();
     assert!(matches!(error, RollbackError::NoPreviousVersion { .. }));
     assert!(
-        error.to_string().contains(
-            "no version before 1 is retained; rolled-back versions are not eligible (see \
-                 plugins.keep-versions"
-        ),
+        error.to_string().contains(&format!(
+            "no version before {} is retained; rolled-back versions are not eligible (see \
+                 plugins.keep-versions",
+            label("1")
+        )),
         "{error}"
     );
     assert_rejected_as_rolled_back(&fixture, &component("demo.F", "2"), "2");
