@@ -238,7 +238,7 @@ impl Bindings {
         match consumer_filter.as_ref().map(|filter| &filter.parsed) {
             Some(Ok(filter)) => Arc::make_mut(&mut binding).filters.push(filter.clone()),
             Some(Err(refusal)) => {
-                blocked = Some(PauseReason::BadConsumerFilter { reason: refusal.to_string() })
+                blocked = Some(PauseReason::BadConsumerFilter { reason: refusal.to_string() });
             }
             None => {}
         }

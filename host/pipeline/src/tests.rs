@@ -157,7 +157,7 @@ fn run(on_failure: Option<OnFailure>, tasks: Vec<EntryTask<usize>>) -> Run {
         topic,
         subscription: Some("s".into()),
         properties: Arc::default(),
-        schemas: Arc::new(crate::Schemas::default()),
+        schemas: Arc::new(Schemas::default()),
     };
     let job = move |worker: &mut Worker| {
         let (purpose, mut recorder, mut jobs) = (EvaluationPurpose::Delivery, Recorder::default(), 1);

@@ -65,7 +65,7 @@ impl Relay {
         let (id, request_id) = (consumer.id, consumer.request_id());
         match (result.map(|filter| consumer.filter = filter), frame) {
             (Ok(()), HeldFrame::Subscribe(bytes)) => {
-                self.request(request_id, Ok(Request::Subscribe(consumer)), &bytes)
+                self.request(request_id, Ok(Request::Subscribe(consumer)), &bytes);
             }
             (Ok(()), HeldFrame::Success(bytes)) => self.accept(consumer, &bytes),
             (Err(error), _) => self.refuse(request_id, error),
