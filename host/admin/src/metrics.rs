@@ -1,11 +1,14 @@
 //! The `/metrics` endpoint, in the format that the scraper accepts.
 //!
-//! All values are read at scrape time from counters owned by other components. To bound cardinality, no
-//! series has a topic or subscription label, except for a limited number of Pulsar's filter series. Class
-//! labels are safe because operators register few classes.
+//! Backlog and storage come from a recent measurement, and other values from counters that other components own.
+//! Only a limited number of topics, subscriptions and groups get their own series. Class labels are safe because
+//! operators register few classes.
 
 mod candidates;
+mod filters;
 mod format;
+mod series;
+mod usage;
 
 use std::collections::HashMap;
 use std::sync::OnceLock;
@@ -14,6 +17,7 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use futures_util::future::OptionFuture;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::exemplar::Exemplar;
@@ -22,9 +26,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::{Metric, Registry, Unit};
-use weir_broker::{BrokerMetrics, SubscriptionFilterStats};
+use weir_broker::BrokerMetrics;
 use weir_model::Extension;
-use weir_pipeline::FilterStats;
 use weir_registry::{CallStats, VersionTotals};
 use weir_runtime::{LoaderMetrics, LogMetrics, log_metrics};
 use weir_state::SharedState;
@@ -32,8 +35,12 @@ use weir_types::LatencyHistogram;
 
 use super::Admin;
 use super::errors::ApiError;
+use super::status::unready_reason;
 use super::{MAX_FOLLOWERS, Shared};
 use format::{Format, Label};
+
+/// Time after which an unfinished readiness check counts as failed. It is well below the usual scrape timeout.
+const READINESS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Labels that identify an extension version.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -58,18 +65,6 @@ struct OutcomeLabels {
     outcome: Label,
 }
 
-/// Pulsar's labels for a subscription.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct SubscriptionLabels {
-    cluster: Label,
-    namespace: Label,
-    topic: Label,
-    subscription: Label,
-}
-
-/// Maximum number of filtered subscriptions that get their own series (four each).
-const MAX_FILTERED_SUBSCRIPTIONS: usize = 1000;
-
 /// Labels for the guest log lines of a class, across all its versions.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct LogLabels {
@@ -80,6 +75,12 @@ struct LogLabels {
 /// Collects and encodes the current values of all metrics.
 pub(super) async fn scrape(admin: Shared, headers: HeaderMap) -> Response {
     let format = Format::negotiate(&headers);
+    // Behind a gateway, only the cluster knows backlog and storage. Zeros would be wrong, so they are absent.
+    let (pulsar, rocketmq, unready) = tokio::join!(
+        OptionFuture::from(admin.gateway.is_none().then(|| admin.broker.usage())),
+        OptionFuture::from(admin.rocketmq.is_some().then(|| admin.queues.usage())),
+        tokio::time::timeout(READINESS_TIMEOUT, unready_reason(&admin)),
+    );
     // Collection takes several locks. One of them is held during disk I/O while a failed store is reopened.
     let text = tokio::task::spawn_blocking(move || {
         let mut registry = Registry::default();
@@ -87,7 +88,18 @@ pub(super) async fn scrape(admin: Shared, headers: HeaderMap) -> Response {
         registry.register("weir_build", "Build information", build_info);
         admin.metrics.register(&mut registry);
         broker(&admin, &mut registry);
-        register_filter_metrics(&admin, &mut registry);
+        filters::register(&admin, &mut registry);
+        let help = "1 while the readiness check passes, 0 otherwise";
+        registry.register("weir_ready", help, gauge(matches!(unready, Ok(None)).into()));
+        let age = pulsar.as_ref().map(|usage| usage.age).max(rocketmq.as_ref().map(|usage| usage.age));
+        let help = "Age of the measurement of backlog, lag, topic rates and storage size";
+        registry.register("weir_measurement_age_seconds", help, gauge(age.unwrap_or_default().as_secs()));
+        if let Some(usage) = pulsar.and_then(|usage| usage.value) {
+            usage::register_pulsar(&usage, &admin.options.cluster, &mut registry);
+        }
+        if let Some(usage) = rocketmq.and_then(|usage| usage.value) {
+            usage::register_rocketmq(&usage, &mut registry);
+        }
         extensions(&admin.extensions, &mut registry);
         candidates::register(admin.bindings.shadows(), &mut registry);
         shared_state(admin.shared_state.as_ref(), &mut registry);
@@ -179,6 +191,14 @@ fn broker(admin: &Admin, registry: &mut Registry) {
     ] {
         weir.register(name, help, gauge(value));
     }
+    if let Some((available, size)) = admin.broker.disk_space() {
+        let help = "Available space on the file system of the data directory";
+        weir.register("disk_available_bytes", help, gauge(available));
+        weir.register("disk_size_bytes", "Size of the file system of the data directory", gauge(size));
+    }
+    let quarantined = admin.gateway.as_ref().map_or(0, |gateway| gateway.quarantined_messages());
+    let help = "Messages that the Pulsar gateway has quarantined in dead-letter topics";
+    weir.register("gateway_quarantined_messages", help, counter(quarantined));
     let help = "Filter worker threads blocked by a hung extension";
     register_renamed(weir, "filter_threads_blocked", "judging_threads_held", help, gauge(blocked_threads));
     for (name, help, value) in [
@@ -189,37 +209,6 @@ fn broker(admin: &Admin, registry: &mut Registry) {
     ] {
         weir.register(name, help, counter(value));
     }
-}
-
-/// Registers the per-subscription filter metrics under Pulsar's names. They are gauges in Pulsar, so the
-/// names have no `_total` suffix.
-fn register_filter_metrics(admin: &Admin, registry: &mut Registry) {
-    let (all, omitted) = match &admin.gateway {
-        Some(gateway) => gateway.filter_stats(MAX_FILTERED_SUBSCRIPTIONS),
-        None => admin.broker.filter_stats(MAX_FILTERED_SUBSCRIPTIONS),
-    };
-    let pulsar = registry.sub_registry_with_prefix("pulsar_subscription_filter");
-    let mut register = |name: &str, help: &str, count: fn(&FilterStats) -> u64| {
-        let family = Family::<SubscriptionLabels, Gauge>::default();
-        for SubscriptionFilterStats { topic, subscription, stats } in &all {
-            let labels = SubscriptionLabels {
-                cluster: Label::new(&admin.options.cluster),
-                namespace: Label::new(topic.namespace()),
-                topic: Label::new(topic),
-                subscription: Label::new(subscription),
-            };
-            family.get_or_create(&labels).set(i64::try_from(count(stats)).unwrap_or(i64::MAX));
-        }
-        pulsar.register(name, help, family);
-    };
-    register("processed_msg_count", "Messages evaluated by the filters of a subscription", |stats| {
-        stats.processed
-    });
-    register("accepted_msg_count", "Messages accepted by all filters", |stats| stats.accepted);
-    register("rejected_msg_count", "Messages rejected by a filter", |stats| stats.rejected);
-    register("rescheduled_msg_count", "Messages rescheduled by a filter", |stats| stats.rescheduled);
-    let help = "Filtered subscriptions that have no series of their own because the series limit was reached";
-    registry.register("weir_filtered_subscriptions_left_out", help, gauge(omitted as u64));
 }
 
 fn extensions(extensions: &weir_registry::Registry, registry: &mut Registry) {

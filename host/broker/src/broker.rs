@@ -15,6 +15,7 @@ mod stats;
 mod testing;
 mod unloaded_maintenance;
 mod unloading;
+mod usage;
 
 pub use self::entry_filters::namespace_target;
 
@@ -47,6 +48,7 @@ use crate::fault_points::FaultHook;
 use crate::filter_scheduler::FilterScheduler;
 use crate::grants::GrantTable;
 use crate::limits::{MAX_READ_BYTES, MAX_READ_ENTRIES};
+use crate::measurement::Measurement;
 use crate::non_persistent::InboxMemory;
 use crate::offload::OffloadManager;
 use crate::options::BrokerOptions;
@@ -57,6 +59,7 @@ use crate::schemas::SchemaRegistry;
 use crate::tasks::blocking;
 use crate::topic::Topic;
 use crate::topic_core::TopicLifecycle;
+use crate::usage::BrokerUsage;
 
 /// The embedded broker. All methods may be called from async code; blocking work runs on blocking threads.
 ///
@@ -82,6 +85,7 @@ struct BrokerInner {
     pending_creations: Mutex<BTreeSet<TopicName>>,
     /// Held briefly.
     loaded: RwLock<HashMap<TopicName, Arc<Topic>>>,
+    usage: Measurement<BrokerUsage>,
 }
 
 const BROKER: &str = "broker";
@@ -186,6 +190,7 @@ impl Broker {
             change_permit: Arc::new(Semaphore::new(1)),
             pending_creations: Mutex::default(),
             loaded: RwLock::default(),
+            usage: Measurement::new(),
         });
         let (broker, interval) = (|| Arc::downgrade(&inner), options.retention.check);
         tasks.spawn(unloaded_maintenance::run_maintenance(broker(), interval, stop.child_token()));

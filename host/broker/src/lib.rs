@@ -16,8 +16,8 @@
 //!
 //! | Layer | Modules |
 //! | --- | --- |
-//! | Basic types | `error`, `clock`, `position`, `limits`, `stats`, `internal_stats`, `metrics` |
-//! | Utilities | `tasks`, `rate_meter`, `ref_counter`, `failure_log`, `fault_points`, `chunk_scan` |
+//! | Basic types | `error`, `clock`, `position`, `limits`, `stats`, `internal_stats`, `metrics`, `usage` |
+//! | Utilities | `tasks`, `rate_meter`, `measurement`, `ref_counter`, `failure_log`, `fault_points`, `chunk_scan` |
 //! | Memory and CPU | `delivery_budget`, `non_persistent`, `decoded_cache`, `filter_scheduler`, `dry_run` |
 //! | Shared services | `retention`, `policies`, `schemas`, `offload`, `catalogue`, `decisions` |
 //! | Context | `options`, `context`, `topic_core`, `replay_source` |
@@ -41,6 +41,7 @@ mod filter_scheduler;
 pub mod grants;
 mod internal_stats;
 pub mod limits;
+mod measurement;
 mod metrics;
 mod non_persistent;
 pub mod offload;
@@ -60,6 +61,7 @@ pub mod subscription;
 mod tasks;
 pub mod topic;
 mod topic_core;
+pub mod usage;
 
 pub use broker::{Broker, namespace_target};
 pub use catalogue::TopicInfo;
@@ -68,6 +70,7 @@ pub use delivery_budget::{ConnectionBudget, Reservation};
 pub use dry_run::DryRuns;
 pub use error::BrokerError;
 pub use internal_stats::{InternalCursor, InternalLedger, InternalStats};
+pub use measurement::{Measured, retain_highest};
 pub use metrics::{BrokerMetrics, SubscriptionFilterStats};
 pub use offload::{OffloadOptions, OffloadPolicy, OffloadRule, OffloadStatus};
 pub use options::BrokerOptions;

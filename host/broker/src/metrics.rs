@@ -56,4 +56,6 @@ pub struct SubscriptionFilterStats {
     pub subscription: String,
     /// The statistics since the topic was loaded.
     pub stats: FilterStats,
+    /// Whether delivery is paused because of a filter.
+    pub is_paused: bool,
 }

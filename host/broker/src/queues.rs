@@ -16,6 +16,7 @@ mod groups;
 mod ledgers;
 mod offsets;
 mod queue;
+mod usage;
 
 #[cfg(test)]
 mod tests;
@@ -34,8 +35,10 @@ use self::offsets::GroupOffsets;
 use crate::catalogue;
 use crate::clock::now;
 use crate::error::BrokerError;
+use crate::measurement::Measurement;
 use crate::retention::Retention;
 use crate::tasks::{blocking, run_periodically};
+use crate::usage::QueueUsage;
 pub use queue::{Queue, QueueEntry};
 
 /// Maximum length of a topic name in bytes. RocketMQ encodes a message's topic length in one signed byte.
@@ -82,6 +85,7 @@ pub struct Queues {
     /// Held briefly.
     topics: RwLock<Topics>,
     offsets: Arc<GroupOffsets>,
+    usage: Measurement<QueueUsage>,
     /// For each topic, the group whose unconsumed messages are retained regardless of age.
     retained_for: Mutex<BTreeMap<String, String>>,
     stop: CancellationToken,
@@ -166,6 +170,7 @@ impl Queues {
             change_lock: Mutex::new(()),
             topics: RwLock::new(topics),
             offsets,
+            usage: Measurement::new(),
             retained_for: Mutex::default(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),

@@ -1,5 +1,6 @@
 //! Subscriptions: a cursor, its consumers, and the dispatch of entries to them.
 
+pub(crate) mod backlog;
 pub(crate) mod backlog_analysis;
 mod chunk_assembly;
 mod consumer_filter;

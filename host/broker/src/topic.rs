@@ -12,6 +12,7 @@ mod quarantine;
 mod schemas;
 mod stats;
 mod subscriptions;
+pub(crate) mod usage;
 
 pub use self::admission::{Admission, ProducerOptions, QueuedProducer};
 pub use self::consumer::Consumer;

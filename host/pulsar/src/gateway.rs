@@ -145,6 +145,7 @@ pub struct Gateway {
     subscriptions: Subscriptions,
     /// The memory of the entries that filtered consumers hold.
     held_bytes: Arc<AtomicUsize>,
+    quarantined: AtomicUsize,
     /// One permit for each of [`MAX_LARGE_COMMAND_BYTES`].
     large_commands: Semaphore,
     /// One permit for each operator's request that may read from the cluster.
@@ -186,6 +187,7 @@ impl Gateway {
             shared_state: options.shared_state,
             subscriptions: Subscriptions::default(),
             held_bytes: Arc::default(),
+            quarantined: AtomicUsize::new(0),
             large_commands: Semaphore::new(MAX_LARGE_COMMAND_BYTES),
             schema_fetches: Arc::new(Semaphore::new(schemas::MAX_FETCHES)),
             filter_lookups: Semaphore::new(admission::MAX_LOOKUPS),
@@ -247,14 +249,13 @@ impl Gateway {
         }
     }
 
-    /// Returns the filter statistics of up to `limit` subscriptions, sorted by name, and the number omitted.
-    pub fn filter_stats(&self, limit: usize) -> (Vec<SubscriptionFilterStats>, usize) {
-        let all = self.subscriptions.all();
-        let stats = all.iter().take(limit).map(|subscription| SubscriptionFilterStats {
-            topic: subscription.topic.clone(),
-            subscription: subscription.name.to_string(),
-            stats: subscription.stats.lock().clone(),
-        });
-        (stats.collect(), all.len().saturating_sub(limit))
+    /// Returns the statistics of the filtered subscriptions, sorted by name.
+    pub fn filter_stats(&self) -> Vec<SubscriptionFilterStats> {
+        self.subscriptions.all().iter().map(|subscription| subscription.filter_stats()).collect()
+    }
+
+    /// Returns the number of messages that this instance has quarantined in dead-letter topics.
+    pub fn quarantined_messages(&self) -> u64 {
+        self.quarantined.load(Ordering::Relaxed) as u64
     }
 }

@@ -205,6 +205,11 @@ impl Disk {
         }
     }
 
+    pub(crate) fn space(&self) -> Option<(u64, u64)> {
+        let disk = rustix::fs::statvfs(&self.dir).ok()?;
+        Some((disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize)))
+    }
+
     fn is_directory_check_due(&self) -> bool {
         let mut last_directory_check = self.last_directory_check.lock();
         let is_due = last_directory_check.elapsed() >= DIRECTORY_CHECK_INTERVAL;

@@ -31,6 +31,11 @@ impl Records {
         self.log.disk.failures()
     }
 
+    /// Returns the available and total bytes of the data directory's file system, if it can be queried.
+    pub fn disk_space(&self) -> Option<(u64, u64)> {
+        self.log.disk.space()
+    }
+
     /// Checks that the data directory still exists. If it does not, the store rejects writes and reports that
     /// through [`EntryLog::paused`](crate::EntryLog::paused). Accesses the disk.
     pub fn check_directory(&self) {

@@ -31,18 +31,18 @@ fn value(scraped: &[Value], name: &str, labels: &[(&str, &str)]) -> f64 {
 
 /// Source: <https://prometheus.io/docs/practices/naming/>.
 fn check_conventions(scraped: &[Value]) {
-    const LABELS: [&str; 5] = ["class", "version", "form", "outcome", "le"];
-    /// Prefix of the Pulsar-compatible filter metrics, which are exported for a bounded number of
-    /// subscriptions.
-    const PULSAR_PREFIX: &str = "pulsar_subscription_filter_";
+    const LABELS: [&str; 6] = ["cluster", "class", "version", "form", "outcome", "le"];
+    // These have Pulsar's and RocketMQ's names. `monitoring.rs` tests the limit on their series.
+    let is_borrowed = |name: &str| name.starts_with("pulsar_") || name.starts_with("rocketmq_");
+    let is_limited = |name: &str| is_borrowed(name) || name.starts_with("weir_subscription_");
     let mut names = BTreeSet::new();
     for family in scraped.iter().filter(|line| line["name"].is_string()) {
         let (name, unit) = (family["name"].as_str().unwrap(), family["unit"].as_str().unwrap_or_default());
-        assert!(name.starts_with("weir_") || name.starts_with(PULSAR_PREFIX), "{family}");
+        assert!(name.starts_with("weir_") || is_borrowed(name), "{family}");
         assert!(names.insert(name.to_owned()), "duplicate metric family: {family}");
         assert!(!family["help"].as_str().unwrap().is_empty(), "{family}");
         assert_ne!(family["type"], "unknown", "{family}");
-        if name.starts_with(PULSAR_PREFIX) {
+        if is_borrowed(name) {
             continue;
         }
         for wrong in ["microseconds", "milliseconds", "_ms", "kib", "_total"] {
@@ -54,8 +54,7 @@ fn check_conventions(scraped: &[Value]) {
         assert!(unit.is_empty() || name.ends_with(&format!("_{unit}")), "{family}");
     }
     assert!(names.len() > 25, "{names:?}");
-    let is_weir_metric =
-        |line: &&Value| line["sample"].as_str().is_some_and(|name| !name.starts_with(PULSAR_PREFIX));
+    let is_weir_metric = |line: &&Value| line["sample"].as_str().is_some_and(|name| !is_limited(name));
     for sample in scraped.iter().filter(is_weir_metric) {
         for label in sample["labels"].as_object().unwrap().keys() {
             assert!(LABELS.contains(&label.as_str()), "label with unbounded cardinality: {sample}");

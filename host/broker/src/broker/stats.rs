@@ -11,15 +11,18 @@ use crate::metrics::{BrokerMetrics, SubscriptionFilterStats};
 use crate::stats::TopicStats;
 
 impl Broker {
-    /// Returns the filter statistics of up to `limit` subscriptions that have evaluated messages, sorted by
-    /// name, and the number of subscriptions omitted. Costs as much as [`metrics`](Self::metrics).
-    pub fn filter_stats(&self, limit: usize) -> (Vec<SubscriptionFilterStats>, usize) {
+    /// Returns the filter statistics of the subscriptions that have evaluated messages or are paused, sorted by
+    /// name. Costs as much as [`metrics`](Self::metrics).
+    pub fn filter_stats(&self) -> Vec<SubscriptionFilterStats> {
         let mut all: Vec<SubscriptionFilterStats> =
             self.loaded().iter().flat_map(|topic| topic.filter_stats()).collect();
         all.sort_by(|a, b| (&a.topic, &a.subscription).cmp(&(&b.topic, &b.subscription)));
-        let omitted = all.len().saturating_sub(limit);
-        all.truncate(limit);
-        (all, omitted)
+        all
+    }
+
+    /// Returns the available and total bytes of the store's file system, if it can be queried. May block.
+    pub fn disk_space(&self) -> Option<(u64, u64)> {
+        self.context().records.disk_space()
     }
 
     /// Returns the current totals. Briefly locks each loaded topic and subscription, without disk I/O or

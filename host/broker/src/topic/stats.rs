@@ -19,12 +19,12 @@ impl Topic {
         self.all_subscriptions().iter().for_each(|subscription| subscription.add_metrics_to(metrics));
     }
 
-    /// Returns the filter statistics of the subscriptions that have evaluated messages.
+    /// Returns the filter statistics of the subscriptions that have evaluated messages or are paused.
     pub(crate) fn filter_stats(&self) -> Vec<SubscriptionFilterStats> {
         let stats_of = |subscription: Arc<Subscription>| {
-            let stats = subscription.state.lock().filter_stats()?;
+            let (stats, is_paused) = subscription.state.lock().filter_stats()?;
             let subscription = subscription.name.clone();
-            Some(SubscriptionFilterStats { topic: self.name().clone(), subscription, stats })
+            Some(SubscriptionFilterStats { topic: self.name().clone(), subscription, stats, is_paused })
         };
         self.all_subscriptions().into_iter().filter_map(stats_of).collect()
     }

@@ -340,5 +340,6 @@ async fn quarantine(evaluator: &Evaluator, letters: &[super::queue::DeadLetters]
     }
     warn!(%topic, subscription, messages, "quarantined messages in the dead-letter topic");
     evaluator.subscription.stats.lock().quarantined += messages as u64;
+    evaluator.gateway.quarantined.fetch_add(messages, Ordering::Relaxed);
     Ok(())
 }

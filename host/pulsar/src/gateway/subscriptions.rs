@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use weir_broker::Broker;
 use weir_broker::remote::RemoteEvaluator;
+use weir_broker::{Broker, SubscriptionFilterStats};
 use weir_filter::Chain;
 use weir_filter::consumer_filter::ConsumerFilter;
 use weir_model::GatewaySubscription;
@@ -86,6 +86,17 @@ impl Subscription {
         let mut consumers = self.consumers.lock();
         consumers.remove(&serial);
         self.chain.lock().take_if(|chain| consumers.is_empty() && chain.consumer_filter().is_some());
+    }
+
+    pub(super) fn filter_stats(&self) -> SubscriptionFilterStats {
+        let GatewaySubscription { subscription, withheld, paused, .. } = self.status();
+        let stats = FilterStats { withheld_now: withheld, ..self.stats.lock().clone() };
+        SubscriptionFilterStats {
+            topic: self.topic.clone(),
+            subscription,
+            stats,
+            is_paused: paused.is_some(),
+        }
     }
 
     pub(super) fn status(&self) -> GatewaySubscription {

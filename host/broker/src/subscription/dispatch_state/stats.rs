@@ -8,23 +8,16 @@ use super::DispatchState;
 use crate::metrics::BrokerMetrics;
 use crate::position::{format_position, next};
 use crate::stats::SubscriptionStats;
+use crate::subscription::backlog::BacklogBounds;
 use crate::subscription::consumer_state::ConsumerState;
 use crate::subscription::types::SubscriptionType;
 
-/// The parts of the dispatch state from which the rest of the backlog is counted in the store.
-pub(crate) struct BacklogBounds {
-    pub mark_delete: Option<Position>,
-    pub frontier: Option<Position>,
-    /// Acknowledged ranges after the frontier.
-    pub acked_ranges: Vec<(Position, Position)>,
-    /// Partly acknowledged batches after the frontier, each with its number of unacknowledged messages.
-    pub partial: Vec<(Position, u64)>,
-}
-
 impl DispatchState {
-    /// Returns the filter statistics, or `None` if no message has been evaluated.
-    pub(crate) fn filter_stats(&self) -> Option<FilterStats> {
-        (!self.filter_stats.is_empty()).then(|| self.filter_stats.clone())
+    /// Returns the filter statistics and whether delivery is paused, or `None` if no filter has had an effect.
+    pub(crate) fn filter_stats(&self) -> Option<(FilterStats, bool)> {
+        let (is_paused, withheld_now) = (self.pause.stats().is_some(), self.waiting.withheld() as u64);
+        (is_paused || !self.filter_stats.is_empty())
+            .then(|| (FilterStats { withheld_now, ..self.filter_stats.clone() }, is_paused))
     }
 
     pub(crate) fn add_metrics_to(&self, metrics: &mut BrokerMetrics) {
