@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use weir_tests::weir::Home;
 use weir_tests::{golden_files, workspace};
 
 const HEAD: &str = "# Metrics
@@ -12,16 +11,18 @@ const HEAD: &str = "# Metrics
 
 `GET /metrics` on the admin address returns these metrics in the Prometheus text format, or in OpenMetrics if the client
 accepts it. [Upgrading](../upgrading.md#renamed-keys-metrics-and-apis) lists the former names that are also served.
+[Monitor weir](../guides/monitoring.md) explains the series limits and what a gateway reports. Metrics with a `topic` label
+also have `cluster` and `namespace`, except RocketMQ's.
 
-| Metric | Type | Description |
-| --- | --- | --- |
+| Metric | Type | Labels | Description |
+| --- | --- | --- | --- |
 ";
 
 #[test]
 fn metrics_reference_is_current() {
-    let weir = Home::new().start();
+    let Some((weir, _consumers)) = crate::monitoring::busy_broker() else { return };
     let response = weir.try_call("GET", "/metrics", &[("Accept", "application/openmetrics-text")], b"");
-    let text = response.unwrap().ok().to_string();
+    let text = String::from_utf8(response.unwrap().ok().body).unwrap();
     let comments = |prefix| -> BTreeMap<&str, &str> {
         text.lines().filter_map(|line| line.strip_prefix(prefix)?.split_once(' ')).collect()
     };
@@ -35,7 +36,12 @@ fn metrics_reference_is_current() {
             "info" => ("_info", "gauge"),
             kind => ("", kind),
         };
-        rows.insert(format!("| `{name}{suffix}` | {kind} | {help} |"));
+        let prefix = format!("{name}{}{{", if kind == "histogram" { "_sum" } else { suffix });
+        let series = text.lines().find_map(|line| line.strip_prefix(&prefix)).unwrap_or_default();
+        let labels = series.split(',').filter_map(|pair| Some(pair.split_once('=')?.0));
+        let labels =
+            labels.skip(if series.contains("namespace=") { 2 } else { 0 }).collect::<Vec<_>>().join(", ");
+        rows.insert(format!("| `{name}{suffix}` | {kind} | {labels} | {help} |"));
     }
     let mut page = HEAD.to_owned();
     rows.iter().for_each(|row| writeln!(page, "{row}").unwrap());

@@ -1,0 +1,160 @@
+# Alert rules for weir, as an embedded broker or a gateway. docs/guides/monitoring.md says what to do for each alert.
+# Rules on Pulsar's and RocketMQ's metric names also need a metric of weir, so that they ignore other brokers.
+groups:
+  - name: weir
+    rules:
+      - alert: WeirDown
+        expr: up{job=~".*weir.*"} == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}"
+      - alert: WeirNotReady
+        expr: weir_ready == 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} is not ready"
+      - alert: WeirStoreFailing
+        expr: weir_store_failing == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot write to its data directory"
+      - alert: WeirDiskAlmostFull
+        expr: weir_disk_available_bytes / weir_disk_size_bytes < 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has less than 10% of its disk available"
+      - alert: WeirConnectionsRefused
+        expr: rate(weir_pulsar_connections_refused_total[5m]) + rate(weir_rocketmq_connections_refused_total[5m]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is at its connection limit"
+
+  - name: weir-extensions
+    rules:
+      - alert: WeirSubscriptionPaused
+        expr: weir_subscription_paused == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Delivery to {{ $labels.subscription }} on {{ $labels.topic }} is paused"
+      - alert: WeirRocketmqPullsBlocked
+        expr: weir_rocketmq_unfiltered_pulls > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "RocketMQ consumers of {{ $labels.instance }} have no usable filter"
+      - alert: WeirFilterFailing
+        expr: |
+          sum without (version, outcome) (rate(weir_extension_messages_total{outcome="broke"}[5m]))
+            / sum without (version, outcome) (rate(weir_extension_messages_total[5m])) > 0.01
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.class }} fails on more than 1% of messages"
+      - alert: WeirFilterHung
+        expr: weir_filter_threads_blocked > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A hung extension blocks filter threads of {{ $labels.instance }}"
+      - alert: WeirExtensionRolledBack
+        expr: increase(weir_extension_rollbacks_total[30m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has rolled back an extension"
+      - alert: WeirPluginFileInactive
+        expr: weir_plugin_files_inactive > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A file in the plugin directory of {{ $labels.instance }} is not active"
+      - alert: WeirListingsFailing
+        expr: rate(weir_listings_failed_total[5m]) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Topic listings fail on {{ $labels.instance }}"
+
+  - name: weir-embedded
+    rules:
+      - alert: WeirBacklogOld
+        expr: weir_subscription_backlog_age_seconds > 3600 and pulsar_subscription_back_log_no_delayed > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subscription }} on {{ $labels.topic }} has a message that is over an hour old"
+      - alert: WeirBacklogGrowing
+        expr: |
+          pulsar_subscription_back_log_no_delayed > 10000
+            and deriv(pulsar_subscription_back_log_no_delayed[15m]) > 0
+            and on (job, instance) weir_build_info
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backlog of {{ $labels.subscription }} on {{ $labels.topic }} is over 10,000 and growing"
+      - alert: WeirMessagesQuarantined
+        expr: weir_subscription_quarantined_messages > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.subscription }} on {{ $labels.topic }} has messages in quarantine"
+      - alert: WeirRocketmqLagGrowing
+        expr: |
+          rocketmq_consumer_lag_messages{topic!="SCHEDULE_TOPIC_XXXX"} > 10000
+            and deriv(rocketmq_consumer_lag_messages[15m]) > 0
+            and on (job, instance) weir_build_info
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The lag of {{ $labels.consumer_group }} on {{ $labels.topic }} is over 10,000 and growing"
+      - alert: WeirOffloadFailing
+        expr: increase(weir_offload_failures_total[20m]) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} keeps failing to offload ledgers"
+      - alert: WeirMeasurementFailing
+        expr: weir_measurement_age_seconds > 900 or weir_topics_unreadable > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backlog metrics of {{ $labels.instance }} are stale or incomplete"
+
+  - name: weir-gateway
+    rules:
+      - alert: WeirGatewayQuarantining
+        expr: increase(weir_gateway_quarantined_messages_total[30m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has moved messages to a dead-letter topic"
+      - alert: WeirGatewayStateFailing
+        expr: weir_gateway_state_failing == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot read or apply the shared state"

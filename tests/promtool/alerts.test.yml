@@ -1,0 +1,293 @@
+# Unit tests for `promtool test rules`. Each alert must fire for the instance `bad`, and not for `good`.
+rule_files:
+  - ../../conf/prometheus/alerts.yml
+tests:
+  - interval: 1m
+    input_series:
+      - series: 'up{job="weir",instance="bad"}'
+        values: 0+0x60
+      - series: 'up{job="weir",instance="good"}'
+        values: 1+0x60
+      - series: 'up{job="other",instance="broker"}'
+        values: 0+0x60
+    alert_rule_test:
+      - alertname: WeirDown
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: weir, instance: bad}
+            exp_annotations: {summary: "Prometheus cannot scrape bad"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_ready{job="weir",instance="bad"}'
+        values: 0+0x60
+      - series: 'weir_ready{job="weir",instance="good"}'
+        values: 1+0x60
+    alert_rule_test:
+      - alertname: WeirNotReady
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: weir, instance: bad}
+            exp_annotations: {summary: "bad is not ready"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_store_failing{job="weir",instance="bad"}'
+        values: 1+0x60
+      - series: 'weir_store_failing{job="weir",instance="good"}'
+        values: 0+0x60
+    alert_rule_test:
+      - alertname: WeirStoreFailing
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: weir, instance: bad}
+            exp_annotations: {summary: "bad cannot write to its data directory"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_disk_available_bytes{job="weir",instance="bad"}'
+        values: 9+0x60
+      - series: 'weir_disk_available_bytes{job="weir",instance="good"}'
+        values: 11+0x60
+      - series: 'weir_disk_size_bytes{job="weir",instance="bad"}'
+        values: 100+0x60
+      - series: 'weir_disk_size_bytes{job="weir",instance="good"}'
+        values: 100+0x60
+    alert_rule_test:
+      - alertname: WeirDiskAlmostFull
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad}
+            exp_annotations: {summary: "bad has less than 10% of its disk available"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_rocketmq_connections_refused_total{job="weir",instance="bad"}'
+        values: 0+1x60
+      - series: 'weir_rocketmq_connections_refused_total{job="weir",instance="good"}'
+        values: 5+0x60
+      - series: 'weir_pulsar_connections_refused_total{job="weir",instance="bad"}'
+        values: 0+0x60
+      - series: 'weir_pulsar_connections_refused_total{job="weir",instance="good"}'
+        values: 0+0x60
+    alert_rule_test:
+      - alertname: WeirConnectionsRefused
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad}
+            exp_annotations: {summary: "bad is at its connection limit"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_subscription_paused{job="weir",instance="bad",topic="orders",subscription="billing"}'
+        values: 1+0x60
+      - series: 'weir_subscription_paused{job="weir",instance="good",topic="orders",subscription="billing"}'
+        values: 0+0x60
+    alert_rule_test:
+      - alertname: WeirSubscriptionPaused
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: weir, instance: bad, topic: orders, subscription: billing}
+            exp_annotations: {summary: "Delivery to billing on orders is paused"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_rocketmq_unfiltered_pulls{job="weir",instance="bad"}'
+        values: 1+0x60
+      - series: 'weir_rocketmq_unfiltered_pulls{job="weir",instance="good"}'
+        values: 0+0x60
+    alert_rule_test:
+      - alertname: WeirRocketmqPullsBlocked
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: weir, instance: bad}
+            exp_annotations: {summary: "RocketMQ consumers of bad have no usable filter"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_extension_messages_total{job="weir",instance="bad",class="demo.Filter",outcome="broke"}'
+        values: 0+2x60
+      - series: 'weir_extension_messages_total{job="weir",instance="good",class="demo.Filter",outcome="broke"}'
+        values: 0+2x60
+      - series: 'weir_extension_messages_total{job="weir",instance="bad",class="demo.Filter",outcome="accepted"}'
+        values: 0+100x60
+      - series: 'weir_extension_messages_total{job="weir",instance="good",class="demo.Filter",outcome="accepted"}'
+        values: 0+300x60
+    alert_rule_test:
+      - alertname: WeirFilterFailing
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad, class: demo.Filter}
+            exp_annotations: {summary: "demo.Filter fails on more than 1% of messages"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_filter_threads_blocked{job="weir",instance="bad"}'
+        values: 1+0x60
+      - series: 'weir_filter_threads_blocked{job="weir",instance="good"}'
+        values: 0+0x60
+    alert_rule_test:
+      - alertname: WeirFilterHung
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad}
+            exp_annotations: {summary: "A hung extension blocks filter threads of bad"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_extension_rollbacks_total{job="weir",instance="bad"}'
+        values: 0+1x60
+      - series: 'weir_extension_rollbacks_total{job="weir",instance="good"}'
+        values: 5+0x60
+    alert_rule_test:
+      - alertname: WeirExtensionRolledBack
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad}
+            exp_annotations: {summary: "bad has rolled back an extension"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_plugin_files_inactive{job="weir",instance="bad"}'
+        values: 1+0x60
+      - series: 'weir_plugin_files_inactive{job="weir",instance="good"}'
+        values: 0+0x60
+    alert_rule_test:
+      - alertname: WeirPluginFileInactive
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad}
+            exp_annotations: {summary: "A file in the plugin directory of bad is not active"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_listings_failed_total{job="weir",instance="bad"}'
+        values: 0+1x60
+      - series: 'weir_listings_failed_total{job="weir",instance="good"}'
+        values: 5+0x60
+    alert_rule_test:
+      - alertname: WeirListingsFailing
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad}
+            exp_annotations: {summary: "Topic listings fail on bad"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_subscription_backlog_age_seconds{job="weir",instance="bad",topic="orders",subscription="billing"}'
+        values: 3600+60x60
+      - series: 'weir_subscription_backlog_age_seconds{job="weir",instance="good",topic="orders",subscription="billing"}'
+        values: 3600+60x60
+      - series: 'pulsar_subscription_back_log_no_delayed{job="weir",instance="bad",topic="orders",subscription="billing"}'
+        values: 1+0x60
+      - series: 'pulsar_subscription_back_log_no_delayed{job="weir",instance="good",topic="orders",subscription="billing"}'
+        values: 0+0x60
+    alert_rule_test:
+      - alertname: WeirBacklogOld
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad, topic: orders, subscription: billing}
+            exp_annotations: {summary: "billing on orders has a message that is over an hour old"}
+
+  - interval: 1m
+    input_series:
+      - series: 'pulsar_subscription_back_log_no_delayed{job="weir",instance="bad",topic="orders",subscription="billing"}'
+        values: 20000+10x60
+      - series: 'pulsar_subscription_back_log_no_delayed{job="weir",instance="good",topic="orders",subscription="billing"}'
+        values: 20000-10x60
+      - series: 'weir_build_info{job="weir",instance="bad"}'
+        values: 1+0x60
+      - series: 'weir_build_info{job="weir",instance="good"}'
+        values: 1+0x60
+      - series: 'pulsar_subscription_back_log_no_delayed{job="other",instance="broker",topic="orders",subscription="billing"}'
+        values: 20000+10x60
+    alert_rule_test:
+      - alertname: WeirBacklogGrowing
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad, topic: orders, subscription: billing}
+            exp_annotations: {summary: "The backlog of billing on orders is over 10,000 and growing"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_subscription_quarantined_messages{job="weir",instance="bad",topic="orders",subscription="billing"}'
+        values: 1+0x60
+      - series: 'weir_subscription_quarantined_messages{job="weir",instance="good",topic="orders",subscription="billing"}'
+        values: 0+0x60
+    alert_rule_test:
+      - alertname: WeirMessagesQuarantined
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad, topic: orders, subscription: billing}
+            exp_annotations: {summary: "billing on orders has messages in quarantine"}
+
+  - interval: 1m
+    input_series:
+      - series: 'rocketmq_consumer_lag_messages{job="weir",instance="bad",topic="orders",consumer_group="billing"}'
+        values: 20000+10x60
+      - series: 'rocketmq_consumer_lag_messages{job="weir",instance="good",topic="orders",consumer_group="billing"}'
+        values: 20000-10x60
+      - series: 'weir_build_info{job="weir",instance="bad"}'
+        values: 1+0x60
+      - series: 'weir_build_info{job="weir",instance="good"}'
+        values: 1+0x60
+      - series: 'rocketmq_consumer_lag_messages{job="other",instance="broker",topic="orders",consumer_group="billing"}'
+        values: 20000+10x60
+    alert_rule_test:
+      - alertname: WeirRocketmqLagGrowing
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad, topic: orders, consumer_group: billing}
+            exp_annotations: {summary: "The lag of billing on orders is over 10,000 and growing"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_offload_failures_total{job="weir",instance="bad"}'
+        values: 0+1x60
+      - series: 'weir_offload_failures_total{job="weir",instance="good"}'
+        values: 5+0x60
+    alert_rule_test:
+      - alertname: WeirOffloadFailing
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad}
+            exp_annotations: {summary: "bad keeps failing to offload ledgers"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_measurement_age_seconds{job="weir",instance="bad"}'
+        values: 0+60x60
+      - series: 'weir_measurement_age_seconds{job="weir",instance="good"}'
+        values: 30+0x60
+    alert_rule_test:
+      - alertname: WeirMeasurementFailing
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad}
+            exp_annotations: {summary: "The backlog metrics of bad are stale or incomplete"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_gateway_quarantined_messages_total{job="weir",instance="bad"}'
+        values: 0+1x60
+      - series: 'weir_gateway_quarantined_messages_total{job="weir",instance="good"}'
+        values: 5+0x60
+    alert_rule_test:
+      - alertname: WeirGatewayQuarantining
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad}
+            exp_annotations: {summary: "bad has moved messages to a dead-letter topic"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_gateway_state_failing{job="weir",instance="bad"}'
+        values: 1+0x60
+      - series: 'weir_gateway_state_failing{job="weir",instance="good"}'
+        values: 0+0x60
+    alert_rule_test:
+      - alertname: WeirGatewayStateFailing
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad}
+            exp_annotations: {summary: "bad cannot read or apply the shared state"}
