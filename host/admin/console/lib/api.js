@@ -1,0 +1,92 @@
+// Client of the admin API.
+
+import { parse } from "./json.js";
+import { queryString } from "./links.js";
+
+const TOKEN_KEY = "weir.token";
+
+/** Emits `changed` after the user changed something, and `unauthorized` when weir refuses the credentials. */
+export const events = new EventTarget();
+
+export class ApiError extends Error {
+  /** @param {number} status
+   * @param {string} reason */
+  constructor(status, reason) {
+    super(reason);
+    this.status = status;
+  }
+}
+
+export const token = {
+  get: () => sessionStorage.getItem(TOKEN_KEY),
+  set: (/** @type {string} */ value) => sessionStorage.setItem(TOKEN_KEY, value),
+  clear: () => sessionStorage.removeItem(TOKEN_KEY),
+};
+
+/** @param {string} path
+ * @param {Query} query
+ * @param {RequestInit} options */
+async function request(path, query, options) {
+  const headers = new Headers(options.headers);
+  if (token.get()) headers.set("Authorization", `Bearer ${token.get()}`);
+  const response = await fetch(`weir/v1/${path}${queryString(query)}`, {
+    ...options,
+    headers,
+    cache: "no-store",
+  }).catch((cause) => {
+    throw new Error("Cannot reach weir. Check that it is running.", { cause });
+  });
+  if (response.ok) return response;
+  if (response.status === 401) events.dispatchEvent(new Event("unauthorized"));
+  // A proxy's error page is not JSON.
+  const body = await response.json().catch(() => null);
+  throw new ApiError(response.status, body?.reason ?? `The request failed with status ${response.status}.`);
+}
+
+/** @param {string} method
+ * @param {string} path
+ * @param {Query} query
+ * @param {RequestInit} options */
+export async function call(method, path, query = {}, options = {}) {
+  const response = await request(path, query, { ...options, method });
+  return parse((await response.text()) || "null");
+}
+
+/** @template {keyof Responses} P
+ * @param {P} path
+ * @param {Query} [query]
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<Responses[P]>} */
+export const get = (path, query, signal) => call("GET", path, query, { signal });
+
+/** @param {string} method
+ * @param {string} path
+ * @param {unknown} value */
+export const sendJson = (method, path, value) =>
+  call(method, path, {}, { body: JSON.stringify(value), headers: { "Content-Type": "application/json" } });
+
+/** Yields the JSON lines of a response, in the groups in which they arrive. A keep-alive yields an empty group.
+ * @param {string} path
+ * @param {Query} query
+ * @param {AbortSignal} signal */
+export async function* lines(path, query, signal) {
+  const reader = (await request(path, query, { signal })).body
+    ?.pipeThrough(new TextDecoderStream())
+    .getReader();
+  let rest = "";
+  try {
+    while (reader) {
+      const { done, value } = await reader.read();
+      if (done) return;
+      const complete = (rest + value).split("\n");
+      rest = complete.pop() ?? "";
+      yield complete.filter((line) => line.trim()).map((line) => JSON.parse(line));
+    }
+  } finally {
+    await reader?.cancel();
+  }
+}
+
+/** @param {string} name
+ * @returns {`extensions/${string}`} */
+export const classPath = (name) => `extensions/${encodeURIComponent(name)}`;

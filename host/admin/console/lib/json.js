@@ -1,0 +1,24 @@
+// JSON that keeps 64-bit integers exact.
+
+/** Parses JSON. A number beyond 2^53 becomes a raw JSON value, which `JSON.stringify` writes back unchanged.
+ * @param {string} text */
+export function parse(text) {
+  /** @type {(key: string, value: unknown, context?: { source: string }) => unknown} */
+  const revive = (_key, value, context) =>
+    context && typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER
+      ? JSON.rawJSON(context.source)
+      : value;
+  return JSON.parse(text, revive);
+}
+
+/** @param {unknown} value */
+export const pretty = (value) => JSON.stringify(value, null, 2) ?? "";
+
+/** Returns a string as it is, and any other value as JSON.
+ * @param {unknown} value */
+export const plain = (value) => (typeof value === "string" ? value : (JSON.stringify(value) ?? ""));
+
+/** @param {unknown} value
+ * @returns {value is Record<string, unknown>} */
+export const isObject = (value) =>
+  typeof value === "object" && value !== null && !Array.isArray(value) && !JSON.isRawJSON(value);

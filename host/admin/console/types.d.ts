@@ -1,0 +1,266 @@
+// The admin API's JSON, as far as the console reads it, and the console's shared types. This file is not served.
+
+interface JSON {
+  rawJSON(text: string): unknown;
+  isRawJSON(value: unknown): boolean;
+}
+
+type Child = Node | string | false | null | undefined | Child[];
+type Query = Record<string, string | number | boolean | null | undefined>;
+type Tone = "good" | "bad" | "warn" | "info" | "plain";
+
+/** One visit to a view. `signal` aborts when the user leaves. */
+interface Page {
+  path: string;
+  params: Record<string, string>;
+  session: Session;
+  signal: AbortSignal;
+}
+
+/** Part of a form. `read` throws if the input is invalid. */
+interface Editor<T = unknown> {
+  node: HTMLElement;
+  read(): T;
+}
+
+interface Session {
+  version: string;
+  mode: "embedded" | "gateway";
+  cluster: string;
+  authentication: "off" | "admin-token" | "on";
+  role: string | null;
+  superuser: boolean;
+  "read-only": boolean;
+}
+
+interface Tenant {
+  name: string;
+  namespaces: string[];
+}
+
+interface Counts {
+  messages: number;
+  accepted: number;
+  rejected: number;
+  rescheduled: number;
+  failed: number;
+}
+
+interface Attention extends Record<"topic" | "subscription" | "group" | "class" | "path", string | null> {
+  kind: string;
+  reason: string;
+  at: number | null;
+}
+
+interface Overview {
+  at: number;
+  ready: boolean;
+  reason: string | null;
+  counts: Counts;
+  extensions: number;
+  bindings: number;
+  "filtered-subscriptions": number;
+  attention: Attention[];
+  "attention-total": number;
+}
+
+interface Gateway {
+  connections: number;
+  "held-bytes": number;
+  brokers: { address: string }[];
+  instances: { name: string; "last-error": string | null }[];
+}
+
+interface Build {
+  version: string;
+  sha256: string;
+}
+
+/** A tenant's admin gets none of the optional fields for an installed class. */
+interface Extension extends Build {
+  class: string;
+  scope: string | null;
+  kinds: string[];
+  form: string;
+  source: string;
+  state: string;
+  since: number;
+  "last-error": string | null;
+  size?: number;
+  reads?: string[];
+  config?: unknown;
+  "config-set-by"?: string | null;
+  "deadline-micros"?: number | null;
+  kept?: (Build & { since: number; until: number | null; reason: string })[];
+  "taken-back"?: (Build & { at: number; reason: string })[];
+  trial?: { judged: number; broke: number; messages: number; "of-configuration": boolean } | null;
+  candidate?: (Build & { since: number; state: string; source: string }) | null;
+  counts?: Omit<Counts, "failed"> & {
+    calls: number;
+    broke: number;
+    answered: number;
+    memory: number;
+    "p50-micros": number;
+    "p99-micros": number;
+    "last-broke"?: string;
+  };
+}
+
+interface Diff extends Record<"in-force-cost" | "candidate-cost", { "mean-ns": number; "p99-ns": number }> {
+  "in-force": Build;
+  candidate: Build;
+  state: string;
+  since: number;
+  messages: number;
+  agreements: number;
+  skipped: number;
+  unreached: number;
+  differences: { "in-force": string; candidate: string; messages: number }[];
+  failures: { kind: string; messages: number; "last-reason": string }[];
+  last: (MessageRef & { at: number; "in-force": string; candidate: string })[];
+}
+
+interface LogLine extends Build {
+  number: number;
+  at: number;
+  level: string;
+  about?: string;
+  text: string;
+}
+
+interface Schema {
+  type?: string | string[];
+  description?: string;
+  default?: unknown;
+  enum?: unknown[];
+  properties?: Record<string, Schema>;
+  required?: string[];
+  items?: Schema;
+}
+
+interface Filter {
+  class: string;
+  config?: unknown;
+}
+
+type Target = Partial<Record<"topic" | "pattern" | "group" | "subscription", string>>;
+
+interface Binding extends Target {
+  filters: Filter[];
+  "on-failure": string;
+  origin?: string;
+}
+
+interface Step extends Filter, Counts {
+  source?: string;
+}
+
+interface Chain extends Counts {
+  binding: Binding | null;
+  "on-failure": string;
+  steps: Step[];
+}
+
+interface Preview extends Counts {
+  filters: (Step & { failures: { reason: string; messages: number; id: string }[] })[];
+  warnings: string[];
+}
+
+interface Topic {
+  name: string;
+  partitions: number;
+  properties: Record<string, string> | null;
+  activity: Record<"backlog" | "subscriptions" | "rate-in" | "storage-bytes", number> | null;
+}
+
+interface Subscription {
+  name: string;
+  type: string;
+  backlog: number;
+  consumers: number;
+  paused: string | null;
+  quarantined: number | null;
+  chain: Chain | null;
+}
+
+interface Group {
+  topic: string;
+  group: string;
+  backlog: number | null;
+  paused: string | null;
+  chain: Chain | null;
+}
+
+interface MessageRef {
+  topic: string;
+  subscription?: string;
+  id: string;
+}
+
+interface Message {
+  key: string | null;
+  properties: Record<string, string>;
+  producer: string;
+  "publish-time": number;
+  payload: string | { base64: string };
+  "payload-encoding"?: string;
+  "payload-is-cut"?: boolean;
+}
+
+interface Messages {
+  messages: (Message & MessageRef)[];
+  scanned: number;
+  unreadable: number;
+  stopped: string | null;
+}
+
+interface Decision {
+  at: number;
+  outcome: string;
+  filters: (Build & { class: string; said: string })[];
+  reason?: string;
+}
+
+interface Diagnosis extends MessageRef {
+  state: string;
+  reason: string;
+  stored: boolean;
+  filters: string[];
+  decisions: Decision[];
+  again?: { decision?: Decision; reason?: string };
+}
+
+interface Quarantined extends Required<MessageRef> {
+  times: number;
+  "quarantined-at": number;
+  class: string;
+  reason: string;
+}
+
+interface Listing {
+  lister: string;
+  properties: Record<string, string>;
+  topics: string[];
+  total: number;
+  warnings: string[];
+}
+
+/** Responses to GET by path below `/weir/v1`. */
+interface Responses {
+  session: Session;
+  tenants: Tenant[];
+  overview: Overview;
+  gateway: Gateway;
+  extensions: Extension[];
+  bindings: Binding[];
+  topics: { total: number; topics: Topic[] };
+  subscriptions: Subscription[];
+  "rocketmq/groups": { total: number; groups: Group[] };
+  messages: Messages;
+  "message/why": Diagnosis;
+  quarantine: { messages: Quarantined[]; next: string | null };
+  "quarantine/message": { message: Message | null; missing: string | null };
+  [path: `extensions/${string}/diff`]: Diff;
+  [path: `extensions/${string}/schema`]: Schema;
+  [path: `listing/preview/${string}`]: Listing;
+}

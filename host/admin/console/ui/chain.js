@@ -1,0 +1,141 @@
+// A filter chain, drawn as a stream from which each filter diverts a part.
+
+import { h, svg } from "../lib/dom.js";
+import { count, percent, plural, shortTopic } from "../lib/format.js";
+import { isObject, plain } from "../lib/json.js";
+import { href, targetOf } from "../lib/links.js";
+import { drawing, legend } from "./charts.js";
+import { badge, card, link, notice, padded } from "./content.js";
+
+/** The height of the whole stream, in units of the drawing. */
+const DEPTH = 72;
+const DIVERTED = /** @type {const} */ ([
+  ["failed", "bad"],
+  ["rescheduled", "warn"],
+  ["rejected", "info"],
+]);
+
+/** @param {Pick<Counts, "accepted"> & Partial<Counts>} counts
+ * @param {number} total */
+function stream(counts, total) {
+  if (!total) return drawing("stream", svg("rect", { class: "plain diverted", width: 100, height: DEPTH }));
+  const depth = (messages = 0) => messages && Math.max(1.5, DEPTH * Math.min(1, messages / total));
+  let [y, x] = [depth(counts.accepted), 78];
+  const passing = svg("rect", { class: "good", width: 100, height: y });
+  return drawing(
+    "stream",
+    passing,
+    DIVERTED.map(([name, tone]) => {
+      const [top, right, height] = [y, x, depth(counts[name])];
+      y += height;
+      x -= height * 0.6;
+      const d = `M0 ${top}H15Q${right} ${top} ${right} 100H${x}Q${x} ${y} 15 ${y}H0z`;
+      return height > 0 && svg("path", { class: `${tone} diverted`, d });
+    }),
+  );
+}
+
+/** @param {unknown} config */
+export function configSummary(config) {
+  if (config == null) return null;
+  const text = isObject(config)
+    ? Object.entries(config)
+        .map(([name, value]) => (name === "expression" ? plain(value) : `${name}: ${plain(value)}`))
+        .join(", ")
+    : plain(config);
+  return text && h("code", { class: "clamp muted", title: text }, text);
+}
+
+/** @param {Counts} totals
+ * @param {Step[]} steps */
+export function chainDiagram({ messages, accepted }, steps) {
+  /** @type {(label: string, value: number, note: string) => Child} */
+  const end = (label, value, note) =>
+    h(
+      "li",
+      "end",
+      h("div", "muted", label),
+      stream({ accepted: value }, messages),
+      h("div", "", h("strong", "", count(value)), h("small", "", note)),
+    );
+  const filter = (/** @type {Step} */ step) =>
+    h(
+      "li",
+      "step",
+      h(
+        "div",
+        "",
+        h(
+          "div",
+          "row",
+          link(step.class, href("extension", { class: step.class })),
+          step.source === "consumer" && badge("set by consumer"),
+        ),
+        configSummary(step.config),
+      ),
+      stream(step, messages),
+      h(
+        "div",
+        "",
+        step.messages
+          ? [h("strong", "", percent(step.accepted, step.messages)), " pass"]
+          : h("span", "muted", "No messages yet"),
+        h(
+          "small",
+          "row",
+          DIVERTED.toReversed().map(
+            ([name, tone]) => step[name] > 0 && legend(tone, `${count(step[name])} ${name}`),
+          ),
+        ),
+      ),
+    );
+  return h(
+    "ol",
+    { class: "chain", "aria-label": "Filter chain" },
+    end("Evaluated", messages, "messages"),
+    steps.map(filter),
+    end("Accepted", accepted, messages ? `${percent(accepted, messages)} of all` : "messages"),
+  );
+}
+
+/** @param {Target} target */
+export function describeTarget({ topic, pattern, group, subscription }) {
+  if (group) return `the group ${group}`;
+  return `${subscription ? `the subscription ${subscription}` : "all subscriptions"} of ${topic ? shortTopic(topic) : `topics that match ${pattern}`}`;
+}
+
+/** The card of a subscription or a RocketMQ group.
+ * @param {string} title
+ * @param {Subscription | Group} consumer
+ * @param {{ target: Target, badges?: Child, links: Child }} parts */
+export function chainCard(title, { backlog, paused, chain }, { target, badges, links }) {
+  const binding = chain?.binding;
+  const isShared = binding && !binding.group && (binding.pattern || !binding.subscription);
+  const note = chain
+    ? `${plural(chain.steps.length, "filter")} · on failure: ${chain["on-failure"]}${isShared ? ` · bound to ${describeTarget(binding)}` : ""}`
+    : "No filters. Consumers get every message.";
+  return card(
+    title,
+    [
+      paused && badge("paused", "warn"),
+      badges,
+      backlog !== null && h("span", "", "Backlog ", h("b", "", count(backlog))),
+    ],
+    (paused || chain) && padded(paused && notice("warn", paused), chain && chainDiagram(chain, chain.steps)),
+    h(
+      "footer",
+      "",
+      h("small", "", note),
+      h(
+        "div",
+        "row",
+        links,
+        link(
+          binding ? "Edit binding" : "Bind a filter",
+          href("binding", targetOf(binding ?? target)),
+          "button small",
+        ),
+      ),
+    ),
+  );
+}

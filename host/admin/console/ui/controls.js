@@ -1,0 +1,110 @@
+// Buttons, fields and forms.
+
+import { fill, h } from "../lib/dom.js";
+import { go, href } from "../lib/links.js";
+import { failure } from "./content.js";
+import { icon } from "./icons.js";
+
+let lastId = 0;
+export const uniqueId = () => `id-${++lastId}`;
+
+/** @param {string} label
+ * @param {() => unknown} onclick
+ * @param {{ style?: string, disabled?: boolean }} options */
+export const button = (label, onclick, { style = "", disabled } = {}) =>
+  h("button", { type: "button", class: `button ${style}`, "data-key": label, disabled, onclick }, label);
+
+/** @param {import("./icons.js").Icon} symbol
+ * @param {string} label
+ * @param {() => unknown} onclick */
+export const iconButton = (symbol, label, onclick) =>
+  h(
+    "button",
+    { type: "button", class: "button quiet", "aria-label": label, title: label, onclick },
+    icon(symbol),
+  );
+
+/** @param {string} label */
+export const submit = (label, style = "primary") =>
+  h("button", { class: `button ${style}`, "data-focus": label }, label);
+
+/** @param {import("../lib/dom.js").Attributes} attributes */
+export const input = (attributes) =>
+  h("input", { autocomplete: "off", autocapitalize: "off", spellcheck: "false", ...attributes });
+
+/** @param {string[][]} options Each has a value, and a label if that differs.
+ * @param {import("../lib/dom.js").Attributes} attributes */
+export const select = (options, attributes = {}) =>
+  h(
+    "select",
+    attributes,
+    options.map(([value, label]) => h("option", { value }, label ?? value)),
+  );
+
+/** @param {string} label
+ * @param {HTMLElement} control
+ * @param {Child} [hint] */
+export function field(label, control, hint) {
+  control.id = uniqueId();
+  control.dataset.focus = label;
+  if (hint) control.setAttribute("aria-describedby", `${control.id}-hint`);
+  return h(
+    "div",
+    "field",
+    h("label", { for: control.id }, label),
+    control,
+    hint && h("small", { id: `${control.id}-hint` }, hint),
+  );
+}
+
+/** @param {string} label */
+export function checkbox(label, checked = false) {
+  const box = h("input", { type: "checkbox", checked });
+  return { node: h("label", "checkbox", box, label), read: () => box.checked };
+}
+
+/** A form that runs one action at a time, and shows its error without losing the input.
+ * @param {() => unknown} action
+ * @param {Child} fields
+ * @param {Child[]} buttons */
+export function actionForm(action, fields, ...buttons) {
+  const error = h("div");
+  const form = h("form", "stack", fields, error, h("div", "row actions", buttons));
+  form.onsubmit = async (event) => {
+    event.preventDefault();
+    if (form.ariaBusy) return;
+    form.ariaBusy = "true";
+    fill(error);
+    try {
+      await action();
+    } catch (cause) {
+      fill(error, failure(cause));
+    }
+    form.ariaBusy = null;
+  };
+  return form;
+}
+
+/** An input for a parameter of the view.
+ * @param {Page} page
+ * @param {string} name
+ * @param {import("../lib/dom.js").Attributes} [attributes] */
+export const param = (page, name, attributes) => input({ name, value: page.params[name], ...attributes });
+
+/** A form whose named fields become the parameters of the view.
+ * @param {Page} page
+ * @param {string} label
+ * @param {Child[]} fields */
+export function queryForm(page, label, ...fields) {
+  const form = h("form", "card padded query", fields, submit(label));
+  form.onsubmit = (event) => {
+    event.preventDefault();
+    go(
+      href(
+        page.path,
+        Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value)])),
+      ),
+    );
+  };
+  return form;
+}

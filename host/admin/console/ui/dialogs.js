@@ -1,0 +1,62 @@
+// Modal dialogs, confirmations and notifications.
+
+import { events } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { actionForm, button, iconButton, submit } from "./controls.js";
+import { icon } from "./icons.js";
+
+const TOAST_MS = 5000;
+
+export const toasts = h("div", { class: "toasts", role: "status" });
+
+/** Announces a completed change, and refreshes the view.
+ * @param {string} text */
+export function changed(text) {
+  const toast = h("div", "toast", icon("check"), text);
+  toasts.append(toast);
+  setTimeout(() => toast.remove(), TOAST_MS);
+  events.dispatchEvent(new Event("changed"));
+}
+
+/** @param {string} title
+ * @param {Child[]} content */
+export function dialog(title, ...content) {
+  const node = h("dialog", { "aria-label": title });
+  node.onclose = () => node.remove();
+  node.append(
+    h(
+      "header",
+      "",
+      h("h2", "", title),
+      iconButton("close", "Close", () => node.close()),
+    ),
+    h("div", "padded stack", content),
+  );
+  document.body.append(node);
+  node.showModal();
+  return node;
+}
+
+/** Asks before a change. The dialog stays open if the change fails.
+ * @param {{ title: string, body: Child, label: string, style?: string }} question
+ * @param {() => Promise<string>} action Makes the change and returns the announcement. */
+export function confirm({ title, body, label, style = "destructive" }, action) {
+  const run = async () => {
+    const result = await action().catch((error) => {
+      // The user may have closed the dialog while the request was under way.
+      if (!node.open) document.body.appendChild(node).showModal();
+      throw error;
+    });
+    node.close();
+    changed(result);
+  };
+  const node = dialog(
+    title,
+    actionForm(
+      run,
+      body,
+      button("Cancel", () => node.close()),
+      submit(label, style),
+    ),
+  );
+}

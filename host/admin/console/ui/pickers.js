@@ -1,0 +1,91 @@
+// Fields that suggest names.
+
+import { get } from "../lib/api.js";
+import { fill, h } from "../lib/dom.js";
+import { splitTopic } from "../lib/format.js";
+import { field, param, select, uniqueId } from "./controls.js";
+
+const TYPING_PAUSE_MS = 250;
+const DEFAULT_NAMESPACE = "public/default";
+
+const namespaces = async () => (await get("tenants")).flatMap((tenant) => tenant.namespaces);
+
+/** @param {string[]} names */
+const preferred = (names) => (names.includes(DEFAULT_NAMESPACE) ? DEFAULT_NAMESPACE : (names[0] ?? ""));
+
+/** @param {string} label
+ * @param {HTMLInputElement} control
+ * @param {(typed: string) => Promise<string[]>} load */
+export function suggesting(label, control, load) {
+  const list = h("datalist", { id: uniqueId() });
+  control.setAttribute("list", list.id);
+  let timer = 0;
+  control.onfocus = control.oninput = () => {
+    clearTimeout(timer);
+    timer = setTimeout(async () => {
+      if (document.activeElement !== control) return;
+      // A name can be typed without suggestions, and submitting it reports any error.
+      const names = await load(control.value).catch(() => []);
+      fill(
+        list,
+        names.map((value) => h("option", { value })),
+      );
+    }, TYPING_PAUSE_MS);
+  };
+  const node = field(label, control);
+  node.append(list);
+  return node;
+}
+
+/** Suggests namespaces, and the topics of the one that was typed.
+ * @param {string} typed */
+export async function topicNames(typed) {
+  const known = await namespaces();
+  const { namespace, local } = typed.includes("/")
+    ? splitTopic(typed)
+    : { namespace: preferred(known), local: typed };
+  const topics = known.includes(namespace)
+    ? (await get("topics", { namespace, search: local, limit: 20 })).topics
+    : [];
+  return [...topics.map(({ name }) => name), ...known.map((name) => `persistent://${name}/`)];
+}
+
+/** @param {string} topic */
+export const subscriptionNames = async (topic) =>
+  topic ? (await get("subscriptions", { topic })).map(({ name }) => name) : [];
+
+/** Returns the fields for the parameters `topic` and `subscription`.
+ * @param {Page} page
+ * @param {("topic" | "subscription")[]} needed */
+export function topicFields(page, needed) {
+  const control = (/** @type {typeof needed[0]} */ name) =>
+    param(page, name, needed.includes(name) ? { required: true } : { placeholder: `All ${name}s` });
+  const topic = control("topic");
+  const topicField = suggesting("Topic", topic, topicNames);
+  topicField.classList.add("wide");
+  return [
+    topicField,
+    suggesting("Subscription", control("subscription"), () => subscriptionNames(topic.value)),
+  ];
+}
+
+/** Returns the control for the parameter `namespace`. Its value is empty if the role administers none.
+ * @param {Page} page */
+export async function namespacePicker(page) {
+  // The cluster behind a gateway may refuse to list its tenants. A namespace can then still be typed.
+  const known = await namespaces().catch(() => null);
+  const value = page.params.namespace ?? preferred(known ?? [DEFAULT_NAMESPACE]);
+  const attributes = {
+    name: "namespace",
+    "aria-label": "Namespace",
+    "data-focus": "Namespace",
+    required: true,
+    value,
+  };
+  return known
+    ? select(
+        [...new Set([...known, value])].map((name) => [name]),
+        attributes,
+      )
+    : param(page, "namespace", attributes);
+}

@@ -1,0 +1,56 @@
+// The list of bindings.
+
+import { get } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { shortTopic } from "../lib/format.js";
+import { href, targetOf } from "../lib/links.js";
+import { configSummary, describeTarget } from "../ui/chain.js";
+import { badge, empty, heading, link } from "../ui/content.js";
+import { pagedList, sliceOf, table } from "../ui/lists.js";
+
+/** @param {Binding} binding */
+const searchText = (binding) =>
+  [...Object.values(targetOf(binding)), ...binding.filters.map((filter) => filter.class)].join(" ");
+
+/** @param {Page} page */
+export const bindingsView = (page) => [
+  heading(
+    "Bindings",
+    "A binding attaches a chain of filters to subscriptions.",
+    link("New binding", href("binding"), "button primary"),
+  ),
+  pagedList(page, {
+    noun: "bindings",
+    interval: 10_000,
+    load: async (slice) => sliceOf(await get("bindings"), slice, searchText),
+    none: () =>
+      empty(
+        "bindings",
+        "No bindings yet",
+        link("Create one", href("binding")),
+        " with a built-in filter such as weir.Cel. You can preview it before you save it.",
+      ),
+    render: (rows) =>
+      table(rows, describeTarget, [
+        [
+          "Target",
+          (row) => [
+            link(
+              row.pattern ?? row.group ?? shortTopic(row.topic ?? ""),
+              href("binding", { ...targetOf(row), from: "bindings" }),
+            ),
+            " ",
+            row.pattern && badge("pattern"),
+            row.group && badge("RocketMQ"),
+          ],
+        ],
+        ["Subscription", (row) => row.subscription ?? h("span", "muted", row.group ? "–" : "All")],
+        [
+          "Filters",
+          (row) => row.filters.map((filter) => h("div", "row", filter.class, configSummary(filter.config))),
+        ],
+        ["On failure", (row) => badge(row["on-failure"]), "fit"],
+        ["Set by", (row) => (row.origin === "file" ? "File" : "API"), "fit"],
+      ]),
+  }),
+];

@@ -1,0 +1,51 @@
+// One extension, with a tab for each aspect.
+
+import { call, classPath } from "../lib/api.js";
+import { href } from "../lib/links.js";
+import { heading, link, notice, tabs } from "../ui/content.js";
+import { live } from "../ui/live.js";
+import { candidateTab } from "./extension/candidate.js";
+import { configTab } from "./extension/config.js";
+import { logsTab } from "./extension/logs.js";
+import { describeKind, statusTab } from "./extension/status.js";
+import { dropZone } from "./extension/upload.js";
+
+const TABS = { status: "Status", config: "Configuration", candidate: "Candidate", logs: "Logs" };
+
+/** @param {Page} page */
+export async function extensionView(page) {
+  const { class: name, scope, tab = "status" } = page.params;
+  if (!name) throw new Error("The address names no class.");
+  /** @returns {Promise<Extension>} */
+  const load = () => call("GET", classPath(name), { scope });
+  const extension = await load();
+  const title = heading(
+    name,
+    describeKind(extension),
+    extension.kinds.includes("filter") && link("Show bindings", href("bindings", { search: name }), "button"),
+  );
+  const status = () => live(page, async () => statusTab(page, await load()));
+  if (!extension.counts) {
+    return [
+      title,
+      notice(
+        "plain",
+        "This class is installed for all tenants. You can use it, but only a superuser can change it or see its statistics.",
+      ),
+      status(),
+    ];
+  }
+  if (scope) return [title, status()];
+
+  function content() {
+    if (tab === "config") return configTab(page, extension);
+    if (tab === "logs") return logsTab(page, name);
+    const upload = extension.form === "component" && dropZone(page, { name, shadow: tab === "candidate" });
+    return [
+      tab === "candidate" ? live(page, async () => candidateTab(page, await load())) : status(),
+      upload,
+    ];
+  }
+
+  return [title, tabs(TABS, tab, (to) => href("extension", { class: name, tab: to })), await content()];
+}

@@ -1,0 +1,134 @@
+// A shadow candidate, side by side with the active version.
+
+import { call, classPath, get } from "../../lib/api.js";
+import { h, rolling } from "../../lib/dom.js";
+import { buildLabel, count, nanos, percent, plural, shortTopic, time } from "../../lib/format.js";
+import { go, href, whyHref } from "../../lib/links.js";
+import { badge, card, code, empty, facts, link, notice, outcome, padded, stat } from "../../ui/content.js";
+import { button, checkbox } from "../../ui/controls.js";
+import { confirm } from "../../ui/dialogs.js";
+import { table } from "../../ui/lists.js";
+
+const RECENT = 10;
+
+/** @param {string} name
+ * @param {Diff} diff */
+function promote(name, diff) {
+  const force = checkbox("Even if it was rolled back before, or rejects a binding's configuration");
+  const text = ` becomes active at once. Its verdict differed on ${count(diff.messages - diff.agreements)} of ${plural(diff.messages, "message")}.`;
+  confirm(
+    {
+      title: "Promote the candidate?",
+      body: [h("p", "", code(buildLabel(diff.candidate)), text), force.node],
+      label: "Promote",
+      style: "primary",
+    },
+    async () => {
+      await call("POST", `${classPath(name)}/promote`, { force: force.read() });
+      go(href("extension", { class: name }));
+      return "Candidate promoted";
+    },
+  );
+}
+
+/** @param {string} name */
+function discard(name) {
+  confirm(
+    {
+      title: "Discard the candidate?",
+      body: "The candidate and its comparison are deleted. The active version stays.",
+      label: "Discard",
+    },
+    async () => {
+      await call("DELETE", classPath(name), { shadow: true });
+      return "Candidate discarded";
+    },
+  );
+}
+
+/** @param {Diff} diff
+ * @param {"in-force" | "candidate"} side */
+function summary(diff, side) {
+  const cost = diff[`${side}-cost`];
+  const accepted = diff.differences
+    .filter((pair) => pair[side] === "accept")
+    .reduce((sum, pair) => sum + pair.messages, 0);
+  return padded(
+    facts({
+      Version: code(buildLabel(diff[side])),
+      "Mean time": `${nanos(cost["mean-ns"])} per message`,
+      "p99 time": `${nanos(cost["p99-ns"])} per message`,
+      "Only it accepts": plural(accepted, "message"),
+    }),
+  );
+}
+
+/** @param {Page} page
+ * @param {Extension} extension */
+export async function candidateTab({ session }, { class: name, candidate, form }) {
+  if (!candidate) {
+    return empty(
+      "extensions",
+      "No candidate",
+      form === "built-in"
+        ? "A built-in class has no other versions. To try another configuration, preview it in a binding."
+        : "Upload a new version in shadow mode to compare its verdicts with the active version's. It does not affect delivery.",
+    );
+  }
+  const diff = await get(`${classPath(name)}/diff`);
+  const disabled = session["read-only"];
+  const different = diff.messages - diff.agreements;
+  return [
+    diff.state !== "judging" && notice("warn", diff.state),
+    h(
+      "div",
+      "stats",
+      stat("Compared", count(diff.messages), `since ${time(diff.since)}`),
+      stat("Same verdict", percent(diff.agreements, diff.messages), plural(diff.agreements, "message")),
+      stat("Different verdict", percent(different, diff.messages), plural(different, "message")),
+      stat("Not compared", count(diff.skipped + diff.unreached), "skipped by the candidate"),
+    ),
+    h(
+      "div",
+      "columns",
+      card("Active version", badge("decides delivery", "good"), summary(diff, "in-force")),
+      card(
+        "Candidate",
+        [
+          button("Discard", () => discard(name), { style: "small danger", disabled }),
+          button("Promote", () => promote(name, diff), { style: "small primary", disabled }),
+        ],
+        summary(diff, "candidate"),
+      ),
+    ),
+    diff.failures.map((it) =>
+      notice(
+        "warn",
+        `The candidate failed on ${plural(it.messages, "message")} (${it.kind}): ${it["last-reason"]}`,
+      ),
+    ),
+    card(
+      "Recent differences",
+      diff.differences.map((pair) =>
+        badge(`${pair["in-force"]} → ${pair.candidate}: ${count(pair.messages)}`.replaceAll("broke", "fail")),
+      ),
+      diff.last.length
+        ? rolling(
+            diff.candidate.sha256,
+            table(diff.last.slice(-RECENT).reverse(), whyHref, [
+              ["Message", (row) => link(code(row.id), whyHref(row))],
+              ["Time", (row) => time(row.at), "fit"],
+              ["Topic", (row) => shortTopic(row.topic)],
+              ["Subscription", (row) => row.subscription],
+              ["Active", (row) => outcome(row["in-force"]), "fit"],
+              ["Candidate", (row) => outcome(row.candidate), "fit"],
+            ]),
+          )
+        : empty(
+            "check",
+            "No differences so far",
+            "The versions are compared while a bound subscription receives messages.",
+          ),
+    ),
+  ];
+}

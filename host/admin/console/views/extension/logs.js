@@ -1,0 +1,40 @@
+// The log of an extension, newest line first.
+
+import { classPath, lines } from "../../lib/api.js";
+import { h, rolling } from "../../lib/dom.js";
+import { buildLabel, time } from "../../lib/format.js";
+import { badge, code, empty } from "../../ui/content.js";
+import { pagedList, sliceOf, table } from "../../ui/lists.js";
+
+/** @type {Record<string, Tone>} */
+const TONES = { error: "bad", warn: "warn", info: "info" };
+
+/** @param {Page} page
+ * @param {string} name */
+export const logsTab = (page, name) =>
+  pagedList(page, {
+    noun: "log lines",
+    async load(slice) {
+      /** @type {LogLine[]} */
+      const all = [];
+      for await (const group of lines(`${classPath(name)}/logs`, { lines: 1000 }, page.signal))
+        all.push(...group);
+      return sliceOf(all.reverse(), slice, (line) => [line.level, line.about, line.text].join(" "));
+    },
+    none: () =>
+      empty(
+        "listing",
+        "Nothing logged yet",
+        "Call the SDK's log functions in the extension, and its lines appear here.",
+      ),
+    render: (rows) =>
+      rolling(
+        location.hash,
+        table(rows, (line) => String(line.number), [
+          ["Time", (line) => time(line.at), "fit"],
+          ["Level", (line) => badge(line.level, TONES[line.level]), "fit"],
+          ["Text", (line) => [code(line.text), h("small", "", line.about)]],
+          ["Version", (line) => h("code", "muted", buildLabel(line)), "fit"],
+        ]),
+      ),
+  });

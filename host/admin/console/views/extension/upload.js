@@ -1,0 +1,108 @@
+// Uploading a component, by drag and drop or from a file dialog.
+
+import { call, classPath, get } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { bytes } from "../../lib/format.js";
+import { go, href } from "../../lib/links.js";
+import { code, facts } from "../../ui/content.js";
+import { button, checkbox, field, input, select } from "../../ui/controls.js";
+import { confirm } from "../../ui/dialogs.js";
+import { icon } from "../../ui/icons.js";
+import { suggesting } from "../../ui/pickers.js";
+import { jsonEditor } from "../../ui/schema-form.js";
+
+/** @typedef {{ name?: string, shadow?: boolean }} Destination Without a name, the component names its class. */
+
+const MODES = [
+  ["active", "Activate it now, replacing any active version"],
+  ["shadow", "Run it in shadow mode, as a candidate"],
+];
+
+/** @param {File} file
+ * @param {unknown} config
+ * @param {File | undefined} signature
+ * @returns {RequestInit} */
+function uploadBody(file, config, signature) {
+  const json = new Blob([JSON.stringify(config) ?? ""]);
+  const headers = new Headers();
+  if (json.size) headers.set("X-Weir-Config-Bytes", String(json.size));
+  if (signature) headers.set("X-Weir-Signature-Bytes", String(signature.size));
+  return { headers, body: new Blob([json, signature ?? "", file]) };
+}
+
+/** @param {Session} session
+ * @param {Destination} destination
+ * @param {File} file */
+async function upload({ superuser }, { name, shadow }, file) {
+  // Without the list, a tenant can still be typed.
+  const tenants = async () => (await get("tenants").catch(() => [])).map((it) => it.name);
+  const tenant = input(
+    superuser
+      ? { placeholder: "None: every tenant can use it" }
+      : { required: true, value: (await tenants())[0] },
+  );
+  const mode = select(MODES, { value: shadow ? "shadow" : "active" });
+  const config = jsonEditor({ name: "Configuration", schema: {}, required: false });
+  const signature = input({ type: "file" });
+  const force = checkbox("Activate it even if it was rolled back before");
+  const body = [
+    facts({ File: `${file.name} (${bytes(file.size)})`, Class: name }),
+    field("Mode", mode),
+    !name && suggesting("Tenant", tenant, tenants),
+    h(
+      "details",
+      "",
+      h("summary", "", "More options"),
+      h("div", "stack", config.node, field("Signature", signature), force.node),
+    ),
+  ];
+  confirm({ title: "Upload an extension", body, label: "Upload", style: "primary" }, async () => {
+    const query = { shadow: mode.value === "shadow", force: force.read(), tenant: !name && tenant.value };
+    const options = uploadBody(file, config.read(), signature.files?.[0]);
+    /** @type {{ class: string, candidate: boolean, unchanged: boolean }} */
+    const result = await (name
+      ? call("PUT", classPath(name), query, options)
+      : call("POST", "extensions", query, options));
+    go(href("extension", { class: result.class, tab: result.candidate && "candidate" }));
+    return result.unchanged ? `${result.class} already has this version` : `${result.class} uploaded`;
+  });
+}
+
+/** Shows where to drop a file, and accepts one anywhere on the page.
+ * @param {Page} page
+ * @param {Destination} destination */
+export function dropZone({ session, signal }, destination = {}) {
+  if (session["read-only"]) return null;
+  const picker = input({ type: "file", accept: ".wasm", hidden: true });
+  const subject = destination.shadow ? "a candidate" : destination.name ? "a new version" : "an extension";
+  const zone = h(
+    "div",
+    "drop-zone",
+    icon("upload"),
+    h(
+      "div",
+      "",
+      h("b", "", `Drop ${subject} here`),
+      h("small", "", "A .wasm component, as made by ", code("weir build")),
+    ),
+    button("Choose a file", () => picker.click()),
+    picker,
+  );
+
+  /** @param {DragEvent} event */
+  function onDrag(event) {
+    if (!event.dataTransfer?.types.includes("Files") || document.querySelector("dialog")) return;
+    event.preventDefault();
+    zone.classList.toggle("over", event.type === "dragover");
+    const [file] = event.dataTransfer.files;
+    if (event.type === "drop" && file) void upload(session, destination, file);
+  }
+
+  for (const type of /** @type {const} */ (["dragover", "dragleave", "drop"]))
+    addEventListener(type, onDrag, { signal });
+  picker.onchange = () => {
+    if (picker.files?.length) void upload(session, destination, picker.files[0]);
+    picker.value = "";
+  };
+  return zone;
+}

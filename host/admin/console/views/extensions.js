@@ -1,0 +1,44 @@
+// The list of extensions.
+
+import { get } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { buildLabel, count, micros } from "../lib/format.js";
+import { href } from "../lib/links.js";
+import { share } from "../ui/charts.js";
+import { code, empty, heading, link } from "../ui/content.js";
+import { pagedList, sliceOf, table } from "../ui/lists.js";
+import { describeKind, stateBadges } from "./extension/status.js";
+import { dropZone } from "./extension/upload.js";
+
+/** @param {Extension} extension */
+const identify = (extension) => `${extension.class} ${describeKind(extension)}`;
+
+/** @param {Page} page */
+export const extensionsView = (page) => [
+  heading(
+    "Extensions",
+    "Filters decide which messages a subscription gets. Listers decide which topics a client sees.",
+  ),
+  dropZone(page),
+  pagedList(page, {
+    noun: "extensions",
+    load: async (slice) => sliceOf(await get("extensions"), slice, (row) => `${identify(row)} ${row.sha256}`),
+    none: () => empty("extensions", "No extensions yet", "Start one with ", code("weir new"), "."),
+    render: (rows) =>
+      table(rows, identify, [
+        [
+          "Class",
+          (row) => [
+            link(row.class, href("extension", { class: row.class, scope: row.scope })),
+            h("small", "", describeKind(row)),
+          ],
+        ],
+        ["State", stateBadges],
+        ["Version", (row) => code(buildLabel(row))],
+        ["Accepted", ({ counts }) => (counts ? share(counts.accepted, counts.messages) : "–")],
+        ["Messages", ({ counts }) => count(counts?.messages), "number"],
+        ["Failed", ({ counts }) => count(counts?.broke), "number"],
+        ["p99", ({ counts }) => micros(counts?.["p99-micros"]), "number"],
+      ]),
+  }),
+];

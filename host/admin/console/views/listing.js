@@ -1,0 +1,90 @@
+// The topics that a client with a given role and properties gets from a listing.
+
+import { get } from "../lib/api.js";
+import { fill, h } from "../lib/dom.js";
+import { count, plural } from "../lib/format.js";
+import { href } from "../lib/links.js";
+import { card, chips, empty, facts, failure, heading, link, notice, padded } from "../ui/content.js";
+import { field, param, queryForm } from "../ui/controls.js";
+import { pagedList, sliceOf, table } from "../ui/lists.js";
+import { loading } from "../ui/live.js";
+import { namespacePicker } from "../ui/pickers.js";
+
+const MAX_TOPICS = 10_000;
+
+/** @param {Page} page
+ * @param {string} namespace */
+async function result(page, namespace) {
+  const { role, properties, pattern } = page.params;
+  const path = namespace.split("/", 2).map(encodeURIComponent).join("/");
+  const listing = await get(
+    `listing/preview/${path}`,
+    { role, properties, pattern, limit: MAX_TOPICS },
+    page.signal,
+  );
+  return [
+    listing.warnings.map((warning) => notice("warn", warning)),
+    card(
+      `This client gets ${plural(listing.total, "topic")}`,
+      null,
+      padded(
+        facts({
+          Lister: link(listing.lister, href("extension", { class: listing.lister })),
+          "It received": chips(listing.properties),
+        }),
+      ),
+    ),
+    listing.total > listing.topics.length &&
+      notice(
+        "plain",
+        `Only the first ${count(listing.topics.length)} are shown and searched. Enter a pattern to find others.`,
+      ),
+    pagedList(page, {
+      noun: "topics",
+      interval: 0,
+      load: async (slice) => sliceOf(listing.topics, slice, String),
+      none: () =>
+        empty(
+          "listing",
+          "No topics for this client",
+          "Compare its properties with those of the ",
+          link("topics", href("topics", { namespace })),
+          ".",
+        ),
+      render: (rows) =>
+        table(rows, String, [
+          ["Topic", (topic) => link(topic, href("topic", { topic: topic.replace(/-partition-\d+$/, "") }))],
+        ]),
+    }),
+  ];
+}
+
+/** @param {Page} page */
+export async function listingView(page) {
+  const picker = await namespacePicker(page);
+  const title = heading(
+    "Listing",
+    "See which topics a client gets when it lists a namespace or subscribes to a pattern.",
+  );
+  if (!picker.value)
+    return [
+      title,
+      empty("lock", "You administer no namespace", "Ask a superuser to make your role an admin of a tenant."),
+    ];
+  const body = h("div", "stack", loading());
+  void result(page, picker.value)
+    .catch(failure)
+    .then((content) => fill(body, content));
+  return [
+    title,
+    queryForm(
+      page,
+      "List topics",
+      field("Namespace", picker),
+      field("Role", param(page, "role", { placeholder: "None" })),
+      field("Properties", param(page, "properties", { placeholder: "name=value,…" })),
+      field("Pattern", param(page, "pattern", { placeholder: "All topics" })),
+    ),
+    body,
+  ];
+}

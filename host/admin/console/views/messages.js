@@ -1,0 +1,32 @@
+// The message tools. The chosen topic and subscription carry over from tab to tab.
+
+import { href } from "../lib/links.js";
+import { heading, tabs } from "../ui/content.js";
+import { decisionsTab } from "./messages/decisions.js";
+import { peekTab } from "./messages/peek.js";
+import { quarantineTab } from "./messages/quarantine.js";
+import { whyTab } from "./messages/why.js";
+
+const LABELS = {
+  messages: "Peek",
+  "messages/decisions": "Live decisions",
+  "messages/why": "Why not delivered?",
+  "messages/quarantine": "Quarantine",
+};
+
+/** @type {Record<string, (page: Page) => Child>} */
+const TABS = {
+  "messages/decisions": decisionsTab,
+  "messages/why": whyTab,
+  "messages/quarantine": quarantineTab,
+};
+
+/** @param {Page} page */
+export function messagesView(page) {
+  const { topic, subscription } = page.params;
+  return [
+    heading("Messages", "See what was published, and what the filters did with it."),
+    tabs(LABELS, page.path, (path) => href(path, { topic, subscription })),
+    (TABS[page.path] ?? peekTab)(page),
+  ];
+}

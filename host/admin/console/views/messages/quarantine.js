@@ -1,0 +1,144 @@
+// Quarantined messages, with release and drop.
+
+import { call, get } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { count, plural, shortTopic, time } from "../../lib/format.js";
+import { href, whyHref } from "../../lib/links.js";
+import { card, code, empty, link, notice } from "../../ui/content.js";
+import { button, queryForm } from "../../ui/controls.js";
+import { confirm, dialog } from "../../ui/dialogs.js";
+import { PAGE_SIZE, table } from "../../ui/lists.js";
+import { live } from "../../ui/live.js";
+import { messageContent } from "../../ui/message.js";
+import { topicFields } from "../../ui/pickers.js";
+
+const RELEASE = {
+  path: "release",
+  label: "Release",
+  done: "Released",
+  style: "primary",
+  effect: "weir evaluates released messages again, and delivers those that pass.",
+};
+const DROP = {
+  path: "drop",
+  label: "Drop",
+  done: "Dropped",
+  style: "destructive",
+  effect: "Dropped messages are acknowledged permanently and never delivered to it.",
+};
+
+/** The buttons for one message or, without an id, for all messages of a subscription.
+ * @param {Session} session
+ * @param {{ topic: string, subscription: string, id?: string }} selection */
+function actions(session, { topic, subscription, id }) {
+  return (session.mode === "gateway" ? [DROP] : [RELEASE, DROP]).map(
+    ({ path, label, done, style, effect }) => {
+      const title = `${label} ${id ? `message ${id}` : "all quarantined messages"}?`;
+      const ask = () =>
+        confirm(
+          { title, body: `This affects the subscription ${subscription}. ${effect}`, label, style },
+          async () => {
+            const { messages } = await call("POST", `quarantine/${path}`, {
+              topic,
+              subscription,
+              message: id,
+              all: !id,
+            });
+            return `${done} ${plural(messages, "message")}`;
+          },
+        );
+      return button(id ? label : `${label} all`, ask, {
+        style: path === "drop" ? "small danger" : "small",
+        disabled: session["read-only"],
+      });
+    },
+  );
+}
+
+/** @param {Page} page
+ * @param {Quarantined} row */
+function inspect(page, { topic, subscription, id, reason }) {
+  const visit = new AbortController();
+  const content = live(
+    { ...page, signal: visit.signal },
+    async () => {
+      const { message, missing } = await get("quarantine/message", { topic, subscription, message: id });
+      return message ? messageContent(message) : notice("plain", missing);
+    },
+    0,
+  );
+  dialog(`Message ${id}`, notice("warn", reason), content).addEventListener("close", () => visit.abort());
+}
+
+/** @param {Page} page */
+async function list(page) {
+  const { topic, subscription, after } = page.params;
+  const { messages, next } = await get(
+    "quarantine",
+    { topic, subscription, after, limit: PAGE_SIZE },
+    page.signal,
+  );
+  const address = (/** @type {Query} */ changes) => href(page.path, { topic, subscription, ...changes });
+  return [
+    messages.length
+      ? card(
+          "Quarantined messages",
+          subscription
+            ? actions(page.session, { topic, subscription })
+            : "Choose a subscription to act on all its messages",
+          table(messages, whyHref, [
+            ["Message", (row) => button(row.id, () => inspect(page, row), { style: "text mono" }), "fit"],
+            ["Subscription", (row) => link(row.subscription, address({ subscription: row.subscription }))],
+            ["Since", (row) => time(row["quarantined-at"]), "fit"],
+            ["Failure", (row) => [row.class, h("small", "clamp", row.reason)]],
+            ["Attempts", (row) => count(row.times), "number"],
+            ["Actions", (row) => h("div", "row", actions(page.session, row)), "fit"],
+          ]),
+        )
+      : empty(
+          "check",
+          after ? "No further messages" : "The quarantine is empty",
+          "A message appears here after a filter has failed on it repeatedly.",
+        ),
+    h(
+      "div",
+      "row actions",
+      after && link("First page", address({}), "button"),
+      next && link("Next", address({ after: next }), "button"),
+    ),
+  ];
+}
+
+/** Lists the subscriptions that are known to have quarantined messages.
+ * @param {Page} page */
+async function affected(page) {
+  const rows = (await get("overview")).attention.filter(({ kind, topic }) => kind === "quarantine" && topic);
+  const address = (/** @type {Attention} */ { topic, subscription }) =>
+    href(page.path, { topic, subscription });
+  if (!rows.length)
+    return empty(
+      "messages",
+      "Choose a Pulsar topic",
+      "RocketMQ groups have no quarantine. Look in their dead-letter topic, ",
+      code("%DLQ%GROUP"),
+      ".",
+    );
+  return table(rows, address, [
+    ["Subscription", (row) => link(row.subscription, address(row))],
+    ["Topic", (row) => shortTopic(row.topic ?? "")],
+    ["State", (row) => row.reason],
+  ]);
+}
+
+/** @param {Page} page */
+export const quarantineTab = (page) => [
+  queryForm(page, "Show", topicFields(page, ["topic"])),
+  page.session.mode === "gateway" &&
+    notice(
+      "plain",
+      "A gateway cannot release messages, because it has moved them to the topic ",
+      code("TOPIC-SUBSCRIPTION-WEIR-DLQ"),
+      ". Consume them there, or publish them again.",
+    ),
+  live(page, () => (page.params.topic ? list(page) : affected(page)), 5000),
+];

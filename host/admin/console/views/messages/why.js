@@ -1,0 +1,106 @@
+// The diagnosis of one message: "why was this not delivered?"
+
+import { get } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { buildLabel, time } from "../../lib/format.js";
+import { href } from "../../lib/links.js";
+import { card, empty, failure, link, notice, outcome, padded } from "../../ui/content.js";
+import { field, param, queryForm } from "../../ui/controls.js";
+import { table } from "../../ui/lists.js";
+import { live } from "../../ui/live.js";
+import { subscriptionNames, topicFields } from "../../ui/pickers.js";
+
+const MAX_SUBSCRIPTIONS = 10;
+
+/** @param {Decision} decision */
+const verdicts = ({ filters, reason }) => [
+  filters.map((filter) =>
+    h(
+      "div",
+      "row verdict",
+      outcome(filter.said),
+      link(filter.class, href("extension", { class: filter.class })),
+      h("code", "muted", buildLabel(filter)),
+    ),
+  ),
+  h("small", "", reason),
+];
+
+/** @param {Page} page
+ * @param {string} subscription */
+async function diagnosisCard({ params: { topic, message, again }, signal }, subscription) {
+  const result = await get("message/why", { topic, subscription, message, again }, signal);
+  const dryRun = result.again?.decision;
+  const decisions = dryRun ? [dryRun, ...result.decisions] : result.decisions;
+  return card(
+    subscription,
+    outcome(result.state),
+    padded(
+      h("p", "lead", `Message ${result.id} ${result.reason}.`),
+      result.again?.reason && notice("plain", `Not evaluated again: ${result.again.reason}`),
+    ),
+    decisions.length > 0 &&
+      table(decisions, (row) => String(row.at), [
+        ["Evaluated", (row) => (row === dryRun ? "Now (dry run)" : time(row.at)), "fit"],
+        ["Outcome", (row) => outcome(row.outcome), "fit"],
+        ["Verdicts", verdicts],
+      ]),
+    h(
+      "footer",
+      "",
+      h("small", "", result.stored ? "The message is still stored." : "The message is no longer stored."),
+      h(
+        "div",
+        "row",
+        result.state === "quarantined" &&
+          link("Open the quarantine", href("messages/quarantine", { topic, subscription }), "button small"),
+        result.stored &&
+          !again &&
+          link(
+            "Evaluate again",
+            href("messages/why", { topic, subscription, message, again: true }),
+            "button small",
+          ),
+      ),
+    ),
+  );
+}
+
+/** @param {Page} page */
+async function diagnoses(page) {
+  const { topic, subscription } = page.params;
+  const names = subscription ? [subscription] : await subscriptionNames(topic);
+  if (!names.length)
+    return empty("topics", "The topic has no subscriptions", "Connect a consumer to create one.");
+  return [
+    names.length > MAX_SUBSCRIPTIONS &&
+      notice("plain", `These are the first ${MAX_SUBSCRIPTIONS} subscriptions. Enter a name to see another.`),
+    await Promise.all(
+      names
+        .slice(0, MAX_SUBSCRIPTIONS)
+        .map((name) => diagnosisCard(page, name).catch((error) => card(name, null, padded(failure(error))))),
+    ),
+  ];
+}
+
+/** @param {Page} page */
+export function whyTab(page) {
+  const { topic, subscription, message } = page.params;
+  return [
+    queryForm(
+      page,
+      "Diagnose",
+      topicFields(page, ["topic"]),
+      field("Message id", param(page, "message", { required: true, placeholder: "ledger:entry:partition" })),
+    ),
+    topic && message
+      ? live(page, () => diagnoses(page), 0)
+      : empty(
+          "search",
+          "Enter a message id",
+          "If you do not have it, ",
+          link("search the topic", href("messages", { topic, subscription })),
+          ". For RocketMQ, enter the msgId, and the group as the subscription.",
+        ),
+  ];
+}
