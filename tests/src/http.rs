@@ -15,6 +15,8 @@ pub struct HttpResponse {
     pub status: u16,
     /// The `Location` header of a redirect.
     pub location: Option<String>,
+    /// The `Content-Type` header, or an empty string.
+    pub content_type: String,
     /// Response body.
     pub body: Vec<u8>,
 }
@@ -127,6 +129,7 @@ pub fn read_response(stream: TcpStream) -> io::Result<HttpResponse> {
     let status = line.split(' ').nth(1).and_then(|status| status.parse().ok());
     let status = status.ok_or_else(|| invalid(&format!("not a status line: {line:?}")))?;
     let (mut chunked, mut length, mut location) = (false, None, None);
+    let mut content_type = String::new();
     loop {
         line.clear();
         input.read_line(&mut line)?;
@@ -134,6 +137,7 @@ pub fn read_response(stream: TcpStream) -> io::Result<HttpResponse> {
         match (name.to_ascii_lowercase().as_str(), value.trim()) {
             ("transfer-encoding", "chunked") => chunked = true,
             ("content-length", value) => length = value.parse().ok(),
+            ("content-type", value) => value.clone_into(&mut content_type),
             ("location", value) => location = Some(value.to_owned()),
             _ => {}
         }
@@ -160,5 +164,5 @@ pub fn read_response(stream: TcpStream) -> io::Result<HttpResponse> {
             input.read_to_end(&mut body)?;
         }
     }
-    Ok(HttpResponse { status, location, body })
+    Ok(HttpResponse { status, location, content_type, body })
 }

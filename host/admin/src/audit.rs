@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use axum::Json;
 use axum::http::StatusCode;
 use parking_lot::Mutex;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use weir_model::AuditRecord;
@@ -27,10 +28,10 @@ const MAX_LIMIT: usize = 10_000;
 
 pub(super) fn routes() -> Api {
     let list = get(list, "List changes to extensions, bindings, configurations and grants, oldest first");
-    Api::new().route("/audit", list.query(&["since", "limit", "target", "role"]))
+    Api::new().route("/audit", list)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct AuditParams {
     /// Milliseconds since the Unix epoch.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::http::StatusCode;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use weir_broker::{BrokerError, ReplayBatch};
@@ -39,11 +40,11 @@ pub(super) fn routes() -> Api {
     let preview = post(preview, "Evaluate recent messages with a binding, without setting it");
     let check = post(check, "List likely mistakes in a binding, without evaluating messages");
     Api::new()
-        .route("/bindings/preview", preview.query(&["count"]).body("a binding"))
-        .route("/bindings/check", check.body("a binding"))
+        .route("/bindings/preview", preview.body::<bindings::BindingRequest>("a binding"))
+        .route("/bindings/check", check.body::<bindings::BindingRequest>("a binding"))
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct PreviewParams {
     count: Option<usize>,

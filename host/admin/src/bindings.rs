@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::http::StatusCode;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_filter::{Binding, FilterRef, OnFailure, Origin, Target};
 use weir_model::AuditRecord;
@@ -17,14 +18,15 @@ use super::route_builder::{Api, get};
 pub(super) fn routes() -> Api {
     let methods = get(list, "List bindings")
         .put(put, "Create or replace a binding")
-        .body("a binding: {\"topic\": \"…\", \"subscription\": \"…\", \"filters\": [\"class\"]}")
-        .delete(remove, "Delete a binding")
-        .query(&["topic", "pattern", "group", "subscription"]);
+        .body::<BindingRequest>(
+            "a binding: {\"topic\": \"…\", \"subscription\": \"…\", \"filters\": [\"class\"]}",
+        )
+        .delete(remove, "Delete a binding");
     Api::new().route("/bindings", methods)
 }
 
 /// Query parameters that identify a binding.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct BindingSelector {
     topic: Option<TopicName>,
@@ -34,14 +36,15 @@ struct BindingSelector {
     subscription: Option<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
-struct BindingRequest {
+pub(super) struct BindingRequest {
     topic: Option<TopicName>,
     pattern: Option<String>,
     /// RocketMQ `topic@group`.
     group: Option<String>,
     subscription: Option<String>,
+    #[schemars(with = "Vec<weir_model::Filter>")]
     filters: Vec<FilterRef>,
     #[serde(default)]
     on_failure: OnFailure,

@@ -1,9 +1,11 @@
 //! Pulsar's cluster and broker routes. weir reports one cluster with itself as the only broker.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::http::{HeaderMap, StatusCode, header};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{PathNames, QueryParams};
@@ -11,8 +13,11 @@ use super::route_builder::{Api, get};
 use super::{Admin, Shared, status};
 
 pub(super) fn routes() -> Api {
-    let keys = get(async || Json(json!([])), "List dynamic configuration keys (always empty)");
-    let values = get(async || Json(json!({})), "Get dynamic configuration values (always empty)");
+    let keys = get(async || Json(Vec::<String>::new()), "List dynamic configuration keys (always empty)");
+    let values = get(
+        async || Json(BTreeMap::<String, String>::new()),
+        "Get dynamic configuration values (always empty)",
+    );
     let runtime = get(runtime, "Get the runtime configuration (only clusterName)");
     Api::new()
         .route("/clusters", get(clusters, "List clusters (always one)"))
@@ -24,8 +29,8 @@ pub(super) fn routes() -> Api {
         .route("/brokers/configuration", keys)
         .route("/brokers/configuration/values", values)
         .route("/brokers/configuration/runtime", runtime)
-        .route("/brokers/health", get(health, "Check broker health (same as readiness)").query(&["brokerId"]))
-        .route("/brokers/ready", get(health, "Check broker readiness").query(&["brokerId"]))
+        .route("/brokers/health", get(health, "Check broker health (same as readiness)"))
+        .route("/brokers/ready", get(health, "Check broker readiness"))
 }
 
 async fn clusters(admin: Shared) -> Json<Vec<String>> {
@@ -39,9 +44,17 @@ fn check_cluster(admin: &Admin, cluster: &str) -> ApiResult<()> {
     }
 }
 
-async fn cluster(admin: Shared, path: PathNames) -> ApiResult<Json<Value>> {
+/// The service URLs of a cluster, which are always empty.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct ClusterData {
+    service_url: &'static str,
+    broker_service_url: &'static str,
+}
+
+async fn cluster(admin: Shared, path: PathNames) -> ApiResult<Json<ClusterData>> {
     check_cluster(&admin, &path.cluster)?;
-    Ok(Json(json!({ "serviceUrl": "", "brokerServiceUrl": "" })))
+    Ok(Json(ClusterData { service_url: "", broker_service_url: "" }))
 }
 
 /// Returns the `Host` header, which is the address that the client used to reach weir.
@@ -58,21 +71,36 @@ async fn cluster_brokers(admin: Shared, path: PathNames, headers: HeaderMap) -> 
     Ok(Json(vec![host(&headers)]))
 }
 
-async fn leader(headers: HeaderMap) -> Json<Value> {
+/// A broker and its admin URL.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct BrokerInfo {
+    broker_id: String,
+    service_url: String,
+}
+
+async fn leader(headers: HeaderMap) -> Json<BrokerInfo> {
     let host = host(&headers);
-    Json(json!({ "brokerId": host, "serviceUrl": format!("http://{host}") }))
+    Json(BrokerInfo { service_url: format!("http://{host}"), broker_id: host })
 }
 
 async fn version() -> &'static str {
     env!("CARGO_PKG_VERSION")
 }
 
-/// `pulsar-admin clusters list` calls this to identify the current cluster.
-async fn runtime(admin: Shared) -> Json<Value> {
-    Json(json!({ "clusterName": admin.options.cluster }))
+/// The supported part of Pulsar's runtime configuration.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct RuntimeConfiguration {
+    cluster_name: String,
 }
 
-#[derive(Deserialize)]
+/// `pulsar-admin clusters list` calls this to identify the current cluster.
+async fn runtime(admin: Shared) -> Json<RuntimeConfiguration> {
+    Json(RuntimeConfiguration { cluster_name: admin.options.cluster.clone() })
+}
+
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct HealthParams {
     #[serde(default)]

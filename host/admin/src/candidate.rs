@@ -3,7 +3,7 @@
 //! Candidates are registered and removed through the extension routes with `?shadow=true`.
 
 use axum::Json;
-use weir_model::{AuditRecord, Diff, Registered};
+use weir_model::{AuditRecord, Diff, Registered, ReplayEvent};
 use weir_types::ClassName;
 
 use super::access::Access;
@@ -11,15 +11,16 @@ use super::errors::{ApiError, ApiResult};
 use super::extensions::blocking;
 use super::extractors::{ForceParams, NoBody, QueryParams};
 use super::route_builder::{Api, get, post};
+use super::signature::Content;
 use super::{Shared, audit, replay};
 
 pub(super) fn routes() -> Api {
     let replay = post(replay::replay, "Replay stored messages through the candidate and the active version")
-        .query(&["topic", "subscription", "from", "count"])
-        .body("a component; if empty, the registered candidate is used");
+        .returns(Content::lines::<ReplayEvent>())
+        .optional_component("a component; if empty, the registered candidate is used");
     Api::new()
         .route("/extensions/{class}/diff", get(diff, "Compare the candidate with the active version"))
-        .route("/extensions/{class}/promote", post(promote, "Activate the candidate").query(&["force"]))
+        .route("/extensions/{class}/promote", post(promote, "Activate the candidate"))
         .route("/extensions/{class}/replay", replay)
 }
 

@@ -2,7 +2,7 @@
 //! namespace.
 
 use axum::http::StatusCode;
-use axum::response::Response;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_broker::{PolicyScope, namespace_target};
 use weir_filter::{Binding, FilterRef, OnFailure, Origin, Target};
@@ -13,7 +13,7 @@ use super::access::Access;
 use super::errors::ApiResult;
 use super::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use super::lookup::{info, require_namespace};
-use super::policies::json_or_no_content;
+use super::policies::OptionalJson;
 use super::route_builder::{Api, get};
 use super::{Admin, Shared, audit, bindings};
 
@@ -21,9 +21,8 @@ const BODY: &str = "{\"entryFilterNames\": \"class,class\"}";
 
 pub(super) fn topic_routes() -> Api {
     let methods = get(get_for_topic, "Get the entry filters of a topic")
-        .query(&["applied"])
         .post(set, "Set the entry filters of a topic")
-        .body(BODY)
+        .body::<EntryFilters>(BODY)
         .delete(remove, "Remove the entry filters of a topic");
     Api::new().route("/entryFilters", methods)
 }
@@ -31,13 +30,13 @@ pub(super) fn topic_routes() -> Api {
 pub(super) fn namespace_routes() -> Api {
     let methods = get(get_for_namespace, "Get the entry filters of a namespace")
         .post(set, "Set the entry filters of a namespace")
-        .body(BODY)
+        .body::<EntryFilters>(BODY)
         .delete(remove, "Remove the entry filters of a namespace");
     Api::new().route("/entryFilters", methods)
 }
 
 /// Source: Pulsar's `EntryFilters`.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct EntryFilters {
     /// Comma-separated class names.
@@ -47,21 +46,25 @@ struct EntryFilters {
 
 /// Parameters that Pulsar's admin clients send with policy requests. `authoritative` only matters between
 /// brokers, and `isGlobal=true` is rejected on all routes.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct RoutingParams {
     #[serde(rename = "authoritative")]
+    #[schemars(skip)]
     _authoritative: Option<String>,
     #[serde(rename = "isGlobal")]
+    #[schemars(skip)]
     _is_global: Option<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct GetParams {
     #[serde(rename = "authoritative")]
+    #[schemars(skip)]
     _authoritative: Option<String>,
     #[serde(rename = "isGlobal")]
+    #[schemars(skip)]
     _is_global: Option<String>,
     /// Whether to return the effective policy, including an inherited one.
     #[serde(default)]
@@ -69,8 +72,8 @@ struct GetParams {
 }
 
 /// Builds the response. As in Pulsar, an unset policy has no body.
-fn to_response(classes: Option<Vec<ClassName>>) -> Response {
-    json_or_no_content(classes.map(|classes| {
+fn to_response(classes: Option<Vec<ClassName>>) -> OptionalJson<EntryFilters> {
+    OptionalJson(classes.map(|classes| {
         let names: Vec<&str> = classes.iter().map(ClassName::as_str).collect();
         EntryFilters { entry_filter_names: Some(names.join(",")) }
     }))
@@ -88,7 +91,7 @@ async fn get_for_topic(
     admin: Shared,
     name: TopicName,
     QueryParams(params): QueryParams<GetParams>,
-) -> ApiResult<Response> {
+) -> ApiResult<OptionalJson<EntryFilters>> {
     info(&admin, &name.base())?;
     Ok(to_response(match params.applied {
         true => Some(admin.broker.applied_entry_filters(&name)),
@@ -100,7 +103,7 @@ async fn get_for_namespace(
     admin: Shared,
     scope: PolicyScope,
     _: QueryParams<RoutingParams>,
-) -> ApiResult<Response> {
+) -> ApiResult<OptionalJson<EntryFilters>> {
     Ok(to_response(admin.broker.entry_filters(&target(&admin, &scope)?)))
 }
 

@@ -4,7 +4,8 @@ use axum::Json;
 use axum::body::to_bytes;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 use weir_auth::{AuthError, RateLimited};
 use weir_broker::BrokerError;
 use weir_filter::BindingError;
@@ -59,9 +60,16 @@ impl ApiError {
     }
 }
 
+/// The body of an error response.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Refusal {
+    /// What went wrong.
+    pub(super) reason: String,
+}
+
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let mut response = (self.status, Json(json!({ "reason": self.reason }))).into_response();
+        let mut response = (self.status, Json(Refusal { reason: self.reason })).into_response();
         if self.status == StatusCode::UNAUTHORIZED {
             let challenge = header::HeaderValue::from_static("Bearer realm=\"weir\"");
             response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use axum::Json;
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use tracing::warn;
 use weir_model::{AuditRecord, Extension, MissingClass, Registered, RolledBack};
 use weir_registry::{ExtensionInfo, Registry, RejectedFile};
@@ -22,65 +23,72 @@ use super::{Admin, Shared, audit, bindings};
 
 pub(super) fn routes() -> Api {
     let extension = get(show, "Get an extension")
-        .query(&["scope"])
+        .without(&["force", "shadow", "tenant"])
         .put(
             register,
             "Register a component as the active version of its class, or as a candidate in shadow mode",
         )
-        .query(&["force", "shadow"])
-        .body("the component")
+        .without(&["scope", "tenant"])
+        .statuses(&[StatusCode::OK, StatusCode::CREATED])
+        .component("the component")
         .delete(remove, "Remove an extension, its candidate, or a RocketMQ group's registration")
-        .query(&["force", "shadow", "scope"]);
+        .without(&["tenant"]);
     let config = get(config, "Get the configuration of a class")
         .put(set_config, "Set the configuration of a class, effective immediately")
-        .body("JSON that matches the configuration schema of the class")
+        .body::<Value>("JSON that matches the configuration schema of the class")
         .delete(clear_config, "Remove the configuration of a class");
     let extensions = get(list, "List extensions")
         .post(register_declared, "Register a component under the class that it declares")
-        .query(&["tenant", "force", "shadow"])
-        .body("the component");
+        .without(&["scope"])
+        .statuses(&[StatusCode::OK, StatusCode::CREATED])
+        .component("the component");
     Api::new()
         .route("/extensions", extensions)
         .route("/extensions/{class}", extension)
         .route("/extensions/{class}/config", config)
-        .route(
-            "/extensions/{class}/rollback",
-            post(rollback, "Roll back to the previous version").query(&["force"]),
-        )
+        .route("/extensions/{class}/rollback", post(rollback, "Roll back to the previous version"))
         .route("/refused", get(rejected_files, "List inactive files in the plugin directory, with reasons"))
         .route("/missing", get(missing, "List classes that are referenced but not registered"))
 }
 
 /// Lists the classes of the caller's tenants in full, and the installed ones, which every tenant may bind, in brief.
-async fn list(access: Access) -> ApiResult<Json<Vec<Value>>> {
+async fn list(access: Access) -> ApiResult<Json<Vec<ExtensionView>>> {
     let is_brief = |info: &ExtensionInfo| !access.caller.is_superuser && is_for_everyone(info);
     let (brief, full): (Vec<_>, Vec<_>) = access.admin.extensions.list().into_iter().partition(is_brief);
     let full = access.own(full, |info| info.key.class.tenant().map(str::to_owned)).await?;
     Ok(Json(brief.into_iter().chain(full).map(|info| view(&access, info)).collect()))
 }
 
-fn is_for_everyone(info: &ExtensionInfo) -> bool {
+pub(super) fn is_for_everyone(info: &ExtensionInfo) -> bool {
     info.key.is_installed() && info.key.class.tenant().is_none()
+}
+
+/// An extension. Only superusers see more than the summary of one that is installed for all tenants.
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+enum ExtensionView {
+    Full(Box<ExtensionInfo>),
+    Summary(Box<Extension>),
 }
 
 /// Returns what the caller may see of an extension. The errors and statistics of an installed class can quote any
 /// tenant's messages.
-fn view(access: &Access, mut info: ExtensionInfo) -> Value {
+fn view(access: &Access, mut info: ExtensionInfo) -> ExtensionView {
     if !access.caller.is_superuser && is_for_everyone(&info) {
         let state = info.summary.state.split(':').next().unwrap_or_default().to_owned();
-        return json!(Extension {
+        return ExtensionView::Summary(Box::new(Extension {
             state,
             source: String::new(),
             last_error: None,
             last_error_at: None,
             ..info.summary
-        });
+        }));
     }
     if !access.sees_configs {
         info.config = None;
         info.candidate.iter_mut().for_each(|candidate| candidate.config = None);
     }
-    json!(info)
+    ExtensionView::Full(Box::new(info))
 }
 
 /// The plugin directory belongs to no tenant.
@@ -89,7 +97,7 @@ async fn rejected_files(access: Access) -> ApiResult<Json<Vec<RejectedFile>>> {
 }
 
 /// Lists the unregistered classes that `listing.class` or a binding references, with the consequence of each.
-async fn missing(admin: Shared, access: Access) -> ApiResult<Json<Vec<MissingClass>>> {
+pub(super) async fn missing(admin: Shared, access: Access) -> ApiResult<Json<Vec<MissingClass>>> {
     let mut missing = Vec::new();
     let choice = admin.listing.choice();
     let lister = &choice.class;
@@ -117,7 +125,7 @@ async fn missing(admin: Shared, access: Access) -> ApiResult<Json<Vec<MissingCla
 }
 
 /// Query parameters of the extension routes. Each method accepts only those that its route declares.
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 struct ExtensionParams {
     force: bool,
@@ -134,7 +142,7 @@ async fn show(
     access: Access,
     class: ClassName,
     QueryParams(ExtensionParams { scope, .. }): QueryParams<ExtensionParams>,
-) -> ApiResult<Json<Value>> {
+) -> ApiResult<Json<ExtensionView>> {
     if scope.is_some() || class.tenant().is_some() {
         access.require_owner(class.tenant().filter(|_| scope.is_none())).await?;
     }

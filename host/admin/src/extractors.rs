@@ -7,6 +7,7 @@ use axum::body::Bytes;
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -43,7 +44,7 @@ pub(super) struct PathParams<T>(pub(super) T);
 /// Query parameters. A parse error uses the common JSON error format.
 pub(super) struct QueryParams<T>(pub(super) T);
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 pub(super) struct ForceParams {
     #[serde(default)]
     pub(super) force: bool,

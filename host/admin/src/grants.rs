@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum::http::StatusCode;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use weir_broker::{BrokerError, PolicyScope};
@@ -27,7 +28,7 @@ const TOPIC_GRANTS: &str = "a list such as [{\"topic\": \"…\", \"role\": \"…
 
 pub(super) fn topic_routes() -> Api {
     let role = post(grant, "Replace the actions of a role")
-        .body(ACTIONS)
+        .body::<Vec<Action>>(ACTIONS)
         .delete(revoke, "Revoke all actions of a role");
     Api::new()
         .route(
@@ -38,10 +39,10 @@ pub(super) fn topic_routes() -> Api {
 }
 
 pub(super) fn namespace_routes() -> Api {
-    let restrict = post(restrict, "Replace the roles that may use a subscription").body(ROLES);
+    let restrict = post(restrict, "Replace the roles that may use a subscription").body::<Vec<String>>(ROLES);
     let mode = get(show_mode, "Get whether a subscription's name must start with its consumer's role")
         .post(set_mode, "Set whether a subscription's name must start with its consumer's role")
-        .body(MODE);
+        .body::<SubscriptionAuthMode>(MODE);
     topic_routes()
         .route(
             "/permissions/subscription",
@@ -59,16 +60,16 @@ pub(super) fn bulk_routes() -> Api {
     Api::new()
         .route(
             "/namespaces/grantPermissionsOnTopics",
-            post(grant_many, "Grant actions on topics").body(TOPIC_GRANTS),
+            post(grant_many, "Grant actions on topics").body::<Vec<TopicGrant>>(TOPIC_GRANTS),
         )
         .route(
             "/namespaces/revokePermissionsOnTopics",
-            post(revoke_many, "Revoke roles on topics").body(TOPIC_GRANTS),
+            post(revoke_many, "Revoke roles on topics").body::<Vec<TopicGrant>>(TOPIC_GRANTS),
         )
 }
 
 /// Source: Pulsar's `SubscriptionAuthMode`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub(super) enum SubscriptionAuthMode {
     #[default]
     None,
@@ -224,7 +225,7 @@ async fn set_mode(
     change(&access, GrantScope::Namespace(namespace), what, set).await
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct TopicGrant {
     topic: TopicName,
     role: String,

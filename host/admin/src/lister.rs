@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::http::StatusCode;
 use parking_lot::Mutex;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_auth::Caller;
 use weir_broker::BrokerError;
@@ -35,10 +36,9 @@ const MAX_LIMIT: usize = 100_000;
 pub(super) fn routes() -> Api {
     let lister = get(show, "Get the lister in use")
         .put(choose, "Switch to another lister")
-        .body(BODY)
+        .body::<ChosenLister>(BODY)
         .delete(reset, "Switch back to the lister in listing.class");
-    let preview = get(preview, "List the topics that a client with a given role and properties would see")
-        .query(&["role", "properties", "client-version", "pattern", "limit"]);
+    let preview = get(preview, "List the topics that a client with a given role and properties would see");
     Api::new().route("/listing/lister", lister).route("/listing/preview/{tenant}/{namespace}", preview)
 }
 
@@ -102,10 +102,11 @@ fn switch(admin: &Admin, chosen: Option<ChosenLister>) -> ApiResult<()> {
     Ok(())
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case")]
 struct PreviewParams {
     role: Option<String>,
+    /// In the form `key=value,key=value`.
     properties: String,
     client_version: String,
     pattern: Option<String>,

@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::Response;
 use futures_util::stream;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -19,6 +20,7 @@ use weir_types::ClassName;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::QueryParams;
 use super::route_builder::{Api, get};
+use super::signature::Content;
 use super::{MAX_FOLLOWERS, Shared, ndjson};
 
 /// Number of lines returned if the request has no `lines` parameter.
@@ -28,11 +30,12 @@ const DEFAULT_LINES: usize = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) fn routes() -> Api {
-    let logs = get(logs, "Get the log of a class as newline-delimited JSON").query(&["lines", "follow"]);
+    let logs =
+        get(logs, "Get the log of a class as newline-delimited JSON").returns(Content::lines::<LogEntry>());
     Api::new().route("/extensions/{class}/logs", logs)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct LogParams {
     /// Number of recent lines to return first.

@@ -1,9 +1,11 @@
 //! Lookup of the namespaces, topics and partitions that a request names.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 use weir_broker::{BrokerError, Topic, TopicInfo};
 use weir_types::{NamespaceName, TopicName};
 
@@ -32,12 +34,22 @@ pub(super) fn not_found(name: &TopicName) -> ApiError {
     ApiError::not_found(format!("Topic {name} not found"))
 }
 
+/// The partition count and properties of a topic.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct PartitionedMetadata {
+    /// 0 for a non-partitioned topic.
+    pub(super) partitions: u32,
+    pub(super) deleted: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) properties: Option<BTreeMap<String, String>>,
+}
+
 /// Returns the partition count and Pulsar's metadata of a topic, which must be partitioned.
-pub(super) fn partitioned_metadata(admin: &Admin, name: &TopicName) -> ApiResult<(u32, Value)> {
+pub(super) fn partitioned_metadata(admin: &Admin, name: &TopicName) -> ApiResult<(u32, PartitionedMetadata)> {
     let TopicInfo { partitions: Some(partitions), properties, .. } = info(admin, name)? else {
         return Err(ApiError::not_found(format!("Topic {name} is not the partitioned topic.")));
     };
-    Ok((partitions, json!({ "partitions": partitions, "deleted": false, "properties": properties })))
+    Ok((partitions, PartitionedMetadata { partitions, deleted: false, properties: Some(properties) }))
 }
 
 /// Returns the topic itself, or its partitions if it is partitioned.

@@ -1,6 +1,7 @@
 //! Delivery diagnosis: the admin route that explains why a message was not delivered.
 
 use axum::Json;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_broker::{Decision, Reevaluation};
 use weir_model::{FilterVerdict, MessageDiagnosis};
@@ -20,10 +21,10 @@ pub(super) fn routes() -> Api {
         diagnose,
         "Get the delivery state of a message on a subscription, and the filter decisions about it",
     );
-    Api::new().route("/message/why", methods.query(&["topic", "subscription", "message", "again"]))
+    Api::new().route("/message/why", methods)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct DiagnosisParams {
     topic: TopicName,

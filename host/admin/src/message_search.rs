@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use memchr::memmem::Finder;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_broker::{BrokerError, ReplayBatch};
 use weir_filter::{MessageLocation, Viewable as _};
@@ -24,15 +25,16 @@ const PROPERTY_OVERHEAD_BYTES: usize = 64;
 
 pub(super) fn routes() -> Api {
     let methods = get(search, "Get the most recent stored messages of a topic that match all conditions");
-    Api::new().route("/messages", methods.query(&["topic", "count", "key", "properties", "payload"]))
+    Api::new().route("/messages", methods)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct SearchParams {
     topic: TopicName,
     count: Option<usize>,
     key: Option<String>,
+    /// In the form `key=value,key=value`.
     #[serde(default)]
     properties: String,
     /// Text that the payload contains.

@@ -8,8 +8,8 @@ use axum::Json;
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use weir_broker::{BrokerError, PositionedEntry, SeekTo};
 use weir_store::{MessagePosition, Position};
 use weir_types::TopicName;
@@ -18,12 +18,15 @@ use super::errors::{ApiError, ApiResult};
 use super::extractors::{PathNames, PathParams, QueryParams, RequestBody, from_json};
 use super::lookup::{combine_results, topics};
 use super::route_builder::{Api, get, post, put};
+use super::signature::Content;
 use super::{Admin, Shared};
 
 pub(super) fn routes() -> Api {
     let since = get(published_since, "Get the ID of the first message published at or after a timestamp");
-    let entry = get(get_entry, "Get a message by ID: the payload in the body and the metadata in headers");
-    let examine = get(examine, "Get the nth stored message, counted from the earliest or the latest");
+    let entry = get(get_entry, "Get a message by ID: the payload in the body and the metadata in headers")
+        .returns(Content::Bytes);
+    let examine = get(examine, "Get the nth stored message, counted from the earliest or the latest")
+        .returns(Content::Bytes);
     let size = put(backlog_size, "Get the number of bytes stored from a message ID onwards");
     let expire = post(
         expire,
@@ -33,15 +36,16 @@ pub(super) fn routes() -> Api {
         .route("/lastMessageId", get(last, "Get the ID of the last message"))
         .route("/messageid/{timestamp}", since)
         .route("/ledger/{ledger}/entry/{entry}", entry)
-        .route("/examinemessage", examine.query(&["initialPosition", "messagePosition"]))
-        .route("/backlogSize", size.body("a message ID"))
+        .route("/examinemessage", examine)
+        .route("/backlogSize", size.body::<MessageIdRequest>("a message ID"))
         .nest("/subscription/{subscription}", cursor_routes())
         .route("/all_subscription/expireMessages/{seconds}", expire)
 }
 
 fn cursor_routes() -> Api {
     let peek =
-        get(peek, "Peek at the nth unacknowledged message of a subscription without moving its cursor");
+        get(peek, "Peek at the nth unacknowledged message of a subscription without moving its cursor")
+            .returns(Content::Bytes);
     let reset = post(reset, "Reset a subscription to a message ID");
     let reset_to_time =
         post(reset_to_time, "Reset a subscription to a publish time, in milliseconds since the Unix epoch");
@@ -53,7 +57,10 @@ fn cursor_routes() -> Api {
         post(expire, "Expire the messages of a subscription that are older than the given number of seconds");
     Api::new()
         .route("/position/{number}", peek)
-        .route("/resetcursor", reset.body("a message ID, and whether that message is excluded"))
+        .route(
+            "/resetcursor",
+            reset.body::<MessageIdRequest>("a message ID, and whether that message is excluded"),
+        )
         .route("/resetcursor/{timestamp}", reset_to_time)
         .route("/skip_all", post(skip_all, "Clear the backlog of a subscription"))
         .route("/skip/{number}", skip)
@@ -61,7 +68,7 @@ fn cursor_routes() -> Api {
 }
 
 /// Source: Pulsar's `MessageIdImpl` and `ResetCursorData`.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct MessageIdRequest {
     ledger_id: i64,
@@ -95,14 +102,27 @@ impl MessageIdRequest {
     }
 }
 
-fn id(topic: &TopicName, position: Option<Position>) -> Json<Value> {
-    let partition = topic.partition().map_or(-1, i64::from);
-    Json(match position {
-        Some(Position { ledger, entry }) => {
-            json!({ "ledgerId": ledger, "entryId": entry, "partitionIndex": partition })
-        }
-        None => json!({ "ledgerId": -1, "entryId": -1, "partitionIndex": partition }),
-    })
+/// A message ID. A part that does not apply is -1.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct PulsarMessageId {
+    ledger_id: i64,
+    entry_id: i64,
+    partition_index: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    batch_index: Option<u32>,
+}
+
+impl PulsarMessageId {
+    pub(super) fn new(position: Option<Position>, partition: Option<u32>) -> Self {
+        let (ledger_id, entry_id) =
+            position.map_or((-1, -1), |it| (it.ledger.cast_signed(), it.entry.cast_signed()));
+        Self { ledger_id, entry_id, partition_index: partition.map_or(-1, i64::from), batch_index: None }
+    }
+}
+
+fn id(topic: &TopicName, position: Option<Position>) -> Json<PulsarMessageId> {
+    Json(PulsarMessageId::new(position, topic.partition()))
 }
 
 /// Builds Pulsar's HTTP response for an entry.
@@ -126,16 +146,12 @@ fn entry_response(admin: &Admin, (position, entry): &PositionedEntry) -> ApiResu
     Ok(response)
 }
 
-async fn last(admin: Shared, name: TopicName) -> ApiResult<Json<Value>> {
+async fn last(admin: Shared, name: TopicName) -> ApiResult<Json<PulsarMessageId>> {
     let topic = admin.broker.topic(&name, false).await?;
     let Some(last) = topic.last() else { return Ok(id(&name, None)) };
     let mut id = id(&name, Some(last));
     match topic.entry(last).await {
-        Ok((_, entry)) => {
-            if let Some(index) = weir_pulsar::last_batch_index(&entry) {
-                id["batchIndex"] = index.into();
-            }
-        }
+        Ok((_, entry)) => id.batch_index = weir_pulsar::last_batch_index(&entry),
         // Retention has deleted the entry.
         Err(BrokerError::MessageNotFound(_)) => {}
         Err(other) => return Err(other.into()),
@@ -143,7 +159,7 @@ async fn last(admin: Shared, name: TopicName) -> ApiResult<Json<Value>> {
     Ok(id)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct TimestampPath {
     timestamp: u64,
 }
@@ -152,7 +168,7 @@ async fn published_since(
     admin: Shared,
     name: TopicName,
     PathParams(TimestampPath { timestamp }): PathParams<TimestampPath>,
-) -> ApiResult<Json<Value>> {
+) -> ApiResult<Json<PulsarMessageId>> {
     let topic = admin.broker.topic(&name, false).await?;
     Ok(id(&name, Some(topic.published_since(timestamp).await?)))
 }
@@ -166,15 +182,16 @@ async fn get_entry(
     entry_response(&admin, &topic.entry(Position { ledger, entry }).await?)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct EntryPath {
     ledger: u64,
     entry: u64,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct ExamineParams {
+    /// `earliest`, or `latest` (the default).
     initial_position: Option<String>,
     /// Counted from 1. If it is missing or 0, it is 1.
     #[serde(default)]
@@ -213,7 +230,7 @@ async fn backlog_size(
     }))
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct CountPath {
     subscription: String,
     number: u64,
@@ -268,7 +285,7 @@ async fn skip(
     Ok(StatusCode::NO_CONTENT)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct ExpirePath {
     /// `None` selects all subscriptions.
     subscription: Option<String>,

@@ -8,13 +8,14 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::http::StatusCode;
-use serde_json::{Value, json};
-use weir_broker::{BrokerError, SeekTo, Topic};
+use schemars::JsonSchema;
+use serde::Serialize;
+use weir_broker::{BrokerError, InternalStats, SeekTo, Topic};
 use weir_types::{Domain, NamespaceName, TopicName};
 
 use super::errors::ApiResult;
 use super::extractors::PathNames;
-use super::lookup::{info, partition_names, partitioned_metadata, require_namespace};
+use super::lookup::{PartitionedMetadata, info, partition_names, partitioned_metadata, require_namespace};
 use super::route_builder::{Api, get, post};
 use super::{Admin, Shared};
 
@@ -102,9 +103,17 @@ async fn unsubscribe(admin: Shared, namespace: NamespaceName, path: PathNames) -
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn bundles(admin: Shared, namespace: NamespaceName) -> ApiResult<Json<Value>> {
+/// The hash ranges of a namespace.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct Bundles {
+    boundaries: [&'static str; 2],
+    num_bundles: u32,
+}
+
+async fn bundles(admin: Shared, namespace: NamespaceName) -> ApiResult<Json<Bundles>> {
     require_namespace(&admin, &namespace)?;
-    Ok(Json(json!({ "boundaries": ["0x00000000", "0xffffffff"], "numBundles": 1 })))
+    Ok(Json(Bundles { boundaries: ["0x00000000", "0xffffffff"], num_bundles: 1 }))
 }
 
 async fn clusters(admin: Shared, namespace: NamespaceName) -> ApiResult<Json<Vec<String>>> {
@@ -117,12 +126,22 @@ async fn missed_partitions(admin: Shared, name: TopicName) -> ApiResult<StatusCo
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn partitioned_internal_stats(admin: Shared, name: TopicName) -> ApiResult<Json<Value>> {
+/// The internal stats of each partition, by name.
+#[derive(Serialize, JsonSchema)]
+struct PartitionedInternalStats {
+    metadata: PartitionedMetadata,
+    partitions: BTreeMap<String, InternalStats>,
+}
+
+async fn partitioned_internal_stats(
+    admin: Shared,
+    name: TopicName,
+) -> ApiResult<Json<PartitionedInternalStats>> {
     let (partition_count, metadata) = partitioned_metadata(&admin, &name)?;
     let mut partitions = BTreeMap::new();
     for partition in 0..partition_count {
         let partition = name.with_partition(partition);
         partitions.insert(partition.to_string(), admin.broker.internal_stats(&partition).await?);
     }
-    Ok(Json(json!({ "metadata": metadata, "partitions": partitions })))
+    Ok(Json(PartitionedInternalStats { metadata, partitions }))
 }

@@ -4,9 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use weir_broker::{OffloadPolicy, PolicyScope, TopicPolicy};
+use weir_schema::Compatibility;
 use weir_types::NamespaceName;
 use weir_types::access::{Action, GrantScope, Grants};
 
@@ -42,7 +44,7 @@ pub(super) struct NamespacePolicies {
 }
 
 /// Go's admin library sends `null` for an empty map.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 struct AuthPolicies {
     namespace_auth: Option<BTreeMap<String, BTreeSet<Action>>>,
     subscription_auth_roles: Option<BTreeMap<String, BTreeSet<String>>>,
@@ -50,16 +52,16 @@ struct AuthPolicies {
     destination_auth: Option<BTreeMap<String, Value>>,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
-struct Policies {
+pub(super) struct Policies {
     auth_policies: Option<AuthPolicies>,
     subscription_auth_mode: Option<SubscriptionAuthMode>,
     retention_policies: Option<retention::RetentionPolicies>,
     message_ttl_in_seconds: Option<i64>,
     #[serde(rename = "deduplicationEnabled")]
     deduplication: Option<bool>,
-    schema_compatibility_strategy: Option<schemas::StrategyRequest>,
+    schema_compatibility_strategy: Option<schemas::StrategySetting>,
     offload_policies: Option<offload::OffloadPolicies>,
     /// -1 means unset. These fields take precedence over the same settings in `offload_policies`.
     offload_threshold: Option<i64>,
@@ -67,6 +69,33 @@ struct Policies {
     offload_deletion_lag_ms: Option<i64>,
     #[serde(flatten)]
     others: BTreeMap<String, Value>,
+}
+
+/// The policies that are set on a namespace.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct PoliciesResponse {
+    replication_clusters: Vec<String>,
+    deleted: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retention_policies: Option<retention::RetentionPolicies>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message_ttl_in_seconds: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none", rename = "deduplicationEnabled")]
+    deduplication: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schema_compatibility_strategy: Option<Compatibility>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    offload_threshold: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    offload_threshold_in_seconds: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    offload_deletion_lag_ms: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    offload_policies: Option<offload::OffloadPolicies>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    subscription_auth_mode: Option<SubscriptionAuthMode>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    auth_policies: Option<AuthPolicies>,
 }
 
 impl NamespacePolicies {
@@ -103,7 +132,7 @@ impl NamespacePolicies {
             deduplication: policy.deduplication,
             schema_compatibility: policy
                 .schema_compatibility_strategy
-                .and_then(schemas::StrategyRequest::strategy),
+                .and_then(schemas::StrategySetting::strategy),
         };
         let offload = policy.offload_policies.unwrap_or_default().read(admin)?;
         let if_set = |policy: Option<i64>| policy.filter(|policy| *policy != -1);
@@ -154,33 +183,29 @@ impl NamespacePolicies {
     ///
     /// # Errors
     /// Fails if the namespace does not exist.
-    pub(super) fn show(admin: &Admin, namespace: NamespaceName) -> ApiResult<Value> {
+    pub(super) fn show(admin: &Admin, namespace: NamespaceName) -> ApiResult<PoliciesResponse> {
         let grants = admin.broker.grants(&GrantScope::Namespace(namespace.clone()));
         let target = PolicyScope::Namespace(namespace);
         let (policy, offload) = (admin.broker.topic_policy(&target)?, admin.broker.offload_policy(&target)?);
-        let mut policies = json!({
-            "replication_clusters": [admin.options.cluster], "deleted": false,
-            "retention_policies": policy.retention.map(retention::RetentionPolicies::from),
-            "message_ttl_in_seconds": policy.message_ttl_seconds,
-            "deduplicationEnabled": policy.deduplication,
-            "schema_compatibility_strategy": policy.schema_compatibility,
-            "offload_threshold": offload.threshold_bytes,
-            "offload_threshold_in_seconds": offload.threshold_seconds,
-            "offload_deletion_lag_ms": offload.deletion_lag_millis,
-            "offload_policies": offload::OffloadPolicies::show(admin, &offload),
-        });
-        if *grants != Grants::default() {
-            policies["subscription_auth_mode"] = json!(SubscriptionAuthMode::of(&grants));
-            policies["auth_policies"] = json!(AuthPolicies {
+        let has_grants = *grants != Grants::default();
+        Ok(PoliciesResponse {
+            replication_clusters: vec![admin.options.cluster.clone()],
+            deleted: false,
+            retention_policies: policy.retention.map(retention::RetentionPolicies::from),
+            message_ttl_in_seconds: policy.message_ttl_seconds,
+            deduplication: policy.deduplication,
+            schema_compatibility_strategy: policy.schema_compatibility,
+            offload_threshold: offload.threshold_bytes,
+            offload_threshold_in_seconds: offload.threshold_seconds,
+            offload_deletion_lag_ms: offload.deletion_lag_millis,
+            offload_policies: offload::OffloadPolicies::show(admin, &offload),
+            subscription_auth_mode: has_grants.then(|| SubscriptionAuthMode::of(&grants)),
+            auth_policies: has_grants.then(|| AuthPolicies {
                 namespace_auth: Some(grants.actions.clone()),
                 subscription_auth_roles: Some(grants.subscriptions.clone()),
                 destination_auth: Some(BTreeMap::new()),
-            });
-        }
-        if let Value::Object(policies) = &mut policies {
-            policies.retain(|_, policy| !policy.is_null());
-        }
-        Ok(policies)
+            }),
+        })
     }
 }
 

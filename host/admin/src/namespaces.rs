@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Json;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use weir_broker::BrokerError;
 use weir_listing::{Client, ListResponse, Names, Query};
 use weir_net::memory::with_guard;
@@ -17,7 +18,7 @@ use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{ForceParams, PathNames, QueryParams, RequestBody, from_json};
 use super::lookup::require_namespace;
-use super::namespace_policies::NamespacePolicies;
+use super::namespace_policies::{NamespacePolicies, Policies, PoliciesResponse};
 use super::route_builder::{Api, get, put};
 use super::{
     Admin, Shared, entry_filters, grants, namespace_operations, offload, policies, properties, retention,
@@ -29,19 +30,17 @@ const TENANT_BODY: &str = "{\"adminRoles\": [\"â€¦\"], \"allowedClusters\": [\"â
 pub(super) fn routes() -> Api {
     let tenant = get(tenant, "Get a tenant")
         .put(create_tenant, "Create a tenant")
-        .body(TENANT_BODY)
+        .optional_body::<TenantInfo>(TENANT_BODY)
         .post(update_tenant, "Replace the admin roles of a tenant (only the local cluster is valid)")
-        .body(TENANT_BODY)
-        .delete(delete_tenant, "Delete a tenant that has no namespaces")
-        .query(&["force"]);
+        .optional_body::<TenantInfo>(TENANT_BODY)
+        .delete(delete_tenant, "Delete a tenant that has no namespaces");
     let namespace = get(show_policies, "Get the supported policies of a namespace")
         .put(create_namespace, "Create a namespace")
-        .body("namespace policies (optional)")
-        .delete(delete_namespace, "Delete a namespace that has no topics")
-        .query(&["force"]);
+        .optional_body::<Policies>("namespace policies (optional)")
+        .delete(delete_namespace, "Delete a namespace that has no topics");
     let topics = get(topics, "List the topics of a namespace as a pattern consumer sees them").listing();
     let below_namespace = Api::new()
-        .route("/topics", topics.query(&["mode", "properties", "includeSystemTopic"]))
+        .route("/topics", topics)
         .route("/unload", put(unload, "Unload the topics of a namespace; their clients reconnect"))
         .merge(namespace_operations::namespace_routes())
         .merge(grants::namespace_routes())
@@ -96,12 +95,23 @@ async fn tenants(admin: Shared) -> Json<Vec<String>> {
     Json(admin.broker.tenants())
 }
 
-async fn tenant(admin: Shared, path: PathNames) -> ApiResult<Json<Value>> {
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct TenantInfo {
+    #[serde(default)]
+    allowed_clusters: Vec<String>,
+    admin_roles: Option<BTreeSet<String>>,
+}
+
+async fn tenant(admin: Shared, path: PathNames) -> ApiResult<Json<TenantInfo>> {
     if !admin.broker.tenants().contains(&path.tenant) {
         return Err(ApiError::not_found("Tenant does not exist"));
     }
     let grants = admin.broker.grants(&GrantScope::Tenant(path.tenant));
-    Ok(Json(json!({ "adminRoles": grants.admins, "allowedClusters": [admin.options.cluster] })))
+    Ok(Json(TenantInfo {
+        allowed_clusters: vec![admin.options.cluster.clone()],
+        admin_roles: Some(grants.admins.clone()),
+    }))
 }
 
 async fn create_tenant(
@@ -144,13 +154,6 @@ async fn delete_tenant(
 /// Validates the clusters in a tenant's request body, and returns its admin roles. An empty body means the local
 /// cluster and no admins.
 fn read_tenant(admin: &Admin, body: &[u8]) -> ApiResult<BTreeSet<String>> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct TenantInfo {
-        #[serde(default)]
-        allowed_clusters: Vec<String>,
-        admin_roles: Option<BTreeSet<String>>,
-    }
     if body.trim_ascii().is_empty() {
         return Ok(BTreeSet::new());
     }
@@ -181,7 +184,7 @@ async fn namespaces(admin: Shared, path: PathNames) -> ApiResult<Json<Vec<Namesp
     Ok(Json(admin.broker.namespaces(&path.tenant)?))
 }
 
-async fn show_policies(admin: Shared, namespace: NamespaceName) -> ApiResult<Json<Value>> {
+async fn show_policies(admin: Shared, namespace: NamespaceName) -> ApiResult<Json<PoliciesResponse>> {
     Ok(Json(NamespacePolicies::show(&admin, namespace)?))
 }
 
@@ -212,10 +215,11 @@ async fn delete_namespace(
     deleted.map_err(|error| deletion_error(error, params.force))
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 struct TopicsParams {
     mode: Mode,
+    /// In the form `key=value,key=value`.
     properties: String,
     include_system_topic: bool,
 }

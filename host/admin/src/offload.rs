@@ -5,7 +5,7 @@
 
 use axum::Json;
 use axum::http::StatusCode;
-use axum::response::Response;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use weir_broker::{OffloadPolicy, PolicyScope};
@@ -16,7 +16,8 @@ use weir_types::{Domain, TopicName};
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{QueryParams, RequestBody, from_json};
 use super::lookup::not_found;
-use super::policies::{AppliedParams, json_or_no_content};
+use super::messages::PulsarMessageId;
+use super::policies::{AppliedParams, OptionalJson};
 use super::route_builder::{Api, delete, get};
 use super::{Admin, Shared};
 
@@ -42,29 +43,31 @@ fn bucket(to: &str) -> Option<&str> {
 pub(super) fn topic_routes() -> Api {
     let offload = get(status, "Get the status of the latest offload")
         .put(trigger, "Offload the ledgers before a message ID")
-        .body("a message ID");
+        .body::<MessageId>("a message ID");
     let policies = get(topic_policy, "Get the offload policies of a topic")
-        .query(&["applied"])
         .post(set_policy, "Set the offload policies of a topic")
-        .body("Pulsar's OffloadPolicies")
+        .body::<OffloadPolicies>("Pulsar's OffloadPolicies")
         .delete(remove_policy, "Remove the offload policies of a topic");
     Api::new().route("/offload", offload).route("/offloadPolicies", policies)
 }
 
 pub(super) fn namespace_routes() -> Api {
     let threshold = get(threshold, "Get the offload size threshold, in bytes")
-        .put(set_threshold, "Set the offload size threshold");
+        .put(set_threshold, "Set the offload size threshold")
+        .body::<i64>("a number of bytes");
     let seconds = get(threshold_seconds, "Get the offload age threshold, in seconds")
-        .put(set_threshold_seconds, "Set the offload age threshold");
+        .put(set_threshold_seconds, "Set the offload age threshold")
+        .body::<i64>("a number of seconds");
     let lag = get(
         deletion_lag,
         "Get the offload deletion lag (how long an offloaded ledger stays on disk), in milliseconds",
     )
     .put(set_deletion_lag, "Set the offload deletion lag")
+    .body::<i64>("a number of milliseconds")
     .delete(clear_deletion_lag, "Remove the offload deletion lag");
     let policies = get(policy, "Get the offload policies of a namespace")
         .post(set_policy, "Set the offload policies of a namespace")
-        .body("Pulsar's OffloadPolicies");
+        .body::<OffloadPolicies>("Pulsar's OffloadPolicies");
     Api::new()
         .route("/offloadThreshold", threshold)
         .route("/offloadThresholdInSeconds", seconds)
@@ -73,7 +76,7 @@ pub(super) fn namespace_routes() -> Api {
         .route("/removeOffloadPolicies", delete(remove_policy, "Remove the offload policies of a namespace"))
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct MessageId {
     ledger_id: i64,
@@ -96,21 +99,33 @@ async fn trigger(admin: Shared, name: TopicName, RequestBody(body): RequestBody)
     Ok(StatusCode::NO_CONTENT)
 }
 
+/// The progress or result of the latest offload.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct OffloadStatus {
+    /// `NOT_RUN`, `RUNNING`, `SUCCESS` or `ERROR`.
+    status: &'static str,
+    last_error: String,
+    first_unoffloaded_message: PulsarMessageId,
+    offloaded_bytes: u64,
+    total_bytes: u64,
+}
+
 /// Returns Pulsar's offload status, extended with the progress in bytes.
-async fn status(admin: Shared, name: TopicName) -> ApiResult<Json<Value>> {
+async fn status(admin: Shared, name: TopicName) -> ApiResult<Json<OffloadStatus>> {
     check_single_topic(&admin, &name)?;
     let offload = admin.broker.offload_status(&name).await?;
-    let (ledger, entry) = match &offload.status {
-        Status::Success { first_unoffloaded } => (json!(first_unoffloaded), 0),
-        Status::NotRun | Status::Running | Status::Error(_) => (json!(-1), -1),
+    let first = match &offload.status {
+        Status::Success { first_unoffloaded } => Some(Position { ledger: *first_unoffloaded, entry: 0 }),
+        Status::NotRun | Status::Running | Status::Error(_) => None,
     };
-    Ok(Json(json!({
-        "status": offload.status.word(),
-        "lastError": offload.status.last_error(),
-        "firstUnoffloadedMessage": { "ledgerId": ledger, "entryId": entry, "partitionIndex": -1 },
-        "offloadedBytes": offload.done_bytes,
-        "totalBytes": offload.total_bytes,
-    })))
+    Ok(Json(OffloadStatus {
+        status: offload.status.word(),
+        last_error: offload.status.last_error().to_owned(),
+        first_unoffloaded_message: PulsarMessageId::new(first, None),
+        offloaded_bytes: offload.done_bytes,
+        total_bytes: offload.total_bytes,
+    }))
 }
 
 /// Checks that the name is a non-partitioned persistent topic or a single partition, because only those have
@@ -136,8 +151,8 @@ async fn threshold_seconds(admin: Shared, scope: PolicyScope) -> ApiResult<Json<
     Ok(Json(admin.broker.offload_policy(&scope)?.threshold_seconds.unwrap_or(-1)))
 }
 
-async fn deletion_lag(admin: Shared, scope: PolicyScope) -> ApiResult<Response> {
-    Ok(json_or_no_content(admin.broker.offload_policy(&scope)?.deletion_lag_millis))
+async fn deletion_lag(admin: Shared, scope: PolicyScope) -> ApiResult<OptionalJson<i64>> {
+    Ok(OptionalJson(admin.broker.offload_policy(&scope)?.deletion_lag_millis))
 }
 
 async fn set_threshold(admin: Shared, scope: PolicyScope, body: RequestBody) -> ApiResult<StatusCode> {
@@ -163,8 +178,8 @@ async fn clear_deletion_lag(admin: Shared, scope: PolicyScope) -> ApiResult<Stat
     change(&admin, scope, |policy| policy.deletion_lag_millis = None).await
 }
 
-async fn policy(admin: Shared, scope: PolicyScope) -> ApiResult<Response> {
-    Ok(json_or_no_content(OffloadPolicies::show(&admin, &admin.broker.offload_policy(&scope)?)))
+async fn policy(admin: Shared, scope: PolicyScope) -> ApiResult<OptionalJson<OffloadPolicies>> {
+    Ok(OptionalJson(OffloadPolicies::show(&admin, &admin.broker.offload_policy(&scope)?)))
 }
 
 /// Returns the offload policy of a topic. With `applied`, returns the effective policy merged from all
@@ -173,7 +188,7 @@ async fn topic_policy(
     admin: Shared,
     name: TopicName,
     QueryParams(AppliedParams { applied }): QueryParams<AppliedParams>,
-) -> ApiResult<Response> {
+) -> ApiResult<OptionalJson<OffloadPolicies>> {
     let mut policy = admin.broker.offload_policy(&PolicyScope::Topic(name.clone()))?;
     if applied {
         let rule = admin.broker.offload_rule(&name);
@@ -187,7 +202,7 @@ async fn topic_policy(
             read_first: Some(rule.read_first),
         };
     }
-    Ok(json_or_no_content(OffloadPolicies::show(&admin, &policy)))
+    Ok(OptionalJson(OffloadPolicies::show(&admin, &policy)))
 }
 
 async fn remove_policy(admin: Shared, scope: PolicyScope) -> ApiResult<StatusCode> {
@@ -213,7 +228,7 @@ async fn change(
 }
 
 /// The supported subset of Pulsar's `OffloadPolicies`. All ledgers are offloaded to the same object store.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct OffloadPolicies {
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -6,6 +6,7 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_broker::{PolicyScope, TopicPolicy};
 use weir_types::TopicName;
@@ -19,14 +20,11 @@ const DEDUPLICATION_BODY: &str = "true or false";
 
 pub(super) fn topic_routes() -> Api {
     let deduplication = get(topic_deduplication, "Get the deduplication policy of a topic")
-        .query(&["applied"])
         .post(set_deduplication, "Enable or disable deduplication for a topic")
-        .body(DEDUPLICATION_BODY)
+        .body::<bool>(DEDUPLICATION_BODY)
         .delete(remove_deduplication, "Remove the deduplication policy of a topic");
     let ttl = get(topic_ttl, "Get the message TTL of a topic, in seconds")
-        .query(&["applied"])
         .post(set_topic_ttl, "Set the message TTL of a topic")
-        .query(&["messageTTL"])
         .delete(remove_ttl, "Remove the message TTL of a topic");
     Api::new().route("/deduplicationEnabled", deduplication).route("/messageTTL", ttl)
 }
@@ -34,26 +32,30 @@ pub(super) fn topic_routes() -> Api {
 pub(super) fn namespace_routes() -> Api {
     let deduplication = get(namespace_deduplication, "Get the deduplication policy of a namespace")
         .post(set_deduplication, "Enable or disable deduplication for a namespace")
-        .body(DEDUPLICATION_BODY)
+        .body::<bool>(DEDUPLICATION_BODY)
         .delete(remove_deduplication, "Remove the deduplication policy of a namespace");
     let ttl = get(namespace_ttl, "Get the message TTL of a namespace, in seconds")
         .post(set_namespace_ttl, "Set the message TTL of a namespace")
-        .body("a number of seconds")
+        .body::<u32>("a number of seconds")
         .delete(remove_ttl, "Remove the message TTL of a namespace");
     Api::new().route("/deduplication", deduplication).route("/messageTTL", ttl)
 }
 
 /// The `applied` parameter, which requests the effective policy merged from all levels instead of one level's
 /// setting.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 pub(super) struct AppliedParams {
     #[serde(default)]
     pub(super) applied: bool,
 }
 
-/// Returns the value as JSON, or 204 No Content if it is unset, as Java clients expect.
-pub(super) fn json_or_no_content<T: Serialize>(value: Option<T>) -> Response {
-    value.map_or_else(|| StatusCode::NO_CONTENT.into_response(), |value| Json(value).into_response())
+/// Responds with the value as JSON, or 204 No Content if it is unset, as Java clients expect.
+pub(super) struct OptionalJson<T>(pub(super) Option<T>);
+
+impl<T: Serialize> IntoResponse for OptionalJson<T> {
+    fn into_response(self) -> Response {
+        self.0.map_or_else(|| StatusCode::NO_CONTENT.into_response(), |value| Json(value).into_response())
+    }
 }
 
 pub(super) async fn change(
@@ -69,16 +71,16 @@ async fn topic_deduplication(
     admin: Shared,
     name: TopicName,
     QueryParams(params): QueryParams<AppliedParams>,
-) -> ApiResult<Response> {
+) -> ApiResult<OptionalJson<bool>> {
     let policy = admin.broker.topic_policy(&PolicyScope::Topic(name.clone()))?;
-    Ok(json_or_no_content(match params.applied {
+    Ok(OptionalJson(match params.applied {
         true => Some(admin.broker.topic_rule(&name).deduplication),
         false => policy.deduplication,
     }))
 }
 
-async fn namespace_deduplication(admin: Shared, scope: PolicyScope) -> ApiResult<Response> {
-    Ok(json_or_no_content(admin.broker.topic_policy(&scope)?.deduplication))
+async fn namespace_deduplication(admin: Shared, scope: PolicyScope) -> ApiResult<OptionalJson<bool>> {
+    Ok(OptionalJson(admin.broker.topic_policy(&scope)?.deduplication))
 }
 
 async fn set_deduplication(admin: Shared, scope: PolicyScope, body: RequestBody) -> ApiResult<StatusCode> {
@@ -94,19 +96,19 @@ async fn topic_ttl(
     admin: Shared,
     name: TopicName,
     QueryParams(params): QueryParams<AppliedParams>,
-) -> ApiResult<Response> {
+) -> ApiResult<OptionalJson<u64>> {
     let policy = admin.broker.topic_policy(&PolicyScope::Topic(name.clone()))?;
-    Ok(json_or_no_content(match params.applied {
+    Ok(OptionalJson(match params.applied {
         true => Some(admin.broker.topic_rule(&name).message_ttl.map_or(0, |ttl| ttl.as_secs())),
         false => policy.message_ttl_seconds.map(u64::from),
     }))
 }
 
-async fn namespace_ttl(admin: Shared, scope: PolicyScope) -> ApiResult<Response> {
-    Ok(json_or_no_content(admin.broker.topic_policy(&scope)?.message_ttl_seconds))
+async fn namespace_ttl(admin: Shared, scope: PolicyScope) -> ApiResult<OptionalJson<u32>> {
+    Ok(OptionalJson(admin.broker.topic_policy(&scope)?.message_ttl_seconds))
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct TtlParams {
     #[serde(rename = "messageTTL")]
     seconds: i64,

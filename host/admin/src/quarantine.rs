@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::Json;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_broker::{MAX_QUARANTINE_PAGE, QuarantineItem, QuarantineSelection, Topic};
 use weir_model::{QuarantineChanged, QuarantinePage, QuarantinedMessage};
@@ -22,47 +23,44 @@ pub(super) use id::MessageId;
 use id::PageCursor;
 
 pub(super) fn routes() -> Api {
-    const SELECTOR_PARAMS: &[&str] = &["topic", "subscription", "message", "all"];
-    let list = get(list, "List quarantined messages").query(&["topic", "subscription", "after", "limit"]);
-    let show =
-        get(show, "Get a quarantined message with its content").query(&["topic", "subscription", "message"]);
+    let list = get(list, "List quarantined messages");
+    let show = get(show, "Get a quarantined message with its content");
     Api::new()
         .route("/quarantine", list)
         .route("/quarantine/message", show)
-        .route(
-            "/quarantine/release",
-            post(release, "Release quarantined messages for re-evaluation").query(SELECTOR_PARAMS),
-        )
+        .route("/quarantine/release", post(release, "Release quarantined messages for re-evaluation"))
         .route(
             "/quarantine/drop",
-            post(drop_messages, "Drop quarantined messages by acknowledging them permanently")
-                .query(SELECTOR_PARAMS),
+            post(drop_messages, "Drop quarantined messages by acknowledging them permanently"),
         )
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct ListParams {
     topic: TopicName,
     subscription: Option<String>,
     /// The `next` cursor of the previous page.
+    #[schemars(with = "Option<String>")]
     after: Option<PageCursor>,
     limit: Option<usize>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct ShowParams {
     topic: TopicName,
     subscription: String,
+    #[schemars(with = "String")]
     message: MessageId,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct SelectParams {
     topic: TopicName,
     subscription: String,
+    #[schemars(with = "Option<String>")]
     message: Option<MessageId>,
     #[serde(default)]
     all: bool,

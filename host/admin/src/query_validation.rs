@@ -44,6 +44,8 @@ pub(super) const KNOWN_PARAMS: &[&str] = &[
     "messagePosition",
     "messageTTL",
     "mode",
+    "namespace",
+    "offset",
     "pattern",
     "payload",
     "perPartition",
@@ -52,6 +54,7 @@ pub(super) const KNOWN_PARAMS: &[&str] = &[
     "role",
     "sample",
     "scope",
+    "search",
     "shadow",
     "since",
     "subscription",
@@ -110,9 +113,11 @@ fn check(operations: &[Operation], request: &Request) -> ApiResult<()> {
                 .unwrap_or_default();
             return Err(ApiError::bad_request(format!("unknown query parameter {name:?}{suggestion}")));
         }
-        if let Some(operation) = weir_operation.filter(|operation| !operation.query.contains(&name)) {
-            let known =
-                if operation.query.is_empty() { "none".to_owned() } else { operation.query.join(", ") };
+        if let Some(operation) =
+            weir_operation.filter(|operation| operation.query_names().all(|it| it != name))
+        {
+            let known = operation.query_names().collect::<Vec<_>>().join(", ");
+            let known = if known.is_empty() { "none" } else { &known };
             return Err(ApiError::bad_request(format!(
                 "unknown field `{name}` in the query; supported parameters: {known}"
             )));

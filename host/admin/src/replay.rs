@@ -11,6 +11,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use futures_util::{StreamExt as _, stream};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
@@ -47,7 +48,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a throttled replay checks for cancellation.
 const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReplayParams {
     topic: String,
@@ -56,6 +57,7 @@ pub(super) struct ReplayParams {
     subscription: Option<String>,
     /// `earliest`, a message ID, or milliseconds since the Unix epoch.
     #[serde(default)]
+    #[schemars(with = "String")]
     from: StartPosition,
     count: Option<u64>,
 }

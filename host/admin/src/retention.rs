@@ -2,9 +2,8 @@
 //!
 //! Source of paths and messages: Pulsar's `Namespaces` and `PersistentTopics`.
 
-use axum::Json;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse as _, Response};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_broker::{PolicyScope, Retention, RetentionPolicy};
 use weir_types::{Domain, TopicName};
@@ -13,33 +12,34 @@ use super::Shared;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{QueryParams, RequestBody, from_json};
 use super::lookup::topics;
-use super::policies::{AppliedParams, change, json_or_no_content};
+use super::policies::{AppliedParams, OptionalJson, change};
 use super::route_builder::{Api, delete, get, post};
 
 const BODY: &str = "{\"retentionTimeInMinutes\": 60, \"retentionSizeInMB\": -1}";
 
 pub(super) fn topic_routes() -> Api {
     let policy = get(get_for_topic, "Get the retention policy of a topic (-1 means unlimited)")
-        .query(&["applied"])
         .post(set, "Set the retention policy of a topic")
-        .body(BODY)
+        .body::<RetentionPolicies>(BODY)
         .delete(remove, "Remove the retention policy of a topic");
+    let trim = post(trim, "Delete the fully acknowledged ledgers that retention does not keep")
+        .statuses(&[StatusCode::OK]);
     Api::new()
         .route("/retention", policy)
-        .route("/trim", post(trim, "Delete the fully acknowledged ledgers that retention does not keep"))
+        .route("/trim", trim)
         .route("/truncate", delete(truncate, "Acknowledge all messages on all subscriptions and delete them"))
 }
 
 pub(super) fn namespace_routes() -> Api {
     let policy = get(get_for_namespace, "Get the retention policy of a namespace (-1 means unlimited)")
         .post(set, "Set the retention policy of a namespace")
-        .body(BODY)
+        .body::<RetentionPolicies>(BODY)
         .delete(remove, "Remove the retention policy of a namespace");
     Api::new().route("/retention", policy)
 }
 
 /// Source: Pulsar's `RetentionPolicies`.
-#[derive(Clone, Copy, Deserialize, Serialize)]
+#[derive(Clone, Copy, Deserialize, Serialize, JsonSchema)]
 pub(super) struct RetentionPolicies {
     #[serde(rename = "retentionTimeInMinutes")]
     time: i32,
@@ -89,18 +89,18 @@ async fn get_for_topic(
     admin: Shared,
     name: TopicName,
     QueryParams(AppliedParams { applied }): QueryParams<AppliedParams>,
-) -> ApiResult<Response> {
+) -> ApiResult<OptionalJson<RetentionPolicies>> {
     let retention = admin.broker.topic_policy(&PolicyScope::Topic(name.clone()))?.retention;
     if !applied {
-        return Ok(json_or_no_content(retention.map(RetentionPolicies::from)));
+        return Ok(OptionalJson(retention.map(RetentionPolicies::from)));
     }
     let effective = admin.broker.topic_rule(&name).retention;
     let effective = effective.map_or_else(|| (&admin.options.retention).into(), RetentionPolicies::from);
-    Ok(Json(effective).into_response())
+    Ok(OptionalJson(Some(effective)))
 }
 
-async fn get_for_namespace(admin: Shared, scope: PolicyScope) -> ApiResult<Response> {
-    Ok(json_or_no_content(admin.broker.topic_policy(&scope)?.retention.map(RetentionPolicies::from)))
+async fn get_for_namespace(admin: Shared, scope: PolicyScope) -> ApiResult<OptionalJson<RetentionPolicies>> {
+    Ok(OptionalJson(admin.broker.topic_policy(&scope)?.retention.map(RetentionPolicies::from)))
 }
 
 async fn set(admin: Shared, scope: PolicyScope, body: RequestBody) -> ApiResult<StatusCode> {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::Json;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_broker::queues::{QueueTopic, Queues};
 use weir_model::{RocketmqGroup, RocketmqQueue, RocketmqTopic};
@@ -15,10 +16,10 @@ use super::route_builder::{Api, get};
 
 pub(super) fn routes() -> Api {
     let topics = get(topics, "List RocketMQ topics with their queues and consumer group offsets");
-    Api::new().route("/rocketmq/topics", topics.query(&["topic"]))
+    Api::new().route("/rocketmq/topics", topics)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct TopicParams {
     topic: Option<String>,
@@ -50,7 +51,7 @@ async fn topics(
 
 /// Describes a topic. Group offsets are sparse, with one entry per committed offset, because clients can
 /// create any number of groups.
-fn describe_topic(all_queues: &Queues, topic: &Arc<QueueTopic>) -> RocketmqTopic {
+pub(super) fn describe_topic(all_queues: &Queues, topic: &Arc<QueueTopic>) -> RocketmqTopic {
     let (mut queues, mut groups) = (Vec::new(), BTreeMap::<Arc<str>, BTreeMap<usize, u64>>::new());
     for (queue_id, queue) in (0..topic.len()).filter_map(|queue_id| Some((queue_id, topic.queue(queue_id)?)))
     {

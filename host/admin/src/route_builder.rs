@@ -3,14 +3,18 @@
 //! Each operation is declared with its handler and a summary. The router and the OpenAPI document,
 //! `/openapi.json`, are both generated from these declarations, so they cannot diverge.
 
+use std::sync::{Arc, LazyLock};
+
 use axum::Router;
 use axum::body::Bytes;
 use axum::handler::Handler;
-use axum::http::header;
+use axum::http::{StatusCode, header};
 use axum::routing::MethodRouter;
-use serde_json::{Map, Value, json};
+use schemars::JsonSchema;
+use serde_json::{Map, Value};
 
-use super::Shared;
+use super::signature::{Body, Content, HasSignature, Signature};
+use super::{Shared, openapi};
 
 /// An API operation as described in the OpenAPI document.
 #[derive(Clone, Debug)]
@@ -18,13 +22,16 @@ pub(super) struct Operation {
     pub(super) method: &'static str,
     /// Path template, such as `/clusters/{cluster}`.
     pub(super) path: String,
-    summary: &'static str,
-    /// Names of the query parameters.
-    pub(super) query: &'static [&'static str],
-    /// Description of the request body.
-    body: Option<&'static str>,
+    pub(super) summary: &'static str,
+    pub(super) signature: Signature,
     /// Whether `listing.memory` bounds its response.
     pub(super) is_listing: bool,
+}
+
+impl Operation {
+    pub(super) fn query_names(&self) -> impl Iterator<Item = &str> {
+        self.signature.query.iter().map(|parameter| parameter.name.as_str())
+    }
 }
 
 /// The operations of one path, one for each HTTP method.
@@ -37,7 +44,10 @@ macro_rules! methods {
     ($($function:ident $method:literal),*) => {
         $(
             /// Creates a route with this HTTP method, its handler and its summary.
-            pub(super) fn $function<H: Handler<T, Shared>, T: 'static>(handler: H, summary: &'static str) -> PathOperations {
+            pub(super) fn $function<H: Handler<T, Shared> + HasSignature<A>, T: 'static, A>(
+                handler: H,
+                summary: &'static str,
+            ) -> PathOperations {
                 PathOperations { router: MethodRouter::new(), operations: Vec::new() }.$function(handler, summary)
             }
         )*
@@ -45,14 +55,14 @@ macro_rules! methods {
         impl PathOperations {
             $(
                 /// Adds this HTTP method with its handler and summary.
-                pub(super) fn $function<H: Handler<T, Shared>, T: 'static>(
+                pub(super) fn $function<H: Handler<T, Shared> + HasSignature<A>, T: 'static, A>(
                     mut self,
                     handler: H,
                     summary: &'static str,
                 ) -> Self {
                     self.router = self.router.$function(handler);
-                    let (path, query) = (String::new(), &[]);
-                    let call = Operation { method: $method, path, summary, query, body: None, is_listing: false };
+                    let (path, signature) = (String::new(), H::signature());
+                    let call = Operation { method: $method, path, summary, signature, is_listing: false };
                     self.operations.push(call);
                     self
                 }
@@ -64,22 +74,56 @@ macro_rules! methods {
 methods!(get "get", put "put", post "post", delete "delete");
 
 impl PathOperations {
-    /// Declares the query parameters of the most recently added method.
-    pub(super) fn query(mut self, names: &'static [&'static str]) -> Self {
-        self.operations.last_mut().expect("a route has at least one method").query = names;
+    fn change_last(mut self, change: impl FnOnce(&mut Operation)) -> Self {
+        change(self.operations.last_mut().expect("a route has at least one method"));
         self
+    }
+
+    /// Removes query parameters that the last method ignores, if it shares their struct with other methods.
+    pub(super) fn without(self, names: &[&str]) -> Self {
+        self.change_last(|last| last.signature.query.retain(|it| !names.contains(&it.name.as_str())))
     }
 
     /// Marks the last method as a topic listing, whose response `listing.memory` bounds.
-    pub(super) fn listing(mut self) -> Self {
-        self.operations.last_mut().expect("a route has at least one method").is_listing = true;
-        self
+    pub(super) fn listing(self) -> Self {
+        self.change_last(|last| last.is_listing = true)
     }
 
-    /// Describes the request body of the most recently added method.
-    pub(super) fn body(mut self, description: &'static str) -> Self {
-        self.operations.last_mut().expect("a route has at least one method").body = Some(description);
-        self
+    /// Declares the JSON request body of the last method.
+    pub(super) fn body<T: JsonSchema>(self, description: &'static str) -> Self {
+        self.accepts(description, Content::json::<T>(), true)
+    }
+
+    /// Like [`Self::body`], for a body that may be empty.
+    pub(super) fn optional_body<T: JsonSchema>(self, description: &'static str) -> Self {
+        self.accepts(description, Content::json::<T>(), false)
+    }
+
+    /// Declares that the request body of the last method is a component.
+    pub(super) fn component(self, description: &'static str) -> Self {
+        self.accepts(description, Content::Component, true)
+    }
+
+    /// Like [`Self::component`], for a body that may be empty.
+    pub(super) fn optional_component(self, description: &'static str) -> Self {
+        self.accepts(description, Content::Component, false)
+    }
+
+    fn accepts(self, description: &'static str, content: Content, is_required: bool) -> Self {
+        self.change_last(|last| last.signature.body = Body::Declared { description, content, is_required })
+    }
+
+    /// Declares a 200 response of the last method, whose handler returns a plain `Response`.
+    pub(super) fn returns(self, content: Content) -> Self {
+        self.change_last(|last| last.signature.responses.push((StatusCode::OK, content)))
+    }
+
+    /// Replaces the status of the last method's response, which is otherwise 200, or 204 without a body.
+    pub(super) fn statuses(self, statuses: &[StatusCode]) -> Self {
+        self.change_last(|last| {
+            let (_, content) = last.signature.responses.pop().expect("the handler has a typed response");
+            last.signature.responses.extend(statuses.iter().map(|status| (*status, content)));
+        })
     }
 }
 
@@ -124,74 +168,26 @@ impl Api {
 
     /// Returns the router with an added route for the OpenAPI document, which also describes itself.
     pub(super) fn with_openapi(mut self) -> Router<Shared> {
-        let described = get(|| async {}, "Get this OpenAPI 3.1 document");
-        self.operations.extend(Self::new().route(OPENAPI_PATH, described).operations);
-        let page = Bytes::from(document(&self.operations).to_string());
-        let page = move || async move { ([(header::CONTENT_TYPE, "application/json")], page) };
+        let responses = vec![(StatusCode::OK, Content::json::<Map<String, Value>>())];
+        self.operations.push(Operation {
+            method: "get",
+            path: OPENAPI_PATH.to_owned(),
+            summary: "Get this OpenAPI 3.1 document",
+            signature: Signature { responses, ..Signature::default() },
+            is_listing: false,
+        });
+        // Building it on first use keeps startup fast.
+        let page =
+            Arc::new(LazyLock::new(move || Bytes::from(openapi::document(&self.operations).to_string())));
+        let page = move || async move { ([(header::CONTENT_TYPE, "application/json")], Bytes::clone(&page)) };
         self.router.route(OPENAPI_PATH, axum::routing::get(page))
     }
 }
 
 const OPENAPI_PATH: &str = "/openapi.json";
 
-/// Builds the OpenAPI 3.1 document.
-fn document(operations: &[Operation]) -> Value {
-    let mut paths = Map::new();
-    for call in operations {
-        let Operation { method, path, summary, query, body, .. } = call;
-        let parameter = |name: &str, location: &str| json!({ "name": name, "in": location, "required": location == "path", "schema": { "type": "string" } });
-        let path_params = path.split('{').skip(1).filter_map(|part| part.split('}').next());
-        let path_params = path_params.map(|name| parameter(name, "path"));
-        let parameters: Vec<Value> =
-            path_params.chain(query.iter().map(|name| parameter(name, "query"))).collect();
-        let mut operation = json!({
-            "summary": summary,
-            "tags": [tag(path)],
-            "parameters": parameters,
-            "responses": {
-                "2XX": { "description": "Success." },
-                "default": { "description": "Error.", "content": { "application/json": {
-                    "schema": { "$ref": "#/components/schemas/Refusal" },
-                } } },
-            },
-        });
-        if let Some(body) = body {
-            operation["requestBody"] = json!({ "description": body, "content": { "*/*": {} } });
-        }
-        let path_item = paths.entry(path.clone()).or_insert_with(|| json!({}));
-        path_item[*method] = operation;
-    }
-    json!({
-        "openapi": "3.1.0",
-        "info": {
-            "title": "weir",
-            "version": env!("CARGO_PKG_VERSION"),
-            "description": "The supported subset of Pulsar's admin REST API, and weir's own API under /weir/v1.",
-        },
-        "paths": paths,
-        "components": { "schemas": { "Refusal": {
-            "type": "object",
-            "properties": { "reason": { "type": "string" } },
-            "required": ["reason"],
-        } } },
-    })
-}
-
-/// Returns the OpenAPI tag that groups a path, such as `persistent`, `tenants` or `extensions`.
-fn tag(path: &str) -> &str {
-    let mut parts = path.split('/').skip(1);
-    match parts.next() {
-        Some("admin" | "weir") => parts.nth(1).unwrap_or_default(),
-        other => other.unwrap_or_default(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
-    use super::super::{all_routes, query_validation};
-    use super::*;
 
     /// A route created outside the builder would be missing from the OpenAPI document.
     #[test]
@@ -203,30 +199,5 @@ mod tests {
         });
         let names: Vec<_> = makes_routes.map(|file| file.file_name().unwrap().to_owned()).collect();
         assert_eq!(names, ["route_builder.rs"]);
-    }
-
-    #[test]
-    fn openapi_document_lists_operations_and_parameters() {
-        let operations = all_routes().operations;
-        let page = document(&operations);
-        assert_eq!(
-            page["paths"].as_object().unwrap().values().flat_map(|path| path.as_object().unwrap()).count(),
-            operations.len()
-        );
-        let diagnosis = &page["paths"]["/weir/v1/message/why"]["get"];
-        assert_eq!(
-            (&diagnosis["tags"], &diagnosis["parameters"][0]["name"]),
-            (&json!(["message"]), &json!("topic"))
-        );
-        let delete = &page["paths"]["/admin/v2/persistent/{tenant}/{namespace}/{topic}"]["delete"];
-        let names: Vec<&Value> =
-            delete["parameters"].as_array().unwrap().iter().map(|parameter| &parameter["name"]).collect();
-        assert_eq!(names, ["tenant", "namespace", "topic", "force"]);
-        let declared: BTreeSet<&str> = operations.iter().flat_map(|call| call.query).copied().collect();
-        assert_eq!(
-            declared,
-            query_validation::KNOWN_PARAMS.iter().copied().collect(),
-            "declared query parameters must match the accepted ones"
-        );
     }
 }

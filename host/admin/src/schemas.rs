@@ -6,10 +6,9 @@
 use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use weir_broker::{PolicyScope, TopicSchema};
 use weir_schema::{Compatibility, Schema, SchemaError, SchemaKind, key_value};
 use weir_types::{Domain, TopicName};
@@ -25,13 +24,14 @@ pub(super) fn routes() -> Api {
     const SCHEMA: &str = "{\"type\": \"JSON\", \"schema\": \"…\", \"properties\": {}}";
     let schema = get(latest, "Get the latest schema of a topic")
         .post(add, "Add a schema if it is compatible")
-        .body(SCHEMA)
-        .delete(delete, "Delete the schemas of a topic")
-        .query(&["force"]);
+        .body::<SchemaRequest>(SCHEMA)
+        .delete(delete, "Delete the schemas of a topic");
     let by_version = get(version, "Get one schema version of a topic");
     let compatibility =
-        post(compatibility, "Test whether a schema is compatible with the schemas of a topic").body(SCHEMA);
-    let version = post(version_of, "Get the version number of a schema").body(SCHEMA);
+        post(compatibility, "Test whether a schema is compatible with the schemas of a topic")
+            .statuses(&[StatusCode::ACCEPTED])
+            .body::<SchemaRequest>(SCHEMA);
+    let version = post(version_of, "Get the version number of a schema").body::<SchemaRequest>(SCHEMA);
     Api::new()
         .route("/{tenant}/{namespace}/{topic}/schema", schema)
         .route("/{tenant}/{namespace}/{topic}/schema/{version}", by_version)
@@ -44,11 +44,12 @@ pub(super) fn routes() -> Api {
 
 pub(super) fn namespace_routes() -> Api {
     let strategy = get(strategy, "Get the schema compatibility strategy of a namespace")
-        .put(set_strategy, "Set the schema compatibility strategy of a namespace");
+        .put(set_strategy, "Set the schema compatibility strategy of a namespace")
+        .body::<StrategySetting>("a strategy, or \"UNDEFINED\" to unset it");
     Api::new().route("/schemaCompatibilityStrategy", strategy)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct SchemaRequest {
     #[serde(rename = "type")]
     kind: SchemaKind,
@@ -72,7 +73,7 @@ fn invalid(error: SchemaError) -> ApiError {
     weir_broker::BrokerError::from(error).into()
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct SchemaResponse {
     version: u64,
     #[serde(rename = "type")]
@@ -97,12 +98,17 @@ async fn latest(admin: Shared, topic: TopicName) -> ApiResult<Json<SchemaRespons
     SchemaResponse::from_stored(found.ok_or_else(not_found)?).map(Json)
 }
 
+#[derive(Deserialize, JsonSchema)]
+struct VersionPath {
+    #[schemars(with = "u64")]
+    version: String,
+}
+
 async fn version(
     admin: Shared,
     topic: TopicName,
-    PathParams(segments): PathParams<BTreeMap<String, String>>,
+    PathParams(VersionPath { version: text }): PathParams<VersionPath>,
 ) -> ApiResult<Json<SchemaResponse>> {
-    let text = segments.get("version").map(String::as_str).unwrap_or_default();
     let requested: u64 = text.parse().map_err(|_parse_error| {
         ApiError::bad_request(format!("invalid schema version {text:?}; expected a number"))
     })?;
@@ -114,14 +120,33 @@ fn not_found() -> ApiError {
     ApiError::not_found("Schema not found")
 }
 
-async fn all(admin: Shared, topic: TopicName) -> ApiResult<Json<Value>> {
-    let schemas = admin.broker.schemas(&topic).await?.into_iter().map(SchemaResponse::from_stored);
-    Ok(Json(json!({ "getSchemaResponses": schemas.collect::<Result<Vec<_>, _>>()? })))
+/// All schemas of a topic.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct SchemaList {
+    get_schema_responses: Vec<SchemaResponse>,
 }
 
-async fn add(admin: Shared, topic: TopicName, body: RequestBody) -> ApiResult<Json<Value>> {
+async fn all(admin: Shared, topic: TopicName) -> ApiResult<Json<SchemaList>> {
+    let schemas = admin.broker.schemas(&topic).await?.into_iter().map(SchemaResponse::from_stored);
+    Ok(Json(SchemaList { get_schema_responses: schemas.collect::<Result<_, _>>()? }))
+}
+
+/// The version number of a schema, or -1 if there is none.
+#[derive(Serialize, JsonSchema)]
+struct SchemaVersion {
+    version: i64,
+}
+
+/// The result of adding a schema.
+#[derive(Serialize, JsonSchema)]
+struct AddedSchema {
+    version: SchemaVersion,
+}
+
+async fn add(admin: Shared, topic: TopicName, body: RequestBody) -> ApiResult<Json<AddedSchema>> {
     let version = admin.broker.add_schema(&topic, read(&body)?).await?;
-    Ok(Json(json!({ "version": { "version": version } })))
+    Ok(Json(AddedSchema { version: SchemaVersion { version: version.cast_signed() } }))
 }
 
 /// Deletes the schemas of a topic. With `force`, their history is erased and version numbers restart.
@@ -129,15 +154,27 @@ async fn delete(
     admin: Shared,
     topic: TopicName,
     QueryParams(ForceParams { force }): QueryParams<ForceParams>,
-) -> ApiResult<Json<Value>> {
+) -> ApiResult<Json<SchemaVersion>> {
     if force {
         admin.broker.purge_schemas(&topic).await?;
-        return Ok(Json(json!({ "version": -1 })));
+        return Ok(Json(SchemaVersion { version: -1 }));
     }
-    Ok(Json(json!({ "version": admin.broker.delete_schemas(&topic).await? })))
+    Ok(Json(SchemaVersion { version: admin.broker.delete_schemas(&topic).await?.cast_signed() }))
 }
 
-async fn compatibility(admin: Shared, topic: TopicName, body: RequestBody) -> ApiResult<Response> {
+/// Whether a schema is compatible, and under which strategy.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct CompatibilityResult {
+    compatibility: bool,
+    schema_compatibility_strategy: Compatibility,
+}
+
+async fn compatibility(
+    admin: Shared,
+    topic: TopicName,
+    body: RequestBody,
+) -> ApiResult<(StatusCode, Json<CompatibilityResult>)> {
     let schema = read(&body)?;
     schema.validate().map_err(invalid)?;
     let stored = admin.broker.schemas(&topic).await?;
@@ -148,40 +185,44 @@ async fn compatibility(admin: Shared, topic: TopicName, body: RequestBody) -> Ap
     };
     let is_compatible =
         tokio::task::spawn_blocking(check).await.map_err(|_panicked| ApiError::unavailable())?;
-    let body = json!({ "compatibility": is_compatible, "schemaCompatibilityStrategy": strategy });
-    Ok((StatusCode::ACCEPTED, Json(body)).into_response())
+    let body = CompatibilityResult { compatibility: is_compatible, schema_compatibility_strategy: strategy };
+    Ok((StatusCode::ACCEPTED, Json(body)))
 }
 
 /// Returns the version of a schema, or −1 if the topic does not have it.
-async fn version_of(admin: Shared, topic: TopicName, body: RequestBody) -> ApiResult<Json<Value>> {
+async fn version_of(admin: Shared, topic: TopicName, body: RequestBody) -> ApiResult<Json<SchemaVersion>> {
     let schema = read(&body)?;
     let stored = admin.broker.schemas(&topic).await?;
     let version =
         stored.iter().find(|stored| stored.schema.is_equivalent(&schema)).map(|stored| stored.version);
-    Ok(Json(json!({ "version": version.map_or(json!(-1), Value::from) })))
+    Ok(Json(SchemaVersion { version: version.map_or(-1, u64::cast_signed) }))
 }
 
 /// Returns the strategy of a namespace, or `UNDEFINED` if none is set.
-async fn strategy(admin: Shared, scope: PolicyScope) -> ApiResult<Json<Value>> {
+async fn strategy(admin: Shared, scope: PolicyScope) -> ApiResult<Json<StrategySetting>> {
     let policy = admin.broker.topic_policy(&scope)?;
-    Ok(Json(policy.schema_compatibility.map_or(json!("UNDEFINED"), |strategy| json!(strategy))))
+    Ok(Json(
+        policy
+            .schema_compatibility
+            .map_or(StrategySetting::Undefined(Undefined::Undefined), StrategySetting::Strategy),
+    ))
 }
 
 /// A compatibility strategy as sent by clients. `UNDEFINED` means unset.
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
-pub(super) enum StrategyRequest {
+pub(super) enum StrategySetting {
     Strategy(Compatibility),
     Undefined(Undefined),
 }
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub(super) enum Undefined {
     Undefined,
 }
 
-impl StrategyRequest {
+impl StrategySetting {
     pub(super) fn strategy(self) -> Option<Compatibility> {
         match self {
             Self::Strategy(strategy) => Some(strategy),
@@ -191,7 +232,7 @@ impl StrategyRequest {
 }
 
 async fn set_strategy(admin: Shared, scope: PolicyScope, body: RequestBody) -> ApiResult<StatusCode> {
-    let request: StrategyRequest = from_json(
+    let request: StrategySetting = from_json(
         &body.0,
         "a strategy such as \"FULL\" or \"BACKWARD_TRANSITIVE\" (\"UNDEFINED\" unsets it)",
     )?;

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 
 use axum::Json;
 use axum::http::StatusCode;
-use axum::response::IntoResponse;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 use weir_state::SharedState;
 
 use super::route_builder::{Api, get};
@@ -17,21 +17,30 @@ pub(super) fn is_readiness_check(path: &str) -> bool {
 }
 
 pub(super) fn routes() -> Api {
-    Api::new().route("/ready", get(ready, "Check readiness; returns the reason if not ready"))
+    let ready = get(ready, "Check readiness; returns the reason if not ready");
+    Api::new().route("/ready", ready.statuses(&[StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE]))
+}
+
+/// Whether weir is ready, and the reason if it is not.
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Readiness {
+    ready: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
 }
 
 /// Returns 200 if weir is ready for clients. Returns 503 with a reason during startup (see
 /// [`startup_gate`](super::startup_gate)), during shutdown, until the shared state is loaded, while the store is
 /// not writable, while a gateway cannot reach its cluster, and while topic listing is unavailable.
-async fn ready(admin: Shared) -> impl IntoResponse {
+async fn ready(admin: Shared) -> (StatusCode, Json<Readiness>) {
     match unready_reason(&admin).await {
-        None => (StatusCode::OK, Json(json!({ "ready": true }))),
+        None => (StatusCode::OK, Json(Readiness { ready: true, reason: None })),
         Some(reason) => not_ready(&reason),
     }
 }
 
-pub(super) fn not_ready(reason: &str) -> (StatusCode, Json<Value>) {
-    (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "ready": false, "reason": reason })))
+pub(super) fn not_ready(reason: &str) -> (StatusCode, Json<Readiness>) {
+    (StatusCode::SERVICE_UNAVAILABLE, Json(Readiness { ready: false, reason: Some(reason.to_owned()) }))
 }
 
 /// Returns the reason why weir is not ready, or `None` if it is ready.

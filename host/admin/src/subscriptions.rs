@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum::http::StatusCode;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_broker::{BacklogAnalysis, BrokerError, SeekTo, SubscriptionStart};
 use weir_store::{MessagePosition, Position};
@@ -18,14 +19,13 @@ use super::route_builder::{Api, get, post, put};
 
 pub(super) fn routes() -> Api {
     let one = put(create, "Create a subscription")
-        .body("the start position: a message ID or \"earliest\"")
-        .delete(delete, "Delete a subscription")
-        .query(&["force"]);
+        .optional_body::<CreateRequest>("the start position: a message ID or \"earliest\"")
+        .delete(delete, "Delete a subscription");
     let analyze = post(analyze, "Analyze how the filters of a subscription would treat its backlog")
-        .body("the message ID to start from (optional)");
+        .optional_body::<StartPosition>("the message ID to start from (optional)");
     let properties = get(show_properties, "Get the properties of a subscription")
         .put(set_properties, "Replace the properties of a subscription, which filters can read")
-        .body("a map of properties");
+        .body::<BTreeMap<String, String>>("a map of properties");
     Api::new()
         .route("/subscription/{subscription}/properties", properties)
         .route("/subscriptions", get(list, "List the subscriptions of a topic"))
@@ -33,8 +33,9 @@ pub(super) fn routes() -> Api {
         .route("/subscription/{subscription}/analyzeBacklog", analyze)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(extend("type" = ["object", "string"], "pattern" = "^(earliest|latest)$"))]
 struct CreateRequest {
     ledger_id: Option<i64>,
     entry_id: Option<i64>,
@@ -134,6 +135,13 @@ async fn set_properties(
     Ok(StatusCode::NO_CONTENT)
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct StartPosition {
+    ledger_id: i64,
+    entry_id: i64,
+}
+
 /// Reports how the subscription's filters would treat its backlog. The optional body is the start position,
 /// as Pulsar's `ResetCursorData`.
 async fn analyze(
@@ -142,12 +150,6 @@ async fn analyze(
     path: PathNames,
     RequestBody(body): RequestBody,
 ) -> ApiResult<Json<BacklogAnalysis>> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct StartPosition {
-        ledger_id: i64,
-        entry_id: i64,
-    }
     let from = match body.trim_ascii() {
         b"" | b"null" => None,
         body => {

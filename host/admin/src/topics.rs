@@ -5,12 +5,9 @@ use std::net::SocketAddr;
 
 use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json};
-use serde::Deserialize;
-use serde_json::{Value, json};
-use weir_broker::{
-    BrokerError, InternalStats, PublisherStats, SubscriptionStats, TopicInfo, TopicStats, average_size,
-    earliest_time,
-};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use weir_broker::{BrokerError, TopicInfo};
 use weir_pulsar::check_listener_name;
 use weir_types::access::GrantScope;
 use weir_types::{Domain, ListRequest, Mode, NamespaceName, TopicName};
@@ -18,12 +15,12 @@ use weir_types::{Domain, ListRequest, Mode, NamespaceName, TopicName};
 use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{ForceParams, PathNames, QueryParams, RequestBody, from_json};
-use super::lookup::{info, not_found, partitioned_metadata, require_namespace};
+use super::lookup::{PartitionedMetadata, info, not_found, require_namespace};
 use super::namespaces::{TopicListResponse, list, list_unfiltered};
 use super::route_builder::{Api, get, put};
 use super::{
     Admin, Shared, brokers, entry_filters, grants, messages, namespace_operations, offload, policies,
-    properties, retention, subscriptions,
+    properties, retention, subscriptions, topic_stats,
 };
 
 /// The name of the only bundle of a namespace.
@@ -36,47 +33,25 @@ pub(super) fn routes(domain: Domain) -> Api {
         partitioned,
         "List the partitioned topics of a namespace (the topic segment must be `partitioned`)",
     )
-    .query(&["includeSystemTopic"])
     .put(create, "Create a non-partitioned topic")
-    .body(PROPERTIES)
-    .delete(delete, "Delete a non-partitioned topic")
-    .query(&["force"]);
+    .optional_body::<BTreeMap<String, String>>(PROPERTIES)
+    .delete(delete, "Delete a non-partitioned topic");
     let partitions = get(partitions, "Get the partition count of a topic")
-        .query(&["checkAllowAutoCreation"])
         .put(create_partitioned, "Create a partitioned topic")
-        .body("a number, or {\"partitions\": 3, \"properties\": {…}}")
+        .body::<PartitionsRequest>("a number, or {\"partitions\": 3, \"properties\": {…}}")
         .post(update_partitions, "Increase the partition count of a topic")
-        .body("a number")
-        .delete(delete_partitioned, "Delete a partitioned topic")
-        .query(&["force"]);
+        .body::<u32>("a number")
+        .delete(delete_partitioned, "Delete a partitioned topic");
     let properties = get(show_properties, "Get the properties of a topic")
         .put(update_properties, "Add or update properties of a topic")
-        .body(PROPERTIES)
-        .delete(remove_property, "Remove a property of a topic")
-        .query(&["key"]);
-    let topics = get(topics, "List the topics visible to a client with the given properties")
-        .query(&["properties", "includeSystemTopic", "bundle"])
-        .listing();
-    let stats = get(stats, "Get the stats of a topic or partition").query(&[
-        "excludePublishers",
-        "excludeConsumers",
-        "getEarliestTimeInBacklog",
-    ]);
-    let partitioned_stats = get(partitioned_stats, "Get the stats of a partitioned topic").query(&[
-        "perPartition",
-        "excludePublishers",
-        "excludeConsumers",
-        "getEarliestTimeInBacklog",
-    ]);
-    let internal_stats =
-        get(internal_stats, "Get the internal stats (ledgers and cursors) of a topic or partition");
+        .body::<BTreeMap<String, String>>(PROPERTIES)
+        .delete(remove_property, "Remove a property of a topic");
+    let topics = get(topics, "List the topics visible to a client with the given properties").listing();
     let below_topic = Api::new()
         .route("/partitions", partitions)
-        .route("/stats", stats)
-        .route("/internalStats", internal_stats)
-        .route("/partitioned-stats", partitioned_stats)
         .route("/properties", properties)
         .route("/unload", put(unload, "Unload a topic; its clients reconnect"))
+        .merge(topic_stats::routes())
         .merge(subscriptions::routes())
         .merge(grants::topic_routes())
         .merge(messages::routes())
@@ -94,13 +69,14 @@ pub(super) fn routes(domain: Domain) -> Api {
 
 /// Returns the routes under `/lookup/v2`.
 pub(super) fn lookup_routes() -> Api {
-    let lookup = get(lookup, "Look up the broker that serves a topic").query(&["listenerName"]);
+    let lookup = get(lookup, "Look up the broker that serves a topic");
     Api::new().route("/topic/{domain}/{tenant}/{namespace}/{topic}", lookup)
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 struct ListParams {
+    /// In the form `key=value,key=value`.
     properties: String,
     include_system_topic: bool,
     bundle: String,
@@ -134,7 +110,7 @@ async fn topics(
     list(&admin, None, ListRequest { namespace, mode, properties, role: access.caller.role }).await
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct PartitionedParams {
     #[serde(default)]
@@ -168,31 +144,32 @@ async fn create(admin: Shared, name: TopicName, RequestBody(body): RequestBody) 
     Ok(StatusCode::NO_CONTENT)
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(untagged)]
+enum PartitionsRequest {
+    Number(i64),
+    Metadata {
+        partitions: i64,
+        #[serde(default)]
+        properties: Option<BTreeMap<String, String>>,
+        #[serde(default)]
+        deleted: bool,
+    },
+}
+
 /// Creates a partitioned topic. The body is the partition count, or an object with the count and properties.
 async fn create_partitioned(
     admin: Shared,
     name: TopicName,
     RequestBody(body): RequestBody,
 ) -> ApiResult<StatusCode> {
-    #[derive(Deserialize)]
-    #[serde(untagged)]
-    enum Body {
-        Number(i64),
-        Metadata {
-            partitions: i64,
-            #[serde(default)]
-            properties: Option<BTreeMap<String, String>>,
-            #[serde(default)]
-            deleted: bool,
-        },
-    }
     let expected = "a number of partitions, or {\"partitions\": 3, \"properties\": {…}}";
     let (partitions, properties) = match from_json(&body, expected)? {
-        Body::Number(partitions) => (partitions, None),
-        Body::Metadata { deleted: true, .. } => {
+        PartitionsRequest::Number(partitions) => (partitions, None),
+        PartitionsRequest::Metadata { deleted: true, .. } => {
             return Err(ApiError::bad_request("deleted must be false for a new topic"));
         }
-        Body::Metadata { partitions, properties, .. } => (partitions, properties),
+        PartitionsRequest::Metadata { partitions, properties, .. } => (partitions, properties),
     };
     let partitions = number_of_partitions(partitions, StatusCode::NOT_ACCEPTABLE)?;
     admin.broker.create_topic(&name, Some(partitions), properties.unwrap_or_default()).await?;
@@ -215,7 +192,7 @@ fn number_of_partitions(partitions: i64, status: StatusCode) -> ApiResult<u32> {
     number.ok_or_else(|| ApiError::new(status, "Number of partitions should be more than 0"))
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct MetadataParams {
     #[serde(default)]
@@ -227,7 +204,7 @@ async fn partitions(
     admin: Shared,
     name: TopicName,
     QueryParams(params): QueryParams<MetadataParams>,
-) -> ApiResult<Json<Value>> {
+) -> ApiResult<Json<PartitionedMetadata>> {
     let auto_creates = params.check_allow_auto_creation && admin.options.auto_create_topics;
     let info = admin.broker.info(&name.base());
     if info.is_none() && !auto_creates {
@@ -235,11 +212,8 @@ async fn partitions(
     }
     let info = info.filter(|_| name.partition().is_none());
     let partitions = info.as_ref().and_then(|info| info.partitions).unwrap_or(0);
-    let mut metadata = json!({ "partitions": partitions, "deleted": false });
-    if let Some(info) = info.filter(|info| partitions > 0 && !info.properties.is_empty()) {
-        metadata["properties"] = json!(info.properties);
-    }
-    Ok(Json(metadata))
+    let properties = info.map(|info| info.properties).filter(|it| partitions > 0 && !it.is_empty());
+    Ok(Json(PartitionedMetadata { partitions, deleted: false, properties }))
 }
 
 async fn delete(
@@ -289,114 +263,6 @@ async fn delete_durably(access: &Access, name: &TopicName, force: bool) -> ApiRe
     }
 }
 
-/// Parameters that include or exclude parts of the stats. Pulsar's other parameters only enable extra
-/// computation, which weir always performs.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct StatsParams {
-    exclude_publishers: bool,
-    exclude_consumers: bool,
-    get_earliest_time_in_backlog: bool,
-    /// Defaults to true.
-    per_partition: Option<bool>,
-}
-
-impl StatsParams {
-    async fn stats_of(&self, admin: &Admin, name: &TopicName) -> ApiResult<TopicStats> {
-        let mut stats = admin.broker.stats(name).await?;
-        if self.get_earliest_time_in_backlog {
-            stats = admin.broker.topic(name, false).await?.add_backlog_times(stats).await?;
-        }
-        if self.exclude_publishers {
-            stats.publishers.clear();
-        }
-        if self.exclude_consumers {
-            stats.subscriptions.values_mut().for_each(|subscription| subscription.consumers.clear());
-        }
-        Ok(stats)
-    }
-}
-
-async fn stats(
-    admin: Shared,
-    name: TopicName,
-    QueryParams(params): QueryParams<StatsParams>,
-) -> ApiResult<Json<TopicStats>> {
-    if name.partition().is_none() && info(&admin, &name)?.partitions.is_some() {
-        return Err(ApiError::not_found(format!(
-            "{name} is a partitioned topic; request its partitioned-stats"
-        )));
-    }
-    Ok(Json(params.stats_of(&admin, &name).await?))
-}
-
-/// Returns the internal stats of a topic or a single partition, as Pulsar does. The `metadata` parameter is
-/// not read because weir's ledgers have no metadata.
-async fn internal_stats(admin: Shared, name: TopicName) -> ApiResult<Json<InternalStats>> {
-    if name.partition().is_none() && admin.broker.info(&name).is_some_and(|info| info.partitions.is_some()) {
-        return Err(ApiError::not_found(format!(
-            "{name} is a partitioned topic; request the internalStats of its partitions"
-        )));
-    }
-    Ok(Json(admin.broker.internal_stats(&name).await?))
-}
-
-/// Returns the stats of each partition and the totals of the additive fields.
-async fn partitioned_stats(
-    admin: Shared,
-    name: TopicName,
-    QueryParams(params): QueryParams<StatsParams>,
-) -> ApiResult<Json<Value>> {
-    let (partition_count, metadata) = partitioned_metadata(&admin, &name)?;
-    let mut partitions = BTreeMap::new();
-    for index in 0..partition_count {
-        let partition = name.with_partition(index);
-        let stats = params.stats_of(&admin, &partition).await?;
-        partitions.insert(partition.as_str().to_owned(), stats);
-    }
-    let mut subscriptions = BTreeMap::<String, SubscriptionStats>::new();
-    for (name, partition_stats) in partitions.values().flat_map(|stats| stats.subscriptions.clone()) {
-        subscriptions.entry(name).or_default().add(partition_stats);
-    }
-    let mut publishers = BTreeMap::<&str, PublisherStats>::new();
-    for partition_stats in partitions.values().flat_map(|stats| &stats.publishers) {
-        let total = publishers.entry(&partition_stats.producer_name);
-        total.and_modify(|total| total.add(partition_stats)).or_insert_with(|| partition_stats.clone());
-    }
-    let sum = |field: fn(&TopicStats) -> u64| partitions.values().map(field).sum::<u64>();
-    let rate = |field: fn(&TopicStats) -> f64| partitions.values().map(field).sum::<f64>();
-    let mut stats = json!({
-        "msgRateIn": rate(|stats| stats.msg_rate_in),
-        "msgThroughputIn": rate(|stats| stats.msg_throughput_in),
-        "msgRateOut": rate(|stats| stats.msg_rate_out),
-        "msgThroughputOut": rate(|stats| stats.msg_throughput_out),
-        "msgInCounter": sum(|stats| stats.msg_in_counter),
-        "bytesInCounter": sum(|stats| stats.bytes_in_counter),
-        "msgOutCounter": sum(|stats| stats.msg_out_counter),
-        "bytesOutCounter": sum(|stats| stats.bytes_out_counter),
-        "averageMsgSize": average_size(sum(|stats| stats.bytes_in_counter), sum(|stats| stats.msg_in_counter)),
-        "storageSize": sum(|stats| stats.storage_size),
-        "offloadedStorageSize": sum(|stats| stats.offloaded_storage_size),
-        "topicCreationTimeStamp": earliest_time(partitions.values().map(|stats| stats.topic_creation_time_stamp)),
-        "lastPublishTimeStamp": partitions.values().map(|stats| stats.last_publish_time_stamp).max(),
-        "earliestMsgPublishTimeInBacklogs":
-            earliest_time(partitions.values().map(|stats| stats.earliest_msg_publish_time_in_backlogs)),
-        "backlogSize": sum(|stats| stats.backlog_size),
-        "publishers": publishers.into_values().collect::<Vec<_>>(),
-        "waitingPublishers": sum(|stats| stats.waiting_publishers),
-        "metadata": metadata,
-        "subscriptions": subscriptions,
-        "partitions": {},
-    });
-    if params.per_partition != Some(false) {
-        stats["partitions"] = json!(partitions);
-    }
-    if name.domain() == Domain::NonPersistent {
-        stats["msgDropCounter"] = sum(|stats| stats.msg_drop_counter.unwrap_or_default()).into();
-    }
-    Ok(Json(stats))
-}
-
 async fn show_properties(admin: Shared, name: TopicName) -> ApiResult<Json<BTreeMap<String, String>>> {
     Ok(Json(info(&admin, &name.base())?.properties))
 }
@@ -415,7 +281,7 @@ async fn update_properties(
     Ok(StatusCode::NO_CONTENT)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct KeyParams {
     key: String,
 }
@@ -429,11 +295,27 @@ async fn remove_property(
     Ok(StatusCode::NO_CONTENT)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct LookupParams {
     #[serde(default)]
     listener_name: String,
+}
+
+/// The addresses of the broker that serves a topic.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct LookupData {
+    broker_id: String,
+    broker_url: Option<String>,
+    native_url: Option<String>,
+    broker_url_ssl: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    broker_url_tls: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    http_url: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    http_url_tls: Option<String>,
 }
 
 /// Returns the advertised address of this broker, which serves every topic.
@@ -443,7 +325,7 @@ async fn lookup(
     QueryParams(params): QueryParams<LookupParams>,
     Access { peer, .. }: Access,
     headers: HeaderMap,
-) -> ApiResult<Json<Value>> {
+) -> ApiResult<Json<LookupData>> {
     let name = path.topic_in(&path.domain)?;
     require_namespace(&admin, &name.namespace())?;
     check_listener_name(&params.listener_name).map_err(ApiError::bad_request)?;
@@ -452,20 +334,15 @@ async fn lookup(
     }
     let (local, host) = (admin.local_pulsar_address(), brokers::host(&headers));
     let (url, tls_url) = (admin.urls.plain_url(local), admin.urls.tls_url(local));
-    let mut answer = json!({
-        "brokerId": admin.pulsar_address(),
-        "brokerUrl": url,
-        "nativeUrl": url,
-        "brokerUrlSsl": tls_url.as_deref().unwrap_or_default(),
-    });
-    match peer.is_tls {
-        true => answer["httpUrlTls"] = json!(format!("https://{host}")),
-        false => answer["httpUrl"] = json!(format!("http://{host}")),
-    }
-    if let Some(tls_url) = tls_url {
-        answer["brokerUrlTls"] = json!(tls_url);
-    }
-    Ok(Json(answer))
+    Ok(Json(LookupData {
+        broker_id: admin.pulsar_address(),
+        broker_url: url.clone(),
+        native_url: url,
+        broker_url_ssl: tls_url.clone().unwrap_or_default(),
+        broker_url_tls: tls_url,
+        http_url: (!peer.is_tls).then(|| format!("http://{host}")),
+        http_url_tls: peer.is_tls.then(|| format!("https://{host}")),
+    }))
 }
 
 impl Admin {

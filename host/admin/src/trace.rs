@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::response::Response;
 use futures_util::stream;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 use weir_broker::{Trace, TraceQuery, TraceRecord};
@@ -17,14 +18,16 @@ use super::extractors::QueryParams;
 use super::message_diagnosis::decision_model;
 use super::quarantine::MessageId;
 use super::route_builder::{Api, get};
+use super::signature::Content;
 use super::{Shared, ndjson};
 
 pub(super) fn routes() -> Api {
-    let trace = get(trace, "Stream filter decisions as newline-delimited JSON");
-    Api::new().route("/filter/trace", trace.query(&["topic", "subscription", "class", "sample"]))
+    let trace = get(trace, "Stream filter decisions as newline-delimited JSON")
+        .returns(Content::lines::<TraceLine>());
+    Api::new().route("/filter/trace", trace)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct TraceParams {
     topic: Option<TopicName>,

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use weir_store::{LedgerInfo, Position};
 
@@ -15,7 +16,7 @@ use crate::position::format_position;
 use crate::stats::SubscriptionStats;
 
 /// Internal statistics of a non-partitioned topic or of one partition.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct InternalStats {
     /// Entries added since the topic was loaded.
@@ -46,7 +47,7 @@ pub struct InternalStats {
 }
 
 /// Internal statistics of a ledger.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct InternalLedger {
     /// The ledger id.
@@ -62,7 +63,7 @@ pub struct InternalLedger {
 }
 
 /// Internal statistics of a subscription's cursor.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct InternalCursor {
     /// Position up to which all entries are acknowledged, or `-1:-1` before the first entry.
@@ -87,7 +88,7 @@ pub struct InternalCursor {
 }
 
 /// Placeholder for the compacted ledger, which does not exist.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CompactedLedger {
     ledger_id: i64,

@@ -7,11 +7,12 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use weir_pipeline::FilterStats;
 
 /// Statistics of a non-partitioned topic or of one partition.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicStats {
     /// Recent publish rate in messages per second.
@@ -68,7 +69,7 @@ pub struct TopicStats {
 }
 
 /// A client's address and version.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientOrigin {
     /// The socket address in Pulsar's format: `/host:port`.
@@ -81,7 +82,7 @@ pub struct ClientOrigin {
 }
 
 /// Statistics of a connected producer.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PublisherStats {
     /// Recent publish rate in messages per second.
@@ -122,7 +123,7 @@ impl PublisherStats {
 }
 
 /// Statistics of a subscription.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SubscriptionStats {
     /// Recent dispatch rate in messages per second.
@@ -257,7 +258,7 @@ fn sum(one: Option<u64>, other: Option<u64>) -> Option<u64> {
 }
 
 /// The reason why a subscription's delivery is paused.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PausedStats {
     /// A description of the cause. It names the class if a filter is responsible.
@@ -267,7 +268,7 @@ pub struct PausedStats {
 }
 
 /// Statistics of a connected consumer.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ConsumerStats {
     /// Recent dispatch rate in messages per second.

@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -44,7 +45,7 @@ pub enum Target {
 }
 
 /// Failure policy: how to handle a message on which a filter fails.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum OnFailure {
     /// Treat the message as accepted by the failed filter. It goes to the next filter, or is delivered.
@@ -81,8 +82,9 @@ pub enum Origin {
 ///
 /// This is the validated and stored form, so it is separate from [`weir_model::Binding`]. The REST API returns
 /// it as it is, and its JSON must stay readable as that type.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
+#[schemars(inline, with = "weir_model::Binding")]
 pub struct Binding {
     /// The covered topics, serialized as a `topic`, `pattern` or `group` field.
     #[serde(flatten)]

@@ -5,6 +5,7 @@ use serde_json::{Map, Value};
 
 /// A change to an extension, a binding, a configuration or a grant. This is also a stored format.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "kebab-case")]
 pub struct AuditRecord {
     /// When the change was made, in milliseconds since the Unix epoch.

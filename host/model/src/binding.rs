@@ -6,6 +6,7 @@ use serde_json::Value;
 /// A binding, which attaches a chain of filters to subscriptions. Exactly one of `topic`, `pattern` and
 /// `group` is set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct Binding {
     /// A single topic, by its base name.
@@ -32,6 +33,7 @@ pub struct Binding {
 
 /// A filter in a binding.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(untagged)]
 pub enum Filter {
     /// A class name. The filter uses the class's configuration.

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// A comparison of a candidate with the active version on the same messages.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Diff {
     /// The class name.
@@ -41,6 +42,7 @@ pub struct Diff {
 
 /// One of the two compared versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct ComparedVersion {
     /// The version that the extension declares.
@@ -51,6 +53,7 @@ pub struct ComparedVersion {
 
 /// A pair of differing verdicts and how often it occurred.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct VerdictDifference {
     /// The active version's verdict: `accept`, `reject`, `reschedule`, or `broke` for a failure.
@@ -63,6 +66,7 @@ pub struct VerdictDifference {
 
 /// A candidate's failures of one kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct FailureKind {
     /// `error`, `trap`, `panic`, `deadline`, `memory` or `bad-answer`.
@@ -75,6 +79,7 @@ pub struct FailureKind {
 
 /// The evaluation time per message, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Cost {
     /// The mean.
@@ -85,6 +90,7 @@ pub struct Cost {
 
 /// A message on which the two versions returned different verdicts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Difference {
     /// The time when the difference was found, in milliseconds since the Unix epoch.
@@ -107,6 +113,7 @@ pub struct Difference {
 
 /// A line of a replay's output: a difference, a progress count, the final result or an error.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct ReplayEvent {
     /// A message on which the two versions returned different verdicts.

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The diagnosis of a message: its delivery state in one subscription, and the filters' decisions on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct MessageDiagnosis {
     /// The topic or partition.
@@ -55,6 +56,7 @@ pub struct MessageDiagnosis {
 
 /// The decision of a filter chain on one evaluation of a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Decision {
     /// The time, in milliseconds since the Unix epoch.
@@ -71,6 +73,7 @@ pub struct Decision {
 
 /// The verdict of one filter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct FilterVerdict {
     /// The class name.
@@ -86,6 +89,7 @@ pub struct FilterVerdict {
 
 /// A trace record: the decision on one message for one subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct TraceRecord {
     /// The topic or partition.
@@ -101,6 +105,7 @@ pub struct TraceRecord {
 
 /// A line of a filter trace. Exactly one field is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct TraceLine {
     /// A trace record.
@@ -113,6 +118,7 @@ pub struct TraceLine {
 
 /// The result of evaluating a message again as a dry run, which delivers nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Reevaluation {
     /// The filters' decision. `None` if no filter was called.

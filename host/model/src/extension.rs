@@ -12,6 +12,7 @@ pub fn build_label(version: &str, sha256: &str) -> String {
 
 /// An extension, as returned by `GET /weir/v1/extensions`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Extension {
     /// The class name.
@@ -53,6 +54,7 @@ impl Extension {
 
 /// A line of an extension's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct LogLine {
     /// The sequence number among the lines of its class.
@@ -74,6 +76,7 @@ pub struct LogLine {
 
 /// A line of an extension's log, with the digest of the build that logged it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct LogEntry {
     /// The line.
@@ -93,6 +96,7 @@ impl LogEntry {
 
 /// The result of a registration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Registered {
     /// The class name under which the artifact is registered.
@@ -113,6 +117,7 @@ pub struct Registered {
 
 /// The result of a rollback.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct RolledBack {
     /// The class name.
@@ -131,6 +136,7 @@ pub struct RolledBack {
 
 /// A file in the plugin directory that is not active.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct RefusedFile {
     /// The file's path.
@@ -146,6 +152,7 @@ pub struct RefusedFile {
 
 /// A class that is referenced but not registered.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct MissingClass {
     /// The class name.

@@ -5,6 +5,7 @@ use serde_json::{Map, Value};
 
 /// One instance's view of the gateway.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "kebab-case")]
 pub struct GatewayStatus {
     /// Open connections from Pulsar clients.
@@ -24,6 +25,7 @@ pub struct GatewayStatus {
 
 /// A broker behind the gateway.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct GatewayBroker {
     /// Its IP address and port.
@@ -34,6 +36,7 @@ pub struct GatewayBroker {
 
 /// A filtered subscription of one topic or partition. The counts are this instance's, since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "kebab-case")]
 pub struct GatewaySubscription {
     /// The topic, including its partition suffix.
@@ -60,6 +63,7 @@ pub struct GatewaySubscription {
 
 /// An instance that uses the shared state (`gateway.state`), as it last reported itself.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct GatewayInstance {
     /// The host name and a random suffix. It stays the same for as long as the data directory exists.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The lister in use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct ActiveLister {
     /// Its class.
@@ -18,6 +19,7 @@ pub struct ActiveLister {
 
 /// What a client would get from a listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct ListingPreview {
     /// The class of the lister.

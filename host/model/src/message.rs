@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The most recent messages of a topic that match a query.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct StoredMessages {
     /// The messages, oldest first. Those of several partitions are ordered by publish time.
@@ -30,6 +31,7 @@ impl StoredMessages {
 /// A stored message, with the fields that filters can read. In JSON, bytes are a string if they are text, and
 /// otherwise `{"base64": "…"}`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct StoredMessage {
     /// The message id: `ledger:entry:partition`, followed by the index within a batch.
@@ -40,6 +42,7 @@ pub struct StoredMessage {
     pub key: Option<String>,
     /// The ordering key.
     #[serde(with = "optional_bytes")]
+    #[cfg_attr(feature = "schemars", schemars(with = "Option<bytes::Encoded<'static>>"))]
     pub ordering_key: Option<Vec<u8>>,
     /// The properties.
     pub properties: BTreeMap<String, String>,
@@ -53,6 +56,7 @@ pub struct StoredMessage {
     pub sequence_id: i64,
     /// The whole payload, decompressed.
     #[serde(with = "bytes")]
+    #[cfg_attr(feature = "schemars", schemars(with = "bytes::Encoded<'static>"))]
     pub payload: Vec<u8>,
     /// The version of its schema. See [`StoredMessages::schema_of`].
     pub schema_version: Option<i64>,
@@ -60,6 +64,7 @@ pub struct StoredMessage {
 
 /// One version of a topic's schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct MessageSchema {
     /// The version.
@@ -69,6 +74,7 @@ pub struct MessageSchema {
     pub kind: String,
     /// The definition.
     #[serde(with = "bytes")]
+    #[cfg_attr(feature = "schemars", schemars(with = "bytes::Encoded<'static>"))]
     pub definition: Vec<u8>,
 }
 
@@ -79,8 +85,9 @@ mod bytes {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     #[derive(Serialize, Deserialize)]
+    #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "TextOrBase64"))]
     #[serde(untagged)]
-    enum Encoded<'a> {
+    pub(super) enum Encoded<'a> {
         Text(Cow<'a, str>),
         Binary { base64: String },
     }

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// What a binding would do with recent messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct BindingPreview {
     /// The results of the whole chain. A message that the policy `deliver` lets through counts as failed.
@@ -17,6 +18,7 @@ pub struct BindingPreview {
 
 /// Numbers of messages by verdict.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct VerdictCounts {
     /// The sum of the other numbers.
@@ -33,6 +35,7 @@ pub struct VerdictCounts {
 
 /// The results of one filter of a chain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct FilterPreview {
     /// The class name.
@@ -46,6 +49,7 @@ pub struct FilterPreview {
 
 /// The failures of a filter that have the same reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct PreviewFailure {
     /// The reason.

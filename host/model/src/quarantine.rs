@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 /// A message that was quarantined because a filter failed on it too often.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct Quarantined {
     /// The topic or partition.
@@ -40,6 +41,7 @@ pub struct Quarantined {
 
 /// A page of quarantined messages.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct QuarantinePage {
     /// The messages, ordered by topic, subscription and position. A gateway orders them by subscription and
@@ -51,6 +53,7 @@ pub struct QuarantinePage {
 
 /// A quarantined message with its content.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct QuarantinedMessage {
     /// The quarantine record.
@@ -64,6 +67,7 @@ pub struct QuarantinedMessage {
 
 /// The content of a message, prepared for display.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct MessageView {
     /// The producer name.
@@ -94,6 +98,7 @@ pub struct MessageView {
 
 /// The result of releasing or dropping quarantined messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct QuarantineChanged {
     /// The number of messages released or dropped.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// A RocketMQ topic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct RocketmqTopic {
     /// The topic name.
@@ -18,6 +19,7 @@ pub struct RocketmqTopic {
 
 /// The offset range of a RocketMQ queue.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct RocketmqQueue {
     /// The offset of the first message.
@@ -28,6 +30,7 @@ pub struct RocketmqQueue {
 
 /// A RocketMQ consumer group's progress in a topic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct RocketmqGroup {
     /// The group name.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// A subscription, over all partitions of its topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case", default)]
 pub struct SubscriptionSummary {
     /// The name.

@@ -1,5 +1,6 @@
 //! Filter statistics: counts of outcomes.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use weir_filter::Outcome;
 
@@ -8,7 +9,7 @@ use weir_filter::Outcome;
 /// `processed` counts evaluations. It is the sum of the accepted, rejected and rescheduled messages, those
 /// delivered or discarded after a failure, and the withheld attempts. A rescheduled or withheld message is
 /// therefore counted more than once.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct FilterStats {
     /// Message evaluations.
     #[serde(rename = "filterProcessedMsgCount")]

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::SystemTime;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use weir_model::{Extension, RefusedFile, timestamp};
@@ -13,7 +14,7 @@ use crate::reference::Reference;
 use crate::stats::CallStats;
 
 /// Status of a registered extension: the summary that clients know, and further details.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub struct ExtensionInfo {
     /// The registry key.
@@ -42,6 +43,7 @@ pub struct ExtensionInfo {
     /// configuration.
     pub reads: Vec<String>,
     /// Additional capabilities granted in the extension's section of the configuration file.
+    #[schemars(with = "Vec<String>")]
     pub grants: Vec<Grant>,
     /// Time limit per message, in microseconds. `None` for a built-in.
     pub deadline_micros: Option<u64>,
@@ -65,7 +67,7 @@ pub struct ExtensionInfo {
 }
 
 /// A previously active version that is retained for rollback.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub struct PreviousVersion {
     /// SHA-256 of the artifact, in lower-case hex.
@@ -76,16 +78,18 @@ pub struct PreviousVersion {
     pub source: String,
     /// Activation time, in milliseconds since the Unix epoch.
     #[serde(with = "millis")]
+    #[schemars(with = "u64")]
     pub since: SystemTime,
     /// Deactivation time, in milliseconds since the Unix epoch.
     #[serde(with = "millis::option")]
+    #[schemars(with = "Option<u64>")]
     pub until: Option<SystemTime>,
     /// The reason for the deactivation.
     pub reason: String,
 }
 
 /// Progress of a trial.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub struct TrialInfo {
     /// Messages counted so far: those with a verdict, plus `failed`.
@@ -107,7 +111,7 @@ pub struct TrialInfo {
 }
 
 /// Status of a candidate in shadow mode.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub struct CandidateInfo {
     /// The version that the artifact declares.
@@ -124,6 +128,7 @@ pub struct CandidateInfo {
     pub source: String,
     /// Upload time, in milliseconds since the Unix epoch.
     #[serde(with = "millis")]
+    #[schemars(with = "u64")]
     pub since: SystemTime,
     /// `judging` while the candidate runs, otherwise `stopped: …` or `not loaded: …`.
     pub state: String,
@@ -132,7 +137,7 @@ pub struct CandidateInfo {
 }
 
 /// A version that was rolled back.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub struct RolledBackVersion {
     /// SHA-256 of the artifact, in lower-case hex.
@@ -143,13 +148,15 @@ pub struct RolledBackVersion {
     pub reason: String,
     /// Time of the rollback, in milliseconds since the Unix epoch.
     #[serde(with = "millis")]
+    #[schemars(with = "u64")]
     pub at: SystemTime,
 }
 
 /// An inactive file in the plugin directory, with the reason. The registry compares its exact path and time;
 /// its JSON is a [`RefusedFile`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(into = "RefusedFile")]
+#[schemars(!into, rename = "RefusedFile")]
 pub struct RejectedFile {
     /// Path of the file.
     pub path: PathBuf,
@@ -158,6 +165,7 @@ pub struct RejectedFile {
     /// The reason why the file is inactive.
     pub reason: String,
     /// When the file became inactive.
+    #[schemars(with = "u64")]
     pub since: SystemTime,
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use schemars::JsonSchema;
 use serde::Serialize;
 use weir_runtime::ComponentCost;
 use weir_types::{AtomicHistogram, CallFailureKind, LatencyHistogram};
@@ -42,7 +43,7 @@ impl BatchStats {
 
 /// Call statistics of one artifact since it was loaded, or of all artifacts of a version since startup.
 /// Rejects and failures are counted separately.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub struct CallStats {
     /// Calls made.

@@ -2,6 +2,7 @@
 //!
 //! Source: Pulsar `SchemaRegistryServiceImpl` and its compatibility checks for each schema type.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::avro::{AvroSchema, StepBudget, can_read};
@@ -9,7 +10,7 @@ use crate::parsed::ParsedSchema;
 use crate::{Schema, SchemaKind};
 
 /// Schema compatibility strategy: how a new schema must relate to the topic's existing schemas.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Compatibility {
     /// No schema change is allowed.

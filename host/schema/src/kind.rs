@@ -1,11 +1,12 @@
 //! Pulsar schema types.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A schema type. Serialized with the names of Pulsar's admin API and numbered as in its binary protocol.
 ///
 /// Source: `SchemaType`, and `Schema.Type` of `PulsarApi.proto`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 #[expect(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum SchemaKind {

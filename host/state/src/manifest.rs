@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use weir_filter::{Binding, Target};
 use weir_registry::SharedExtensions;
@@ -45,7 +46,7 @@ pub(crate) struct Manifest {
 }
 
 /// A lister that was chosen at run time, in place of `listing.class`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChosenLister {
     /// The class.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::NamespaceName;
@@ -9,7 +10,7 @@ use crate::NamespaceName;
 /// The name of an extension: letters, digits and `._-$`, at most [`ClassName::MAX_BYTES`] long.
 ///
 /// A class that a tenant owns is named `CLASS@TENANT`, so that tenants cannot collide with each other.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String")]
 pub struct ClassName(Arc<str>);
 
@@ -158,7 +159,7 @@ impl std::fmt::Display for Kind {
 }
 
 /// The form of an extension's artifact.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Form {
     /// A trusted shared library, loaded only from the plugin directory.

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 mod system;
@@ -35,7 +36,7 @@ impl Domain {
 }
 
 /// A namespace name: `tenant/namespace`.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, JsonSchema)]
 #[serde(transparent)]
 pub struct NamespaceName(Arc<str>);
 
@@ -43,7 +44,7 @@ pub struct NamespaceName(Arc<str>);
 ///
 /// Short forms (`local`, `tenant/namespace/local`) are completed as Pulsar does, with
 /// `persistent://` and `public/default`.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, JsonSchema)]
 #[serde(transparent)]
 pub struct TopicName(Arc<str>);
 

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use weir_filter::{Pinned, Worker};
 use weir_pipeline::{BatchExtent, EvaluationPurpose, FollowingChunks, Indexes, MessageHash, OutboundEntry};
@@ -29,7 +30,7 @@ const ANALYSIS_TIMEOUT: Duration = Duration::from_secs(30);
 /// rescheduled.
 ///
 /// Field names follow Pulsar's `AnalyzeSubscriptionBacklogResult`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BacklogAnalysis {
     /// Entries that are not fully acknowledged.
