@@ -35,6 +35,10 @@ pub mod pattern;
 #[cfg(test)]
 mod testing;
 
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
+
 pub use admin::{Admin, AdminError, AuditOptions, QuarantineTarget, TraceOptions};
 pub use client::{Client, ClientOptions, TopicList};
 pub use consumer::{Consumer, ConsumerOptions};
