@@ -1,7 +1,7 @@
 # The main targets are `make run` and `make test`. Most of the others are their prerequisites.
 #
-# Everything is built or installed under target/. The only other change to the machine is the wasm32-wasip2
-# target of the Rust toolchain.
+# Everything is built or installed under target/. The only other changes to the machine are the wasm32-wasip2
+# target of the Rust toolchain and, for tests that run as root, Chromium if it is missing.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -42,6 +42,26 @@ run: samples ## build weir and the samples, and start it with the embedded store
 	cargo build --locked --profile optimized -p weir
 	$(TARGET)/optimized/weir serve --data data --plugins plugins $(ARGS)
 
+# --- packages ---------------------------------------------------------------------------------------
+
+.PHONY: release
+release:
+	cargo build --locked --release -p weir
+
+.PHONY: dist
+dist: release samples ## write the archive, the Debian package and checksums to target/dist
+	packaging/dist $(TARGET)/release/weir plugins $(TARGET)/dist
+
+.PHONY: image
+image: release samples ## write the OCI image to target/dist; needs buildah
+	packaging/image $(TARGET)/release/weir plugins $(TARGET)/dist
+
+PUBLIC_CRATES := plugin-api plugin-derive client json model threshold units wire
+
+.PHONY: crates
+crates: ## package and verify the plugin API, the client and their dependencies in target/package
+	cargo package --locked $(addprefix -p weir-,$(PUBLIC_CRATES)) $(ARGS)
+
 # --- checks, the quick ones first -------------------------------------------------------------------
 
 .PHONY: check
@@ -56,7 +76,7 @@ test-crate: guests ## run the unit tests of one crate (CRATE=broker [FILTER=curs
 
 # The test dependencies that are downloaded rather than compiled.
 .PHONY: downloads
-downloads: python java rocketmq azure promtool oci compilers pulsar-broker $(TOOLS)/linters/.ready
+downloads: python java rocketmq azure promtool oci helm browser compilers pulsar-broker $(TOOLS)/linters/.ready
 
 .PHONY: test
 test: fmt lint deny clippy doc guests downloads go s3 pulsar-clients build-for-tests ## install the test dependencies, then run all checks and tests
@@ -73,16 +93,17 @@ soak: guests python pulsar-broker build-for-tests ## kill gateways and brokers a
 	WEIR_SOAK=1 timeout 1h cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --test it -- --nocapture pulsar_gateway::soak
 
 # The other test drivers in Python, Go and Java are not linted.
-LINTED_PYTHON := tests/python/rocketmq_client.py $(wildcard tests/python/gateway_*.py)
+LINTED_PYTHON := tests/python/rocketmq_client.py tests/python/packaged.py $(wildcard tests/python/gateway_*.py)
 LINTED_JAVA := tests/java/Secured.java tests/java/Traced.java
 LINTED_PULSAR_JAVA := tests/pulsar/broker/Storage.java
 SDK_LINTS := $(wildcard tests/sdk/*/lint)
 SDK_INSTALLS := $(wildcard tests/sdk/*/install)
-LINTED_SHELL := $(SDK_LINTS) $(SDK_INSTALLS) \
+LINTED_SHELL := $(SDK_LINTS) $(SDK_INSTALLS) tests/console/install tests/console/lint \
+	$(addprefix packaging/,common.sh dist image debian/postinst debian/postrm debian/prerm) \
 	tests/oci/install tests/promtool/install tests/pulsar/proxy/start $(addprefix tests/pulsar/broker/,common.sh start start-cluster)
 
 .PHONY: lint
-lint: lint-sdks $(TOOLS)/linters/.ready $(TARGET)/java/5.4.0/.ready pulsar-broker ## lint the non-Rust code
+lint: lint-sdks lint-console $(TOOLS)/linters/.ready $(TARGET)/java/5.4.0/.ready pulsar-broker ## lint the non-Rust code
 	$(TOOLS)/linters/bin/ruff check --no-cache --quiet $(LINTED_PYTHON)
 	$(TOOLS)/linters/bin/shellcheck $(LINTED_SHELL)
 	javac -Xlint:all,-path -Werror -proc:none -cp '$(TARGET)/java/5.4.0/*' -d $(TOOLS)/linters/classes $(LINTED_JAVA)
@@ -92,6 +113,14 @@ lint: lint-sdks $(TOOLS)/linters/.ready $(TARGET)/java/5.4.0/.ready pulsar-broke
 .PHONY: lint-sdks
 lint-sdks: compilers $(TOOLS)/linters/.ready ## lint and type-check the SDKs, templates and guests in other languages
 	for lint in $(SDK_LINTS); do $$lint; done
+
+.PHONY: lint-console
+lint-console: browser ## lint and type-check the web console
+	tests/console/lint
+
+.PHONY: browser
+browser: ## install Playwright and the console's linters; as root, also Chromium if it is missing
+	tests/console/install
 
 .PHONY: compilers
 compilers: ## install the compilers that `weir build` needs and cannot install itself
@@ -204,8 +233,16 @@ OCI_TOOLS := $(TOOLS)/bin/cosign $(TOOLS)/bin/docker-registry
 .PHONY: oci
 oci: $(OCI_TOOLS) ## install cosign and a real OCI registry, for tests of signed distribution
 
-$(OCI_TOOLS):
+$(OCI_TOOLS) $(TOOLS)/bin/helm:
 	tests/oci/install $(abspath $@)
+
+.PHONY: helm
+helm: $(TOOLS)/bin/helm $(TOOLS)/kubernetes/.ready ## install Helm and Kubernetes' schemas, for tests of the chart
+
+$(TOOLS)/kubernetes/.ready:
+	python3 -m venv $(@D)
+	$(@D)/bin/pip install --quiet kubernetes-validate==1.37.0
+	touch $@
 
 # Stock Pulsar clients, each built once into a small driver program for the tests: the newest Java client, an
 # old one, Go, and the Rust crate, which has its own lock file. Also `pulsar-admin`. The `python` target
@@ -256,6 +293,10 @@ WRITE := WEIR_TESTS_WRITE=1 cargo test --locked --workspace $(WITHOUT_GUESTS) $(
 .PHONY: docs
 docs: guests build-for-tests ## regenerate the reference pages for commands, configuration keys, metrics and permissions
 	WEIR_TESTS_WRITE=1 cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --lib --bins --test it -- reference_is_current
+
+.PHONY: screenshot
+screenshot: browser build-for-tests ## regenerate docs/console.png from `weir demo`
+	node tests/console/screenshot.js $(TARGET)/debug/weir docs/console.png
 
 .PHONY: compatibility
 compatibility: guests pulsar-clients pulsar-broker build-for-tests ## regenerate docs/clients.md by running the stock clients
