@@ -120,7 +120,10 @@ impl Checker {
         let schema = &declared["content"][media_type]["schema"];
         match media_type {
             "" => {
-                assert!(declared["content"].is_null() && response.body.is_empty(), "{context}: no media type")
+                assert!(
+                    declared["content"].is_null() && response.body.is_empty(),
+                    "{context}: no media type"
+                );
             }
             "application/json" => self.validate(&context, schema, &response.body),
             "application/x-ndjson" => {
