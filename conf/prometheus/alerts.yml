@@ -95,7 +95,9 @@ groups:
   - name: weir-embedded
     rules:
       - alert: WeirBacklogOld
-        expr: weir_subscription_backlog_age_seconds > 3600 and pulsar_subscription_back_log_no_delayed > 0
+        expr: |
+          weir_subscription_backlog_age_seconds > 3600
+            and pulsar_subscription_back_log_no_delayed == pulsar_subscription_back_log
         for: 15m
         labels:
           severity: warning

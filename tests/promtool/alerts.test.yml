@@ -179,9 +179,13 @@ tests:
       - series: 'weir_subscription_backlog_age_seconds{job="weir",instance="good",topic="orders",subscription="billing"}'
         values: 3600+60x60
       - series: 'pulsar_subscription_back_log_no_delayed{job="weir",instance="bad",topic="orders",subscription="billing"}'
-        values: 1+0x60
+        values: 5+0x60
       - series: 'pulsar_subscription_back_log_no_delayed{job="weir",instance="good",topic="orders",subscription="billing"}'
-        values: 0+0x60
+        values: 4+0x60
+      - series: 'pulsar_subscription_back_log{job="weir",instance="bad",topic="orders",subscription="billing"}'
+        values: 5+0x60
+      - series: 'pulsar_subscription_back_log{job="weir",instance="good",topic="orders",subscription="billing"}'
+        values: 5+0x60
     alert_rule_test:
       - alertname: WeirBacklogOld
         eval_time: 45m
