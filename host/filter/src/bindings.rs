@@ -1,5 +1,6 @@
 //! The binding table.
 
+pub(crate) mod activity;
 pub(crate) mod shared;
 
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use weir_types::{ClassName, Kind, Scope, TopicName};
 use crate::binding::{
     Binding, BindingError, MAX_BINDINGS, MAX_FILTERS, MAX_SUBSCRIPTION_BYTES, OnFailure, Origin, Target,
 };
-use crate::chain::{Chain, LinkedBinding, PauseReason};
+use crate::chain::{Chain, LinkedBinding, LiveChains, PauseReason};
 use crate::consumer_filter::ConsumerFilter;
 use crate::pattern::TopicPattern;
 use crate::shadow::Shadows;
@@ -34,6 +35,7 @@ pub struct Bindings {
     write_lock: Mutex<()>,
     /// Set if the bindings are shared with other instances.
     store: OnceLock<Weak<dyn BindingStore>>,
+    pub(crate) live: Arc<LiveChains>,
 }
 
 #[derive(Clone, Default)]
@@ -56,7 +58,13 @@ impl Bindings {
 
     /// Creates an empty table with the given shadow candidates, and uses their extension registry.
     pub fn with_shadows(shadows: Arc<Shadows>) -> Self {
-        Self { shadows, table: ArcSwap::default(), write_lock: Mutex::default(), store: OnceLock::new() }
+        Self {
+            shadows,
+            table: ArcSwap::default(),
+            write_lock: Mutex::default(),
+            store: OnceLock::new(),
+            live: Arc::default(),
+        }
     }
 
     /// Returns the registry in which chains resolve their filters.
@@ -247,7 +255,7 @@ impl Bindings {
             Chain::new((binding, entry), &self.shadows, Scope::Installed, subscription, &log_context);
         chain.tenant = Some(crate::workers::tenant_of(topic));
         (chain.blocked, chain.consumer_filter) = (blocked, consumer_filter);
-        Some(Arc::new(chain))
+        Some(self.live.add((Target::Topic(topic.base()), subscription.to_owned()), chain))
     }
 
     /// Returns the binding for all subscriptions of exactly this target.

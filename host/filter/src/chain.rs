@@ -1,5 +1,6 @@
 //! Filter chains: the ordered filters of a binding, and the versions that evaluate each batch.
 
+mod live;
 mod outcome;
 mod pinned;
 
@@ -18,6 +19,8 @@ use crate::binding::{Binding, FilterRef, OnFailure};
 use crate::breaker::SharedBreaker;
 use crate::consumer_filter::ConsumerFilter;
 use crate::shadow::{ShadowHandle, Shadows};
+pub(crate) use live::LiveChains;
+pub use live::{ChainCounts, TenantActivity, add_counts};
 pub use outcome::{Evaluation, Failure, Outcome, PauseReason, Paused};
 pub(crate) use pinned::FilterHealth;
 pub use pinned::Pinned;
@@ -70,6 +73,9 @@ pub struct Chain {
     abandoned: Mutex<Vec<u64>>,
     /// The most recent pass rate, in messages per 65,536, or 0 if unknown.
     pass_rate: AtomicU32,
+    pub(crate) counts: Arc<Mutex<ChainCounts>>,
+    /// Set by [`LiveChains::add`].
+    membership: Option<live::Membership>,
 }
 
 /// Snapshot of the active versions of a chain's filters.
@@ -108,6 +114,7 @@ impl Chain {
         log_context: &str,
     ) -> Self {
         let breakers = binding.filters.iter().map(|_| SharedBreaker::default()).collect();
+        let counts = Arc::new(Mutex::new(ChainCounts::new(binding.filters.len())));
         Self {
             binding,
             entry,
@@ -125,7 +132,13 @@ impl Chain {
             has_last_pause: AtomicBool::new(false),
             abandoned: Mutex::default(),
             pass_rate: AtomicU32::new(0),
+            counts,
+            membership: None,
         }
+    }
+
+    pub(crate) fn is_from_table(&self) -> bool {
+        self.entry.is_some()
     }
 
     pub(crate) fn is_bound(&self) -> bool {

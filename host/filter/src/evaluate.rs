@@ -7,6 +7,7 @@ mod admission;
 mod batch;
 mod dry_run;
 mod fallback;
+mod tally;
 #[cfg(test)]
 mod tests;
 
@@ -162,6 +163,7 @@ impl Worker {
             if batch.rows.is_empty() {
                 break;
             }
+            batch.tally.step = filter_index;
             let callable = match callable {
                 Ok(callable) => callable,
                 Err(unavailable) => {
@@ -189,6 +191,7 @@ impl Worker {
             }
         }
         chain.clear_pause();
+        batch.add_to(&mut chain.counts());
         Ok(batch.finish(&mut self.decided_by))
     }
 

@@ -412,13 +412,9 @@ impl GroupFilters {
             Some(cached) => Arc::clone(&cached.chain),
             None => {
                 let log_context = format!("RocketMQ topic {topic}, group {group}");
-                Arc::new(Chain::new(
-                    (binding, entry),
-                    self.bindings.shadows(),
-                    scope.clone(),
-                    group,
-                    &log_context,
-                ))
+                let chain =
+                    Chain::new((binding, entry), self.bindings.shadows(), scope.clone(), group, &log_context);
+                self.bindings.live.add((Target::Group(name.to_owned()), String::new()), chain)
             }
         };
         if chains.len() >= MAX_GROUPS && !chains.contains_key(name) {

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use parking_lot::MutexGuard;
 use weir_registry::{ConfiguredExtension, Unavailable};
 use weir_runtime::LogContext;
 use weir_types::{ClassName, Field, Messages};
 
 use super::outcome::{PauseReason, Paused};
-use super::{CallableFilter, Chain, FilterVersion, MAX_HUNG_CALLS, ResolvedFilters};
+use super::{CallableFilter, Chain, ChainCounts, FilterVersion, MAX_HUNG_CALLS, ResolvedFilters};
 use crate::binding::OnFailure;
 use crate::breaker::SharedBreaker;
 
@@ -236,6 +237,10 @@ impl Pinned {
         };
         let changed = then.filters.iter().zip(&now.filters).position(|(then, now)| id(then) != id(now))?;
         Some(&then.versions[changed].class)
+    }
+
+    pub(crate) fn counts(&self) -> MutexGuard<'_, ChainCounts> {
+        self.chain.counts.lock()
     }
 
     pub(crate) fn tenant(&self) -> Option<&Arc<str>> {

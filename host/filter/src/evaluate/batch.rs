@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use weir_registry::{ConfiguredExtension, Unavailable};
 
+use super::tally::{Exception, Tally};
 use crate::binding::OnFailure;
 use crate::call::RowResult;
-use crate::chain::{Evaluation, Failure, Outcome, Paused};
+use crate::chain::{ChainCounts, Evaluation, Failure, Outcome, Paused};
 
 /// The outcomes of a batch so far.
 pub(super) struct Batch {
@@ -18,13 +19,18 @@ pub(super) struct Batch {
     pub(super) rows: Vec<u32>,
     /// For each message, the index of the filter that decided it. Empty while only the first filter has run.
     decided_by: Vec<u8>,
+    pub(super) tally: Tally,
 }
 
 impl Batch {
     pub(super) fn new(messages: usize, first: u32, policy: OnFailure) -> Self {
         let rows = (first..u32::try_from(messages).expect("batch size fits in u32")).collect();
         let outcomes = vec![Outcome::Accept; messages];
-        Self { policy, first: first as usize, outcomes, rows, decided_by: Vec::new() }
+        Self { policy, first: first as usize, outcomes, rows, decided_by: Vec::new(), tally: Tally::new() }
+    }
+
+    pub(super) fn add_to(&self, counts: &mut ChainCounts) {
+        self.tally.add_to(counts, self.outcomes.get(self.first..).unwrap_or_default());
     }
 
     /// Returns the outcomes from the first message on, and stores the index of the filter that decided each.
@@ -37,6 +43,7 @@ impl Batch {
 
     /// Leaves the messages from `end` onwards for the next time slice.
     pub(super) fn end_at(&mut self, end: u32) {
+        self.tally.end_at(end, &self.outcomes, &self.decided_by);
         self.outcomes.truncate(end as usize);
         self.decided_by.truncate(end as usize);
         self.rows.retain(|row| *row < end);
@@ -55,24 +62,37 @@ impl Batch {
         if filter_index > 0 {
             self.decided_by.resize(self.outcomes.len(), 0);
         }
+        let reached = self.rows.len();
         self.rows.retain(|row| {
             let outcome = &mut self.outcomes[*row as usize];
             let failure = |cause| {
                 let (class, identity) = (filter.class().clone(), Arc::clone(filter.identity()));
                 Arc::new(Failure::Failed { class, identity, cause })
             };
+            let mut tallied = |exception, outcome| {
+                self.tally.record(*row, exception);
+                outcome
+            };
             *outcome = match (results.next().expect("one result per row"), policy) {
                 (RowResult::Accept, _) => return true,
                 (RowResult::Reject, _) => Outcome::Reject,
-                (RowResult::Reschedule(delay), _) => Outcome::Reschedule(delay),
+                (RowResult::Reschedule(delay), _) => {
+                    tallied(Exception::Rescheduled, Outcome::Reschedule(delay))
+                }
                 (RowResult::Failed(cause), OnFailure::Deliver) => {
                     deliver(outcome, &failure(cause));
+                    self.tally.record(*row, Exception::Excused);
                     return true;
                 }
-                (RowResult::Failed(cause), OnFailure::Withhold) => Outcome::Withhold(failure(cause)),
-                (RowResult::Failed(cause), OnFailure::Discard) => Outcome::Discard(failure(cause)),
+                (RowResult::Failed(cause), OnFailure::Withhold) => {
+                    tallied(Exception::Failed, Outcome::Withhold(failure(cause)))
+                }
+                (RowResult::Failed(cause), OnFailure::Discard) => {
+                    tallied(Exception::Failed, Outcome::Discard(failure(cause)))
+                }
                 (RowResult::NotEvaluated, _) => {
-                    Outcome::Withhold(Arc::new(Failure::NotEvaluated { class: filter.class().clone() }))
+                    let failure = Failure::NotEvaluated { class: filter.class().clone() };
+                    tallied(Exception::Failed, Outcome::Withhold(Arc::new(failure)))
                 }
             };
             if filter_index > 0 {
@@ -80,6 +100,7 @@ impl Batch {
             }
             false
         });
+        self.tally.stopped[usize::from(filter_index)] = (reached - self.rows.len()) as u32;
     }
 
     /// Handles a filter that cannot be called. With the `deliver` policy, the remaining rows pass it with
@@ -91,6 +112,7 @@ impl Batch {
         let failure = Arc::new(failure);
         for row in &self.rows {
             deliver(&mut self.outcomes[*row as usize], &failure);
+            self.tally.record(*row, Exception::Excused);
         }
         Ok(())
     }

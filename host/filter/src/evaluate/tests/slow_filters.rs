@@ -229,6 +229,33 @@ fn time_slice_ends_mid_batch_and_next_one_resumes() {
     assert!(slices > 1, "800 ms of work ran in a single time slice");
 }
 
+#[test]
+fn earlier_filter_counts_each_message_once_across_time_slices() {
+    let control = Arc::new(FilterControl { max_messages: AtomicUsize::new(4), ..FilterControl::default() });
+    let BoundChain { chain, bindings } = chain(&control, Duration::from_millis(20));
+    let class = ClassName::new("test.Fast").unwrap();
+    chain.extensions.put_builtin(Builtin::filter(class.clone(), Vec::new(), |_| {
+        let control =
+            FilterControl { max_messages: AtomicUsize::new(usize::MAX), ..FilterControl::default() };
+        Ok(Box::new(SlowFilter { control: Arc::new(control), per_message: Duration::ZERO }))
+    }));
+    let (topic, mut binding) = (TopicName::new("t").unwrap(), Binding::clone(chain.binding()));
+    binding.filters.insert(0, FilterRef { class, config: None });
+    bindings.put(binding, []).unwrap();
+    let (chain, mut worker) = (bindings.chain(&topic, "s").unwrap().pin(), Worker::default());
+    let (mut view, mut first) = (chain.view(), 0);
+    view.append(60);
+    while first < 60 {
+        let Evaluation::Completed(some) = worker.evaluate_slice(&chain, &view, first) else {
+            panic!("unexpected pause")
+        };
+        assert!(some.len() < 60, "600 ms of work ran in a single time slice");
+        first += some.len() as u32;
+    }
+    let steps = bindings.activity(&topic, "s").unwrap().counts.steps;
+    assert_eq!(Vec::from_iter(steps.iter().map(|it| (it.messages, it.rejected))), [(60, 30), (30, 0)]);
+}
+
 /// Otherwise the same probe message would succeed after each backoff, and the backlog would be discarded a
 /// few messages at a time.
 #[test]
