@@ -13,6 +13,7 @@ mod config;
 mod config_argument;
 mod consume;
 mod credentials;
+mod demo;
 mod extension;
 mod filter;
 mod gateway;
@@ -51,7 +52,7 @@ use crate::config::misspelled_cli_variable;
 #[derive(Debug, Parser)]
 #[command(
     name = "weir",
-    version,
+    version = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("BUILD_COMMIT"), ")"),
     propagate_version = true,
     arg_required_else_help = true,
     after_help = "Example:\n  weir serve &\n  echo hello | weir produce greetings\n  weir consume greetings -s me -n 1 --from-start"
@@ -97,6 +98,8 @@ pub(crate) enum Format {
 enum Command {
     /// Run the weir server: broker, listeners and extensions.
     Serve(serve::Serve),
+    /// Run a temporary server with sample traffic and filters, to explore in the web console.
+    Demo(demo::Demo),
     /// Create a project for a filter or lister.
     New(project::New),
     /// Build a project into a component.
@@ -151,6 +154,12 @@ enum Command {
         /// Shell to generate completions for.
         shell: clap_complete::Shell,
     },
+    /// Internal: write the manual pages for a package.
+    #[command(hide = true)]
+    Manual {
+        /// Existing directory for the pages.
+        directory: std::path::PathBuf,
+    },
     /// Internal: compile a component or probe a native library under resource limits.
     #[command(hide = true)]
     Child,
@@ -167,11 +176,13 @@ pub(crate) fn main() -> ExitCode {
     let is_client_command = !matches!(
         command,
         Command::Serve(_)
+            | Command::Demo(_)
             | Command::New(_)
             | Command::Build(_)
             | Command::Config(_)
             | Command::Token(_)
             | Command::Completions { .. }
+            | Command::Manual { .. }
             | Command::Child
     );
     let result = match command {
@@ -183,7 +194,10 @@ pub(crate) fn main() -> ExitCode {
             output::write(&String::from_utf8_lossy(&text));
             Ok(())
         }
+        Command::Manual { directory } => clap_mangen::generate_to(Cli::command(), &directory)
+            .map_err(|error| anyhow!("cannot write the manual pages to {}: {error}", directory.display())),
         Command::Serve(serve) => serve.run(),
+        Command::Demo(demo) => demo.run(&global),
         Command::New(new) => new.run(&global),
         Command::Build(build) => build.run(&global),
         Command::Try(command) => on_runtime(command.run(&global)),

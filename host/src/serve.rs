@@ -23,6 +23,7 @@ pub(crate) mod validate_classes;
 #[cfg(test)]
 mod tests;
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -49,7 +50,14 @@ use startup_dirs::StartupDir;
 /// the same one. A later signal forces an immediate exit.
 const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
 
-/// Binds the listeners, opens the components, passes the banner to `print`, and serves until SIGTERM or SIGINT.
+/// A server that has started.
+pub(crate) struct Ready {
+    pub(crate) banner: String,
+    pub(crate) pulsar: SocketAddr,
+    pub(crate) admin: SocketAddr,
+}
+
+/// Binds the listeners, opens the components, calls `on_ready`, and serves until SIGTERM or SIGINT.
 ///
 /// Shutdown is graceful unless another signal arrives more than a second after the first. During startup the
 /// admin server reports progress, and a signal exits immediately.
@@ -57,7 +65,11 @@ const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
 /// # Errors
 /// Fails if a component cannot be opened or an address cannot be bound. No token is generated in that case,
 /// and directories created by this startup are removed unless another process has put files in them.
-pub(crate) async fn run(config: Config, origins: config::KeyOrigins, print: fn(&str)) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    config: Config,
+    origins: config::KeyOrigins,
+    on_ready: impl FnOnce(Ready),
+) -> anyhow::Result<()> {
     // Install the handlers first, so that a signal during startup is also handled.
     let mut signals = Signals::new().context("cannot install signal handlers")?;
     fd_limit::raise_to_maximum();
@@ -164,6 +176,7 @@ pub(crate) async fn run(config: Config, origins: config::KeyOrigins, print: fn(&
         pulsar: pulsar.first(),
         metrics,
         permits: weir_admin::Permits::default(),
+        console: weir_admin::ConsoleCache::default(),
         stop: stop_admin.clone(),
         ready: AtomicBool::new(false),
     });
@@ -178,7 +191,7 @@ pub(crate) async fn run(config: Config, origins: config::KeyOrigins, print: fn(&
     };
     admin.ready.store(true, Ordering::Relaxed);
     weir_admin::open(&gate, Arc::clone(&admin));
-    print(&banner::render(&banner::BannerInfo {
+    let banner = banner::render(&banner::BannerInfo {
         pulsar,
         admin: admin_endpoint,
         authenticates: config.authenticates(),
@@ -189,7 +202,8 @@ pub(crate) async fn run(config: Config, origins: config::KeyOrigins, print: fn(&
         token: token.as_ref(),
         extensions: &server.extensions.list(),
         rejected: &server.extensions.rejected_files(),
-    }));
+    });
+    on_ready(Ready { banner, pulsar: pulsar.first(), admin: admin_endpoint.first() });
 
     tokio::select! {
         name = signals.next() => info!(signal = name, "stopping"),

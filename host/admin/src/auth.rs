@@ -136,9 +136,10 @@ fn check_admin_token(admin: Shared, peer: Peer, route: &str, parts: &Parts) -> A
     match token(&parts.headers).map(|token| authenticator.authenticate_admin(token, access.peer.address.ip()))
     {
         Some(Ok(caller)) => access.caller = caller,
+        // Signing in with a wrong token must not appear to succeed.
+        Some(Err(error)) if is_guarded || route.ends_with("/session") => return Err(error.into()),
         _ if !is_guarded => access.sees_configs = false,
-        Some(Err(error)) => return Err(error.into()),
-        None => {
+        _ => {
             let reason = "making changes, and reading configurations, messages or the audit log, requires the \
                  admin token (\"Authorization: Bearer TOKEN\")";
             return Err(ApiError::new(StatusCode::UNAUTHORIZED, reason));

@@ -1,5 +1,5 @@
 //! Admin HTTP server. It serves the parts of Pulsar's REST API that the CLI, topic listing and `pulsar-admin`
-//! need, weir's own API under `/weir/v1`, and `/metrics`.
+//! need, weir's own API under `/weir/v1`, `/metrics` and the web console.
 //!
 //! Each group of routes has its own file. As in Pulsar, every error body is `{"reason": "…"}`. The `errors`
 //! module maps errors to status codes, and `permissions` says who may call each route.
@@ -13,6 +13,7 @@ mod bindings;
 mod brokers;
 mod browser_guard;
 mod candidate;
+mod console;
 mod drain_body;
 mod entry_filters;
 mod errors;
@@ -33,6 +34,7 @@ mod namespace_policies;
 mod namespaces;
 mod ndjson;
 mod offload;
+mod openapi;
 mod ownership;
 mod paths;
 mod permissions;
@@ -47,10 +49,12 @@ mod retention;
 mod rocketmq;
 mod route_builder;
 mod schemas;
+mod signature;
 mod startup_gate;
 mod status;
 mod subscription_tools;
 mod subscriptions;
+mod topic_stats;
 mod topics;
 mod trace;
 mod unsupported;
@@ -81,10 +85,12 @@ use weir_state::SharedState;
 use weir_types::Domain;
 use weir_units::{ByteSize, Percentage};
 
+pub use console::ConsoleCache;
 use errors::ApiError;
 use listener::{LimitedListener, Peer};
 pub use lister::ListerRecord;
 use route_builder::{Api, get};
+use signature::Content;
 pub use startup_gate::StartupGate;
 
 /// The configuration values that the admin API applies or reports.
@@ -155,6 +161,8 @@ pub struct Admin {
     pub metrics: Metrics,
     /// Limits on concurrent expensive requests.
     pub permits: Permits,
+    /// Speeds up the console's repeated requests.
+    pub console: ConsoleCache,
     /// Cancelled on shutdown to end long-running responses.
     pub stop: CancellationToken,
     /// Readiness flag. Set once all listeners are serving, cleared when shutdown begins.
@@ -268,11 +276,15 @@ fn extension_routes() -> Api {
 }
 
 fn all_routes() -> Api {
+    let metrics = get(metrics::scrape, "Get Prometheus metrics")
+        .returns(Content::Text("text/plain"))
+        .returns(Content::Text("application/openmetrics-text"));
     Api::new()
         .nest(
             "/weir/v1",
             extension_routes()
                 .merge(audit::routes())
+                .merge(console::routes())
                 .merge(message_search::routes())
                 .merge(subscription_tools::routes())
                 .merge(status::routes())
@@ -280,7 +292,7 @@ fn all_routes() -> Api {
                 .merge(rocketmq::routes())
                 .merge(namespaces::all_topics_routes()),
         )
-        .route("/metrics", get(metrics::scrape, "Get Prometheus metrics"))
+        .route("/metrics", metrics)
         .nest("/admin/v2", namespaces::routes().merge(brokers::routes()))
         .nest("/admin/v2/persistent", topics::routes(Domain::Persistent))
         .nest("/admin/v2/non-persistent", topics::routes(Domain::NonPersistent))

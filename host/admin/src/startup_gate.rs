@@ -1,5 +1,5 @@
-//! Startup gate for the admin server. During startup the readiness endpoint reports the current step, and all
-//! other requests wait briefly for startup to finish.
+//! Startup gate for the admin server. During startup the readiness endpoint reports the current step, the
+//! console's files are served, and all other requests wait briefly for startup to finish.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use weir_net::eviction::BlocksOthers;
 use weir_net::memory::Pool;
 
 use super::errors::ApiError;
-use super::{Shared, auth, paths, status};
+use super::{Shared, auth, console, paths, status};
 
 /// Time that a request waits for startup to finish before it is rejected. Startup usually takes less.
 const STARTUP_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,6 +64,9 @@ impl StartupGate {
 
 /// Routes a request, first waiting for startup to finish if necessary.
 pub(super) async fn handle(State(start): State<Arc<StartupGate>>, mut request: Request) -> Response {
+    if let Some(file) = console::files::serve(&request) {
+        return file;
+    }
     let routes = start.routes.borrow().clone();
     let routes = match routes {
         Some(routes) => Some(routes),

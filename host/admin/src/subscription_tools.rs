@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::http::StatusCode;
 use futures_util::{StreamExt as _, stream};
-use serde::Deserialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use weir_broker::{BrokerError, SeekTo};
 use weir_filter::consumer_filter::{Allowed, PROPERTY};
 use weir_model::{AuditRecord, SubscriptionSummary};
@@ -14,6 +15,7 @@ use weir_store::{MessagePosition, Position};
 use weir_types::TopicName;
 
 use super::access::Access;
+use super::console::chain::ChainView;
 use super::errors::{ApiError, ApiResult};
 use super::extensions::blocking;
 use super::extractors::{NoBody, QueryParams};
@@ -27,21 +29,17 @@ const CONCURRENT_PARTITIONS: usize = 8;
 
 pub(super) fn routes() -> Api {
     let methods = get(list, "List the subscriptions of a topic, with their backlogs and filters")
-        .query(&["topic"])
-        .delete(delete, "Delete a subscription from all partitions")
-        .query(&["topic", "subscription", "force"]);
+        .delete(delete, "Delete a subscription from all partitions");
     let rewind = post(rewind, "Move a subscription to earliest, latest, a time or a message id");
-    Api::new()
-        .route("/subscriptions", methods)
-        .route("/subscriptions/rewind", rewind.query(&["topic", "subscription", "position", "force"]))
+    Api::new().route("/subscriptions", methods).route("/subscriptions/rewind", rewind)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct ListParams {
     topic: TopicName,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct DeleteParams {
     topic: TopicName,
     subscription: String,
@@ -49,42 +47,53 @@ struct DeleteParams {
     force: bool,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 struct RewindParams {
     topic: TopicName,
     subscription: String,
+    /// `earliest`, `latest`, a message ID, or milliseconds since the Unix epoch.
     position: String,
     #[serde(default)]
     force: bool,
 }
 
+/// A subscription with its filter chain.
+#[derive(Default, Serialize, JsonSchema)]
+struct SubscriptionRow {
+    #[serde(flatten)]
+    summary: SubscriptionSummary,
+    /// Messages in quarantine. Null on a gateway.
+    quarantined: Option<u64>,
+    chain: Option<ChainView>,
+}
+
 async fn list(
     admin: Shared,
+    access: Access,
     QueryParams(ListParams { topic }): QueryParams<ListParams>,
-) -> ApiResult<Json<Vec<SubscriptionSummary>>> {
+) -> ApiResult<Json<Vec<SubscriptionRow>>> {
     let partitions = backend::partitions(&admin, &topic).await?;
     let mut all = summaries(&admin, &partitions).await?;
     for served in admin.gateway.iter().flat_map(|gateway| gateway.status().subscriptions) {
         if served.paused.is_some()
             && partitions.iter().any(|partition| partition.as_str() == served.topic)
-            && let Some(summary) = all.get_mut(&served.subscription)
+            && let Some(row) = all.get_mut(&served.subscription)
         {
-            summary.paused = served.paused;
+            row.summary.paused = served.paused;
         }
     }
-    for (name, summary) in &mut all {
-        let Some(chain) = admin.bindings.chain(&topic, name) else { continue };
-        summary.filters = chain.binding().filters.iter().map(|filter| filter.class.to_string()).collect();
+    for (name, row) in &mut all {
+        let Some(activity) = admin.bindings.activity(&topic, name) else { continue };
+        let bound = activity.binding.iter().flat_map(|binding| &binding.filters);
+        row.summary.filters = bound.map(|filter| filter.class.to_string()).collect();
+        row.chain = Some(ChainView::new(&access, activity));
     }
     Ok(Json(all.into_values().collect()))
 }
 
 /// Adds up the statistics of each subscription.
-async fn summaries(
-    admin: &Admin,
-    partitions: &[TopicName],
-) -> ApiResult<BTreeMap<String, SubscriptionSummary>> {
-    let mut all = BTreeMap::<String, SubscriptionSummary>::new();
+async fn summaries(admin: &Admin, partitions: &[TopicName]) -> ApiResult<BTreeMap<String, SubscriptionRow>> {
+    let mut all = BTreeMap::<String, SubscriptionRow>::new();
     let requests: Vec<_> = partitions.iter().map(|partition| backend::stats(admin, partition)).collect();
     let mut responses = stream::iter(requests).buffered(CONCURRENT_PARTITIONS);
     while let Some(response) = responses.next().await {
@@ -94,7 +103,8 @@ async fn summaries(
             stats => stats?,
         };
         for (name, stats) in stats["subscriptions"].as_object().into_iter().flatten() {
-            let summary = all.entry(name.clone()).or_default();
+            let SubscriptionRow { summary, quarantined, .. } = all.entry(name.clone()).or_default();
+            *quarantined = stats["quarantinedMsgNow"].as_u64().map(|count| count + quarantined.unwrap_or(0));
             summary.name.clone_from(name);
             summary.backlog += stats["msgBacklog"].as_u64().unwrap_or(0);
             summary.consumers =
@@ -120,7 +130,7 @@ async fn summaries(
 }
 
 async fn find(admin: &Admin, partitions: &[TopicName], name: &str) -> ApiResult<SubscriptionSummary> {
-    let found = summaries(admin, partitions).await?.remove(name);
+    let found = summaries(admin, partitions).await?.remove(name).map(|row| row.summary);
     found.ok_or_else(|| BrokerError::SubscriptionNotFound(name.to_owned()).into())
 }
 

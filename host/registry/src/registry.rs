@@ -481,6 +481,11 @@ impl Registry {
         self.state.table.installed(class).map(|entry| status::info_of(&self.state, &entry))
     }
 
+    /// Returns the configuration schema of an installed class, if its active version is loaded.
+    pub fn schema(&self, class: &ClassName) -> Option<Value> {
+        Some(self.state.table.installed(class)?.opened.as_ref().ok()?.description().schema.clone())
+    }
+
     /// Loads an artifact and returns its metadata without registering it.
     ///
     /// # Errors

@@ -46,7 +46,8 @@ impl Serve {
             );
         }
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-        let result = runtime.block_on(crate::serve::run(config, origins, super::output::write));
+        let serving = crate::serve::run(config, origins, |ready| super::output::write(&ready.banner));
+        let result = runtime.block_on(serving);
         // A thread blocked on the disk or in a native library must not keep the process alive.
         runtime.shutdown_background();
         result

@@ -12,7 +12,7 @@ fn every_error_is_json_with_a_reason() {
     let partitions = format!("{topic}/partitions");
     let properties = format!("{topic}/properties");
     let cases: [(&str, &str, &[u8], u16); 25] = [
-        ("GET", "/", b"", 404),
+        ("GET", "/console/nothing.js", b"", 404),
         ("GET", "/weir/v1/nothing", b"", 404),
         ("GET", "/admin/v2/nothing/here/at/all/you/see", b"", 404),
         ("GET", "/weir/v1/extensions/demo.None", b"", 404),

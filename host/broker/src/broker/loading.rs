@@ -56,6 +56,19 @@ impl Broker {
         self.change(load).await
     }
 
+    /// Returns a non-partitioned topic or a partition if it is loaded. This does not count as a use.
+    pub fn loaded_topic(&self, name: &TopicName) -> Option<Arc<Topic>> {
+        self.inner.loaded.read().get(name).cloned()
+    }
+
+    /// Calls `visit` for each subscription of a loaded topic, with its name, the reason why it is paused, and its
+    /// number of quarantined messages. Does no disk I/O.
+    pub fn visit_subscriptions(&self, mut visit: impl FnMut(&TopicName, &str, Option<String>, u64)) {
+        for topic in self.loaded() {
+            topic.visit_subscriptions(|name, paused, count| visit(topic.name(), name, paused, count));
+        }
+    }
+
     /// Resolves once the non-partitioned topic or partition exists.
     pub fn wait_until_created(&self, name: &TopicName) -> impl Future<Output = ()> + Send + use<> {
         let (inner, name) = (Arc::clone(&self.inner), name.clone());

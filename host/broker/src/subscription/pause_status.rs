@@ -12,6 +12,7 @@ use weir_filter::Chain;
 use super::Subscription;
 use super::consumer_filter::FilterSource;
 use super::dispatch_state::DispatchState;
+use crate::metrics::BrokerMetrics;
 
 /// The subscription's filter chain, cached until its binding or its consumer filter changes.
 pub(super) struct ChainCache {
@@ -41,6 +42,15 @@ impl Subscription {
             (cache.generation, cache.chain) = (Some(generation), chain);
         }
         cache.chain.clone()
+    }
+
+    /// Returns the reason why delivery is paused, if it is, and the number of quarantined messages.
+    pub(crate) fn health(&self) -> (Option<String>, u64) {
+        let (state, mut totals) = (self.lock_refreshed_state(), BrokerMetrics::default());
+        state.add_metrics_to(&mut totals);
+        // The full statistics cost much more than the totals.
+        let paused = if totals.paused_subscriptions > 0 { state.stats().0.paused } else { None };
+        (paused.map(|paused| paused.reason), totals.quarantined_messages)
     }
 
     /// Locks the dispatch state after updating its pause status from the chain. Calls no extension.

@@ -37,6 +37,14 @@ impl Reevaluation {
 }
 
 impl Topic {
+    /// Calls `visit` with each subscription's name, pause reason and number of quarantined messages.
+    pub(crate) fn visit_subscriptions(&self, mut visit: impl FnMut(&str, Option<String>, u64)) {
+        for subscription in self.all_subscriptions() {
+            let (paused, quarantined) = subscription.health();
+            visit(&subscription.name, paused, quarantined);
+        }
+    }
+
     /// Evaluates a subscription's backlog as a dry run, starting at `from` or at the mark-delete position.
     /// Scans about 10,000 entries at most, and reports whether it reached the end.
     ///

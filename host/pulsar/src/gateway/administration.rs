@@ -13,11 +13,16 @@ use super::cursor::Cursor;
 use super::rest::encode;
 
 impl Gateway {
+    /// Returns the names of the tenants.
+    pub async fn tenants(&self) -> Result<Vec<String>, BrokerError> {
+        Ok(self.rest.get_path("tenants", None).await?.unwrap_or_default())
+    }
+
     /// Returns the namespaces of a tenant, or of all tenants.
     pub async fn namespaces(&self, tenant: Option<&str>) -> Result<Vec<NamespaceName>, BrokerError> {
         let tenants: Vec<String> = match tenant {
             Some(tenant) => vec![tenant.to_owned()],
-            None => self.rest.get_path("tenants", None).await?.unwrap_or_default(),
+            None => self.tenants().await?,
         };
         let mut namespaces = Vec::new();
         for tenant in tenants {

@@ -1,0 +1,59 @@
+//! The chain of a subscription or group, as a caller may see it.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::Value;
+use weir_filter::{Binding, ChainActivity, FilterRef, OnFailure};
+use weir_model::VerdictCounts;
+
+use crate::access::Access;
+use crate::ownership::tenant_of;
+
+/// The filters that apply, with this instance's counts since they last changed.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct ChainView {
+    /// Null if only consumers have chosen a filter, or if the binding is not the caller's.
+    #[schemars(with = "Option<weir_model::Binding>")]
+    binding: Option<Binding>,
+    #[schemars(with = "String")]
+    on_failure: OnFailure,
+    #[serde(flatten)]
+    counts: VerdictCounts,
+    steps: Vec<ChainStep>,
+}
+
+/// One filter, with its verdicts on the messages that reached it.
+#[derive(Serialize, JsonSchema)]
+struct ChainStep {
+    class: String,
+    config: Option<Value>,
+    /// `binding` or `consumer`.
+    source: &'static str,
+    #[serde(flatten)]
+    counts: VerdictCounts,
+}
+
+impl ChainView {
+    /// The caller must own the topic. A pattern that spans tenants is shown only to superusers.
+    pub(crate) fn new(access: &Access, activity: ChainActivity) -> Self {
+        let ChainActivity { binding, filters, on_failure, counts, .. } = activity;
+        let bound = binding.as_ref().map_or(0, |binding| binding.filters.len());
+        let is_own = |binding: &&Binding| access.caller.is_superuser || tenant_of(&binding.target).is_some();
+        let mut binding = binding.as_deref().filter(is_own).cloned();
+        if !access.sees_configs {
+            binding
+                .iter_mut()
+                .flat_map(|binding| &mut binding.filters)
+                .for_each(|filter| filter.config = None);
+        }
+        let step = |(index, (filter, counts)): (usize, (FilterRef, _))| ChainStep {
+            class: filter.class.to_string(),
+            config: filter.config.filter(|_| access.sees_configs && (binding.is_some() || index >= bound)),
+            source: if index < bound { "binding" } else { "consumer" },
+            counts,
+        };
+        let steps = filters.into_iter().zip(counts.steps).enumerate().map(step).collect();
+        Self { binding, on_failure, counts: counts.total, steps }
+    }
+}

@@ -1,0 +1,92 @@
+//! Route that lists RocketMQ consumer groups, with their backlogs and chains.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::chain::ChainView;
+use super::paging::Page;
+use crate::access::Access;
+use crate::errors::ApiResult;
+use crate::extensions::blocking;
+use crate::extractors::QueryParams;
+use crate::rocketmq::describe_topic;
+use crate::route_builder::{Api, get};
+use crate::{Admin, Shared};
+
+pub(super) fn routes() -> Api {
+    Api::new().route("/rocketmq/groups", get(list, "Search RocketMQ consumer groups, one page at a time"))
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct GroupSearch {
+    /// Text that `TOPIC@GROUP` contains, in any case.
+    search: Option<String>,
+    /// The number of groups to skip.
+    offset: Option<usize>,
+    /// The page size: 50 by default, and at most 500.
+    limit: Option<usize>,
+}
+
+/// A page of RocketMQ groups, sorted by topic and group.
+#[derive(Serialize, JsonSchema)]
+struct GroupPage {
+    /// The number of matches on all pages.
+    total: usize,
+    groups: Vec<GroupRow>,
+}
+
+/// A consumer group on one topic.
+#[derive(Serialize, JsonSchema)]
+struct GroupRow {
+    topic: String,
+    group: String,
+    /// Null on a gateway, and until the group commits an offset.
+    backlog: Option<u64>,
+    /// The reason why the chain cannot evaluate messages.
+    paused: Option<String>,
+    chain: Option<ChainView>,
+}
+
+async fn list(
+    admin: Shared,
+    access: Access,
+    QueryParams(GroupSearch { search, offset, limit }): QueryParams<GroupSearch>,
+) -> ApiResult<Json<GroupPage>> {
+    let page = Page::new(search, offset, limit)?;
+    blocking(&admin, move |_| {
+        let (total, found) = page.select(backlogs(&access.admin).into_iter(), |(name, _)| name);
+        let row = |(name, backlog): (String, _)| {
+            let (topic, group) = name.split_once('@')?;
+            let activity = access.admin.bindings.group_activity(topic, group);
+            Some(GroupRow {
+                topic: topic.to_owned(),
+                group: group.to_owned(),
+                backlog,
+                paused: activity.as_ref().and_then(|it| it.paused.as_ref()).map(ToString::to_string),
+                chain: activity.map(|activity| ChainView::new(&access, activity)),
+            })
+        };
+        Json(GroupPage { total, groups: found.into_iter().filter_map(row).collect() })
+    })
+    .await
+}
+
+/// Returns each group that has a filter or an offset, by `topic@group`.
+fn backlogs(admin: &Admin) -> BTreeMap<String, Option<u64>> {
+    let registered = admin.extensions.list().into_iter().filter_map(|info| info.summary.scope);
+    let mut groups: BTreeMap<_, _> =
+        registered.chain(admin.bindings.filtered_groups()).map(|name| (name, None)).collect();
+    for topic in admin.queues.names().iter().filter_map(|name| admin.queues.topic(name)) {
+        for group in describe_topic(&admin.queues, &topic).groups {
+            // Every push consumer also subscribes to the retry topic of its group.
+            if group.behind == 0 && topic.name().starts_with("%RETRY%") {
+                continue;
+            }
+            groups.insert(format!("{}@{}", topic.name(), group.group), Some(group.behind));
+        }
+    }
+    groups
+}

@@ -1,0 +1,146 @@
+//! Route that searches the topics of a namespace, one page at a time. It loads no topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::Json;
+use parking_lot::Mutex;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use weir_broker::Broker;
+use weir_listing::Names;
+use weir_types::{Mode, NamespaceName, TopicName};
+
+use super::paging::Page;
+use crate::Admin;
+use crate::access::Access;
+use crate::errors::{ApiError, ApiResult};
+use crate::extensions::blocking;
+use crate::extractors::QueryParams;
+use crate::lookup::{partition_names, require_namespace};
+use crate::route_builder::{Api, get};
+
+/// A namespace with fewer topics is listed again for each request.
+const MIN_CACHED_TOPICS: usize = 10_000;
+
+const CACHE_LIFETIME: Duration = Duration::from_secs(10);
+
+/// Base topics, sorted by name, with their numbers of partitions.
+type BaseTopics = Arc<[(TopicName, Option<u32>)]>;
+
+/// The topics of the last large namespace that was searched, so that typing does not list it for each key.
+#[derive(Default)]
+pub(super) struct TopicSearchCache(Mutex<Option<(NamespaceName, Instant, BaseTopics)>>);
+
+pub(super) fn routes() -> Api {
+    Api::new().route("/topics", get(list, "Search the topics of a namespace, one page at a time"))
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct TopicSearch {
+    /// `TENANT/NAMESPACE`.
+    namespace: String,
+    /// Text that the local name contains, in any case.
+    search: Option<String>,
+    /// The number of topics to skip.
+    offset: Option<usize>,
+    /// The page size: 50 by default, and at most 500.
+    limit: Option<usize>,
+}
+
+/// A page of topics, sorted by name.
+#[derive(Serialize, JsonSchema)]
+struct TopicPage {
+    /// The number of matches on all pages.
+    total: usize,
+    topics: Vec<TopicRow>,
+}
+
+/// A topic with all its partitions.
+#[derive(Serialize, JsonSchema)]
+struct TopicRow {
+    name: String,
+    /// Zero if the topic is not partitioned.
+    partitions: u32,
+    /// Null on a gateway.
+    properties: Option<BTreeMap<String, String>>,
+    /// Null on a gateway, and unless all partitions are loaded.
+    activity: Option<TopicActivity>,
+}
+
+/// The statistics of a loaded topic.
+#[derive(Default, Serialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+struct TopicActivity {
+    /// Unacknowledged messages, summed over the subscriptions.
+    backlog: u64,
+    subscriptions: usize,
+    /// Messages published per second.
+    rate_in: f64,
+    storage_bytes: u64,
+}
+
+async fn list(access: Access, QueryParams(params): QueryParams<TopicSearch>) -> ApiResult<Json<TopicPage>> {
+    let (admin, page) = (&access.admin, Page::new(params.search, params.offset, params.limit)?);
+    let namespace =
+        NamespaceName::new(&params.namespace).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    access.require_owner(Some(namespace.tenant())).await?;
+    require_namespace(admin, &namespace)?;
+    let all = base_topics(admin, namespace).await?;
+    let (total, found) =
+        blocking(admin, move |_| page.select(all.iter().cloned(), |it| it.0.local())).await?;
+    let mut topics = Vec::new();
+    for (name, partitions) in found {
+        let (properties, activity) = match admin.broker.info(&name).filter(|_| admin.gateway.is_none()) {
+            Some(info) => (Some(info.properties), activity(&admin.broker, &name, partitions).await),
+            None => (None, None),
+        };
+        topics.push(TopicRow {
+            name: name.to_string(),
+            partitions: partitions.unwrap_or(0),
+            properties,
+            activity,
+        });
+    }
+    Ok(Json(TopicPage { total, topics }))
+}
+
+async fn base_topics(admin: &Admin, namespace: NamespaceName) -> ApiResult<BaseTopics> {
+    let cached = admin.console.topics.0.lock().clone();
+    if let Some((.., topics)) = cached.filter(|(of, at, _)| *of == namespace && at.elapsed() < CACHE_LIFETIME)
+    {
+        return Ok(topics);
+    }
+    let names = match &admin.gateway {
+        Some(gateway) => gateway.all_topics(namespace.clone(), Mode::All).await?.topics,
+        None => admin.listing.all(namespace.clone(), Mode::All).await?.topics,
+    };
+    let topics = blocking(admin, move |_| merge_partitions(&names)).await?;
+    if topics.len() >= MIN_CACHED_TOPICS {
+        *admin.console.topics.0.lock() = Some((namespace, Instant::now(), Arc::clone(&topics)));
+    }
+    Ok(topics)
+}
+
+fn merge_partitions(names: &Names) -> BaseTopics {
+    // The index holds only valid names.
+    let names = names.iter().filter_map(|name| TopicName::new(name).ok());
+    let mut topics: Vec<_> =
+        names.map(|name| (name.base(), name.partition().map(|index| index + 1))).collect();
+    topics.sort();
+    topics.chunk_by(|a, b| a.0 == b.0).filter_map(<[_]>::last).cloned().collect()
+}
+
+async fn activity(broker: &Broker, name: &TopicName, partitions: Option<u32>) -> Option<TopicActivity> {
+    let (mut activity, mut subscriptions) = (TopicActivity::default(), BTreeSet::new());
+    for partition in partition_names(name, partitions) {
+        // A topic that is being deleted must not fail the page.
+        let stats = broker.loaded_topic(&partition)?.stats().await.ok()?;
+        activity.rate_in += stats.msg_rate_in;
+        activity.storage_bytes += stats.storage_size;
+        activity.backlog += stats.subscriptions.values().map(|it| it.msg_backlog).sum::<u64>();
+        subscriptions.extend(stats.subscriptions.into_keys());
+    }
+    Some(TopicActivity { subscriptions: subscriptions.len(), ..activity })
+}

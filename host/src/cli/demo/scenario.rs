@@ -1,0 +1,49 @@
+//! The demo's topics, extensions and bindings: a small online shop.
+
+use serde_json::json;
+use weir_client::Admin;
+use weir_types::TopicName;
+
+use super::fraud_check::{self, CLASS};
+
+/// The name, the partitions, and the properties `team` and `tier`.
+const TOPICS: &[(&str, Option<u32>, &str, &str)] = &[
+    ("orders", None, "checkout", "critical"),
+    ("payments", None, "finance", "critical"),
+    ("shipments", Some(3), "logistics", "standard"),
+    ("carts", None, "checkout", "standard"),
+    ("inventory", None, "logistics", "critical"),
+    ("invoices", None, "finance", "standard"),
+    ("refunds", None, "finance", "standard"),
+];
+
+pub(super) async fn create(admin: &Admin) -> anyhow::Result<()> {
+    for (name, partitions, team, tier) in TOPICS.iter().copied() {
+        let properties =
+            [("team", team), ("tier", tier)].map(|(key, value)| (key.to_owned(), value.to_owned()));
+        admin.create_topic(TopicName::new(name)?.as_str(), partitions, &properties.into()).await?;
+    }
+
+    // One version to roll back to, one on trial, and a candidate that flags more payments.
+    let config = json!({ "min-risk": 80, "min-amount": 20, "log-matches": true });
+    admin.register(CLASS, fraud_check::build("1.0.0", i64::MAX)?, Some(&config), false).await?;
+    admin.register(CLASS, fraud_check::build("1.1.0", 950)?, None, false).await?;
+    admin.register_candidate(CLASS, fraud_check::build("1.2.0", 800)?, None).await?;
+
+    let filter = |class, expression| json!({ "class": class, "config": { "expression": expression } });
+    let express = json!([
+        filter("weir.Sql92", "region IN ('eu', 'uk')"),
+        filter("weir.Cel", "payload.total >= 100"),
+        filter("weir.Cel", "payload.customer.tier != 'basic'"),
+    ]);
+    for (topic, subscription, filters) in [
+        ("orders", "express-europe", express),
+        ("orders", "warehouse-us", json!([filter("weir.Cel", "properties.region == 'us'")])),
+        ("payments", "fraud-review", json!([filter("weir.Sql92", "method <> 'voucher'"), CLASS])),
+        ("shipments", "notifications", json!([filter("weir.Cel", "payload.status != 'in-transit'")])),
+    ] {
+        let binding = json!({ "topic": topic, "subscription": subscription, "filters": filters });
+        admin.put_binding(&serde_json::from_value(binding)?).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,262 @@
+//! The files and routes that the console uses, on the embedded broker and through the gateways.
+
+use std::collections::HashMap;
+use std::io::{BufRead as _, BufReader};
+
+use serde_json::{Value, json};
+use weir_tests::artifacts::{self, Form};
+use weir_tests::pulsar_cluster::PulsarCluster;
+use weir_tests::rocketmq::{Remoting, broker_of, pull_header, send_header, with};
+use weir_tests::security::Secrets;
+use weir_tests::stock::Client;
+use weir_tests::weir::{Home, Weir};
+use weir_tests::{http, wait};
+
+use crate::driver::Driver;
+
+const CLASS: &str = "demo.Misbehaving";
+
+/// Returns one field of each item of an array.
+fn each(items: &Value, field: &str) -> Value {
+    items.as_array().unwrap().iter().map(|item| item[field].clone()).collect()
+}
+
+fn counts(of: &Value) -> Value {
+    json!([of["messages"], of["accepted"], of["rejected"], of["failed"]])
+}
+
+/// Returns the counts of each step, and then of the whole chain.
+fn funnel(chain: &Value) -> Value {
+    chain["steps"].as_array().unwrap().iter().chain([chain]).map(counts).collect()
+}
+
+fn cel(expression: &str) -> Value {
+    json!({ "class": "weir.Cel", "config": { "expression": expression } })
+}
+
+fn bind(weir: &Weir, binding: &Value) {
+    let _ = weir.put("/weir/v1/bindings", binding).ok();
+}
+
+#[track_caller]
+fn eventually(expected: &Value, actual: impl Fn() -> Value) {
+    wait::until(&expected.to_string(), || match actual() {
+        actual if actual == *expected => Ok(()),
+        actual => Err(actual),
+    });
+}
+
+/// `create` sends a PUT to Pulsar's admin API.
+fn check_views(home: Home, namespace: &str, is_embedded: bool, create: impl Fn(&Weir, &str, &Value)) {
+    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
+    let weir = home.with_long_deadline(CLASS).set("broker.quarantine-after=1").start();
+    let Some(mut client) = Driver::start(Client::Python, &weir.service_url()) else { return };
+    let get = |path: &str| weir.get(&format!("/weir/v1/{path}"));
+    assert_eq!(get("session")["mode"], if is_embedded { "embedded" } else { "gateway" });
+    assert!(each(&get("tenants"), "namespaces").to_string().contains(namespace));
+
+    for (name, partitions) in [("orders", 2), ("orders-EU", 1), ("other", 1)] {
+        create(&weir, &format!("/admin/v2/persistent/{namespace}/{name}/partitions"), &json!(partitions));
+    }
+    let topic = format!("persistent://{namespace}/orders");
+    let search = |query: &str| get(&format!("topics?namespace={namespace}&{query}"));
+    assert_eq!(each(&search("search=ORD")["topics"], "partitions"), json!([2, 1]));
+    for (query, total) in [("search=ord&offset=1", 2), ("search=-eu&limit=1", 1)] {
+        let page = search(query);
+        assert_eq!(
+            json!([page["total"], each(&page["topics"], "name")]),
+            json!([total, [format!("{topic}-EU")]])
+        );
+        assert_eq!(page["topics"][0]["activity"], Value::Null, "a search loads no topic");
+    }
+    for (suffix, status) in [("x", 404), ("/a/b", 400), ("&limit=501", 400), ("&offset=-1", 400)] {
+        let path = format!("/weir/v1/topics?namespace={namespace}{suffix}");
+        assert_eq!(weir.call("GET", &path, b"").status, status, "{path}");
+    }
+
+    let _ = weir.register(CLASS, &filter).ok();
+    let filters = json!([cel("key != 'first'"), CLASS]);
+    bind(&weir, &json!({ "topic": topic, "filters": filters, "on-failure": "deliver" }));
+    client.subscribe(&topic, "s", "\t.weir.filter=cel:key != 'last'");
+    let chain = || get(&format!("subscriptions?topic={topic}"))[0]["chain"].take();
+    assert_eq!(counts(&chain()), json!([0, 0, 0, 0]));
+    let messages = [("k", "accept"), ("first", "accept"), ("k", "reject"), ("last", "error"), ("k", "error")];
+    let messages: Vec<_> =
+        messages.repeat(4).iter().map(|(key, action)| format!("m\tkey={key}\t.do={action}")).collect();
+    for partition in 0..2 {
+        client.publish(&format!("{topic}-partition-{partition}"), "\tbatch=20", &messages);
+        client.expect("s", &["m"; 8]);
+    }
+    assert_eq!(funnel(&chain()), json!([[40, 32, 8, 0], [32, 8, 8, 16], [24, 16, 8, 0], [40, 8, 24, 8]]));
+    assert_eq!(each(&chain()["steps"], "source"), json!(["binding", "binding", "consumer"]));
+    assert_eq!(chain()["binding"], get("bindings")[0]);
+    let backlog = || search("search=orders&limit=1")["topics"][0]["activity"]["backlog"].take();
+    eventually(&json!(is_embedded.then_some(16)), backlog);
+
+    // A new chain starts from zero, and the totals continue.
+    bind(&weir, &json!({ "topic": topic, "filters": [CLASS] }));
+    client.publish(&format!("{topic}-partition-0"), "", &["a\tkey=k\t.do=accept", "b\tkey=k\t.do=error"]);
+    eventually(&json!([1]), || each(&get("overview")["attention"], "count"));
+    assert_eq!(funnel(&chain()), json!([[2, 1, 0, 1], [1, 1, 0, 0], [2, 1, 0, 1]]));
+    assert_eq!(counts(&get("overview")["counts"]), json!([42, 9, 24, 9]));
+
+    bind(&weir, &json!({ "topic": topic, "filters": ["demo.Absent"] }));
+    client.publish(&topic, "", &["c"]);
+    eventually(&json!(["paused", "missing-class", "quarantine"]), || {
+        each(&get("overview")["attention"], "kind")
+    });
+    assert_eq!(each(&get("overview")["attention"], "topic"), json!([topic, null, topic]));
+}
+
+#[test]
+fn embedded_views_follow_a_stock_client() {
+    check_views(Home::new(), "public/default", true, |weir, path, body| drop(weir.put(path, body).ok()));
+}
+
+#[test]
+fn gateway_views_follow_a_stock_client() {
+    let Some(cluster) = PulsarCluster::shared() else { return };
+    let namespace = cluster.create_namespace("console-api");
+    check_views(cluster.gateway(), &namespace, false, |_, path, body| {
+        drop(cluster.call("PUT", path, body).ok());
+    });
+}
+
+#[test]
+fn rocketmq_groups_have_chains_on_the_broker_and_the_gateway() {
+    let broker = Home::new().start();
+    let mut producer = Remoting::connect(broker.rocketmq.unwrap());
+    for n in 1..=3 {
+        let header = with(send_header("T", "a", "x"), &json!({ "i": format!("n\u{1}{n}") }));
+        assert_eq!(producer.request(310, &header, b"x").code, 0);
+    }
+    let gateway =
+        Home::new().set(&format!("gateway.rocketmq-name-servers=['{}']", broker.rocketmq.unwrap())).start();
+    for (weir, backlog) in [(&broker, Some(2)), (&gateway, None)] {
+        bind(weir, &json!({ "group": "T@Idle", "filters": [cel("true")] }));
+        let mut consumer = Remoting::connect(broker_of(weir.rocketmq.unwrap(), "T"));
+        let class = json!({ "consumerGroup": "G", "topic": "T", "className": "own.Filter", "classCRC": 0 });
+        assert_eq!(consumer.request(302, &class, b"sql92:n = 2").code, 0);
+        let pull = with(pull_header("T", 0), &json!({ "sysFlag": 9, "commitOffset": 1 }));
+        assert_eq!(consumer.request(11, &pull, b"").code, 0);
+        let groups = weir.get("/weir/v1/rocketmq/groups?search=t@")["groups"].take();
+        assert_eq!(each(&groups, "backlog"), json!([backlog, null]), "{groups}");
+        assert_eq!(funnel(&groups[0]["chain"]), json!([[3, 1, 2, 0], [3, 1, 2, 0]]));
+        assert_eq!(groups[1]["chain"]["binding"]["group"], "T@Idle");
+        assert_eq!(weir.get("/weir/v1/overview")["counts"]["messages"], 3);
+    }
+}
+
+#[test]
+fn tenant_admin_sees_only_its_own() {
+    let secrets = Secrets::new();
+    let home = secrets.secure(Home::new());
+    home.install_plugin("broken.wasm", b"not a component");
+    let weir = home.start();
+    let login = secrets.token_login("acme");
+    let Some(mut client) = Driver::start_as(Client::Python, &weir.tls_url("pulsar+ssl"), &login) else {
+        return;
+    };
+    for tenant in ["acme", "rival"] {
+        let info = json!({ "adminRoles": [tenant], "allowedClusters": ["standalone"] });
+        let _ = weir.put(&format!("/admin/v2/tenants/{tenant}"), &info).ok();
+    }
+    for path in ["namespaces/acme/shop", "persistent/acme/shop/t/subscription/waiting"] {
+        let _ = weir.call("PUT", &format!("/admin/v2/{path}"), b"").ok();
+    }
+    bind(&weir, &json!({ "pattern": "(acme|secret)/.*", "filters": [cel("key != 'secret'")] }));
+    bind(
+        &weir,
+        &json!({ "topic": "acme/shop/t", "subscription": "waiting", "filters": ["own.Absent@acme"] }),
+    );
+    for salt in [1, 2] {
+        let _ =
+            weir.register("own.All@acme", &artifacts::salted(&artifacts::accepting("own.All"), salt)).ok();
+    }
+    let _ = weir.call("POST", "/weir/v1/extensions/own.All@acme/rollback", b"").ok();
+    client.subscribe("acme/shop/t", "s", "");
+    client.publish("acme/shop/t", "", &["a"]);
+    client.consume("s", &["a"]);
+
+    let call = |role, path: &str| weir.call_as(&secrets.token(role), "GET", &format!("/weir/v1/{path}"), b"");
+    let get = |role, path| call(role, path).ok().json();
+    let session = get("acme", "session");
+    assert_eq!(
+        json!([session["role"], session["superuser"], session["authentication"]]),
+        json!(["acme", false, "on"])
+    );
+    assert_eq!(get("acme", "tenants"), json!([{ "name": "acme", "namespaces": ["acme/shop"] }]));
+    assert_eq!(get("rival", "tenants"), json!([{ "name": "rival", "namespaces": [] }]));
+    let seen = |it: Value| {
+        json!([
+            it["counts"]["accepted"],
+            it["bindings"],
+            it["filtered-subscriptions"],
+            each(&it["attention"], "kind")
+        ])
+    };
+    let all = json!([1, 2, 2, ["paused", "missing-class", "refused-file", "rollback"]]);
+    eventually(&all, || seen(weir.get("/weir/v1/overview")));
+    assert_eq!(seen(get("acme", "overview")), json!([1, 1, 2, ["paused", "missing-class", "rollback"]]));
+    assert_eq!(seen(get("rival", "overview")), json!([0, 0, 0, []]));
+    let subscriptions = get("acme", "subscriptions?topic=acme/shop/t");
+    assert_eq!(subscriptions[0]["chain"]["steps"][0]["accepted"], 1);
+    assert!(!subscriptions.to_string().contains("secret"), "{subscriptions}");
+    assert_eq!(get("rival", "extensions/weir.Cel/schema")["required"], json!(["expression"]));
+    for (path, status) in [
+        ("topics?namespace=acme/shop", 200),
+        ("topics?namespace=acme/absent", 404),
+        ("extensions/own.All@acme/schema", 200),
+        ("extensions/own.Absent@acme/schema", 404),
+        ("rocketmq/groups", 403),
+    ] {
+        assert_eq!([call("rival", path).status, call("acme", path).status], [403, status], "{path}");
+    }
+}
+
+#[test]
+fn only_the_files_need_no_credentials() {
+    let secrets = Secrets::new();
+    let weir = secrets.secure(Home::new()).start();
+    let lines = BufReader::new(http::send_head(weir.admin, "GET", "/", &[]).unwrap()).lines();
+    let lines: Vec<_> = lines.map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+    let headers: HashMap<_, _> = lines.iter().filter_map(|line| line.split_once(": ")).collect();
+    for (name, value) in [
+        ("content-type", "text/html"),
+        ("content-security-policy", "default-src 'none'; script-src 'self';"),
+        ("content-security-policy", "frame-ancestors 'none'"),
+        ("content-security-policy", "require-trusted-types-for 'script'"),
+        ("x-content-type-options", "nosniff"),
+        ("cache-control", "no-cache"),
+    ] {
+        assert!(headers[name].contains(value), "{headers:?}");
+    }
+    for (method, path, etag, status) in [
+        ("GET", "/", headers["etag"], 304),
+        ("GET", "/", "\"older\"", 200),
+        ("POST", "/", "", 401),
+        ("GET", "/console/../weir/v1/session", "", 401),
+        ("GET", "/weir/v1/session", "", 401),
+    ] {
+        let response = http::call(weir.admin, method, path, &[("If-None-Match", etag)], b"").unwrap();
+        assert_eq!(response.status, status, "{method} {path}");
+    }
+}
+
+#[test]
+fn admin_token_signs_in_and_reveals_configurations() {
+    let token = "made-up-token-of-this-test";
+    let weir = Home::new().set(&format!("listen.token={token}")).acting_with(token).start();
+    let anonymous = |path| http::call(weir.admin, "GET", path, &[], b"").unwrap().ok().json();
+    let (session, groups) = ("/weir/v1/session", "/weir/v1/rocketmq/groups");
+    assert_eq!(
+        json!([anonymous(session)["read-only"], weir.get(session)["read-only"]]),
+        json!([true, false])
+    );
+    assert_eq!(weir.call_as("wrong", "GET", session, b"").status, 401);
+    bind(&weir, &json!({ "group": "T@G", "filters": [cel("key != 'secret'")] }));
+    assert_eq!(
+        [anonymous(groups), weir.get(groups)].map(|it| it.to_string().contains("secret")),
+        [false, true]
+    );
+}
