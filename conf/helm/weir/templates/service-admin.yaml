@@ -8,6 +8,8 @@ metadata:
 spec:
   # Counters, traces and logs belong to one replica, so a console should stay with it.
   sessionAffinity: ClientIP
+  # All replicas can be unready at once, and the admin API is then needed to find and repair the cause.
+  publishNotReadyAddresses: true
   selector:
     {{- include "weir.selector" . | nindent 4 }}
   ports:
