@@ -291,7 +291,7 @@ $(TARGET)/pulsar/%/classpath: tests/pulsar/%/pom.xml
 WRITE := WEIR_TESTS_WRITE=1 cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --test it --
 
 .PHONY: docs
-docs: guests build-for-tests ## regenerate the reference pages for commands, configuration keys, metrics and permissions
+docs: guests python build-for-tests ## regenerate the reference pages for commands, configuration keys, metrics and permissions
 	WEIR_TESTS_WRITE=1 cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --lib --bins --test it -- reference_is_current
 
 .PHONY: screenshot
