@@ -28,7 +28,7 @@ const SECTIONS = [
  * @param {import("./lib/rates.js").Rates} rates Receives the counters of each health check.
  * @param {() => void} switchUser */
 export function sidebar(session, signal, rates, switchUser) {
-  const [health, attention] = [h("div"), h("span", { title: "Items that need attention" })];
+  const [health, attention] = [h("div"), h("span")];
   const links = SECTIONS.map(([label, symbol, view]) =>
     h("a", { href: href(view) }, icon(symbol), label, !view && attention),
   );
@@ -54,7 +54,7 @@ export function sidebar(session, signal, rates, switchUser) {
     patch(attention, overview["attention-total"] > 0 && badge(count(overview["attention-total"]), "warn"));
   });
 
-  const user = session.role ?? (token.get() ? "Admin token" : "Not signed in");
+  const user = session.role ?? "Not signed in";
   return h(
     "aside",
     "sidebar",

@@ -1,11 +1,12 @@
 // JSON that keeps 64-bit integers exact.
 
-/** Parses JSON. A number beyond 2^53 becomes a raw JSON value, which `JSON.stringify` writes back unchanged.
+/** Parses JSON. A number that JavaScript would write differently, such as 1.0 or 2^53 + 1, becomes a raw JSON value,
+ * which `JSON.stringify` writes back unchanged.
  * @param {string} text */
 export function parse(text) {
   /** @type {(key: string, value: unknown, context?: { source: string }) => unknown} */
   const revive = (_key, value, context) =>
-    context && typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER
+    context && typeof value === "number" && String(value) !== context.source
       ? JSON.rawJSON(context.source)
       : value;
   return JSON.parse(text, revive);

@@ -7,6 +7,9 @@ import { href, targetOf } from "../lib/links.js";
 import { drawing, legend } from "./charts.js";
 import { badge, card, link, notice, padded } from "./content.js";
 
+export const GROUP_RULE =
+  "A group's binding applies only to consumers that subscribe with a class filter which weir does not have. Tag and SQL92 subscriptions bypass it.";
+
 /** The height of the whole stream, in units of the drawing. */
 const DEPTH = 72;
 const DIVERTED = /** @type {const} */ ([
@@ -113,7 +116,9 @@ export function chainCard(title, { backlog, paused, chain }, { target, badges, l
   const isShared = binding && !binding.group && (binding.pattern || !binding.subscription);
   const note = chain
     ? `${plural(chain.steps.length, "filter")} · on failure: ${chain["on-failure"]}${isShared ? ` · bound to ${describeTarget(binding)}` : ""}`
-    : "No filters. Consumers get every message.";
+    : target.group
+      ? "No class filter."
+      : "No filters. Consumers get every message.";
   return card(
     title,
     [
@@ -121,7 +126,12 @@ export function chainCard(title, { backlog, paused, chain }, { target, badges, l
       badges,
       backlog !== null && h("span", "", "Backlog ", h("b", "", count(backlog))),
     ],
-    (paused || chain) && padded(paused && notice("warn", paused), chain && chainDiagram(chain, chain.steps)),
+    (paused || chain) &&
+      padded(
+        paused && notice("warn", paused),
+        binding?.group && !chain?.messages && notice("plain", GROUP_RULE),
+        chain && chainDiagram(chain, chain.steps),
+      ),
     h(
       "footer",
       "",

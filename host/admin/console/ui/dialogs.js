@@ -13,7 +13,7 @@ export const toasts = h("div", { class: "toasts", role: "status" });
  * @param {string} text */
 export function changed(text) {
   const toast = h("div", "toast", icon("check"), text);
-  toasts.append(toast);
+  toasts.replaceChildren(toast);
   setTimeout(() => toast.remove(), TOAST_MS);
   events.dispatchEvent(new Event("changed"));
 }

@@ -21,9 +21,14 @@ export function table(rows, key, columns) {
   const shown = columns.filter((column) => column !== false);
   const head = shown.map(([title, , style]) => h("th", { scope: "col", class: style }, title));
   const cells = (/** @type {T} */ row) =>
-    shown.map(([title, cell, style]) =>
-      h("td", { class: style, "data-label": title }, h("div", "", cell(row))),
-    );
+    shown.map(([title, cell, style]) => {
+      const content = h("div", "", cell(row));
+      return h(
+        "td",
+        { class: style, "data-label": title, "data-blank": content.textContent === "–" },
+        content,
+      );
+    });
   const body = rows.map((row) => h("tr", { "data-key": key(row) }, cells(row)));
   return h("div", "table", h("table", "", h("thead", "", h("tr", "", head)), h("tbody", "", body)));
 }

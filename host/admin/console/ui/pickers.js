@@ -37,10 +37,16 @@ export function suggesting(label, control, load) {
   return node;
 }
 
-/** Suggests namespaces, and the topics of the one that was typed.
- * @param {string} typed */
-export async function topicNames(typed) {
-  const known = await namespaces();
+/** Returns a source of suggestions: namespaces, which it loads once, and the topics of the one that was typed. */
+export function topicSuggestions() {
+  /** @type {string[] | undefined} */
+  let known;
+  return async (/** @type {string} */ typed) => topicNames(typed, (known ??= await namespaces()));
+}
+
+/** @param {string} typed
+ * @param {string[]} known */
+async function topicNames(typed, known) {
   const { namespace, local } = typed.includes("/")
     ? splitTopic(typed)
     : { namespace: preferred(known), local: typed };
@@ -61,7 +67,7 @@ export function topicFields(page, needed) {
   const control = (/** @type {typeof needed[0]} */ name) =>
     param(page, name, needed.includes(name) ? { required: true } : { placeholder: `All ${name}s` });
   const topic = control("topic");
-  const topicField = suggesting("Topic", topic, topicNames);
+  const topicField = suggesting("Topic", topic, topicSuggestions());
   topicField.classList.add("wide");
   return [
     topicField,

@@ -2,9 +2,9 @@
 
 import { call, get, sendJson } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
-import { count, plural, reasonOf } from "../lib/format.js";
+import { count, fullTopic, plural, reasonOf } from "../lib/format.js";
 import { go, href, targetOf } from "../lib/links.js";
-import { chainDiagram, describeTarget } from "../ui/chain.js";
+import { GROUP_RULE, chainDiagram, describeTarget } from "../ui/chain.js";
 import { card, failure, heading, needsToken, notice, padded } from "../ui/content.js";
 import { actionForm, button, field, select, submit } from "../ui/controls.js";
 import { confirm } from "../ui/dialogs.js";
@@ -87,11 +87,37 @@ function previewCard(read) {
   return { node: card("Preview", button("Run preview", run), body), reset };
 }
 
+/** Says how a binding interacts with others, because only the most specific one applies to a subscription.
+ * @param {Binding} binding
+ * @returns {Promise<Child>} */
+async function precedence({ topic, group, subscription }) {
+  if (group) return notice("plain", GROUP_RULE);
+  const rule = h(
+    "small",
+    "",
+    "It takes the place of any less specific binding, and yields to a more specific one.",
+  );
+  // The topic may not exist yet, which the preview reports.
+  const all = topic ? await get("subscriptions", { topic }).catch(() => []) : [];
+  const displaced = all.flatMap(({ name, chain }) => {
+    const current = chain?.binding;
+    const isOutranked = subscription
+      ? name === subscription && !(current?.topic && current.subscription)
+      : !current?.topic;
+    return chain && isOutranked ? chain.steps.filter(({ source }) => source === "binding") : [];
+  });
+  const classes = [...new Set(displaced.map((step) => step.class))].join(", ");
+  return classes
+    ? notice("warn", `These filters of a less specific binding stop applying here: ${classes}.`)
+    : rule;
+}
+
 /** @param {Page} page
  * @param {Binding} binding */
 async function save(page, binding) {
-  const [replaced, { findings }] = await Promise.all([
+  const [replaced, overlap, { findings }] = await Promise.all([
     findBinding(binding),
+    precedence(binding),
     // A binding can be valid although its messages cannot be read.
     preview(binding).catch((error) => ({ findings: notice("warn", `No preview: ${reasonOf(error)}`) })),
   ]);
@@ -102,6 +128,7 @@ async function save(page, binding) {
       "",
       `It applies at once to ${describeTarget(binding)}. Messages that it rejects are acknowledged permanently.`,
     ),
+    overlap,
     findings,
   ];
   confirm(
@@ -136,7 +163,10 @@ function remove(binding) {
 export async function bindingView(page) {
   if (page.session["read-only"])
     return [heading("Binding", null), needsToken("see and edit a binding's configuration")];
-  const [existing, extensions] = await Promise.all([findBinding(page.params), get("extensions")]);
+  const [existing, extensions] = await Promise.all([
+    findBinding({ ...page.params, topic: page.params.topic && fullTopic(page.params.topic) }),
+    get("extensions"),
+  ]);
   const isFixed = existing?.origin === "file";
   const target = targetEditor(page, !!existing);
   const filters = filtersEditor(extensions, existing?.filters);

@@ -25,7 +25,7 @@ const TABS = {
 export function messagesView(page) {
   const { topic, subscription } = page.params;
   return [
-    heading("Messages", "See what was published, and what the filters did with it."),
+    heading("Messages", "What was published, and what the filters decided."),
     tabs(LABELS, page.path, (path) => href(path, { topic, subscription })),
     (TABS[page.path] ?? peekTab)(page),
   ];

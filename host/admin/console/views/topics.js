@@ -2,6 +2,7 @@
 
 import { get } from "../lib/api.js";
 import { bytes, compact, count, splitTopic } from "../lib/format.js";
+import { plain } from "../lib/json.js";
 import { go, href } from "../lib/links.js";
 import { badge, chips, code, empty, heading, link } from "../ui/content.js";
 import { pagedList, table } from "../ui/lists.js";
@@ -59,7 +60,7 @@ export async function topicsView(page) {
           isEmbedded && ["Subscriptions", ({ activity }) => count(activity?.subscriptions), "number"],
           isEmbedded && [
             "Rate in",
-            ({ activity }) => (activity ? `${compact(activity["rate-in"])}/s` : "–"),
+            ({ activity }) => (activity ? `${compact(Number(plain(activity["rate-in"])))}/s` : "–"),
             "number",
           ],
           isEmbedded && ["Backlog", ({ activity }) => count(activity?.backlog), "number"],

@@ -2,8 +2,9 @@
 
 import { h } from "../../lib/dom.js";
 import { fullTopic } from "../../lib/format.js";
+import { GROUP_RULE } from "../../ui/chain.js";
 import { field, input, select } from "../../ui/controls.js";
-import { subscriptionNames, suggesting, topicNames } from "../../ui/pickers.js";
+import { subscriptionNames, suggesting, topicSuggestions } from "../../ui/pickers.js";
 
 const KINDS = [
   ["topic", "A topic", "persistent://public/default/orders"],
@@ -26,6 +27,8 @@ export function targetEditor({ params }, isFixed) {
     placeholder: "All subscriptions",
     readonly: isFixed,
   });
+  const topicNames = topicSuggestions();
+  const hint = h("small");
   const isTopic = () => kind.value === "topic";
   const nameField = suggesting("Name", name, async (typed) => (isTopic() ? topicNames(typed) : []));
   const subscriptionField = suggesting("Subscription", subscription, async () =>
@@ -35,6 +38,7 @@ export function targetEditor({ params }, isFixed) {
   function adapt() {
     name.placeholder = KINDS[kind.selectedIndex][2];
     subscriptionField.hidden = kind.value === "group";
+    hint.textContent = kind.value === "group" ? GROUP_RULE : PRECEDENCE;
   }
 
   function read() {
@@ -47,14 +51,7 @@ export function targetEditor({ params }, isFixed) {
 
   adapt();
   return {
-    node: h(
-      "div",
-      "stack",
-      field("Applies to", kind),
-      nameField,
-      subscriptionField,
-      h("small", "", PRECEDENCE),
-    ),
+    node: h("div", "stack", field("Applies to", kind), nameField, subscriptionField, hint),
     read,
   };
 }

@@ -24,6 +24,9 @@ function promote(name, diff) {
       style: "primary",
     },
     async () => {
+      const now = await call("GET", classPath(name));
+      if (now.candidate?.sha256 !== diff.candidate.sha256)
+        throw new Error("The candidate has changed. Cancel, and check it first.");
       await call("POST", `${classPath(name)}/promote`, { force: force.read() });
       go(href("extension", { class: name }));
       return "Candidate promoted";

@@ -11,7 +11,7 @@ import { configEditor } from "../../ui/schema-form.js";
 
 /** @param {Page} page
  * @param {Extension} extension */
-export async function configTab(page, { class: name, config, "config-set-by": origin }) {
+export async function configTab(page, { class: name, kinds, config, "config-set-by": origin }) {
   if (page.session["read-only"]) return needsToken("see and edit the configuration");
   const path = classPath(name);
   const schema = await get(`${path}/schema`);
@@ -44,10 +44,12 @@ export async function configTab(page, { class: name, config, "config-set-by": or
 
   return h(
     "div",
-    "columns",
+    "columns settings",
     card(
       "Settings",
-      origin === "file" ? "From the configuration file" : "Used unless a binding has its own",
+      origin === "file"
+        ? "From the configuration file"
+        : kinds.includes("filter") && "Used unless a binding has its own",
       padded(
         actionForm(
           save,

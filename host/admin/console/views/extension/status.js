@@ -41,6 +41,10 @@ function rollBack(extension) {
     force.node,
   ];
   confirm({ title: `Roll back ${extension.class}?`, body, label: "Roll back" }, async () => {
+    // A failed trial rolls back by itself, perhaps while this dialog is open.
+    const now = await call("GET", classPath(extension.class));
+    if (now.sha256 !== extension.sha256)
+      throw new Error(`The active version has changed to ${buildLabel(now)}. Cancel, and check it first.`);
     const active = await call("POST", `${classPath(extension.class)}/rollback`, { force: force.read() });
     return `Rolled back to ${buildLabel(active)}`;
   });

@@ -36,7 +36,12 @@ function actions(session, { topic, subscription, id }) {
       const title = `${label} ${id ? `message ${id}` : "all quarantined messages"}?`;
       const ask = () =>
         confirm(
-          { title, body: `This affects the subscription ${subscription}. ${effect}`, label, style },
+          {
+            title,
+            body: `This affects the subscription ${subscription} of ${shortTopic(topic)}. ${effect}`,
+            label,
+            style,
+          },
           async () => {
             const { messages } = await call("POST", `quarantine/${path}`, {
               topic,
