@@ -1,0 +1,91 @@
+// A browser on the console. Any script error, CSP violation, foreign request or unexpected HTTP error fails a step.
+//
+// With WEIR_TESTS_SCREENSHOTS=DIRECTORY, each `look` saves a wide, light picture and a narrow, dark one.
+
+import assert from "node:assert/strict";
+import { join } from "node:path";
+import { launchBrowser } from "./tools.js";
+import { setup } from "./weir.js";
+
+const TIMEOUT_MS = 60_000;
+const WIDE = { width: 1280, height: 800 };
+const NARROW = { width: 390, height: 800 };
+
+const browser = await launchBrowser();
+export const page = await browser.newPage({ viewport: WIDE, reducedMotion: "reduce" });
+page.setDefaultTimeout(TIMEOUT_MS);
+
+const problems = [];
+page.on("pageerror", (error) => problems.push(error.stack));
+page.on("console", (message) => {
+  if (message.type() === "error") problems.push(`${message.text()} ${message.location().url}`);
+});
+page.on("request", (request) => {
+  if (!request.url().startsWith(`${setup.admin}/`)) problems.push(`request to ${request.url()}`);
+});
+await page.addInitScript(() =>
+  addEventListener("securitypolicyviolation", (event) => console.error(`CSP: ${event.violatedDirective}`)),
+);
+
+/** Runs part of a scenario. `provoked` matches the failed requests that it causes on purpose. */
+export async function step(name, body, provoked) {
+  console.log(name);
+  const timeout = new Promise((_, reject) =>
+    setTimeout(reject, 3 * TIMEOUT_MS, new Error("the step timed out")),
+  );
+  try {
+    await Promise.race([body(), timeout]);
+    assert.deepEqual(
+      problems.splice(0).filter((problem) => !provoked?.test(problem)),
+      [],
+    );
+  } catch (error) {
+    console.error(error, problems, page.url(), await page.locator("body").innerText());
+    await finish(1);
+  }
+}
+
+export async function finish(status = 0) {
+  await browser.close();
+  process.exit(status);
+}
+
+export const dialog = page.getByRole("dialog");
+export const region = (name) => page.getByRole("region", { name, exact: true });
+export const row = (hasText) => page.locator("tbody tr", { hasText });
+export const button = (name, within = page) => within.getByRole("button", { name, exact: true });
+export const field = (label, within = page) => within.getByLabel(label, { exact: true });
+export const follow = (name, within = page) => within.getByRole("link", { name, exact: true }).click();
+export const see = (text, within = page) =>
+  within.getByText(text).filter({ visible: true }).first().waitFor();
+export const open = (view, params) => page.goto(`${setup.admin}/#/${view}?${new URLSearchParams(params)}`);
+
+export async function confirm(label) {
+  await button(label, dialog).click();
+  await dialog.waitFor({ state: "detached" });
+}
+
+export async function signIn(token) {
+  await field("Token").fill(token);
+  await page.keyboard.press("Enter");
+}
+
+/** Checks that the view contains no injected markup, and fits both a narrow and a wide screen. */
+export async function look(name) {
+  await page.waitForFunction(() => !document.querySelector(".loading"));
+  assert.equal(await page.locator("#injected").count(), 0, name);
+  for (const [size, colorScheme] of [
+    [NARROW, "dark"],
+    [WIDE, "light"],
+  ]) {
+    await page.setViewportSize(size);
+    if (process.env.WEIR_TESTS_SCREENSHOTS) {
+      await page.emulateMedia({ colorScheme });
+      await page.screenshot({
+        path: join(process.env.WEIR_TESTS_SCREENSHOTS, `${name}-${size.width}.png`),
+        fullPage: true,
+      });
+    }
+    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), size.width, name);
+  }
+}

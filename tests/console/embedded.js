@@ -1,0 +1,257 @@
+// An operator with the admin token, on the embedded broker.
+
+import assert from "node:assert/strict";
+import { Buffer } from "node:buffer";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import {
+  button,
+  confirm,
+  dialog,
+  field,
+  finish,
+  follow,
+  look,
+  open,
+  page,
+  region,
+  row,
+  see,
+  signIn,
+  step,
+} from "./browser.js";
+import { dropFile, dropFromQuarantine, filterTopic } from "./tasks.js";
+import { MARKUP, guestPath, numbered, publish, register, rest, rocketmq, setup } from "./weir.js";
+
+await step("read-only until the admin token is entered", async () => {
+  await open("");
+  await see("Nothing needs attention");
+  await see("This console is read-only");
+  await look("empty");
+  await page.keyboard.press("Tab");
+  await page.keyboard.press("Enter");
+  await page.locator("main:focus").waitFor();
+  await follow("Bind a filter");
+  await see("The admin token is required");
+  await button("Sign in").click();
+  await signIn(setup.token);
+  await see("New binding");
+});
+
+const { topic, receives } = await filterTopic("public/default", "demo.Swap");
+
+await step(
+  "compare a candidate, promote it and roll back",
+  async () => {
+    await open("extension", { class: "demo.Swap", tab: "candidate" });
+    await page.locator("input[type=file]").setInputFiles(guestPath("odd"));
+    await confirm("Upload");
+    await see("No differences so far");
+    // A candidate skips messages while it is starting or short of CPU time.
+    while (!(await row("reject").count())) {
+      await publish(topic, numbered(11, 12));
+      await receives(numbered(12));
+    }
+    await see("100%", page.getByRole("group", { name: "Different verdict" }));
+    await look("candidate");
+    await button("Promote").click();
+    await confirm("Promote");
+    await publish(topic, numbered(14, 15));
+    await receives(numbered(15));
+    await see(/^2 of/, region("Trial"));
+    await look("extension");
+    await button("Roll back").click();
+    await confirm("Roll back");
+    await row("rolled back").waitFor();
+    await publish(topic, numbered(17, 18));
+    await receives(numbered(18));
+  },
+  // A refresh can ask for the comparison just after the promotion.
+  /status of 404.*diff$/,
+);
+
+await step("attention, logs, drop and release", async () => {
+  writeFileSync(join(setup.plugins, "broken.wasm"), "not a component");
+  const billing = await dropFromQuarantine("persistent://public/default/invoices");
+  await open("extension", { class: "demo.Misbehaving", tab: "logs" });
+  await see(MARKUP);
+  await look("logs");
+  await open("binding", { topic: "invoices", subscription: "billing" });
+  await field("expression").fill("true");
+  await button("Save binding").click();
+  await see("stop applying here: demo.Misbehaving", dialog);
+  await page.goBack();
+  await follow("Show bindings");
+  await follow("public/default/invoices");
+  await button("Delete binding").click();
+  await confirm("Delete");
+  await open("");
+  for (const text of ["broken.wasm", "Rolled back", "Quarantine"]) await see(text, region("Needs attention"));
+  await look("overview");
+  await follow("public/default/invoices · billing");
+  await button("Release all").click();
+  await confirm("Release");
+  await billing([{ payload: "second" }]);
+  await see("The quarantine is empty");
+});
+
+await step("a refresh keeps focus, selection and input", async () => {
+  await open("topic", { topic });
+  await page.getByRole("searchbox").fill("audit");
+  const edit = page.getByRole("link", { name: "Edit binding" });
+  await edit.focus();
+  await edit.selectText();
+  const evaluated = page.locator(".chain strong").first();
+  const before = Number(await evaluated.textContent());
+  await publish(topic, numbered(20));
+  await evaluated.filter({ hasText: String(before + 1) }).waitFor();
+  assert.deepEqual(await page.evaluate(() => [document.activeElement.textContent, String(getSelection())]), [
+    "Edit binding",
+    "Edit binding",
+  ]);
+  assert.equal(await page.getByRole("searchbox").inputValue(), "audit");
+});
+
+await step(
+  "a form keeps 64-bit integers, and refused input",
+  async () => {
+    await follow("Extensions");
+    await page.locator("input[type=file]").setInputFiles(guestPath("late-flights"));
+    await dialog.getByText("More options").click();
+    await field("Configuration (JSON)").fill('{"minutes": -9223372036854775807}');
+    await confirm("Upload");
+    await follow("Configuration");
+    assert.equal(await field("minutes").inputValue(), "-9223372036854775807");
+    await field("minutes").fill("soon");
+    await button("Save configuration").click();
+    await see("minutes must be a number");
+    await field("minutes").fill("1.5");
+    await button("Save configuration").click();
+    await button("Save", dialog).click();
+    await see("minutes", dialog.getByRole("alert"));
+    await confirm("Cancel");
+    assert.equal(await field("minutes").inputValue(), "1.5");
+    await field("minutes").fill("9007199254740993");
+    await button("Edit as JSON").click();
+    await button("Save configuration").click();
+    await confirm("Save");
+    assert.equal(
+      await rest("GET", "/weir/v1/extensions/demo.LateFlights/config"),
+      '{"minutes":9007199254740993}',
+    );
+    assert.equal(await field("minutes").inputValue(), "9007199254740993");
+  },
+  /status of 4.*LateFlights\/config/,
+);
+
+await step(
+  "a refused upload says why",
+  async () => {
+    await follow("Extensions");
+    await row("demo.LateFlights").waitFor();
+    await look("extensions");
+    await dropFile(Buffer.from("not a component"));
+    await button("Upload").click();
+    await see(/component/, dialog.getByRole("alert"));
+    await confirm("Cancel");
+  },
+  /status of 4.*extensions$/,
+);
+
+await step("page and search topics", async () => {
+  for (let n = 10; n < 40; n++)
+    await rest("PUT", `/admin/v2/persistent/public/default/sensor-${n}`, {
+      team: n < 13 ? "red" : "blue",
+      owner: n % 2 ? "bob" : "eve",
+    });
+  await follow("Topics");
+  await see("1–25 of 32");
+  await look("topics");
+  await button("Next").click();
+  await row("sensor-39").waitFor();
+  await page.keyboard.press("/");
+  await page.keyboard.type("SOR-2");
+  await page.waitForURL(/search=SOR-2/);
+  await page.reload();
+  await row("sensor-20").waitFor();
+  assert.equal(await row("").count(), 10);
+});
+
+await step("configure a lister, and list as a client", async () => {
+  await register("tenant-lister");
+  await rest("PUT", "/weir/v1/listing/lister", { class: "demo.TenantLister" });
+  await open("extension", { class: "demo.TenantLister", tab: "config" });
+  await field("role_property").fill("owner");
+  await button("Add to rules").click();
+  await field("property").fill("team");
+  await field("required").selectOption({ label: "false" });
+  await look("configuration");
+  await button("Save configuration").click();
+  await confirm("Save");
+  assert.deepEqual(JSON.parse(await rest("GET", "/weir/v1/extensions/demo.TenantLister/config")), {
+    role_property: "owner",
+    rules: [{ property: "team", required: false }],
+  });
+  await follow("Listing");
+  await field("Role").fill("eve");
+  await field("Properties").fill("team=red");
+  await button("List topics").click();
+  await see("This client gets 2 topics");
+  await row("sensor-12").waitFor();
+  await look("listing");
+});
+
+await step("bind a RocketMQ group", async () => {
+  await follow("RocketMQ groups");
+  await follow("bind a filter");
+  await field("Name").fill("Orders@billing");
+  await field("Class").selectOption("demo.Swap");
+  await button("Save binding").click();
+  await see("cannot be previewed", dialog);
+  await see("Tag and SQL92 subscriptions bypass it", dialog);
+  await confirm("Save");
+  await look("bindings");
+  const producer = rocketmq("produce", "Orders", "one");
+  producer.input.end([1, 2, 3, 5].map((n) => `tag\tbody-${n}\tn=${n}\n`).join(""));
+  await producer.line();
+  const source = join(setup.plugins, "../Legacy.java");
+  writeFileSync(source, "package shop; public class Legacy {}");
+  const consumer = rocketmq(
+    "consume",
+    "Orders",
+    "billing",
+    "CLASS",
+    "shop.Legacy",
+    `source=${source}`,
+    "quick",
+  );
+  assert.match((await consumer.line()) + (await consumer.line()), /body-2/);
+  await follow("RocketMQ groups");
+  await see("25% pass", region("Orders@billing"));
+  await look("groups");
+});
+
+await step("theme and menu", async () => {
+  const background = () => page.evaluate(() => getComputedStyle(document.body).backgroundColor);
+  const light = await background();
+  await button("Switch theme").click();
+  await page.reload();
+  assert.notEqual(await background(), light);
+  await page.setViewportSize({ width: 390, height: 800 });
+  await button("Menu").click();
+  await follow("Extensions");
+  await row("demo.Swap").waitFor();
+});
+
+await step(
+  "recover from a lost connection",
+  async () => {
+    await page.context().setOffline(true);
+    await see("Cannot reach weir");
+    await page.context().setOffline(false);
+    await page.getByRole("alert").waitFor({ state: "detached" });
+  },
+  /ERR_INTERNET_DISCONNECTED/,
+);
+
+await finish();

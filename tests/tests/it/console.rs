@@ -1,0 +1,68 @@
+//! The web console in Chromium. Each test starts weir and runs a scenario of `tests/console` against it.
+
+use std::process::Command;
+
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use weir_tests::artifacts::{self, Form};
+use weir_tests::pulsar_cluster::PulsarCluster;
+use weir_tests::security::{SUPERUSER, Secrets};
+use weir_tests::weir::Home;
+use weir_tests::{is_available, python, target, workspace};
+
+/// A browser keeps several processors busy, so only one runs at a time.
+static BROWSER: Mutex<()> = Mutex::new(());
+
+fn run(scenario: &str, home: Home, mut setup: Value) {
+    let Some(python) = python::interpreter() else { return };
+    if !is_available(&target().join("tools/console/.ready"), "browser")
+        || !is_available(&artifacts::path("even", Form::Component), "guests")
+    {
+        return;
+    }
+    let _turn = BROWSER.lock();
+    let classes = ["demo.Swap", "demo.Swap@acme", "demo.Misbehaving", "demo.TenantLister"];
+    let home = classes.into_iter().fold(home, Home::with_long_deadline);
+    let weir = home.set("broker.withhold-initial-backoff=10ms").set("broker.quarantine-after=2").start();
+    setup["admin"] = json!(format!("http://{}", weir.admin));
+    setup["pulsar"] = json!(weir.service_url());
+    setup["rocketmq"] = json!(weir.rocketmq);
+    setup["plugins"] = json!(weir.home().plugins());
+    setup["python"] = json!(python);
+    let output = Command::new("node")
+        .arg(format!("tests/console/{scenario}.js"))
+        .arg(setup.to_string())
+        .current_dir(workspace())
+        .env("CARGO_TARGET_DIR", target())
+        .output()
+        .expect("Node.js is installed");
+    let [steps, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert!(output.status.success(), "{steps}\n{errors}");
+}
+
+#[test]
+fn an_operator_runs_the_embedded_broker() {
+    const TOKEN: &str = "the-admin-token-of-the-console-test";
+    if !is_available(&target().join("java/5.1.0/.ready"), "java") {
+        return;
+    }
+    let home = Home::new().set(&format!("listen.token={TOKEN}")).acting_with(TOKEN);
+    run("embedded", home, json!({ "token": TOKEN }));
+}
+
+#[test]
+fn a_tenant_admin_sees_and_changes_only_its_tenant() {
+    let secrets = Secrets::new();
+    let setup = json!({
+        "token": secrets.token(SUPERUSER),
+        "alice": secrets.token("alice"),
+        "clientTokenFile": secrets.token_login("alice").token_file,
+    });
+    run("tenant", secrets.secure(Home::new()), setup);
+}
+
+#[test]
+fn an_operator_runs_a_gateway() {
+    let Some(cluster) = PulsarCluster::shared() else { return };
+    run("gateway", cluster.gateway(), json!({ "namespace": cluster.create_namespace("console") }));
+}
