@@ -11,7 +11,6 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 # Guests are cdylibs with their own profile (plugins/guests.mk). They have no tests or documentation.
 WITHOUT_GUESTS = $(addprefix --exclude ,$(guest_samples) $(addprefix guest-,$(guest_tests) $(guest_benches)))
 TOOLS := $(TARGET)/tools
-DENY_VERSION := 0.20.2
 # Only a test build of weir has fault points, which stop it at a given offload step.
 FOR_TESTS := --features weir/fault-points
 
@@ -100,7 +99,7 @@ SDK_LINTS := $(wildcard tests/sdk/*/lint)
 SDK_INSTALLS := $(wildcard tests/sdk/*/install)
 LINTED_SHELL := $(SDK_LINTS) $(SDK_INSTALLS) tests/console/install tests/console/lint \
 	$(addprefix packaging/,common.sh dist image debian/postinst debian/postrm debian/prerm) \
-	tests/oci/install tests/promtool/install tests/pulsar/proxy/start $(addprefix tests/pulsar/broker/,common.sh start start-cluster)
+	tests/install-tool tests/pulsar/proxy/start $(addprefix tests/pulsar/broker/,common.sh start start-cluster)
 
 .PHONY: lint
 lint: lint-sdks lint-console $(TOOLS)/linters/.ready $(TARGET)/java/5.4.0/.ready pulsar-broker ## lint the non-Rust code
@@ -145,18 +144,16 @@ doc:
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps $(WITHOUT_GUESTS)
 
 .PHONY: deny
-deny: $(TOOLS)/bin/cargo-deny-$(DENY_VERSION) ## check licences, banned crates and sources
+deny: $(TOOLS)/bin/cargo-deny ## check licences, banned crates and sources
 	cargo fetch --locked --quiet
 	$< --offline check licenses bans sources
 
 .PHONY: advisories
-advisories: $(TOOLS)/bin/cargo-deny-$(DENY_VERSION) ## check dependencies for known vulnerabilities (needs network access)
+advisories: $(TOOLS)/bin/cargo-deny ## check dependencies for known vulnerabilities (needs network access)
 	$< check advisories
 
-$(TOOLS)/bin/cargo-deny-$(DENY_VERSION):
-	cargo install cargo-deny --version $(DENY_VERSION) --locked --no-default-features --debug --root $(TOOLS) --target-dir $(TOOLS)/build
-	mv $(TOOLS)/bin/cargo-deny $@
-	rm -rf $(TOOLS)/build
+$(addprefix $(TOOLS)/bin/,cargo-deny cosign docker-registry helm promtool):
+	tests/install-tool $(abspath $@)
 
 .PHONY: fuzz
 fuzz: guests ## fuzz the decoders of untrusted input, each for FUZZ_SECONDS=60
@@ -225,16 +222,8 @@ $(TOOLS)/azurite/.ready:
 .PHONY: promtool
 promtool: $(TOOLS)/bin/promtool ## install Prometheus' promtool, for tests of /metrics
 
-$(TOOLS)/bin/promtool:
-	tests/promtool/install $(abspath $@)
-
-OCI_TOOLS := $(TOOLS)/bin/cosign $(TOOLS)/bin/docker-registry
-
 .PHONY: oci
-oci: $(OCI_TOOLS) ## install cosign and a real OCI registry, for tests of signed distribution
-
-$(OCI_TOOLS) $(TOOLS)/bin/helm:
-	tests/oci/install $(abspath $@)
+oci: $(TOOLS)/bin/cosign $(TOOLS)/bin/docker-registry ## install cosign and a real OCI registry, for tests of signed distribution
 
 .PHONY: helm
 helm: $(TOOLS)/bin/helm $(TOOLS)/kubernetes/.ready ## install Helm and Kubernetes' schemas, for tests of the chart
