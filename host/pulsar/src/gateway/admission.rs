@@ -34,6 +34,7 @@ type Properties = BTreeMap<String, String>;
 pub(super) type Admitted = Result<Option<Arc<SubscriptionFilter>>, RequestError>;
 
 /// The filter of an admitted consumer.
+#[derive(Default)]
 pub(super) struct SubscriptionFilter {
     /// Whether it comes from the subscription's properties, and so can change.
     pub(super) is_stored: bool,
@@ -129,10 +130,11 @@ impl Admission {
         };
         let properties = match in_time(fetch).await {
             Ok(properties) => properties,
-            // Ordinary consumers must not depend on the admin API. Receiving more loses nothing.
+            // Ordinary consumers must not depend on the admin API. An empty filter still has their acknowledgements
+            // translated, in case they hold batches that another instance rewrote.
             Err(error) if stated.is_none() => {
                 warn!(%topic, subscription, error = error.text, "ignoring any weir.filter of the subscription");
-                return Ok(None);
+                return Ok(Some(Arc::default()));
             }
             Err(error) => return Err(error),
         };

@@ -143,7 +143,7 @@ impl Consumer {
                 gateway.subscriptions.get(&self.topic, name).is_some()
                     || gateway.shared_state.as_ref().is_some_and(|state| state.was_bound(&self.topic, name))
             };
-            if self.filtered.is_none() && (chain.is_some() || was_bound()) {
+            if self.filtered.is_none() && (chain.is_some() || self.filter.is_some() || was_bound()) {
                 self.filtered = Some(Box::new(Filtered::new(self, gateway, memory)));
             }
             if let Some(filtered) = &mut self.filtered {
@@ -256,6 +256,7 @@ impl Filtered {
     pub(super) fn advance<E: Send + 'static>(
         &mut self,
         (to_client, to_broker): (&mut Outbound, &mut Outbound),
+        credentials: &Credentials,
         jobs: &mut JoinSet<E>,
         event: impl Fn(ConsumerEvent) -> E + Copy + Send + Sync + 'static,
     ) {
@@ -267,9 +268,12 @@ impl Filtered {
         }
         if let Some(letters) = self.queue.dead_letters() {
             let evaluator = Arc::clone(&self.evaluator);
-            jobs.spawn(
-                async move { event(ConsumerEvent::Published(quarantine(&evaluator, &letters).await)) },
-            );
+            // A client that chooses the filter also chooses what fails, so it must not borrow the gateway's rights.
+            let has_own_filter = self.chain.as_ref().is_some_and(|chain| chain.consumer_filter().is_some());
+            let client = has_own_filter.then(|| credentials.clone());
+            jobs.spawn(async move {
+                event(ConsumerEvent::Published(quarantine(&evaluator, client, &letters).await))
+            });
         }
         if let Some(due) = self.queue.next_timer().filter(|_| !self.has_timer) {
             self.has_timer = true;
@@ -331,10 +335,15 @@ impl Drop for Filtered {
     }
 }
 
-async fn quarantine(evaluator: &Evaluator, letters: &[super::queue::DeadLetters]) -> Result<(), String> {
+async fn quarantine(
+    evaluator: &Evaluator,
+    client: Option<Credentials>,
+    letters: &[super::queue::DeadLetters],
+) -> Result<(), String> {
     let (topic, subscription) = (&evaluator.subscription.topic, &*evaluator.subscription.name);
     let messages: usize = letters.iter().map(|letters| letters.messages.len()).sum();
-    if let Err(error) = dead_letter::publish(&evaluator.gateway.cluster, topic, subscription, letters).await {
+    let cluster = &evaluator.gateway.cluster;
+    if let Err(error) = dead_letter::publish(cluster, client, topic, subscription, letters).await {
         warn!(%topic, subscription, messages, error = error.text, "cannot publish to the dead-letter topic");
         return Err(error.text);
     }

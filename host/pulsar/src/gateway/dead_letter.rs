@@ -21,6 +21,7 @@ use weir_wire::pulsar::command::{
 use weir_wire::pulsar::entry::{self, Entry, OpenEntry};
 
 use super::cluster::{Cluster, unavailable};
+use super::credentials::Credentials;
 use super::queue::{DeadLetters, Received, Waiting};
 use super::side_connection::{SideConnection, unexpected};
 use crate::errors::RequestError;
@@ -61,9 +62,10 @@ pub(super) fn topic_of(topic: &TopicName, subscription: &str) -> Result<TopicNam
     TopicName::new(&format!("persistent://{}-{subscription}{SUFFIX}", topic.base().without_domain()))
 }
 
-/// Publishes dead letters with the gateway's credentials, and waits for their receipts.
+/// Publishes dead letters with a client's credentials or else the gateway's, and waits for their receipts.
 pub(super) async fn publish(
     cluster: &Cluster,
+    client: Option<Credentials>,
     topic: &TopicName,
     subscription: &str,
     letters: &[DeadLetters],
@@ -71,7 +73,7 @@ pub(super) async fn publish(
     let target = topic_of(topic, subscription)?;
     let timed_out = |_elapsed| unavailable(format!("publishing to {target} timed out"));
     let (mut connection, producer) =
-        tokio::time::timeout(TIMEOUT, open(cluster, &target)).await.map_err(timed_out)??;
+        tokio::time::timeout(TIMEOUT, open(cluster, client, &target)).await.map_err(timed_out)??;
     let mut sequence_id = 0;
     for letters in letters {
         let (topic, subscription) = (topic.clone(), subscription.to_owned());
@@ -95,8 +97,16 @@ pub(super) async fn publish(
 }
 
 /// Creates the topic, its subscription and a producer, whose name is returned.
-async fn open(cluster: &Cluster, topic: &TopicName) -> Result<(SideConnection, String), RequestError> {
-    let mut connection = SideConnection::to_owner(cluster, &cluster.own_credentials().await?, topic).await?;
+async fn open(
+    cluster: &Cluster,
+    client: Option<Credentials>,
+    topic: &TopicName,
+) -> Result<(SideConnection, String), RequestError> {
+    let credentials = match client {
+        Some(credentials) => credentials,
+        None => cluster.own_credentials().await?,
+    };
+    let mut connection = SideConnection::to_owner(cluster, &credentials, topic).await?;
     let subscribe = CommandSubscribe {
         topic: topic.to_string(),
         subscription: SUBSCRIPTION.to_owned(),

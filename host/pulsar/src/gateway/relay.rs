@@ -529,7 +529,8 @@ impl Relay {
             let serial = consumer.serial;
             let Some(filtered) = consumer.filtered(&self.gateway, &self.memory) else { continue };
             let event = move |event| Event { consumer: Some((id, serial, event)), ..Event::default() };
-            filtered.advance((&mut self.to_client, &mut self.to_broker), &mut self.jobs, event);
+            let outbound = (&mut self.to_client, &mut self.to_broker);
+            filtered.advance(outbound, &self.login.credentials, &mut self.jobs, event);
             if filtered.queue.must_reconnect() {
                 let reason = "a consumer needs its entries again: it exceeded limits.pending-deliveries while paused, or the broker \
  rewound in the middle of a chunked message";
