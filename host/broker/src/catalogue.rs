@@ -346,7 +346,8 @@ impl Catalogue {
         self.put(base, TopicRecord { properties: properties.into(), ..record })
     }
 
-    pub(crate) fn update_partitions(&self, base: &TopicName, partitions: u32) -> Result<(), BrokerError> {
+    /// Returns the previous number of partitions.
+    pub(crate) fn update_partitions(&self, base: &TopicName, partitions: u32) -> Result<u32, BrokerError> {
         let record = self.record(base)?;
         let Some(current) = record.partitions() else {
             return Err(BrokerError::NotAllowed(format!("Topic {base} is not the partitioned topic.")));
@@ -358,7 +359,8 @@ impl Catalogue {
         }
         let mut ids = record.ids.into_vec();
         ids.extend(self.records.new_topic_ids(partitions - current)?);
-        self.put(base, TopicRecord { ids: ids.into(), ..record })
+        self.put(base, TopicRecord { ids: ids.into(), ..record })?;
+        Ok(current)
     }
 
     /// Deletes a topic durably; see [`mark_deleted`]. A non-persistent topic leaves no data to remove.

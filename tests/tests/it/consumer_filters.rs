@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::http::HttpResponse;
-use weir_tests::pulsar_cluster::{PulsarCluster, topic_path};
+use weir_tests::pulsar_cluster::{PulsarCluster, sign, topic_path};
+use weir_tests::security::Login;
 use weir_tests::stock::{CLIENTS, Client, DriverError};
 use weir_tests::weir::{Home, Weir};
 
@@ -108,6 +109,64 @@ fn every_client_narrows_the_binding_with_each_form() {
             }
         }
     }
+}
+
+#[test]
+fn filter_selects_by_the_payload_of_batched_and_chunked_messages() {
+    let order = |priority: u8, padding: usize| {
+        format!(r#"{{"note":"{}","priority":{priority}}}"#, "x".repeat(padding))
+    };
+    for server in Server::both("payload-filter", "all").into_iter().flatten() {
+        let (Some(mut client), topic) = (server.client(Client::Python), server.topic("t")) else { return };
+        client.subscribe(&topic, "s", "\t.weir.filter=cel:payload.priority > 7");
+        client.publish(&topic, "\tbatch=3", &[order(2, 0), order(9, 0), order(7, 0)]);
+        client.publish(&topic, "\tchunked=yes", &[order(3, 200_000), order(8, 200_000)]);
+        client.consume("s", &[order(9, 0), order(8, 200_000)]);
+    }
+}
+
+#[test]
+fn stored_filter_covers_added_partitions() {
+    let server = Server::embedded(Home::new());
+    let (Some(mut client), topic) = (server.client(JAVA), server.topic("t")) else { return };
+    let _ = server.admin("PUT", &topic, "partitions", &json!(1)).ok();
+    client.subscribe(&topic, "s", &format!("\tfilter={EU}"));
+    client.run("close\tas=s");
+    let _ = server.weir.call("POST", &format!("{}/partitions", topic_path(&topic)), b"2").ok();
+
+    let added = format!("{topic}-partition-1");
+    client.publish(&added, "", &flights("us1 eu2"));
+    client.subscribe(&added, "s", "");
+    client.consume("s", &["eu2"]);
+}
+
+#[test]
+fn gateway_quarantines_with_the_rights_of_a_consumer_that_has_a_filter() {
+    let Some(cluster) = PulsarCluster::shared() else { return };
+    let weir = cluster.gateway().set("broker.quarantine-after=1").start();
+    let server = Server { weir, cluster: Some(cluster), namespace: cluster.create_namespace("own-letters") };
+    let grant = |actions: Value| {
+        let path = format!("/admin/v2/namespaces/{}/permissions/alice", server.namespace);
+        let _ = cluster.call("POST", &path, &actions).ok();
+    };
+    grant(json!(["consume"]));
+    let token = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&token, sign(&json!({ "sub": "alice" }))).unwrap();
+    let login = Login { token_file: Some(token.path().to_owned()), ..Login::default() };
+    let Some(mut alice) = Driver::start_as(Client::Go, &server.weir.service_url(), &login) else { return };
+    let (Some(mut producer), topic) = (server.client(Client::Go), server.topic("t")) else { return };
+    producer.publish(&topic, "", &[r#"{"ok":true}"#, "not JSON"]);
+    alice.subscribe(&topic, "s", "\t.weir.filter=cel:payload.ok");
+    alice.consume("s", &[r#"{"ok":true}"#]);
+    weir_tests::wait::until("the refusal", || {
+        let is_refusal = |line: &String| line.contains("cannot publish to the dead-letter topic");
+        server.weir.log().into_iter().find(is_refusal).ok_or("not logged")
+    });
+    cluster.wait_for_backlog(&topic, "s", 1);
+
+    grant(json!(["consume", "produce"]));
+    cluster.wait_for_backlog(&topic, "s", 0);
+    assert_eq!(cluster.backlog(&format!("{topic}-s-WEIR-DLQ"), "weir-quarantine"), 1);
 }
 
 #[test]
@@ -241,4 +300,6 @@ fn gateway_without_the_admin_api_still_serves_consumers_that_state_no_filter() {
     client.publish(&topic, "", &flights("us1"));
     client.consume("s", &["us1"]);
     assert!(server.weir.log().iter().any(|line| line.contains("ignoring any weir.filter")));
+    // Its acknowledgements may be for batches that another instance rewrote, so they are not simply relayed.
+    assert_eq!(server.weir.get("/weir/v1/gateway")["subscriptions"][0]["topic"], topic);
 }

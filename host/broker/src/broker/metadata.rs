@@ -10,6 +10,7 @@ use super::{Broker, BrokerInner};
 use crate::catalogue::{Catalogue, TopicInfo};
 use crate::error::BrokerError;
 use crate::policies::PolicyScope;
+use crate::position::SubscriptionStart;
 use crate::schemas::SchemaRegistry;
 use crate::topic::Topic;
 use crate::topic_core::TopicLifecycle;
@@ -147,14 +148,30 @@ impl Broker {
         self.change(move |inner| inner.catalogue.change_properties(&name, |all| drop(all.remove(&key)))).await
     }
 
-    /// Increases the partition count of a partitioned topic.
+    /// Increases the partition count of a partitioned topic. Subscriptions that have properties are created on the
+    /// new partitions, because clients would create them without, and filters depend on them.
     ///
     /// # Errors
     /// Fails if the topic does not exist or is not partitioned ([`BrokerError::NotAllowed`]), or if the count
     /// is lower than before or above the limit ([`BrokerError::Invalid`]).
     pub async fn update_partitions(&self, name: &TopicName, partitions: u32) -> Result<(), BrokerError> {
-        let name = name.clone();
-        self.change(move |inner| inner.catalogue.update_partitions(&name, partitions)).await
+        let base = name.clone();
+        let previous = self.change(move |inner| inner.catalogue.update_partitions(&base, partitions)).await?;
+        let inherited = self.topic(&name.with_partition(0), false).await?.stored_subscription_properties();
+        for partition in previous..partitions {
+            for (subscription, properties) in &inherited {
+                let topic = self.topic(&name.with_partition(partition), false).await?;
+                let start = SubscriptionStart::Earliest;
+                match topic.create_subscription_with(subscription, start, properties.clone()).await {
+                    // A client was faster.
+                    Err(BrokerError::AlreadyExists(_)) => {
+                        topic.set_subscription_properties(subscription, properties.clone()).await?;
+                    }
+                    result => result?,
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Deletes a base topic with its partitions, entries and cursors. With `force`, closes its producers and

@@ -214,6 +214,13 @@ impl Topic {
         Ok(self.subscription(subscription)?.properties())
     }
 
+    /// Returns the durable subscriptions that have properties, by name.
+    pub(crate) fn stored_subscription_properties(&self) -> Vec<(String, Properties)> {
+        let durable = self.all_subscriptions().into_iter().filter(|subscription| subscription.durable);
+        let all = durable.map(|it| (it.name.clone(), Properties::clone(&it.properties())));
+        all.filter(|(_, properties)| !properties.is_empty()).collect()
+    }
+
     /// Replaces a subscription's properties. Filters see them from the next batch on. For a durable
     /// subscription, the change is durable when this returns.
     ///
