@@ -18,6 +18,8 @@ const KINDS = {
   rollback: ["Rolled back", "info"],
 };
 const BUSIEST = 6;
+// Each request reads the shared state's store.
+const GATEWAY_REFRESH_MS = 30_000;
 
 /** @param {Attention} item */
 function subject({ kind, topic, subscription, group, class: name, path }) {
@@ -116,11 +118,7 @@ export function overviewView(page, rates) {
   return [
     heading("Overview", superuser ? instance : `${instance} · your tenants only`),
     live(page, async () => {
-      const [overview, extensions, gateway] = await Promise.all([
-        get("overview"),
-        get("extensions"),
-        mode === "gateway" && superuser && get("gateway"),
-      ]);
+      const [overview, extensions] = await Promise.all([get("overview"), get("extensions")]);
       rates.record(overview);
       const now = rates.samples.at(-1);
       return [
@@ -148,8 +146,10 @@ export function overviewView(page, rates) {
           padded(rateChart(rates.samples)),
         ),
         h("div", "columns", attentionCard(overview), busiestCard(extensions)),
-        gateway && gatewayCard(gateway),
       ];
     }),
+    mode === "gateway" &&
+      superuser &&
+      live(page, async () => gatewayCard(await get("gateway")), GATEWAY_REFRESH_MS),
   ];
 }

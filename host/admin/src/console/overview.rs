@@ -1,13 +1,14 @@
 //! Route for health, message counts and what needs attention. It reads no messages and loads no topic.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use axum::Json;
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Serialize;
-use weir_filter::chain::add_counts;
+use weir_filter::chain::{TenantActivity, add_counts};
 use weir_model::{VerdictCounts, build_label, timestamp};
 use weir_registry::{ExtensionInfo, RolledBackVersion};
 use weir_types::TopicName;
@@ -88,36 +89,73 @@ impl Attention {
     }
 }
 
-/// The last scan of all subscriptions and groups, which all callers share, and its expiry.
+/// One tenant's part of a scan.
 #[derive(Default)]
-pub(super) struct SharedScan(Mutex<(Vec<Attention>, Option<Instant>)>);
+struct TenantScan {
+    activity: TenantActivity,
+    /// At most [`MAX_ITEMS_PER_KIND`] of each kind.
+    attention: Vec<Attention>,
+    left_out: usize,
+}
+
+/// The result of visiting all chains, subscriptions and groups.
+struct Scan {
+    at: u64,
+    tenants: BTreeMap<Option<String>, TenantScan>,
+}
+
+impl Scan {
+    fn new(admin: &Admin) -> Self {
+        let (at, mut tenants) = (timestamp(SystemTime::now()), BTreeMap::<_, TenantScan>::new());
+        for (name, activity) in admin.bindings.activity_by_tenant() {
+            tenants.entry(name.as_deref().map(str::to_owned)).or_default().activity = activity;
+        }
+        for item in subscriptions(admin).into_iter().chain(paused_groups(admin)) {
+            let tenant = tenants.entry(item.tenant.clone()).or_default();
+            if tenant.attention.iter().filter(|it| it.kind == item.kind).count() < MAX_ITEMS_PER_KIND {
+                tenant.attention.push(item);
+            } else {
+                tenant.left_out += 1;
+            }
+        }
+        Self { at, tenants }
+    }
+}
+
+/// The last scan, which all callers share, and its expiry.
+#[derive(Default)]
+pub(super) struct SharedScan(Mutex<Option<(Arc<Scan>, Instant)>>);
 
 impl SharedScan {
     /// Blocks while another caller scans.
-    fn get(&self, admin: &Admin) -> Vec<Attention> {
-        let (items, expiry) = &mut *self.0.lock();
+    fn get(&self, admin: &Admin) -> Arc<Scan> {
+        let mut last = self.0.lock();
         let start = Instant::now();
-        if expiry.is_none_or(|expiry| expiry <= start) {
-            *items = subscriptions(admin).into_iter().chain(paused_groups(admin)).collect();
-            *expiry = Some(Instant::now() + (start.elapsed() * REUSE_FACTOR).min(MAX_REUSE));
+        if let Some((scan, _)) = last.as_ref().filter(|(_, expiry)| start < *expiry) {
+            return Arc::clone(scan);
         }
-        items.clone()
+        let scan = Arc::new(Scan::new(admin));
+        *last = Some((Arc::clone(&scan), Instant::now() + (start.elapsed() * REUSE_FACTOR).min(MAX_REUSE)));
+        scan
     }
 }
 
 async fn overview(admin: Shared, access: Access) -> ApiResult<Json<Overview>> {
-    let (extensions, items, tenants, at) = blocking(&access.admin, move |registry| {
-        let (extensions, mut items) = (registry.list(), admin.console.scan.get(&admin));
-        items.extend(refused_files(&admin).chain(extensions.iter().flat_map(rollbacks)));
-        (extensions, items, Vec::from_iter(admin.bindings.activity_by_tenant()), timestamp(SystemTime::now()))
+    let (extensions, items, scan) = blocking(&access.admin, move |registry| {
+        let extensions = registry.list();
+        let items = Vec::from_iter(refused_files(&admin).chain(extensions.iter().flat_map(rollbacks)));
+        (extensions, items, admin.console.scan.get(&admin))
     })
     .await?;
-    let (mut counts, mut filtered_subscriptions) = (VerdictCounts::default(), 0);
-    for (_, tenant) in access.own(tenants, |(name, _)| name.as_deref().map(str::to_owned)).await? {
-        add_counts(&mut counts, tenant.counts);
-        filtered_subscriptions += tenant.subscriptions;
-    }
     let mut items = access.own(items, |item| item.tenant.clone()).await?;
+    let (mut counts, mut filtered_subscriptions, mut left_out) = (VerdictCounts::default(), 0, 0);
+    for name in access.own(scan.tenants.keys().cloned().collect(), Option::clone).await? {
+        let tenant = &scan.tenants[&name];
+        add_counts(&mut counts, tenant.activity.counts);
+        filtered_subscriptions += tenant.activity.subscriptions;
+        items.extend_from_slice(&tenant.attention);
+        left_out += tenant.left_out;
+    }
     for class in missing(access.admin.clone(), access.clone()).await?.0 {
         items.push(Attention {
             class: Some(class.class),
@@ -131,7 +169,7 @@ async fn overview(admin: Shared, access: Access) -> ApiResult<Json<Overview>> {
     let reason = status::unready_reason(&access.admin).await;
     let kinds = items.chunk_by(|a, b| a.kind == b.kind);
     Ok(Json(Overview {
-        at,
+        at: scan.at,
         ready: reason.is_none(),
         reason,
         counts,
@@ -139,7 +177,7 @@ async fn overview(admin: Shared, access: Access) -> ApiResult<Json<Overview>> {
         bindings,
         filtered_subscriptions,
         attention: kinds.flat_map(|kind| kind.iter().take(MAX_ITEMS_PER_KIND)).cloned().collect(),
-        attention_total: items.len(),
+        attention_total: items.len() + left_out,
     }))
 }
 

@@ -24,14 +24,32 @@ use crate::route_builder::{Api, get};
 /// A namespace with fewer topics is listed again for each request.
 const MIN_CACHED_TOPICS: usize = 10_000;
 
+const MAX_CACHED_NAMESPACES: usize = 8;
+
 const CACHE_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Base topics, sorted by name, with their numbers of partitions.
 type BaseTopics = Arc<[(TopicName, Option<u32>)]>;
 
-/// The topics of the last large namespace that was searched, so that typing does not list it for each key.
+/// The topics of the large namespaces that were searched last, so that typing does not list them for each key.
 #[derive(Default)]
-pub(super) struct TopicSearchCache(Mutex<Option<(NamespaceName, Instant, BaseTopics)>>);
+pub(super) struct TopicSearchCache(Mutex<Vec<(NamespaceName, Instant, BaseTopics)>>);
+
+impl TopicSearchCache {
+    fn get(&self, namespace: &NamespaceName, now: Instant) -> Option<BaseTopics> {
+        let mut entries = self.0.lock();
+        entries.retain(|(_, at, _)| now - *at < CACHE_LIFETIME);
+        entries.iter().find(|(of, ..)| of == namespace).map(|(.., topics)| Arc::clone(topics))
+    }
+
+    fn insert(&self, namespace: NamespaceName, topics: &BaseTopics, now: Instant) {
+        if topics.len() >= MIN_CACHED_TOPICS {
+            let mut entries = self.0.lock();
+            entries.insert(0, (namespace, now, Arc::clone(topics)));
+            entries.truncate(MAX_CACHED_NAMESPACES);
+        }
+    }
+}
 
 pub(super) fn routes() -> Api {
     Api::new().route("/topics", get(list, "Search the topics of a namespace, one page at a time"))
@@ -107,9 +125,7 @@ async fn list(access: Access, QueryParams(params): QueryParams<TopicSearch>) -> 
 }
 
 async fn base_topics(admin: &Admin, namespace: NamespaceName) -> ApiResult<BaseTopics> {
-    let cached = admin.console.topics.0.lock().clone();
-    if let Some((.., topics)) = cached.filter(|(of, at, _)| *of == namespace && at.elapsed() < CACHE_LIFETIME)
-    {
+    if let Some(topics) = admin.console.topics.get(&namespace, Instant::now()) {
         return Ok(topics);
     }
     let names = match &admin.gateway {
@@ -117,9 +133,7 @@ async fn base_topics(admin: &Admin, namespace: NamespaceName) -> ApiResult<BaseT
         None => admin.listing.all(namespace.clone(), Mode::All).await?.topics,
     };
     let topics = blocking(admin, move |_| merge_partitions(&names)).await?;
-    if topics.len() >= MIN_CACHED_TOPICS {
-        *admin.console.topics.0.lock() = Some((namespace, Instant::now(), Arc::clone(&topics)));
-    }
+    admin.console.topics.insert(namespace, &topics, Instant::now());
     Ok(topics)
 }
 
@@ -143,4 +157,24 @@ async fn activity(broker: &Broker, name: &TopicName, partitions: Option<u32>) ->
         subscriptions.extend(stats.subscriptions.into_keys());
     }
     Some(TopicActivity { subscriptions: subscriptions.len(), ..activity })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cache_keeps_the_latest_large_namespaces_for_a_while() {
+        let (cache, start) = (TopicSearchCache::default(), Instant::now());
+        let namespace = |n: usize| NamespaceName::new(&format!("tenant/{n}")).unwrap();
+        let topics = |count| BaseTopics::from(vec![(TopicName::new("t").unwrap(), None); count]);
+        for n in 0..=MAX_CACHED_NAMESPACES {
+            cache.insert(namespace(n), &topics(MIN_CACHED_TOPICS + n), start);
+        }
+        cache.insert(namespace(99), &topics(MIN_CACHED_TOPICS - 1), start);
+        let size = |n, age| cache.get(&namespace(n), start + age).map(|topics| topics.len());
+        let sizes = [0, 1, 2, 99].map(|n| size(n, CACHE_LIFETIME / 2));
+        assert_eq!(sizes, [None, Some(MIN_CACHED_TOPICS + 1), Some(MIN_CACHED_TOPICS + 2), None]);
+        assert_eq!(size(1, CACHE_LIFETIME), None);
+    }
 }
