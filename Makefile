@@ -110,7 +110,7 @@ lint: lint-sdks lint-console $(TOOLS)/linters/.ready $(TARGET)/java/5.4.0/.ready
 		-d $(TOOLS)/linters/classes $(LINTED_PULSAR_JAVA)
 
 .PHONY: lint-sdks
-lint-sdks: compilers $(TOOLS)/linters/.ready ## lint and type-check the SDKs, templates and guests in other languages
+lint-sdks: guest-target compilers $(TOOLS)/linters/.ready ## lint and type-check the SDKs, templates and guests in other languages
 	for lint in $(SDK_LINTS); do $$lint; done
 
 .PHONY: lint-console
