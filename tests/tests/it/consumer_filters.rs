@@ -61,8 +61,14 @@ impl Server {
         }
     }
 
+    /// Repeats the update if Pulsar reports a conflict with its own write of the cursor's metadata.
     fn store_filter(&self, topic: &str, filter: &str) -> HttpResponse {
-        self.admin("PUT", topic, "subscription/s/properties", &json!({ "weir.filter": filter }))
+        let properties = json!({ "weir.filter": filter });
+        weir_tests::wait::until("an update without a conflict", || {
+            let response = self.admin("PUT", topic, "subscription/s/properties", &properties);
+            let is_conflict = response.status == 500 && response.reason().contains("BadVersion");
+            if is_conflict { Err(response.reason()) } else { Ok(response) }
+        })
     }
 }
 
