@@ -8,7 +8,7 @@ use std::{env, fs};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::weir::binary;
+use crate::weir::{binary, isolated};
 use crate::{target, workspace};
 
 /// Returns whether this is `make test-full`, which builds more projects.
@@ -58,7 +58,7 @@ impl Project {
     pub fn new(name: &str, language: &str, kind: &str) -> Self {
         // The space catches paths that a build does not quote.
         let parent = TempDir::with_prefix("weir projects ").expect("the directory is created");
-        let mut new = Command::new(binary());
+        let mut new = isolated(binary());
         new.args(["new", name, "--lang", language, "--kind", kind, "-o", "json"]).current_dir(&parent);
         let created: Value =
             succeeded(&new.output().expect("weir starts")).parse().expect("weir prints JSON");
@@ -93,7 +93,7 @@ impl Project {
     /// Returns a command that runs in the project's directory.
     #[must_use]
     pub fn command(&self, program: impl AsRef<Path>) -> Command {
-        let mut command = Command::new(program.as_ref());
+        let mut command = isolated(program.as_ref());
         // Cargo sets this variable for the tests, and it would override the project's own toolchain file.
         command.current_dir(self.path("")).envs(environment()).env_remove("RUSTUP_TOOLCHAIN");
         command

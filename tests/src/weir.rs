@@ -1,5 +1,6 @@
 //! A real `weir` server running as a child process.
 
+use std::ffi::OsStr;
 use std::fmt::Write as _;
 use std::fs;
 use std::io::{BufRead, BufReader, Write as _};
@@ -155,9 +156,9 @@ impl Home {
     /// Builds the `weir serve` command.
     fn serve(&self) -> Command {
         let mut command = match self.open_files {
-            None => Command::new(binary()),
+            None => isolated(binary()),
             Some(number) => {
-                let mut shell = Command::new("sh");
+                let mut shell = isolated("sh");
                 shell.args(["-c", &format!("ulimit -S -n {number} && exec \"$0\" \"$@\"")]).arg(binary());
                 shell
             }
@@ -618,7 +619,7 @@ impl Weir {
     }
 
     fn prepare(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(binary());
+        let mut command = isolated(binary());
         command
             .args(arguments)
             .env("WEIR_URL", format!("http://{}", self.admin))
@@ -704,6 +705,16 @@ impl Drop for Weir {
             eprint!("{text}");
         }
     }
+}
+
+/// Returns a command that inherits no `WEIR_` variable. weir would take the developer's as settings, and warn about
+/// those that control the tests.
+pub fn isolated(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"WEIR_")) {
+        command.env_remove(name);
+    }
+    command
 }
 
 /// Returns the binary under test: `WEIR_BIN`, or the one that Cargo built with the same profile (debug for

@@ -1,12 +1,12 @@
 //! `weir object` describes and verifies an offloaded object without a running server.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
 use serde_json::{Value, json};
 use weir_tests::{weir, workspace};
 
 fn inspect(arguments: &[&str]) -> Output {
-    Command::new(weir::binary()).args(["object", "inspect"]).args(arguments).output().unwrap()
+    weir::isolated(weir::binary()).args(["object", "inspect"]).args(arguments).output().unwrap()
 }
 
 #[test]

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::pulsar_cluster::{self, PulsarCluster};
 use weir_tests::security::Secrets;
-use weir_tests::weir::binary;
+use weir_tests::weir::{binary, isolated};
 use weir_tests::{is_available, python, target, workspace};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -24,14 +24,14 @@ fn run(command: &mut Command) -> String {
 
 #[track_caller]
 fn shell(directory: &Path, script: &str) -> String {
-    run(Command::new("bash").args(["-euo", "pipefail", "-c", script]).current_dir(directory))
+    run(isolated("bash").args(["-euo", "pipefail", "-c", script]).current_dir(directory))
 }
 
 /// Starts weir in `directory` and filters for the stock Python client. Returns the form of the filter.
 #[track_caller]
 fn main_job(python: &Path, directory: &Path, arguments: &[&str]) -> Value {
     let script = workspace().join("tests/python/packaged.py");
-    let printed = run(Command::new(python).arg(script).args(arguments).current_dir(directory));
+    let printed = run(isolated(python).arg(script).args(arguments).current_dir(directory));
     serde_json::from_str(printed.lines().last().unwrap()).unwrap()
 }
 
@@ -85,7 +85,7 @@ fn archive_and_debian_package_run_the_main_job() {
 
 #[test]
 fn version_names_the_commit() {
-    let version = run(Command::new(binary()).arg("--version"));
+    let version = run(isolated(binary()).arg("--version"));
     let commit =
         version.strip_prefix(&format!("weir {VERSION} (commit ")).unwrap().strip_suffix(')').unwrap();
     if workspace().join(".git").exists() {
@@ -217,7 +217,7 @@ fn chart_configures_a_working_gateway() {
 
     let root = chart.directory.path();
     mount_volumes(&objects, &secrets, root);
-    run(Command::new(binary()).args(["config", "check", "etc/weir/weir.toml"]).current_dir(root));
+    run(isolated(binary()).args(["config", "check", "etc/weir/weir.toml"]).current_dir(root));
     let options = [
         format!("--ca={}", secrets.path("ca.pem").display()),
         format!("--token={token}"),

@@ -1,11 +1,11 @@
 //! `weir try` with each form and kind of extension.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::stock::Client;
-use weir_tests::weir::{Home, binary};
+use weir_tests::weir::{Home, binary, isolated};
 
 use crate::driver::Driver;
 
@@ -19,7 +19,7 @@ fn run(arguments: &[&str], lines: &[Value], code: i32) -> Output {
     let input = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&input, lines.iter().map(|line| format!("{line}\n")).collect::<String>()).unwrap();
     let output =
-        Command::new(binary()).arg("try").args(arguments).arg("--input").arg(input.path()).output().unwrap();
+        isolated(binary()).arg("try").args(arguments).arg("--input").arg(input.path()).output().unwrap();
     assert_eq!(output.status.code(), Some(code), "{arguments:?}: {output:?}");
     output
 }

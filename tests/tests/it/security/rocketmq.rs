@@ -1,7 +1,6 @@
 //! TLS and ACL for RocketMQ clients, in the embedded broker and in the gateway.
 
 use std::net::SocketAddr;
-use std::process::Command;
 
 use serde_json::{Value, json};
 use weir_tests::cluster::Cluster;
@@ -12,7 +11,7 @@ use weir_tests::rocketmq::{
 };
 use weir_tests::security::{Secrets, setting};
 use weir_tests::wait::until;
-use weir_tests::weir::{Home, Weir, binary};
+use weir_tests::weir::{Home, Weir, binary, isolated};
 
 const NO_PERMISSION: i64 = 16;
 
@@ -272,7 +271,7 @@ fn config_check_reports_both_files_without_their_secrets() {
         "auth.rocketmq-accounts-file = {accounts:?}\ngateway.rocketmq-credentials-file = {credentials:?}\n\
          gateway.rocketmq-name-servers = ['127.0.0.1:9876']\n"
     );
-    let mut command = Command::new(binary());
+    let mut command = isolated(binary());
     command.args(["config", "check"]).arg(secrets.write("host.toml", config)).current_dir(secrets.path(""));
     let output = command.output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);

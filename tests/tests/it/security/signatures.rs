@@ -13,7 +13,7 @@ use weir_tests::artifacts::{self, Form, accepting, salted};
 use weir_tests::pulsar::{Connection, Fields, entry, kind};
 use weir_tests::rocketmq::Remoting;
 use weir_tests::security::{Secrets, setting};
-use weir_tests::weir::{Home, Weir};
+use weir_tests::weir::{Home, Weir, binary, isolated};
 use weir_tests::{http, wait};
 
 const CLASS: &str = "demo.Swap";
@@ -249,7 +249,7 @@ fn invalid_trusted_key_fails_the_check_and_the_startup() {
     let secrets = Secrets::new();
     let config = format!("[plugins]\ntrusted-keys = [{:?}]\n", secrets.path("server.key"));
     let failure = Home::new().config(&config).try_start().err().expect("weir does not start");
-    let mut check = std::process::Command::new(weir_tests::weir::binary());
+    let mut check = isolated(binary());
     check.args(["config", "check", "host.toml"]).current_dir(failure.home.directory());
     for error in [&failure.log, &text_of(&check.output().unwrap()).unwrap_err()] {
         assert!(error.contains("plugins.trusted-keys") && error.contains("no PUBLIC KEY block"), "{error}");

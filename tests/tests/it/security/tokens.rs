@@ -18,7 +18,7 @@ use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as P256, EcdsaKeyPair, Key
 use serde_json::{Value, json};
 use weir_tests::pulsar::{Connection, Fields, Received, error, kind};
 use weir_tests::security::{Login, SUPERUSER, Secrets, jwt, setting};
-use weir_tests::weir::{Home, Weir, binary};
+use weir_tests::weir::{Home, Weir, binary, isolated};
 use weir_tests::{http, is_available, target, wait};
 
 use super::clients::{STOCK_CLIENTS, assert_fails, grant, printed, text};
@@ -101,7 +101,7 @@ fn bad_tokens_are_refused_on_both_ports_and_the_log_says_why() {
 
 /// Runs `weir token` in the directory of `secrets`.
 fn weir_token(secrets: &Secrets, line: &str) -> Output {
-    Command::new(binary()).current_dir(secrets.path("")).arg("token").args(line.split(' ')).output().unwrap()
+    isolated(binary()).current_dir(secrets.path("")).arg("token").args(line.split(' ')).output().unwrap()
 }
 
 /// Starts a server that has the secret key `own.key` and the public key `public.key`.
