@@ -61,7 +61,7 @@ impl Server {
         }
     }
 
-    /// Repeats the update if Pulsar reports a conflict with its own write of the cursor's metadata.
+    /// Repeats the update if Pulsar reports a version conflict on the cursor's metadata.
     fn store_filter(&self, topic: &str, filter: &str) -> HttpResponse {
         let properties = json!({ "weir.filter": filter });
         weir_tests::wait::until("an update without a conflict", || {

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead as _, BufReader, read_to_string};
 use std::net::TcpListener;
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ impl Drop for Running {
 fn demo_fills_every_view_serves_a_stock_client_and_cleans_up() {
     let directory = tempfile::tempdir().unwrap();
     let deployment = TcpListener::bind("127.0.0.1:0").unwrap();
-    let mut command = weir::isolated(weir::binary());
+    let mut command = Command::new(weir::binary());
     command.args(["demo", "--free-ports", "-o", "json"]).current_dir(&directory).env_clear();
     // The demo must ignore the settings of a real deployment.
     command.env("WEIR_LISTEN_ADMIN_TLS", deployment.local_addr().unwrap().to_string());

@@ -2,9 +2,8 @@
 //! compares each `text` block with the output of the preceding commands, and each excerpt with its file.
 
 use std::fs;
-use std::process::Command;
 
-use weir_tests::weir::{Home, binary};
+use weir_tests::weir::{Home, binary, isolated};
 use weir_tests::{projects, python, workspace};
 
 const SECTION: &str = "## A filter in five minutes";
@@ -82,7 +81,7 @@ fn readme_tutorial_works_as_written() {
     );
 
     let path = [binary(), python].map(|program| format!("{}:", program.parent().unwrap().display())).concat();
-    let output = Command::new("bash")
+    let output = isolated("bash")
         .args(["-c", &script])
         .current_dir(directory.path())
         .envs(projects::environment())
