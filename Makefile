@@ -233,15 +233,15 @@ $(TOOLS)/kubernetes/.ready:
 	$(@D)/bin/pip install --quiet kubernetes-validate==1.37.0
 	touch $@
 
-# Stock Pulsar clients, each built once into a small driver program for the tests: the newest Java client, an
+# Stock Pulsar clients, each built once into a small driver program for the tests: Java 4.0 to 4.2 and an
 # old one, Go, and the Rust crate, which has its own lock file. Also `pulsar-admin`. The `python` target
 # installs the Python client.
-PULSAR_CLIENTS := java-4.2.4/.ready java-2.10.6/.ready go rust tools-4.0.8/.ready tools-5.0.1/.ready
+PULSAR_CLIENTS := $(patsubst %,java-%/.ready,4.2.4 4.1.1 4.0.9 2.10.6) go rust tools-4.0.8/.ready tools-5.0.1/.ready
 
 .PHONY: pulsar-clients
 pulsar-clients: python $(PULSAR_CLIENTS:%=$(TARGET)/pulsar/%) ## install the stock Pulsar clients for all languages
 
-# The old Java client lacks the current schema support, and its admin client is not tested.
+# Schemas and the admin client are tested only with the newest Java client.
 $(TARGET)/pulsar/java-%/.ready: tests/pulsar/java/pom.xml $(wildcard tests/pulsar/java/*.java)
 	rm -rf $(@D)
 	mvn -q -B -f $< -Dpulsar=$* dependency:copy-dependencies -DoutputDirectory=$(abspath $(@D))

@@ -2,6 +2,7 @@
 
 import re
 import sys
+import threading
 from datetime import timedelta
 
 import pulsar
@@ -38,6 +39,16 @@ class Client:
         self.received = {}
         self.failed = []
 
+    def connect(self, given, _properties):
+        """Opens another client."""
+        if "transactional" in given:
+            return "unable"
+        self.open[given["as"]] = client(given["url"])
+        return "ok"
+
+    def client_for(self, given):
+        return self.open[given["client"]] if "client" in given else self.client
+
     def produce(self, given, _properties):
         """A producer; with a schema only to see whether it is taken."""
         if "schema" in given:
@@ -45,7 +56,7 @@ class Client:
             self.client.create_producer(given["topic"], schema=schema.JsonSchema(record)).close()
             return "ok"
         batch = int(given.get("batch", 1))
-        self.open[given["as"]] = self.client.create_producer(
+        self.open[given["as"]] = self.client_for(given).create_producer(
             given["topic"],
             compression_type=COMPRESSION[given.get("compression", "none")],
             batching_enabled=batch > 1,
@@ -93,14 +104,15 @@ class Client:
             hashes = pulsar.ConsumerKeySharedPolicy(pulsar.KeySharedMode.Sticky, sticky_ranges=[ends])
         letters = None
         if "dead-letters" in given:
-            letters = pulsar.ConsumerDeadLetterPolicy(1, given["dead-letters"])
-        self.open[given["as"]] = self.client.subscribe(
+            letters = pulsar.ConsumerDeadLetterPolicy(int(given.get("redeliveries", 1)), given["dead-letters"])
+        self.open[given["as"]] = self.client_for(given).subscribe(
             re.compile(given["pattern"]) if "pattern" in given else given["topic"],
             given["subscription"],
             consumer_type=TYPES[given.get("type", "exclusive")],
             initial_position=pulsar.InitialPosition.Earliest,
-            negative_ack_redelivery_delay_ms=100,
-            batch_index_ack_enabled="batch-index" in given,
+            negative_ack_redelivery_delay_ms=int(given.get("delay", 100)),
+            consumer_name=given.get("name"),
+            batch_index_ack_enabled=given.get("batch-index", "no") != "no",
             dead_letter_policy=letters,
             key_shared_policy=hashes,
             # It takes no less than ten seconds.
@@ -112,7 +124,7 @@ class Client:
 
     def read(self, given, _properties):
         """A reader from the beginning."""
-        self.open[given["as"]] = self.client.create_reader(given["topic"], pulsar.MessageId.earliest)
+        self.open[given["as"]] = self.client_for(given).create_reader(given["topic"], pulsar.MessageId.earliest)
         return "ok"
 
     def more(self, given, _properties):
@@ -128,7 +140,7 @@ class Client:
         except pulsar.Timeout:
             return "nothing"
         payload = message.data().decode()
-        self.received[payload] = message
+        self.received[given.get("keep", payload)] = message
         words = ["ok", f"payload={payload}", f"topic={message.topic_name()}"]
         if message.partition_key():
             words.append(f"key={message.partition_key()}")
@@ -148,6 +160,11 @@ class Client:
     def refuse(self, given, _properties):
         """Negatively acknowledges a message."""
         self.open[given["as"]].negative_acknowledge(self.received[given["payload"]])
+        return "ok"
+
+    def redeliver(self, given, _properties):
+        """Asks for all unacknowledged messages again."""
+        self.open[given["as"]].redeliver_unacknowledged_messages()
         return "ok"
 
     def identify(self, given, _properties):
@@ -175,18 +192,30 @@ class Client:
         return "ok"
 
 
+def reply(stock, line):
+    verb, *words = line.rstrip("\n").split("\t")
+    given = dict(word.split("=", 1) for word in words)
+    properties = {name[1:]: given.pop(name) for name in list(given) if name.startswith(".")}
+    try:
+        return getattr(stock, verb.replace("-", "_"))(given, properties)
+    except Exception as error:  # whatever the client says is what the test wants to know
+        return "error\t" + " ".join(f"{type(error).__name__}: {error}".split())
+
+
 def main():
     look_for_topics_every(1)
-    stock = Client(sys.argv[1])
+    stock, output = Client(sys.argv[1]), threading.Lock()
+
+    def reply_with_tag(tag, command):
+        answer = reply(stock, command)
+        with output:
+            print(f"{tag}\t{answer}", flush=True)
+
     for line in sys.stdin:
-        verb, *words = line.rstrip("\n").split("\t")
-        given = dict(word.split("=", 1) for word in words)
-        properties = {name[1:]: given.pop(name) for name in list(given) if name.startswith(".")}
-        try:
-            answer = getattr(stock, verb.replace("-", "_"))(given, properties)
-        except Exception as error:  # whatever the client says is what the test wants to know
-            answer = "error\t" + " ".join(f"{type(error).__name__}: {error}".split())
-        print(answer, flush=True)
+        if line.startswith("@"):
+            threading.Thread(target=reply_with_tag, args=line.split("\t", 1), daemon=True).start()
+        else:
+            print(reply(stock, line), flush=True)
 
 
 main()

@@ -8,22 +8,25 @@
 //!
 //! | Verb | Fields | Action |
 //! | --- | --- | --- |
+//! | `connect` | `url`, `transactional` | opens another client, which `client` selects in `produce`, `consume`, `read` and `begin` (not Rust) |
 //! | `produce` | `topic`, `name`, `batch`, `compression`, `access` (Java enum name), `chunked`, `schema`, `encrypted` (Java only), `transactional` | opens a producer |
 //! | `turn` | `within` (ms) | waits for a producer that is waiting for exclusive access (Java only) |
 //! | `send` | `payload`, `key`, `delay` (ms), `sequence` (ID), `transaction`, properties | sends asynchronously |
 //! | `flush` | | waits until all sent messages are acknowledged |
-//! | `consume` | `topic` or `pattern` (with `mode`: Java enum name, Java only), `subscription`, `type`, `batch-index`, `receipts`, `encrypted` (Java only), `dead-letters`, `retries`, `patience` (acknowledgement timeout, ms), `filter` (the subscription property `weir.filter`; Java only), `hashes` (such as `0-9`), `queue` (receiver queue size; Java and Python), `transactional`, properties | subscribes from the earliest position |
+//! | `consume` | `topic` or `pattern` (with `mode`: Java enum name, Java only), `subscription`, `type`, `name`, `batch-index` (`yes` or `no`; the client's default if absent), `receipts`, `ungrouped` (acknowledgements are sent at once; Java and Go), `delay` (of negative acknowledgements, ms), `encrypted` (Java only), `dead-letters` (a topic; with `redeliveries` and `retry-topic`), `retries`, `patience` (acknowledgement timeout, ms), `filter` (the subscription property `weir.filter`; Java and Go), `hashes` (such as `0-9`), `queue` (receiver queue size; not Rust), `transactional`, properties | subscribes from the earliest position |
 //! | `read`, `more` | `topic`, `compacted` (Java only), properties (Go only) | opens a reader; checks whether it has a message available |
-//! | `receive` | `within` (ms) | returns the next message of a consumer or reader |
-//! | `acknowledge`, `acknowledge-up-to`, `refuse` | `payload`, `transaction` (`acknowledge` only) | acknowledges a received message individually, cumulatively or negatively |
+//! | `receive` | `within` (ms), `keep` (a name that later commands give as `payload`; not Rust) | returns the next message of a consumer or reader |
+//! | `acknowledge`, `acknowledge-up-to`, `refuse` | `payload`, `transaction` (`acknowledge`; in Java also `acknowledge-up-to`) | acknowledges a received message individually, cumulatively or negatively |
+//! | `redeliver` | | asks for all unacknowledged messages again (Java and Python) |
 //! | `later` | `payload`, `delay` (ms) | reschedules a message through a retry letter topic |
-//! | `identify` | `payload` | returns the `id` of a received message as `ledger:entry:partition:index` (Java and Python) |
-//! | `seek` | `payload` | seeks to a received message (Java and Python) |
+//! | `identify` | `payload` | returns the `id` of a received message as `ledger:entry:partition:index` (not Rust) |
+//! | `seek` | `payload` | seeks to a received message (not Rust) |
 //! | `begin`, `commit`, `abort` | | controls the transaction named by `as`, on a separate client that also opens `transactional` producers and consumers |
-//! | `rewind`, `close` | | seeks to the beginning; closes a producer, consumer or reader |
+//! | `rewind`, `close` | | seeks to the beginning; closes a client, producer, consumer or reader |
 //!
 //! The driver replies to each command with one line: `ok` with fields, `nothing` on a timeout, `error` with
-//! the client's message, or `unable` if the client lacks the feature.
+//! the client's message, or `unable` if the client lacks the feature. Except in Rust, a command other than
+//! `send` and `flush` may be preceded by a field `@TAG`. It then runs concurrently, and its reply has that tag.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -37,7 +40,7 @@ use crate::wait::TEST_TIMEOUT;
 /// A stock client and its version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Client {
-    /// The Java client of this version.
+    /// The Java client of this version: 4.2.4, 4.1.1, 4.0.9 or 2.10.6.
     Java(&'static str),
     /// The Python client, which wraps the C++ client.
     Python,
@@ -47,7 +50,7 @@ pub enum Client {
     Rust,
 }
 
-/// All clients under test. `make pulsar-clients` installs them.
+/// The clients of the compatibility table. `make pulsar-clients` installs them.
 pub const CLIENTS: [Client; 5] =
     [Client::Java("4.2.4"), Client::Java("2.10.6"), Client::Python, Client::Go, Client::Rust];
 

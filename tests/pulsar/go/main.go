@@ -3,6 +3,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,15 +22,35 @@ type request struct {
 	given, properties map[string]string
 }
 
+// number returns a numeric field, or the fallback if it is absent.
+func (r request) number(name string, fallback int) int {
+	number, err := strconv.Atoi(cmp.Or(r.given[name], strconv.Itoa(fallback)))
+	if err != nil {
+		panic(err)
+	}
+	return number
+}
+
+// A table holds open objects by name, for concurrent commands.
+type table[T any] struct{ sync.Map }
+
+// get returns nil if the name is unknown.
+func (t *table[T]) get(name string) T {
+	value, _ := t.Load(name)
+	found, _ := value.(T)
+	return found
+}
+
 var (
 	client    pulsar.Client
-	producers = map[string]pulsar.Producer{}
-	consumers = map[string]pulsar.Consumer{}
-	readers   = map[string]pulsar.Reader{}
-	received  = map[string]pulsar.Message{}
+	clients   table[pulsar.Client]
+	producers table[pulsar.Producer]
+	consumers table[pulsar.Consumer]
+	readers   table[pulsar.Reader]
+	received  table[pulsar.Message]
 
 	transactionalClient pulsar.Client
-	transactions        = map[string]pulsar.Transaction{}
+	transactions        table[pulsar.Transaction]
 
 	sending sync.WaitGroup
 	failed  = make(chan error, 10_000)
@@ -57,6 +78,7 @@ var schemas = map[string]string{
 }
 
 var verbs = map[string]func(request) (string, error){
+	"connect": connect,
 	"produce": produce,
 	"send":    send,
 	"flush":   flush,
@@ -65,39 +87,49 @@ var verbs = map[string]func(request) (string, error){
 	"more":    more,
 	"receive": receive,
 	"acknowledge": func(r request) (string, error) {
-		if transaction, is := transactions[r.given["transaction"]]; is {
-			return "ok", consumers[r.given["as"]].AckWithTxn(received[r.given["payload"]], transaction)
+		if transaction := transactions.get(r.given["transaction"]); transaction != nil {
+			return "ok", consumers.get(r.given["as"]).AckWithTxn(received.get(r.given["payload"]), transaction)
 		}
-		return "ok", consumers[r.given["as"]].Ack(received[r.given["payload"]])
+		return "ok", consumers.get(r.given["as"]).Ack(received.get(r.given["payload"]))
 	},
 	"acknowledge-up-to": func(r request) (string, error) {
-		return "ok", consumers[r.given["as"]].AckCumulative(received[r.given["payload"]])
+		return "ok", consumers.get(r.given["as"]).AckCumulative(received.get(r.given["payload"]))
 	},
 	"refuse": func(r request) (string, error) {
-		consumers[r.given["as"]].Nack(received[r.given["payload"]])
+		consumers.get(r.given["as"]).Nack(received.get(r.given["payload"]))
 		return "ok", nil
 	},
 	"later": func(r request) (string, error) {
 		delay, err := time.ParseDuration(r.given["delay"] + "ms")
-		consumers[r.given["as"]].ReconsumeLater(received[r.given["payload"]], delay)
+		consumers.get(r.given["as"]).ReconsumeLater(received.get(r.given["payload"]), delay)
 		return "ok", err
 	},
 	"begin": func(r request) (string, error) {
-		client, err := clientFor(true)
-		if err == nil {
-			transactions[r.given["as"]], err = client.NewTransaction(5 * time.Minute)
+		r.given["transactional"] = "yes"
+		client, err := clientFor(r)
+		if err != nil {
+			return "", err
 		}
+		transaction, err := client.NewTransaction(5 * time.Minute)
+		transactions.Store(r.given["as"], transaction)
 		return "ok", err
 	},
 	"commit": func(r request) (string, error) {
-		return "ok", transactions[r.given["as"]].Commit(context.Background())
+		return "ok", transactions.get(r.given["as"]).Commit(context.Background())
 	},
 	"abort": func(r request) (string, error) {
-		return "ok", transactions[r.given["as"]].Abort(context.Background())
+		return "ok", transactions.get(r.given["as"]).Abort(context.Background())
+	},
+	"identify": func(r request) (string, error) {
+		id := received.get(r.given["payload"]).ID()
+		return fmt.Sprintf("ok\tid=%d:%d:%d:%d", id.LedgerID(), id.EntryID(), id.PartitionIdx(), id.BatchIdx()), nil
+	},
+	"seek": func(r request) (string, error) {
+		return "ok", consumers.get(r.given["as"]).Seek(received.get(r.given["payload"]).ID())
 	},
 	"rewind": func(r request) (string, error) {
 		// It seeks to no id but one that it has received.
-		return "ok", consumers[r.given["as"]].SeekByTime(time.UnixMilli(0))
+		return "ok", consumers.get(r.given["as"]).SeekByTime(time.UnixMilli(0))
 	},
 	"close": shut,
 }
@@ -123,27 +155,52 @@ func main() {
 	lines := bufio.NewScanner(os.Stdin)
 	lines.Buffer(nil, 16<<20)
 	for lines.Scan() {
-		words := strings.Split(lines.Text(), "\t")
-		r := request{map[string]string{}, map[string]string{}}
-		for _, word := range words[1:] {
-			name, value, _ := strings.Cut(word, "=")
-			if property, is := strings.CutPrefix(name, "."); is {
-				r.properties[property] = value
-			} else {
-				r.given[name] = value
-			}
+		if tag, command, _ := strings.Cut(lines.Text(), "\t"); strings.HasPrefix(tag, "@") {
+			go func() { fmt.Println(tag + "\t" + reply(command)) }()
+		} else {
+			fmt.Println(reply(lines.Text()))
 		}
-		answer, err := verbs[words[0]](r)
-		if err != nil {
-			answer = "error\t" + strings.Join(strings.Fields(err.Error()), " ")
-		}
-		fmt.Println(answer)
 	}
 }
 
+func reply(line string) string {
+	words := strings.Split(line, "\t")
+	r := request{map[string]string{}, map[string]string{}}
+	for _, word := range words[1:] {
+		name, value, _ := strings.Cut(word, "=")
+		if property, is := strings.CutPrefix(name, "."); is {
+			r.properties[property] = value
+		} else {
+			r.given[name] = value
+		}
+	}
+	verb, is := verbs[words[0]]
+	if !is {
+		return "unable"
+	}
+	answer, err := verb(r)
+	if err != nil {
+		return "error\t" + strings.Join(strings.Fields(err.Error()), " ")
+	}
+	return answer
+}
+
+func connect(r request) (string, error) {
+	options := clientOptions()
+	options.URL, options.EnableTransaction = r.given["url"], r.given["transactional"] != ""
+	created, err := pulsar.NewClient(options)
+	if err == nil {
+		clients.Store(r.given["as"], created)
+	}
+	return "ok", err
+}
+
 // Transactions use a separate client, because one with transactions enabled fails to start if the server has none.
-func clientFor(transactional bool) (pulsar.Client, error) {
-	if !transactional {
+func clientFor(r request) (pulsar.Client, error) {
+	if named := clients.get(r.given["client"]); named != nil {
+		return named, nil
+	}
+	if r.given["transactional"] == "" {
 		return client, nil
 	}
 	if transactionalClient == nil {
@@ -186,13 +243,13 @@ func produce(r request) (string, error) {
 	if r.given["schema"] == "bytes" {
 		options.Schema = pulsar.NewBytesSchema(nil)
 	}
-	client, err := clientFor(r.given["transactional"] != "")
+	client, err := clientFor(r)
 	if err != nil {
 		return "", err
 	}
 	producer, err := client.CreateProducer(options)
 	if err == nil {
-		producers[r.given["as"]] = producer
+		producers.Store(r.given["as"], producer)
 	}
 	return "ok", err
 }
@@ -203,7 +260,7 @@ func send(r request) (string, error) {
 		Key:        r.given["key"],
 		Properties: r.properties,
 	}
-	message.Transaction = transactions[r.given["transaction"]]
+	message.Transaction = transactions.get(r.given["transaction"])
 	if delay := r.given["delay"]; delay != "" {
 		milliseconds, err := strconv.Atoi(delay)
 		if err != nil {
@@ -225,12 +282,12 @@ func send(r request) (string, error) {
 		}
 		sending.Done()
 	}
-	producers[r.given["as"]].SendAsync(context.Background(), &message, answered)
+	producers.get(r.given["as"]).SendAsync(context.Background(), &message, answered)
 	return "ok", nil
 }
 
 func flush(r request) (string, error) {
-	if err := producers[r.given["as"]].Flush(); err != nil {
+	if err := producers.get(r.given["as"]).Flush(); err != nil {
 		return "", err
 	}
 	sending.Wait()
@@ -253,11 +310,19 @@ func consume(r request) (string, error) {
 		SubscriptionName:               r.given["subscription"],
 		Type:                           types[r.given["type"]],
 		SubscriptionInitialPosition:    pulsar.SubscriptionPositionEarliest,
-		NackRedeliveryDelay:            100 * time.Millisecond,
-		EnableBatchIndexAcknowledgment: r.given["batch-index"] != "",
+		NackRedeliveryDelay:            time.Duration(r.number("delay", 100)) * time.Millisecond,
+		Name:                           r.given["name"],
+		ReceiverQueueSize:              r.number("queue", 0),
+		EnableBatchIndexAcknowledgment: cmp.Or(r.given["batch-index"], "no") != "no",
 		AckWithResponse:                r.given["receipts"] != "",
 		Properties:                     r.properties,
 		RetryEnable:                    r.given["retries"] != "",
+	}
+	if r.given["ungrouped"] != "" {
+		options.AckGroupingOptions = &pulsar.AckGroupingOptions{}
+	}
+	if filter := r.given["filter"]; filter != "" {
+		options.SubscriptionProperties = map[string]string{"weir.filter": filter}
 	}
 	if hashes := r.given["hashes"]; hashes != "" {
 		var first, last int
@@ -271,30 +336,38 @@ func consume(r request) (string, error) {
 		options.KeySharedPolicy = policy
 	}
 	if letters := r.given["dead-letters"]; letters != "" {
-		options.DLQ = &pulsar.DLQPolicy{MaxDeliveries: 1, DeadLetterTopic: letters}
+		options.DLQ = &pulsar.DLQPolicy{
+			MaxDeliveries:    uint32(r.number("redeliveries", 1)),
+			DeadLetterTopic:  letters,
+			RetryLetterTopic: r.given["retry-topic"],
+		}
 	}
-	client, err := clientFor(r.given["transactional"] != "")
+	client, err := clientFor(r)
 	if err != nil {
 		return "", err
 	}
 	consumer, err := client.Subscribe(options)
 	if err == nil {
-		consumers[r.given["as"]] = consumer
+		consumers.Store(r.given["as"], consumer)
 	}
 	return "ok", err
 }
 
 func read(r request) (string, error) {
 	options := pulsar.ReaderOptions{Topic: r.given["topic"], StartMessageID: pulsar.EarliestMessageID(), Properties: r.properties}
+	client, err := clientFor(r)
+	if err != nil {
+		return "", err
+	}
 	reader, err := client.CreateReader(options)
 	if err == nil {
-		readers[r.given["as"]] = reader
+		readers.Store(r.given["as"], reader)
 	}
 	return "ok", err
 }
 
 func more(r request) (string, error) {
-	return fmt.Sprintf("ok\tmore=%t", readers[r.given["as"]].HasNext()), nil
+	return fmt.Sprintf("ok\tmore=%t", readers.get(r.given["as"]).HasNext()), nil
 }
 
 func receive(r request) (string, error) {
@@ -305,10 +378,10 @@ func receive(r request) (string, error) {
 	until, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
 	var message pulsar.Message
-	if consumer, is := consumers[r.given["as"]]; is {
+	if consumer := consumers.get(r.given["as"]); consumer != nil {
 		message, err = consumer.Receive(until)
 	} else {
-		message, err = readers[r.given["as"]].Next(until)
+		message, err = readers.get(r.given["as"]).Next(until)
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		return "nothing", nil
@@ -324,7 +397,7 @@ func receive(r request) (string, error) {
 		}
 		payload = string(value)
 	}
-	received[payload] = message
+	received.Store(cmp.Or(r.given["keep"], payload), message)
 	answer := fmt.Sprintf("ok\tpayload=%s\ttopic=%s", payload, message.Topic())
 	if message.Key() != "" {
 		answer += "\tkey=" + message.Key()
@@ -337,15 +410,18 @@ func receive(r request) (string, error) {
 
 func shut(r request) (string, error) {
 	name := r.given["as"]
-	if producer, is := producers[name]; is {
+	if producer := producers.get(name); producer != nil {
 		producer.Close()
-		delete(producers, name)
-	} else if consumer, is := consumers[name]; is {
+		producers.Delete(name)
+	} else if consumer := consumers.get(name); consumer != nil {
 		consumer.Close()
-		delete(consumers, name)
+		consumers.Delete(name)
+	} else if named := clients.get(name); named != nil {
+		named.Close()
+		clients.Delete(name)
 	} else {
-		readers[name].Close()
-		delete(readers, name)
+		readers.get(name).Close()
+		readers.Delete(name)
 	}
 	return "ok", nil
 }

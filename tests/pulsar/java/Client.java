@@ -7,10 +7,13 @@ import java.security.KeyPair;
 import java.security.KeyPairGenerator;
 import java.util.ArrayList;
 import java.util.Base64;
+import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
+import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import org.apache.pulsar.client.api.AuthenticationFactory;
@@ -52,31 +55,43 @@ public class Client {
     static PulsarClient client;
     static PulsarClient transactionalClient;
     static KeyPair keys;
-    static final Map<String, Producer<byte[]>> PRODUCERS = new HashMap<>();
-    static final Map<String, CompletableFuture<Producer<byte[]>>> WAITING = new HashMap<>();
-    static final Map<String, Consumer<byte[]>> CONSUMERS = new HashMap<>();
-    static final Map<String, Reader<byte[]>> READERS = new HashMap<>();
-    static final Map<String, Message<byte[]>> RECEIVED = new HashMap<>();
-    static final Map<String, Transaction> TRANSACTIONS = new HashMap<>();
+    static final Map<String, PulsarClient> CLIENTS = table();
+    static final Map<String, Producer<byte[]>> PRODUCERS = table();
+    static final Map<String, CompletableFuture<Producer<byte[]>>> WAITING = table();
+    static final Map<String, Consumer<byte[]>> CONSUMERS = table();
+    static final Map<String, Reader<byte[]>> READERS = table();
+    static final Map<String, Message<byte[]>> RECEIVED = table();
+    static final Map<String, Transaction> TRANSACTIONS = table();
     static final List<CompletableFuture<MessageId>> SENT = new ArrayList<>();
 
     public static void main(String[] arguments) throws Exception {
         url = arguments[0];
         client = builder().build();
+        Executor threads = Executors.newCachedThreadPool();
         BufferedReader lines = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = lines.readLine(); line != null; line = lines.readLine()) {
-            String answer;
-            try {
-                answer = answer(line.split("\t"));
-            } catch (UnsupportedOperationException unable) {
-                answer = "unable";
-            } catch (Exception error) {
-                answer = "error\t" + String.valueOf(error.getMessage()).replaceAll("\\s+", " ");
+            if (line.startsWith("@")) {
+                String[] tagged = line.split("\t", 2);
+                threads.execute(() -> System.out.println(tagged[0] + "\t" + reply(tagged[1])));
+            } else {
+                System.out.println(reply(line));
             }
-            System.out.println(answer);
-            System.out.flush();
         }
         System.exit(0);
+    }
+
+    static <T> Map<String, T> table() {
+        return Collections.synchronizedMap(new HashMap<>());
+    }
+
+    static String reply(String line) {
+        try {
+            return answer(line.split("\t"));
+        } catch (UnsupportedOperationException unable) {
+            return "unable";
+        } catch (Exception error) {
+            return "error\t" + String.valueOf(error.getMessage()).replaceAll("\\s+", " ");
+        }
     }
 
     static String answer(String[] words) throws Exception {
@@ -94,6 +109,10 @@ public class Client {
         Consumer<byte[]> consumer = CONSUMERS.get(name);
         Transaction transaction = TRANSACTIONS.get(given.get("transaction"));
         switch (words[0]) {
+            case "connect":
+                CLIENTS.put(name, builder().serviceUrl(given.get("url"))
+                    .enableTransaction(given.containsKey("transactional")).build());
+                return "ok";
             case "produce":
                 produce(name, given);
                 return "ok";
@@ -133,14 +152,14 @@ public class Client {
                 consume(name, given, properties);
                 return "ok";
             case "read":
-                READERS.put(name, client.newReader().topic(given.get("topic"))
+                READERS.put(name, clientFor(given).newReader().topic(given.get("topic"))
                     .readCompacted(given.containsKey("compacted")).startMessageId(MessageId.earliest).create());
                 return "ok";
             case "more":
                 return "ok\tmore=" + READERS.get(name).hasMessageAvailable();
             case "receive":
                 int within = Integer.parseInt(given.get("within"));
-                return say(consumer == null
+                return say(given.get("keep"), consumer == null
                     ? READERS.get(name).readNext(within, TimeUnit.MILLISECONDS)
                     : consumer.receive(within, TimeUnit.MILLISECONDS));
             case "acknowledge":
@@ -151,7 +170,15 @@ public class Client {
                 }
                 return "ok";
             case "acknowledge-up-to":
-                consumer.acknowledgeCumulative(RECEIVED.get(given.get("payload")));
+                Message<byte[]> last = RECEIVED.get(given.get("payload"));
+                if (transaction == null) {
+                    consumer.acknowledgeCumulative(last);
+                } else {
+                    consumer.acknowledgeCumulativeAsync(last.getMessageId(), transaction).get();
+                }
+                return "ok";
+            case "redeliver":
+                consumer.redeliverUnacknowledgedMessages();
                 return "ok";
             case "refuse":
                 consumer.negativeAcknowledge(RECEIVED.get(given.get("payload")));
@@ -166,7 +193,8 @@ public class Client {
                 consumer.seek(RECEIVED.get(given.get("payload")).getMessageId());
                 return "ok";
             case "begin":
-                TRANSACTIONS.put(name, transactionalClient().newTransaction()
+                given.put("transactional", "yes");
+                TRANSACTIONS.put(name, clientFor(given).newTransaction()
                     .withTransactionTimeout(5, TimeUnit.MINUTES).build().get());
                 return "ok";
             case "commit":
@@ -212,6 +240,9 @@ public class Client {
     }
 
     static PulsarClient clientFor(Map<String, String> given) throws Exception {
+        if (given.containsKey("client")) {
+            return CLIENTS.get(given.get("client"));
+        }
         return given.containsKey("transactional") ? transactionalClient() : client;
     }
 
@@ -282,10 +313,18 @@ public class Client {
         ConsumerBuilder<byte[]> consumer = clientFor(given).newConsumer()
             .subscriptionName(given.get("subscription"))
             .subscriptionInitialPosition(SubscriptionInitialPosition.Earliest)
-            .negativeAckRedeliveryDelay(100, TimeUnit.MILLISECONDS)
-            .enableBatchIndexAcknowledgment(given.containsKey("batch-index"))
+            .negativeAckRedeliveryDelay(Long.parseLong(given.getOrDefault("delay", "100")), TimeUnit.MILLISECONDS)
             .isAckReceiptEnabled(given.containsKey("receipts"))
             .properties(properties);
+        if (given.containsKey("batch-index")) {
+            consumer.enableBatchIndexAcknowledgment(!given.get("batch-index").equals("no"));
+        }
+        if (given.containsKey("ungrouped")) {
+            consumer.acknowledgmentGroupTime(0, TimeUnit.MILLISECONDS);
+        }
+        if (given.containsKey("name")) {
+            consumer.consumerName(given.get("name"));
+        }
         if (given.containsKey("encrypted")) {
             consumer.defaultCryptoKeyReader(address(keys().getPrivate()));
         }
@@ -318,7 +357,8 @@ public class Client {
         consumer.enableRetry(given.containsKey("retries"));
         if (given.containsKey("dead-letters")) {
             consumer.deadLetterPolicy(DeadLetterPolicy.builder()
-                .maxRedeliverCount(1).deadLetterTopic(given.get("dead-letters")).build());
+                .maxRedeliverCount(Integer.parseInt(given.getOrDefault("redeliveries", "1")))
+                .retryLetterTopic(given.get("retry-topic")).deadLetterTopic(given.get("dead-letters")).build());
         }
         if (given.containsKey("pattern")) {
             consumer.topicsPattern(given.get("pattern")).patternAutoDiscoveryPeriod(
@@ -332,12 +372,12 @@ public class Client {
         CONSUMERS.put(name, consumer.subscribe());
     }
 
-    static String say(Message<byte[]> message) {
+    static String say(String handle, Message<byte[]> message) {
         if (message == null) {
             return "nothing";
         }
         String payload = new String(message.getData(), StandardCharsets.UTF_8);
-        RECEIVED.put(payload, message);
+        RECEIVED.put(handle == null ? payload : handle, message);
         StringBuilder line = new StringBuilder("ok\tpayload=" + payload + "\ttopic=" + message.getTopicName());
         if (message.hasKey()) {
             line.append("\tkey=").append(message.getKey());
@@ -351,6 +391,8 @@ public class Client {
             PRODUCERS.remove(name).close();
         } else if (CONSUMERS.containsKey(name)) {
             CONSUMERS.remove(name).close();
+        } else if (CLIENTS.containsKey(name)) {
+            CLIENTS.remove(name).close();
         } else {
             READERS.remove(name).close();
         }

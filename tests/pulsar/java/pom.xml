@@ -11,11 +11,6 @@
       <artifactId>pulsar-client</artifactId>
       <version>${pulsar}</version>
     </dependency>
-    <dependency>
-      <groupId>org.apache.pulsar</groupId>
-      <artifactId>pulsar-client-admin</artifactId>
-      <version>${pulsar}</version>
-    </dependency>
     <!-- The 4.2.4 client needs this for encryption, but does not include it. -->
     <dependency>
       <groupId>com.github.ben-manes.caffeine</groupId>
@@ -23,6 +18,25 @@
       <version>3.2.4</version>
     </dependency>
   </dependencies>
+  <profiles>
+    <!-- Only the newest admin client is tested. -->
+    <profile>
+      <id>admin</id>
+      <activation>
+        <property>
+          <name>pulsar</name>
+          <value>4.2.4</value>
+        </property>
+      </activation>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.pulsar</groupId>
+          <artifactId>pulsar-client-admin</artifactId>
+          <version>${pulsar}</version>
+        </dependency>
+      </dependencies>
+    </profile>
+  </profiles>
   <build>
     <pluginManagement>
       <plugins>
