@@ -200,6 +200,9 @@ pub(crate) struct Broker {
     pub(crate) max_withheld: usize,
     /// Attempts after which a withheld message is quarantined. 0 disables quarantine.
     pub(crate) quarantine_after: u32,
+    /// Whether the operator has chosen the retry schedule. This is not a key: loading derives it.
+    #[serde(skip)]
+    pub(crate) retries_final_failures: bool,
     /// Maximum quarantined messages per subscription. Delivery pauses if another message needs to be
     /// quarantined.
     pub(crate) max_quarantined: usize,
@@ -467,6 +470,7 @@ impl Default for Broker {
             withhold_max_backoff: broker.withhold_max_backoff,
             max_withheld: broker.max_withheld,
             quarantine_after: broker.quarantine_after,
+            retries_final_failures: broker.retries_final_failures,
             consumer_filters: broker.consumer_filters,
             max_quarantined: broker.max_quarantined,
             schema_compatibility: broker.rule.schema_compatibility,

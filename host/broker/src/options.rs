@@ -29,6 +29,9 @@ pub struct BrokerOptions {
     pub max_withheld: usize,
     /// Number of failed attempts after which a withheld message is quarantined. 0 disables quarantine.
     pub quarantine_after: u32,
+    /// Whether a [final failure](weir_pipeline::WithholdCause::is_final) gets all its attempts even if other
+    /// messages must wait for them. It is set when the operator has chosen the retry schedule.
+    pub retries_final_failures: bool,
     /// Maximum number of quarantined messages per subscription. If another message is due for quarantine at
     /// the limit, the dispatcher reads no new entries.
     pub max_quarantined: usize,
@@ -59,6 +62,7 @@ impl Default for BrokerOptions {
             withhold_max_backoff: Duration::from_secs(60),
             max_withheld: 1_000,
             quarantine_after: 10,
+            retries_final_failures: false,
             max_quarantined: 100_000,
             consumer_filters: Allowed::default(),
             pending_deliveries: 16 * 1024 * 1024,

@@ -83,8 +83,8 @@ impl RemoteEvaluator {
         context: &SubscriptionContext,
         chain: &Pinned,
         task: &EntryTask<RemoteTag>,
-    ) {
-        self.with_job(worker, context, EvaluationPurpose::Delivery, |job| job.probe(chain, task));
+    ) -> bool {
+        self.with_job(worker, context, EvaluationPurpose::Delivery, |job| job.probe(chain, task))
     }
 
     /// Returns the recent decisions about a message, newest first, and the time of the oldest in the log.

@@ -56,6 +56,9 @@ pub enum OnFailure {
     /// Acknowledge the message permanently, provided that the filter works on other messages. Nothing is
     /// acknowledged while the filter fails on every message.
     Discard,
+    /// Stop delivery at the message, and evaluate it again with increasing backoff. It is never quarantined or
+    /// skipped.
+    Pause,
 }
 
 /// One filter of a binding. Deserializes from `"class"` or `{ class = "class", config = { … } }`.

@@ -59,6 +59,19 @@ pub(crate) struct SharedBreaker {
     breaker: Mutex<Breaker>,
 }
 
+/// What a filter's latest results show, in order of significance for its chain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Evidence {
+    /// No message has reached this version.
+    None,
+    /// The last batch produced a verdict.
+    Verdict,
+    /// A few messages have failed since the last verdict.
+    FewFailures,
+    /// See [`Breaker::is_suspect`].
+    Suspect,
+}
+
 /// Sentinel that is not the ID of any filter.
 const NO_FILTER: u64 = u64::MAX;
 
@@ -83,6 +96,19 @@ impl SharedBreaker {
 
     pub(crate) fn remaining_backoff(&self, filter: u64, now: Instant) -> Option<(Duration, CallFailure)> {
         self.failures(filter)?.remaining_backoff(filter, now)
+    }
+
+    pub(crate) fn evidence(&self, filter: u64) -> Evidence {
+        match self.failures(filter) {
+            None => Evidence::Verdict,
+            Some(breaker) if breaker.filter != filter => Evidence::None,
+            Some(breaker) => match (breaker.failures_since_verdict, breaker.is_suspect()) {
+                (0, true) => Evidence::None,
+                (0, false) => Evidence::Verdict,
+                (_, false) => Evidence::FewFailures,
+                (_, true) => Evidence::Suspect,
+            },
+        }
     }
 
     pub(crate) fn record_success(&self, filter: u64) {
@@ -149,7 +175,7 @@ impl Breaker {
     /// Records a verdict on a probe message from elsewhere in the topic. Closes the breaker but keeps the
     /// failure count, so the failing messages are still not discarded.
     pub(crate) fn record_probe_success(&mut self, filter: u64) {
-        let failures_since_verdict = self.failures_since_verdict;
+        let failures_since_verdict = if self.filter == filter { self.failures_since_verdict } else { 0 };
         *self = Self { filter, has_verdict: true, failures_since_verdict, ..Self::default() };
     }
 
@@ -165,11 +191,16 @@ impl Breaker {
         if self.has_opened(filter) {
             return self.record_failure(filter, messages, failure, now);
         }
+        self.record_no_verdict(filter, messages);
+        None
+    }
+
+    /// Records messages without a verdict that do not count towards opening the breaker.
+    pub(crate) fn record_no_verdict(&mut self, filter: u64, messages: usize) {
         if self.filter != filter {
             *self = Self { filter, ..Self::default() };
         }
         self.failures_since_verdict = self.failures_since_verdict.saturating_add(messages);
-        None
     }
 
     /// Records a batch in which every message failed individually. Returns the backoff if the breaker opens.

@@ -16,6 +16,8 @@
 
 use std::time::Duration;
 
+use weir_types::{CallFailure, CallFailureKind};
+
 /// Maximum delay by which a filter can reschedule a message under exponential backoff.
 pub const MAX_RESCHEDULE_DELAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -147,6 +149,15 @@ impl<'a> RetryPolicy<'a> {
             }
             Backoff::Levels(levels) => levels.get(index as usize).copied().unwrap_or(self.max_delay()),
         }
+    }
+}
+
+/// Returns whether the message alone determines a failure. Time and memory also depend on the load.
+pub(crate) fn is_final(failure: &CallFailure) -> bool {
+    use CallFailureKind::{Deadline, Error, InvalidResponse, Memory, Panic, Trap};
+    match failure.kind {
+        Error | Trap | Panic | InvalidResponse => true,
+        Deadline | Memory => false,
     }
 }
 

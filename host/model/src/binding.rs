@@ -23,7 +23,8 @@ pub struct Binding {
     pub subscription: Option<String>,
     /// The filters, in evaluation order.
     pub filters: Vec<Filter>,
-    /// The failure policy for messages on which a filter fails. `None` selects the server's default.
+    /// The failure policy for messages on which a filter fails: `deliver`, `withhold`, `discard` or `pause`.
+    /// `None` selects the server's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<String>,
     /// Where the binding was defined: `file` or `rest`. Set only in responses.

@@ -117,17 +117,21 @@ impl<'a, H: Hooks> Job<'a, H> {
         self.batch
     }
 
-    /// Evaluates an entry as a probe; see [`Worker::evaluate_probe`]. An entry that cannot be decoded is
-    /// ignored.
-    pub fn probe(self, chain: &Pinned, task: &EntryTask<H::Tag>) {
-        let Ok(decoded) = self.hooks.decode(self.decoder, task) else { return };
+    /// Evaluates an entry as a probe, and returns whether the failing filters gave verdicts; see
+    /// [`Worker::evaluate_probe`]. An entry that cannot be decoded gets none.
+    pub fn probe(self, chain: &Pinned, task: &EntryTask<H::Tag>) -> bool {
+        let decoded = match &task.chunks {
+            FollowingChunks::None => self.hooks.decode(self.decoder, task),
+            chunks => chunks.decode(self.decoder, &task.bytes).map(EntryHandle::Owned),
+        };
+        let Ok(decoded) = decoded else { return false };
         if decoded.check_fields_readable(chain.reads()).is_err() {
-            return;
+            return false;
         }
-        let Ok(schemas) = self.context.schemas_of(chain.reads(), [&*decoded]) else { return };
+        let Ok(schemas) = self.context.schemas_of(chain.reads(), [&*decoded]) else { return false };
         let mut messages = chain.view();
         self.context.view(&*decoded, &task.target, &schemas, &mut messages);
-        self.worker.evaluate_probe(chain, &messages);
+        self.worker.evaluate_probe(chain, &messages)
     }
 
     /// Decodes entries and evaluates them in groups.
@@ -370,7 +374,7 @@ impl<'a, H: Hooks> Job<'a, H> {
             // `discard` is for messages on which the filter fails when they are evaluated alone. This entry
             // was not evaluated at all. If its producer encrypts, for example, discarding would lose the
             // whole backlog unseen.
-            OnFailure::Withhold | OnFailure::Discard => false,
+            OnFailure::Withhold | OnFailure::Discard | OnFailure::Pause => false,
         };
         let reason: Arc<str> = truncate_failure(error.to_string()).into();
         self.hooks.on_unreadable(chain, &task, &reason, is_delivered);
@@ -384,6 +388,9 @@ impl<'a, H: Hooks> Job<'a, H> {
             task.finish(Some(outbound), Vec::new())
         } else {
             stats.withheld_attempts += messages;
+            if self.purpose != EvaluationPurpose::DryRun {
+                chain.record_unreadable();
+            }
             task.wait(&WaitReason::Withhold(WithholdCause::Unreadable(reason)))
         };
         self.batch.evaluated.push(result);

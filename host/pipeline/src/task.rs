@@ -186,6 +186,15 @@ impl WithholdCause {
         }
     }
 
+    /// Returns whether the message's bytes determine the failure, so that a retry with the same filters is futile.
+    pub fn is_final(&self) -> bool {
+        match self {
+            Self::FilterFailed(failure) => failure.is_final(),
+            Self::Unreadable(_) => true,
+            Self::Rescheduled(_) | Self::NotEvaluated => false,
+        }
+    }
+
     /// Returns whether the message itself failed, so that the attempt counts towards quarantine.
     pub fn counts_as_attempt(&self) -> bool {
         !matches!(self, Self::NotEvaluated)

@@ -96,6 +96,8 @@ enum FailurePolicy {
     Withhold,
     /// Acknowledge the message permanently without delivering it.
     Discard,
+    /// Stop delivery at the message and re-evaluate it with backoff; never quarantine or skip it.
+    Pause,
 }
 
 impl BindingSelector {
@@ -199,6 +201,7 @@ fn print_preview(BindingPreview { counts, filters, warnings }: &BindingPreview, 
         (failed, FailurePolicy::Deliver) => format!(", and {failed} would fail and be delivered"),
         (failed, FailurePolicy::Withhold) => format!(", and {failed} would fail and be withheld"),
         (failed, FailurePolicy::Discard) => format!(", and {failed} would fail and be discarded"),
+        (failed, FailurePolicy::Pause) => format!(", and {failed} would fail and pause delivery"),
     };
     output::line(&format!(
         "{} of {total} would pass{failed} (dry run: nothing was changed)",
@@ -232,7 +235,9 @@ fn selectors(binding: &Binding) -> [(&'static str, &Option<String>); 4] {
 fn not_registered(filter: &str, on_failure: FailurePolicy, scope: &str) -> String {
     let consequence = match on_failure {
         FailurePolicy::Deliver => format!("messages are delivered to {scope} without being evaluated by it"),
-        FailurePolicy::Withhold | FailurePolicy::Discard => format!("nothing is delivered to {scope}"),
+        FailurePolicy::Withhold | FailurePolicy::Discard | FailurePolicy::Pause => {
+            format!("nothing is delivered to {scope}")
+        }
     };
     format!(
         "{filter} is not registered: until it is, {consequence} (use weir extension register, or put its file \

@@ -8,11 +8,11 @@ use std::path::PathBuf;
 use serde::Serialize;
 use toml::{Table, Value};
 
-use super::Config;
 use super::document::{KeyLines, defaults, describe_error, dotted, parse, parse_toml, remove_invalid};
 use super::env::{self, VariableKind};
 use super::renamed;
 use super::validate::problems;
+use super::{Broker, Config};
 
 /// Configuration sources, in increasing order of precedence.
 #[derive(Clone, Debug, Default)]
@@ -157,7 +157,8 @@ pub(crate) fn read(sources: &Sources) -> Result<LoadedConfig, ConfigError> {
     }
     issues.extend(origin_issues);
 
-    let config = parse(&table).expect("each value parsed separately, and values are independent");
+    let mut config = parse(&table).expect("each value parsed separately, and values are independent");
+    config.broker.retries_final_failures = has_chosen_retries(&config.broker, &table, &origins);
     // A value that failed to parse has its default, so conflicts with it would be spurious.
     let is_unparsed = |key: &str| unparsed_keys.iter().any(|unparsed| is_at_or_below(key, unparsed));
     let rest = problems(&config)
@@ -165,6 +166,21 @@ pub(crate) fn read(sources: &Sources) -> Result<LoadedConfig, ConfigError> {
         .filter(|(key, reason)| !is_unparsed(key) && !keys_in(reason).any(is_unparsed));
     issues.extend(rest.map(|(key, reason)| origins.issue(key, reason)));
     Ok(LoadedConfig { config, issues, origins })
+}
+
+/// Returns whether the operator has set a key of the retry schedule. A file that has all of them at their
+/// defaults does not count: it is a copy of `conf/host.toml`, or the output of `weir config print`.
+fn has_chosen_retries(broker: &Broker, table: &Table, origins: &KeyOrigins) -> bool {
+    const KEYS: [&str; 3] = ["quarantine-after", "withhold-initial-backoff", "withhold-max-backoff"];
+    let schedule = |of: &Broker| (of.quarantine_after, of.withhold_initial_backoff, of.withhold_max_backoff);
+    let is_set = |key: &&str| table.get("broker").is_some_and(|section| section.get(key).is_some());
+    let is_overridden = |key: &&str| {
+        let key = format!("broker.{key}");
+        origins.overrides.iter().any(|(set, _)| *set == key || Some(set) == renamed::former(&key).as_ref())
+    };
+    schedule(broker) != schedule(&Broker::default())
+        || KEYS.iter().any(is_overridden)
+        || (KEYS.iter().any(is_set) && !KEYS.iter().all(is_set))
 }
 
 impl KeyOrigins {

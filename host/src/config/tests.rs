@@ -49,6 +49,26 @@ fn broker_and_listeners_agree_on_their_default_limits() {
 }
 
 #[test]
+fn final_failures_are_retried_only_on_a_chosen_schedule() {
+    let (printed, edited) = (
+        super::to_toml(&Config::default()).unwrap(),
+        SAMPLE_FILE.replace("quarantine-after = 10", "quarantine-after = 3"),
+    );
+    for (file, environment, settings, expected) in [
+        ("", &[][..], &["broker.max-withheld=5"][..], false),
+        (SAMPLE_FILE, &[], &[], false),
+        (&printed, &[], &[], false),
+        (&edited, &[], &[], true),
+        ("[broker]\nquarantine-after = 10", &[], &[], true),
+        (SAMPLE_FILE, &[("WEIR_BROKER_QUARANTINE_AFTER", "10")], &[], true),
+        (SAMPLE_FILE, &[], &["broker.withhold-first-pause=1s"], true),
+    ] {
+        let broker = load(file, environment, settings).unwrap().broker;
+        assert_eq!(broker.retries_final_failures, expected, "{file:.40} {environment:?} {settings:?}");
+    }
+}
+
+#[test]
 fn former_key_names_work_in_every_source() {
     let expected = load("[limits]\nfilter-threads = 3", &[], &[]).unwrap();
     assert_eq!(expected.limits.filter_threads, 3);

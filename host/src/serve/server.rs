@@ -173,6 +173,7 @@ impl Server {
             withhold_max_backoff: config.broker.withhold_max_backoff,
             max_withheld: config.broker.max_withheld,
             quarantine_after: config.broker.quarantine_after,
+            retries_final_failures: config.broker.retries_final_failures,
             consumer_filters: config.broker.consumer_filters,
             max_quarantined: config.broker.max_quarantined,
             pending_deliveries: config.limits.pending_deliveries.bytes(),

@@ -16,6 +16,7 @@ const POLICIES = [
   ["withhold", "Withhold: retry, then quarantine"],
   ["deliver", "Deliver: treat it as accepted"],
   ["discard", "Discard: acknowledge it permanently"],
+  ["pause", "Pause: stop delivery and retry it"],
 ];
 
 /** @param {Target} target */

@@ -7,6 +7,7 @@ use weir_registry::{ConfiguredExtension, Unavailable, VersionIdentity};
 use weir_types::{CallFailure, ClassName, TopicName};
 
 use super::UNAVAILABLE_RETRY_DELAY;
+use crate::retry::is_final;
 
 /// A chain's result for one message, after the failure policy is applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +21,7 @@ pub enum Outcome {
     /// A filter failed on the message and the policy is `deliver`. The other filters accepted it.
     Deliver(Arc<Failure>),
     /// The message is withheld for a retry. Either a filter failed on it individually and the policy is
-    /// `withhold`; or the policy is `discard` but the filter itself may be faulty; or the message was not
+    /// `withhold` or `pause`; or the policy is `discard` but the filter itself may be faulty; or the message was not
     /// evaluated in time.
     Withhold(Arc<Failure>),
     /// A filter failed on the message individually and the policy is `discard`, so it is acknowledged.
@@ -56,6 +57,11 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// Returns whether this version of the filter would fail on the same message again.
+    pub fn is_final(&self) -> bool {
+        matches!(self, Self::Failed { cause, .. } if is_final(cause))
+    }
+
     /// Returns the filter's class.
     pub fn class(&self) -> &ClassName {
         match self {

@@ -12,7 +12,7 @@ use weir_types::{ClassName, Field, Messages};
 use super::outcome::{PauseReason, Paused};
 use super::{CallableFilter, Chain, ChainCounts, FilterVersion, MAX_HUNG_CALLS, ResolvedFilters};
 use crate::binding::OnFailure;
-use crate::breaker::SharedBreaker;
+use crate::breaker::{Evidence, SharedBreaker};
 
 /// A chain with its filter versions pinned for one batch. The message view is built for the fields that these
 /// versions read. A version that is replaced in the meantime still finishes the batch.
@@ -145,7 +145,7 @@ impl Pinned {
         match self.on_failure() {
             // Messages skip the filter from now on.
             OnFailure::Deliver => Paused { retry_after: Duration::ZERO, ..paused },
-            OnFailure::Withhold | OnFailure::Discard => paused,
+            OnFailure::Withhold | OnFailure::Discard | OnFailure::Pause => paused,
         }
     }
 
@@ -217,6 +217,27 @@ impl Pinned {
     /// Returns whether a filter may fail on every message or block a batch for a long time.
     pub fn is_suspect(&self) -> bool {
         self.health() != FilterHealth::Healthy
+    }
+
+    /// Returns whether the latest failures can be blamed on their messages: there has been a verdict, and each
+    /// filter that has failed gave one at most a few failures ago. If not, a
+    /// [probe](crate::Worker::evaluate_probe) can still show that the filters work.
+    pub fn gives_verdicts(&self) -> bool {
+        let evidence = self.breakers().map(|(filter, breaker)| breaker.evidence(filter.id())).max();
+        matches!(evidence, Some(Evidence::Verdict | Evidence::FewFailures))
+    }
+
+    /// Records an entry that cannot be decoded. After a run of them, as when producers begin to encrypt, the
+    /// chain no longer [gives verdicts](Self::gives_verdicts).
+    pub fn record_unreadable(&self) {
+        if let Some((filter, breaker)) = self.breakers().next() {
+            breaker.lock().record_no_verdict(filter.id(), 1);
+        }
+    }
+
+    /// Returns the filters that can be called, each with its circuit breaker.
+    pub(crate) fn breakers(&self) -> impl Iterator<Item = (&Arc<ConfiguredExtension>, &SharedBreaker)> {
+        self.filters().filter_map(|(called, breaker)| Some((&called.as_ref().ok()?.filter, breaker)))
     }
 
     /// Returns the class of a failing filter that is no longer active. Batches queued for it should go to its

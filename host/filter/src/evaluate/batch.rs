@@ -84,7 +84,7 @@ impl Batch {
                     self.tally.record(*row, Exception::Excused);
                     return true;
                 }
-                (RowResult::Failed(cause), OnFailure::Withhold) => {
+                (RowResult::Failed(cause), OnFailure::Withhold | OnFailure::Pause) => {
                     tallied(Exception::Failed, Outcome::Withhold(failure(cause)))
                 }
                 (RowResult::Failed(cause), OnFailure::Discard) => {

@@ -4,18 +4,24 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use weir_registry::ConfiguredExtension;
 use weir_runtime::in_shadow_mode;
 use weir_types::Messages;
 
 use super::Worker;
 use super::batch::Batch;
 use crate::binding::OnFailure;
+use crate::breaker::Evidence;
 use crate::call::RowResult;
 use crate::chain::{CallableFilter, Chain, Evaluation, Failure, Pinned};
+use crate::retry::is_final;
 use crate::shadow::ShadowReplay;
 
 /// Rows in one call of [`Worker::evaluate_steps`]. The runtime keeps no more failure reasons for a call.
 const MAX_STEP_ROWS: usize = 1024;
+
+/// Messages of a probe on which a filter is tried, because some of them may be bad too.
+const MAX_PROBE_ROWS: usize = 8;
 
 /// One filter's verdict in [`Worker::evaluate_steps`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,8 +48,7 @@ impl Chain {
     /// message](Worker::evaluate_probe) is due.
     pub fn needs_probe(self: &Arc<Self>) -> bool {
         let Some(chain) = self.try_pin() else { return false };
-        chain.filters().any(|(called, breaker)| {
-            let Ok(CallableFilter { filter, .. }) = called else { return false };
+        chain.breakers().any(|(filter, breaker)| {
             let Some(state) = breaker.failures(filter.id()) else { return false };
             state.has_opened(filter.id()) && state.remaining_backoff(filter.id(), Instant::now()).is_none()
         })
@@ -58,24 +63,35 @@ impl Worker {
         in_shadow_mode(|| work(&mut Self::default()))
     }
 
-    /// Evaluates the last of `messages`, taken from elsewhere in the topic, with each filter whose circuit
-    /// breaker has opened. A verdict shows that the filter works and that the messages at the cursor are at
-    /// fault, so those are withheld. Without the probe, a run of poison messages would block all later
-    /// messages forever.
-    pub fn evaluate_probe(&mut self, chain: &Pinned, messages: &Messages<'_>) {
-        let Some(last) = (0..).take(messages.len()).last() else { return };
+    /// Evaluates the last few of `messages`, taken from elsewhere in the topic, with each filter that has failed
+    /// since its last verdict, or else with the first filter. Returns whether each gave a verdict.
+    ///
+    /// A verdict shows that the filter works and that the messages at the cursor are at fault, and closes its
+    /// circuit breaker. Without the probe, a run of poison messages would block all later messages forever.
+    pub fn evaluate_probe(&mut self, chain: &Pinned, messages: &Messages<'_>) -> bool {
         chain.log_context().enter();
-        for (called, breaker) in chain.filters() {
-            let Ok(CallableFilter { filter, .. }) = called else { continue };
-            let has_opened = breaker.failures(filter.id()).is_some_and(|state| state.has_opened(filter.id()));
-            if !has_opened || chain.is_disabled(filter) {
-                continue;
-            }
-            let (results, _took) = self.caller.evaluate_uncounted(filter, messages, &[last]);
-            if results.iter().any(RowResult::is_verdict) {
+        let mut probed: Vec<_> = chain.breakers().collect();
+        probed.retain(|(filter, breaker)| breaker.evidence(filter.id()) >= Evidence::FewFailures);
+        if probed.is_empty() {
+            probed.extend(chain.breakers().next());
+        }
+        let mut all_work = !probed.is_empty();
+        for (filter, breaker) in probed {
+            if !chain.is_disabled(filter) && self.gets_verdict(filter, messages) {
                 breaker.lock().record_probe_success(filter.id());
+            } else {
+                all_work = false;
             }
         }
+        all_work
+    }
+
+    /// Tries messages from the last one backwards. A missed deadline ends the search, which would be slow.
+    fn gets_verdict(&mut self, filter: &Arc<ConfiguredExtension>, messages: &Messages<'_>) -> bool {
+        let rows = (0..u32::try_from(messages.len()).unwrap_or(u32::MAX)).rev().take(MAX_PROBE_ROWS);
+        rows.flat_map(|row| self.caller.evaluate_uncounted(filter, messages, &[row]).0)
+            .find(|result| !result.failure().is_some_and(is_final))
+            .is_some_and(|result| result.is_verdict())
     }
 
     /// Returns for each message the verdicts of the filters that it reaches, as a dry run.

@@ -173,7 +173,7 @@ fn expected_outcome(policy: OnFailure, actions: impl IntoIterator<Item = Action>
             (Accept, _) => {}
             (Reject, _) => return Outcome::Reject,
             (Later, _) => return Outcome::Reschedule(Duration::from_millis(7)),
-            (_, OnFailure::Withhold) => return Outcome::Withhold(failure(filter, action)),
+            (_, OnFailure::Withhold | OnFailure::Pause) => return Outcome::Withhold(failure(filter, action)),
             (_, OnFailure::Discard) => return Outcome::Discard(failure(filter, action)),
             (_, OnFailure::Deliver) if outcome == Outcome::Accept => {
                 outcome = Outcome::Deliver(failure(filter, action));
@@ -184,7 +184,8 @@ fn expected_outcome(policy: OnFailure, actions: impl IntoIterator<Item = Action>
     outcome
 }
 
-const POLICIES: [OnFailure; 3] = [OnFailure::Deliver, OnFailure::Withhold, OnFailure::Discard];
+const POLICIES: [OnFailure; 4] =
+    [OnFailure::Deliver, OnFailure::Withhold, OnFailure::Discard, OnFailure::Pause];
 
 #[test]
 fn policy_applies_only_to_poison_message_at_any_position() {
@@ -308,7 +309,7 @@ fn version_with_four_hung_calls_is_disabled() {
                 assert_eq!(outcomes[..], [Outcome::Deliver(Arc::new(Failure::Hung { class: class(0) }))]);
                 assert_eq!(fixture.chain.pause_reason(), None);
             }
-            (OnFailure::Withhold | OnFailure::Discard, Evaluation::Paused(paused)) => {
+            (OnFailure::Withhold | OnFailure::Discard | OnFailure::Pause, Evaluation::Paused(paused)) => {
                 assert!(matches!(paused.reason, PauseReason::Hung { .. }), "{paused}");
                 assert_eq!(fixture.chain.pause_reason().as_ref(), Some(&paused.reason));
             }

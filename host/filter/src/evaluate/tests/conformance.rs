@@ -65,7 +65,7 @@ fn expected_outcome(action: &str, policy: OnFailure) -> &'static str {
         ("reject", _) => "reject",
         ("reschedule", _) => "reschedule 1ms",
         (_, OnFailure::Deliver) => "failed, delivered",
-        (_, OnFailure::Withhold) => "failed, withheld",
+        (_, OnFailure::Withhold | OnFailure::Pause) => "failed, withheld",
         (_, OnFailure::Discard) => "failed, discarded",
     }
 }
