@@ -330,11 +330,28 @@ impl Listing {
         namespace: NamespaceName,
         pattern: String,
     ) -> Result<Watch, ListError> {
+        self.watch(self.watch_request(client, namespace, pattern)?).await
+    }
+
+    /// Returns the request that [`watch_for`](Self::watch_for) would watch.
+    ///
+    /// # Errors
+    /// If the pattern cannot be watched, or the client's properties cannot be determined.
+    pub fn watch_request(
+        &self,
+        client: &Client,
+        namespace: NamespaceName,
+        pattern: String,
+    ) -> Result<WatchRequest, ListError> {
         // Check the pattern first, so that the client is not asked to list a pattern that it cannot watch.
         self.inner.watched_pattern(&pattern)?;
         let rules = &self.inner.config.rules;
-        let request = self.inner.clients.watch_request(rules, client, namespace, pattern)?;
-        self.watch(request).await
+        self.inner.clients.watch_request(rules, client, namespace, pattern)
+    }
+
+    /// Returns a signal for changes of the lister or its configuration.
+    pub fn lister_changes(&self) -> watch::Receiver<u64> {
+        self.inner.lister_changes.subscribe()
     }
 
     /// Returns a signal for changes that may alter any list of a namespace.

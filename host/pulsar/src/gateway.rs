@@ -15,7 +15,7 @@
 //! | `acks`, `queue` | Acknowledgements, held entries and permits of a filtered consumer, without I/O |
 //! | `subscriptions`, `evaluation`, `dead_letter`, `tail` | The jobs that a filtered consumer needs |
 //! | `topic_table`, `topic_cache`, `topic_properties` | The topics of listed namespaces, and their properties |
-//! | `listing`, `admin_listing` | Listings for clients and for the admin API |
+//! | `listing`, `topic_watch`, `admin_listing` | Listings and watches for clients, and listings for the admin API |
 //! | `admission`, `consumer`, `relay`, `connection` | A consumer, the protocol state of a connection, and its sockets |
 //! | `stored`, `cursor`, `backlog` | Reading the cluster's entries, acknowledgements and dead letters for operators |
 //! | `tools`, `administration`, `quarantine`, `diagnosis`, `grants` | The operator's requests, and the cluster's grants that allow them |
@@ -54,6 +54,7 @@ mod tools;
 mod topic_cache;
 mod topic_properties;
 mod topic_table;
+mod topic_watch;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -20,6 +20,7 @@ mod reader;
 mod response_queue;
 mod rest_entry;
 mod transactions;
+mod watch_frames;
 
 #[cfg(test)]
 mod tests;

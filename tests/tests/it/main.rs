@@ -60,6 +60,7 @@ mod pulsar_admin;
 mod pulsar_gateway;
 mod pulsar_gateway_listing;
 mod pulsar_gateway_tools;
+mod pulsar_gateway_watch;
 mod quarantine;
 mod races;
 mod readers;

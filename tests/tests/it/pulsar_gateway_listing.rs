@@ -4,7 +4,7 @@ use std::net::TcpListener;
 
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
-use weir_tests::pulsar::{self, Connection, Fields, Received, error, kind};
+use weir_tests::pulsar::{Connection, Fields, Received, error, kind};
 use weir_tests::pulsar_cluster::{PulsarCluster, topic_path};
 use weir_tests::stock::{Client, Session};
 use weir_tests::weir::Weir;
@@ -228,27 +228,4 @@ fn unknown_properties_are_an_error_and_names_need_no_admin_api() {
             assert!(message.contains("are unknown") && message.contains(&cause), "{message}");
         }
     }
-}
-
-#[test]
-fn watches_are_not_offered() {
-    let Some(cluster) = PulsarCluster::shared() else { return };
-    let weir = cluster.gateway().start();
-    let connect = |address| {
-        let mut connection = Connection::raw(address);
-        connection.write(&pulsar::connect());
-        let flags = connection.read_kind(kind::CONNECTED).body.message(4).unwrap();
-        (connection, [4, 7].map(|flag| flags.int(flag) == Some(1)))
-    };
-    assert_eq!(connect(cluster.brokers[0].pulsar).1, [true, true]);
-    let (mut connection, flags) = connect(weir.pulsar);
-    assert_eq!(flags, [false, false]);
-    let watch = Fields::new().int(1, 7).int(2, 1).bytes(3, "public/default").bytes(4, "public/default/.*");
-    connection.send(kind::WATCH_TOPIC_LIST, watch);
-    let response = connection.read();
-    assert_eq!(
-        (response.kind, response.body.int(2)),
-        (kind::ERROR, Some(error::NOT_ALLOWED)),
-        "{response:?}"
-    );
 }

@@ -15,6 +15,7 @@ use super::choice::Choice;
 use super::error::{ListError, truncate};
 use super::memory_limiter::MemoryLimiter;
 use super::{Inner, ListResponse, Listing, first_result};
+use crate::index::Index;
 use crate::names::Names;
 use crate::pattern::{self, Pattern, PatternError, quoted_name};
 
@@ -72,6 +73,11 @@ pub struct ListChange {
 }
 
 impl ListChange {
+    /// Returns the change from one list to another, or `None` if they are equal.
+    pub fn between(before: &Arc<ListResponse>, now: &Arc<ListResponse>) -> Option<Self> {
+        (before.hash != now.hash).then(|| Self { before: Arc::clone(before), now: Arc::clone(now) })
+    }
+
     /// Returns an upper bound on the total size of the names in the update, in bytes.
     pub fn max_bytes(&self) -> usize {
         self.before.topics.bytes() + self.now.topics.bytes()
@@ -131,8 +137,8 @@ impl Watch {
             }
             let Some(Ok(now)) = self.receiver.borrow_and_update().clone() else { continue };
             let before = std::mem::replace(&mut self.last, Arc::clone(&now));
-            if before.hash != now.hash {
-                return Some(ListChange { before, now });
+            if let Some(change) = ListChange::between(&before, &now) {
+                return Some(change);
             }
         }
     }
@@ -180,6 +186,25 @@ impl Listing {
         let mut receiver = self.inner.join_watch(self.choice(), request.clone(), true);
         let last = first_result(&mut receiver).await?;
         Ok(Watch { receiver, last, inner: Arc::downgrade(&self.inner), request, choice })
+    }
+
+    /// Lists once for a watch whose topics are not in this service's index. `index` supplies them, and is told
+    /// whether they need their properties. The list counts towards `listing.watch-memory`.
+    ///
+    /// # Errors
+    /// As for [`watch`](Self::watch), and if `index` fails.
+    pub async fn list_watched<E: From<ListError>, F: Future<Output = Result<Arc<Index>, E>>>(
+        &self,
+        request: &WatchRequest,
+        is_first: bool,
+        index: impl FnOnce(bool) -> F,
+    ) -> Result<ListResponse, E> {
+        let (inner, choice) = (&self.inner, self.choice());
+        let needs_only_names = request.request.properties.is_empty()
+            && (choice.is_builtin || quoted_name(&request.pattern).is_some());
+        let index = index(!needs_only_names).await?;
+        let memory = if is_first { &inner.first_watch_memory } else { &inner.watch_memory };
+        Ok(inner.list_for_watch(&choice, &index, request, memory).await?)
     }
 }
 
@@ -267,7 +292,7 @@ impl Inner {
             } else {
                 &self.watch_memory
             };
-            let pause = match self.list_for_watch(&choice, request, memory).await {
+            let pause = match self.list_for_watch(&choice, &self.index, request, memory).await {
                 Ok(list) => {
                     retry = INITIAL_BACKOFF;
                     sender.send_if_modified(|state| {
@@ -311,6 +336,7 @@ impl Inner {
     async fn list_for_watch(
         self: &Arc<Self>,
         choice: &Arc<Choice>,
+        index: &Arc<Index>,
         request: &WatchRequest,
         memory: &MemoryLimiter,
     ) -> Result<ListResponse, ListError> {
@@ -318,9 +344,9 @@ impl Inner {
         // A watch must show the same topics as a listing with its pattern.
         let named = quoted_name(&request.pattern).filter(|_| request.request.properties.is_empty());
         let (result, pattern) = match named {
-            Some(name) => (self.find_by_name(&self.index, request.request.clone(), name).await?, None),
+            Some(name) => (self.find_by_name(index, request.request.clone(), name).await?, None),
             None => (
-                self.lister_result(choice, &self.index, request.request.clone(), Some(&pattern)).await?,
+                self.lister_result(choice, index, request.request.clone(), Some(&pattern)).await?,
                 Some(pattern),
             ),
         };

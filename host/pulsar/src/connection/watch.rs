@@ -13,15 +13,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
-use weir_listing::{ChangeSignal, Client, ListChange, ListError, ListUpdate, Watch};
+use weir_listing::{ChangeSignal, Client, ListError, Watch};
 use weir_types::NamespaceName;
 use weir_wire::pulsar::command::{
-    CommandWatchTopicList, CommandWatchTopicListClose, CommandWatchTopicListSuccess, CommandWatchTopicUpdate,
+    CommandWatchTopicList, CommandWatchTopicListClose, CommandWatchTopicListSuccess,
 };
 
 use super::Connection;
@@ -33,12 +32,7 @@ use crate::frames;
 use crate::memory::SharedMemory;
 use crate::outbox::{Closed, OutboundFrame};
 use crate::response_queue::ResponseQueue;
-
-/// The hash in a hint. Real hashes are hexadecimal.
-const HINT_HASH: &str = "unknown";
-
-/// Minimum interval between two hints of one watch. Each hint causes a listing.
-const HINT_INTERVAL: Duration = Duration::from_millis(250);
+use crate::watch_frames::{HINT_INTERVAL, LIST_INSTEAD, hint_frame, update_frame};
 
 /// A watch of this connection. Dropping it ends the watch.
 pub(super) struct Watcher {
@@ -152,8 +146,7 @@ impl WatchTask {
                 Err(error) => respond(self.error_frame(error)),
             },
             Ok(None) if self.is_repeated => {
-                let text = "a watch carries no properties; list the topics of the namespace instead";
-                respond(self.error_frame(RequestError::not_allowed(text)));
+                respond(self.error_frame(RequestError::not_allowed(LIST_INSTEAD)));
                 let _closed = self.send_hints(changes, false).await;
             }
             Ok(None) => {
@@ -228,7 +221,7 @@ impl WatchTask {
 
     /// Sends a hint after each change, and also at the start if `immediately` is set.
     async fn send_hints(&self, mut changes: ChangeSignal, immediately: bool) -> Result<(), Closed> {
-        let hint = || frames::simple(empty_update(self.watcher_id, HINT_HASH));
+        let hint = || hint_frame(self.watcher_id);
         if immediately {
             self.responses.push_ready(hint()).await?;
         }
@@ -240,18 +233,4 @@ impl WatchTask {
             self.responses.push_ready(hint()).await?;
         }
     }
-}
-
-fn empty_update(watcher_id: u64, hash: &str) -> CommandWatchTopicUpdate {
-    let topics_hash = hash.to_owned();
-    CommandWatchTopicUpdate { watcher_id, new_topics: Vec::new(), deleted_topics: Vec::new(), topics_hash }
-}
-
-fn update_frame(watcher_id: u64, change: &ListChange, max_frame: usize) -> OutboundFrame {
-    let ListUpdate { new, deleted, hash } = change.update();
-    let empty = empty_update(watcher_id, &hash);
-    let frame =
-        frames::simple(CommandWatchTopicUpdate { new_topics: new, deleted_topics: deleted, ..empty.clone() });
-    // An empty update with the new hash makes the client request the whole list.
-    if frame.head.len() > max_frame { frames::simple(empty) } else { frame }
 }

@@ -342,8 +342,7 @@ async fn quarantine(
 ) -> Result<(), String> {
     let (topic, subscription) = (&evaluator.subscription.topic, &*evaluator.subscription.name);
     let messages: usize = letters.iter().map(|letters| letters.messages.len()).sum();
-    let cluster = &evaluator.gateway.cluster;
-    if let Err(error) = dead_letter::publish(cluster, client, topic, subscription, letters).await {
+    if let Err(error) = dead_letter::publish(&evaluator.gateway, client, topic, subscription, letters).await {
         warn!(%topic, subscription, messages, error = error.text, "cannot publish to the dead-letter topic");
         return Err(error.text);
     }

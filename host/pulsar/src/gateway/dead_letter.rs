@@ -20,6 +20,7 @@ use weir_wire::pulsar::command::{
 };
 use weir_wire::pulsar::entry::{self, Entry, OpenEntry};
 
+use super::Gateway;
 use super::cluster::{Cluster, unavailable};
 use super::credentials::Credentials;
 use super::queue::{DeadLetters, Received, Waiting};
@@ -64,7 +65,7 @@ pub(super) fn topic_of(topic: &TopicName, subscription: &str) -> Result<TopicNam
 
 /// Publishes dead letters with a client's credentials or else the gateway's, and waits for their receipts.
 pub(super) async fn publish(
-    cluster: &Cluster,
+    gateway: &Gateway,
     client: Option<Credentials>,
     topic: &TopicName,
     subscription: &str,
@@ -73,7 +74,7 @@ pub(super) async fn publish(
     let target = topic_of(topic, subscription)?;
     let timed_out = |_elapsed| unavailable(format!("publishing to {target} timed out"));
     let (mut connection, producer) =
-        tokio::time::timeout(TIMEOUT, open(cluster, client, &target)).await.map_err(timed_out)??;
+        tokio::time::timeout(TIMEOUT, open(&gateway.cluster, client, &target)).await.map_err(timed_out)??;
     let mut sequence_id = 0;
     for letters in letters {
         let (topic, subscription) = (topic.clone(), subscription.to_owned());

@@ -33,13 +33,13 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The listings of one connection.
 pub(super) struct Listings {
-    broker: SocketAddr,
+    pub(super) broker: SocketAddr,
     /// The id of the last request to the broker. Ids count down, away from those of clients.
     last_id: u64,
     /// One permit for each of [`MAX_PENDING_BYTES`].
     pending: Arc<Semaphore>,
     /// One permit, held from building a response until it has been written.
-    responding: Arc<Semaphore>,
+    pub(super) responding: Arc<Semaphore>,
 }
 
 /// A listing that waits for the broker's response.
@@ -73,6 +73,12 @@ impl Listings {
         }
     }
 
+    /// Returns a new id for a request to the broker.
+    pub(super) fn next_id(&mut self) -> u64 {
+        self.last_id -= 1;
+        self.last_id
+    }
+
     /// Accepts a client's request, whose frame has `bytes` bytes.
     pub(super) fn begin(
         &mut self,
@@ -95,8 +101,7 @@ impl Listings {
             gateway.metrics.listings_failed.inc();
         })?;
         let names = gateway.topics.request(query.request(), self.broker);
-        self.last_id -= 1;
-        Ok(Box::new(PendingListing { request_id, own_id: self.last_id, query, has_pattern, names, memory }))
+        Ok(Box::new(PendingListing { request_id, own_id: self.next_id(), query, has_pattern, names, memory }))
     }
 
     /// Takes the broker's response, and returns the job that builds the client's.
@@ -140,12 +145,4 @@ pub(super) async fn await_written(gateway: Arc<Gateway>, mut written: oneshot::R
         }
     }
     ListingEvent::Written(Ok(()))
-}
-
-/// Returns the error for WATCH_TOPIC_LIST.
-pub(super) fn watch_refusal() -> RequestError {
-    RequestError::not_allowed(
-        "Unable to create topic list watcher: the gateway does not support watches; list the topics of the \
-         namespace instead",
-    )
 }

@@ -1,6 +1,7 @@
 //! The protocol state of a relayed connection: which frames pass unchanged, and what happens to the others.
 
 mod subscribe;
+mod watch;
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
@@ -18,12 +19,14 @@ use weir_wire::pulsar::command::{
     CommandGetLastMessageId, CommandGetLastMessageIdResponse, CommandGetTopicsOfNamespace,
     CommandGetTopicsOfNamespaceResponse, CommandLookupTopic, CommandLookupTopicResponse, CommandMessage,
     CommandSeek, CommandSend, CommandSendError, CommandSendReceipt, CommandSubscribe, CommandSuccess,
-    CommandTopicMigrated, CommandUnsubscribe, CommandWatchTopicList, ResourceType,
+    CommandTopicMigrated, CommandUnsubscribe, CommandWatchTopicList, CommandWatchTopicListClose,
+    CommandWatchTopicListSuccess, CommandWatchTopicUpdate, ResourceType,
 };
 use weir_wire::pulsar::frame::Header;
 use weir_wire::pulsar::{Frame, Limits, NO_REQUEST, ServerError, entry};
 
 use self::subscribe::HeldFrame;
+use self::watch::{WatchEvent, Watchers};
 use super::acks::{Acks, position};
 use super::admission::Admitted;
 use super::consumer::{Consumer, ConsumerEvent};
@@ -52,6 +55,7 @@ pub(super) struct Event {
     /// The serial number of a new consumer, and the result of a step of its admission.
     admitted: Option<(u64, Admitted)>,
     listing: Option<ListingEvent>,
+    watch: Option<Box<WatchEvent>>,
 }
 
 /// A client's request whose response the gateway needs.
@@ -83,6 +87,7 @@ pub(super) struct Relay {
     changed: HashSet<u64>,
     side_connections: Arc<Semaphore>,
     listings: Listings,
+    watchers: Watchers,
     /// The number of SENDs without a response.
     pub(super) unconfirmed: u64,
     pub(super) memory: Arc<Memory>,
@@ -108,6 +113,7 @@ impl Relay {
             changed: HashSet::new(),
             side_connections: Arc::new(Semaphore::new(MAX_SIDE_CONNECTIONS)),
             listings: Listings::new(broker, OWN_REQUEST),
+            watchers: Watchers::new(),
             unconfirmed: 0,
             memory: Arc::new(Memory::new(Arc::clone(&gateway.held_bytes), &gateway.limits)),
             jobs: JoinSet::new(),
@@ -133,7 +139,8 @@ impl Relay {
                 | CommandSeek::TYPE
                 | CommandSubscribe::TYPE
                 | CommandUnsubscribe::TYPE
-                | CommandWatchTopicList::TYPE => Route::Decode,
+                | CommandWatchTopicList::TYPE
+                | CommandWatchTopicListClose::TYPE => Route::Decode,
                 number => {
                     self.unconfirmed += u64::from(number == CommandSend::TYPE);
                     Route::Relay
@@ -175,9 +182,8 @@ impl Relay {
                 let frame = pending.as_ref().map(|pending| pending.frame()).unwrap_or_default();
                 return self.request(request_id, pending.map(Request::Listing), &frame);
             }
-            Command::WatchTopicList(request) => {
-                return self.request(request.request_id, Err(listing::watch_refusal()), bytes);
-            }
+            Command::WatchTopicList(request) => return self.watch(request),
+            Command::WatchTopicListClose(request) => return self.close_watch(&request),
             Command::Subscribe(request) => return self.subscribe(request, bytes),
             Command::Unsubscribe(request) => {
                 return self.request(
@@ -310,7 +316,9 @@ impl Relay {
                 | CommandGetTopicsOfNamespaceResponse::TYPE
                 | CommandLookupTopicResponse::TYPE
                 | CommandSuccess::TYPE
-                | CommandTopicMigrated::TYPE => Route::Decode,
+                | CommandTopicMigrated::TYPE
+                | CommandWatchTopicListSuccess::TYPE
+                | CommandWatchTopicUpdate::TYPE => Route::Decode,
                 _ => Route::Relay,
             };
             let next = inbound.next(&mut self.to_client, route);
@@ -346,6 +354,7 @@ impl Relay {
     }
 
     fn broker_command(&mut self, command: Command, bytes: &[u8]) {
+        let Some(command) = self.offer_to_watches(command) else { return };
         match command {
             Command::AuthChallenge(_) => self.login.broker_challenged(),
             Command::Connected(mut connected) => {
@@ -356,8 +365,11 @@ impl Relay {
                 // Scalable topics would pass unfiltered. Re-encoding also clears the flags that weir does not know.
                 if let Some(flags) = &mut connected.feature_flags {
                     (flags.supports_scalable_topics, flags.supports_tc_metadata_discovery) = (None, None);
-                    // A broker's watches would bypass the lister. Without them, clients poll.
-                    (flags.supports_topic_watchers, flags.supports_topic_watcher_reconcile) = (None, None);
+                    // The gateway answers repeated watch requests itself, even if the broker is too old for that.
+                    let watches =
+                        Some(flags.supports_topic_watchers() && self.gateway.listing.offers_watches());
+                    (flags.supports_topic_watchers, flags.supports_topic_watcher_reconcile) =
+                        (watches, watches);
                 }
                 return self.to_client.send(connected);
             }
@@ -503,6 +515,9 @@ impl Relay {
             }
             Some(ListingEvent::Written(result)) => result?,
             None => {}
+        }
+        if let Some(event) = event.watch {
+            self.watch_event(*event);
         }
         if let Some((serial, result)) = event.admitted {
             self.admitted(serial, result);

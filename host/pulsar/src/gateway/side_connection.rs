@@ -5,9 +5,10 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use weir_types::TopicName;
 use weir_wire::pulsar::command::{
-    Command, CommandLookupTopic, CommandLookupTopicResponse, CommandMessage, CommandPong, LookupType,
+    Command, CommandLookupTopic, CommandLookupTopicResponse, CommandMessage, CommandPong, CommandSubscribe,
+    LookupType, SubType,
 };
-use weir_wire::pulsar::{Decoder, Frame, frame};
+use weir_wire::pulsar::{Decoder, Frame, ServerError, frame};
 
 use super::cluster::{BrokerSocket, Cluster, unavailable};
 use super::credentials::Credentials;
@@ -96,6 +97,20 @@ impl SideConnection {
                 return Ok(response);
             }
         }
+    }
+
+    /// Subscribes with the strictest type that the topic's policies allow, and returns the consumer's id. Each
+    /// attempt takes a new id, because a broker may still remember the previous one.
+    pub(super) async fn subscribe(&mut self, mut request: CommandSubscribe) -> Result<u64, RequestError> {
+        request.set_sub_type(SubType::Exclusive);
+        let mut others = [SubType::Failover, SubType::Shared, SubType::KeyShared].into_iter();
+        while let Err(error) = self.request(request.clone()).await {
+            // Source: Pulsar `PersistentTopic.internalSubscribe`.
+            let is_disabled = error.code == ServerError::NotAllowedError && error.text.contains("sub type");
+            request.set_sub_type(others.next().filter(|_| is_disabled).ok_or(error)?);
+            request.consumer_id += 1;
+        }
+        Ok(request.consumer_id)
     }
 
     /// Sends a command that has no response.

@@ -1,0 +1,123 @@
+//! Topic list watches through the Pulsar gateway.
+
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+
+use serde_json::{Value, json};
+use weir_tests::pulsar::{Connection, Fields, Received, kind};
+use weir_tests::pulsar_cluster::{PulsarCluster, sign, topic_path};
+use weir_tests::stock::Client;
+use weir_tests::wait;
+
+use crate::driver::Driver;
+
+const WATCH_TOPIC_UPDATE: u64 = 66;
+const WATCH_TOPIC_LIST_CLOSE: u64 = 67;
+
+/// Starts a load balancer that sends the first connection to `first`, and all others to `rest`.
+fn balance(first: SocketAddr, rest: SocketAddr) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let pipe = |from: &TcpStream, to: &TcpStream| {
+        let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+        std::thread::spawn(move || (std::io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)));
+    };
+    std::thread::spawn(move || {
+        for (n, client) in listener.incoming().map_while(Result::ok).enumerate() {
+            let Ok(server) = TcpStream::connect(if n == 0 { first } else { rest }) else { return };
+            pipe(&client, &server);
+            pipe(&server, &client);
+        }
+    });
+    address
+}
+
+/// Creates a topic with the property `env`, and returns its name.
+fn create(cluster: &PulsarCluster, namespace: &str, name: &str, env: &str) -> String {
+    let topic = format!("persistent://{namespace}/{name}");
+    let _ = cluster.call("PUT", &topic_path(&topic), &json!({ "env": env })).ok();
+    topic
+}
+
+/// Connects with a role. Also returns whether watches and their repetition are offered.
+fn connect(address: SocketAddr, version: &str, role: &str) -> (Connection, [bool; 2]) {
+    let mut connection = Connection::raw(address);
+    let connect = Fields::new().bytes(1, version).bytes(3, sign(&json!({ "sub": role })));
+    connection.send(kind::CONNECT, connect.int(4, 21).bytes(5, "token"));
+    let flags = connection.read_kind(kind::CONNECTED).body.message(4).unwrap();
+    (connection, [4, 7].map(|flag| flags.int(flag) == Some(1)))
+}
+
+fn watch(connection: &mut Connection, namespace: &str, hash: &str) -> Received {
+    let request = Fields::new().int(1, 7).int(2, 3).bytes(3, namespace);
+    connection.send(kind::WATCH_TOPIC_LIST, request.bytes(4, format!("{namespace}/a-.*")).bytes(5, hash));
+    connection.read()
+}
+
+#[test]
+fn java_consumers_that_list_and_watch_on_different_instances_get_only_their_new_topics() {
+    let Some(cluster) = PulsarCluster::shared() else { return };
+    let namespace = cluster.create_namespace("watch-java");
+    let instances = [(); 2].map(|()| cluster.gateway().set("listing.watch-renewal=1h").start());
+    let url = format!("pulsar://{}", balance(instances[0].pulsar, instances[1].pulsar));
+    let Some(mut java) = Driver::start(Client::Java("4.2.4"), &url) else { return };
+    for env in ["prod", "test"] {
+        let pattern = format!("pattern=persistent://{namespace}/.*\tperiod=3600");
+        java.run(&format!("consume\tas={env}\tsubscription={env}\t{pattern}\t.env={env}"));
+    }
+    let topics = [("a", "prod"), ("b", "test"), ("c", "prod")].map(|(name, env)| {
+        let topic = create(cluster, &namespace, name, env);
+        java.publish(&topic, "", &[name]);
+        java.consume(env, &[name]);
+        (topic, env)
+    });
+    for (topic, env) in topics {
+        assert_eq!(cluster.get(&format!("{}/subscriptions", topic_path(&topic))), json!([env]));
+    }
+}
+
+#[test]
+fn updates_name_only_the_topics_that_the_lister_shows() {
+    let Some(cluster) = PulsarCluster::shared() else { return };
+    let namespace = cluster.create_namespace("watch-rule");
+    let config = "[listing]\nwatch-renewal = \"1h\"\nrules = [{ properties = { env = \"prod\" } }]\n";
+    let weir = cluster.gateway().config(config).start();
+    create(cluster, &namespace, "a-hidden", "test");
+    let old = create(cluster, &namespace, "a-old", "prod");
+    // A broker learns of another's topics with a short delay.
+    let mut connection = wait::until("the first list", || {
+        let mut connection = connect(weir.pulsar, "Pulsar-Java-v4.0.9", "admin").0;
+        let response = watch(&mut connection, &namespace, "00000000");
+        if response.body.texts(3) == [old.as_str()] { Ok(connection) } else { Err(format!("{response:?}")) }
+    });
+
+    for (name, env) in [("a-hidden-too", "test"), ("a-s-WEIR-DLQ", "prod"), ("b", "prod")] {
+        create(cluster, &namespace, name, env);
+    }
+    let new = create(cluster, &namespace, "a-new", "prod");
+    let update = connection.read_kind(WATCH_TOPIC_UPDATE).body;
+    assert_eq!((update.int(1), update.texts(2), update.texts(3)), (Some(3), vec![new], vec![]));
+
+    let repeated = watch(&mut connection, &namespace, &update.text(4)).body;
+    assert_eq!((repeated.texts(3), repeated.text(4)), (vec![], update.text(4)));
+    let _ = cluster.call("DELETE", &topic_path(&old), &Value::Null).ok();
+    let update = connection.read_kind(WATCH_TOPIC_UPDATE).body;
+    assert_eq!((update.texts(2), update.texts(3)), (vec![], vec![old]));
+    connection.send(WATCH_TOPIC_LIST_CLOSE, Fields::new().int(1, 8).int(2, 3));
+    assert_eq!(connection.read_kind(kind::SUCCESS).body.int(1), Some(8));
+
+    // The topics are cached by now, and the broker still decides.
+    for version in ["Pulsar-Java-v4.0.9", "Pulsar-Java-v4.2.4"] {
+        let response = watch(&mut connect(weir.pulsar, version, "stranger").0, &namespace, "00000000");
+        assert_eq!((response.kind, response.body.int(1)), (kind::ERROR, Some(7)), "{response:?}");
+        assert!(response.body.text(3).contains("not authorized"), "{response:?}");
+    }
+}
+
+#[test]
+fn watches_are_offered_unless_they_are_turned_off() {
+    let Some(cluster) = PulsarCluster::shared() else { return };
+    for is_on in [true, false] {
+        let weir = cluster.gateway().set(&format!("listing.watchers={is_on}")).start();
+        assert_eq!(connect(weir.pulsar, "weir-tests", "admin").1, [is_on; 2]);
+    }
+}
