@@ -17,6 +17,7 @@ use crate::binding::{
 use crate::chain::{Chain, LinkedBinding, LiveChains, PauseReason};
 use crate::consumer_filter::ConsumerFilter;
 use crate::pattern::TopicPattern;
+use crate::retry_topic::{is_named_by, is_retry_topic};
 use crate::shadow::Shadows;
 use shared::BindingStore;
 
@@ -220,6 +221,9 @@ impl Bindings {
     }
 
     /// Like [`chain`](Self::chain), followed by a consumer filter. The binding's failure policy covers both.
+    ///
+    /// On the subscription's own retry topic, filters that could reject a client's copy of an accepted message
+    /// are waived, unless their binding names that topic.
     pub fn chain_with(
         &self,
         topic: &TopicName,
@@ -239,6 +243,7 @@ impl Bindings {
             Some((entry, _)) => entry.link(),
             None => consumer_filter.as_ref().map(|_| (Arc::new(empty()), None))?,
         };
+        let named_filters = if is_named_by(&binding.target) { binding.filters.len() } else { 0 };
         let mut blocked = found.and_then(|(first, tied)| {
             let (first, second) = (first.pattern_text().to_owned(), tied?.pattern_text().to_owned());
             Some(PauseReason::Ambiguous { topic: topic.base(), first, second })
@@ -253,6 +258,7 @@ impl Bindings {
         let log_context = format!("{topic}, subscription {subscription}");
         let mut chain =
             Chain::new((binding, entry), &self.shadows, Scope::Installed, subscription, &log_context);
+        chain.waivable_from = is_retry_topic(topic, subscription).then_some(named_filters);
         chain.tenant = Some(crate::workers::tenant_of(topic));
         (chain.blocked, chain.consumer_filter) = (blocked, consumer_filter);
         Some(self.live.add((Target::Topic(topic.base()), subscription.to_owned()), chain))

@@ -3,6 +3,7 @@
 mod live;
 mod outcome;
 mod pinned;
+mod stopped_queues;
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
@@ -18,12 +19,14 @@ use weir_types::{ClassName, Field, Key, Kind, Scope};
 use crate::binding::{Binding, FilterRef, OnFailure};
 use crate::breaker::SharedBreaker;
 use crate::consumer_filter::ConsumerFilter;
+use crate::retry_topic::differs_in_copy;
 use crate::shadow::{ShadowHandle, Shadows};
 pub(crate) use live::LiveChains;
 pub use live::{ChainCounts, TenantActivity, add_counts};
 pub use outcome::{Evaluation, Failure, Outcome, PauseReason, Paused};
 pub(crate) use pinned::FilterHealth;
 pub use pinned::Pinned;
+pub use stopped_queues::StoppedQueues;
 
 /// Delay before a subscription retries an extension that cannot be called.
 const UNAVAILABLE_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -62,6 +65,9 @@ pub struct Chain {
     pub(crate) blocked: Option<PauseReason>,
     /// If set, the last filter of `binding` comes from here.
     pub(crate) consumer_filter: Option<Arc<ConsumerFilter>>,
+    /// On a [retry topic](crate::retry_topic), the index of the first filter that may be waived.
+    pub(crate) waivable_from: Option<usize>,
+    stopped_queues: StoppedQueues,
     resolved: ArcSwapOption<ResolvedFilters>,
     /// One per filter.
     breakers: Vec<SharedBreaker>,
@@ -103,6 +109,8 @@ pub(crate) struct CallableFilter {
     pub(crate) filter: Arc<ConfiguredExtension>,
     pub(crate) trial: Option<Trial>,
     pub(crate) shadow: Option<ShadowHandle>,
+    /// Whether every message passes without a call; see [`crate::retry_topic`].
+    pub(crate) is_waived: bool,
 }
 
 impl Chain {
@@ -126,6 +134,8 @@ impl Chain {
             tenant: None,
             blocked: None,
             consumer_filter: None,
+            waivable_from: None,
+            stopped_queues: StoppedQueues::default(),
             resolved: ArcSwapOption::empty(),
             breakers,
             last_pause: Mutex::default(),
@@ -158,6 +168,11 @@ impl Chain {
     /// Returns the failure policy.
     pub fn on_failure(&self) -> OnFailure {
         self.binding.on_failure
+    }
+
+    /// Returns the RocketMQ queues that the policy `pause` has stopped.
+    pub fn stopped_queues(&self) -> &StoppedQueues {
+        &self.stopped_queues
     }
 
     /// Estimates how many messages must be evaluated for `wanted` to pass, from the most recent pass rate.
@@ -227,6 +242,9 @@ impl Chain {
         if let Some(reason) = resolved.pause_reason() {
             return Some(reason);
         }
+        if let Some(reason) = self.stopped_queues.reason() {
+            return Some(reason);
+        }
         let last_pause = self.last_pause.lock();
         let (filter_id, reason) = last_pause.as_ref()?;
         resolved.callable().any(|filter| filter.id() == *filter_id).then(|| reason.clone())
@@ -260,7 +278,7 @@ impl Chain {
                 Scope::Installed => self.shadows.handle_for(&key.class, config.as_ref()),
                 Scope::Group(_) => None,
             };
-            found.map(|(filter, trial)| CallableFilter { filter, trial, shadow })
+            found.map(|(filter, trial)| CallableFilter { filter, trial, shadow, is_waived: false })
         };
         let mut filters: Vec<_> = match self.blocked {
             None => self.binding.filters.iter().map(resolve_filter).collect(),
@@ -270,8 +288,13 @@ impl Chain {
         if let (Some(_), Some(Ok(last))) = (&self.consumer_filter, filters.last_mut()) {
             (last.trial, last.shadow) = (None, None);
         }
+        for called in filters.iter_mut().skip(self.waivable_from.unwrap_or(usize::MAX)).flatten() {
+            let may_differ = called.versions().any(|filter| filter.reads().iter().any(differs_in_copy));
+            called.is_waived = may_differ;
+        }
         let has_config_error = filters.iter().any(|found| matches!(found, Err(Unavailable::Rejected { .. })));
-        let called = || filters.iter().flatten().flat_map(CallableFilter::versions);
+        let called =
+            || filters.iter().flatten().filter(|it| !it.is_waived).flat_map(CallableFilter::versions);
         let reads = Field::union(called().map(|filter| &**filter.reads()));
         let all_components = called().all(|filter| filter.is_component());
         let versions = self.binding.filters.iter().zip(&filters).map(|(filter, found)| FilterVersion {

@@ -165,6 +165,7 @@ impl Worker {
             }
             batch.tally.step = filter_index;
             let callable = match callable {
+                Ok(callable) if callable.is_waived => continue,
                 Ok(callable) => callable,
                 Err(unavailable) => {
                     batch.skip_unavailable(unavailable)?;

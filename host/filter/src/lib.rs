@@ -24,9 +24,10 @@ pub mod binding;
 mod breaker;
 pub mod retry;
 
-// Topic patterns, the built-in filter languages, and calls to a single filter.
+// Topic patterns, retry topics, the built-in filter languages, and calls to a single filter.
 mod call;
 mod pattern;
+mod retry_topic;
 pub mod sql92;
 pub mod tag;
 

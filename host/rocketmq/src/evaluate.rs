@@ -29,6 +29,16 @@ pub(crate) enum Disposition {
     NotEvaluated,
 }
 
+impl Disposition {
+    fn failure(&self) -> Option<String> {
+        match self {
+            Self::Failed(failure) => Some(failure.to_string()),
+            Self::Unreadable(reason) => Some(reason.to_string()),
+            Self::Deliver | Self::FilterOut | Self::Reschedule(_) | Self::NotEvaluated => None,
+        }
+    }
+}
+
 /// The verdicts of a chain on a batch, for traces and diagnosis.
 #[derive(Clone, Debug)]
 pub struct Verdicts {
@@ -130,6 +140,38 @@ impl Evaluator {
         Ok(Err(paused))
     }
 
+    /// Like [`evaluate`](Self::evaluate), for the next messages of a queue. Under the failure policy `pause`, the
+    /// batch ends before a failing message, and a batch that starts with one pauses. `locate_first` describes where
+    /// the first message is.
+    pub(crate) async fn evaluate_pull<M: Encoded>(
+        &self,
+        chain: &Arc<Chain>,
+        topic: &str,
+        mut messages: Vec<M>,
+        locate_first: impl FnOnce() -> String,
+    ) -> Result<Result<EvaluatedBatch<M>, Paused>, Panicked> {
+        if chain.on_failure() != OnFailure::Pause || messages.is_empty() {
+            return self.evaluate(Worker::evaluate_slice, Arc::clone(chain), topic, messages).await;
+        }
+        let (stopped, first) = (chain.stopped_queues(), locate_first());
+        // Retries must not open the circuit breaker, which would stop the group's other queues too.
+        let (evaluate_fn, rest): (EvaluateFn, _) = match stopped.contains(&first) {
+            true => (Worker::evaluate_retry_slice, messages.split_off(1)),
+            false => (Worker::evaluate_slice, Vec::new()),
+        };
+        Ok(self.evaluate(evaluate_fn, Arc::clone(chain), topic, messages).await?.and_then(|mut batch| {
+            if let Some(cause) = batch.dispositions[0].failure() {
+                return Err(stopped.stop(first, cause));
+            }
+            stopped.resume(&first);
+            let end = batch.dispositions.iter().take_while(|it| it.failure().is_none()).count();
+            batch.dispositions.truncate(end);
+            batch.messages.extend(rest);
+            batch.dispositions.resize(batch.messages.len(), Disposition::NotEvaluated);
+            Ok(batch)
+        }))
+    }
+
     /// Evaluates a message that is due for a retry, and passes the verdict to `record`. While the filter is
     /// paused, the message is rescheduled.
     pub(crate) async fn reevaluate(
@@ -139,10 +181,15 @@ impl Evaluator {
         message: &Bytes,
         record: impl FnOnce(&Verdicts),
     ) -> Result<Disposition, Panicked> {
+        // The message has left its queue, so `pause` can only keep it out of the dead-letter queue.
+        let keeps_failures = chain.on_failure() == OnFailure::Pause;
         Ok(match self.evaluate(Worker::evaluate_retry_slice, chain, topic, vec![message.clone()]).await? {
             Ok(mut evaluated) => {
                 record(&evaluated.verdicts);
-                evaluated.dispositions.pop().unwrap_or(Disposition::NotEvaluated)
+                let disposition = evaluated.dispositions.pop();
+                disposition
+                    .filter(|it| !keeps_failures || it.failure().is_none())
+                    .unwrap_or(Disposition::NotEvaluated)
             }
             Err(paused) => Disposition::Reschedule(paused.retry_after),
         })

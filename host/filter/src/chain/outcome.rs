@@ -122,6 +122,11 @@ pub enum PauseReason {
     /// The subscription's stored `weir.filter` cannot be used.
     #[error("{reason}")]
     BadConsumerFilter { reason: String },
+    #[error(
+        "the failure policy `pause` stops delivery at {message}: {cause}; fix the filter, or bind it with \
+         --on-failure withhold to continue without the message"
+    )]
+    Stopped { message: String, cause: String },
 }
 
 impl Paused {

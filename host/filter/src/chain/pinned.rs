@@ -190,7 +190,9 @@ impl Pinned {
     pub(crate) fn health(&self) -> FilterHealth {
         let now = Instant::now();
         let healths = self.filters().enumerate().map(|(index, (called, breaker))| {
-            let Ok(CallableFilter { filter, .. }) = called else { return FilterHealth::Healthy };
+            let Ok(CallableFilter { filter, is_waived: false, .. }) = called else {
+                return FilterHealth::Healthy;
+            };
             if self.is_disabled(filter) || breaker.remaining_backoff(filter.id(), now).is_some() {
                 return FilterHealth::Healthy;
             }
@@ -237,7 +239,9 @@ impl Pinned {
 
     /// Returns the filters that can be called, each with its circuit breaker.
     pub(crate) fn breakers(&self) -> impl Iterator<Item = (&Arc<ConfiguredExtension>, &SharedBreaker)> {
-        self.filters().filter_map(|(called, breaker)| Some((&called.as_ref().ok()?.filter, breaker)))
+        self.filters().filter_map(|(called, breaker)| {
+            Some((&called.as_ref().ok().filter(|it| !it.is_waived)?.filter, breaker))
+        })
     }
 
     /// Returns the class of a failing filter that is no longer active. Batches queued for it should go to its

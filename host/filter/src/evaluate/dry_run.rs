@@ -102,6 +102,7 @@ impl Worker {
         for (callable, _breaker) in chain.filters() {
             let results = match callable {
                 _ if rows.is_empty() => break,
+                Ok(called) if called.is_waived => rows.iter().map(|_| RowResult::Accept).collect(),
                 Err(unavailable) => RowResult::fail_all(&rows, unavailable.to_string()),
                 Ok(CallableFilter { filter, .. }) if chain.is_disabled(filter) => {
                     RowResult::fail_all(&rows, Failure::Hung { class: filter.class().clone() }.to_string())
@@ -138,6 +139,7 @@ impl Worker {
                 break;
             }
             let step = match callable {
+                Ok(called) if called.is_waived => continue,
                 Err(unavailable) => batch.skip_unavailable(unavailable),
                 Ok(CallableFilter { filter, .. }) if chain.is_disabled(filter) => batch.skip_hung(filter),
                 Ok(CallableFilter { filter, .. }) => {

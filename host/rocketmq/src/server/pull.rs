@@ -48,6 +48,7 @@ const MAX_SUSPEND: Duration = Duration::from_secs(60);
 /// A validated pull request.
 struct Pull {
     queue: Arc<Queue>,
+    queue_id: i32,
     topic: String,
     group: String,
     selector: MessageSelector,
@@ -237,8 +238,19 @@ impl Peer {
         };
         let (queue, deadline) = (Arc::clone(queue), long_poll_deadline(&header, MAX_SUSPEND));
         let max_bytes = header.max_bytes(MAX_BYTES);
-        let PullMessage { topic, consumer_group: group, .. } = header;
-        Ok(Ok(Pull { queue, topic, group, selector, from, max_messages, max_bytes, version, deadline }))
+        let PullMessage { topic, queue_id, consumer_group: group, .. } = header;
+        Ok(Ok(Pull {
+            queue,
+            queue_id,
+            topic,
+            group,
+            selector,
+            from,
+            max_messages,
+            max_bytes,
+            version,
+            deadline,
+        }))
     }
 
     /// Returns the pull's selector: the expression in the request, or the subscription from the group's

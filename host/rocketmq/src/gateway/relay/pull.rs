@@ -14,7 +14,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
-use weir_filter::{Chain, Worker};
+use weir_filter::Chain;
 use weir_net::GaugeGuard;
 use weir_net::memory::with_guard;
 use weir_types::ClassName;
@@ -160,16 +160,15 @@ impl Relay {
             Ok(fetched) => fetched,
             Err(response) => return ScanResult::Done(response),
         };
-        let evaluate = |function, messages| {
-            self.gateway.evaluator.evaluate(function, Arc::clone(&chain), &pull.header.topic, messages)
-        };
+        let (evaluator, PullMessage { topic, queue_id, .. }) = (&self.gateway.evaluator, &pull.header);
         if chain.needs_probe()
             && let Some(probe_messages) = self.fetch_newest(pull).await
         {
             // An error here recurs in the evaluation below, which handles it.
-            let _ = evaluate(probe, probe_messages).await;
+            let _ = evaluator.evaluate(probe, Arc::clone(&chain), topic, probe_messages).await;
         }
-        let evaluated = evaluate(Worker::evaluate_slice, fetched.messages).await;
+        let locate = || format!("offset {} of {topic}, queue {queue_id} on {}", pull.next, proxy.broker.0);
+        let evaluated = evaluator.evaluate_pull(&chain, topic, fetched.messages, locate).await;
         let EvaluatedBatch { messages, dispositions, verdicts } = match evaluated {
             Ok(Ok(evaluated)) => evaluated,
             Ok(Err(paused)) => return ScanResult::Blocked(paused.retry_after),

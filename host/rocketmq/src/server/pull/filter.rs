@@ -2,7 +2,6 @@
 
 use std::time::Instant;
 
-use weir_filter::Worker;
 use weir_types::ClassName;
 use weir_wire::rocketmq::Message;
 
@@ -71,10 +70,8 @@ impl Peer {
                 // An error here recurs in the evaluation below, which handles it.
                 let _ = service.evaluator.evaluate(probe, chain.clone(), &pull.topic, newest).await;
             }
-            let evaluated = service
-                .evaluator
-                .evaluate(Worker::evaluate_slice, chain.clone(), &pull.topic, entries)
-                .await?;
+            let locate = || format!("offset {first} of {}, queue {}", pull.topic, pull.queue_id);
+            let evaluated = service.evaluator.evaluate_pull(&chain, &pull.topic, entries, locate).await?;
             let EvaluatedBatch { messages, dispositions, verdicts } = match evaluated {
                 Ok(evaluated) => evaluated,
                 Err(paused) => {

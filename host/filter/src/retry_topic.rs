@@ -1,0 +1,54 @@
+//! Retry letter topics, to which a Pulsar client publishes a copy of a message that it wants again later.
+//!
+//! The original was accepted, so a filter that could judge the copy differently is waived there. Other filters
+//! still apply: they route the copy between consumers, and keep out what was published to the topic directly.
+//! Only the topic's name counts, because any producer can set the properties of a copy.
+
+use weir_types::{Field, TopicName};
+
+use crate::binding::Target;
+
+/// Returns whether this is `TOPIC-SUBSCRIPTION-RETRY` or the older `SUBSCRIPTION-RETRY`, or a partition of one.
+///
+/// Source: Pulsar `ConsumerBuilderImpl.subscribeAsync`, and `newConsumer` in the Go client.
+pub(crate) fn is_retry_topic(topic: &TopicName, subscription: &str) -> bool {
+    let base = topic.base();
+    let source = base.local().strip_suffix("-RETRY").and_then(|rest| rest.strip_suffix(subscription));
+    source.is_some_and(|source| source.is_empty() || source.ends_with('-'))
+}
+
+/// Returns whether a binding that covers a retry topic was written for it, and so applies in full.
+pub(crate) fn is_named_by(target: &Target) -> bool {
+    !matches!(target, Target::Pattern(pattern) if !pattern.contains("RETRY"))
+}
+
+/// Returns whether some client's copy can differ from its original in this field.
+pub(crate) fn differs_in_copy(field: &Field) -> bool {
+    use Field::{
+        Consumer, ConsumerProperty, Key, Number, Payload, Property, RedeliveryCount, Role, Subscription,
+    };
+    let is_copied = matches!(field, Property(_) | Number(_) | Key | Payload);
+    !is_copied && !matches!(field, Subscription | Consumer | ConsumerProperty(_) | Role | RedeliveryCount)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_subscriptions_own_retry_topic_is_recognised() {
+        for (topic, expected) in [
+            ("orders-eu-RETRY", true),
+            ("orders-eu-RETRY-partition-2", true),
+            ("orders-partition-2-eu-RETRY", true),
+            ("eu-RETRY", true),
+            ("orders-neu-RETRY", false),
+            ("orders-us-RETRY", false),
+            ("orders-eu-retry", false),
+            ("orders-eu-RETRY-eu-DLQ", false),
+            ("a/eu-RETRY/orders", false),
+        ] {
+            assert_eq!(is_retry_topic(&TopicName::new(topic).unwrap(), "eu"), expected, "{topic}");
+        }
+    }
+}
