@@ -90,8 +90,7 @@ pub(super) fn restore_bindings(records: &Records, bindings: &Bindings) -> Result
         match restored {
             Ok(()) => {}
             Err(BindingError::DefinedInFile { .. }) => {
-                tracing::info!(key, "dropped stored binding because the configuration file overrides it");
-                records.delete(BINDINGS, &key)?;
+                tracing::info!(key, "a stored binding is inactive while the configuration file overrides it");
             }
             Err(error) => tracing::error!(key, %error, "failed to restore binding"),
         }
