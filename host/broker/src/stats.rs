@@ -193,6 +193,9 @@ pub struct SubscriptionStats {
     /// The reason why delivery is paused, if it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused: Option<PausedStats>,
+    /// The reason why some messages do not reach a consumer although delivery continues, with the remedy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 impl SubscriptionStats {
@@ -222,6 +225,7 @@ impl SubscriptionStats {
         self.msg_drop_counter = sum(self.msg_drop_counter, other.msg_drop_counter);
         self.filter.add(&other.filter);
         self.paused = self.paused.take().or(other.paused);
+        self.warning = self.warning.take().or(other.warning);
         self.active_consumer_name = self.active_consumer_name.take().or(other.active_consumer_name);
         self.durable |= other.durable;
         if self.kind.is_empty() {

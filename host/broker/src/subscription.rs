@@ -20,6 +20,7 @@ mod pause_status;
 pub(crate) mod properties;
 pub(crate) mod quarantine_admin;
 pub(crate) mod quarantine_state;
+mod same_numbering;
 mod snapshot;
 mod stats;
 pub(crate) mod task;
@@ -116,6 +117,12 @@ impl Subscription {
                     max: options.withhold_max_backoff,
                 },
             ),
+            final_attempts: match options.quarantine_after {
+                0 => None,
+                _ if !options.retries_final_failures => Some(1),
+                attempts => (!durable).then_some(attempts),
+            },
+            is_durable: durable,
             max_withheld: options.max_withheld,
             max_quarantined: options.max_quarantined.min(MAX_ROW_KEY_BYTES / row_key_bytes(name)),
             is_non_persistent: topic.non_persistent.is_some(),
@@ -238,10 +245,18 @@ impl Subscription {
             BrokerError::Closing(format!("the consumer of subscription {} is closed", self.name))
         })?;
         let version = state.version();
+        self.log_late_message(&mut state, consumer_id);
         drop(state);
         self.dirty.notify_one();
         self.wake.notify_one();
         Ok(version)
+    }
+
+    /// Warns once for each consumer that its client has dropped a late message.
+    fn log_late_message(&self, state: &mut DispatchState, consumer_id: u64) {
+        if let Some(warning) = state.first_late_warning(consumer_id) {
+            tracing::warn!(topic = %self.topic.name, subscription = self.name, "{warning}");
+        }
     }
 
     /// Returns the context of this subscription that is visible to filters.

@@ -308,11 +308,12 @@ fn print_stats(stats: &Value) {
         "quarantined",
         "paused",
     ]);
-    let mut rows = 0;
+    let (mut rows, mut warnings) = (0, Vec::new());
     for (partition, stats) in partitions {
         let index = partition.rsplit_once("-partition-").map_or("", |(_, index)| index);
         for (name, subscription) in stats["subscriptions"].as_object().into_iter().flatten() {
             let name = if index.is_empty() { name.clone() } else { format!("{name} [{index}]") };
+            warnings.extend(subscription["warning"].as_str().map(|text| format!("warning: {name}: {text}")));
             let failed: u64 = ["Delivered", "Withheld", "Discarded"]
                 .iter()
                 .filter_map(|disposition| subscription[format!("filterBroke{disposition}MsgCount")].as_u64())
@@ -338,6 +339,7 @@ fn print_stats(stats: &Value) {
         output::line("");
         table.print();
     }
+    warnings.iter().for_each(|warning| output::note(warning));
 }
 
 /// Formats the reason and start time of a delivery pause.

@@ -6,8 +6,10 @@ use std::time::{Duration, Instant};
 
 use schemars::JsonSchema;
 use serde::Serialize;
-use weir_filter::{Pinned, Worker};
-use weir_pipeline::{BatchExtent, EvaluationPurpose, FollowingChunks, Indexes, MessageHash, OutboundEntry};
+use weir_filter::{OnFailure, Pinned, Worker};
+use weir_pipeline::{
+    BatchExtent, EvaluationPurpose, FollowingChunks, Indexes, MessageHash, OutboundEntry, WaitReason,
+};
 use weir_store::{Position, StoredEntry};
 use weir_types::Field;
 
@@ -171,11 +173,19 @@ impl Subscription {
         range: Range<Position>,
     ) -> Result<LastDeliverable, BrokerError> {
         let (mut at, mut found) = (range.start, None);
+        // A reader must not wait for a message that it will skip.
+        let skips = !self.durable
+            && self.topic.context.options.quarantine_after > 0
+            && chain.is_some_and(|chain| chain.on_failure() != OnFailure::Pause && chain.gives_verdicts());
         while at < range.end {
             let entries = self.read(at, MAX_READ_ENTRIES, MAX_READ_BYTES)?;
             let Some(last) = entries.last() else { break };
             at = next(last.position);
             let decoder = &self.topic.context.decoder;
+            // Chunks are not assembled here, so their failures mean nothing.
+            let chunks =
+                entries.iter().filter(|it| skips && decoder.delivery_metadata(&it.bytes).chunk.is_some());
+            let chunks: Vec<Position> = chunks.map(|entry| entry.position).collect();
             let is_wanted =
                 |entry: &StoredEntry| keys.is_none_or(|keys| has_key(keys, decoder.key(&entry.bytes)));
             let selected = entries.into_iter().filter(|entry| entry.position < range.end && is_wanted(entry));
@@ -184,7 +194,15 @@ impl Subscription {
             for evaluated in
                 evaluate_dry_run(worker, chain, &self.evaluator(EvaluationPurpose::DryRun), tasks)?
             {
-                let waiting = || BatchExtent::of(evaluated.waits.iter().map(|(index, _)| *index));
+                let skips = skips && !chunks.contains(&evaluated.tag.part.position);
+                let is_skipped = |wait: &WaitReason| {
+                    skips && matches!(wait, WaitReason::Withhold(cause) if cause.is_final())
+                };
+                let waiting = || {
+                    BatchExtent::of(
+                        evaluated.waits.iter().filter(|(_, wait)| !is_skipped(wait)).map(|(index, _)| *index),
+                    )
+                };
                 let extent = evaluated.outbound.as_ref().map_or_else(waiting, OutboundEntry::extent);
                 found = found.max((!extent.is_empty()).then_some((evaluated.tag.part.position, extent)));
             }

@@ -55,6 +55,7 @@ impl Subscription {
             if matches!(chunks, FollowingChunks::Incomplete) && !is_shared
                 || bytes > MAX_ASSEMBLED_BYTES && !lookup.by_position.is_empty()
             {
+                self.start_timeouts(&entries[i..]);
                 entries.truncate(i);
                 break;
             }
@@ -64,6 +65,16 @@ impl Subscription {
         }
         lookup.retry_delay = RESCAN_DELAY.max(started.elapsed() * 10);
         Ok(lookup)
+    }
+
+    /// Starts the timeouts of the first chunks among `entries`, so that several abandoned messages share one wait.
+    fn start_timeouts(&self, entries: &[StoredEntry]) {
+        for entry in entries {
+            let chunk = self.topic.context.decoder.delivery_metadata(&entry.bytes).chunk;
+            if chunk.is_some_and(|chunk| chunk.is_first && !chunk.is_last) {
+                self.incomplete_chunks.lock().entry(entry.position).or_insert_with(Instant::now);
+            }
+        }
     }
 
     /// Collects the following chunks if `first` is a first chunk, and applies the timeout for missing ones.

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use tokio::sync::{Notify, watch};
 use weir_pipeline::{ConsumerIdentity, PartialBatches};
+use weir_store::Position;
 
 use super::part::Part;
 use super::types::{ConsumerOptions, Delivery, KeyRanges};
@@ -29,6 +30,10 @@ pub(crate) struct ConsumerState {
     pub identity: Arc<ConsumerIdentity>,
     pub origin: ClientOrigin,
     pub batches: PartialBatches,
+    index_acked_batches: PartialBatches,
+    /// The highest id that the consumer has acknowledged cumulatively.
+    pub acked_up_to: Option<Position>,
+    pub has_late_warning: bool,
     /// See [`ConsumerOptions::never_acks_masked`].
     pub never_acks_masked: bool,
     pub last_flow: Option<SystemTime>,
@@ -61,6 +66,9 @@ impl ConsumerState {
     pub(crate) fn new(options: ConsumerOptions, wake: Arc<Notify>) -> Self {
         Self {
             batches: options.partial_batches,
+            index_acked_batches: options.index_acked_batches,
+            acked_up_to: None,
+            has_late_warning: false,
             never_acks_masked: options.never_acks_masked,
             last_flow: None,
             identity: Arc::new(ConsumerIdentity {
@@ -84,6 +92,14 @@ impl ConsumerState {
             unacked: 0,
             outgoing: OutgoingCounters::default(),
             wake,
+        }
+    }
+
+    /// Returns the form in which the consumer receives a filtered batch.
+    pub(crate) fn form(&self, is_index_acked: bool) -> PartialBatches {
+        match self.batches {
+            PartialBatches::Rewritten if is_index_acked => self.index_acked_batches,
+            form => form,
         }
     }
 

@@ -29,7 +29,12 @@ impl Deliveries {
     /// the client. Cancel-safe.
     pub async fn next(&mut self) -> Option<Delivery> {
         loop {
-            let taken = self.subscription.state.lock().next_delivery(self.id);
+            let taken = {
+                let mut state = self.subscription.state.lock();
+                let taken = state.next_delivery(self.id);
+                self.subscription.log_late_message(&mut state, self.id);
+                taken
+            };
             match taken {
                 Err(ConsumerClosed) => return None,
                 Ok(Some(delivery)) => {

@@ -76,6 +76,8 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
             let mut state = subscription.state.lock();
             if filters_changed {
                 state.pause.unpause();
+                state.retry_halted_now(Instant::now());
+                state.forget_evidence();
             }
             if has_chain_changed {
                 state.retry_waiting_now(Instant::now());
@@ -86,7 +88,13 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                 NextAction::Read { .. } | NextAction::Replay { .. } => state.consumers.available_budgets(),
                 NextAction::Idle { .. } | NextAction::NoConsumer => Vec::new(),
             };
-            (work, state.epoch(), state.pause.is_paused() || has_waiting, budgets, state.mark_delete())
+            (
+                work,
+                state.epoch(),
+                state.pause.is_paused() || state.is_halted() || has_waiting,
+                budgets,
+                state.mark_delete(),
+            )
         };
         if let Some(inbox) = subscription.inbox() {
             inbox.remove_up_to(done);

@@ -25,7 +25,8 @@
 //! | `read_progress`, `unread` | The frontier, and acknowledgements of the entries after it |
 //! | `consumer_set`, `key_shared`, `chunks` | The consumers, and which of them may receive a part |
 //! | `retry` | The retry rule, and the counts of waiting messages |
-//! | `pausing` | Pauses of delivery |
+//! | `pausing`, `halt` | Pauses of all delivery, and from one part onwards |
+//! | `final_failures` | The evidence on which a failing message is not retried |
 //! | `cursor_version` | Which changes must be persisted, and when |
 //! | `delivery_history`, `recipients` | What clients may hold, across restarts |
 //!
@@ -38,7 +39,7 @@
 //! | `acknowledging`, `aliases`, `quarantine` | Completing, splitting and reopening parts |
 //! | `persistence` | Building the cursor, and seeks |
 //! | `non_persistent` | Dropping entries that no consumer can take |
-//! | `message_status`, `stats` | Diagnosis and statistics |
+//! | `message_status`, `late`, `stats` | Diagnosis and statistics |
 //!
 //! Memory: about 300 bytes per open entry, for at most 100,000 (`MAX_OPEN_ENTRIES`), and 4 bytes per message
 //! of a partly acknowledged entry, for at most 4 million (`MAX_OPEN_MESSAGES`). Completed entries cost
@@ -54,7 +55,10 @@ mod consumers;
 mod cursor_version;
 pub(super) mod delivery_history;
 mod dispatching;
+mod final_failures;
+mod halt;
 mod key_shared;
+mod late;
 mod message_status;
 mod non_persistent;
 mod open_part;
@@ -79,6 +83,8 @@ use self::chunks::ChunkTracker;
 use self::consumer_set::ConsumerSet;
 use self::cursor_version::CursorVersion;
 use self::delivery_history::{DeliveryHistory, PreviousDeliveries};
+use self::final_failures::ChainEvidence;
+use self::halt::Halt;
 use self::key_shared::KeyRouter;
 use self::open_part::PartState;
 use self::open_parts::OpenParts;
@@ -87,7 +93,7 @@ use self::read_progress::{ReadProgress, StartReason};
 use self::retry::WaitingCounts;
 use self::unread::UnreadEntries;
 use super::part::Part;
-use super::quarantine_state::QuarantineState;
+use super::quarantine_state::{QuarantineRows, QuarantineState};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum NextAction {
@@ -110,6 +116,10 @@ pub(crate) enum NextAction {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DispatchLimits {
     pub retry: RetryPolicy<'static>,
+    /// The attempts after which a final failure no longer blocks other messages, if that differs from `retry`.
+    pub final_attempts: Option<u32>,
+    /// Whether there is a quarantine.
+    pub is_durable: bool,
     pub max_withheld: usize,
     pub max_quarantined: usize,
     /// Whether the topic is non-persistent, so that a part is complete once it is sent.
@@ -140,6 +150,10 @@ pub(crate) struct DispatchState {
     history: DeliveryHistory,
     pub quarantine: QuarantineState,
     pub pause: PauseState,
+    halt: Option<Halt>,
+    evidence: ChainEvidence,
+    /// The final failures that were skipped and have not been logged.
+    pub skipped: QuarantineRows,
     filter_stats: FilterStats,
     expired: u64,
 }
@@ -174,6 +188,9 @@ impl DispatchState {
             chunks: ChunkTracker::default(),
             history,
             pause: PauseState::default(),
+            halt: None,
+            evidence: ChainEvidence::default(),
+            skipped: Vec::new(),
             filter_stats: FilterStats::default(),
             expired: 0,
         }
@@ -223,6 +240,7 @@ impl DispatchState {
             keys.finish(part);
         }
         self.chunks.finish(part.position);
+        self.history.index_acked.remove(&part.id());
         if let Some(open) = self.parts.remove(part) {
             self.waiting.remove(&open.waiting, &self.limits.retry);
             self.version.advance();

@@ -11,7 +11,7 @@ use weir_pipeline::{
     BatchResult, DecodeError, DeliveryTarget, EntryDecoder, EntryHandle, EvaluationPurpose, FollowingChunks,
     Hooks, Indexes, Job, Selection, SubscriptionContext,
 };
-use weir_store::StoredEntry;
+use weir_store::{Position, StoredEntry};
 use weir_types::TopicName;
 
 use super::failure_log::log_failures;
@@ -20,6 +20,9 @@ use crate::decisions::{BatchRecord, OutcomeKind};
 use crate::decoded_cache::detached;
 use crate::replay_source::{ShadowEntry, ShadowSubmission};
 use crate::topic_core::TopicCore;
+
+/// Time after which no further entry is tried as a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(20);
 
 #[derive(Clone)]
 pub(crate) struct Evaluator {
@@ -35,6 +38,8 @@ pub(crate) struct EvaluatedBatch {
     pub shadow_batches: Vec<ShadowSubmission>,
     /// Time spent on a filter worker with a chain.
     pub elapsed: Duration,
+    /// The entry that got a verdict as a probe.
+    pub probe: Option<Position>,
 }
 
 impl EvaluatedBatch {
@@ -45,6 +50,7 @@ impl EvaluatedBatch {
             records: Vec::new(),
             shadow_batches: Vec::new(),
             elapsed: Duration::ZERO,
+            probe: None,
         }
     }
 }
@@ -55,9 +61,14 @@ impl Evaluator {
         &self,
         worker: &mut Worker,
         chain: Option<&Pinned>,
-        tasks: Vec<EntryTask>,
+        mut tasks: Vec<EntryTask>,
     ) -> EvaluatedBatch {
         let (started, mut hooks) = (Instant::now(), self.hooks());
+        for task in &mut tasks {
+            if let Some(form) = &mut task.tag.same_numbering {
+                form.encode(&*self.topic.context.decoder, &task.bytes);
+            }
+        }
         let result = self.job(worker, &mut hooks).run(chain, tasks);
         hooks.into_batch(result, chain.map_or(Duration::ZERO, |_| started.elapsed()))
     }
@@ -69,23 +80,32 @@ impl Evaluator {
         chain: &Pinned,
         batch: EvaluatedBatch,
     ) -> EvaluatedBatch {
-        let EvaluatedBatch { result, records, shadow_batches, elapsed } = batch;
+        let EvaluatedBatch { result, records, shadow_batches, elapsed, probe } = batch;
         let (started, mut hooks) =
             (Instant::now(), RecordingHooks { records, shadow_batches, ..self.hooks() });
         let result = self.job(worker, &mut hooks).resume(chain, result);
-        hooks.into_batch(result, elapsed + started.elapsed())
+        EvaluatedBatch { probe, ..hooks.into_batch(result, elapsed + started.elapsed()) }
     }
 
-    /// See [`Job::probe`].
+    /// Returns the first of `entries` that gets a verdict as a [probe](Job::probe).
     pub(crate) fn probe(
         &self,
         worker: &mut Worker,
         chain: &Pinned,
-        entry: StoredEntry,
-        target: DeliveryTarget,
-    ) {
-        let task = EntryTask { target, ..new_task(entry, Indexes::All) };
-        self.job(worker, &mut self.hooks()).probe(chain, &task);
+        entries: Vec<StoredEntry>,
+        target: &DeliveryTarget,
+    ) -> Option<Position> {
+        let started = Instant::now();
+        for entry in entries {
+            let task = EntryTask { target: target.clone(), ..new_task(entry, Indexes::All) };
+            if self.job(worker, &mut self.hooks()).probe(chain, &task) {
+                return Some(task.tag.part.position);
+            }
+            if started.elapsed() > PROBE_TIMEOUT {
+                break;
+            }
+        }
+        None
     }
 
     fn hooks(&self) -> RecordingHooks<'_, TaskTag> {
@@ -113,7 +133,13 @@ impl<'a, T> RecordingHooks<'a, T> {
     }
 
     fn into_batch(self, result: BatchResult<TaskTag>, elapsed: Duration) -> EvaluatedBatch {
-        EvaluatedBatch { result, records: self.records, shadow_batches: self.shadow_batches, elapsed }
+        EvaluatedBatch {
+            result,
+            records: self.records,
+            shadow_batches: self.shadow_batches,
+            elapsed,
+            probe: None,
+        }
     }
 }
 
@@ -147,7 +173,7 @@ impl<T: StoredTag> Hooks for RecordingHooks<'_, T> {
             let (tag, indexes) = (&selection.task().tag, selection.indexes());
             record.push_entry(tag.position(), indexes, selection.count());
             outcomes.iter().zip(decided_by).for_each(|(outcome, filter)| record.outcome(outcome, *filter));
-            log_failures(self.topic, chain.subscription(), tag, indexes, outcomes);
+            log_failures(self.topic, chain, tag, indexes, outcomes);
         }
         if !record.is_empty() {
             self.records.push(record);

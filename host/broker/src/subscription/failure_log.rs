@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tracing::{debug, warn};
-use weir_filter::{Failure, Outcome};
+use weir_filter::{Failure, OnFailure, Outcome, Pinned};
 use weir_pipeline::Indexes;
 use weir_store::{MessagePosition, Position, QuarantineRow};
 use weir_types::TopicName;
@@ -48,15 +48,17 @@ impl LogRateLimit {
 /// Logs the messages of an entry on which a filter failed. Only a message's first failure is a warning.
 pub(super) fn log_failures(
     topic: &TopicName,
-    subscription: &str,
+    chain: &Pinned,
     tag: &impl StoredTag,
     indexes: &Indexes,
     outcomes: &[Outcome],
 ) {
+    let subscription = chain.subscription();
     for (i, outcome) in (0..).zip(outcomes) {
         let (policy, failure) = match outcome {
             Outcome::Accept | Outcome::Reject | Outcome::Reschedule(_) => continue,
             Outcome::Deliver(failure) => ("deliver", failure),
+            Outcome::Withhold(failure) if chain.on_failure() == OnFailure::Pause => ("pause", failure),
             Outcome::Withhold(failure) => ("withhold", failure),
             Outcome::Discard(failure) => ("discard", failure),
         };
@@ -91,6 +93,17 @@ pub(super) fn log_quarantined<'a>(
         warn!(
             %topic, subscription, ledger, entry, index, attempts, class, kind, reason, suppressed,
             "quarantined a message"
+        );
+    }
+}
+
+/// Logs the final failures that a subscription without a quarantine has skipped.
+pub(super) fn log_skipped(topic: &TopicName, subscription: &str, rows: &[(MessagePosition, QuarantineRow)]) {
+    for (MessagePosition { position: Position { ledger, entry }, index }, row) in rows {
+        let Some(suppressed) = QUARANTINE_LIMIT.lock().take(Instant::now()) else { continue };
+        warn!(
+            %topic, subscription, ledger, entry, index, class = row.class, reason = row.reason, suppressed,
+            "skipped a message that cannot be evaluated, because a non-durable subscription has no quarantine"
         );
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 use tokio::time::Instant;
-use weir_filter::Chain;
+use weir_filter::{Chain, OnFailure};
 
 use super::Subscription;
 use super::consumer_filter::FilterSource;
@@ -55,9 +55,13 @@ impl Subscription {
 
     /// Locks the dispatch state after updating its pause status from the chain. Calls no extension.
     pub(super) fn lock_refreshed_state(&self) -> MutexGuard<'_, DispatchState> {
-        let status = self.chain().and_then(|chain| chain.pause_reason());
+        let chain = self.chain();
+        let status = chain.as_ref().and_then(|chain| chain.pause_reason());
         let reason = status.map(|reason| reason.to_string());
         let mut state = self.state.lock();
+        if chain.is_none_or(|chain| chain.on_failure() != OnFailure::Pause) {
+            state.end_idle_halt();
+        }
         if state.pause.update_chain_status(reason, Instant::now()) {
             self.wake.notify_one();
         }

@@ -4,6 +4,7 @@ use weir_pipeline::{FollowingChunks, Indexes, TaskAction};
 use weir_store::{Position, StoredEntry};
 
 use super::part::Part;
+use super::same_numbering::SameNumbering;
 
 pub(crate) type EntryTask = weir_pipeline::EntryTask<TaskTag>;
 
@@ -22,6 +23,7 @@ pub(crate) struct TaskTag {
     pub was_evaluated: bool,
     /// Whether the entry is waiting for its delivery time.
     pub is_delayed: bool,
+    pub same_numbering: Option<Box<SameNumbering>>,
 }
 
 /// What the logs need to know about the entry of a task.
@@ -50,6 +52,7 @@ pub(crate) fn new_task(entry: StoredEntry, indexes: Indexes) -> EntryTask {
         failed_before: Vec::new(),
         was_evaluated: false,
         is_delayed: false,
+        same_numbering: None,
     };
     EntryTask::new(tag, entry.bytes, entry.messages, TaskAction::Evaluate(indexes))
 }

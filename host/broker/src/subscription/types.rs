@@ -78,6 +78,9 @@ pub struct ConsumerOptions {
     pub consumer_epoch: Option<u64>,
     /// The form in which the consumer receives filtered batches.
     pub partial_batches: PartialBatches,
+    /// The form in which it receives a batch again after a batch index acknowledgement: masked if the client
+    /// honours the `ack_set` that Pulsar would send.
+    pub index_acked_batches: PartialBatches,
     /// Whether this is a reader whose client never acknowledges masked batches. Such batches are completed
     /// some time after they are sent.
     pub never_acks_masked: bool,

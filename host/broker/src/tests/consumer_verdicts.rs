@@ -359,22 +359,18 @@ async fn filters_read_subscription_properties() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn single_active_consumer_attempts_count_unless_caused_by_a_new_consumer() {
+async fn message_for_a_standby_consumer_waits_until_it_takes_over() {
     let harness = Harness::with(3, 100).await;
     harness.broker.put_binding(binding("t", "test.Regions", OnFailure::Withhold)).await.unwrap();
     let topic = harness.topic("t").await;
-    publish(&topic, [single("east 1"), single("any tired")]).await;
-    let connect = async || Client::with(&topic, in_region("west", SubscriptionType::Failover), 100).await;
-    let mut active = connect().await;
-    active.next().await;
-    active.consumer.redeliver(None);
-    let mut stats =
-        until(&topic, |stats| (stats.filter.quarantined_now, stats.filter.rescheduled_now) == (1, 1)).await;
-    for _ in 0..5 {
-        let (before, _standby) = (stats.filter.rescheduled, connect().await);
-        stats = until(&topic, |stats| stats.filter.rescheduled > before).await;
-        assert_eq!(stats.filter.quarantined_now, 1);
-    }
+    publish(&topic, [single("east 1")]).await;
+    let active = Client::with(&topic, in_region("west", SubscriptionType::Failover), 100).await;
+    let mut standby = Client::with(&topic, in_region("east", SubscriptionType::Failover), 100).await;
+    let stats = until(&topic, |stats| stats.filter.rescheduled > 6).await;
+    assert_eq!((stats.filter.quarantined, stats.msg_backlog), (0, 1));
+    assert!(stats.warning.unwrap().contains("one subscription for each audience"));
+    drop(active);
+    assert_eq!(standby.read(1).await, ["east 1"]);
 }
 
 /// Entries that share a filter call are each evaluated for the consumer that receives them.

@@ -410,6 +410,7 @@ impl Harness {
             withhold_max_backoff: PAUSE * 4,
             max_message_size: 1024 * 1024,
             quarantine_after,
+            retries_final_failures: true,
             max_quarantined,
             ..BrokerOptions::default()
         };
@@ -561,6 +562,7 @@ pub(super) fn options(kind: SubscriptionType) -> ConsumerOptions {
         key_ranges: None,
         consumer_epoch: None,
         partial_batches: PartialBatches::Rewritten,
+        index_acked_batches: PartialBatches::Rewritten,
         never_acks_masked: false,
         origin: ClientOrigin::default(),
         budget: DeliveryBudget::new(usize::MAX, usize::MAX, 1 << 20).connection(),

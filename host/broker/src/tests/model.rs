@@ -177,6 +177,7 @@ impl World {
                 AckStyle::Default | AckStyle::ByIndex => PartialBatches::Rewritten,
                 AckStyle::Declared | AckStyle::Modern => MASKED,
             },
+            index_acked_batches: MASKED,
             ..options(self.kind)
         };
         app.client = Some(Client::with(&self.topic, options, 0).await);

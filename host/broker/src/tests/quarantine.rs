@@ -290,15 +290,15 @@ async fn withheld_limit_pauses_delivery_and_reports_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn non_durable_subscription_quarantines_nothing() {
+async fn non_durable_subscription_skips_a_final_failure_after_its_attempts() {
     let (harness, topic) = withholding(100).await;
     publish(&topic, ["bad0", "a"].map(single)).await;
     let non_durable = ConsumerOptions { durable: false, ..options(SubscriptionType::Exclusive) };
     let mut client = Client::with(&topic, non_durable, 100).await;
     assert_eq!(client.read(1).await, ["a"]);
-    until(&topic, |stats| stats.filter.withheld_attempts > 2 * u64::from(MAX_ATTEMPTS)).await;
-    let stats = until(&topic, |_| true).await;
-    assert_eq!((stats.msg_backlog, stats.filter.quarantined_now), (1, 0));
+    let stats = until(&topic, |stats| stats.msg_backlog == 0).await;
+    assert_eq!((stats.filter.failed_discarded, stats.filter.quarantined_now), (1, 0));
+    assert_eq!(harness.evaluated.times("bad0"), MAX_ATTEMPTS as usize);
     assert_eq!(rows(&topic).await, []);
     drop((client, harness));
 }

@@ -135,6 +135,11 @@ impl Connection<'_> {
         let is_reader = !durable && kind == SubscriptionType::Exclusive && has_start;
         let metadata = frames::properties(request.metadata.clone());
         let partial_batches = self.kind.partial_batches(&metadata, is_reader)?;
+        // Like a reader, any client that honours an `ack_set` gets one. But the C++ client would publish the empty
+        // slots to its dead-letter topic, which only shared subscriptions have.
+        let publishes_empty_slots = matches!(self.kind, ClientKind::Cpp(_))
+            && matches!(kind, SubscriptionType::Shared | SubscriptionType::KeyShared);
+        let index_acked_batches = self.kind.partial_batches(&metadata, !publishes_empty_slots)?;
         let priority = request.priority_level();
         let key_ranges = request.key_shared_meta.as_ref().and_then(key_ranges).transpose()?;
         // A reconnecting client that omits the flag has not asked to recreate the topic. See
@@ -167,6 +172,7 @@ impl Connection<'_> {
             key_ranges,
             consumer_epoch: request.consumer_epoch.filter(|epoch| *epoch != NO_EPOCH),
             partial_batches,
+            index_acked_batches,
             never_acks_masked: is_reader && matches!(self.kind, ClientKind::Cpp(_) | ClientKind::Go(_)),
             origin: self.origin.clone(),
             budget: self.share.clone(),

@@ -64,6 +64,13 @@ impl Connection<'_> {
         if let (ClientKind::Go(_), Some(id)) = (self.kind, &request.message_id) {
             handle.discards_below =
                 if let TargetPosition::At(position) = target_position(id) { Some(position) } else { None };
+            if handle.discards_below.is_some() {
+                tracing::warn!(
+                    topic = %handle.topic, subscription = handle.subscription,
+                    "after a seek by id, the Go client acknowledges late and redelivered messages without showing \
+                     them; close this consumer and create a new one"
+                );
+            }
         }
         Ok(handle.close_notified())
     }

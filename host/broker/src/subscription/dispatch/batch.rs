@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use weir_filter::{Chain, Panicked, PauseReason, Paused, Pinned, Worker};
+use weir_filter::{Chain, OnFailure, Panicked, PauseReason, Paused, Pinned, Worker};
 use weir_pipeline::{
     BatchResult, DecodedMessages, EntryHandle, EvaluationPurpose, FollowingChunks, TaskAction, WaitReason,
 };
@@ -14,7 +14,7 @@ use weir_types::Field;
 
 use super::DispatcherState;
 use super::hung_filter::wait_for_job;
-use super::read::{BatchMetadata, ReadResult, read_batch};
+use super::read::{BatchMetadata, ReadResult, read_batch, read_probes};
 use super::read_ahead::{ReadAhead, cost_of};
 use crate::delivery_budget::Reservation;
 use crate::error::BrokerError;
@@ -22,6 +22,7 @@ use crate::filter_scheduler::SubscriptionSchedule;
 use crate::subscription::chunk_assembly::ChunkLookup;
 use crate::subscription::dispatch_state::NextAction;
 use crate::subscription::evaluate::EvaluatedBatch;
+use crate::subscription::failure_log::log_skipped;
 use crate::subscription::part::Part;
 use crate::subscription::task::{EntryTask, TaskResult, TaskTag};
 use crate::subscription::types::has_key;
@@ -59,9 +60,8 @@ pub(super) async fn dispatch_batch(
             pause(subscription, &paused);
             return Ok(());
         }
-        ReadResult::IncompleteChunks(pause) => {
-            let reason = "waiting for the remaining chunks of a message".to_owned();
-            subscription.state.lock().pause.pause(reason, Instant::now() + pause);
+        ReadResult::IncompleteChunks(position, delay) => {
+            subscription.state.lock().halt_for_chunks(position, Instant::now() + delay);
             return Ok(());
         }
     };
@@ -90,6 +90,7 @@ pub(super) async fn dispatch_batch(
             true => state.plan_replay(&entries, from, now, (chain.is_some(), reevaluates)),
             false => state.plan_new(entries, chain.is_some()),
         };
+        state.mark_halted_task(&mut tasks);
         let parts: Vec<Part> = tasks.iter().map(|task| task.tag.part).collect();
         let mut precomputed = if chain.is_some() {
             state.apply_chunk_verdicts(&mut tasks, now, reads(|field| *field == Field::Payload))
@@ -130,7 +131,7 @@ pub(super) async fn dispatch_batch(
         dispatcher.read_ahead = read_ahead_after
             .filter(|_| chain.is_some())
             .and_then(|last| ReadAhead::begin(subscription, last, max_entries, reservation.connection()));
-        match evaluate_batch(subscription, purpose, epoch, chain, tasks, dispatcher).await {
+        match evaluate_batch(subscription, purpose, epoch, chain.clone(), tasks, dispatcher).await {
             Some(Ok(batch)) => batch,
             None => {
                 let mut state = subscription.state.lock();
@@ -144,12 +145,12 @@ pub(super) async fn dispatch_batch(
             }
         }
     };
-    let EvaluatedBatch { mut result, records, shadow_batches, elapsed } = batch;
+    let EvaluatedBatch { mut result, records, shadow_batches, elapsed, probe } = batch;
     dispatcher.schedule.record_evaluation(result.evaluated.len(), elapsed);
     result.evaluated.extend(precomputed);
     // Record decisions before delivery, so that a consumer which sees a gap can already diagnose it.
     subscription.record_decisions(records);
-    apply_batch(subscription, epoch, result, &parts, read_to, &mut reservation);
+    apply_batch(subscription, epoch, result, (chain.as_ref(), probe), &parts, read_to, &mut reservation);
     for shadow_batch in shadow_batches {
         shadow_batch.submit(Arc::clone(&subscription.topic.context.decoder), subscription.filter_context());
     }
@@ -204,14 +205,13 @@ async fn evaluate_batch(
         let reduce = move |worker: &mut Worker| evaluator.run(worker, None, tasks);
         return Some(subscription.topic.context.workers.run(reduce).await);
     };
-    let probe = read_probe_entry(subscription).await;
+    let (first, target) = tasks.first().map(|task| (task.tag.part.position, task.target.clone()))?;
+    let probes = read_probes(subscription, first).await;
     let begin = {
         let (evaluator, chain) = (evaluator.clone(), chain.clone());
         move |worker: &mut Worker| {
-            if let Some((entry, first)) = probe.zip(tasks.first()) {
-                evaluator.probe(worker, &chain, entry, first.target.clone());
-            }
-            evaluator.run(worker, Some(&chain), tasks)
+            let probe = evaluator.probe(worker, &chain, probes, &target);
+            EvaluatedBatch { probe, ..evaluator.run(worker, Some(&chain), tasks) }
         }
     };
     let mut evaluated = run_job(subscription, &chain, begin, dispatcher).await;
@@ -241,26 +241,16 @@ async fn run_job(
     wait_for_job(subscription, chain, job, dispatcher).await
 }
 
-/// Returns the topic's newest entry as a probe, if a filter has failed on all messages at the cursor.
-async fn read_probe_entry(subscription: &Arc<Subscription>) -> Option<StoredEntry> {
-    if !subscription.state.lock().pause.prefers_new_entries() {
-        return None;
-    }
-    let (last, reader) = ((*subscription.topic.last.borrow())?, Arc::clone(subscription));
-    // If the read fails, this attempt proceeds without a probe.
-    tokio::task::spawn_blocking(move || reader.read(last, 1, 0)).await.ok()?.ok()?.pop()
-}
-
 fn apply_batch(
     subscription: &Subscription,
     epoch: u64,
     batch: BatchResult<TaskTag>,
+    (chain, probe): (Option<&Pinned>, Option<Position>),
     parts: &[Part],
     read_to: Option<Position>,
     reservation: &mut Reservation,
 ) {
     let BatchResult { evaluated: mut results, stats, paused, .. } = batch;
-    let read_to = read_to.filter(|_| paused.is_none() && results.len() == parts.len());
     results.sort_unstable_by_key(|evaluated| evaluated.tag.part);
     let mut state = subscription.state.lock();
     // New entries after one that was not evaluated are read again, so that there are no gaps before the
@@ -272,6 +262,13 @@ fn apply_batch(
             results.retain(|evaluated| evaluated.tag.part < *missing || state.is_open(evaluated.tag.part));
         }
     }
+    if let Some(chain) = chain.filter(|_| state.epoch() == epoch) {
+        state.record_evidence(chain, &results, probe, Instant::now());
+        if chain.on_failure() == OnFailure::Pause {
+            state.halt_at_failure(&mut results, Instant::now());
+        }
+    }
+    let read_to = read_to.filter(|_| paused.is_none() && results.len() == parts.len());
     let version = state.version();
     state.apply(epoch, results, read_to, &stats, reservation, Instant::now());
     state.return_unevaluated(parts.iter().copied());
@@ -281,7 +278,9 @@ fn apply_batch(
     if state.version() != version {
         subscription.dirty.notify_one();
     }
+    let skipped = std::mem::take(&mut state.skipped);
     drop(state);
+    log_skipped(&subscription.topic.name, &subscription.name, &skipped);
     if let Some(paused) = paused {
         pause(subscription, &paused);
     }

@@ -25,6 +25,9 @@ const MAX_SUSPECT_READ_BYTES: usize = 64 * 1024;
 /// message is larger than the message.
 const MAX_READ_MESSAGES: u64 = 64 * 1024;
 
+/// The distances from the topic's end of the entries that serve as probes. The newest may be bad too.
+const PROBE_DISTANCES: [u64; 8] = [0, 1, 2, 4, 16, 64, 256, 1024];
+
 /// The metadata read from a batch's entries, for shared or filtered subscriptions.
 #[derive(Default)]
 pub(super) struct BatchMetadata {
@@ -67,8 +70,8 @@ impl BatchMetadata {
 }
 
 pub(super) enum ReadResult {
-    /// The first message is missing chunks. Retry after this delay.
-    IncompleteChunks(Duration),
+    /// The first message, at this position, is missing chunks. Retry after this delay.
+    IncompleteChunks(Position, Duration),
     Entries(Vec<StoredEntry>, Option<Pinned>, BatchMetadata),
     Paused(Paused),
 }
@@ -104,6 +107,7 @@ pub(super) async fn read_batch(
         });
         let fit = fit.count().max(1).min(entries.len());
         entries.truncate(fit);
+        let first = entries.first().map(|entry| entry.position);
         let is_shared = kind.is_some_and(SubscriptionType::is_shared);
         let following_chunks = match &chain {
             Some(chain) if chain.reads().contains(&Field::Payload) => {
@@ -111,8 +115,8 @@ pub(super) async fn read_batch(
             }
             _ => ChunkLookup::default(),
         };
-        if fit > 0 && entries.is_empty() {
-            return Ok(ReadResult::IncompleteChunks(following_chunks.retry_delay));
+        if let Some(first) = first.filter(|_| entries.is_empty()) {
+            return Ok(ReadResult::IncompleteChunks(first, following_chunks.retry_delay));
         }
         let mut metadata =
             BatchMetadata::of(&entries, sharing, chain.is_some(), &*subscription.topic.context.decoder);
@@ -124,4 +128,28 @@ pub(super) async fn read_batch(
         Ok(ReadResult::Entries(entries, chain, metadata))
     };
     blocking("reading", read).await
+}
+
+/// Returns recent entries as probes, newest first, if the filters may be at fault for failures from `first` on.
+pub(super) async fn read_probes(subscription: &Arc<Subscription>, first: Position) -> Vec<StoredEntry> {
+    let is_wanted = {
+        let state = subscription.state.lock();
+        state.pause.prefers_new_entries() || state.wants_probe(first)
+    };
+    let last = *subscription.topic.last.borrow();
+    let Some(last) = last.filter(|_| is_wanted) else { return Vec::new() };
+    let subscription = Arc::clone(subscription);
+    let read = move || {
+        let mut probes: Vec<StoredEntry> = Vec::new();
+        for entry in PROBE_DISTANCES.into_iter().filter_map(|distance| last.entry.checked_sub(distance)) {
+            let position = Position { entry, ..last };
+            if position < first || probes.iter().map(|it| it.bytes.len()).sum::<usize>() > MAX_READ_BYTES {
+                break;
+            }
+            probes.extend(subscription.read(position, 1, 0)?);
+        }
+        Ok(probes)
+    };
+    // If the read fails, this attempt proceeds without a probe.
+    blocking("reading probes", read).await.unwrap_or_default()
 }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use weir_pipeline::Indexes;
+use weir_pipeline::{Indexes, PartialBatches};
 use weir_store::Position;
 
 use super::DispatchState;
@@ -28,7 +28,7 @@ impl DispatchState {
     ) -> Result<(), ConsumerClosed> {
         let unacked = self.consumers.get(consumer_id).ok_or(ConsumerClosed)?.unacked;
         match kind {
-            AckKind::Individual => acks.iter().for_each(|ack| self.acknowledge_one(ack)),
+            AckKind::Individual => acks.iter().for_each(|ack| self.acknowledge_one(consumer_id, ack)),
             AckKind::Cumulative if self.consumers.is_shared() => {}
             AckKind::Cumulative => acks.iter().for_each(|ack| self.acknowledge_up_to(consumer_id, ack)),
         }
@@ -36,7 +36,7 @@ impl DispatchState {
         Ok(())
     }
 
-    fn acknowledge_one(&mut self, ack: &Ack) {
+    fn acknowledge_one(&mut self, consumer_id: u64, ack: &Ack) {
         let (id, is_whole) = (ack.position, is_whole(ack));
         let Some((part, open)) = self.parts.find(id).and_then(|part| Some((part, self.parts.get(part)?)))
         else {
@@ -51,6 +51,9 @@ impl DispatchState {
         if is_whole {
             self.finish(part);
         } else if let Some(remaining) = open.numbering.unacknowledged(ack, open.messages) {
+            if self.consumers.get(consumer_id).is_some_and(|it| it.batches == PartialBatches::Rewritten) {
+                self.history.index_acked.insert(id);
+            }
             self.retain_unacked(part, &remaining);
         }
     }
@@ -66,8 +69,9 @@ impl DispatchState {
         }
     }
 
-    fn acknowledge_up_to(&mut self, consumer: u64, ack: &Ack) {
-        let (id, Some(consumer)) = (ack.position, self.consumers.get(consumer)) else { return };
+    fn acknowledge_up_to(&mut self, consumer_id: u64, ack: &Ack) {
+        let (id, Some(consumer)) = (ack.position, self.consumers.get_mut(consumer_id)) else { return };
+        consumer.acked_up_to = consumer.acked_up_to.max(Some(id).filter(|id| !is_alias(*id)));
         let Some(recipient) = self.history.record_received(&consumer.identity.name, id) else { return };
         let named = self.parts.find(id);
         if is_alias(id) {
@@ -76,7 +80,7 @@ impl DispatchState {
             if let Some(part) = named {
                 self.finish_before(part, |open| open.deferred.is_none() && open.times_sent > 0);
             }
-            return self.acknowledge_one(ack);
+            return self.acknowledge_one(consumer_id, ack);
         }
         let received_all = self.history.holds_all_up_to(id);
         let applies_to_named = match named.and_then(|part| self.parts.get(part)) {
@@ -88,7 +92,7 @@ impl DispatchState {
             Some(deferred) => recipient.has_reached(id) && deferred.in_order_at == Some(recipient.number),
         });
         if applies_to_named {
-            self.acknowledge_one(ack);
+            self.acknowledge_one(consumer_id, ack);
         }
         if received_all && self.read.is_unread(id) {
             self.unread.acknowledge_up_to(if is_whole(ack) { Some(id) } else { before(id) });

@@ -112,9 +112,9 @@ impl ChunkTracker {
         }
     }
 
-    /// Returns whether an open entry is a chunk other than the first.
+    /// Returns whether an entry that has been read or is open is a chunk other than the first.
     pub(super) fn is_later_chunk(&self, position: Position) -> bool {
-        self.open.get(&position).is_some_and(|chunk| !chunk.is_first)
+        self.get(position).is_some_and(|chunk| !chunk.is_first)
     }
 
     fn others(&self, position: Position) -> impl Iterator<Item = Position> {

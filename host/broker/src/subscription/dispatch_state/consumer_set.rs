@@ -186,8 +186,9 @@ impl ConsumerSet {
     }
 
     /// Returns the forms that the connected consumers need for a filtered batch.
-    pub(super) fn forms_needed(&self) -> BatchForms {
-        let is_rewritten = |consumer: &ConsumerState| consumer.batches == PartialBatches::Rewritten;
+    pub(super) fn forms_needed(&self, is_index_acked: bool) -> BatchForms {
+        let is_rewritten =
+            |consumer: &ConsumerState| consumer.form(is_index_acked) == PartialBatches::Rewritten;
         let masked = !self.by_id.values().all(is_rewritten);
         BatchForms { masked, rewritten: !masked || self.by_id.values().any(is_rewritten), padded: false }
     }

@@ -5,9 +5,9 @@
 //! entry is evaluated again for the other.
 //!
 //! On a Shared subscription, rescheduling means "not this consumer". The entry is evaluated for the next
-//! consumer immediately, and waits only after all have been tried. It is never quarantined for this, and is
-//! evaluated for each newly connected consumer. On other subscription types there is no alternative consumer,
-//! so the attempts count towards quarantine.
+//! consumer immediately, and waits only after all have been tried. On other subscription types it waits for
+//! another consumer to take over. It is never quarantined for this, and is evaluated again whenever a consumer
+//! connects.
 //!
 //! Cost: a message that is declined for all consumers is evaluated once per consumer between two backoffs,
 //! and records their ids in the meantime. If any message is rescheduled, connecting a consumer visits all

@@ -7,6 +7,8 @@
 //! The cursor does not track each delivery. After a crash with consumers connected, any entry may have been
 //! sent. If one of them received rewritten batches, any batch may have been rewritten: see `batch_index`.
 
+use std::collections::BTreeSet;
+
 use weir_pipeline::Indexes;
 use weir_store::{CursorFilterState, CursorState, Position};
 
@@ -47,7 +49,9 @@ pub(super) struct DeliveryHistory {
     /// Whether the stored `rewritten_up_to` covers the whole topic, so that further rewrites need no cursor
     /// write.
     is_rewrite_open_ended: bool,
-    /// The cursor's filter state, except for the consumer names, which are in `recipients`.
+    /// See [`CursorFilterState::index_acked`].
+    pub index_acked: BTreeSet<Position>,
+    /// The cursor's filter state, except for what is in `recipients` and `index_acked`.
     filtered: Option<CursorFilterState>,
 }
 
@@ -55,7 +59,12 @@ impl DeliveryHistory {
     pub(super) fn resume(cursor: &CursorState, previous: PreviousDeliveries) -> Self {
         let mut filtered = cursor.filtered.clone();
         let names = filtered.as_mut().map(|filtered| std::mem::take(&mut filtered.consumers));
+        let index_acked = match &mut filtered {
+            Some(filtered) => filtered.index_acked.drain(..).collect(),
+            None => cursor.partly_acked.iter().map(|(position, _)| *position).collect(),
+        };
         Self {
+            index_acked,
             previous,
             recipients: Recipients::resume(names.unwrap_or_default(), previous.up_to),
             sent_up_to: previous.up_to,
@@ -65,17 +74,19 @@ impl DeliveryHistory {
         }
     }
 
-    /// Returns a cursor that holds only the history.
-    pub(super) fn to_cursor(&self) -> CursorState {
+    /// Returns a cursor that holds only the history and the mark-delete position.
+    pub(super) fn to_cursor(&self, mark_delete: Option<Position>) -> CursorState {
         let rewritten_up_to = match self.is_rewrite_open_ended {
             true => Some(Position { ledger: u64::MAX, entry: u64::MAX }),
             false => self.rewritten_up_to,
         };
-        let filtered = self
-            .filtered
-            .as_ref()
-            .map(|filtered| CursorFilterState { consumers: self.recipients.names(), ..*filtered });
-        CursorState { rewritten_up_to, filtered, ..CursorState::default() }
+        let index_acked = self.index_acked.iter().copied().filter(|id| Some(*id) > mark_delete);
+        let filtered = self.filtered.as_ref().map(|filtered| CursorFilterState {
+            consumers: self.recipients.names(),
+            index_acked: index_acked.collect(),
+            ..*filtered
+        });
+        CursorState { mark_delete, rewritten_up_to, filtered, ..CursorState::default() }
     }
 
     /// Returns whether a client may have received this entry from the previous process.
@@ -221,6 +232,7 @@ impl DeliveryHistory {
     pub(super) fn seek(&mut self) {
         self.previous = PreviousDeliveries::default();
         self.recipients = Recipients::default();
+        self.index_acked.clear();
         if let Some(filtered) = &mut self.filtered {
             filtered.deferred_up_to = None;
         }

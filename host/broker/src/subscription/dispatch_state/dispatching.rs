@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use weir_pipeline::RenderedEntry;
+use weir_pipeline::{PartialBatches, RenderedEntry};
 
 use super::DispatchState;
 use super::chunks::ChunkAffinity;
@@ -97,8 +97,12 @@ impl DispatchState {
         let (Some(open), Some(consumer)) = (self.parts.get_mut(part), self.consumers.get(id)) else {
             return;
         };
+        let form = consumer.form(self.history.index_acked.contains(&part.id()));
+        // A consumer of masked batches relies on the producer's indexes.
+        let same = prepared.same_numbering.filter(|_| consumer.batches == PartialBatches::Rewritten);
+        let same = same.and_then(|same| same.render(&prepared.outbound.accepted, open.messages, form));
         let Some(RenderedEntry { bytes, numbering, ack_set, messages, permits }) =
-            prepared.outbound.render(consumer.batches)
+            same.or_else(|| prepared.outbound.render(form))
         else {
             return self.set_state(part, PartState::Ready);
         };

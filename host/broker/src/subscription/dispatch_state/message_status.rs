@@ -56,7 +56,11 @@ impl DispatchState {
             }
             PartState::Dispatched { consumer_id, .. } => {
                 let name = self.consumers.get(consumer_id).map(|consumer| consumer.identity.name.clone());
-                DeliveryState::Dispatched { consumer: name.unwrap_or_default(), times: open.times_sent }
+                let consumer = name.unwrap_or_default();
+                match self.is_late(part, open) {
+                    true => DeliveryState::Late { consumer },
+                    false => DeliveryState::Dispatched { consumer, times: open.times_sent },
+                }
             }
         }
     }

@@ -9,11 +9,13 @@ use weir_store::Position;
 
 use super::batch_index::Numbering;
 use crate::delivery_budget::Reservation;
+use crate::subscription::same_numbering::SameNumbering;
 
 /// An outbound entry that is waiting for a consumer, with its budget reservation.
 #[derive(Debug)]
 pub(super) struct PreparedPart {
     pub outbound: OutboundEntry,
+    pub same_numbering: Option<Box<SameNumbering>>,
     pub reservation: Reservation,
     /// Set if the verdict applies only to this consumer. For another one, the part is evaluated again.
     pub only_for_consumer: Option<u64>,
@@ -80,6 +82,8 @@ pub(super) struct WaitingMessage {
     pub was_evaluated: bool,
     /// Whether the message is waiting for its delivery time.
     pub is_delayed: bool,
+    /// Whether its failure is final as soon as the filters are known to work.
+    pub is_in_doubt: bool,
 }
 
 impl WaitingMessage {
@@ -94,7 +98,14 @@ impl WaitingMessage {
             was_withheld: false,
             was_evaluated: false,
             is_delayed: false,
+            is_in_doubt: false,
         }
+    }
+
+    /// Makes the message due. An early attempt does not count towards quarantine.
+    pub(super) fn retry_early(&mut self, now: Instant) {
+        self.attempts = self.attempts.saturating_sub(u32::from(self.until > now));
+        self.until = now;
     }
 }
 

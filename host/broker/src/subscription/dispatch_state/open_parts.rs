@@ -166,9 +166,7 @@ impl OpenParts {
                 for message in
                     open.waiting.iter_mut().filter(|message| message.withheld_count == 0 || includes_withheld)
                 {
-                    // An early attempt does not count towards quarantine.
-                    message.attempts = message.attempts.saturating_sub(u32::from(message.until > now));
-                    message.until = now;
+                    message.retry_early(now);
                 }
                 due.push(*part);
             }

@@ -2,7 +2,7 @@
 
 use tokio::time::Instant;
 use weir_pipeline::{FilterStats, Indexes, TaskAction, WaitReason, WithholdCause};
-use weir_store::{MessagePosition, Position};
+use weir_store::{MessagePosition, Position, QuarantineRow};
 
 use super::chunks::ChunkVerdict;
 use super::open_part::{Deferral, OpenPart, PartState, PreparedPart, WaitingMessage};
@@ -12,7 +12,6 @@ use crate::delivery_budget::{Reservation, cost};
 use crate::subscription::part::Part;
 use crate::subscription::quarantine_state::quarantine_row;
 use crate::subscription::task::TaskResult;
-use crate::subscription::types::SubscriptionType;
 
 impl DispatchState {
     /// Applies the results of a batch. Deliverable parts take their share of `reservation`. `read_to` is the
@@ -48,6 +47,7 @@ impl DispatchState {
 
     fn apply_one(&mut self, result: TaskResult, reservation: &mut Reservation, now: Instant) {
         let part = result.tag.part;
+        self.halt.take_if(|halt| halt.part == part);
         if !result.waits.is_empty() {
             self.history.record_held_back(&mut self.version);
         }
@@ -87,10 +87,17 @@ impl DispatchState {
                     self.read.record_accepted(part.position, &outbound);
                 }
                 self.set_state(part, PartState::Prepared);
-                let reservation = reservation.split(cost(outbound.size()));
+                let same_numbering = result.tag.same_numbering;
+                let size = outbound.size() + same_numbering.as_ref().map_or(0, |form| form.size());
+                let reservation = reservation.split(cost(size));
                 self.parts.put_prepared(
                     part,
-                    PreparedPart { outbound, reservation, only_for_consumer: result.only_for_consumer },
+                    PreparedPart {
+                        outbound,
+                        same_numbering,
+                        reservation,
+                        only_for_consumer: result.only_for_consumer,
+                    },
                 );
             }
             (None, Some(until)) => {
@@ -98,7 +105,9 @@ impl DispatchState {
                     self.history.record_deferred(part.position, &mut self.version);
                 }
                 self.set_state(part, PartState::Waiting(until));
-                if result.tag.is_delayed
+                let is_stray = self.chunks.is_later_chunk(part.position)
+                    && matches!(result.waits[..], [(_, WaitReason::Withhold(_))]);
+                if (result.tag.is_delayed || is_stray)
                     && let Some(keys) = &mut self.keys
                 {
                     keys.let_others_overtake(part);
@@ -143,16 +152,16 @@ impl DispatchState {
         let mut after: Vec<WaitingMessage> =
             before.iter().filter(|message| !evaluated.contains(message.index)).copied().collect();
         let (not_evaluated, now_millis) = (after.len(), clock::now());
-        let may_suit_another =
-            result.only_for_consumer.is_some() && self.consumers.kind() == Some(SubscriptionType::Shared);
+        let (messages, may_wait_forever) =
+            (open.messages, result.only_for_consumer.is_some() || self.evidence.pauses);
         let mut has_quarantined = false;
         for (index, wait) in &result.waits {
             let previous =
                 before.binary_search_by_key(index, |waiting| waiting.index).ok().map(|at| &before[at]);
             let mut waiting = super::retry::wait(&self.limits.retry, *index, wait, previous, now, now_millis);
-            if may_suit_another && matches!(wait, WaitReason::Reschedule(..)) {
+            if may_wait_forever && matches!(wait, WaitReason::Reschedule(..)) {
                 // A message that was declined for one consumer is not at fault, and may wait for another
-                // indefinitely.
+                // indefinitely. The policy `pause` skips no message.
                 waiting.attempts = self.limits.retry.below_limit(waiting.attempts);
                 if try_next_consumer {
                     (waiting.until, waiting.attempts) =
@@ -163,20 +172,20 @@ impl DispatchState {
             self.filter_stats.failed_withheld += u64::from(waiting.was_withheld && !withheld_before);
             waiting.was_withheld |= withheld_before;
             waiting.is_delayed = result.tag.is_delayed;
-            if self.limits.retry.is_exhausted(waiting.attempts)
-                && self.quarantine.has_capacity(self.limits.max_quarantined)
+            let is_final = matches!(wait, WaitReason::Withhold(cause) if cause.is_final())
+                && self.gives_up_on(position, &mut waiting, self.waiting.withheld() + after.len());
+            if (is_final || self.limits.retry.is_exhausted(waiting.attempts))
+                && (!self.limits.is_durable || self.quarantine.has_capacity(self.limits.max_quarantined))
                 && let Some(cause) = WithholdCause::for_quarantine(wait)
             {
-                let row = quarantine_row(&cause, open.messages, waiting.since, now_millis, waiting.attempts);
-                self.chunks.record_verdict(position, ChunkVerdict::Quarantined(cause));
-                self.version.advance();
-                self.quarantine.put(MessagePosition { position, index: *index }, row, self.version.current());
-                self.filter_stats.quarantined += 1;
+                let row = quarantine_row(&cause, messages, waiting.since, now_millis, waiting.attempts);
+                self.give_up(MessagePosition { position, index: *index }, row, cause);
                 has_quarantined = true;
             } else {
                 after.push(waiting);
             }
         }
+        let Some(open) = self.parts.get_mut(result.tag.part) else { return };
         open.unacked =
             result.outbound.as_ref().map_or(Indexes::Only([].into()), |outbound| outbound.accepted.clone());
         match &result.outbound {
@@ -201,6 +210,23 @@ impl DispatchState {
         }
         self.waiting.remove(&before, &self.limits.retry);
         self.waiting.add(&after, &self.limits.retry);
+    }
+
+    /// Quarantines a message, or skips it on a subscription that has no quarantine.
+    fn give_up(&mut self, location: MessagePosition, row: QuarantineRow, cause: WithholdCause) {
+        self.version.advance();
+        if self.limits.is_durable {
+            self.chunks.record_verdict(location.position, ChunkVerdict::Quarantined(cause));
+            self.quarantine.put(location, row, self.version.current());
+            self.filter_stats.quarantined += 1;
+        } else {
+            self.chunks.record_verdict(location.position, ChunkVerdict::Rejected);
+            self.skipped.push((location, row));
+            // The message was counted as withheld when it was evaluated.
+            let stats = &mut self.filter_stats;
+            stats.withheld_attempts = stats.withheld_attempts.saturating_sub(1);
+            stats.failed_discarded += 1;
+        }
     }
 
     /// Withdraws the prepared later chunks of a message whose chunk `part` is not deliverable now.

@@ -39,7 +39,7 @@ impl DispatchState {
 
     /// Builds a cursor with nothing acknowledged after `mark_delete`.
     pub(crate) fn cursor_at(&self, mark_delete: Option<Position>) -> CursorState {
-        CursorState { mark_delete, ..self.history.to_cursor() }
+        self.history.to_cursor(mark_delete)
     }
 
     /// Returns whether filters apply, or have evaluated messages that are still unacknowledged.
@@ -109,6 +109,7 @@ impl DispatchState {
     fn clear_open_parts(&mut self) {
         self.parts = OpenParts::default();
         self.waiting = WaitingCounts::default();
+        self.halt = None;
         self.chunks = ChunkTracker::default();
         if let Some(keys) = &mut self.keys {
             **keys = KeyRouter::default();

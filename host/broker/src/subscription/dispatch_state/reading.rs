@@ -11,6 +11,7 @@ use super::batch_index::Numbering;
 use super::open_part::{OpenPart, PartState, PreparedPart};
 use super::{DispatchLimits, DispatchState, NextAction};
 use crate::subscription::part::Part;
+use crate::subscription::same_numbering::SameNumbering;
 use crate::subscription::task::{EntryTask, TaskResult, TaskTag, new_task};
 
 /// Number of open entries at which no new entries are read. Pulsar: `maxUnackedMessagesPerSubscription`,
@@ -36,12 +37,17 @@ impl DispatchState {
         {
             self.set_state(part, PartState::Ready);
         }
-        let lacks_budget = self.dispatch_prepared();
+        self.end_obsolete_halt();
         let has_unread = last > self.read.frontier();
         let DispatchLimits { max_withheld, max_quarantined, .. } = self.limits;
         let block = self.waiting.read_block_reason(max_withheld, max_quarantined, &self.quarantine);
         let is_blocked = block.is_some();
-        self.pause.set_read_block(block.filter(|_| has_unread));
+        if is_blocked && has_unread {
+            self.probe_unread(last, now);
+        }
+        let lacks_budget = self.dispatch_prepared();
+        let halted = self.halt.as_ref().map(|halt| halt.reason.clone());
+        self.pause.set_read_block(halted.or(block.filter(|_| has_unread)));
         let prepared = self.parts.prepared().first_key_value();
         if !self.consumers.has_available() {
             // Retain the prepared parts for the next available consumer, unless their memory is needed.
@@ -58,7 +64,8 @@ impl DispatchState {
             _ => prepared.reservation.connection().is_under_pressure(),
         };
         let free = self.parts.prepared().iter().find(|(part, _)| !self.is_blocked_by_affinity(**part));
-        if prepared.into_iter().chain(free).any(is_stuck) {
+        // A pause can last for long, and other subscriptions need the memory.
+        if self.pause.is_paused() || self.is_halted() || prepared.into_iter().chain(free).any(is_stuck) {
             self.drop_prepared();
         }
         if let Some(until) = self.pause.retry_at()
@@ -66,32 +73,35 @@ impl DispatchState {
         {
             return NextAction::Idle { until: Some(until) };
         }
+        let halted_until = self.halt.as_ref().map(|halt| halt.until).filter(|until| *until > now);
         let full = is_blocked
+            || halted_until.is_some()
+            || self.halt.as_ref().is_some_and(|halt| self.parts.contains(halt.part))
             || self.parts.len() >= MAX_OPEN_ENTRIES
             || self.parts.messages() >= MAX_OPEN_MESSAGES
             || (self.is_key_shared()
                 && self.parts.ready().len() + self.parts.prepared().len() >= MAX_LOOK_AHEAD);
         let reads = has_unread && !full;
-        if let Some((from, max_entries)) = self.replay_run()
+        if let Some((from, max_entries)) = self.replay_run(now)
             && !(self.pause.prefers_new_entries() && reads)
         {
             return NextAction::Replay { from, max_entries };
         }
         if reads {
             let (from, max_entries) = self.read.next_read();
-            return NextAction::Read { from, max_entries };
+            return NextAction::Read { from, max_entries: if self.is_halted() { 1 } else { max_entries } };
         }
         let poll = lacks_budget.then(|| now + BUDGET_POLL_INTERVAL);
         let until = self.parts.next_timer().map(|(until, _)| until);
-        NextAction::Idle { until: until.into_iter().chain(poll).min() }
+        NextAction::Idle { until: until.into_iter().chain(poll).chain(halted_until).min() }
     }
 
     /// Returns the start and length of the first range to replay in a single read.
-    fn replay_run(&self) -> Option<(Position, usize)> {
+    fn replay_run(&self, now: Instant) -> Option<(Position, usize)> {
         /// Reading this many unneeded entries is cheaper than a second read.
         const MAX_GAP: u64 = 16;
         let ready = self.parts_to_replay().iter().filter(|part| !self.is_blocked_by_affinity(**part));
-        let mut ready = ready.map(|part| part.position);
+        let mut ready = ready.take_while(|part| !self.is_held_by_halt(**part, now)).map(|part| part.position);
         let first = ready.next()?;
         let max = self.consumers.max_replay_entries();
         let mut end = first;
@@ -105,10 +115,15 @@ impl DispatchState {
         Some((first, usize::try_from(end.entry - first.entry + 1).unwrap_or(1)))
     }
 
+    /// Returns the forms that consumers need for a filtered batch: before and after a batch index acknowledgement.
+    fn forms_needed(&self) -> [BatchForms; 2] {
+        [false, true].map(|is_index_acked| self.consumers.forms_needed(is_index_acked))
+    }
+
     /// Creates tasks for new entries. Their aliased parts are opened when the results are applied.
     pub(crate) fn plan_new(&mut self, entries: Vec<StoredEntry>, has_chain: bool) -> Vec<EntryTask> {
         let mut tasks = Vec::with_capacity(entries.len());
-        let (mut previous, needed) = (self.read.frontier(), self.consumers.forms_needed());
+        let (mut previous, needed) = (self.read.frontier(), self.forms_needed());
         for entry in entries {
             let position = entry.position;
             if !self.read.is_unread(position) {
@@ -118,6 +133,7 @@ impl DispatchState {
                 let is_filtered = has_chain || self.history.may_be_reduced(position, &indexes);
                 let mut task = new_task(entry, indexes);
                 task.tag.previous = previous;
+                let needed = needed[usize::from(self.history.index_acked.contains(&position))];
                 task.forms = forms(needed, is_filtered, &self.history.numbering_of_new(position));
                 task.preserves_order = self.is_key_shared();
                 tasks.push(task);
@@ -145,7 +161,7 @@ impl DispatchState {
                 self.finish(part);
             }
         }
-        let (mut tasks, needed) = (Vec::with_capacity(entries.len()), self.consumers.forms_needed());
+        let (mut tasks, needed) = (Vec::with_capacity(entries.len()), self.forms_needed());
         for entry in entries {
             for part in parts_of(self.parts_to_replay(), entry.position) {
                 let Some(open) = self.parts.get(part) else { continue };
@@ -165,12 +181,21 @@ impl DispatchState {
                 let mut failed_before: Vec<u32> = failed.map(|waiting| waiting.index).collect();
                 failed_before.sort_unstable();
                 let was_evaluated = open.waiting.iter().all(|waiting| waiting.was_evaluated);
+                let is_index_acked = self.history.index_acked.contains(&part.id());
+                let needed = needed[usize::from(is_index_acked)];
+                let same_numbering = match &open.numbering {
+                    Numbering::Consistent(sent @ Indexes::Only(_)) if is_index_acked && needed.masked => {
+                        Some(Box::new(SameNumbering::new(sent.clone(), action.indexes().clone())))
+                    }
+                    _ => None,
+                };
                 let tag = TaskTag {
                     part,
                     previous: open.previous,
                     failed_before,
                     was_evaluated,
                     is_delayed: false,
+                    same_numbering,
                 };
                 tasks.push(EntryTask {
                     target: DeliveryTarget { consumer: None, redelivery_count: open.redeliveries },
@@ -254,6 +279,8 @@ impl DispatchState {
         self.read.invalidate();
         self.drop_prepared();
         self.retry_waiting_now(now);
+        self.retry_halted_now(now);
+        self.forget_evidence();
         self.pause.unpause();
     }
 

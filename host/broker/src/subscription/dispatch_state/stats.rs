@@ -5,6 +5,7 @@ use weir_pipeline::FilterStats;
 use weir_store::Position;
 
 use super::DispatchState;
+use super::open_part::OpenPart;
 use crate::metrics::BrokerMetrics;
 use crate::position::{format_position, next};
 use crate::stats::SubscriptionStats;
@@ -28,6 +29,21 @@ impl DispatchState {
         metrics.withheld_messages += self.waiting.withheld() as u64;
         metrics.rescheduled_messages += self.waiting.rescheduled() as u64;
         metrics.quarantined_messages += self.quarantine.rows() as u64;
+    }
+
+    /// Returns why messages stay in the backlog although delivery is not paused.
+    fn warning(&self) -> Option<String> {
+        let declined = || {
+            let is_for_none = |open: &OpenPart| {
+                !open.declined.is_empty() && open.waiting.iter().any(|waiting| waiting.attempts > 0)
+            };
+            let at = format_position(Some(self.parts.iter().find(|(_, open)| is_for_none(open))?.0.position));
+            Some(format!(
+                "a filter keeps rescheduling a message of {at} for the consumers that may receive it; connect one \
+                 that it accepts, or use one subscription for each audience"
+            ))
+        };
+        self.consumers.values().find_map(|consumer| self.late_warning(consumer)).or_else(declined)
     }
 
     /// Returns the statistics, with only the open parts counted as backlog.
@@ -65,6 +81,7 @@ impl DispatchState {
             total_msg_expired: self.expired,
             filter,
             paused: self.pause.stats().cloned(),
+            warning: self.warning(),
             ..SubscriptionStats::default()
         };
         let (acked_ranges, partial) =
