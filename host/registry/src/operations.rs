@@ -22,6 +22,7 @@ pub(crate) mod files;
 pub(crate) mod inspect;
 pub(crate) mod publish;
 pub(crate) mod register;
+pub(crate) mod relocate;
 pub(crate) mod remove;
 pub(crate) mod restore;
 pub(crate) mod rollback;

@@ -238,6 +238,19 @@ impl PluginFiles {
             .collect()
     }
 
+    /// Changes the stored paths for which `renamed` has another, and returns whether there were any.
+    pub(crate) fn rename(&mut self, renamed: impl Fn(&Path) -> Option<PathBuf>) -> bool {
+        let mut has_changed = false;
+        for files in [&mut self.stored.loaded, &mut self.stored.conflicting] {
+            for (path, record) in std::mem::take(files) {
+                let new = renamed(&path);
+                has_changed |= new.is_some();
+                files.insert(new.unwrap_or(path), record);
+            }
+        }
+        has_changed
+    }
+
     pub(crate) fn class_removed(&mut self, class: &ClassName) {
         if self.stored.loaded.values().any(|record| record.class == *class) {
             self.removed.insert(class.clone(), SystemTime::now());

@@ -476,6 +476,19 @@ impl Registry {
         list
     }
 
+    /// Records the plugin directory's name before it is scanned.
+    pub(crate) fn relocate_files(&self, directory: &Path) -> io::Result<()> {
+        crate::operations::relocate::relocate(&self.state, directory)
+    }
+
+    /// Returns the classes whose active version comes from the plugin directory, each with its SHA-256.
+    pub fn local_versions(&self) -> Vec<(ClassName, String)> {
+        let table = self.state.table.load();
+        let local =
+            table.entries().filter(|entry| !entry.is_built_in() && !entry.registration.active.is_upload());
+        local.map(|entry| (entry.registration.key.class.clone(), entry.sha256().to_owned())).collect()
+    }
+
     /// Returns the [`list`](Self::list) entry of an installed class.
     pub fn info(&self, class: &ClassName) -> Option<ExtensionInfo> {
         self.state.table.installed(class).map(|entry| status::info_of(&self.state, &entry))

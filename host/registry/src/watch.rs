@@ -83,6 +83,9 @@ struct DirectoryScanner {
     registry: Arc<Registry>,
     path: PathBuf,
     options: WatchOptions,
+    commands: Sender<Command>,
+    /// The directory that `path` led to at the last scan, and the source of its events.
+    events: Option<(PathBuf, Option<RecommendedWatcher>)>,
     files: HashMap<PathBuf, FileState>,
     loads: LoadTasks,
     /// The time at which each known file was first found missing.
@@ -131,15 +134,17 @@ impl Watcher {
     /// Fails if the directory cannot be read or the thread cannot be spawned. If file system events are
     /// unavailable, the watcher falls back to polling.
     pub fn start(registry: Arc<Registry>, directory: PathBuf, options: WatchOptions) -> io::Result<Self> {
-        // Canonicalize, so that a file has the same path regardless of the working directory.
-        let path = fs::canonicalize(directory)?;
+        // A file keeps its path whatever the working directory, and wherever a link to its directory leads.
+        let path = std::path::absolute(directory)?;
         fs::read_dir(&path)?;
+        registry.relocate_files(&path)?;
         let (commands, inbox) = mpsc::channel();
-        let events = if options.events { subscribe_to_events(&path, commands.clone()) } else { None };
         let mut scanner = DirectoryScanner {
             registry,
             path,
             options,
+            commands: commands.clone(),
+            events: None,
             files: HashMap::new(),
             loads: LoadTasks::default(),
             missing: HashMap::new(),
@@ -148,10 +153,9 @@ impl Watcher {
             generation: 0,
         };
         scanner.scan(Duration::ZERO);
-        let thread = std::thread::Builder::new().name("weir-drop-folder".to_owned()).spawn(move || {
-            scanner.run(&inbox);
-            drop(events);
-        })?;
+        let thread = std::thread::Builder::new()
+            .name("weir-drop-folder".to_owned())
+            .spawn(move || scanner.run(&inbox))?;
         Ok(Self { commands, thread: Some(thread) })
     }
 
@@ -206,7 +210,12 @@ impl DirectoryScanner {
             match inbox.recv_timeout(wait) {
                 Ok(Command::Event(removed)) => {
                     for path in removed.iter().filter(|path| is_artifact(path)) {
-                        self.registry.forget_digest(path);
+                        // A deployment deletes the directory that the link led to before.
+                        if let Some(name) = path.file_name()
+                            && fs::canonicalize(&self.path).ok().as_deref() == path.parent()
+                        {
+                            self.registry.forget_digest(&self.path.join(name));
+                        }
                     }
                     // A large copy causes thousands of events, so coalesce them into one scan.
                     next_scan = next_scan.min(Instant::now() + self.options.quiet / 4);
@@ -235,8 +244,20 @@ impl DirectoryScanner {
         !self.loads.is_empty() || !self.missing.is_empty() || self.files.values().any(|state| !state.tried)
     }
 
+    /// Subscribes to the events of the directory that the path now leads to.
+    fn follow_link(&mut self) {
+        if self.options.events
+            && let Ok(target) = fs::canonicalize(&self.path)
+            && self.events.as_ref().is_none_or(|(watched, _)| *watched != target)
+        {
+            let watcher = subscribe_to_events(&target, self.commands.clone());
+            self.events = Some((target, watcher));
+        }
+    }
+
     /// Scans the directory and loads each untried file that has been unchanged for `quiet`.
     fn scan(&mut self, quiet: Duration) {
+        self.follow_link();
         let found = match list(&self.path) {
             Ok(found) => found,
             // This is not an empty directory: an unavailable mount must not unregister anything.

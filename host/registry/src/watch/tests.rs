@@ -399,3 +399,44 @@ fn starting_on_a_missing_directory_fails() {
     let result = Watcher::start(Arc::clone(&fixture.extensions), missing, WatchOptions::default());
     assert_eq!(result.err().unwrap().kind(), std::io::ErrorKind::NotFound);
 }
+
+#[test]
+fn linked_directory_is_followed_also_if_its_target_was_stored() {
+    // The link is the directory itself, or its parent.
+    for below in ["", "plugins"] {
+        let mut fixture = RegistryFixture::new();
+        let root = fixture.plugins();
+        let deploy = |release: &str, file: &str, version: &str| {
+            let directory = root.join(release).join(below);
+            fs::create_dir_all(&directory).unwrap();
+            fs::write(directory.join(file), component("demo.F", version)).unwrap();
+            std::os::unix::fs::symlink(release, root.join("next")).unwrap();
+            fs::rename(root.join("next"), root.join("current")).unwrap();
+        };
+        let watch = |fixture: &RegistryFixture, name| {
+            Watcher::start(
+                Arc::clone(&fixture.extensions),
+                root.join(name).join(below),
+                WatchOptions::default(),
+            )
+            .unwrap()
+        };
+        deploy("a", "f.wasm", "1");
+        drop(watch(&fixture, "a"));
+        deploy("b", "f.wasm", "2");
+        fixture.restart();
+        let watcher = watch(&fixture, "current");
+        let active = || {
+            watcher.rescan();
+            fixture.active_version("demo.F").unwrap()
+        };
+        assert_eq!(active(), "2");
+        deploy("c", "renamed.wasm", "3");
+        assert_eq!((active(), fixture.extensions.rejected_files().len()), ("3".to_owned(), 0));
+
+        fixture.upload("demo.F", &component("demo.F", "4")).unwrap();
+        deploy("d", "renamed.wasm", "3");
+        fs::remove_dir_all(root.join("c")).unwrap();
+        assert_eq!(active(), "4", "an unchanged file does not revert an upload");
+    }
+}
