@@ -127,7 +127,7 @@ enum Command {
     /// Read and search stored messages, and diagnose why one was not delivered.
     #[command(subcommand)]
     Message(message::Message),
-    /// Inspect the gateway.
+    /// Inspect the gateway, and manage its shared state.
     #[command(subcommand)]
     Gateway(gateway::Gateway),
     /// Inspect RocketMQ topics.
@@ -265,7 +265,8 @@ impl GlobalOptions {
 
     fn admin(&self) -> anyhow::Result<Admin> {
         let url = option_or_env(self.url.as_ref(), "WEIR_URL")?.unwrap_or_else(|| DEFAULT_URL.to_owned());
-        Ok(Admin::with_security(&url, self.credentials.load()?)?)
+        let admin = Admin::with_security(&url, self.credentials.load()?)?;
+        Ok(admin.on_warning(|warning| output::note(&format!("warning: {warning}"))))
     }
 
     async fn client(&self) -> anyhow::Result<Client> {

@@ -15,7 +15,7 @@ mod pulsar_gateway;
 mod rocketmq;
 pub(crate) mod security;
 mod server;
-mod shared_state;
+pub(crate) mod shared_state;
 mod signals;
 mod startup_dirs;
 pub(crate) mod validate_classes;

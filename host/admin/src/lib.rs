@@ -255,6 +255,7 @@ fn router(admin: Shared, budget: Pool) -> Router {
         .layer(DefaultBodyLimit::max(body_limit))
         .layer(middleware::from_fn_with_state(response_limits, responses::limit))
         .layer(middleware::from_fn_with_state(operations, query_validation::validate_query))
+        .layer(middleware::from_fn_with_state(admin.clone(), gateway::confirm_changes))
         .layer(middleware::from_fn_with_state(admin.clone(), gateway::refuse_broker_routes))
         .layer(middleware::from_fn_with_state(admin.clone(), auth::guard))
         .layer(middleware::from_fn_with_state(admin.clone(), browser_guard::guard))

@@ -122,7 +122,7 @@ fn shared_state(state: Option<&SharedState>, registry: &mut Registry) {
     let instance = state.map(SharedState::instance).unwrap_or_default();
     let help = "Generation of the shared state (gateway.state) that this instance has applied";
     registry.register("weir_gateway_state_generation", help, gauge(instance.generation.unwrap_or(0)));
-    let help = "1 while this instance cannot read the shared state or apply all of it";
+    let help = "1 while this instance cannot read the shared state or apply all of it, or its local files differ from another's";
     registry.register("weir_gateway_state_failing", help, gauge(instance.last_error.is_some().into()));
 }
 
@@ -199,6 +199,9 @@ fn broker(admin: &Admin, registry: &mut Registry) {
     let quarantined = admin.gateway.as_ref().map_or(0, |gateway| gateway.quarantined_messages());
     let help = "Messages that the Pulsar gateway has quarantined in dead-letter topics";
     weir.register("gateway_quarantined_messages", help, counter(quarantined));
+    let skipped = admin.gateway.as_ref().map_or(0, |gateway| gateway.skipped_messages());
+    let help = "Messages that readers skipped behind the Pulsar gateway because a filter failed on them";
+    weir.register("gateway_skipped_messages", help, counter(skipped));
     let help = "Filter worker threads blocked by a hung extension";
     register_renamed(weir, "filter_threads_blocked", "judging_threads_held", help, gauge(blocked_threads));
     for (name, help, value) in [

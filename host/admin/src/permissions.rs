@@ -83,6 +83,8 @@ const WEIR: &[Row] = &[
     ("GET", "/topics", OwnTenants),
     ("GET", "/topics/{tenant}/{namespace}", TenantAdmin),
     ("GET", "/gateway", Superuser),
+    ("POST", "/gateway/init", Superuser),
+    ("DELETE", "/gateway/instances", Superuser),
     ("GET", "/rocketmq/groups", Superuser),
     ("GET", "/rocketmq/topics", Superuser),
 ];

@@ -30,8 +30,8 @@ pub(super) struct Readiness {
 }
 
 /// Returns 200 if weir is ready for clients. Returns 503 with a reason during startup (see
-/// [`startup_gate`](super::startup_gate)), during shutdown, until the shared state is loaded, while the store is
-/// not writable, while a gateway cannot reach its cluster, and while topic listing is unavailable.
+/// [`startup_gate`](super::startup_gate)), during shutdown, without a usable shared state, while the store is
+/// not writable, while no broker answers a gateway, and while topic listing is unavailable.
 async fn ready(admin: Shared) -> (StatusCode, Json<Readiness>) {
     match unready_reason(&admin).await {
         None => (StatusCode::OK, Json(Readiness { ready: true, reason: None })),

@@ -75,6 +75,7 @@ async fn list(
     let partitions = backend::partitions(&admin, &topic).await?;
     let mut all = summaries(&admin, &partitions).await?;
     for served in admin.gateway.iter().flat_map(|gateway| gateway.status().subscriptions) {
+        let served = served.summary;
         if served.paused.is_some()
             && partitions.iter().any(|partition| partition.as_str() == served.topic)
             && let Some(row) = all.get_mut(&served.subscription)

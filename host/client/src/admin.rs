@@ -26,6 +26,7 @@ pub use offload::{Planned, Progress};
 pub use quarantine::QuarantineTarget;
 pub use weir::UploadOptions;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -131,12 +132,15 @@ impl AdminError {
     }
 }
 
+type WarningHandler = Arc<dyn Fn(&str) + Send + Sync>;
+
 /// A client of the admin REST API. Clones share the connection pool.
 #[derive(Clone)]
 pub struct Admin {
     base: Url,
     token: Option<TokenSource>,
     http: reqwest::Client,
+    on_warning: Option<WarningHandler>,
 }
 
 impl std::fmt::Debug for Admin {
@@ -192,7 +196,13 @@ impl Admin {
             _ => return Err(invalid("only HTTP and HTTPS are supported".to_owned())),
         };
         let http = http.build().map_err(|error| invalid(error.to_string()))?;
-        Ok(Self { base, token: security.token, http })
+        Ok(Self { base, token: security.token, http, on_warning: None })
+    }
+
+    /// Sets a function that receives the warning of a change that is stored, but may not be in effect on all instances.
+    #[must_use]
+    pub fn on_warning(self, handler: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        Self { on_warning: Some(Arc::new(handler)), ..self }
     }
 
     /// Sends a GET request to an endpoint that has no dedicated method. `path` holds the path segments after
@@ -239,6 +249,11 @@ impl Admin {
     async fn send(&self, call: Call) -> Result<Vec<u8>, AdminError> {
         let (method, path) = (call.method.clone(), call.url.path().to_owned());
         let response = self.start_request(call).await?;
+        if let (Some(handler), Some(warning)) =
+            (&self.on_warning, response.headers().get(model::WARNING_HEADER))
+        {
+            handler(&String::from_utf8_lossy(warning.as_bytes()));
+        }
         let status = response.status();
         let body = read(response).await.map_err(|error| AdminError::transport(&method, &path, error))?;
         let Some(body) = body else {

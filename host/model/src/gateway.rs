@@ -3,11 +3,20 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+/// The response header with which a change says that it may not be in effect on all instances.
+pub const WARNING_HEADER: &str = "weir-warning";
+
+/// One instance's view of the gateway.
+pub type GatewayStatus = GatewayStatusOf<GatewaySubscription>;
+
+/// Like [`GatewayStatus`], with all that is known about each subscription.
+pub type GatewayDetails = GatewayStatusOf<GatewaySubscriptionDetails>;
+
 /// One instance's view of the gateway.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "GatewayStatus"))]
 #[serde(default, rename_all = "kebab-case")]
-pub struct GatewayStatus {
+pub struct GatewayStatusOf<S: Default> {
     /// Open connections from Pulsar clients.
     pub connections: u64,
     /// Memory used by entries that wait for a verdict or for the client's permits, in bytes.
@@ -18,8 +27,8 @@ pub struct GatewayStatus {
     /// The Pulsar brokers that this instance has connected to.
     pub brokers: Vec<GatewayBroker>,
     /// The Pulsar subscriptions that this instance has filtered.
-    pub subscriptions: Vec<GatewaySubscription>,
-    /// All live instances that share this one's state.
+    pub subscriptions: Vec<S>,
+    /// The instances that share this one's state, including unreachable ones.
     pub instances: Vec<GatewayInstance>,
 }
 
@@ -61,6 +70,32 @@ pub struct GatewaySubscription {
     pub last_failure: Option<String>,
 }
 
+/// A filtered subscription of one topic or partition. The counts are this instance's, since it started.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "GatewaySubscription"))]
+#[serde(default)]
+pub struct GatewaySubscriptionDetails {
+    /// Its name, consumers and verdicts.
+    #[serde(flatten)]
+    pub summary: GatewaySubscription,
+    /// Messages that readers skipped because a filter failed on them.
+    pub skipped: u64,
+    /// A problem that does not pause delivery, and its remedy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
+
+/// The result of initialising the shared state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct GatewayInit {
+    /// False if the store already had a state, which is unchanged.
+    pub created: bool,
+    /// The newest generation.
+    pub generation: u64,
+}
+
 /// An instance that uses the shared state (`gateway.state`), as it last reported itself.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
@@ -70,11 +105,26 @@ pub struct GatewayInstance {
     pub name: String,
     /// The generation that the instance has applied, or `None` if it has never loaded the state.
     pub generation: Option<u64>,
-    /// Why the instance cannot read the state or apply all of it. `None` once it can again.
+    /// Why the instance cannot read the state or apply all of it, how its local files differ from another's, or
+    /// that it is unreachable.
     pub last_error: Option<String>,
     /// The time of the report, in milliseconds since the Unix epoch.
     pub reported_at: u64,
     /// Fields from a newer server.
     #[serde(flatten)]
     pub other: Map<String, Value>,
+}
+
+impl GatewayInstance {
+    const UNREACHABLE: &str = "unreachable";
+
+    /// Returns whether its reports have ended without a shutdown. It has crashed, or is cut off from the state.
+    pub fn is_unreachable(&self) -> bool {
+        self.other.get(Self::UNREACHABLE) == Some(&Value::Bool(true))
+    }
+
+    /// Marks it as unreachable.
+    pub fn set_unreachable(&mut self) {
+        self.other.insert(Self::UNREACHABLE.to_owned(), true.into());
+    }
 }

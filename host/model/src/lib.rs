@@ -27,7 +27,10 @@ pub use diagnosis::{Decision, FilterVerdict, MessageDiagnosis, Reevaluation, Tra
 pub use extension::{
     Extension, LogEntry, LogLine, MissingClass, RefusedFile, Registered, RolledBack, build_label,
 };
-pub use gateway::{GatewayBroker, GatewayInstance, GatewayStatus, GatewaySubscription};
+pub use gateway::{
+    GatewayBroker, GatewayDetails, GatewayInit, GatewayInstance, GatewayStatus, GatewayStatusOf,
+    GatewaySubscription, GatewaySubscriptionDetails, WARNING_HEADER,
+};
 pub use listing::{ActiveLister, ListingPreview};
 pub use message::{MessageSchema, StoredMessage, StoredMessages};
 pub use preview::{BindingPreview, FilterPreview, PreviewFailure, VerdictCounts};

@@ -8,7 +8,7 @@
 //!
 //! | Module | Purpose |
 //! | --- | --- |
-//! | `allow_list`, `cluster` | Which brokers may be reached, and connecting to them |
+//! | `allow_list`, `cluster`, `probe` | Which brokers may be reached, connecting to them, and whether one answers |
 //! | `credentials`, `login` | What brokers are told about the gateway and its clients, and authenticating those |
 //! | `stream`, `memory` | Relaying bytes, and accounting for held entries |
 //! | `side_connection`, `reader`, `rest`, `lookup`, `schemas` | The gateway's own requests to the cluster |
@@ -39,6 +39,7 @@ mod listing;
 mod login;
 mod lookup;
 mod memory;
+mod probe;
 mod quarantine;
 mod queue;
 mod reader;
@@ -67,9 +68,9 @@ use weir_auth::Authenticator;
 use weir_broker::{Broker, BrokerMetrics, SubscriptionFilterStats};
 use weir_filter::{Bindings, Workers};
 use weir_listing::Listing;
-use weir_model::GatewayStatus;
+use weir_model::GatewayDetails;
 use weir_net::{Limits, Listener, Metrics};
-use weir_state::SharedState;
+use weir_state::{Records, SharedState};
 use weir_types::TopicName;
 
 pub use admin_listing::AdminListError;
@@ -78,7 +79,6 @@ pub use backlog::Origin;
 use cluster::Cluster;
 pub use cluster::{ClusterTls, ServiceUrl};
 pub use credentials::OwnIdentity;
-use credentials::Presenter;
 pub use diagnosis::Diagnosis;
 use grants::GrantCache;
 pub use quarantine::PageStart;
@@ -125,6 +125,8 @@ pub struct Options {
     pub listing: Arc<Listing>,
     /// `gateway.state`. Clients are refused until it has been loaded.
     pub shared_state: Option<SharedState>,
+    /// Durable facts about subscriptions.
+    pub records: Records,
 }
 
 /// State shared by all connections.
@@ -143,10 +145,12 @@ pub struct Gateway {
     listing: Arc<Listing>,
     decoder: PulsarEntryDecoder,
     shared_state: Option<SharedState>,
+    records: Records,
     subscriptions: Subscriptions,
     /// The memory of the entries that filtered consumers hold.
     held_bytes: Arc<AtomicUsize>,
     quarantined: AtomicUsize,
+    skipped: AtomicUsize,
     /// One permit for each of [`MAX_LARGE_COMMAND_BYTES`].
     large_commands: Semaphore,
     /// One permit for each operator's request that may read from the cluster.
@@ -186,9 +190,11 @@ impl Gateway {
             workers: options.workers,
             listing: options.listing,
             shared_state: options.shared_state,
+            records: options.records,
             subscriptions: Subscriptions::default(),
             held_bytes: Arc::default(),
             quarantined: AtomicUsize::new(0),
+            skipped: AtomicUsize::new(0),
             large_commands: Semaphore::new(MAX_LARGE_COMMAND_BYTES),
             schema_fetches: Arc::new(Semaphore::new(schemas::MAX_FETCHES)),
             filter_lookups: Semaphore::new(admission::MAX_LOOKUPS),
@@ -208,14 +214,14 @@ impl Gateway {
         acceptor.drain().await;
     }
 
-    /// Returns the reason why the cluster cannot be reached, if it cannot.
+    /// Returns the reason why no broker answers, if none does.
     pub async fn cluster_error(&self) -> Option<String> {
-        self.cluster.connect_to_any(Presenter::Gateway).await.err().map(|error| error.text)
+        probe::error(&self.cluster).await
     }
 
     /// Returns this instance's connections and filtered subscriptions.
-    pub fn status(&self) -> GatewayStatus {
-        GatewayStatus {
+    pub fn status(&self) -> GatewayDetails {
+        GatewayDetails {
             connections: self.metrics.pulsar.open(),
             held_bytes: self.held_bytes.load(Ordering::Relaxed) as u64,
             brokers: self.cluster.brokers(),
@@ -225,7 +231,7 @@ impl Gateway {
                 .iter()
                 .map(|subscription| subscription.status())
                 .collect(),
-            ..GatewayStatus::default()
+            ..GatewayDetails::default()
         }
     }
 
@@ -242,7 +248,7 @@ impl Gateway {
     /// Adds the filtered subscriptions that have consumers to the totals.
     pub fn add_metrics_to(&self, metrics: &mut BrokerMetrics) {
         metrics.pending_delivery_bytes += self.held_bytes.load(Ordering::Relaxed) as u64;
-        for status in self.subscriptions.all().iter().map(|subscription| subscription.status()) {
+        for status in self.subscriptions.all().iter().map(|subscription| subscription.status().summary) {
             metrics.subscriptions += u64::from(status.consumers > 0);
             metrics.consumers += status.consumers;
             metrics.paused_subscriptions += u64::from(status.paused.is_some());
@@ -253,6 +259,11 @@ impl Gateway {
     /// Returns the statistics of the filtered subscriptions, sorted by name.
     pub fn filter_stats(&self) -> Vec<SubscriptionFilterStats> {
         self.subscriptions.all().iter().map(|subscription| subscription.filter_stats()).collect()
+    }
+
+    /// Returns the number of messages that readers have skipped on this instance because a filter failed on them.
+    pub fn skipped_messages(&self) -> u64 {
+        self.skipped.load(Ordering::Relaxed) as u64
     }
 
     /// Returns the number of messages that this instance has quarantined in dead-letter topics.

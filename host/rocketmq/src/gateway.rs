@@ -105,6 +105,8 @@ pub struct Options {
     pub max_attempts: u32,
     /// Directory in which instances share the filters that groups register.
     pub registrations: Option<PathBuf>,
+    /// Returns why the filters may be out of date. Meanwhile nothing is evaluated, and new connections are closed.
+    pub stale_reason: Box<dyn Fn() -> Option<String> + Send + Sync>,
     /// Called with the verdicts that took effect. It must not block.
     pub on_verdicts: VerdictObserver,
     /// The metrics to update.

@@ -52,6 +52,11 @@ pub(super) struct ConfigArgs {
 }
 
 impl ConfigArgs {
+    /// Returns whether the command line has a file or a key.
+    pub(super) fn is_given(&self) -> bool {
+        self.config.is_some() || !self.set.is_empty()
+    }
+
     /// Merges the file, the environment, `settings` and `--set`, in increasing order of precedence. Also
     /// returns where each key was set.
     pub(super) fn load(&self, settings: Vec<String>) -> anyhow::Result<(config::Config, KeyOrigins)> {

@@ -68,6 +68,7 @@ pub(super) fn problems(config: &Config) -> Vec<(String, String)> {
     });
     object_store(&config.offload_store(), &mut findings);
     object_store(&config.state_store(), &mut findings);
+    shared_state(config, &mut findings);
     offload(&config.offload, &mut findings);
     let broker = &config.broker;
     findings.name("broker.cluster", &broker.cluster);
@@ -344,6 +345,20 @@ pub(super) fn is_host(text: &str) -> bool {
     let with_port =
         host_and_port(text).is_some_and(|(host, port)| port != 0 && (is_host_name(host) || bracketed(host)));
     with_port || is_host_name(text) || bracketed(text) || text.parse::<Ipv6Addr>().is_ok()
+}
+
+fn shared_state(config: &Config, findings: &mut Findings) {
+    let has_state = !config.gateway.state.is_empty();
+    findings.require("gateway.state-required", has_state || !config.gateway.state_required, || {
+        "is set, but gateway.state is empty".to_owned()
+    });
+    if let Some(limit) = config.gateway.state_max_outage {
+        findings.duration("gateway.state-max-outage", limit, Duration::from_secs(1));
+        let is_gateway = config.is_gateway() || config.is_pulsar_gateway();
+        findings.require("gateway.state-max-outage", has_state && is_gateway, || {
+            "has no effect unless weir is a gateway with gateway.state".to_owned()
+        });
+    }
 }
 
 /// Rejects paths that would be used literally although the operator meant something else.

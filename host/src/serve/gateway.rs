@@ -54,6 +54,7 @@ pub(super) fn serve(
     let (limits, advertised) = (&config.limits, advertised.clone());
     let max_message_size = limits.max_message_size.bytes();
     let tls = server.security.client_tls.clone().filter(|_| config.gateway.rocketmq_tls);
+    let state = server.shared_state.clone();
     let options = Options {
         name_servers: config.gateway.rocketmq_name_servers.clone(),
         connector: Arc::new(Connector::new(tls, server.security.rocketmq_credentials.clone())),
@@ -74,6 +75,7 @@ pub(super) fn serve(
         delay_levels: config.rocketmq.delay_levels.0.clone(),
         max_attempts: config.broker.quarantine_after,
         registrations: Some(config.gateway.registrations.clone()).filter(|dir| !dir.as_os_str().is_empty()),
+        stale_reason: Box::new(move || state.as_ref()?.stale_reason()),
         on_verdicts: weir_rocketmq::server::trace_gateway(server.broker.group_decisions()),
         metrics: metrics.clone(),
     };

@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use weir_net::Metrics;
 use weir_net::tls::ClientTls;
-use weir_net::{FileError, Metrics};
 use weir_pulsar::gateway::{ClusterTls, Gateway, Options, OwnIdentity};
 
 use super::server::Server;
+use super::shared_state;
 use crate::config::Config;
 
 const VALIDATED: &str = "the configuration has been validated";
@@ -17,7 +18,7 @@ pub(super) fn create(
     server: &Server,
     config: &Config,
     metrics: &Metrics,
-) -> Result<Option<Arc<Gateway>>, FileError> {
+) -> anyhow::Result<Option<Arc<Gateway>>> {
     if !config.is_pulsar_gateway() {
         return Ok(None);
     }
@@ -51,5 +52,6 @@ pub(super) fn create(
         workers: Arc::clone(&server.workers),
         listing: Arc::clone(&server.listing),
         shared_state: server.shared_state.clone(),
+        records: shared_state::records(config, server.shared_state.as_ref())?,
     })))
 }

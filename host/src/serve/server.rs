@@ -142,6 +142,7 @@ impl Server {
         let watcher = watch(config, &extensions)?;
         gate.step("loading the shared state (gateway.state)");
         let shared_state = shared_state::start(config, &bindings, stored, Arc::clone(&listing), lister)?;
+        let startup = shared_state::Startup::new(shared_state.as_ref());
         let issues = ClassReport::validate(config, &extensions, Coverage::Complete).invalid;
         if !issues.is_empty() {
             let issues = issues.into_iter().map(|(key, reason)| origins.issue(key, reason));
@@ -204,6 +205,7 @@ impl Server {
             ..QueueOptions::default()
         };
         let queues = Queues::open(store, queues).context("cannot read the queues of RocketMQ topics")?;
+        startup.succeed();
         opened.store(true, Ordering::Release);
         info!(directory = %config.storage.data.display(), topics = broker.metrics().topics, "store opened");
         Ok(Self {

@@ -3,15 +3,19 @@
 //! ```text
 //! name              the instance's name
 //! joined            exists once the instance has added what it had before to the shared state
-//! generation.json   the last generation applied, in the format of the store
+//! generation.json   the last generation applied, in the format of the store; its modification time is
+//!                   when it was last known to be the newest
 //! ```
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
 
 use tracing::warn;
+use weir_store::Bucket;
 
+use crate::facts;
 use crate::manifest::Manifest;
 
 const NAME: &str = "name";
@@ -61,6 +65,25 @@ impl Disk {
 
     pub(crate) fn set_generation(&self, manifest: &Manifest) -> io::Result<()> {
         self.write(GENERATION, &manifest.encode())
+    }
+
+    /// Records that the last generation applied is still the newest.
+    pub(crate) fn confirm_generation(&self) -> io::Result<()> {
+        File::options().write(true).open(self.0.join(GENERATION))?.set_modified(SystemTime::now())
+    }
+
+    /// Returns the time since that was last known.
+    pub(crate) fn generation_age(&self) -> Option<Duration> {
+        fs::metadata(self.0.join(GENERATION)).ok()?.modified().ok()?.elapsed().ok()
+    }
+
+    /// Returns the directory as a place for objects.
+    pub(crate) fn bucket(&self) -> Bucket {
+        Bucket::directory(self.0.clone())
+    }
+
+    pub(crate) fn has_records(&self) -> io::Result<bool> {
+        self.0.join(facts::FOLDER).try_exists()
     }
 
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {

@@ -20,6 +20,21 @@ pub(crate) enum StateError {
          store, or stop the other instances to start with an empty state"
     )]
     Emptied { instance: String, generation: u64 },
+    #[error(
+        "the store's newest generation, {newest}, does not follow generation {generation}, which instance \
+         {instance} has applied; restore the store, or stop the other instances to use it as it is"
+    )]
+    Behind { instance: String, generation: u64, newest: u64 },
+    #[error(
+        "the store is empty, and gateway.state-required is set; check the address or restore the store, or run \
+         `weir gateway init` if this is a new installation"
+    )]
+    Uninitialized,
+    #[error(
+        "instance {0} runs an earlier release, which would stop following the state if a binding had the failure \
+         policy pause; upgrade all instances first"
+    )]
+    NotUpgraded(String),
     #[error("the state would have {size} bytes; the limit is {limit}")]
     TooLarge { size: usize, limit: u64 },
     #[error("the store overwrites an object despite If-None-Match, so concurrent changes would be lost")]

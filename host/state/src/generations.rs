@@ -41,6 +41,8 @@ pub(crate) struct Generations {
     applied: Mutex<Arc<Manifest>>,
     known: Mutex<Option<Known>>,
     is_conditional: AtomicBool,
+    /// Whether an empty store is an error.
+    is_required: bool,
 }
 
 /// The result of the last listing, if it succeeded.
@@ -56,9 +58,10 @@ pub(crate) fn object_name(generation: u64) -> String {
 }
 
 impl Generations {
-    pub(crate) fn new(bucket: Arc<Bucket>) -> Self {
+    pub(crate) fn new(bucket: Arc<Bucket>, is_required: bool) -> Self {
         Self {
             bucket,
+            is_required,
             applied: Mutex::default(),
             known: Mutex::default(),
             is_conditional: AtomicBool::new(false),
@@ -110,6 +113,9 @@ impl Generations {
         if manifest.follows(&applied) == Some(false) {
             return Err(StateError::Replaced { applied: applied.generation, newest: manifest.generation });
         }
+        if self.is_required && manifest.generation == 0 {
+            return Err(StateError::Uninitialized);
+        }
         Ok(Known { manifest, object, listed })
     }
 
@@ -149,6 +155,13 @@ impl Generations {
             std::thread::park_timeout(BACKOFF * attempt * u32::from(id.to_le_bytes()[0]) / 256);
         }
         Err(StateError::Contended(MAX_ATTEMPTS).into())
+    }
+
+    /// Creates an empty first generation. Returns false if another writer was first.
+    pub(crate) fn create_first(&self) -> io::Result<bool> {
+        let mut first = Manifest::default();
+        first.advance(getrandom::u64()?, SystemTime::now());
+        Ok(self.write(&first)?.is_some())
     }
 
     /// Creates a generation. Returns the newest one if it follows `next`, and `None` if another writer was first.

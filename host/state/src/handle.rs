@@ -1,26 +1,32 @@
 //! The handle to the shared state, and the threads that keep it current.
 //!
-//! One thread polls the store. Another writes this instance's report and cleans up, so that neither waits for a
-//! component to compile. Both end when the last handle is dropped.
+//! One thread polls the store, one runs the `reporter`, and one empties the `outbox`, so that none waits for a
+//! component to compile or for the others. They end when the last handle is dropped.
 
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use crossbeam_channel::{Sender, bounded};
-use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
-use weir_model::GatewayInstance;
+use weir_model::{GatewayInit, GatewayInstance};
 use weir_registry::ExtensionStore as _;
 use weir_types::TopicName;
 
-use crate::instances::REPORT_INTERVAL;
 use crate::manifest::ChosenLister;
+use crate::peers::{self, Peer};
+use crate::records::blocking;
 use crate::replica::{Options, Replica};
+use crate::reporter::Reporter;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
+/// Interval at which a change reads the reports while it waits for them.
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Time that a shutdown waits for the store.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This instance's connection to the shared state. Clones are cheap and refer to the same connection.
 #[derive(Clone)]
@@ -38,52 +44,88 @@ impl SharedState {
         let extensions = Arc::clone(options.bindings.extensions());
         let replica = Replica::open(options)?;
         replica.poll();
-        let wake = spawn("weir-state", &replica, Replica::poll)?;
+        let (mut reporter, mut status) = (Reporter::new(&replica), replica.status.subscribe());
+        let report = spawn("weir-reports", &replica, move |replica| reporter.step(replica))?;
+        let wake = spawn("weir-state", &replica, move |replica| {
+            replica.poll();
+            // A change on another instance waits for the report.
+            if status.borrow_and_update().has_changed() {
+                _ = report.try_send(());
+            }
+        })?;
         // The outcome of a trial is published at once. If the channel is full, a poll is already due.
         extensions.on_change(move || _ = wake.try_send(()));
-        let mut status = replica.status.subscribe();
-        let (mut reported, mut cleaned, mut was_failing) = (None::<Instant>, Instant::now(), false);
-        spawn("weir-reports", &replica, move |replica| {
-            if status.has_changed().unwrap_or(false)
-                || reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL)
+        spawn("weir-outbox", &replica, |replica| {
+            if replica.status.borrow().failure.is_none()
+                && let Err(error) = replica.outbox.send(&replica.bucket)
             {
-                status.mark_unchanged();
-                let written = replica.instances.report(replica.instance());
-                if let (Err(error), false) = (&written, was_failing) {
-                    warn!(%error, "cannot report this instance to the shared state");
-                }
-                (reported, was_failing) = (Some(Instant::now()), written.is_err());
-            }
-            if cleaned.elapsed() >= CLEANUP_INTERVAL && replica.status.borrow().failure.is_none() {
-                if let Err(error) = replica.clean_up(SystemTime::now()) {
-                    warn!(%error, "cannot delete old objects from the shared state");
-                }
-                cleaned = Instant::now();
+                debug!(%error, "cannot write the subscriptions' records to the shared state");
             }
         })?;
         Ok(Self(replica))
     }
 
-    /// Returns why this instance must not serve clients: it has never loaded the state, so it does not know the
-    /// bindings. Once this is `None`, it stays `None`.
+    /// Returns why this instance must not accept clients: it has never loaded the state, it has started behind a live
+    /// instance, or it has a [`stale_reason`](Self::stale_reason).
     pub fn unready_reason(&self) -> Option<String> {
-        let status = self.0.status.borrow();
-        status.generation.is_none().then(|| {
-            let cause = status.failure.as_deref().unwrap_or("it is being loaded");
-            format!("this instance has never loaded the shared state: {cause}")
-        })
+        let reason = self.0.status.borrow().unready_reason();
+        reason.or_else(|| self.stale_reason())
     }
 
-    /// Waits until [`unready_reason`](Self::unready_reason) is `None`.
+    /// Returns why this instance must stop delivering: it has not been able to follow the store for longer than
+    /// `gateway.state-max-outage`, or not since it started while another instance is ahead. Cheap.
+    pub fn stale_reason(&self) -> Option<String> {
+        self.0.status.borrow().stale_reason(Instant::now()).map(str::to_owned)
+    }
+
+    /// Waits until the state has been loaded, and is not known to be behind another instance's.
     pub async fn loaded(&self) {
         // The sender lives as long as this handle.
-        drop(self.0.status.subscribe().wait_for(|status| status.generation.is_some()).await);
+        drop(self.0.status.subscribe().wait_for(|status| status.unready_reason().is_none()).await);
     }
 
-    /// Returns whether a shared binding that covered this subscription was removed within the last seven days. Only
-    /// the last 1,000 removals are known. `topic` may be a partition.
+    /// Returns whether a shared binding that covered this subscription was removed within the last seven days. Only a
+    /// store whose records are not [complete](crate::Record::is_complete) has removals, and only the last 1,000.
+    /// `topic` may be a partition.
     pub fn was_bound(&self, topic: &TopicName, subscription: &str) -> bool {
         self.0.was_bound(topic, subscription, SystemTime::now())
+    }
+
+    /// Waits until all live instances have applied the newest generation, for at most `limit`. Returns a warning that
+    /// names the instances on which it may not be in effect.
+    pub async fn confirm(&self, limit: Duration) -> Option<String> {
+        let mut warning = Some(
+            "the change is stored, but the store does not say whether the other instances have applied it; see \
+             `weir gateway status`"
+                .to_owned(),
+        );
+        let wait = async {
+            let generation = blocking(&self.0, |replica| Ok(replica.generations.newest()?)).await?.generation;
+            loop {
+                let peers =
+                    blocking(&self.0, |replica| Ok(replica.instances.others(SystemTime::now())?)).await?;
+                warning = peers::warning(&peers, generation);
+                if !peers.iter().any(|peer| peer.is_live() && peer.lacks(generation)) {
+                    return io::Result::Ok(());
+                }
+                sleep(CONFIRM_INTERVAL).await;
+            }
+        };
+        if let Ok(Err(error)) = timeout(limit, wait).await {
+            warn!(%error, "cannot read the reports of the other instances");
+        }
+        warning.inspect(|warning| warn!("{warning}"))
+    }
+
+    /// Like [`init`](crate::init()), and loads the state. Also fails if the store has lost this instance's generation.
+    pub async fn init(&self) -> io::Result<GatewayInit> {
+        let init = |replica: &Replica| {
+            if replica.instance().generation > Some(0) {
+                replica.refresh()?;
+            }
+            crate::init(Arc::clone(&replica.bucket)).inspect(|_| replica.poll())
+        };
+        blocking(&self.0, init).await
     }
 
     /// Applies the newest generation. Blocks, and fails if the store cannot be read.
@@ -102,13 +144,12 @@ impl SharedState {
         self.0.instance()
     }
 
-    /// Returns the live instances, sorted by name. If the store cannot be read, that is only this one, with the cause
-    /// as its error.
+    /// Returns the live and the unreachable instances, sorted by name. If the store cannot be read, that is only this
+    /// one, with the cause as its error.
     pub async fn instances(&self) -> Vec<GatewayInstance> {
-        let replica = Arc::clone(&self.0);
-        let others = spawn_blocking(move || Ok(replica.instances.others(SystemTime::now())?)).await;
+        let others = blocking(&self.0, Replica::survey).await;
         let mut own = self.instance();
-        let mut all = others.map_err(io::Error::other).flatten().unwrap_or_else(|error| {
+        let mut all = others.map(|peers| peers.iter().map(Peer::status).collect()).unwrap_or_else(|error| {
             own.last_error.get_or_insert_with(|| error.to_string());
             Vec::new()
         });
@@ -117,12 +158,21 @@ impl SharedState {
         all
     }
 
-    /// Removes this instance from the list of live instances, at shutdown. Its report expires by itself if that fails.
+    /// Removes another instance from the list, and returns whether it was there. If it runs, its next report adds it
+    /// again. Fails if the store does.
+    pub async fn forget(&self, name: String) -> io::Result<bool> {
+        blocking(&self.0, move |replica| Ok(replica.instances.forget(&name)?)).await
+    }
+
+    /// Like [`leave`](Self::leave), for a startup that fails. Blocks, and fails if the store does.
+    pub fn abandon(&self) -> io::Result<()> {
+        Ok(self.0.instances.leave()?)
+    }
+
+    /// Removes this instance from the list, at shutdown. If that fails, the others show it as unreachable.
     pub async fn leave(&self) {
-        let replica = Arc::clone(&self.0);
-        if replica.status.borrow().failure.is_none()
-            && let Ok(Err(error)) = spawn_blocking(move || replica.instances.leave()).await
-        {
+        let left = timeout(LEAVE_TIMEOUT, blocking(&self.0, |replica| Ok(replica.instances.leave()?))).await;
+        if let Err(error) = left.map_err(io::Error::from).flatten() {
             debug!(%error, "cannot withdraw this instance's report");
         }
     }

@@ -1,5 +1,6 @@
 //! Reports through which instances learn of each other.
 
+use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -10,18 +11,19 @@ use tracing::debug;
 use weir_filter::group_filters::MEMBER_TIMEOUT;
 use weir_model::GatewayInstance;
 use weir_registry::{MAX_GROUPS, digest_of};
-use weir_store::Bucket;
+use weir_store::{Bucket, ListedObject};
 
 use crate::error::StateError;
 use crate::manifest::is_within;
+use crate::peers::{Details, LIVE_PERIOD, Peer};
 
-pub(crate) const FOLDER: &str = "instances";
+const FOLDER: &str = "instances";
 
 /// Interval between reports while nothing changes.
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// An instance is live while its report is younger than this.
-const LIVE_PERIOD: Duration = Duration::from_secs(35);
+/// Time for which an instance that stopped reporting stays visible. It may be cut off and still filter.
+pub(crate) const UNREACHABLE_PERIOD: Duration = Duration::from_secs(7 * 24 * 3600);
 
 const MAX_REPORT_BYTES: u64 = 512 << 10;
 
@@ -36,6 +38,7 @@ struct Report {
     instance: GatewayInstance,
     /// Hashes of the filter versions that RocketMQ consumers keep sending to the instance.
     sent: Vec<String>,
+    details: Option<Details>,
 }
 
 pub(crate) struct Instances {
@@ -45,6 +48,8 @@ pub(crate) struct Instances {
     sent: Mutex<HashMap<String, Instant>>,
     /// The versions in the reports of the others, and when those were read.
     sent_elsewhere: Mutex<(HashSet<String>, Option<Instant>)>,
+    /// The unreachable instances by object name, whose reports need not be read again.
+    unreachable: Mutex<HashMap<String, Peer>>,
     /// Whether the report has been withdrawn. Held while it is written, so that it cannot reappear.
     has_left: Mutex<bool>,
 }
@@ -56,6 +61,7 @@ impl Instances {
             name,
             sent: Mutex::default(),
             sent_elsewhere: Mutex::default(),
+            unreachable: Mutex::default(),
             has_left: Mutex::default(),
         }
     }
@@ -64,14 +70,20 @@ impl Instances {
         format!("{FOLDER}/{}.json", self.name)
     }
 
-    pub(crate) fn report(&self, instance: GatewayInstance) -> Result<(), StateError> {
+    /// Writes what `current` returns. It is called under the lock, so that an earlier status cannot replace a later one.
+    pub(crate) fn report(
+        &self,
+        current: impl FnOnce() -> (GatewayInstance, Details),
+    ) -> Result<(), StateError> {
+        let (name, has_left) = (self.object_name(), self.has_left.lock());
+        let (instance, details) = current();
         let sent = {
             let mut sent = self.sent.lock();
             sent.retain(|_, at| at.elapsed() < MEMBER_TIMEOUT);
             sent.keys().cloned().collect()
         };
-        let bytes = serde_json::to_vec(&Report { instance, sent }).expect("a report has only string keys");
-        let (name, has_left) = (self.object_name(), self.has_left.lock());
+        let bytes = serde_json::to_vec(&Report { instance, sent, details: Some(details) })
+            .expect("a report has only string keys");
         if *has_left {
             Ok(())
         } else {
@@ -82,32 +94,77 @@ impl Instances {
     /// Withdraws this instance's report for good.
     pub(crate) fn leave(&self) -> Result<(), StateError> {
         *self.has_left.lock() = true;
-        let name = self.object_name();
+        self.delete(&format!("{}.json", self.name))
+    }
+
+    /// Deletes another instance's report, and returns whether there was one. A running instance writes it again.
+    pub(crate) fn forget(&self, name: &str) -> Result<bool, StateError> {
+        let found = self.list()?.into_iter().find(|object| object.name.strip_suffix(".json") == Some(name));
+        found.map_or(Ok(false), |object| self.delete(&object.name).map(|()| true))
+    }
+
+    /// Deletes the reports that are older than [`UNREACHABLE_PERIOD`].
+    pub(crate) fn prune(&self, now: SystemTime) -> Result<(), StateError> {
+        let mut old = self.list()?.into_iter().filter(|it| !is_within(UNREACHABLE_PERIOD, it.modified, now));
+        old.try_for_each(|object| self.delete(&object.name))
+    }
+
+    fn delete(&self, object: &str) -> Result<(), StateError> {
+        let name = format!("{FOLDER}/{object}");
         self.bucket.delete(&name).map_err(StateError::store("delete", &name))
     }
 
-    /// Returns the other live instances.
-    pub(crate) fn others(&self, now: SystemTime) -> Result<Vec<GatewayInstance>, StateError> {
-        let mut others = Vec::new();
-        self.read_others(now, |report| others.push(report.instance))?;
+    /// Returns the other instances, live or not, sorted by name.
+    pub(crate) fn others(&self, now: SystemTime) -> Result<Vec<Peer>, StateError> {
+        let (mut others, mut unreachable) = (Vec::new(), HashMap::new());
+        for object in self.list()?.into_iter().take(MAX_INSTANCES) {
+            let (written, age) = (object.modified, now.duration_since(object.modified).unwrap_or_default());
+            let known = self.unreachable.lock().get(&object.name).filter(|it| it.written == written).cloned();
+            let peer = if let Some(known) = known {
+                Peer { age, ..known }
+            } else if let Some(Report { instance, details, .. }) = self.read(&object)? {
+                Peer { instance, details, written, age }
+            } else {
+                continue;
+            };
+            if !peer.is_live() {
+                unreachable.insert(object.name, peer.clone());
+            }
+            others.push(peer);
+        }
+        *self.unreachable.lock() = unreachable;
+        others.sort_by(|a, b| a.instance.name.cmp(&b.instance.name));
         Ok(others)
     }
 
-    fn read_others(&self, now: SystemTime, mut visit: impl FnMut(Report)) -> Result<(), StateError> {
-        let listed = self.bucket.list(FOLDER).map_err(StateError::store("list", FOLDER))?;
-        let live = listed.iter().filter(|object| is_within(LIVE_PERIOD, object.modified, now));
-        let names = live.map(|object| format!("{FOLDER}/{}", object.name));
-        for name in names.filter(|name| *name != self.object_name()).take(MAX_INSTANCES) {
-            let bytes =
-                self.bucket.read(&name, MAX_REPORT_BYTES).map_err(StateError::store("read", &name))?;
-            match bytes.map(|bytes| serde_json::from_slice(&bytes)) {
-                Some(Ok(report)) => visit(report),
-                Some(Err(error)) => debug!(name, %error, "ignoring an unreadable report"),
-                // The instance has just stopped.
-                None => {}
+    /// Lists the reports of the others, newest first.
+    fn list(&self) -> Result<Vec<ListedObject>, StateError> {
+        let mut listed = self.bucket.list(FOLDER).map_err(StateError::store("list", FOLDER))?;
+        listed.retain(|object| object.name.strip_suffix(".json").is_some_and(|name| name != self.name));
+        listed.sort_by_key(|object| Reverse(object.modified));
+        Ok(listed)
+    }
+
+    /// Returns `None` if the report is unreadable, or if its instance has just stopped.
+    fn read(&self, object: &ListedObject) -> Result<Option<Report>, StateError> {
+        let name = format!("{FOLDER}/{}", object.name);
+        let bytes = self.bucket.read(&name, MAX_REPORT_BYTES).map_err(StateError::store("read", &name))?;
+        let report = bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose();
+        Ok(report
+            .inspect_err(|error| debug!(name, %error, "ignoring an unreadable report"))
+            .unwrap_or_default())
+    }
+
+    fn read_sent(&self) -> Result<HashSet<String>, StateError> {
+        let (mut sent, now) = (HashSet::new(), SystemTime::now());
+        for object in self.list()?.iter().take(MAX_INSTANCES) {
+            if is_within(LIVE_PERIOD, object.modified, now)
+                && let Some(report) = self.read(object)?
+            {
+                sent.extend(report.sent.into_iter().take(MAX_SENT - sent.len()));
             }
         }
-        Ok(())
+        Ok(sent)
     }
 
     pub(crate) fn record_sent(&self, version: &str) {
@@ -120,10 +177,8 @@ impl Instances {
     pub(crate) fn is_sent_elsewhere(&self, version: &str) -> bool {
         let (versions, read_at) = &mut *self.sent_elsewhere.lock();
         if read_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
-            let mut current = HashSet::new();
-            let add = |report: Report| current.extend(report.sent.into_iter().take(MAX_SENT - current.len()));
-            match self.read_others(SystemTime::now(), add) {
-                Ok(()) => *versions = current,
+            match self.read_sent() {
+                Ok(current) => *versions = current,
                 Err(error) => debug!(%error, "cannot read the reports; using the previous ones"),
             }
             *read_at = Some(Instant::now());

@@ -5,28 +5,44 @@
 //! generations/<number>.json   the whole state; a change creates the next number, unless it exists
 //! artifacts/<sha256>          an uploaded component, stored before a generation names it
 //! instances/<name>.json       an instance's latest report
+//! subscriptions/<key>/<fact>  the record of a Pulsar subscription
 //! ```
 //!
 //! | Module | Contents |
 //! | --- | --- |
 //! | `manifest` | The content of a generation |
 //! | `generations` | Finding the newest generation, and writing the next |
-//! | `artifacts`, `instances` | The other two folders |
+//! | `artifacts`, `instances` | Those two folders |
+//! | `setup`, `peers`, `status` | What instances compare, and what follows for readiness and warnings |
+//! | `facts`, `outbox`, `gaps`, `records` | The [`Records`] of subscriptions |
 //! | `disk` | What an instance keeps in its data directory |
 //! | `replica` | Applies generations to the registry and the binding table, and publishes their changes |
-//! | `handle` | The entry point, [`SharedState`], and its two threads |
+//! | `init` | Creates the first generation |
+//! | `reporter`, `handle` | The entry point, [`SharedState`], and its threads |
 
 mod artifacts;
 mod disk;
 mod error;
+mod facts;
+mod gaps;
 mod generations;
 mod handle;
+mod init;
 mod instances;
 mod manifest;
+mod outbox;
+mod peers;
+mod records;
 mod replica;
+mod reporter;
+mod setup;
+mod status;
 #[cfg(test)]
 mod tests;
 
+pub use facts::{Mark, Record};
 pub use handle::SharedState;
+pub use init::init;
 pub use manifest::ChosenLister;
+pub use records::Records;
 pub use replica::Options;

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use weir_filter::{Binding, Target};
+use weir_filter::{Binding, OnFailure, Target};
 use weir_registry::SharedExtensions;
 use weir_types::{ClassName, millis};
 
@@ -13,9 +13,12 @@ use crate::error::StateError;
 
 /// Version of the format. Raise it for every new field, because an older instance would drop the field when it
 /// writes the next generation.
-const FORMAT: u64 = 3;
+const FORMAT: u64 = 4;
 
-/// The format of a generation without a lister. Instances that have not been upgraded can still follow it.
+/// The format of a generation without the failure policy `pause`, which release 33351de would call corrupt.
+const FORMAT_WITHOUT_PAUSE: u64 = 3;
+
+/// The format of a generation without a lister too. Instances that have not been upgraded can still follow it.
 const FORMAT_WITHOUT_LISTER: u64 = 2;
 
 /// Maximum size of a generation. Each of 10,000 groups or bindings can have several kilobytes.
@@ -39,10 +42,17 @@ pub(crate) struct Manifest {
     history: Vec<u64>,
     pub extensions: SharedExtensions,
     pub bindings: Vec<Binding>,
-    /// Oldest first.
+    /// Oldest first. Only a store whose records have gaps needs them.
     pub removed_bindings: Vec<RemovedBinding>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lister: Option<ChosenLister>,
+    /// Whether release 33351de wrote this generation or one before it. That release drops the field.
+    #[serde(default = "was_dropped")]
+    pub has_gaps: bool,
+}
+
+fn was_dropped() -> bool {
+    true
 }
 
 /// A lister that was chosen at run time, in place of `listing.class`.
@@ -90,8 +100,16 @@ impl Manifest {
             #[serde(flatten)]
             manifest: &'a Manifest,
         }
-        let format = if self.lister.is_some() { FORMAT } else { FORMAT_WITHOUT_LISTER };
+        let format = match self.lister {
+            _ if self.uses_pause() => FORMAT,
+            Some(_) => FORMAT_WITHOUT_PAUSE,
+            None => FORMAT_WITHOUT_LISTER,
+        };
         serde_json::to_vec(&Stored { format, manifest: self }).expect("a manifest has only string keys")
+    }
+
+    pub(crate) fn uses_pause(&self) -> bool {
+        self.bindings.iter().any(|binding| binding.on_failure == OnFailure::Pause)
     }
 
     /// Makes this the next generation.
@@ -106,8 +124,15 @@ impl Manifest {
     /// Returns whether this is `earlier` or was derived from it, or `None` if `earlier` is too old to tell.
     pub(crate) fn follows(&self, earlier: &Self) -> Option<bool> {
         let Some(id) = earlier.history.first() else { return Some(true) };
-        let Some(distance) = self.generation.checked_sub(earlier.generation) else { return Some(false) };
-        self.history.get(usize::try_from(distance).ok()?).map(|known| known == id)
+        if self.generation < earlier.generation {
+            return Some(false);
+        }
+        self.id_of(earlier.generation).map(|known| known == *id)
+    }
+
+    /// Returns the id of this generation or of a recent one before it.
+    pub(crate) fn id_of(&self, generation: u64) -> Option<u64> {
+        self.history.get(usize::try_from(self.generation.checked_sub(generation)?).ok()?).copied()
     }
 
     /// Changes the bindings, and remembers those of Pulsar subscriptions that are gone afterwards.

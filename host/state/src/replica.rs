@@ -1,7 +1,7 @@
 //! This instance's replica of the shared state: the registry and the binding table, kept equal to the newest
 //! generation. Both publish their changes through it. All methods block.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tracing::{debug, info, warn};
+use tracing::{debug, warn};
 use weir_filter::{Binding, BindingStore, Bindings, Coverage};
 use weir_model::{GatewayInstance, timestamp};
 use weir_registry::{ExtensionStore, SharedExtensions};
@@ -20,9 +20,14 @@ use weir_types::TopicName;
 use crate::artifacts;
 use crate::disk::Disk;
 use crate::error::StateError;
+use crate::gaps::Gaps;
 use crate::generations::{Generations, object_name};
-use crate::instances::{self, Instances};
+use crate::instances::Instances;
 use crate::manifest::{ChosenLister, Manifest, REMOVAL_MEMORY, RemovedBinding, is_within};
+use crate::outbox::Outbox;
+use crate::peers::{Details, Peer, ensure_not_behind};
+use crate::setup::Setup;
+use crate::status::Status;
 
 /// Interval at which a generation is applied again while part of it does not work on this instance.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -37,6 +42,12 @@ const MAX_ERROR_CHARS: usize = 4096;
 pub struct Options {
     /// The store.
     pub bucket: Bucket,
+    /// `gateway.state-required`.
+    pub is_required: bool,
+    /// `gateway.state-max-outage`.
+    pub max_outage: Option<Duration>,
+    /// The parts of the configuration file that all instances should have in common: descriptions and values.
+    pub configured: BTreeMap<String, String>,
     /// Directory for this instance's own files. Created if missing.
     pub directory: PathBuf,
     /// The binding table, with its registry.
@@ -51,7 +62,11 @@ pub struct Options {
 }
 
 pub(crate) struct Replica {
-    bucket: Arc<Bucket>,
+    pub bucket: Arc<Bucket>,
+    pub outbox: Outbox,
+    pub gaps: Gaps,
+    max_outage: Option<Duration>,
+    configured: BTreeMap<String, String>,
     pub generations: Generations,
     pub instances: Instances,
     disk: Disk,
@@ -75,45 +90,60 @@ struct Applied {
     saved: Option<u64>,
 }
 
-#[derive(Clone, Default, PartialEq)]
-pub(crate) struct Status {
-    /// `None` if the state has never been loaded.
-    pub generation: Option<u64>,
-    /// Why the last poll failed.
-    pub failure: Option<String>,
-    /// What does not work in the applied generation.
-    pub problems: Option<String>,
-}
-
 impl Replica {
     /// Connects the registry and the binding table, and restores the generation on disk. Does not use the store.
     pub(crate) fn open(options: Options) -> io::Result<Arc<Self>> {
-        let Options { bucket, directory, bindings, unshared_bindings, unshared_lister, activate_lister } =
-            options;
-        let (bucket, disk) = (Arc::new(bucket), Disk::open(directory)?);
-        let saved = disk.generation()?.map(Arc::new);
-        let unshared_bindings = (!disk.has_joined()?).then_some(unshared_bindings);
+        let Options {
+            bindings, unshared_lister, activate_lister, is_required, max_outage, configured, ..
+        } = options;
+        let (bucket, disk) = (Arc::new(options.bucket), Disk::open(options.directory)?);
+        let (saved, gaps) = (disk.generation()?.map(Arc::new), Gaps::open(disk.bucket())?);
+        let unshared_bindings = (!disk.has_joined()?).then_some(options.unshared_bindings);
+        // The store knows nothing of what an instance filtered before it joined.
+        let has_filtered_alone = match &unshared_bindings {
+            Some(bindings) => !bindings.is_empty() || disk.has_records()?,
+            None => false,
+        };
+        if has_filtered_alone || saved.as_ref().is_some_and(|saved| saved.has_gaps) {
+            gaps.note()?;
+        }
         let replica = Arc::new(Self {
-            generations: Generations::new(Arc::clone(&bucket)),
+            generations: Generations::new(Arc::clone(&bucket), is_required),
+            outbox: Outbox::open(disk.bucket())?,
             instances: Instances::new(Arc::clone(&bucket), disk.name()?),
             applied: Mutex::new(Applied { unshared_bindings, ..Applied::default() }),
             removed: ArcSwap::default(),
             status: watch::Sender::default(),
             bucket,
             disk,
+            gaps,
+            max_outage,
+            configured,
             bindings,
             unshared_lister,
             activate_lister,
         });
         replica.bindings.share(Arc::<Self>::downgrade(&replica));
         replica.bindings.extensions().share(Arc::<Self>::downgrade(&replica));
-        // The registry has restored its own extensions, which are at least as new.
-        match saved.as_ref().map(|saved| replica.prepare_bindings(saved)) {
-            Some(Ok(activate)) => activate(),
-            Some(Err(error)) => warn!(%error, "ignoring the local copy of the shared state"),
-            None => {}
+        if let Some(saved) = saved.filter(|saved| saved.generation > 0 || !is_required)
+            && let Err(error) = replica.restore(&saved)
+        {
+            warn!(%error, "ignoring the local copy of the shared state");
         }
         Ok(replica)
+    }
+
+    /// Activates the generation from the disk. The registry has restored its own extensions, which are at least as new.
+    fn restore(&self, saved: &Arc<Manifest>) -> Result<(), StateError> {
+        self.prepare_bindings(saved)?();
+        let age = self.disk.generation_age().unwrap_or(Duration::MAX);
+        self.status.send_modify(|status| {
+            status.generation = Some(saved.generation);
+            status.details.generation_id = saved.id_of(saved.generation);
+            status.deadline =
+                self.max_outage.and_then(|limit| Instant::now().checked_add(limit.saturating_sub(age)));
+        });
+        Ok(())
     }
 
     /// Publishes the outcomes of trials, applies the newest generation, and records how that went.
@@ -130,31 +160,72 @@ impl Replica {
             self.apply(published.as_ref().map_or(newest, Arc::clone)).and(published.map(drop))
         });
         let failure = polled.err().map(|error| shorten(&error.to_string()));
-        self.status.send_if_modified(|status| {
-            match (&status.failure, &failure, status.generation) {
-                (None, Some(error), None) => {
-                    warn!(error, "cannot load the shared state; weir is not ready until it can");
-                }
-                (None, Some(error), Some(generation)) => {
-                    warn!(
-                        generation,
-                        error, "cannot follow the shared state; the last good generation stays active"
-                    );
-                }
-                (Some(_), None, generation) => info!(generation, "following the shared state again"),
-                _ => {}
-            }
-            // The text of a lasting failure can differ each time.
-            std::mem::replace(&mut status.failure, failure).is_some() != status.failure.is_some()
-        });
+        let has_only_its_disk = {
+            let status = self.status.borrow();
+            status.generation.is_some() && !status.has_followed()
+        };
+        // If the reports cannot be read either, the last finding stands.
+        if has_only_its_disk && let Ok(peers) = self.instances.others(SystemTime::now()) {
+            self.status.send_if_modified(|status| {
+                let is_ahead = |peer: &Peer| peer.is_live() && peer.instance.generation > status.generation;
+                let is_behind = !status.has_followed() && peers.iter().any(is_ahead);
+                std::mem::replace(&mut status.is_behind, is_behind) != is_behind
+            });
+        }
+        if failure.is_none()
+            && self.max_outage.is_some()
+            && let Err(error) = self.confirm_saved()
+        {
+            debug!(%error, "after a restart, the local copy of the shared state will count as older than it is");
+        }
+        self.status.send_if_modified(|status| status.set_polled(failure, self.max_outage));
+    }
+
+    /// Records that the generation on disk is current, unless the applied one could not be saved.
+    fn confirm_saved(&self) -> io::Result<()> {
+        let applied = self.applied.lock();
+        let is_saved = applied.saved == applied.last.map(|(generation, ..)| generation);
+        if is_saved { self.disk.confirm_generation() } else { Ok(()) }
+    }
+
+    /// Reads the reports of the other instances, and draws the conclusions for this one.
+    pub(crate) fn survey(&self) -> io::Result<Vec<Peer>> {
+        let peers = self.instances.others(SystemTime::now())?;
+        self.status.send_if_modified(|status| status.compare(&peers));
+        if peers.iter().any(|peer| peer.details.is_none()) {
+            self.gaps.note().map_err(StateError::Disk)?;
+        }
+        match self.gaps.share(&self.bucket) {
+            // An instance that can only read the store still follows it.
+            Err(error) if self.gaps.exist() => debug!(%error, "cannot store that the records have gaps"),
+            shared => shared.map_err(StateError::store("read", "flags"))?,
+        }
+        Ok(peers)
+    }
+
+    pub(crate) fn report(&self) -> Result<(), StateError> {
+        self.instances.report(|| {
+            let status = self.status.borrow();
+            (self.describe(&status), status.details.clone())
+        })
     }
 
     /// Applies a generation, unless a later one has been applied. Extensions come first, so that the bindings find
     /// them. On an error, nothing has changed.
     fn apply(&self, mut manifest: Arc<Manifest>) -> io::Result<()> {
         let (extensions, mut applied) = (self.bindings.extensions(), self.applied.lock());
-        if manifest.generation == 0 && applied.last.is_none() {
-            self.ensure_unused()?;
+        if applied.last.is_none() {
+            // The order matters. A change after the report waits for this instance, and a peer can be ahead of the
+            // generation that is read last only if the store has lost its own.
+            if let Err(error) = self.report() {
+                debug!(%error, "cannot announce this instance");
+            }
+            let peers = self.survey()?;
+            manifest = self.generations.newest()?;
+            ensure_not_behind(&peers, &manifest)?;
+        }
+        if manifest.has_gaps {
+            self.gaps.note().map_err(StateError::Disk)?;
         }
         if let Some(bindings) = &applied.unshared_bindings {
             manifest = self.join(&manifest, bindings)?;
@@ -187,19 +258,22 @@ impl Replica {
             problems
                 .iter()
                 .for_each(|error| warn!(generation, error, "part of the shared state does not work here"));
-            self.status.send_modify(|status| status.problems = problems);
         }
+        let details = Details { generation_id: manifest.id_of(generation), setup: Some(self.setup()) };
+        self.status.send_if_modified(|status| {
+            let before = status.clone();
+            (status.generation, status.details) = (Some(generation), details);
+            (status.problems, status.is_behind) = (problems, false);
+            *status != before
+        });
         Ok(())
     }
 
-    /// Fails if a live instance has applied a generation. An empty store has then lost its bindings, and following
-    /// it would deliver unfiltered.
-    fn ensure_unused(&self) -> Result<(), StateError> {
-        let ahead = self.instances.others(SystemTime::now())?.into_iter().find_map(|other| {
-            let generation = other.generation.filter(|generation| *generation > 0)?;
-            Some(StateError::Emptied { instance: other.name, generation })
-        });
-        ahead.map_or(Ok(()), Err)
+    fn setup(&self) -> Setup {
+        let files = self.bindings.extensions().local_versions().into_iter();
+        let files =
+            files.map(|(class, sha256)| (format!("the version of {class} in plugins.directory"), sha256));
+        Setup::new(files.chain(self.configured.clone()).collect())
     }
 
     /// Validates the bindings of a generation, and returns the function that activates them and its lister.
@@ -225,7 +299,6 @@ impl Replica {
             self.bindings.replace(bindings);
             (self.activate_lister)(manifest.lister.clone());
             self.generations.set_applied(Arc::clone(manifest));
-            self.status.send_if_modified(|status| status.generation.replace(generation) != Some(generation));
         })
     }
 
@@ -256,8 +329,20 @@ impl Replica {
 
     /// Stores a change as the next generation, and applies that.
     pub(crate) fn publish(&self, mut change: impl FnMut(&mut Manifest)) -> io::Result<()> {
+        if !self.status.borrow().has_followed() {
+            // The store may have lost generations, and must not get others in their place.
+            ExtensionStore::refresh(self)?;
+        }
         let stored = self.generations.update(|manifest| {
+            let used_pause = manifest.uses_pause();
             change(manifest);
+            if !used_pause
+                && manifest.uses_pause()
+                && let Some(old) =
+                    self.survey()?.into_iter().find(|peer| peer.is_live() && peer.details.is_none())
+            {
+                return Err(StateError::NotUpgraded(old.instance.name).into());
+            }
             Ok(())
         })?;
         self.apply(stored).map_err(|error| {
@@ -272,7 +357,7 @@ impl Replica {
         let newest = self.generations.newest()?;
         artifacts::clean_up(&self.bucket, &newest.extensions, self.bindings.extensions(), now)?;
         self.generations.prune(newest.generation, now)?;
-        artifacts::delete_old(&self.bucket, instances::FOLDER, now, |_| false)?;
+        self.instances.prune(now)?;
         artifacts::delete_old(&self.bucket, Bucket::TEMPORARY, now, |_| false)
     }
 
@@ -283,11 +368,14 @@ impl Replica {
     }
 
     pub(crate) fn instance(&self) -> GatewayInstance {
-        let Status { generation, failure, problems } = self.status.borrow().clone();
+        self.describe(&self.status.borrow())
+    }
+
+    fn describe(&self, status: &Status) -> GatewayInstance {
         GatewayInstance {
             name: self.instances.name.clone(),
-            generation,
-            last_error: failure.or(problems),
+            generation: status.generation,
+            last_error: status.last_error(),
             reported_at: timestamp(SystemTime::now()),
             ..GatewayInstance::default()
         }
@@ -318,7 +406,10 @@ impl BindingStore for Replica {
     }
 
     fn update(&self, change: &mut dyn FnMut(&mut Vec<Binding>)) -> io::Result<()> {
-        self.publish(|manifest| manifest.change_bindings(SystemTime::now(), &mut *change))
+        self.publish(|manifest| match manifest.has_gaps || self.gaps.exist() {
+            true => manifest.change_bindings(SystemTime::now(), &mut *change),
+            false => change(&mut manifest.bindings),
+        })
     }
 
     fn record_sent(&self, version: &str) {

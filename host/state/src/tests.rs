@@ -1,8 +1,12 @@
 //! Tests with real registries and components, on a directory and on a real S3 server. Instances poll only when a
 //! test tells them to.
 
+mod peers;
+mod records;
+
+use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, SystemTime};
@@ -82,17 +86,23 @@ impl Store {
     }
 
     fn instance_on(&self, disk: TempDir, unshared_bindings: Vec<Binding>) -> Instance {
-        let options = Options { unshared_bindings, ..self.options(&disk) };
-        let bindings = Arc::clone(&options.bindings);
-        let instance = Instance { state: SharedState(Replica::open(options).unwrap()), bindings, disk };
-        instance.poll();
-        instance
+        Instance::open(Options { unshared_bindings, ..self.options(&disk) }, disk)
+    }
+
+    /// Adds a report as release 33351de writes it.
+    fn add_released_instance(&self) {
+        let report =
+            br#"{"instance":{"name":"old","generation":0,"last-error":null,"reported-at":1},"sent":[]}"#;
+        self.bucket().put("instances/old.json", report).unwrap();
     }
 
     fn options(&self, disk: &TempDir) -> Options {
         let bindings = Arc::new(Bindings::new(open_registry(disk)));
         Options {
             bucket: self.bucket(),
+            is_required: false,
+            max_outage: None,
+            configured: BTreeMap::new(),
             directory: disk.path().join("state"),
             bindings,
             unshared_bindings: Vec::new(),
@@ -121,6 +131,13 @@ struct Instance {
 }
 
 impl Instance {
+    fn open(options: Options, disk: TempDir) -> Self {
+        let bindings = Arc::clone(&options.bindings);
+        let instance = Self { state: SharedState(Replica::open(options).unwrap()), bindings, disk };
+        instance.poll();
+        instance
+    }
+
     fn poll(&self) -> &Self {
         self.state.0.poll();
         self
@@ -186,6 +203,11 @@ impl Instance {
         let error = self.state.instance().last_error.unwrap_or_default();
         assert!(error.contains(expected) && error.is_empty() == expected.is_empty(), "{error:?}");
     }
+}
+
+/// Makes a file a day old.
+fn backdate(path: &Path) {
+    fs::File::open(path).unwrap().set_modified(SystemTime::now() - DAY).unwrap();
 }
 
 fn class() -> ClassName {
@@ -321,10 +343,10 @@ fn s3_keeps_concurrent_changes_and_reports_outages() {
     let (a, b) = (store.instance(), store.instance());
     a.bind("u").unwrap();
     assert!(b.poll().is_bound("u"));
-    a.state.0.instances.report(a.state.instance()).unwrap();
-    assert_eq!(b.state.0.instances.others(SystemTime::now()).unwrap()[0].generation, Some(19));
-    a.state.0.clean_up(SystemTime::now() + DAY).unwrap();
-    assert_eq!(["generations", "artifacts", "instances"].map(|folder| store.count(folder)), [16, 3, 0]);
+    a.state.0.report().unwrap();
+    assert!(b.state.0.survey().unwrap().iter().any(|peer| peer.instance.generation == Some(19)));
+    a.state.0.clean_up(SystemTime::now() + 8 * DAY).unwrap();
+    assert_eq!(["generations", "artifacts", "instances"].map(|folder| store.count(folder)), [16, 3, 1]);
     proxy.cut();
     assert!(a.unbind("u").unwrap_err().to_string().contains("cannot list generations"));
     assert!(b.poll().is_bound("u"));
@@ -488,7 +510,7 @@ fn unusable_generation_is_named_and_the_last_good_one_stays() {
     for (content, expected) in [
         ("{".to_owned(), "00003.json is corrupt"),
         (good, "it contains generation 2"),
-        (r#"{"format":4}"#.to_owned(), "has format 4, which a newer weir wrote"),
+        (r#"{"format":5}"#.to_owned(), "has format 5, which a newer weir wrote"),
         (next.replace(r#""form":"component""#, r#""form":"native""#), "is not an uploaded component"),
         (next.replace(&digest_of(&artifact(1)), "../name"), "has an invalid SHA-256"),
         (next.replace(r#"[{"class":"demo.A"}]"#, "[]"), "a binding needs at least one filter"),
@@ -526,7 +548,7 @@ fn new_instance_does_not_load_an_emptied_store_while_another_is_running() {
     let store = Store::new();
     let running = store.instance();
     running.bind("t").unwrap();
-    running.state.0.instances.report(running.state.instance()).unwrap();
+    running.state.0.report().unwrap();
     fs::remove_dir_all(store.path("generations")).unwrap();
     let new = store.instance();
     new.assert_error("the store has no generations, but instance");
@@ -593,8 +615,9 @@ fn binding_from_the_configuration_file_stays_local_and_takes_precedence() {
 }
 
 #[test]
-fn removed_bindings_are_remembered_for_a_week() {
+fn removed_bindings_are_remembered_for_a_week_if_the_records_have_gaps() {
     let store = Store::new();
+    store.add_released_instance();
     let a = store.instance();
     let pattern = Target::Pattern("public/default/p.*".to_owned());
     a.bindings.put(Binding { target: pattern.clone(), subscription: None, ..binding("t") }, []).unwrap();
@@ -639,7 +662,7 @@ fn instances_agree_on_the_filter_of_a_group_during_a_rolling_deployment() {
     assert_eq!(b.poll().registry().group_registration(&group).unwrap().key.class.as_str(), "demo.New");
     assert_eq!(b.registry().list().iter().filter(|info| !info.key.is_installed()).count(), 1);
     assert!(!is_active(&on_b, "demo.Old", "sql92:n > 1"));
-    a.state.0.instances.report(a.state.instance()).unwrap();
+    a.state.0.report().unwrap();
     let new = format!("T@G demo.New {}", a.registry().group_registration(&group).unwrap().sha256);
     assert!(store.instance().state.0.instances.is_sent_elsewhere(&new));
 
@@ -662,9 +685,11 @@ async fn started_instances_follow_the_store_and_list_each_other() {
     b.loaded().await;
     bindings.put(binding("t"), []).unwrap();
     let others = || a.0.instances.others(SystemTime::now()).unwrap();
-    wait_until("the other instance to report", || others().iter().any(|other| other.generation == Some(1)));
+    wait_until("the other instance to report", || {
+        others().iter().any(|other| other.instance.generation == Some(1))
+    });
     assert_eq!(a.instances().await.len(), 2);
-    assert_eq!(a.0.instances.others(SystemTime::now() + DAY).unwrap(), []);
+    assert!(a.0.instances.others(SystemTime::now() + DAY).unwrap()[0].status().is_unreachable());
     b.leave().await;
     assert_eq!(Vec::from_iter(a.instances().await.into_iter().map(|live| live.name)), [a.instance().name]);
 }

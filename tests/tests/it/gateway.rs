@@ -17,6 +17,8 @@ use weir_tests::rocketmq::{Remoting, send_header};
 use weir_tests::wait::until;
 use weir_tests::weir::{Home, Weir};
 
+use crate::instances::{name, run, wait_for_readiness};
+
 /// Writes the class source that a client uploads to a file, and returns the driver argument for it.
 fn source(directory: &Path, name: &str, text: &str) -> String {
     let path = directory.join(name);
@@ -244,10 +246,35 @@ fn weir_filters_for_two_brokers() {
     }
 }
 
+/// A change applies to a pull that is already waiting, and an instance that is cut off rejects nothing.
+fn check_changes_of_the_shared_state(cluster: &Cluster, weir: &Weir, newest: &Script, state: &Path) {
+    let bind =
+        |weir, expression| run(weir, &format!("filter bind --group T@newest --cel {expression}")).unwrap();
+    bind(weir, "true");
+    send(cluster, 100..104);
+    check_bodies(&receive_all(newest, 4), 100..104);
+
+    bind(weir, "false");
+    let moved = tempfile::tempdir().unwrap();
+    std::fs::rename(state, &moved).unwrap();
+    wait_for_readiness(weir, "gateway.state-max-outage");
+    assert!(Remoting::connect(weir.rocketmq.unwrap()).is_closed());
+    send(cluster, 104..108);
+    let other = Home::new().set(&format!("gateway.state={}", moved.path().display())).start();
+    run(&other, &format!("gateway forget {}", name(weir))).unwrap();
+    bind(&other, "true");
+    std::fs::rename(&moved, state).unwrap();
+    check_bodies(&receive_all(newest, 4), 104..108);
+}
+
 #[test]
 fn weir_proxies_newest_broker() {
     let Some(mut cluster) = Cluster::start("5.4.0") else { return };
-    let weir = gateway_to(&cluster).start();
+    let state = tempfile::tempdir().unwrap();
+    let weir = gateway_to(&cluster)
+        .set(&format!("gateway.state={}", state.path().display()))
+        .set("gateway.state-max-outage=3s")
+        .start();
     let directory = weir.home().directory().to_owned();
     let (Some(odd), Some(even)) = (component(&directory, "odd"), component(&directory, "even")) else {
         return;
@@ -267,6 +294,7 @@ fn weir_proxies_newest_broker() {
     let newest = consumer(&weir, "5.4.0", "newest", &even);
     check_bodies(&receive_all(&newest, 10), (0..20).filter(|n| n % 2 == 1));
     assert_eq!(weir.metric("weir_rocketmq_registrations"), 0, "a proxy should not register as filter server");
+    check_changes_of_the_shared_state(&cluster, &weir, &newest, state.path());
 
     cluster.kill_broker();
     cluster.start_broker();

@@ -32,6 +32,7 @@ mod failing;
 mod failure_policies;
 mod gateway;
 mod hanging;
+mod instances;
 mod invalid_artifacts;
 mod ledgers;
 mod limits;

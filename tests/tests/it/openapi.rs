@@ -333,8 +333,13 @@ fn responses_of_the_embedded_broker_match() {
     api.get_all("/admin/");
     api.run("/weir/v1", &["POST /subscriptions/rewind", "DELETE /subscriptions"]);
     api.run(SCHEMAS, &["DELETE /schema"]);
-    assert_eq!(api.unseen(), ["GET /weir/v1/gateway 200"], "only the gateway's test covers that");
+    let mut unseen = api.unseen();
+    unseen.sort();
+    assert_eq!(unseen, GATEWAY_ONLY, "only the gateway's test covers these");
 }
+
+const GATEWAY_ONLY: [&str; 3] =
+    ["DELETE /weir/v1/gateway/instances 204", "GET /weir/v1/gateway 200", "POST /weir/v1/gateway/init 200"];
 
 #[test]
 fn responses_of_a_gateway_match() {
@@ -349,7 +354,11 @@ fn responses_of_a_gateway_match() {
     install(api, &filter);
     publish(api, &mut client, &format!("persistent://{namespace}/t"));
     api.get_all("/");
-    assert!(api.seen.contains("GET /weir/v1/gateway 200"));
+    let other = Home::new().set(&format!("gateway.state={}", state.path().display())).start();
+    api.values.insert("name", crate::instances::name(&other));
+    drop(other.kill());
+    api.run("/weir/v1/gateway", &["POST /init", "DELETE /instances"]);
+    assert!(GATEWAY_ONLY.iter().all(|operation| api.seen.contains(*operation)));
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod lifecycle;
 mod reading;
 mod routing;
 mod soak;
+mod state;
 mod withholding;
 
 use std::net::SocketAddr;

@@ -5,7 +5,8 @@ import { queryString } from "./links.js";
 
 const TOKEN_KEY = "weir.token";
 
-/** Emits `changed` after the user changed something, and `unauthorized` when weir refuses the credentials. */
+/** Emits `changed` after the user changed something, `warning` if that may not be in effect on all instances, and
+ * `unauthorized` when weir refuses the credentials. */
 export const events = new EventTarget();
 
 export class ApiError extends Error {
@@ -36,6 +37,8 @@ async function request(path, query, options) {
   }).catch((cause) => {
     throw new Error("Cannot reach weir. Check that it is running.", { cause });
   });
+  const warning = response.headers.get("Weir-Warning");
+  if (warning) events.dispatchEvent(new CustomEvent("warning", { detail: warning }));
   if (response.ok) return response;
   if (response.status === 401) events.dispatchEvent(new Event("unauthorized"));
   // A proxy's error page is not JSON.

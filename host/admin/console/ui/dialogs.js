@@ -9,11 +9,18 @@ const TOAST_MS = 5000;
 
 export const toasts = h("div", { class: "toasts", role: "status" });
 
+// A warning stays until it is dismissed, also if the change leads to another page.
+events.addEventListener("warning", (event) => {
+  const dismiss = iconButton("close", "Dismiss", () => toast.remove());
+  const toast = h("div", "toast warning", `Warning: ${/** @type {CustomEvent} */ (event).detail}`, dismiss);
+  toasts.replaceChildren(toast);
+});
+
 /** Announces a completed change, and refreshes the view.
  * @param {string} text */
 export function changed(text) {
   const toast = h("div", "toast", icon("check"), text);
-  toasts.replaceChildren(toast);
+  toasts.replaceChildren(...toasts.querySelectorAll(".warning"), toast);
   setTimeout(() => toast.remove(), TOAST_MS);
   events.dispatchEvent(new Event("changed"));
 }

@@ -13,6 +13,8 @@ import { live } from "../ui/live.js";
 const KINDS = {
   paused: ["Paused", "bad"],
   quarantine: ["Quarantine", "warn"],
+  warning: ["Warning", "warn"],
+  skipped: ["Skipped", "warn"],
   "missing-class": ["Missing class", "bad"],
   "refused-file": ["Refused file", "warn"],
   rollback: ["Rolled back", "info"],

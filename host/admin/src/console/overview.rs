@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Serialize;
 use weir_filter::chain::{TenantActivity, add_counts};
-use weir_model::{VerdictCounts, build_label, timestamp};
+use weir_model::{GatewaySubscription, VerdictCounts, build_label, timestamp};
 use weir_registry::{ExtensionInfo, RolledBackVersion};
 use weir_types::TopicName;
 
@@ -58,7 +58,9 @@ enum AttentionKind {
     #[default]
     Paused,
     MissingClass,
+    Warning,
     Quarantine,
+    Skipped,
     RefusedFile,
     Rollback,
 }
@@ -181,26 +183,45 @@ async fn overview(admin: Shared, access: Access) -> ApiResult<Json<Overview>> {
     }))
 }
 
-/// Returns the subscriptions that are paused or have quarantined messages, with their partitions merged.
+/// What needs attention on a subscription.
+#[derive(Default, PartialEq)]
+struct Findings {
+    paused: Option<String>,
+    warning: Option<String>,
+    quarantined: u64,
+    skipped: u64,
+}
+
+/// Returns the subscriptions that have findings, with their partitions merged.
 fn subscriptions(admin: &Admin) -> Vec<Attention> {
-    let mut found = BTreeMap::<(TopicName, String), (Option<String>, u64)>::new();
-    let mut add = |topic: &TopicName, name: &str, paused: Option<String>, quarantined| {
-        if paused.is_some() || quarantined > 0 {
+    let mut found = BTreeMap::<(TopicName, String), Findings>::new();
+    let mut add = |topic: &TopicName, name: &str, findings: Findings| {
+        if findings != Findings::default() {
             let merged = found.entry((topic.base(), name.to_owned())).or_default();
-            *merged = (merged.0.take().or(paused), merged.1 + quarantined);
+            merged.paused = merged.paused.take().or(findings.paused);
+            merged.warning = merged.warning.take().or(findings.warning);
+            merged.quarantined += findings.quarantined;
+            merged.skipped += findings.skipped;
         }
     };
-    admin.broker.visit_subscriptions(&mut add);
+    admin.broker.visit_subscriptions(&mut |topic: &TopicName, name: &str, paused, quarantined| {
+        add(topic, name, Findings { paused, quarantined, ..Findings::default() });
+    });
     for served in admin.gateway.iter().flat_map(|gateway| gateway.status().subscriptions) {
-        if let Ok(topic) = TopicName::new(&served.topic) {
-            add(&topic, &served.subscription, served.paused, served.quarantined);
+        let GatewaySubscription { topic, subscription, paused, quarantined, .. } = served.summary;
+        if let Ok(topic) = TopicName::new(&topic) {
+            add(
+                &topic,
+                &subscription,
+                Findings { paused, quarantined, warning: served.warning, skipped: served.skipped },
+            );
         }
     }
     // A gateway would have to read the dead-letter topic to know what is still there.
     let state =
         if admin.gateway.is_some() { "quarantined since this instance started" } else { "in quarantine" };
     let mut items = Vec::new();
-    for ((topic, subscription), (paused, count)) in found {
+    for ((topic, subscription), Findings { paused, warning, quarantined, skipped }) in found {
         let item = |kind, reason| Attention {
             topic: Some(topic.to_string()),
             subscription: Some(subscription.clone()),
@@ -208,9 +229,14 @@ fn subscriptions(admin: &Admin) -> Vec<Attention> {
             ..Attention::new(kind, reason)
         };
         items.extend(paused.map(|reason| item(AttentionKind::Paused, reason)));
-        if count > 0 {
+        items.extend(warning.map(|reason| item(AttentionKind::Warning, reason)));
+        let counts = [
+            (AttentionKind::Quarantine, quarantined, state),
+            (AttentionKind::Skipped, skipped, "skipped because a filter failed"),
+        ];
+        for (kind, count, state) in counts.into_iter().filter(|(_, count, _)| *count > 0) {
             let reason = format!("{count} {} {state}", if count == 1 { "message" } else { "messages" });
-            items.push(Attention { count: Some(count), ..item(AttentionKind::Quarantine, reason) });
+            items.push(Attention { count: Some(count), ..item(kind, reason) });
         }
     }
     items

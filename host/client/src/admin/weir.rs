@@ -6,8 +6,8 @@ use serde_json::Value;
 
 use super::json_lines::Lines;
 use super::model::{
-    Binding, Extension, GatewayStatus, LogEntry, LogLine, MissingClass, RefusedFile, Registered,
-    RocketmqTopic, RolledBack,
+    Binding, Extension, GatewayDetails, GatewayInit, GatewayStatus, LogEntry, LogLine, MissingClass,
+    RefusedFile, Registered, RocketmqTopic, RolledBack,
 };
 use super::pulsar::namespace;
 use super::{Admin, AdminError, Call, REGISTER_TIMEOUT};
@@ -94,6 +94,31 @@ impl Admin {
     /// 404 if the server is not a gateway. See [`AdminError`].
     pub async fn gateway_status(&self) -> Result<GatewayStatus, AdminError> {
         self.fetch_json(self.call(Method::GET, &["weir", "v1", "gateway"], &[])).await
+    }
+
+    /// Like [`gateway_status`](Self::gateway_status), with each subscription's warning and skipped messages.
+    ///
+    /// # Errors
+    /// 404 if the server is not a gateway. See [`AdminError`].
+    pub async fn gateway_details(&self) -> Result<GatewayDetails, AdminError> {
+        self.fetch_json(self.call(Method::GET, &["weir", "v1", "gateway"], &[])).await
+    }
+
+    /// Creates the shared state in the server's `gateway.state`, unless it exists.
+    ///
+    /// # Errors
+    /// 500 if the store fails, or has lost a state that a running instance has. See [`AdminError`].
+    pub async fn init_gateway_state(&self) -> Result<GatewayInit, AdminError> {
+        self.fetch_json(self.call(Method::POST, &["weir", "v1", "gateway", "init"], &[])).await
+    }
+
+    /// Removes an instance that has stopped without a shutdown from the gateway's status.
+    ///
+    /// # Errors
+    /// 404 if no other instance has this name. See [`AdminError`].
+    pub async fn forget_gateway_instance(&self, name: &str) -> Result<(), AdminError> {
+        self.execute(self.call(Method::DELETE, &["weir", "v1", "gateway", "instances"], &[("name", name)]))
+            .await
     }
 
     /// Lists the files in the plugin directory that are not active, each with the reason.

@@ -59,6 +59,11 @@ impl FromStr for ServiceUrl {
 }
 
 impl ServiceUrl {
+    /// Returns each `host:port`. There is at least one.
+    pub(super) fn addresses(&self) -> &[String] {
+        &self.addresses
+    }
+
     /// Takes the plain and the TLS URL of a broker, and returns the `host:port` that the gateway must use.
     pub(super) fn broker<'u>(&self, plain: &'u str, tls: &'u str) -> Result<&'u str, RequestError> {
         let (url, scheme) = if self.is_tls { (tls, TLS_SCHEME) } else { (plain, PLAIN_SCHEME) };
@@ -149,7 +154,7 @@ impl Cluster {
     }
 
     /// Connects to `broker`, a `host:port` that resolves to `addresses`. Its certificate must be valid for the host.
-    async fn connect(
+    pub(super) async fn connect(
         &self,
         broker: &str,
         addresses: Vec<SocketAddr>,

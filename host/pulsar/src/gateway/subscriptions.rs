@@ -8,7 +8,7 @@ use weir_broker::remote::RemoteEvaluator;
 use weir_broker::{Broker, SubscriptionFilterStats};
 use weir_filter::Chain;
 use weir_filter::consumer_filter::ConsumerFilter;
-use weir_model::GatewaySubscription;
+use weir_model::{GatewaySubscription, GatewaySubscriptionDetails};
 use weir_pipeline::FilterStats;
 use weir_types::TopicName;
 
@@ -89,7 +89,7 @@ impl Subscription {
     }
 
     pub(super) fn filter_stats(&self) -> SubscriptionFilterStats {
-        let GatewaySubscription { subscription, withheld, paused, .. } = self.status();
+        let GatewaySubscription { subscription, withheld, paused, .. } = self.status().summary;
         let stats = FilterStats { withheld_now: withheld, ..self.stats.lock().clone() };
         SubscriptionFilterStats {
             topic: self.topic.clone(),
@@ -99,9 +99,9 @@ impl Subscription {
         }
     }
 
-    pub(super) fn status(&self) -> GatewaySubscription {
+    pub(super) fn status(&self) -> GatewaySubscriptionDetails {
         let (stats, consumers) = (self.stats.lock().clone(), self.consumers.lock());
-        GatewaySubscription {
+        let summary = GatewaySubscription {
             topic: self.topic.to_string(),
             subscription: self.name.to_string(),
             consumers: consumers.len() as u64,
@@ -111,6 +111,7 @@ impl Subscription {
             withheld: consumers.values().map(|status| status.withheld as u64).sum(),
             paused: consumers.values().find_map(|status| status.paused.clone()),
             last_failure: stats.last_failure,
-        }
+        };
+        GatewaySubscriptionDetails { summary, skipped: 0, warning: None }
     }
 }

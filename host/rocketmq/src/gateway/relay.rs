@@ -99,6 +99,10 @@ pub(super) async fn run(
     gateway: Arc<Gateway>,
     stop: CancellationToken,
 ) {
+    if let Some(reason) = (gateway.options.stale_reason)() {
+        info!(reason, "refusing a connection");
+        return;
+    }
     let Some((socket, local)) = incoming.establish().await else { return };
     let limits = &gateway.options.limits;
     let (reader, writer_half) = socket.into_split();

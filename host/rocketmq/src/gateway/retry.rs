@@ -168,6 +168,9 @@ impl Gateway {
         let class = property(CLASS).and_then(|name| ClassName::new(name).ok());
         let subscriber = Subscriber { topic, group, class: class.as_ref() };
         let postpone = || self.divert(proxy, subscriber, false, stored, &Disposition::NotEvaluated);
+        if (self.options.stale_reason)().is_some() {
+            return postpone().await;
+        }
         let Ok(chain) = self.filters.chain(topic, group, subscriber.class) else { return postpone().await };
         let record = |verdicts: &_| (self.options.on_verdicts)(topic, group, from_ref(stored), verdicts);
         let disposition = self.evaluator.reevaluate(chain, topic, stored, record).await;

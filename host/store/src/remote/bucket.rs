@@ -14,7 +14,8 @@ use crate::error::AddressError;
 /// Maximum number of objects in one listing.
 pub(super) const MAX_LISTED: usize = 200_000;
 
-/// A place for objects that several processes share. Names have the form `folder/name`. All methods block.
+/// A place for objects that several processes share. Names have the form `folder/name`, and folders can be
+/// nested. All methods block.
 ///
 /// An object appears atomically and is durable when the call returns. A request to a cloud store fails after a few
 /// seconds, plus time for its size.
@@ -56,6 +57,14 @@ impl Bucket {
     /// Uses an existing directory.
     pub fn directory(path: PathBuf) -> Self {
         Self(Backend::Directory(Directory(path)))
+    }
+
+    /// Creates the directory, if this is one and it is missing. No other method does.
+    pub fn create_directory(&self) -> io::Result<()> {
+        match &self.0 {
+            Backend::Directory(Directory(path)) if !path.is_dir() => fs::create_dir(path),
+            _ => Ok(()),
+        }
     }
 
     /// Returns whether this is a cloud store, where a listing costs much more than a read.
@@ -112,7 +121,7 @@ impl Bucket {
     }
 }
 
-/// The directory itself is never created: if a volume is missing, that is an error and not an empty store.
+/// A request never creates the directory itself: if a volume is missing, that is an error and not an empty store.
 struct Directory(PathBuf);
 
 impl Directory {
@@ -154,9 +163,13 @@ impl Directory {
     }
 
     fn create_folder(&self, folder: &Path) -> io::Result<()> {
+        let parent = folder.parent().filter(|parent| parent.starts_with(&self.0)).unwrap_or(&self.0);
+        if parent != self.0 {
+            self.create_folder(parent)?;
+        }
         match fs::create_dir(folder) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            created => self.if_found(created).and_then(|_| File::open(&self.0)?.sync_all()),
+            created => self.if_found(created).and_then(|_| File::open(parent)?.sync_all()),
         }
     }
 

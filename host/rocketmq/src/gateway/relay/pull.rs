@@ -160,6 +160,13 @@ impl Relay {
             Ok(fetched) => fetched,
             Err(response) => return ScanResult::Done(response),
         };
+        if let Some(reason) = (self.gateway.options.stale_reason)() {
+            return ScanResult::Done(error_response(pull.request, reason));
+        }
+        // The filter may have changed during the long poll.
+        let current =
+            self.gateway.filters.chain(&pull.header.topic, &pull.header.consumer_group, pull.class.as_ref());
+        let Ok(chain) = current else { return ScanResult::Blocked(Duration::ZERO) };
         let (evaluator, PullMessage { topic, queue_id, .. }) = (&self.gateway.evaluator, &pull.header);
         if chain.needs_probe()
             && let Some(probe_messages) = self.fetch_newest(pull).await

@@ -1,0 +1,70 @@
+//! The readiness probe. The kernel accepts connections for a stopped process, so only an answer counts.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use futures_util::future::select_ok;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::timeout;
+use weir_wire::pulsar::command::{Command, CommandPing};
+use weir_wire::pulsar::{Decoder, frame};
+
+use super::cluster::Cluster;
+use super::credentials::Presenter;
+use super::stream::BROKER_LIMITS;
+
+/// Time allowed for an answer. The chart's readiness probe waits five seconds.
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Maximum number of addresses of one host name that are tried.
+const MAX_ADDRESSES: usize = 8;
+
+/// Returns why no broker of the service URL answers. All are asked at once, so that a frozen one hides no other.
+pub(super) async fn error(cluster: &Cluster) -> Option<String> {
+    let ask = async |seed: &str| {
+        let answer = timeout(TIMEOUT, ask_seed(cluster, seed)).await;
+        let answer = answer.map_err(|_elapsed| io::Error::other(format!("no answer within {TIMEOUT:?}")));
+        answer.flatten().map_err(|cause| format!("{seed}: {cause}"))
+    };
+    let mut asking = Vec::new();
+    for seed in cluster.url.addresses() {
+        asking.push(Box::pin(ask(seed)));
+    }
+    let cause = select_ok(asking).await.err()?;
+    Some(format!("cannot reach the Pulsar cluster (gateway.pulsar-service-url): {cause}"))
+}
+
+async fn ask_seed(cluster: &Cluster, seed: &str) -> io::Result<()> {
+    let addresses = tokio::net::lookup_host(seed).await?.take(MAX_ADDRESSES);
+    let asking = Vec::from_iter(addresses.map(|address| Box::pin(ask_broker(cluster, seed, address))));
+    if asking.is_empty() {
+        return Err(io::ErrorKind::AddrNotAvailable.into());
+    }
+    select_ok(asking).await.map(drop)
+}
+
+/// Pulsar answers a PING without credentials, which the gateway may not have. Other servers insist on CONNECT first.
+async fn ask_broker(cluster: &Cluster, seed: &str, address: SocketAddr) -> io::Result<()> {
+    if exchange(cluster, seed, address, CommandPing {}.into()).await.is_ok() {
+        return Ok(());
+    }
+    let credentials = cluster.own_credentials().await.map_err(|error| io::Error::other(error.text))?;
+    exchange(cluster, seed, address, credentials.connect.into()).await
+}
+
+/// Sends a command on a new connection, and waits for any frame. A refusal is an answer too.
+async fn exchange(cluster: &Cluster, seed: &str, address: SocketAddr, command: Command) -> io::Result<()> {
+    let mut broker = cluster.connect(seed, vec![address], Presenter::Gateway).await?;
+    let mut buffer = BytesMut::new();
+    frame::encode_with_payload(&command, &[], &mut buffer);
+    broker.socket.write_all_buf(&mut buffer).await?;
+    broker.socket.flush().await?;
+    while Decoder::new(BROKER_LIMITS).decode(&mut buffer).map_err(io::Error::other)?.is_none() {
+        if broker.socket.read_buf(&mut buffer).await? == 0 {
+            return Err(io::Error::other("it closed the connection without an answer"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,102 @@
+//! What the reports of the other instances mean for this one. No I/O.
+
+use std::time::{Duration, SystemTime};
+
+use serde::{Deserialize, Serialize};
+use weir_model::GatewayInstance;
+
+use crate::error::StateError;
+use crate::manifest::Manifest;
+use crate::setup::Setup;
+
+/// An instance is live while its report is younger than this.
+pub(crate) const LIVE_PERIOD: Duration = Duration::from_secs(35);
+
+/// Maximum number of instances that one part of a warning names.
+const MAX_NAMED: usize = 20;
+
+/// The part of a report that only other instances read.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub(crate) struct Details {
+    /// The random id of the applied generation.
+    pub generation_id: Option<u64>,
+    /// `None` until the instance has applied a generation from the store.
+    pub setup: Option<Setup>,
+}
+
+/// Another instance, as it last reported itself.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Peer {
+    pub instance: GatewayInstance,
+    /// `None` if it runs release 33351de.
+    pub details: Option<Details>,
+    /// When the report was written, by the store's clock.
+    pub written: SystemTime,
+    pub age: Duration,
+}
+
+impl Peer {
+    pub(crate) fn is_live(&self) -> bool {
+        self.age < LIVE_PERIOD
+    }
+
+    /// Returns whether it may filter with an earlier generation. An instance that has failed to load any serves no
+    /// clients, but one that is still loading may have read an earlier one.
+    pub(crate) fn lacks(&self, generation: u64) -> bool {
+        let GatewayInstance { generation: applied, last_error, .. } = &self.instance;
+        applied.map_or(last_error.is_none(), |applied| applied < generation)
+    }
+
+    /// Returns what operators see.
+    pub(crate) fn status(&self) -> GatewayInstance {
+        let mut instance = self.instance.clone();
+        if !self.is_live() {
+            instance.set_unreachable();
+            instance.last_error = Some(format!(
+                "unreachable: no report for {} s; if it has stopped, run `weir gateway forget {}`",
+                self.age.as_secs(),
+                instance.name
+            ));
+        }
+        instance
+    }
+}
+
+/// Fails if a live instance has applied a generation that `manifest` does not follow.
+pub(crate) fn ensure_not_behind(peers: &[Peer], manifest: &Manifest) -> Result<(), StateError> {
+    for Peer { instance, details, .. } in peers.iter().filter(|peer| peer.is_live()) {
+        let (generation, newest) = (instance.generation.unwrap_or(0), manifest.generation);
+        let ids = details.as_ref().and_then(|details| details.generation_id).zip(manifest.id_of(generation));
+        if generation > newest || ids.is_some_and(|(theirs, ours)| theirs != ours) {
+            let instance = instance.name.clone();
+            return Err(match newest {
+                0 => StateError::Emptied { instance, generation },
+                _ => StateError::Behind { instance, generation, newest },
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Returns a warning that names the instances on which a generation may not be in effect. It quotes none of their
+/// errors, which can concern other tenants.
+pub(crate) fn warning(peers: &[Peer], generation: u64) -> Option<String> {
+    let part = |text: &str, is_meant: &dyn Fn(&Peer) -> bool| {
+        let mut names = peers.iter().filter(|peer| is_meant(peer)).map(|peer| peer.instance.name.as_str());
+        let named = Vec::from_iter(names.by_ref().take(MAX_NAMED)).join(", ");
+        let more = if names.next().is_some() { " and more" } else { "" };
+        (!named.is_empty()).then(|| format!("{text}: {named}{more}; "))
+    };
+    let parts = [
+        part("instances that have not applied it", &|peer| peer.is_live() && peer.lacks(generation)),
+        part("unreachable instances", &|peer| !peer.is_live() && peer.lacks(generation)),
+        part("instances that report an error", &|peer| {
+            peer.is_live() && !peer.lacks(generation) && peer.instance.last_error.is_some()
+        }),
+    ];
+    let parts: String = parts.into_iter().flatten().collect();
+    (!parts.is_empty()).then(|| {
+        format!("the change is stored, but may not be in effect everywhere; {parts}see `weir gateway status`")
+    })
+}

@@ -1,0 +1,102 @@
+//! How well this instance follows the shared state. No I/O.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use tracing::{info, warn};
+
+use crate::peers::{Details, Peer};
+
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct Status {
+    /// `None` if the state has never been loaded.
+    pub generation: Option<u64>,
+    pub details: Details,
+    /// Why the last poll failed.
+    pub failure: Option<String>,
+    /// What does not work in the applied generation.
+    pub problems: Option<String>,
+    /// Whether the instance has only the generation from its disk, and a live peer has a later one.
+    pub is_behind: bool,
+    /// Until when the instance may serve without another successful poll. `None` without a limit.
+    pub deadline: Option<Instant>,
+    /// How the local setup differs, by the name of the other instance.
+    disagreements: BTreeMap<String, String>,
+}
+
+impl Status {
+    /// Returns whether a generation from the store has been applied since startup.
+    pub(crate) fn has_followed(&self) -> bool {
+        self.details.setup.is_some()
+    }
+
+    pub(crate) fn unready_reason(&self) -> Option<String> {
+        let cause = self.failure.as_deref().unwrap_or("it is being loaded");
+        match self.generation {
+            None => Some(format!("this instance has never loaded the shared state: {cause}")),
+            _ if self.is_behind => Some(format!("another instance has a later shared state: {cause}")),
+            _ => None,
+        }
+    }
+
+    /// The text leaves out the failure, which can differ at each poll.
+    pub(crate) fn stale_reason(&self, now: Instant) -> Option<&'static str> {
+        if self.is_behind {
+            return Some("this instance cannot load the shared state, and another instance has a later one");
+        }
+        self.deadline.is_some_and(|deadline| now >= deadline).then_some(
+            "this instance has been cut off from the shared state for longer than gateway.state-max-outage",
+        )
+    }
+
+    pub(crate) fn last_error(&self) -> Option<String> {
+        let disagreement = self.disagreements.first_key_value().map(|(name, differences)| {
+            format!("differs from instance {name} in {differences}; give all instances the same files")
+        });
+        let stale =
+            self.stale_reason(Instant::now()).filter(|_| self.generation.is_some()).map(str::to_owned);
+        let errors = [stale, self.failure.clone().or_else(|| self.problems.clone()), disagreement];
+        errors.into_iter().flatten().reduce(|all, error| format!("{all}; {error}"))
+    }
+
+    /// Records how a poll went, and returns whether that is worth a report.
+    pub(crate) fn set_polled(&mut self, failure: Option<String>, max_outage: Option<Duration>) -> bool {
+        match (&self.failure, &failure, self.generation) {
+            (None, Some(error), None) => {
+                warn!(error, "cannot load the shared state; weir is not ready until it can");
+            }
+            (None, Some(error), Some(generation)) => {
+                warn!(
+                    generation,
+                    error, "cannot follow the shared state; the last good generation stays active"
+                );
+            }
+            (Some(_), None, generation) => info!(generation, "following the shared state again"),
+            _ => {}
+        }
+        let summary = |status: &Self| (status.failure.is_some(), status.stale_reason(Instant::now()));
+        let before = summary(self);
+        if failure.is_none() {
+            self.deadline = max_outage.and_then(|limit| Instant::now().checked_add(limit));
+        }
+        self.failure = failure;
+        summary(self) != before
+    }
+
+    /// Compares the local setup with those of the live peers, and returns whether the result has changed.
+    pub(crate) fn compare(&mut self, peers: &[Peer]) -> bool {
+        let disagreement = |Peer { instance, details, .. }: &Peer| {
+            // An upload hides a file of the same class, so only equal generations can be compared.
+            let differences = match instance.generation == self.generation {
+                true => self.details.setup.as_ref()?.differences(details.as_ref()?.setup.as_ref()?)?,
+                false => self.disagreements.get(&instance.name)?.clone(),
+            };
+            if self.disagreements.get(&instance.name) != Some(&differences) {
+                warn!(instance = instance.name, differences, "another instance has different local files");
+            }
+            Some((instance.name.clone(), differences))
+        };
+        let found = peers.iter().filter(|peer| peer.is_live()).filter_map(disagreement).collect();
+        std::mem::replace(&mut self.disagreements, found) != self.disagreements
+    }
+}

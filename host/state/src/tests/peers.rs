@@ -1,0 +1,110 @@
+//! Instances that are behind, cut off, or of an earlier release.
+
+use std::fs;
+use std::time::{Duration, Instant, SystemTime};
+
+use tempfile::TempDir;
+use weir_filter::{Binding, OnFailure};
+
+use super::{DAY, Instance, Store, backdate, binding, object_name};
+use crate::Options;
+use crate::instances::UNREACHABLE_PERIOD;
+
+#[test]
+fn instance_that_starts_behind_a_live_one_is_not_ready() {
+    let store = Store::new();
+    let (ahead, restarted) = (store.instance(), store.instance());
+    restarted.bind("t").unwrap();
+    ahead.bind("u").unwrap();
+    ahead.state.0.report().unwrap();
+    let path = store.path(&object_name(2));
+    let lost = fs::read(&path).unwrap();
+    fs::remove_file(&path).unwrap();
+    let late = [store.restart(restarted), store.instance()];
+    for instance in &late {
+        assert!(
+            instance.state.unready_reason().unwrap().contains("does not follow generation 2, which instance")
+        );
+        assert!(instance.bind("v").is_err() && instance.state.set_lister(None).is_err());
+    }
+    // The same number with another history does not help.
+    let mut other: serde_json::Value = serde_json::from_slice(&lost).unwrap();
+    other["history"][0] = 7.into();
+    fs::write(&path, other.to_string()).unwrap();
+    assert!(late.iter().all(|instance| instance.poll().state.unready_reason().is_some()));
+    fs::write(&path, lost).unwrap();
+    assert!(late.iter().all(|it| it.poll().state.unready_reason().is_none() && it.is_bound("u")));
+}
+
+#[test]
+fn limit_on_an_outage_counts_across_restarts() {
+    let (store, limit) = (Store::new(), DAY / 2);
+    let start = |disk| Instance::open(Options { max_outage: Some(limit), ..store.options(&disk) }, disk);
+    let restart = |Instance { state, bindings, disk }| {
+        drop((state, bindings));
+        start(disk)
+    };
+    let (a, unlimited) = (start(TempDir::new().unwrap()), store.instance());
+    let saved = a.disk.path().join("state/generation.json");
+    backdate(&saved);
+    a.poll();
+    store.set_available(false);
+    let a = restart(a);
+    assert_eq!(a.state.unready_reason(), None);
+    let expires =
+        |it: &Instance| it.poll().state.0.status.borrow().stale_reason(Instant::now() + limit).is_some();
+    assert_eq!([&a, &unlimited].map(expires), [true, false]);
+    backdate(&saved);
+    let a = restart(a);
+    assert!(a.state.unready_reason().unwrap().contains("gateway.state-max-outage"));
+    store.set_available(true);
+    assert_eq!(a.poll().state.stale_reason(), None);
+}
+
+#[tokio::test]
+async fn change_warns_of_an_instance_that_cannot_load_it_or_has_vanished() {
+    let (store, limit) = (Store::new(), Duration::from_secs(60));
+    let (a, b) = (store.instance(), store.instance());
+    let name = b.state.instance().name;
+    a.upload(1);
+    fs::remove_dir_all(store.path("artifacts")).unwrap();
+    b.poll().state.0.report().unwrap();
+    assert!(a.state.confirm(limit).await.unwrap().contains(&format!("report an error: {name}")));
+    a.bind("t").unwrap();
+    backdate(&store.path(&format!("instances/{name}.json")));
+    a.state.0.clean_up(SystemTime::now()).unwrap();
+    assert!(a.state.confirm(limit).await.unwrap().contains(&format!("unreachable instances: {name}")));
+    a.state.0.clean_up(SystemTime::now() + UNREACHABLE_PERIOD).unwrap();
+    assert_eq!(a.state.confirm(limit).await, None);
+    store.set_available(false);
+    assert!(a.state.confirm(limit).await.unwrap().contains("does not say whether"));
+}
+
+#[test]
+fn pause_policy_needs_all_instances_upgraded_and_raises_the_format() {
+    let store = Store::new();
+    let a = store.instance();
+    let pause = || a.bindings.put(Binding { on_failure: OnFailure::Pause, ..binding("t") }, []);
+    let starts = |generation, text| {
+        fs::read_to_string(store.path(&object_name(generation))).unwrap().starts_with(text)
+    };
+    store.add_released_instance();
+    assert!(pause().unwrap_err().to_string().contains("instance old runs an earlier release"));
+    assert!(a.state.0.instances.forget("old").unwrap());
+    pause().unwrap();
+    store.add_released_instance();
+    a.bind("t").unwrap();
+    assert!(starts(1, r#"{"format":4,"#) && starts(2, r#"{"format":2,"#));
+}
+
+#[test]
+fn fuzz_report() {
+    let store = Store::new();
+    let (a, b) = (store.instance(), store.instance());
+    b.state.0.report().unwrap();
+    let path = store.path(&format!("instances/{}.json", b.state.instance().name));
+    weir_fuzz::fuzz(&[fs::read(&path).unwrap()], |bytes, _| {
+        fs::write(&path, bytes).unwrap();
+        assert!(a.state.0.survey().unwrap().len() <= 1);
+    });
+}

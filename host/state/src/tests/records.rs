@@ -1,0 +1,132 @@
+//! The records of subscriptions.
+
+use std::fs;
+
+use tempfile::TempDir;
+
+use super::{Instance, Store, binding, topic};
+use crate::{Mark, Record, Records, facts};
+
+impl Instance {
+    fn records(&self) -> Records {
+        Records::open(self.disk.path().join("state"), Some(&self.state)).unwrap()
+    }
+
+    async fn record(&self) -> Record {
+        self.records().read(&topic("t"), "s").await
+    }
+
+    fn send_outbox(&self) {
+        self.poll().state.0.outbox.send(&self.state.0.bucket).unwrap();
+    }
+}
+
+fn complete(marks: &[Mark], filter: Option<&str>) -> Record {
+    Record {
+        marks: marks.to_vec(),
+        filter: Some(filter.map(str::to_owned)),
+        is_stale: false,
+        is_complete: true,
+    }
+}
+
+async fn check_records(store: &Store, set_available: impl Fn(bool)) {
+    let (a, b, t) = (store.instance(), store.instance(), topic("t"));
+    let (on_a, on_b) = (a.records(), b.records());
+    let marks = [Mark::Rewritten, Mark::IndexAcks, Mark::Transactions];
+    tokio::join!(on_a.mark(&t, "s", marks[0]), on_b.mark(&t, "s", marks[1]));
+    for filter in [Some(""), None, Some("cel:\"é\"\n")] {
+        on_a.set_filter(&t, "s", filter).await;
+        assert_eq!(b.record().await, complete(&marks[..2], filter));
+    }
+    for (name, subscription) in [("t-partition-0", "s"), ("t", "a/b c")] {
+        assert_eq!(
+            on_a.read(&topic(name), subscription).await,
+            Record { is_complete: true, ..Record::default() }
+        );
+    }
+
+    set_available(false);
+    on_b.mark(&t, "s", marks[2]).await;
+    drop(on_b);
+    let b = store.restart(b);
+    let known = complete(&marks, Some("cel:\"é\"\n"));
+    assert_eq!(b.record().await, Record { is_stale: true, is_complete: false, ..known.clone() });
+    set_available(true);
+    b.send_outbox();
+    assert_eq!([a.record().await, b.record().await], [known.clone(), known]);
+    assert_eq!(store.count("generations"), 0);
+}
+
+#[tokio::test]
+async fn records_in_a_directory_are_shared_and_survive_an_outage() {
+    let store = Store::new();
+    check_records(&store, |is_available| store.set_available(is_available)).await;
+}
+
+#[tokio::test]
+async fn records_on_s3_are_shared_and_survive_an_outage() {
+    let Some((store, _server, proxy)) = Store::on_s3() else { return };
+    check_records(&store, |is_available| if is_available { proxy.open() } else { proxy.cut() }).await;
+}
+
+#[tokio::test]
+async fn late_filter_does_not_replace_a_newer_one_and_lost_marks_are_restored() {
+    let (store, t) = (Store::new(), topic("t"));
+    let (a, b) = (store.instance(), store.instance());
+    a.records().mark(&t, "s", Mark::Rewritten).await;
+    store.set_available(false);
+    a.records().set_filter(&t, "s", Some("old")).await;
+    super::backdate(&a.disk.path().join(format!("state/outbox/{}.filter", facts::key(&t, "s"))));
+    store.set_available(true);
+    fs::remove_dir_all(store.path(facts::FOLDER)).unwrap();
+    b.records().set_filter(&t, "s", Some("new")).await;
+    a.send_outbox();
+    for instance in [a, b] {
+        assert_eq!(instance.record().await, complete(&[Mark::Rewritten], Some("new")));
+    }
+    fs::write(store.path(&format!("subscriptions/{}/filter", facts::key(&t, "s"))), "\"cut").unwrap();
+    assert_eq!(store.instance().record().await.filter, None);
+}
+
+#[tokio::test]
+async fn unshared_records_are_durable_but_never_complete() {
+    let (store, disk) = (Store::new(), TempDir::new().unwrap());
+    let open = || Records::open(disk.path().join("state"), None).unwrap();
+    open().mark(&topic("t"), "s", Mark::NoIndexAcks).await;
+    let expected = Record { marks: vec![Mark::NoIndexAcks], ..Record::default() };
+    assert_eq!(open().read(&topic("t"), "s").await, expected);
+    assert_eq!(store.instance_on(disk, Vec::new()).record().await, expected);
+}
+
+#[tokio::test]
+async fn any_trace_of_the_release_without_records_makes_them_incomplete_for_good() {
+    let generation = |number, history| {
+        format!(
+            r#"{{"format":2,"generation":{number},"history":[{history}],"extensions":[],"bindings":[],"removed-bindings":[]}}"#
+        )
+    };
+    for trace in ["none", "report", "generation", "data directory", "unshared binding"] {
+        let (store, disk) = (Store::new(), TempDir::new().unwrap());
+        let running = store.instance();
+        match trace {
+            "report" => store.add_released_instance(),
+            "generation" => {
+                store.bucket().put(&super::object_name(1), generation(1, "7").as_bytes()).unwrap()
+            }
+            "data directory" => {
+                fs::create_dir(disk.path().join("state")).unwrap();
+                fs::write(disk.path().join("state/generation.json"), generation(0, "")).unwrap();
+            }
+            _ => {}
+        }
+        let a = store.instance_on(disk, Vec::from_iter((trace == "unshared binding").then(|| binding("u"))));
+        fs::remove_dir_all(store.path("instances")).unwrap();
+        a.bind("t").and_then(|()| a.unbind("t")).unwrap();
+        running.poll().state.0.survey().unwrap();
+        for instance in [store.restart(a), running, store.instance()] {
+            assert_eq!(instance.record().await.is_complete, trace == "none", "{trace}");
+            assert_eq!(instance.state.was_bound(&topic("t"), "s"), trace != "none", "{trace}");
+        }
+    }
+}
