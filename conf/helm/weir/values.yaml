@@ -10,6 +10,9 @@ imagePullSecrets: []
 
 replicaCount: 3
 
+# Whether an installation runs `weir gateway init`. If you deploy with `helm template`, turn this off afterwards.
+initState: true
+
 # weir's configuration, with the sections and keys of conf/host.toml. The chart sets the listeners, the data directory
 # and the paths of the secrets below. This goes into a ConfigMap, so keep credentials out of it.
 config:
@@ -21,6 +24,7 @@ config:
     pulsar-allowed-brokers: []
     # Required: an object store, or a directory on a volume that all replicas mount.
     state: ""
+    # Unless you set it, state-required is true for a new installation, and an upgrade leaves it as it is.
   plugins:
     directory: /usr/lib/weir/plugins
     # Keep this well below resources.limits.memory.

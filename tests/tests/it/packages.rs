@@ -218,6 +218,14 @@ fn chart_configures_a_working_gateway() {
     let root = chart.directory.path();
     mount_volumes(&objects, &secrets, root);
     run(isolated(binary()).args(["config", "check", "etc/weir/weir.toml"]).current_dir(root));
+    let (job, pod) = (&objects["Job"]["spec"]["template"], &deployment["template"]);
+    assert!(requires_state(&objects));
+    assert_eq!(job["spec"]["volumes"], pod["spec"]["volumes"]);
+    let name = "app.kubernetes.io/name";
+    assert_ne!(job["metadata"]["labels"][name], deployment["selector"]["matchLabels"][name]);
+    let init = job["spec"]["containers"][0]["args"].as_array().unwrap();
+    let init = init.iter().map(|word| word.as_str().unwrap().trim_start_matches('/'));
+    run(isolated(binary()).args(init).current_dir(root));
     let options = [
         format!("--ca={}", secrets.path("ca.pem").display()),
         format!("--token={token}"),
@@ -233,6 +241,29 @@ fn chart_configures_a_working_gateway() {
     let serve = container["args"].as_array().unwrap();
     arguments.extend(serve.iter().map(|word| word.as_str().unwrap().trim_start_matches('/')));
     assert_eq!(main_job(&python, root, &arguments), "component");
+}
+
+fn requires_state(objects: &Value) -> bool {
+    objects["ConfigMap"]["data"]["weir.toml"].as_str().unwrap().contains("\"state-required\" = true")
+}
+
+#[test]
+fn chart_requires_and_creates_the_state_only_for_a_new_installation() {
+    let Some(chart) = Chart::new() else { return };
+    let required = |value: bool| json!({ "config": { "gateway": { "state-required": value } } });
+    for (is_upgrade, overrides, expected) in [
+        (true, json!({}), [false, false]),
+        (true, required(true), [true, false]),
+        (false, required(false), [false, false]),
+        (false, json!({ "initState": false }), [true, false]),
+    ] {
+        let objects = run(chart.helm("template", &overrides).arg(format!("--is-upgrade={is_upgrade}")));
+        assert_eq!(
+            ["state-required", "kind: Job"].map(|text| objects.contains(text)),
+            expected,
+            "{overrides}"
+        );
+    }
 }
 
 const PROBES: [&str; 3] = ["startupProbe", "readinessProbe", "livenessProbe"];

@@ -27,6 +27,18 @@
   {{- end }}
 {{- end }}
 
+{{/* Not empty if gateway.state-required is on. An upgrade keeps what the release has, because its store may be empty. */}}
+{{- define "weir.requiresState" }}
+  {{- $gateway := .Values.config.gateway | default dict }}
+  {{- if hasKey $gateway "state-required" }}
+    {{- if eq (get $gateway "state-required" | toString) "false" | not }}true{{ end }}
+  {{- else if .Release.IsInstall }}true
+  {{- else }}
+    {{- $installed := lookup "v1" "ConfigMap" .Release.Namespace (include "weir.name" .) }}
+    {{- if dig "data" "weir.toml" "" $installed | contains "\"state-required\" = true" }}true{{ end }}
+  {{- end }}
+{{- end }}
+
 {{/* weir's configuration file: the user's keys, and those that follow from the pod. */}}
 {{- define "weir.config" }}
   {{- $config := deepCopy .Values.config }}
@@ -37,6 +49,9 @@
     {{- $_ := required (printf "config.gateway.%s is required" .) (get $config.gateway . | default "") }}
   {{- end }}
   {{- $_ := set $config.storage "data" "/var/lib/weir" }}
+  {{- /* An earlier image does not know the key. */}}
+  {{- $_ := unset $config.gateway "state-required" }}
+  {{- if include "weir.requiresState" . }}{{ $_ := set $config.gateway "state-required" true }}{{ end }}
 
   {{- range list "pulsar" "admin" "rocketmq-name-server" "rocketmq-broker" "rocketmq-filter-server" }}
     {{- $_ := set $config.listen . "" }}

@@ -1,8 +1,4 @@
-{{- $scheme := include "weir.adminScheme" . | upper }}
-{{- $secrets := dict }}
-{{- range $name, $secret := set (deepCopy .Values.secrets) "tls" .Values.tls }}
-  {{- if $secret.secretName }}{{ $_ := set $secrets (kebabcase $name) $secret }}{{ end }}
-{{- end -}}
+{{- $scheme := include "weir.adminScheme" . | upper -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -27,14 +23,7 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      securityContext:
-        {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- range list "serviceAccountName" "imagePullSecrets" "nodeSelector" "tolerations" "affinity" }}
-      {{- if get $.Values . }}{{ pick $.Values . | toYaml | nindent 6 }}{{ end }}
-      {{- end }}
+      {{- include "weir.pod" . | trim | nindent 6 }}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -44,8 +33,7 @@ spec:
               {{- include "weir.selector" . | nindent 14 }}
       containers:
         - name: weir
-          image: "{{ required "image.repository is required" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "weir.container" . | trim | nindent 10 }}
           args: [serve, --config, /etc/weir/weir.toml]
           ports:
             - { name: pulsar, containerPort: {{ include "weir.pulsarPort" . }} }
@@ -69,35 +57,3 @@ spec:
             preStop:
               sleep: { seconds: 5 }
           {{- end }}
-          {{- range list "securityContext" "resources" "env" "envFrom" }}
-          {{- if get $.Values . }}{{ pick $.Values . | toYaml | nindent 10 }}{{ end }}
-          {{- end }}
-          volumeMounts:
-            - { name: config, mountPath: /etc/weir, readOnly: true }
-            - { name: data, mountPath: /var/lib/weir }
-            - { name: tmp, mountPath: /tmp }
-            {{- range $name, $_ := $secrets }}
-            - { name: {{ $name }}, mountPath: /run/weir/{{ $name }}, readOnly: true }
-            {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-      volumes:
-        - name: config
-          configMap: { name: {{ include "weir.name" . }} }
-        - name: data
-          emptyDir: {}
-        - name: tmp
-          emptyDir: {}
-        {{- range $name, $secret := $secrets }}
-        - name: {{ $name }}
-          secret:
-            secretName: {{ quote $secret.secretName }}
-            items:
-              {{- range ternary (list "tls.crt" "tls.key") (list $secret.key) (eq $name "tls") }}
-              - { key: {{ quote . }}, path: {{ quote . }} }
-              {{- end }}
-        {{- end }}
-        {{- with .Values.extraVolumes }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
