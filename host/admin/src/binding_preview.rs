@@ -1,8 +1,11 @@
 //! Admin routes that try a binding on recent messages without setting it.
 
+mod gateway;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -29,6 +32,9 @@ const DEFAULT_COUNT: usize = 1000;
 
 /// Number of messages in which a check looks for properties.
 const CHECK_COUNT: usize = 100;
+
+/// Time for which a check that already has warnings looks at messages.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum number of topics and partitions that are read for a pattern.
 const MAX_PATTERN_TOPICS: usize = 100;
@@ -74,6 +80,8 @@ async fn preview(
     warnings
         .extend(is_partial.then(|| format!("only the first {MAX_PATTERN_TOPICS} matching topics were read")));
     warnings.extend(recent.stopped);
+    warnings
+        .extend(gateway::warnings(&access.admin, &binding).await.unwrap_or_else(|error| vec![error.reason]));
     let filters = binding.filters.iter().enumerate();
     Ok(Json(BindingPreview {
         counts: tally(evaluated.iter().filter_map(Evaluated::outcome)),
@@ -92,18 +100,27 @@ async fn check(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json
         let recent = scan.run(&access.admin, move |_, batch| find_properties(&fields, batch));
         ApiResult::Ok(property_warnings(&chain, &recent.await?.take()))
     };
-    match check.await {
-        Err(error) if error.status == StatusCode::NOT_FOUND => Ok(Json(vec![error.reason])),
-        warnings => warnings.map(Json),
+    let mut warnings = gateway::warnings(&access.admin, &binding).await?;
+    // A slow or failing scan must not hide those warnings.
+    let limit = if warnings.is_empty() { Duration::MAX } else { SCAN_TIMEOUT };
+    match tokio::time::timeout(limit, check).await {
+        Ok(Ok(more)) => warnings.extend(more),
+        Ok(Err(error)) if error.status == StatusCode::NOT_FOUND => warnings.push(error.reason),
+        Ok(Err(error)) if warnings.is_empty() => return Err(error),
+        _ => warnings.push("recent messages could not be checked; a dry run reports the cause".to_owned()),
     }
+    Ok(Json(warnings))
+}
+
+/// Validates a binding. A table of its own keeps it away from subscriptions.
+async fn own_table(admin: &Shared, binding: Binding) -> ApiResult<Bindings> {
+    let table = Bindings::with_shadows(Arc::clone(admin.bindings.shadows()));
+    Ok(blocking(admin, move |_| table.put(binding, []).map(|()| table)).await?.map_err(BrokerError::from)?)
 }
 
 /// Validates a binding, and returns the scan of its topics and its configured filters.
 async fn prepare(admin: &Shared, binding: &Binding, count: usize) -> ApiResult<(Scan, Pinned)> {
-    // A table of its own keeps the binding away from subscriptions.
-    let (table, own) = (Bindings::with_shadows(Arc::clone(admin.bindings.shadows())), binding.clone());
-    let table =
-        blocking(admin, move |_| table.put(own, []).map(|()| table)).await?.map_err(BrokerError::from)?;
+    let table = own_table(admin, binding.clone()).await?;
     let topics = match &binding.target {
         Target::Topic(topic) => backend::partitions(admin, topic).await?,
         Target::Pattern(_) => matching_topics(admin, &binding.target).await?,

@@ -6,11 +6,13 @@ use axum::Json;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_broker::{MAX_QUARANTINE_PAGE, QuarantineItem, QuarantineSelection, Topic};
-use weir_model::{QuarantineChanged, QuarantinePage, QuarantinedMessage};
-use weir_pulsar::gateway::Gateway;
+use weir_model::{AuditRecord, QuarantineChanged, QuarantinePage, QuarantineReleased, QuarantinedMessage};
+use weir_pulsar::gateway::{Destination, Gateway, Origin};
 use weir_store::{MessagePosition, Position};
 use weir_types::TopicName;
+use weir_types::access::Permission;
 
+use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::QueryParams;
 use super::lookup::{partition_names, topics};
@@ -28,7 +30,10 @@ pub(super) fn routes() -> Api {
     Api::new()
         .route("/quarantine", list)
         .route("/quarantine/message", show)
-        .route("/quarantine/release", post(release, "Release quarantined messages for re-evaluation"))
+        .route(
+            "/quarantine/release",
+            post(release, "Release quarantined messages for re-evaluation, or to a topic"),
+        )
         .route(
             "/quarantine/drop",
             post(drop_messages, "Drop quarantined messages by acknowledging them permanently"),
@@ -66,7 +71,29 @@ struct SelectParams {
     all: bool,
 }
 
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct ReleaseParams {
+    topic: TopicName,
+    subscription: String,
+    #[schemars(with = "Option<String>")]
+    message: Option<MessageId>,
+    #[serde(default)]
+    all: bool,
+    /// The topic to which a gateway publishes the messages.
+    to: Option<TopicName>,
+    /// Allows `to` to be the topic that they came from.
+    #[serde(default)]
+    force: bool,
+}
+
 impl SelectParams {
+    /// Returns the topic or partition in a gateway's cluster, and the selected message, or `None` for all.
+    fn in_cluster(&self) -> ApiResult<(TopicName, Option<Origin>)> {
+        let Some(id) = self.message()? else { return Ok((self.topic.clone(), None)) };
+        Ok((id.topic_in_cluster(&self.topic)?, Some((id.position, id.index))))
+    }
+
     /// Returns the selected message, or `None` for all.
     fn message(&self) -> ApiResult<Option<&MessageId>> {
         match (&self.message, self.all) {
@@ -172,17 +199,55 @@ async fn show(
 }
 
 async fn release(
-    admin: Shared,
-    QueryParams(params): QueryParams<SelectParams>,
-) -> ApiResult<Json<QuarantineChanged>> {
-    if admin.gateway.is_some() {
-        return Err(Gateway::release_error(&params.topic, &params.subscription).into());
+    access: Access,
+    QueryParams(params): QueryParams<ReleaseParams>,
+) -> ApiResult<Json<QuarantineReleased>> {
+    let ReleaseParams { topic, subscription, message, all, to, force } = params;
+    let params = SelectParams { topic, subscription, message, all };
+    match (&access.admin.gateway, to) {
+        (_, None) if force => Err(ApiError::bad_request("force=true applies only with to=TOPIC")),
+        (Some(gateway), Some(to)) => release_to(&access, gateway, &params, to, force).await.map(Json),
+        (Some(_), None) => Err(Gateway::release_error(&params.topic, &params.subscription).into()),
+        (None, Some(_)) => Err(ApiError::conflict(
+            "only a gateway releases messages to a topic; the embedded broker keeps them in place, so omit --to \
+             (to=TOPIC) to release them to their own subscription",
+        )),
+        (None, None) => {
+            let mut released = QuarantineReleased::default();
+            for (topic, selection) in resolve_selection(&access.admin, &params).await? {
+                released.messages += topic.release(&params.subscription, selection).await?;
+            }
+            Ok(Json(released))
+        }
     }
-    let mut messages = 0;
-    for (topic, selection) in resolve_selection(&admin, &params).await? {
-        messages += topic.release(&params.subscription, selection).await?;
-    }
-    Ok(Json(QuarantineChanged { messages }))
+}
+
+/// The gateway publishes with its own credentials, so the caller's rights on the target are checked here.
+async fn release_to(
+    access: &Access,
+    gateway: &Gateway,
+    params: &SelectParams,
+    to: TopicName,
+    force: bool,
+) -> ApiResult<QuarantineReleased> {
+    let (topic, origin) = params.in_cluster()?;
+    access.require(&Permission::Produce(to.clone())).await?;
+    let may_subscribe = access.has(&Permission::TenantAdmin(to.namespace().tenant().to_owned())).await?;
+    let destination = Destination { topic: to, may_be_source: force, may_subscribe };
+    let result = gateway.release_quarantined(&topic, &params.subscription, origin, &destination).await;
+    // A request that fails may still have published messages.
+    let outcome = result.as_ref().map_or_else(ToString::to_string, |it| format!("{} messages", it.messages));
+    let record = AuditRecord {
+        target: topic.to_string(),
+        tenant: Some(topic.namespace().tenant().to_owned()),
+        detail: Some(format!(
+            "subscription {:?}, to {}: {outcome:.200}",
+            params.subscription, destination.topic
+        )),
+        ..AuditRecord::default()
+    };
+    access.audit("quarantine.release", record).await;
+    Ok(result?)
 }
 
 async fn drop_messages(
@@ -190,9 +255,7 @@ async fn drop_messages(
     QueryParams(params): QueryParams<SelectParams>,
 ) -> ApiResult<Json<QuarantineChanged>> {
     if let Some(gateway) = &admin.gateway {
-        let message = params.message()?;
-        let topic = message.map_or(Ok(params.topic.clone()), |id| id.topic_in_cluster(&params.topic))?;
-        let origin = message.map(|message| (message.position, message.index));
+        let (topic, origin) = params.in_cluster()?;
         let messages = gateway.drop_quarantined(&topic, &params.subscription, origin).await?;
         return Ok(Json(QuarantineChanged { messages }));
     }

@@ -60,6 +60,7 @@ pub(super) const KNOWN_PARAMS: &[&str] = &[
     "subscription",
     "target",
     "tenant",
+    "to",
     "topic",
 ];
 

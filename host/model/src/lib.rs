@@ -34,7 +34,9 @@ pub use gateway::{
 pub use listing::{ActiveLister, ListingPreview};
 pub use message::{MessageSchema, StoredMessage, StoredMessages};
 pub use preview::{BindingPreview, FilterPreview, PreviewFailure, VerdictCounts};
-pub use quarantine::{MessageView, QuarantineChanged, QuarantinePage, Quarantined, QuarantinedMessage};
+pub use quarantine::{
+    MessageView, QuarantineChanged, QuarantinePage, QuarantineReleased, Quarantined, QuarantinedMessage,
+};
 pub use rocketmq::{RocketmqGroup, RocketmqQueue, RocketmqTopic};
 pub use subscription::SubscriptionSummary;
 

@@ -11,7 +11,7 @@
 //! | `allow_list`, `cluster`, `probe` | Which brokers may be reached, connecting to them, and whether one answers |
 //! | `credentials`, `login` | What brokers are told about the gateway and its clients, and authenticating those |
 //! | `stream`, `memory` | Relaying bytes, and accounting for held entries |
-//! | `side_connection`, `reader`, `rest`, `lookup`, `schemas` | The gateway's own requests to the cluster |
+//! | `side_connection`, `side_producer`, `reader`, `rest`, `lookup`, `schemas` | The gateway's own requests to the cluster |
 //! | `acks`, `queue` | Acknowledgements, held entries and permits of a filtered consumer, without I/O |
 //! | `subscriptions`, `evaluation`, `dead_letter`, `tail` | The jobs that a filtered consumer needs |
 //! | `topic_table`, `topic_cache`, `topic_properties` | The topics of listed namespaces, and their properties |
@@ -47,6 +47,7 @@ mod relay;
 mod rest;
 mod schemas;
 mod side_connection;
+mod side_producer;
 mod stored;
 mod stream;
 mod subscriptions;
@@ -81,7 +82,7 @@ pub use cluster::{ClusterTls, ServiceUrl};
 pub use credentials::OwnIdentity;
 pub use diagnosis::Diagnosis;
 use grants::GrantCache;
-pub use quarantine::PageStart;
+pub use quarantine::{Destination, PageStart};
 pub use rest::AdminUrl;
 use rest::Rest;
 pub use stored::Start;
@@ -150,6 +151,7 @@ pub struct Gateway {
     /// The memory of the entries that filtered consumers hold.
     held_bytes: Arc<AtomicUsize>,
     quarantined: AtomicUsize,
+    dead_letters: dead_letter::DeadLetterState,
     skipped: AtomicUsize,
     /// One permit for each of [`MAX_LARGE_COMMAND_BYTES`].
     large_commands: Semaphore,
@@ -194,6 +196,7 @@ impl Gateway {
             subscriptions: Subscriptions::default(),
             held_bytes: Arc::default(),
             quarantined: AtomicUsize::new(0),
+            dead_letters: dead_letter::DeadLetterState::default(),
             skipped: AtomicUsize::new(0),
             large_commands: Semaphore::new(MAX_LARGE_COMMAND_BYTES),
             schema_fetches: Arc::new(Semaphore::new(schemas::MAX_FETCHES)),

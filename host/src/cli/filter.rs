@@ -15,7 +15,7 @@ use super::trace::Trace;
 use super::{GlobalOptions, arguments};
 
 /// Time that `bind` waits for warnings, after the binding has been set.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Filter {
@@ -183,7 +183,7 @@ impl Bind {
             // There is nothing to check, as for a RocketMQ group or a non-persistent topic.
             Ok(Err(error)) if error.status().is_some_and(|status| status.is_client_error()) => {}
             Ok(Err(_)) | Err(_) => output::note(
-                "recent messages could not be checked; --dry-run waits longer and reports errors",
+                "recent messages could not be checked, nor a gateway's quarantine; --dry-run waits longer and reports errors",
             ),
         }
         Ok(())

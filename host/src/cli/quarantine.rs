@@ -35,11 +35,21 @@ pub(super) enum Quarantine {
         #[arg(long, short = 's')]
         subscription: String,
     },
-    /// Release messages from quarantine, to be re-evaluated by the active filters.
+    /// Release messages from quarantine, to be re-evaluated by the active filters. A gateway publishes them to
+    /// the topic in --to instead.
     #[command(
-        after_help = "Examples:\n  weir quarantine release orders 5:3:-1 -s urgent\n  weir quarantine release orders -s urgent --all"
+        after_help = "Examples:\n  weir quarantine release orders 5:3:-1 -s urgent\n  weir quarantine release orders -s urgent --all\n  weir quarantine release orders -s urgent --all --to orders-repair"
     )]
-    Release(MessageSelector),
+    Release {
+        #[command(flatten)]
+        selector: MessageSelector,
+        /// Publish the messages to this topic. Required for a gateway, and refused by the embedded broker.
+        #[arg(long, value_name = "TOPIC", value_parser = arguments::full_topic)]
+        to: Option<String>,
+        /// Allow --to to name the topic that the messages came from. Every subscription gets them again.
+        #[arg(long, requires = "to")]
+        force: bool,
+    },
     /// Acknowledge quarantined messages permanently. The subscription will never receive them.
     #[command(
         after_help = "Examples:\n  weir quarantine drop orders 5:3:-1:0 -s urgent\n  weir quarantine drop orders -s urgent --all"
@@ -66,8 +76,9 @@ pub(super) struct MessageSelector {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum QuarantineAction {
+enum QuarantineAction<'a> {
     Release,
+    ReleaseTo { to: &'a str, force: bool },
     Drop,
 }
 
@@ -81,7 +92,10 @@ impl Quarantine {
                 let found = global.admin()?.quarantined_message(&topic, &subscription, &message).await?;
                 output::result(global.output, &found, print_message)
             }
-            Self::Release(selector) => change(global, &selector, QuarantineAction::Release).await,
+            Self::Release { selector, to, force } => {
+                let action = to.as_deref().map(|to| QuarantineAction::ReleaseTo { to, force });
+                change(global, &selector, action.unwrap_or(QuarantineAction::Release)).await
+            }
             Self::Drop(selector) => change(global, &selector, QuarantineAction::Drop).await,
         }
     }
@@ -130,11 +144,12 @@ fn print_list(found: &[Quarantined]) {
 async fn change(
     global: &GlobalOptions,
     selector: &MessageSelector,
-    change: QuarantineAction,
+    change: QuarantineAction<'_>,
 ) -> anyhow::Result<()> {
     let admin = global.admin()?;
     let verb = match change {
         QuarantineAction::Release => "released",
+        QuarantineAction::ReleaseTo { to, .. } => &format!("released to {to}"),
         QuarantineAction::Drop => "dropped",
     };
     let MessageSelector { topic, subscription, .. } = selector;
@@ -146,6 +161,12 @@ async fn change(
     for target in targets {
         let result = match change {
             QuarantineAction::Release => admin.release_quarantined(topic, subscription, target).await,
+            QuarantineAction::ReleaseTo { to, force } => {
+                admin.release_quarantined_to(topic, subscription, target, to, force).await.map(|released| {
+                    released.warnings.iter().for_each(|warning| output::note(&format!("warning: {warning}")));
+                    QuarantineChanged { messages: released.messages }
+                })
+            }
             QuarantineAction::Drop => admin.drop_quarantined(topic, subscription, target).await,
         };
         match result {

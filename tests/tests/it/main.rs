@@ -62,6 +62,7 @@ mod pulls;
 mod pulsar_admin;
 mod pulsar_gateway;
 mod pulsar_gateway_listing;
+mod pulsar_gateway_quarantine;
 mod pulsar_gateway_tools;
 mod pulsar_gateway_watch;
 mod quarantine;

@@ -13,6 +13,8 @@ use crate::driver::Driver;
 const WATCH_TOPIC_UPDATE: u64 = 66;
 const WATCH_TOPIC_LIST_CLOSE: u64 = 67;
 
+const ONLY_PROD: &str = "[listing]\nwatch-renewal = \"1h\"\nrules = [{ properties = { env = \"prod\" } }]\n";
+
 /// Starts a load balancer that sends the first connection to `first`, and all others to `rest`.
 fn balance(first: SocketAddr, rest: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -76,11 +78,25 @@ fn java_consumers_that_list_and_watch_on_different_instances_get_only_their_new_
 }
 
 #[test]
+fn java_consumer_without_listing_properties_follows_its_rule() {
+    let Some(cluster) = PulsarCluster::shared() else { return };
+    let namespace = cluster.create_namespace("watch-old-java");
+    let weir = cluster.gateway().config(ONLY_PROD).start();
+    let Some(mut java) = Driver::start(Client::Java("4.1.1"), &weir.service_url()) else { return };
+    java.run(&format!("consume\tas=s\tsubscription=s\tpattern=persistent://{namespace}/.*\tperiod=3600"));
+    let hidden = create(cluster, &namespace, "hidden", "test");
+    for name in ["a", "b"] {
+        java.publish(&create(cluster, &namespace, name, "prod"), "", &[name]);
+        java.consume("s", &[name]);
+    }
+    assert_eq!(cluster.get(&format!("{}/subscriptions", topic_path(&hidden))), json!([]));
+}
+
+#[test]
 fn updates_name_only_the_topics_that_the_lister_shows() {
     let Some(cluster) = PulsarCluster::shared() else { return };
     let namespace = cluster.create_namespace("watch-rule");
-    let config = "[listing]\nwatch-renewal = \"1h\"\nrules = [{ properties = { env = \"prod\" } }]\n";
-    let weir = cluster.gateway().config(config).start();
+    let weir = cluster.gateway().config(ONLY_PROD).start();
     create(cluster, &namespace, "a-hidden", "test");
     let old = create(cluster, &namespace, "a-old", "prod");
     // A broker learns of another's topics with a short delay.

@@ -1,8 +1,9 @@
 //! Admin calls for quarantined messages.
 
 use reqwest::Method;
+use serde::de::DeserializeOwned;
 
-use super::model::{QuarantineChanged, QuarantinePage, QuarantinedMessage};
+use super::model::{QuarantineChanged, QuarantinePage, QuarantineReleased, QuarantinedMessage};
 use super::{Admin, AdminError};
 
 const QUARANTINE: [&str; 3] = ["weir", "v1", "quarantine"];
@@ -62,7 +63,25 @@ impl Admin {
         subscription: &str,
         target: QuarantineTarget<'_>,
     ) -> Result<QuarantineChanged, AdminError> {
-        self.change_quarantine("release", topic, subscription, target).await
+        self.change_quarantine("release", topic, subscription, target, &[]).await
+    }
+
+    /// Publishes a gateway's quarantined messages to the topic `to`, and removes them from the quarantine. With
+    /// `force`, that may be the topic that they came from.
+    ///
+    /// # Errors
+    /// 403 if the caller may not produce to `to`. 404 if the message is not quarantined. 409 if `to` is not allowed,
+    /// or the server is not a gateway. 422 or 503 if some messages stay in quarantine. See [`AdminError`].
+    pub async fn release_quarantined_to(
+        &self,
+        topic: &str,
+        subscription: &str,
+        target: QuarantineTarget<'_>,
+        to: &str,
+        force: bool,
+    ) -> Result<QuarantineReleased, AdminError> {
+        let more = [("to", to), ("force", if force { "true" } else { "false" })];
+        self.change_quarantine("release", topic, subscription, target, &more).await
     }
 
     /// Drops quarantined messages by acknowledging them permanently.
@@ -75,22 +94,23 @@ impl Admin {
         subscription: &str,
         target: QuarantineTarget<'_>,
     ) -> Result<QuarantineChanged, AdminError> {
-        self.change_quarantine("drop", topic, subscription, target).await
+        self.change_quarantine("drop", topic, subscription, target, &[]).await
     }
 
-    async fn change_quarantine(
+    async fn change_quarantine<T: DeserializeOwned>(
         &self,
         action: &str,
         topic: &str,
         subscription: &str,
         target: QuarantineTarget<'_>,
-    ) -> Result<QuarantineChanged, AdminError> {
+        more: &[(&str, &str)],
+    ) -> Result<T, AdminError> {
         let [a, b, c] = QUARANTINE;
         let target = match target {
             QuarantineTarget::All => ("all", "true"),
             QuarantineTarget::Message(id) => ("message", id),
         };
-        let query = [("topic", topic), ("subscription", subscription), target];
+        let query = [&[("topic", topic), ("subscription", subscription), target], more].concat();
         self.fetch_json(self.call(Method::POST, &[a, b, c, action], &query)).await
     }
 }

@@ -1,7 +1,7 @@
 //! The backlog of a dead-letter topic, read as the quarantined messages of one topic and subscription.
 //!
-//! A message can have several dead letters: one for each chunk, and duplicates after a crash. A dead-letter topic
-//! can also serve several subscriptions, such as `b-c` of the topic `a` and `c` of the topic `a-b`.
+//! A message can have several dead letters: one for each chunk, and duplicates after a redelivery. A dead-letter
+//! topic can also serve several subscriptions, such as `b-c` of the topic `a` and `c` of the topic `a-b`.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -42,6 +42,8 @@ pub(super) struct Backlog<'a> {
     gateway: &'a Gateway,
     topic: &'a TopicName,
     subscription: &'a str,
+    /// The dead-letter topic, or its first partition.
+    stored_in: TopicName,
     /// `None` if nothing has ever been quarantined.
     source: Option<(Cursor, StoredEntries)>,
     seen: HashSet<Origin>,
@@ -66,6 +68,7 @@ impl<'a> Backlog<'a> {
         subscription: &'a str,
     ) -> Result<Self, BrokerError> {
         let letters = dead_letter::topic_of(topic, subscription)?;
+        let letters = dead_letter::stored_in(&letters, gateway.partitions(&letters).await?);
         let source = match Cursor::fetch(&gateway.rest, &letters, dead_letter::SUBSCRIPTION).await? {
             Some(cursor) => {
                 let entries =
@@ -78,6 +81,7 @@ impl<'a> Backlog<'a> {
             gateway,
             topic,
             subscription,
+            stored_in: letters,
             source,
             seen: HashSet::new(),
             chunked: HashMap::new(),
@@ -90,6 +94,11 @@ impl<'a> Backlog<'a> {
     /// Returns whether the dead-letter topic and its subscription exist.
     pub(super) fn exists(&self) -> bool {
         self.source.is_some()
+    }
+
+    /// Ends the pass, and returns the topic or partition that has the letters, if it [exists](Self::exists).
+    pub(super) fn into_topic(self) -> Option<TopicName> {
+        self.source.map(|_| self.stored_in)
     }
 
     /// Returns `None` at the end of the backlog, or at a limit: see [`ensure_complete`](Self::ensure_complete).
@@ -118,7 +127,7 @@ impl<'a> Backlog<'a> {
         }
         Err(BrokerError::TooMany(format!(
             "only the oldest {} dead letters were read, because a request reads at most {MAX_LETTERS}, for at \
-             most {} s; drop some to reach the others, or consume {}",
+             most {} s; release or drop some to reach the others, or consume {}",
             self.letters,
             MAX_TIME.as_secs(),
             dead_letter::topic_of(self.topic, self.subscription)?

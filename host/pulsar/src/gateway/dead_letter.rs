@@ -4,27 +4,30 @@
 //! from and why. An entry that cannot be opened is published whole, and so is each chunk. Publishing precedes
 //! the acknowledgement, so a crash can cause duplicates but no loss.
 
-use std::time::{Duration, SystemTime};
+mod check;
+mod policies;
+mod publishers;
+mod setup;
+
+use std::collections::HashSet;
+use std::hash::BuildHasher as _;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use weir_broker::remote::quarantine_row;
-use weir_model::timestamp;
 use weir_store::Position;
-use weir_types::{NameError, TopicName};
+use weir_types::{Domain, NameError, TopicName};
 use weir_wire::pulsar::MessageMetadata;
-use weir_wire::pulsar::ServerError;
 use weir_wire::pulsar::codec::MAX_UNCOMPRESSED_SIZE;
-use weir_wire::pulsar::command::{
-    Command, CommandCloseConsumer, CommandProducer, CommandSend, CommandSubscribe, InitialPosition, KeyValue,
-    SubType,
-};
-use weir_wire::pulsar::entry::{self, Entry, OpenEntry};
+use weir_wire::pulsar::command::KeyValue;
+use weir_wire::pulsar::entry::{Entry, OpenEntry};
 
+use self::publishers::Publishers;
 use super::Gateway;
-use super::cluster::{Cluster, unavailable};
+use super::cluster::unavailable;
 use super::credentials::Credentials;
 use super::queue::{DeadLetters, Received, Waiting};
-use super::side_connection::{SideConnection, unexpected};
+use super::side_producer::EntryParts;
 use crate::errors::RequestError;
 
 /// The subscription of a dead-letter topic whose backlog is the quarantine. It keeps the cluster from deleting
@@ -48,19 +51,53 @@ pub(super) mod property {
     pub(in crate::gateway) const SINCE: &str = "WEIR_SINCE";
     /// In hex. It refers to the schemas of the original topic.
     pub(in crate::gateway) const SCHEMA_VERSION: &str = "WEIR_SCHEMA_VERSION";
+
+    pub(super) const ALL: [&str; 11] = [
+        TOPIC,
+        SUBSCRIPTION,
+        MESSAGE_ID,
+        REASON,
+        KIND,
+        CLASS,
+        VERSION,
+        SHA256,
+        ATTEMPTS,
+        SINCE,
+        SCHEMA_VERSION,
+    ];
+
+    /// The prefix for a message's own property that has one of these names.
+    pub(super) const ORIGINAL: &str = "WEIR_ORIGINAL_";
 }
 
-/// Time allowed for connecting, and again for each entry.
-const TIMEOUT: Duration = Duration::from_secs(20);
+/// Size at which letters are published before further ones are built. They can be far larger than their batches.
+const MAX_REQUEST_BYTES: usize = 4 << 20;
+
+/// Number of counted messages at which all are forgotten.
+const MAX_COUNTED: usize = 100_000;
 
 /// Maximum length of the reason. Frames have only 10 KiB of room beyond the largest message.
 const MAX_REASON_BYTES: usize = 1024;
+
+/// What an instance keeps between the dead letters of its consumers.
+#[derive(Default)]
+pub(super) struct DeadLetterState {
+    publishers: Publishers,
+    /// The hashes of the messages that [`count_new`] has counted.
+    counted: Mutex<HashSet<u64>>,
+}
 
 /// Returns the dead-letter topic of a subscription. All partitions share it.
 pub(super) fn topic_of(topic: &TopicName, subscription: &str) -> Result<TopicName, NameError> {
     // A slash would make the rest look like a cluster-scoped name.
     let subscription = subscription.replace('%', "%25").replace('/', "%2F");
     TopicName::new(&format!("persistent://{}-{subscription}{SUFFIX}", topic.base().without_domain()))
+}
+
+/// Returns where the letters of a dead-letter topic are. One with partitions uses only the first, so that its
+/// letters have one order.
+pub(super) fn stored_in(letters: &TopicName, partitions: Option<u32>) -> TopicName {
+    if partitions > Some(0) { letters.with_partition(0) } else { letters.clone() }
 }
 
 /// Publishes dead letters with a client's credentials or else the gateway's, and waits for their receipts.
@@ -72,77 +109,59 @@ pub(super) async fn publish(
     letters: &[DeadLetters],
 ) -> Result<(), RequestError> {
     let target = topic_of(topic, subscription)?;
-    let timed_out = |_elapsed| unavailable(format!("publishing to {target} timed out"));
-    let (mut connection, producer) =
-        tokio::time::timeout(TIMEOUT, open(&gateway.cluster, client, &target)).await.map_err(timed_out)??;
-    let mut sequence_id = 0;
-    for letters in letters {
+    let mut rest = Vec::from(letters).into_iter();
+    while rest.len() > 0 {
         let (topic, subscription) = (topic.clone(), subscription.to_owned());
-        let (letters, producer) = (letters.clone(), producer.clone());
-        let build = move || entries(&topic, &subscription, &letters, &producer, sequence_id);
-        let entries =
-            tokio::task::spawn_blocking(build).await.map_err(|error| unavailable(error.to_string()))?;
-        for entry in entries {
-            let num_messages = entry::declared_messages(&entry).map(u32::cast_signed);
-            let send = CommandSend { sequence_id, num_messages, ..CommandSend::default() };
-            match tokio::time::timeout(TIMEOUT, connection.request_with(send, &entry))
-                .await
-                .map_err(timed_out)??
+        let build = move || {
+            let (mut built, mut bytes) = (Vec::new(), 0);
+            while bytes < MAX_REQUEST_BYTES
+                && let Some(letters) = rest.next()
             {
-                Command::SendReceipt(_) => sequence_id += 1,
-                other => return Err(unexpected(&other)),
+                built.extend(entries(&topic, &subscription, &letters).into_iter().inspect(
+                    |(metadata, payload)| {
+                        let properties =
+                            metadata.properties.iter().map(|pair| pair.key.len() + pair.value.len());
+                        bytes += payload.len() + properties.sum::<usize>();
+                    },
+                ));
             }
-        }
+            (built, rest)
+        };
+        let built;
+        (built, rest) =
+            tokio::task::spawn_blocking(build).await.map_err(|error| unavailable(error.to_string()))?;
+        let published =
+            gateway.dead_letters.publishers.publish(gateway, client.clone(), target.clone(), built);
+        published
+            .await
+            .map_err(|error| RequestError::new(error.code, format!("{target}: {}", error.text)))?;
     }
     Ok(())
 }
 
-/// Creates the topic, its subscription and a producer, whose name is returned.
-async fn open(
-    cluster: &Cluster,
-    client: Option<Credentials>,
-    topic: &TopicName,
-) -> Result<(SideConnection, String), RequestError> {
-    let credentials = match client {
-        Some(credentials) => credentials,
-        None => cluster.own_credentials().await?,
-    };
-    let mut connection = SideConnection::to_owner(cluster, &credentials, topic).await?;
-    let subscribe = CommandSubscribe {
-        topic: topic.to_string(),
-        subscription: SUBSCRIPTION.to_owned(),
-        sub_type: SubType::Exclusive.into(),
-        initial_position: Some(InitialPosition::Earliest.into()),
-        ..CommandSubscribe::default()
-    };
-    match connection.request(subscribe).await {
-        Ok(_) => drop(connection.request(CommandCloseConsumer::default()).await?),
-        // Someone is reading it, so it exists.
-        Err(error) if error.code == ServerError::ConsumerBusy => {}
-        Err(error) => {
-            return Err(RequestError::new(
-                error.code,
-                format!("cannot subscribe to {topic}: {}", error.text),
-            ));
-        }
-    }
-    match connection
-        .request(CommandProducer { topic: topic.to_string(), ..CommandProducer::default() })
-        .await?
-    {
-        Command::ProducerSuccess(success) => Ok((connection, success.producer_name)),
-        other => Err(unexpected(&other)),
-    }
-}
-
-/// Builds the entries for the dead letters of one entry, with sequence ids from `first_sequence_id`.
-fn entries(
+/// Returns how many of these messages have not been counted before. A redelivered entry is quarantined again.
+pub(super) fn count_new(
+    gateway: &Gateway,
     topic: &TopicName,
     subscription: &str,
-    letters: &DeadLetters,
-    producer: &str,
-    first_sequence_id: u64,
-) -> Vec<Bytes> {
+    letters: &[DeadLetters],
+) -> usize {
+    let mut counted = gateway.dead_letters.counted.lock();
+    let messages =
+        letters.iter().flat_map(|it| it.messages.keys().map(|index| (it.entry.position(), *index)));
+    let is_new = |message: &(Position, u32)| {
+        if counted.len() == MAX_COUNTED {
+            counted.clear();
+        }
+        let hash = counted.hasher().hash_one((topic, subscription, message));
+        // All messages of a non-persistent topic have the same id.
+        topic.domain() == Domain::NonPersistent || counted.insert(hash)
+    };
+    messages.filter(is_new).count()
+}
+
+/// Builds the entries for the dead letters of one entry.
+fn entries(topic: &TopicName, subscription: &str, letters: &DeadLetters) -> Vec<EntryParts> {
     let DeadLetters { entry, chunks, messages } = letters;
     let batch = Entry::parse(&entry.bytes)
         .and_then(|entry| entry.open(MAX_UNCOMPRESSED_SIZE))
@@ -155,39 +174,36 @@ fn entries(
     };
     let parts = batch.as_ref().and_then(of_batch).unwrap_or_else(|| {
         let all = std::iter::once(entry).chain(chunks).zip(messages.values().take(1).cycle());
-        all.map(|(entry, waiting)| (entry, None, waiting, whole(entry))).collect()
+        all.map(|(entry, waiting)| (entry, None, waiting, parts_of(&entry.bytes))).collect()
     });
-    let build = |(sequence_id, (entry, index, waiting, (mut metadata, payload))): (
-        u64,
-        (&Received, _, _, (MessageMetadata, Bytes)),
-    )| {
+    let build = |(entry, index, waiting, (mut metadata, payload)): (&Received, _, _, EntryParts)| {
         let schema = metadata
             .schema_version
             .take()
             .map(|version| version.iter().map(|byte| format!("{byte:02x}")).collect::<String>());
         let mut added = provenance(topic, subscription, entry.position(), index, waiting);
         added.extend(schema.map(|version| KeyValue::new(property::SCHEMA_VERSION, version)));
-        metadata.properties.retain(|old| added.iter().all(|new| new.key != old.key));
+        for own in metadata.properties.iter_mut().filter(|own| property::ALL.contains(&own.key.as_str())) {
+            own.key.insert_str(0, property::ORIGINAL);
+        }
         metadata.properties.append(&mut added);
-        let metadata = MessageMetadata {
-            producer_name: producer.to_owned(),
-            sequence_id,
-            highest_sequence_id: None,
-            publish_time: timestamp(SystemTime::now()),
-            deliver_at_time: None,
-            replicated_from: None,
-            replicate_to: Vec::new(),
-            txnid_least_bits: None,
-            txnid_most_bits: None,
-            ..metadata
-        };
-        entry::write(&metadata, &payload)
+        (metadata, payload)
     };
-    (first_sequence_id..).zip(parts).map(build).collect()
+    parts.into_iter().map(build).collect()
+}
+
+/// Turns the properties of a dead letter into those of its message.
+pub(super) fn restore_properties(properties: &mut Vec<KeyValue>) {
+    properties.retain(|pair| !property::ALL.contains(&pair.key.as_str()));
+    for pair in properties {
+        if pair.key.strip_prefix(property::ORIGINAL).is_some_and(|name| property::ALL.contains(&name)) {
+            pair.key.drain(..property::ORIGINAL.len());
+        }
+    }
 }
 
 /// Returns the metadata and the compressed payload of one message of a batch.
-fn message_of(batch: &OpenEntry, index: u32) -> Option<(MessageMetadata, Bytes)> {
+fn message_of(batch: &OpenEntry, index: u32) -> Option<EntryParts> {
     let (outer, message) = (batch.entry().metadata().ok()?, batch.message(index as usize)?);
     let payload = message.payload();
     let compressed = weir_wire::pulsar::codec::compress(outer.compression(), &payload).ok()?;
@@ -208,9 +224,9 @@ fn message_of(batch: &OpenEntry, index: u32) -> Option<(MessageMetadata, Bytes)>
 }
 
 /// Returns the metadata and the payload of an entry. If the metadata is corrupt, the entry is the payload.
-fn whole(entry: &Received) -> (MessageMetadata, Bytes) {
-    let parts = Entry::parse(&entry.bytes).and_then(|entry| Ok((entry.metadata()?, entry.payload())));
-    parts.unwrap_or_else(|_corrupt| (MessageMetadata::default(), entry.bytes.clone()))
+pub(super) fn parts_of(entry: &Bytes) -> EntryParts {
+    let parts = Entry::parse(entry).and_then(|entry| Ok((entry.metadata()?, entry.payload())));
+    parts.unwrap_or_else(|_corrupt| (MessageMetadata::default(), entry.clone()))
 }
 
 fn provenance(

@@ -1,5 +1,7 @@
-//! Listing, showing and dropping quarantined messages, which are the backlog of a dead-letter topic. Only
-//! dropping changes anything in the cluster.
+//! Listing, showing, releasing and dropping quarantined messages, which are the backlog of a dead-letter topic.
+
+mod release;
+mod target;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,12 +12,14 @@ use weir_store::Position;
 use weir_types::TopicName;
 use weir_wire::pulsar::ServerError;
 use weir_wire::pulsar::command::{
-    Command, CommandAck, CommandCloseConsumer, CommandGetTopicsOfNamespace, CommandSubscribe, SubType,
+    Command, CommandAck, CommandCloseConsumer, CommandGetTopicsOfNamespace, CommandSubscribe,
 };
 
+pub use self::release::Destination;
 use super::Gateway;
 use super::acks::{individual, whole};
 use super::backlog::{Backlog, Origin, format_origin};
+use super::cluster::Cluster;
 use super::dead_letter::{SUBSCRIPTION, SUFFIX, topic_of};
 use super::side_connection::{SideConnection, unexpected};
 use super::stored::EARLIEST;
@@ -31,7 +35,7 @@ const MAX_PAGE_BYTES: usize = 4 << 20;
 const MAX_ACKNOWLEDGED_IDS: usize = 1000;
 const MAX_SUGGESTED_IDS: usize = 100;
 
-/// A gateway that is publishing dead letters occupies their subscription briefly, so dropping retries.
+/// A gateway that is publishing dead letters occupies their subscription briefly, so subscribing retries.
 const SUBSCRIBE_RETRIES: u32 = 10;
 const SUBSCRIBE_RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -151,28 +155,29 @@ impl Gateway {
                     messages += u64::from(letter.is_first);
                 }
             }
-            if messages > 0 {
-                self.acknowledge(&topic_of(topic, subscription)?, &positions).await?;
+            let (exists, complete) = (backlog.exists(), backlog.ensure_complete());
+            if let Some(letters) = backlog.into_topic().filter(|_| messages > 0) {
+                Acknowledger::open(&self.cluster, letters).await?.acknowledge(&positions).await?;
             }
-            match (backlog.ensure_complete(), message) {
+            match (complete, message) {
                 (Err(error), _) => {
                     Err(BrokerError::TooMany(format!("dropped {messages} messages, but {error}")))
                 }
                 (_, Some(message)) if messages == 0 => Err(not_quarantined(topic, subscription, message)),
-                _ if backlog.exists() => Ok(messages),
+                _ if exists => Ok(messages),
                 _ => self.ensure_exists(topic, Some(subscription)).await.map(|()| 0),
             }
         })
         .await
     }
 
-    /// Returns the error that explains why quarantined messages cannot be released.
+    /// Returns the error that explains why quarantined messages cannot be released in place.
     pub fn release_error(topic: &TopicName, subscription: &str) -> BrokerError {
         topic_of(topic, subscription).map_or_else(BrokerError::from, |letters| {
             BrokerError::NotAllowed(format!(
-                "a gateway cannot release messages: it acknowledges a quarantined message in the cluster, and an \
+                "a gateway cannot release messages in place: it acknowledges them in the cluster, and an \
                  acknowledgement cannot be undone; instead, consume the topic {letters} with the subscription \
-                 {SUBSCRIPTION}"
+                 {SUBSCRIPTION}, or publish them to a topic with --to TOPIC (to=TOPIC)"
             ))
         })
     }
@@ -203,31 +208,47 @@ impl Gateway {
             None => Ok(()),
         }
     }
+}
 
-    /// Acknowledges dead letters individually, because those of other subscriptions may lie between them.
-    async fn acknowledge(&self, letters: &TopicName, positions: &[Position]) -> Result<(), BrokerError> {
-        let credentials = self.cluster.own_credentials().await?;
-        let mut connection = SideConnection::to_owner(&self.cluster, &credentials, letters).await?;
-        let mut subscribe = CommandSubscribe {
+/// A consumer of a quarantine's subscription, which receives nothing.
+struct Acknowledger {
+    connection: SideConnection,
+    consumer_id: u64,
+    letters: TopicName,
+}
+
+impl Acknowledger {
+    async fn open(cluster: &Cluster, letters: TopicName) -> Result<Self, BrokerError> {
+        let credentials = cluster.own_credentials().await?;
+        let request = CommandSubscribe {
             topic: letters.to_string(),
             subscription: SUBSCRIPTION.to_owned(),
-            sub_type: SubType::Exclusive.into(),
             force_topic_creation: Some(false),
             ..CommandSubscribe::default()
         };
-        while let Err(error) = connection.request(subscribe.clone()).await {
-            if error.code != ServerError::ConsumerBusy {
-                return Err(BrokerError::Cluster(format!("cannot subscribe to {letters}: {}", error.text)));
+        for _ in 0..=SUBSCRIBE_RETRIES {
+            let mut connection = SideConnection::to_owner(cluster, &credentials, &letters).await?;
+            match connection.subscribe(request.clone()).await {
+                Ok(consumer_id) => return Ok(Self { connection, consumer_id, letters }),
+                Err(error) if error.code == ServerError::ConsumerBusy => {
+                    tokio::time::sleep(SUBSCRIBE_RETRY_DELAY).await
+                }
+                Err(error) => {
+                    return Err(BrokerError::Cluster(format!(
+                        "cannot subscribe to {letters}: {}",
+                        error.text
+                    )));
+                }
             }
-            if subscribe.consumer_id == u64::from(SUBSCRIBE_RETRIES) {
-                return Err(BrokerError::ConsumerBusy(format!(
-                    "the subscription {SUBSCRIPTION} of {letters} has a consumer; close it before dropping messages"
-                )));
-            }
-            subscribe.consumer_id += 1;
-            tokio::time::sleep(SUBSCRIBE_RETRY_DELAY).await;
         }
-        let consumer_id = subscribe.consumer_id;
+        Err(BrokerError::ConsumerBusy(format!(
+            "the subscription {SUBSCRIPTION} of {letters} has a consumer; close it before releasing or dropping messages"
+        )))
+    }
+
+    /// Acknowledges dead letters individually, because those of other subscriptions may lie between them.
+    async fn acknowledge(self, positions: &[Position]) -> Result<(), BrokerError> {
+        let Self { mut connection, consumer_id, letters } = self;
         for positions in positions.chunks(MAX_ACKNOWLEDGED_IDS) {
             let ack = individual(consumer_id, positions.iter().copied().map(whole).collect());
             match connection.request(CommandAck { request_id: Some(0), ..ack }).await? {
@@ -246,6 +267,7 @@ impl Gateway {
 
 /// The inverse of [`topic_of`].
 fn subscription_of(topic: &TopicName, letters: &str) -> Option<String> {
+    let letters = letters.strip_suffix("-partition-0").unwrap_or(letters);
     let name = letters.strip_prefix("persistent://")?.strip_prefix(topic.base().without_domain())?;
     Some(name.strip_prefix('-')?.strip_suffix(SUFFIX)?.replace("%2F", "/").replace("%25", "%"))
 }

@@ -1,4 +1,4 @@
-//! Client for the cluster's admin REST API, with the gateway's own credentials.
+//! Client for the cluster's admin REST API, with the gateway's own credentials or a client's.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -10,12 +10,13 @@ use parking_lot::Mutex;
 use reqwest::{Client, Method, StatusCode, Url, header};
 use rustls::ClientConfig;
 use serde::de::{DeserializeOwned, IgnoredAny};
-use serde_json::Value;
+use serde_json::{Value, json};
 use weir_types::TopicName;
+use weir_wire::pulsar::ServerError;
 
 use super::allow_list::AllowList;
 use super::cluster::{Cluster, unavailable};
-use super::credentials::TOKEN_METHOD;
+use super::credentials::{Credentials, NO_METHOD, Presenter, TOKEN_METHOD};
 use crate::errors::RequestError;
 
 /// Time allowed for each request.
@@ -58,13 +59,53 @@ type Built = (Arc<ClientConfig>, Client);
 pub(super) struct Rest {
     cluster: Arc<Cluster>,
     url: Option<AdminUrl>,
+    /// The credentials to use instead of the gateway's own.
+    caller: Option<Credentials>,
     /// The client for the configured URL and one for each redirect's host.
     clients: Mutex<HashMap<Option<Pinned>, Built>>,
 }
 
 impl Rest {
     pub(super) fn new(cluster: Arc<Cluster>, url: Option<AdminUrl>) -> Self {
-        Self { cluster, url, clients: Mutex::default() }
+        Self { cluster, url, caller: None, clients: Mutex::default() }
+    }
+
+    /// Returns the API with the rights of a client, or else with those of `self`.
+    pub(super) fn acting_as(self: &Arc<Self>, caller: Option<Credentials>) -> Arc<Self> {
+        match caller {
+            Some(_) => Arc::new(Self { caller, ..Self::new(Arc::clone(&self.cluster), self.url.clone()) }),
+            None => Arc::clone(self),
+        }
+    }
+
+    pub(super) fn is_for_client(&self) -> bool {
+        self.caller.is_some()
+    }
+
+    /// Returns whether a failed request may succeed later without a change of configuration. One that lacks admin
+    /// access fails with `AuthorizationError`.
+    pub(super) fn is_outage(error: &RequestError) -> bool {
+        error.code == ServerError::ServiceNotReady
+    }
+
+    /// Creates a non-partitioned topic, or the resource at these path segments below it, unless it exists.
+    pub(super) async fn create(
+        &self,
+        topic: &TopicName,
+        path: &[&str],
+        body: Option<&Value>,
+    ) -> Result<(), RequestError> {
+        let is_found = self.change(Method::PUT, topic, path, None, body).await?;
+        is_found.then_some(()).ok_or_else(|| unavailable(format!("the admin API does not know {topic}")))
+    }
+
+    /// Creates a subscription at the earliest position, unless it exists.
+    pub(super) async fn create_subscription(
+        &self,
+        topic: &TopicName,
+        name: &str,
+    ) -> Result<(), RequestError> {
+        self.create(topic, &["subscription", name], Some(&json!({ "ledgerId": -1, "entryId": -1 }))).await
     }
 
     /// Gets the resource at these path segments below a topic. Returns `None` if it does not exist.
@@ -109,14 +150,15 @@ impl Rest {
             return Err(unavailable(format!("the cluster's admin API cannot address the name {name:?}")));
         }
         let AdminUrl(mut url) =
-            self.url.clone().ok_or_else(|| unavailable("gateway.pulsar-admin-url is not set"))?;
+            self.url.clone().ok_or_else(|| no_access("gateway.pulsar-admin-url is not set"))?;
         url.set_path(&format!("{}/admin/v2/{path}", url.path().trim_end_matches('/')));
         url.set_query(query);
         let target = url.to_string();
         let failed =
             |cause: &dyn std::fmt::Display| unavailable(format!("{method} {target} failed: {cause}"));
         let identity = &self.cluster.identity;
-        let (token, mut pinned) = (identity.token().await?, None);
+        let ((token, principal), mut pinned) = (self.login().await?, None);
+        let is_renewable = self.caller.is_none() && (token.is_some() || identity.has_certificate);
         for _ in 0..=MAX_REDIRECTS {
             let client = self.client(pinned.take()).map_err(|error| failed(root_cause(&error)))?;
             let mut request = client.request(method.clone(), url.clone());
@@ -130,7 +172,7 @@ impl Rest {
                     request = request.header("X-Pulsar-Auth-Method-Name", TOKEN_METHOD);
                 }
             }
-            if let Some(principal) = identity.principal() {
+            if let Some(principal) = principal {
                 request = request.header("X-Original-Principal", principal);
             }
             let response = request.send().await.map_err(|error| failed(root_cause(&error)))?;
@@ -142,6 +184,11 @@ impl Rest {
                 url = next;
                 continue;
             }
+            let status = if method == Method::PUT && status == StatusCode::CONFLICT {
+                StatusCode::NO_CONTENT
+            } else {
+                status
+            };
             let body = read_body(response).await.map_err(|cause| failed(&cause))?;
             return match status {
                 StatusCode::NOT_FOUND => Ok(None),
@@ -149,17 +196,42 @@ impl Rest {
                     serde_json::from_str("{}").map(Some).map_err(|error| failed(&error))
                 }
                 StatusCode::OK => serde_json::from_slice(&body).map(Some).map_err(|error| failed(&error)),
-                _ => Err(failed(&format_args!(
-                    "{status} {}",
-                    String::from_utf8_lossy(&body[..body.len().min(300)])
-                ))),
+                _ => {
+                    let body = String::from_utf8_lossy(&body[..body.len().min(300)]);
+                    let code = error_code(status, &body, is_renewable);
+                    Err(RequestError { code, ..failed(&format_args!("{status} {body}")) })
+                }
             };
         }
         Err(failed(&"too many redirects"))
     }
 
+    /// Returns the token and the original principal for a request.
+    async fn login(&self) -> Result<(Option<String>, Option<&str>), RequestError> {
+        let identity = &self.cluster.identity;
+        let Some(Credentials { presenter, connect }) = &self.caller else {
+            return Ok((identity.token().await?, identity.principal()));
+        };
+        let token = match (presenter, connect.auth_method_name()) {
+            (Presenter::Gateway, _) => identity.token().await?,
+            (Presenter::Client, NO_METHOD | "") => None,
+            (Presenter::Client, TOKEN_METHOD) => {
+                Some(String::from_utf8_lossy(connect.auth_data()).trim().to_owned())
+            }
+            (Presenter::Client, _) => {
+                return Err(no_access(
+                    "the client's credentials are not a token, so the admin API cannot be used",
+                ));
+            }
+        };
+        Ok((token, connect.original_principal.as_deref()))
+    }
+
     fn client(&self, pinned: Option<Pinned>) -> reqwest::Result<Client> {
-        let tls = self.cluster.tls.own.config();
+        let tls = match self.caller.as_ref().map(|caller| caller.presenter) {
+            Some(Presenter::Client) => self.cluster.tls.anonymous.config(),
+            Some(Presenter::Gateway) | None => self.cluster.tls.own.config(),
+        };
         let mut clients = self.clients.lock();
         if let Some((_, client)) = clients.get(&pinned).filter(|(used, _)| Arc::ptr_eq(used, &tls)) {
             return Ok(client.clone());
@@ -176,6 +248,26 @@ impl Rest {
         }
         clients.insert(pinned, (tls, client.clone()));
         Ok(client)
+    }
+}
+
+fn no_access(text: &str) -> RequestError {
+    RequestError::new(ServerError::AuthorizationError, text)
+}
+
+/// Classifies an error response. Pulsar answers 401 both to a role without the right and to expired credentials,
+/// which is an outage if they can be renewed.
+fn error_code(status: StatusCode, body: &str, is_renewable: bool) -> ServerError {
+    let lacks_right = ["Unauthorized to", "not authorized", "have permission", "requires super-user"];
+    match status {
+        StatusCode::UNAUTHORIZED if is_renewable && !lacks_right.iter().any(|text| body.contains(text)) => {
+            ServerError::ServiceNotReady
+        }
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ServerError::AuthorizationError,
+        StatusCode::BAD_REQUEST | StatusCode::METHOD_NOT_ALLOWED | StatusCode::PRECONDITION_FAILED => {
+            ServerError::NotAllowedError
+        }
+        _ => ServerError::ServiceNotReady,
     }
 }
 

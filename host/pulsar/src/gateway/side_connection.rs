@@ -5,8 +5,8 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use weir_types::TopicName;
 use weir_wire::pulsar::command::{
-    Command, CommandLookupTopic, CommandLookupTopicResponse, CommandMessage, CommandPong, CommandSubscribe,
-    LookupType, SubType,
+    Command, CommandLookupTopic, CommandLookupTopicResponse, CommandMessage, CommandPartitionedTopicMetadata,
+    CommandPong, CommandSubscribe, LookupType, MetadataLookupType, SubType,
 };
 use weir_wire::pulsar::{Decoder, Frame, ServerError, frame};
 
@@ -82,20 +82,39 @@ impl SideConnection {
 
     /// Sends a command and returns the next command from the broker that is not a delivery.
     pub(super) async fn request(&mut self, command: impl Into<Command>) -> Result<Command, RequestError> {
-        self.request_with(command, &[]).await
+        self.send(command).await?;
+        self.response().await
     }
 
-    /// Like [`request`](Self::request), for a command with an entry.
-    pub(super) async fn request_with(
-        &mut self,
-        command: impl Into<Command>,
-        entry: &[u8],
-    ) -> Result<Command, RequestError> {
-        self.write(&command.into(), entry).await?;
+    /// Returns the next command from the broker that is not a delivery.
+    pub(super) async fn response(&mut self) -> Result<Command, RequestError> {
         loop {
             if let Frame::Simple(response) = self.receive().await? {
                 return Ok(response);
             }
+        }
+    }
+
+    /// Returns a topic's number of partitions, which is 0 if it is not partitioned, or `None` if it does not exist.
+    /// With `may_create`, a missing topic is what the namespace's automatic creation makes it.
+    pub(super) async fn partitions(
+        &mut self,
+        topic: &TopicName,
+        may_create: bool,
+    ) -> Result<Option<u32>, RequestError> {
+        let request = CommandPartitionedTopicMetadata {
+            topic: topic.to_string(),
+            metadata_auto_creation_enabled: Some(may_create),
+            ..CommandPartitionedTopicMetadata::default()
+        };
+        let response = match self.request(request).await? {
+            Command::PartitionedTopicMetadataResponse(response) => response,
+            other => return Err(unexpected(&other)),
+        };
+        match (response.response(), response.error()) {
+            (MetadataLookupType::Success, _) => Ok(Some(response.partitions())),
+            (MetadataLookupType::Failed, ServerError::TopicNotFound) => Ok(None),
+            (MetadataLookupType::Failed, code) => Err(RequestError::new(code, response.message())),
         }
     }
 
@@ -129,7 +148,8 @@ impl SideConnection {
         }
     }
 
-    async fn write(&mut self, command: &Command, entry: &[u8]) -> Result<(), RequestError> {
+    /// Sends a command with an entry, which may be empty.
+    pub(super) async fn write(&mut self, command: &Command, entry: &[u8]) -> Result<(), RequestError> {
         let mut bytes = BytesMut::new();
         frame::encode_with_payload(command, entry, &mut bytes);
         self.broker.socket.write_all(&bytes).await.map_err(|error| lost(&error))?;
