@@ -141,9 +141,11 @@ export const quarantineTab = (page) => [
   page.session.mode === "gateway" &&
     notice(
       "plain",
-      "A gateway cannot release messages, because it has moved them to the topic ",
+      "A gateway cannot release messages in place, because it has moved them to the topic ",
       code("TOPIC-SUBSCRIPTION-WEIR-DLQ"),
-      ". Consume them there, or publish them again.",
+      ". Consume them there, or publish them to a topic with ",
+      code("weir quarantine release --to TOPIC"),
+      ".",
     ),
   live(page, () => (page.params.topic ? list(page) : affected(page)), 5000),
 ];
