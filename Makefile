@@ -83,16 +83,21 @@ test: fmt lint deny clippy doc guests downloads go s3 pulsar-clients build-for-t
 
 .PHONY: test-full
 test-full: export WEIR_TESTS_FULL := 1
-test-full: test ## run `make test` with every project template, then the subscription model tests with many more cases
+test-full: test ## run `make test` with the slow cases and the whole differential test, then the subscription model tests with many more cases
 	PROPTEST_CASES=$(or $(CASES),400) cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --lib -- \
 		tests::model:: tests::shared_model:: queue::tests::model
 
+.PHONY: differential
+differential: pulsar-clients pulsar-broker build-for-tests ## compare what consumers observe on weir and on Pulsar (ARGS="--only REGEX --seed N")
+	$(TARGET)/python/bin/python tests/python/gateway_differential.py --weir $(TARGET)/debug/weir --full $(ARGS)
+
 .PHONY: soak
-soak: guests python pulsar-broker build-for-tests ## kill gateways and brokers and swap filters under load
+soak: guests python $(TARGET)/pulsar/java-4.1.1/.ready pulsar-broker build-for-tests ## kill gateways and brokers and swap filters under load
 	WEIR_SOAK=1 timeout 1h cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --test it -- --nocapture pulsar_gateway::soak
 
 # The other test drivers in Python, Go and Java are not linted.
-LINTED_PYTHON := tests/python/rocketmq_client.py tests/python/packaged.py $(wildcard tests/python/gateway_*.py)
+LINTED_PYTHON := tests/python/rocketmq_client.py tests/python/packaged.py $(wildcard tests/python/gateway_*.py) \
+	tests/python/servers.py tests/python/differential
 LINTED_JAVA := tests/java/Secured.java tests/java/Traced.java
 LINTED_PULSAR_JAVA := tests/pulsar/broker/Storage.java
 SDK_LINTS := $(wildcard tests/sdk/*/lint)
@@ -325,4 +330,9 @@ bench-pulsar: bench-guests pulsar-broker ## start a real Pulsar and compare weir
 .PHONY: bench-gateway
 bench-gateway: guests python pulsar-broker pulsar-proxy ## compare the gateway with Pulsar Proxy and a broker's entry filter
 	cargo build --locked --release -p weir
-	ulimit -n hard; cargo bench --locked --workspace $(WITHOUT_GUESTS) --bench gateway
+	ulimit -n hard; status=0; cargo bench --locked --workspace $(WITHOUT_GUESTS) --bench gateway || status=$$?; \
+		$(MAKE) --silent bench-flights WEIR_BIN=$(or $(WEIR_BIN),$(TARGET)/release/weir); exit $$status
+
+.PHONY: bench-flights
+bench-flights: python pulsar-broker $(if $(WEIR_BIN),,release) ## only the last rows of bench-gateway: the cost of corrupt payloads ([WEIR_BIN=…])
+	$(TARGET)/python/bin/python tests/python/gateway_flights.py --weir $(or $(WEIR_BIN),$(TARGET)/release/weir) --rounds 5 $(ARGS)

@@ -93,4 +93,5 @@ def main():
     {"rows": rows, "publish": publish}[arguments.what](arguments)
 
 
-main()
+if __name__ == "__main__":
+    main()

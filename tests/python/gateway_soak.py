@@ -1,16 +1,20 @@
-"""Continuous traffic for the gateway's soak test: gateway_soak.py URL TOPIC
+"""Continuous traffic for the gateway's soak test: gateway_soak.py URL TOPIC TARGET_DIRECTORY
 
-Publishes numbered messages in batches, of which demo.LateFlights accepts every third, and consumes them on one
-subscription of each type. For each input line, prints a line once every subscription has received a newer message. At
-the end of the input, waits for all confirmed messages, prints the totals, and keeps acknowledging until it is killed.
+Publishes numbered messages in batches, of which demo.LateFlights accepts every third. One in a hundred of those is not
+JSON, and must be quarantined. Python consumes them on one subscription of each type, and Java 4.1 on two more. For each
+input line, prints a line once every subscription has received a newer message. At the end of the input, waits for all
+confirmed messages, prints the totals, and keeps acknowledging until it is killed.
 """
 
+import contextlib
+import pathlib
 import sys
 import threading
 import time
 
 import pulsar
 from common import client, say
+from differential.clients import JAVA_4_1, Driver
 
 TYPES = {
     "exclusive": pulsar.ConsumerType.Exclusive,
@@ -18,17 +22,27 @@ TYPES = {
     "shared": pulsar.ConsumerType.Shared,
     "key-shared": pulsar.ConsumerType.KeyShared,
 }
+JAVA_TYPES = {"java-exclusive": "exclusive", "java-key-shared": "key-shared"}
 MAX_PENDING = 600
 TIMEOUT_SECONDS = 50
 
 
+def is_corrupt(number):
+    return number % 300 == 3
+
+
+def is_accepted(number):
+    return number % 3 == 0 and not is_corrupt(number)
+
+
 class Traffic:
-    def __init__(self, url, topic):
+    def __init__(self, url, topic, target):
+        self.topic = topic
         self.changed = threading.Condition()
         self.sent = self.answered = self.duplicates = 0
         self.confirmed = set()
-        self.received = {name: set() for name in TYPES}
-        self.newest = dict.fromkeys(TYPES, -1)
+        self.received = {name: set() for name in TYPES | JAVA_TYPES}
+        self.newest = dict.fromkeys(self.received, -1)
         self.is_stopping = False
         self.client = client(url)
         for name, kind in TYPES.items():
@@ -43,6 +57,10 @@ class Traffic:
                 properties={"weir.batch-index-ack": str(is_masked)},
             )
             threading.Thread(target=self.consume, args=(name, consumer), daemon=True).start()
+        java = Driver(JAVA_4_1.library, pathlib.Path(target), url)
+        for name, kind in JAVA_TYPES.items():
+            java.request("consume", name, topic=topic, subscription=name, type=kind)
+            threading.Thread(target=self.consume_in_java, args=(name, java), daemon=True).start()
         self.producer = self.client.create_producer(
             topic,
             batching_enabled=True,
@@ -60,9 +78,9 @@ class Traffic:
                 number = self.sent
                 self.sent += 1
             self.producer.send_async(
-                str(number).encode(),
+                b'{"n": ' if is_corrupt(number) else b'{"n": %d}' % number,
                 lambda result, _, number=number: self.record_answer(number, result),
-                properties={"delay": "0" if number % 3 else "90"},
+                properties={"n": str(number), "delay": "0" if number % 3 else "90"},
             )
             time.sleep(0.001)
 
@@ -76,16 +94,32 @@ class Traffic:
     def consume(self, name, consumer):
         while True:
             message = consumer.receive()
-            number = int(message.data())
-            with self.changed:
-                self.duplicates += number in self.received[name]
-                self.received[name].add(number)
-                self.newest[name] = max(self.newest[name], number)
-                self.changed.notify_all()
+            self.record_delivery(name, int(message.properties()["n"]))
             if name == "exclusive":
                 consumer.acknowledge_cumulative(message)
             else:
                 consumer.acknowledge(message)
+
+    def consume_in_java(self, name, java):
+        while True:
+            if message := java.request("receive", name, within=1000, keep=name):
+                self.record_delivery(name, int(message[".n"]))
+                java.request("acknowledge-up-to" if name == "java-exclusive" else "acknowledge", name, payload=name)
+
+    def record_delivery(self, name, number):
+        with self.changed:
+            self.duplicates += number in self.received[name]
+            self.received[name].add(number)
+            self.newest[name] = max(self.newest[name], number)
+            self.changed.notify_all()
+
+    def quarantined(self, name, wanted):
+        """Returns the messages in a subscription's quarantine, once it has the wanted ones."""
+        reader, found = self.client.create_reader(f"{self.topic}-{name}-WEIR-DLQ", pulsar.MessageId.earliest), set()
+        with contextlib.suppress(pulsar.Timeout):
+            while not wanted <= found or reader.has_message_available():
+                found.add(int(reader.read_next(TIMEOUT_SECONDS * 1000).properties()["n"]))
+        return found
 
     def await_progress(self):
         with self.changed:
@@ -98,12 +132,19 @@ class Traffic:
         self.publisher.join()
         with self.changed:
             self.changed.wait_for(lambda: self.answered == self.sent, TIMEOUT_SECONDS)
-            wanted = {number for number in self.confirmed if number % 3 == 0}
+            wanted = {number for number in self.confirmed if is_accepted(number)}
             self.changed.wait_for(lambda: all(wanted <= got for got in self.received.values()), TIMEOUT_SECONDS)
+        corrupt = set(filter(is_corrupt, self.confirmed))
+        quarantines = [self.quarantined(name, corrupt) for name in self.received]
+        with self.changed:
             say(
+                subscriptions=list(self.received),
                 confirmed=len(self.confirmed),
+                corrupt=len(corrupt),
+                not_quarantined=sum(len(corrupt - found) for found in quarantines),
+                wrongly_quarantined=sum(not is_corrupt(number) for found in quarantines for number in found),
                 lost=sum(len(wanted - got) for got in self.received.values()),
-                leaked=sum(number % 3 != 0 for got in self.received.values() for number in got),
+                leaked=sum(not is_accepted(number) for got in self.received.values() for number in got),
                 duplicates=self.duplicates,
             )
 

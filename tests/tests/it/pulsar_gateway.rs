@@ -3,6 +3,7 @@
 //! The tests share one cluster. Each has its own gateway and namespace, and reads backlogs from the cluster.
 
 mod credentials;
+mod delivery;
 mod filtering;
 mod lifecycle;
 mod reading;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use weir_tests::artifacts::{self, Form};
 use weir_tests::pulsar_cluster::PulsarCluster;
-use weir_tests::{python, wait};
+use weir_tests::{is_available, python, target, wait};
 
 use super::LATE;
 
@@ -45,6 +45,9 @@ fn faults_under_load_lose_nothing_and_deliver_nothing_rejected() {
         if std::env::var_os("WEIR_SOAK").is_some() { (200, 20, 3) } else { (4, 1, 0) };
     let (class, artifact) = LATE;
     let Some(artifact) = artifacts::read(artifact, Form::Component) else { return };
+    if !is_available(&target().join("pulsar/java-4.1.1"), "pulsar-clients") {
+        return;
+    }
     let Some(cluster) = PulsarCluster::shared() else { return };
     let topic = format!("persistent://{}/traffic", cluster.create_namespace("soak"));
     let state = tempfile::tempdir().unwrap();
@@ -54,11 +57,13 @@ fn faults_under_load_lose_nothing_and_deliver_nothing_rejected() {
 
     let first = home().start();
     let _ = first.register(class, &artifact).ok();
-    let _ = first.put("/weir/v1/bindings", &json!({ "topic": topic, "filters": [class] })).ok();
+    let filters = json!([class, { "class": "weir.Cel", "config": { "expression": "payload.n >= 0" } }]);
+    let _ = first.put("/weir/v1/bindings", &json!({ "topic": topic, "filters": filters })).ok();
     let mut instances = vec![first, home().start()];
     let backends = Arc::new(Mutex::new([instances[0].pulsar, instances[1].pulsar]));
     let url = format!("pulsar://{}", balance(Arc::clone(&backends)));
-    let Some(mut traffic) = python::start("gateway_soak.py", &[&url, &topic]) else { return };
+    let target = target().display().to_string();
+    let Some(mut traffic) = python::start("gateway_soak.py", &[&url, &topic, &target]) else { return };
     let mut await_progress = |after: &str| {
         traffic.send("");
         assert_eq!(traffic.json()["stalled"], json!([]), "after {after}");
@@ -94,9 +99,11 @@ fn faults_under_load_lose_nothing_and_deliver_nothing_rejected() {
         "{rounds} kills and swaps, {unloads} unloads, {broker_kills} broker kills in {:?}: {totals}",
         started.elapsed()
     );
-    assert!(totals["confirmed"].as_u64() > Some(0), "{totals}");
-    assert_eq!((&totals["lost"], &totals["leaked"]), (&json!(0), &json!(0)), "{totals}");
-    for subscription in ["exclusive", "failover", "shared", "key-shared"] {
-        cluster.wait_for_backlog(&topic, subscription, 0);
+    assert!(totals["corrupt"].as_u64() > Some(0), "{totals}");
+    for fault in ["lost", "leaked", "not_quarantined", "wrongly_quarantined"] {
+        assert_eq!(totals[fault], 0, "{fault}: {totals}");
+    }
+    for subscription in totals["subscriptions"].as_array().unwrap() {
+        cluster.wait_for_backlog(&topic, subscription.as_str().unwrap(), 0);
     }
 }

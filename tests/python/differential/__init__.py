@@ -1,0 +1,1 @@
+"""The parts of `gateway_differential.py`. Start with `scenarios`."""

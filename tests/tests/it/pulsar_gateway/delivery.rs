@@ -1,0 +1,33 @@
+//! The differential test and the flights job. Both are scripts in `tests/python`, which start weir themselves.
+
+use std::process::Command;
+
+use weir_tests::projects::is_full_run;
+use weir_tests::pulsar_cluster::PulsarCluster;
+use weir_tests::weir::binary;
+use weir_tests::{is_available, python, target, workspace};
+
+fn run(script: &str, arguments: &[&str]) {
+    let Some(python) = python::interpreter() else { return };
+    let Some(cluster) = PulsarCluster::shared() else { return };
+    let addresses = cluster.brokers.map(|broker| format!("{} {}", broker.pulsar, broker.admin));
+    let mut command = Command::new(python);
+    command.arg(workspace().join("tests/python").join(script)).args(arguments);
+    command.arg("--weir").arg(binary()).arg("--target").arg(target());
+    let output = command.arg("--cluster").arg(addresses.join(" ")).output().unwrap();
+    let printed = [output.stderr, output.stdout].concat();
+    assert!(output.status.success(), "{script}: {}\n{}", output.status, String::from_utf8_lossy(&printed));
+}
+
+#[test]
+fn consumers_observe_what_they_would_on_pulsar() {
+    let clients = ["java-4.0.9", "java-4.1.1", "java-4.2.4", "go"];
+    if clients.iter().all(|client| is_available(&target().join("pulsar").join(client), "pulsar-clients")) {
+        run("gateway_differential.py", if is_full_run() { &["--full"] } else { &[] });
+    }
+}
+
+#[test]
+fn late_flights_arrive_and_corrupted_ones_are_quarantined() {
+    run("gateway_flights.py", if is_full_run() { &[] } else { &["--count", "30000"] });
+}
