@@ -70,12 +70,12 @@ async fn init(access: Access, _: NoBody) -> ApiResult<Json<GatewayInit>> {
 #[derive(Deserialize, JsonSchema)]
 struct InstanceName {
     /// The instance's name in the gateway's status.
-    name: String,
+    instance: String,
 }
 
 async fn forget(
     access: Access,
-    QueryParams(InstanceName { name }): QueryParams<InstanceName>,
+    QueryParams(InstanceName { instance: name }): QueryParams<InstanceName>,
     _: NoBody,
 ) -> ApiResult<StatusCode> {
     if !shared_state(&access.admin)?.forget(name.clone()).await.map_err(|error| store_failure(&error))? {

@@ -36,6 +36,7 @@ pub(super) const KNOWN_PARAMS: &[&str] = &[
     "group",
     "includeSystemTopic",
     "initialPosition",
+    "instance",
     "key",
     "limit",
     "lines",

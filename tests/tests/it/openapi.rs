@@ -355,7 +355,7 @@ fn responses_of_a_gateway_match() {
     publish(api, &mut client, &format!("persistent://{namespace}/t"));
     api.get_all("/");
     let other = Home::new().set(&format!("gateway.state={}", state.path().display())).start();
-    api.values.insert("name", crate::instances::name(&other));
+    api.values.insert("instance", crate::instances::name(&other));
     drop(other.kill());
     api.run("/weir/v1/gateway", &["POST /init", "DELETE /instances"]);
     assert!(GATEWAY_ONLY.iter().all(|operation| api.seen.contains(*operation)));

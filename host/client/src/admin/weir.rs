@@ -117,8 +117,12 @@ impl Admin {
     /// # Errors
     /// 404 if no other instance has this name. See [`AdminError`].
     pub async fn forget_gateway_instance(&self, name: &str) -> Result<(), AdminError> {
-        self.execute(self.call(Method::DELETE, &["weir", "v1", "gateway", "instances"], &[("name", name)]))
-            .await
+        self.execute(self.call(
+            Method::DELETE,
+            &["weir", "v1", "gateway", "instances"],
+            &[("instance", name)],
+        ))
+        .await
     }
 
     /// Lists the files in the plugin directory that are not active, each with the reason.
