@@ -112,6 +112,14 @@ pub trait DecodedMessages: Send + Sync {
     /// Fails if the compression codec fails.
     fn retain(&self, retain: &[bool]) -> Result<Bytes, DecodeError>;
 
+    /// Returns one message of the batch as an entry of its own, unbatched if the protocol can express that.
+    ///
+    /// # Errors
+    /// See [`retain`](Self::retain).
+    fn unbatch(&self, index: usize) -> Result<Bytes, DecodeError> {
+        self.retain(&(0..self.len()).map(|other| other == index).collect::<Vec<_>>())
+    }
+
     /// Like [`retain`](Self::retain), but replaces each removed message with an empty slot, so that the
     /// others keep their indexes. Appends `padding` further empty slots.
     ///

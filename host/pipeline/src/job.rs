@@ -205,9 +205,7 @@ impl<'a, H: Hooks> Job<'a, H> {
             false => self
                 .hooks
                 .decode(self.decoder, &task)
-                .and_then(|decoded| {
-                    OutboundEntry::reduced(&*decoded, task.messages, accepted.clone(), task.forms)
-                })
+                .and_then(|decoded| OutboundEntry::reduced(&*decoded, &task, accepted.clone()))
                 .unwrap_or_else(|_unreadable| self.whole(&task)),
         };
         self.batch.evaluated.push(task.finish(Some(outbound), Vec::new()));
@@ -357,7 +355,7 @@ impl<'a, H: Hooks> Job<'a, H> {
         };
         let Selection { task, messages } = selection;
         let prepare = |accepted| match task.needs_reducing(&accepted) {
-            true => OutboundEntry::reduced(messages.whole(), task.messages, accepted, task.forms),
+            true => OutboundEntry::reduced(messages.whole(), &task, accepted),
             false => Ok(OutboundEntry::stored(self.hooks.detach(&task.bytes), task.messages, accepted)),
         };
         match accepted.map(prepare).transpose() {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::decoder::{DecodeError, DecodedMessages};
 use crate::indexes::Indexes;
+use crate::task::EntryTask;
 
 /// The form in which a consumer receives a batch from which a filter has removed messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -83,21 +84,25 @@ impl OutboundEntry {
         }
     }
 
-    /// Masks or rewrites a decoded batch of `messages` messages, in the given forms.
+    /// Masks or rewrites a task's decoded batch, in the forms that it asks for.
     ///
     /// # Errors
     /// Fails if the batch cannot be encoded.
-    pub(crate) fn reduced(
+    pub(crate) fn reduced<T>(
         decoded: &dyn DecodedMessages,
-        messages: u32,
+        task: &EntryTask<T>,
         accepted: Indexes,
-        forms: BatchForms,
     ) -> Result<Self, DecodeError> {
+        let (messages, forms) = (task.messages, task.forms);
         let keep = accepted.flags(decoded.len());
         let padding = u32::from(forms.padded && keep.last() == Some(&true));
         let mask = || decoded.mask(&keep, padding as usize).map(|bytes| (bytes, messages + padding));
         let masked = forms.masked.then(mask).transpose()?;
-        let rewritten = forms.rewritten.then(|| decoded.retain(&keep)).transpose()?;
+        let rewrite = || match &accepted {
+            Indexes::Only(only) if task.unbatches && only.len() == 1 => decoded.unbatch(only[0] as usize),
+            _ => decoded.retain(&keep),
+        };
+        let rewritten = forms.rewritten.then(rewrite).transpose()?;
         Ok(Self { accepted, messages, body: OutboundBody::Reduced { masked, rewritten } })
     }
 

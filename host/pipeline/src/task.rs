@@ -29,6 +29,11 @@ pub struct EntryTask<T> {
     pub chunks: FollowingChunks,
     /// The forms to prepare if not all messages are delivered.
     pub forms: BatchForms,
+    /// Whether to [pad](BatchForms::padded) a batch of which all messages are delivered.
+    pub pads_whole_batch: bool,
+    /// Whether a rewritten batch of one message becomes an unbatched entry, as a Java producer would have sent it.
+    /// That client takes a last message id with index 0 for an unbatched one, so Flink would stop before it.
+    pub unbatches: bool,
     /// Whether no message may overtake a waiting one, as on Key_Shared subscriptions.
     pub preserves_order: bool,
 }
@@ -105,6 +110,8 @@ impl<T> EntryTask<T> {
             target: DeliveryTarget::default(),
             chunks: FollowingChunks::None,
             forms: BatchForms::default(),
+            pads_whole_batch: false,
+            unbatches: false,
             preserves_order: false,
         }
     }
@@ -117,7 +124,8 @@ impl<T> EntryTask<T> {
 
     /// Returns whether the entry must be masked or rewritten to deliver only these messages.
     pub(crate) fn needs_reducing(&self, accepted: &Indexes) -> bool {
-        (self.forms.masked || self.forms.rewritten) && accepted.count(self.messages) < self.messages
+        self.pads_whole_batch
+            || ((self.forms.masked || self.forms.rewritten) && accepted.count(self.messages) < self.messages)
     }
 
     /// Accepts the task's messages without decoding them, which needs no filter worker.

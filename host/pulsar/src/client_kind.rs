@@ -7,7 +7,7 @@ use weir_wire::pulsar::command::{CommandConnect, FeatureFlags};
 
 use super::errors::RequestError;
 
-/// The consumer property by which an application declares that it has enabled batch index acknowledgement.
+/// The consumer property by which an application declares whether it has enabled batch index acknowledgement.
 const INDEX_ACK_PROPERTY: &str = "weir.batch-index-ack";
 
 /// A client library and its version.
@@ -20,6 +20,27 @@ pub(super) enum ClientKind {
     Weir,
     #[default]
     Unknown,
+}
+
+/// When a consumer completes a masked batch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Masking {
+    Always,
+    /// Unless the application has turned batch index acknowledgement off.
+    ByDefault,
+    /// Only if the application acknowledges by index.
+    WithIndexAcks,
+    #[default]
+    Never,
+}
+
+/// How a consumer handles batches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct BatchSupport {
+    pub(super) masking: Masking,
+    /// Whether it returns a permit for each message that an `ack_set` hides.
+    pub(super) counts_empty_slots: bool,
+    pub(super) is_java: bool,
 }
 
 impl ClientKind {
@@ -37,7 +58,7 @@ impl ClientKind {
             .unwrap_or_default()
     }
 
-    /// Returns how a consumer of this client receives filtered batches.
+    /// Returns how a consumer of this client receives filtered batches from the embedded broker.
     ///
     /// # Errors
     /// When its property [`INDEX_ACK_PROPERTY`] is not a boolean.
@@ -46,9 +67,22 @@ impl ClientKind {
         properties: &BTreeMap<String, String>,
         is_reader: bool,
     ) -> Result<PartialBatches, RequestError> {
+        let BatchSupport { masking, counts_empty_slots, .. } = self.batch_support(properties, is_reader)?;
+        Ok(match masking {
+            Masking::Always => PartialBatches::Masked { counts_empty_slots },
+            _ => PartialBatches::Rewritten,
+        })
+    }
+
+    /// Returns how a consumer of this client handles batches. Fails as [`partial_batches`](Self::partial_batches).
+    pub(super) fn batch_support(
+        self,
+        properties: &BTreeMap<String, String>,
+        is_reader: bool,
+    ) -> Result<BatchSupport, RequestError> {
         let declared =
             properties.get(INDEX_ACK_PROPERTY).map(|value| value.trim().to_ascii_lowercase().parse());
-        let acknowledges_by_index = declared.unwrap_or(Ok(false)).map_err(|_not_a_boolean| {
+        let acknowledges_by_index = declared.transpose().map_err(|_not_a_boolean| {
             let text = format!("the consumer property {INDEX_ACK_PROPERTY} must be true or false");
             RequestError::not_allowed(text)
         })?;
@@ -63,10 +97,15 @@ impl ClientKind {
         };
         // An unknown client is charged the lower amount: it would stall if it returned fewer permits than it owes.
         let counts_empty_slots = matches!(self, Self::Cpp(_) | Self::Go(_) | Self::Weir);
-        Ok(match completes || acknowledges_by_index || (is_reader && skips) {
-            true => PartialBatches::Masked { counts_empty_slots },
-            false => PartialBatches::Rewritten,
-        })
+        let masking = match (self, acknowledges_by_index) {
+            _ if completes || (is_reader && skips) => Masking::Always,
+            (_, Some(true)) => Masking::Always,
+            (Self::Java(version), None) if version >= [4, 1, 0] => Masking::ByDefault,
+            // The C++ client would publish the empty slots to its dead-letter topic.
+            (Self::Java(_) | Self::Go(_), _) if skips => Masking::WithIndexAcks,
+            _ => Masking::Never,
+        };
+        Ok(BatchSupport { masking, counts_empty_slots, is_java: matches!(self, Self::Java(_)) })
     }
 }
 

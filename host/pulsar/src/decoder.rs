@@ -177,6 +177,10 @@ impl DecodedMessages for DecodedEntry {
         self.deliverable(self.entry.keep(keep))
     }
 
+    fn unbatch(&self, index: usize) -> Result<Bytes, DecodeError> {
+        self.deliverable(self.entry.unbatch(index))
+    }
+
     fn mask(&self, keep: &[bool], padding: usize) -> Result<Bytes, DecodeError> {
         self.deliverable(self.entry.mask(keep, padding))
     }

@@ -12,11 +12,11 @@
 //! | `credentials`, `login` | What brokers are told about the gateway and its clients, and authenticating those |
 //! | `stream`, `memory` | Relaying bytes, and accounting for held entries |
 //! | `side_connection`, `side_producer`, `reader`, `rest`, `lookup`, `schemas` | The gateway's own requests to the cluster |
-//! | `acks`, `queue` | Acknowledgements, held entries and permits of a filtered consumer, without I/O |
-//! | `subscriptions`, `evaluation`, `dead_letter`, `tail` | The jobs that a filtered consumer needs |
+//! | `queue`, `numbering`, `batch_form`, `acks` | Acknowledgements, held entries and permits of a filtered consumer, without I/O |
+//! | `subscriptions`, `stored_filter`, `evaluation`, `witness`, `advice`, `dead_letter`, `tail` | The jobs that a filtered consumer needs |
 //! | `topic_table`, `topic_cache`, `topic_properties` | The topics of listed namespaces, and their properties |
 //! | `listing`, `topic_watch`, `admin_listing` | Listings and watches for clients, and listings for the admin API |
-//! | `admission`, `consumer`, `relay`, `connection` | A consumer, the protocol state of a connection, and its sockets |
+//! | `admission`, `filtered`, `consumer`, `relay`, `connection` | A consumer, the protocol state of a connection, and its sockets |
 //! | `stored`, `cursor`, `backlog` | Reading the cluster's entries, acknowledgements and dead letters for operators |
 //! | `tools`, `administration`, `quarantine`, `diagnosis`, `grants` | The operator's requests, and the cluster's grants that allow them |
 
@@ -24,8 +24,10 @@ mod acks;
 mod admin_listing;
 mod administration;
 mod admission;
+mod advice;
 mod allow_list;
 mod backlog;
+mod batch_form;
 mod cluster;
 mod connection;
 mod consumer;
@@ -34,11 +36,13 @@ mod cursor;
 mod dead_letter;
 mod diagnosis;
 mod evaluation;
+mod filtered;
 mod grants;
 mod listing;
 mod login;
 mod lookup;
 mod memory;
+mod numbering;
 mod probe;
 mod quarantine;
 mod queue;
@@ -49,6 +53,7 @@ mod schemas;
 mod side_connection;
 mod side_producer;
 mod stored;
+mod stored_filter;
 mod stream;
 mod subscriptions;
 mod tail;
@@ -57,6 +62,7 @@ mod topic_cache;
 mod topic_properties;
 mod topic_table;
 mod topic_watch;
+mod witness;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -150,6 +156,8 @@ pub struct Gateway {
     subscriptions: Subscriptions,
     /// The memory of the entries that filtered consumers hold.
     held_bytes: Arc<AtomicUsize>,
+    /// One permit, for the consumer that may complete a chunked message while memory is exhausted.
+    overdraft: Arc<Semaphore>,
     quarantined: AtomicUsize,
     dead_letters: dead_letter::DeadLetterState,
     skipped: AtomicUsize,
@@ -195,6 +203,7 @@ impl Gateway {
             records: options.records,
             subscriptions: Subscriptions::default(),
             held_bytes: Arc::default(),
+            overdraft: Arc::new(Semaphore::new(1)),
             quarantined: AtomicUsize::new(0),
             dead_letters: dead_letter::DeadLetterState::default(),
             skipped: AtomicUsize::new(0),

@@ -295,17 +295,34 @@ fn reading_an_encrypted_payload_does_not_evade_a_binding_that_delivers_on_failur
 }
 
 #[test]
-fn gateway_without_the_admin_api_still_serves_consumers_that_state_no_filter() {
+fn gateway_without_the_admin_api_uses_the_last_known_filter_or_pauses() {
     let Some(cluster) = PulsarCluster::shared() else { return };
+    let namespace = cluster.create_namespace("no-admin");
+    let server = Server { weir: cluster.gateway().start(), cluster: Some(cluster), namespace };
+    let (Some(mut client), topic) = (server.client(Client::Python), server.topic("t")) else { return };
+    client.subscribe(&topic, "s", "");
+    client.run("close\tas=s");
+    let _ = server.store_filter(&topic, EU).ok();
+    client.subscribe(&topic, "s", "");
+    client.subscribe(&topic, "plain", "");
+    let restart = |weir: Weir, admin| {
+        let address = format!("listen.pulsar={}", weir.pulsar);
+        weir.kill().set(&address).set(&format!("gateway.pulsar-admin-url=http://{admin}")).start()
+    };
+
     // Another weir answers 404 for the cluster's subscriptions.
     let stranger = Home::new().start();
-    let weir = cluster.gateway().set(&format!("gateway.pulsar-admin-url=http://{}", stranger.admin)).start();
-    let server = Server { weir, cluster: Some(cluster), namespace: cluster.create_namespace("no-admin") };
-    let (Some(mut client), topic) = (server.client(Client::Go), server.topic("t")) else { return };
-    client.subscribe(&topic, "s", "");
-    client.publish(&topic, "", &flights("us1"));
-    client.consume("s", &["us1"]);
-    assert!(server.weir.log().iter().any(|line| line.contains("ignoring any weir.filter")));
-    // Its acknowledgements may be for batches that another instance rewrote, so they are not simply relayed.
-    assert_eq!(server.weir.get("/weir/v1/gateway")["subscriptions"][0]["topic"], topic);
+    let weir = restart(server.weir, stranger.admin);
+    client.subscribe(&topic, "new", "");
+    client.publish(&topic, "", &flights("us1 eu2"));
+    client.consume("s", &["eu2"]);
+    client.consume("plain", &["us1", "eu2"]);
+    weir_tests::wait::until("the new subscription to pause", || match weir.get("/weir/v1/gateway") {
+        status if status["subscriptions"][0]["paused"].to_string().contains("properties") => Ok(()),
+        status => Err(status),
+    });
+    client.expect_nothing("new");
+
+    let _weir = restart(weir, cluster.brokers[0].admin);
+    client.consume("new", &["us1", "eu2"]);
 }

@@ -2,9 +2,11 @@
 //!
 //! The tests share one cluster. Each has its own gateway and namespace, and reads backlogs from the cluster.
 
+mod bad_messages;
 mod credentials;
 mod delivery;
 mod filtering;
+mod index_acks;
 mod lifecycle;
 mod reading;
 mod routing;
@@ -78,6 +80,27 @@ impl Gateway {
         let topic = self.topic(name);
         let _ = self.weir.put("/weir/v1/bindings", &json!({ "topic": topic, "filters": [self.class] })).ok();
         topic
+    }
+
+    /// Binds a CEL expression to all subscriptions and readers of a topic.
+    fn bind_expression(&self, topic: &str, expression: &str, on_failure: &str) {
+        let filter = json!({ "class": "weir.Cel", "config": { "expression": expression } });
+        let binding = json!({ "topic": topic, "filters": [filter], "on-failure": on_failure });
+        let _ = self.weir.put("/weir/v1/bindings", &binding).ok();
+    }
+
+    /// Kills the instance, and starts it again on the same address.
+    fn restart(self) -> Self {
+        let address = format!("listen.pulsar={}", self.weir.pulsar);
+        Self { weir: self.weir.kill().set(&address).start(), ..self }
+    }
+
+    /// Waits until a field of a subscription's status contains this text.
+    fn wait_for_status(&self, topic: &str, subscription: &str, field: &str, text: &str) {
+        weir_tests::wait::until(text, || match self.subscription_status(topic, subscription) {
+            status if status[field].as_str().is_some_and(|found| found.contains(text)) => Ok(()),
+            status => Err(status),
+        });
     }
 
     /// Starts stock clients that connect to the gateway.

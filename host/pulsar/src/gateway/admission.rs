@@ -1,17 +1,15 @@
-//! Admission of a consumer: finds and checks its `weir.filter`.
+//! Admission of a consumer: finds and checks its `weir.filter`, and reads its subscription's record.
 //!
 //! A stated filter is checked before the broker sees the request, so that a bad one creates no subscription. The
 //! stored filter is read after the broker has accepted the consumer, because another instance may be creating the
 //! subscription at the same time.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tracing::warn;
-use weir_filter::Panicked;
-use weir_filter::consumer_filter::{Allowed, ConsumerFilter, Refusal, check_stored, stated, text_in};
+use weir_filter::consumer_filter::{Allowed, Refusal, check_stored, stated, text_in};
+use weir_state::Record;
 use weir_types::{Domain, TopicName};
 use weir_wire::pulsar::command::{CommandSubscribe, SubType};
 
@@ -19,6 +17,7 @@ use super::Gateway;
 use super::cluster::unavailable;
 use super::credentials::Credentials;
 use super::side_connection::SideConnection;
+use super::stored_filter::{SubscriptionFilter, admit, fetch_properties, is_denied};
 use crate::errors::RequestError;
 use crate::frames::properties;
 
@@ -28,44 +27,10 @@ pub(super) const MAX_LOOKUPS: usize = 32;
 /// Time allowed for a request to the cluster, including its wait. Clients wait 30 seconds.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-type Properties = BTreeMap<String, String>;
+type Filter = Option<Arc<SubscriptionFilter>>;
 
-/// The result of a step: the consumer's filter so far.
-pub(super) type Admitted = Result<Option<Arc<SubscriptionFilter>>, RequestError>;
-
-/// The filter of an admitted consumer.
-#[derive(Default)]
-pub(super) struct SubscriptionFilter {
-    /// Whether it comes from the subscription's properties, and so can change.
-    pub(super) is_stored: bool,
-    current: Mutex<Option<Arc<ConsumerFilter>>>,
-}
-
-impl SubscriptionFilter {
-    fn new(filter: Arc<ConsumerFilter>, is_stored: bool) -> Arc<Self> {
-        Arc::new(Self { is_stored, current: Mutex::new(Some(filter)) })
-    }
-
-    pub(super) fn current(&self) -> Option<Arc<ConsumerFilter>> {
-        self.current.lock().clone()
-    }
-
-    /// Changes to the filter in the subscription's properties, and returns it.
-    pub(super) async fn follow(
-        &self,
-        gateway: &Gateway,
-        topic: &TopicName,
-        properties: &Properties,
-    ) -> Result<Option<Arc<ConsumerFilter>>, RequestError> {
-        let filter = match (text_in(properties), self.current()) {
-            (None, _) => None,
-            (Some(text), Some(current)) if current.text() == text => Some(current),
-            (Some(text), _) => Some(admit(gateway, topic, text).await?),
-        };
-        self.current.lock().clone_from(&filter);
-        Ok(filter)
-    }
-}
+/// The result of a step: the consumer's filter so far, and the record once it has been read.
+pub(super) type Admitted = Result<(Filter, Option<Record>), RequestError>;
 
 /// What a SUBSCRIBE says about filters.
 #[derive(Clone)]
@@ -75,7 +40,9 @@ pub(super) struct Admission {
     stated: Option<String>,
     is_exclusive: bool,
     /// Whether the subscription can have a stored filter.
-    pub(super) reads_stored: bool,
+    reads_stored: bool,
+    /// Whether it is durable and on a persistent topic.
+    pub(super) has_record: bool,
 }
 
 impl Admission {
@@ -93,6 +60,7 @@ impl Admission {
             subscription: request.subscription.clone(),
             stated: stated(&of_subscription, &properties(request.metadata.clone()))?.map(str::to_owned),
             is_exclusive: request.sub_type() == SubType::Exclusive,
+            has_record: is_durable,
             reads_stored: is_on && is_durable && gateway.has_admin_url,
         };
         let problem = match text_in(&of_subscription) {
@@ -111,37 +79,43 @@ impl Admission {
 
     /// Checks the stated filter.
     pub(super) async fn before_subscribe(self, gateway: Arc<Gateway>, credentials: Credentials) -> Admitted {
-        let Some(text) = &self.stated else { return Ok(None) };
+        let Some(text) = &self.stated else { return Ok((None, None)) };
         // Only a client that may use the topic may learn about its tenant's classes, or count towards its limits.
         in_time(SideConnection::to_owner(&gateway.cluster, &credentials, &self.topic)).await?;
-        Ok(Some(SubscriptionFilter::new(admit(&gateway, &self.topic, text).await?, false)))
+        Ok((Some(SubscriptionFilter::stated(admit(&gateway, &self.topic, text).await?)), None))
+    }
+
+    /// Reads the record, and finds the filter that applies.
+    pub(super) async fn after_subscribe(self, gateway: Arc<Gateway>, stated: Filter) -> Admitted {
+        let record = gateway.records.read(&self.topic, &self.subscription).await;
+        let filter = if self.reads_stored { self.compare(&gateway, stated, &record).await? } else { stated };
+        Ok((filter, Some(record)))
     }
 
     /// Compares the stated filter with the stored one, and returns the one that applies.
-    pub(super) async fn after_subscribe(
-        self,
-        gateway: Arc<Gateway>,
-        stated: Option<Arc<SubscriptionFilter>>,
-    ) -> Admitted {
-        let Self { topic, subscription, .. } = &self;
+    async fn compare(
+        &self,
+        gateway: &Gateway,
+        stated: Filter,
+        record: &Record,
+    ) -> Result<Filter, RequestError> {
+        let Self { topic, subscription, .. } = self;
         let fetch = async {
             let _permit = gateway.filter_lookups.acquire().await;
-            fetch_properties(&gateway, topic, subscription).await
+            fetch_properties(gateway, topic, subscription).await
         };
         let properties = match in_time(fetch).await {
             Ok(properties) => properties,
-            // Ordinary consumers must not depend on the admin API. An empty filter still has their acknowledgements
-            // translated, in case they hold batches that another instance rewrote.
-            Err(error) if stated.is_none() => {
-                warn!(%topic, subscription, error = error.text, "ignoring any weir.filter of the subscription");
-                return Ok(Some(Arc::default()));
-            }
-            Err(error) => return Err(error),
+            Err(error) => return self.last_known(gateway, stated, record, error).await,
         };
-        match text_in(&properties) {
+        let stored = text_in(&properties);
+        if record.filter.as_ref().map(Option::as_deref) != Some(stored) {
+            gateway.records.set_filter(topic, subscription, stored).await;
+        }
+        match stored {
             Some(stored) => {
                 check_stored(stored, stated.as_ref().and_then(|stated| stated.current()).as_deref())?;
-                Ok(Some(SubscriptionFilter::new(admit(&gateway, topic, stored).await?, true)))
+                Ok(Some(SubscriptionFilter::stored(Some(Some(admit(gateway, topic, stored).await?)))))
             }
             None if stated.is_none() || self.is_exclusive => Ok(stated),
             None => Err(not_stored(
@@ -151,30 +125,32 @@ impl Admission {
             .into()),
         }
     }
-}
 
-/// Returns the properties that the cluster stores with a subscription.
-pub(super) async fn fetch_properties(
-    gateway: &Gateway,
-    topic: &TopicName,
-    name: &str,
-) -> Result<Properties, RequestError> {
-    let cause = match gateway.rest.get(topic, &["subscription", name, "properties"]).await {
-        Ok(Some(properties)) => return Ok(properties),
-        Ok(None) => "the cluster's admin API does not know the subscription".to_owned(),
-        Err(error) => error.text,
-    };
-    Err(unavailable(format!("cannot get the subscription's properties: {cause}")))
-}
-
-async fn admit(
-    gateway: &Gateway,
-    topic: &TopicName,
-    text: &str,
-) -> Result<Arc<ConsumerFilter>, RequestError> {
-    let (broker, topic, text) = (Arc::clone(&gateway.broker), topic.clone(), text.to_owned());
-    let admitted = tokio::task::spawn_blocking(move || broker.consumer_filters().admit(&topic, &text)).await;
-    Ok(admitted.map_err(|error| unavailable(Panicked::from(error).to_string()))??)
+    /// Returns the filter that applies while the stored one cannot be read. The consumer keeps trying to read it.
+    async fn last_known(
+        &self,
+        gateway: &Gateway,
+        stated: Filter,
+        record: &Record,
+        error: RequestError,
+    ) -> Result<Filter, RequestError> {
+        let Self { topic, subscription, .. } = self;
+        let known = match (&record.filter, &self.stated) {
+            (Some(Some(known)), text) if text.as_ref().is_none_or(|text| text == known) => {
+                admit(gateway, topic, known).await.ok().map(Some)
+            }
+            (Some(None), Some(_)) if self.is_exclusive => return Ok(stated),
+            // The answer may be out of date, so the client must retry instead of giving up.
+            (_, Some(_)) => return Err(unavailable(error.text)),
+            _ if is_denied(&error) => {
+                warn!(%topic, subscription, error = error.text, "ignoring any weir.filter of the subscription");
+                return Ok(None);
+            }
+            (known, None) => known.as_ref().map(|_| None),
+        };
+        warn!(%topic, subscription, error = error.text, has_earlier_answer = known.is_some(), "cannot read the stored filter");
+        Ok(Some(SubscriptionFilter::stored(known)))
+    }
 }
 
 async fn in_time<T>(request: impl Future<Output = Result<T, RequestError>>) -> Result<T, RequestError> {

@@ -2,25 +2,26 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use weir_broker::remote::RemoteTag;
-use weir_filter::{Chain, Panicked, PauseReason, Paused, Pinned, Worker};
+use weir_filter::{Chain, OnFailure, Panicked, PauseReason, Paused, Pinned, Worker};
 use weir_pipeline::{
     BatchResult, ConsumerIdentity, EntryTask, EvaluationPurpose, FollowingChunks, Indexes,
     SubscriptionContext, TaskAction, TaskResult, WaitReason,
 };
+use weir_state::SharedState;
 use weir_types::Field;
 use weir_wire::pulsar::codec::MAX_UNCOMPRESSED_SIZE;
 use weir_wire::pulsar::entry::{self, Entry};
 
 use super::Gateway;
-use super::admission::{SubscriptionFilter, fetch_properties};
-use super::queue::{Evaluated, Work};
+use super::queue::{ChainTraits, Evaluated, Pause, Work};
 use super::schemas::SchemaCache;
+use super::stored_filter::{StoredProperties, SubscriptionFilter};
 use super::subscriptions::Subscription;
+use crate::errors::RequestError;
 
 /// Delay after a failure that is not a filter's.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -32,9 +33,6 @@ const CHUNK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// counts as one message, because each waiting message takes memory and a broker does not verify the count.
 const MAX_UNCHECKED_MESSAGES: u32 = 4096;
 
-/// Time for which a consumer caches the properties of its subscription.
-const PROPERTIES_LIFETIME: Duration = Duration::from_secs(5);
-
 type Task = EntryTask<RemoteTag>;
 type Properties = Arc<BTreeMap<String, String>>;
 
@@ -45,53 +43,65 @@ pub(super) struct Evaluator {
     pub(super) consumer: (u64, Arc<ConsumerIdentity>),
     /// The properties of a non-durable subscription. Those of a durable one come from the cluster.
     pub(super) own_properties: Option<Properties>,
-    /// Not shared between consumers, because the subscription may be deleted and created with other properties
-    /// before the next one connects.
-    pub(super) stored_properties: Mutex<Option<(Properties, Instant)>>,
+    pub(super) stored_properties: StoredProperties,
     pub(super) schemas: Arc<SchemaCache>,
     pub(super) filter: Option<Arc<SubscriptionFilter>>,
     pub(super) reads_compacted: bool,
 }
 
-/// The reason why no filter can be called, and the delay before trying again.
-struct Pause(String, Duration);
+impl Pause {
+    fn because(reason: String) -> Self {
+        Self { reason, delay: RETRY_DELAY, is_failing: false }
+    }
+}
 
 impl From<Paused> for Pause {
     fn from(paused: Paused) -> Self {
-        Self(paused.reason.to_string(), paused.retry_after)
+        let is_failing = matches!(paused.reason, PauseReason::CircuitOpen { .. });
+        Self { reason: paused.reason.to_string(), delay: paused.retry_after, is_failing }
     }
 }
 
 impl From<Panicked> for Pause {
     fn from(panicked: Panicked) -> Self {
-        Self(panicked.to_string(), RETRY_DELAY)
+        Self::because(panicked.to_string())
+    }
+}
+
+impl From<RequestError> for Pause {
+    fn from(error: RequestError) -> Self {
+        Self::because(error.text)
     }
 }
 
 impl Evaluator {
     /// Returns the properties that the cluster stores with the subscription. A consumer need not repeat them.
-    async fn stored_properties(&self) -> Result<Properties, Pause> {
-        let cached = self.stored_properties.lock().clone();
-        if let Some((properties, _)) = cached.filter(|(_, at)| at.elapsed() < PROPERTIES_LIFETIME) {
-            return Ok(properties);
-        }
-        let Subscription { topic, name, .. } = &*self.subscription;
-        let found = fetch_properties(&self.gateway, topic, name).await;
-        let properties = Arc::new(found.map_err(|error| Pause(error.text, RETRY_DELAY))?);
-        *self.stored_properties.lock() = Some((Arc::clone(&properties), Instant::now()));
-        Ok(properties)
+    async fn stored_properties(&self) -> Result<Properties, RequestError> {
+        self.stored_properties.get(&self.gateway, &self.subscription.topic, &self.subscription.name).await
     }
 
     /// Carries out the work with a chain. Without one, all messages are accepted.
     pub(super) async fn run(self: Arc<Self>, chain: Option<Arc<Chain>>, work: Work) -> Evaluated {
-        let evaluated = match chain {
-            Some(chain) => self.filter(chain, work).await,
-            None => self.accept(work).await,
+        let evaluated = match (self.check_current(chain.as_deref()).await, chain) {
+            (Err(pause), _) => Err(pause),
+            (Ok(()), Some(chain)) => self.filter(chain, work).await,
+            (Ok(()), None) => self.accept(work).await,
         };
-        evaluated.unwrap_or_else(|Pause(reason, delay)| Evaluated {
-            pause: Some((reason, delay)),
-            ..Evaluated::default()
-        })
+        evaluated.unwrap_or_else(|pause| Evaluated { pause: Some(pause), ..Evaluated::default() })
+    }
+
+    /// Fails if the subscription may have other filters than those of `chain`.
+    async fn check_current(&self, chain: Option<&Chain>) -> Result<(), Pause> {
+        if let Some(reason) = self.gateway.shared_state.as_ref().and_then(SharedState::stale_reason) {
+            return Err(Pause::because(reason));
+        }
+        let Some(filter) = self.filter.as_ref().filter(|filter| filter.is_stored) else { return Ok(()) };
+        let Subscription { topic, name, .. } = &*self.subscription;
+        let current = filter.follow(&self.gateway, (topic, name), self.stored_properties().await).await?;
+        if current.as_ref() != chain.and_then(Chain::consumer_filter) {
+            return Err(Pause::because("the subscription's filter has changed".to_owned()));
+        }
+        Ok(())
     }
 
     async fn accept(self: Arc<Self>, work: Work) -> Result<Evaluated, Pause> {
@@ -100,17 +110,14 @@ impl Evaluator {
         let run = move |worker: &mut Worker| {
             self.subscription.evaluator.run(worker, &context, work.purpose, None, work.tasks)
         };
-        Ok(Evaluated { results: workers.run(run).await?.evaluated, ..Evaluated::default() })
+        Ok(Evaluated {
+            results: workers.run(run).await?.evaluated,
+            traits: Some(ChainTraits::default()),
+            ..Evaluated::default()
+        })
     }
 
     async fn filter(self: Arc<Self>, chain: Arc<Chain>, work: Work) -> Result<Evaluated, Pause> {
-        if let Some(filter) = self.filter.as_ref().filter(|filter| filter.is_stored) {
-            let properties = self.stored_properties().await?;
-            let current = filter.follow(&self.gateway, &self.subscription.topic, &properties).await;
-            if current.map_err(|error| Pause(error.text, RETRY_DELAY))?.as_ref() != chain.consumer_filter() {
-                return Err(Pause("the subscription's filter has changed".to_owned(), Duration::ZERO));
-            }
-        }
         // Pinning a new version configures it, which can be slow.
         let chain = match chain.try_pin() {
             Some(pinned) => pinned,
@@ -139,7 +146,7 @@ impl Evaluator {
             let (this, context, chain) = (Arc::clone(&self), context.clone(), chain.clone());
             move |worker: &mut Worker| this.begin(worker, &context, &chain, work)
         };
-        let mut batch = self.on_worker(&chain, begin).await?;
+        let (mut batch, probe_has_verdict) = self.on_worker(&chain, begin).await?;
         while batch.has_partial_entry() {
             let (this, context, pinned) = (Arc::clone(&self), context.clone(), chain.clone());
             let resume = move |worker: &mut Worker| {
@@ -152,8 +159,14 @@ impl Evaluator {
         }
         Ok(Evaluated {
             results: batch.evaluated,
-            pause: batch.paused.map(|paused| (paused.reason.to_string(), paused.retry_after)),
-            is_per_consumer: chain.reads().iter().any(Field::is_per_attempt),
+            pause: batch.paused.map(Pause::from),
+            traits: Some(ChainTraits {
+                is_per_attempt: chain.reads().iter().any(Field::is_per_attempt),
+                routes: chain.reads().iter().any(Field::is_consumer_field),
+                pauses: chain.on_failure() == OnFailure::Pause,
+                gives_verdicts: chain.gives_verdicts(),
+            }),
+            probe_has_verdict,
         })
     }
 
@@ -187,17 +200,17 @@ impl Evaluator {
         Err(paused.into())
     }
 
+    /// Runs the first time slice. Also returns whether the probe got a verdict.
     fn begin(
         &self,
         worker: &mut Worker,
         context: &SubscriptionContext,
         chain: &Pinned,
         work: Work,
-    ) -> BatchResult<RemoteTag> {
+    ) -> (BatchResult<RemoteTag>, bool) {
         let evaluator = &self.subscription.evaluator;
-        if let Some(Ok(probe)) = work.probe.map(|task| self.prepare(task, chain)) {
-            evaluator.probe(worker, context, chain, &probe);
-        }
+        let probe = work.probe.and_then(|task| self.prepare(task, chain).ok());
+        let probe_has_verdict = probe.is_some_and(|probe| evaluator.probe(worker, context, chain, &probe));
         let (mut tasks, mut decided) = (Vec::with_capacity(work.tasks.len()), Vec::new());
         for task in work.tasks {
             match self.prepare(task, chain) {
@@ -207,7 +220,7 @@ impl Evaluator {
         }
         let mut batch = evaluator.run(worker, context, work.purpose, Some(chain), tasks);
         batch.evaluated.append(&mut decided);
-        batch
+        (batch, probe_has_verdict)
     }
 
     /// Completes a task, or returns its result if it needs no evaluation.

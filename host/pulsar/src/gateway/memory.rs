@@ -9,6 +9,8 @@ use weir_net::Limits;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shortage {
     None,
+    /// Half of the total limit. The other half is kept for consumers that are not paused.
+    Half,
     Connection,
     Total,
 }
@@ -16,7 +18,7 @@ pub(super) enum Shortage {
 /// The memory of one connection. Only the connection's task changes it.
 pub(super) struct Memory {
     bytes: AtomicUsize,
-    /// The number of consumers whose entries are being evaluated.
+    /// The number of consumers whose entries are being evaluated or quarantined.
     evaluating: AtomicUsize,
     total: Arc<AtomicUsize>,
     limit: usize,
@@ -42,16 +44,17 @@ impl Memory {
     }
 
     pub(super) fn shortage(&self) -> Shortage {
-        match (self.total.load(Relaxed) > self.total_limit, self.bytes.load(Relaxed) > self.limit) {
-            (true, _) => Shortage::Total,
-            (false, true) => Shortage::Connection,
-            (false, false) => Shortage::None,
+        match self.total.load(Relaxed) {
+            total if total > self.total_limit => Shortage::Total,
+            _ if self.bytes.load(Relaxed) > self.limit => Shortage::Connection,
+            total if total > self.total_limit / 2 => Shortage::Half,
+            _ => Shortage::None,
         }
     }
 
     /// Returns whether to stop reading from the broker until an evaluation has ended. That takes a bounded time,
     /// unlike a pause.
     pub(super) fn must_wait(&self) -> bool {
-        self.shortage() != Shortage::None && self.evaluating.load(Relaxed) > 0
+        matches!(self.shortage(), Shortage::Connection | Shortage::Total) && self.evaluating.load(Relaxed) > 0
     }
 }

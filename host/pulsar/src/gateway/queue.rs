@@ -7,11 +7,14 @@
 //!
 //! - An entry is delivered or acknowledged only when all its messages have a final outcome.
 //! - Except on Shared subscriptions, no entry overtakes an undecided one, which a cumulative acknowledgement
-//!   would otherwise complete. Entries are therefore kept even when the client asks for a redelivery or seeks.
+//!   would otherwise complete.
 
 mod chunks;
+mod delivery;
+mod failures;
 mod held;
 mod permits;
+mod rewind;
 #[cfg(test)]
 mod tests;
 
@@ -21,8 +24,8 @@ use std::time::{Duration, Instant};
 use weir_broker::remote::RemoteTag;
 use weir_filter::RetryPolicy;
 use weir_pipeline::{
-    BatchForms, Chunk, EntryTask, EvaluationPurpose, FollowingChunks, Indexes, OutboundEntry, PartialBatches,
-    TaskAction, TaskResult, WaitReason,
+    Chunk, EntryTask, EvaluationPurpose, FollowingChunks, Indexes, OutboundEntry, TaskAction, TaskResult,
+    WaitReason,
 };
 use weir_store::Position;
 use weir_wire::pulsar::codec::MAX_UNCOMPRESSED_SIZE;
@@ -30,9 +33,13 @@ use weir_wire::pulsar::command::MessageIdData;
 
 use super::memory::Shortage;
 use chunks::{Follow, OpenMessages};
+pub(super) use delivery::{Delivery, Form, Layout};
+use failures::Failures;
+pub(super) use failures::{DeadLetters, Witness};
 use held::Held;
-pub(super) use held::{Delivery, Received, Waiting, unacked};
+pub(super) use held::{Received, Waiting, charged};
 use permits::Permits;
+use rewind::Rewinds;
 
 /// Maximum number of entries in one evaluation.
 const MAX_TASKS: usize = 2048;
@@ -44,13 +51,27 @@ const WINDOW_DIVISOR: usize = 8;
 /// often. It then waits first, because perhaps no consumer wants it.
 const MAX_IMMEDIATE_RETURNS: u32 = 16;
 
+/// The memory that a paused consumer may use however short memory is.
+const RESERVED_BYTES: usize = 16 << 10;
+
+/// How the broker dispatches a subscription's entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dispatch {
+    /// To one consumer: Exclusive and Failover.
+    Single,
+    ByKey,
+    /// In any order, so entries may overtake a waiting one.
+    Shared,
+}
+
 /// The settings of a queue.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules {
-    /// Whether entries may overtake a waiting one.
-    pub(super) is_shared: bool,
-    pub(super) form: PartialBatches,
-    /// It must never quarantine if the subscription has no dead-letter topic.
+    pub(super) dispatch: Dispatch,
+    pub(super) is_persistent: bool,
+    /// Without a quarantine, the queue gives up only on failures of filters that work.
+    pub(super) has_quarantine: bool,
+    pub(super) retries_final_failures: bool,
     pub(super) retry: RetryPolicy<'static>,
     /// The number of waiting messages at which no more are requested.
     pub(super) max_waiting: usize,
@@ -62,7 +83,7 @@ pub(super) struct Rules {
 pub(super) struct Work {
     pub(super) purpose: EvaluationPurpose,
     pub(super) tasks: Vec<EntryTask<RemoteTag>>,
-    /// After a pause, the newest entry, on which to test whether a filter fails on everything.
+    /// A later entry, on which to test whether a filter fails on everything.
     pub(super) probe: Option<EntryTask<RemoteTag>>,
 }
 
@@ -70,28 +91,43 @@ pub(super) struct Work {
 #[derive(Default)]
 pub(super) struct Evaluated {
     pub(super) results: Vec<TaskResult<RemoteTag>>,
-    /// The reason why the filters cannot be called, and the delay before trying again.
-    pub(super) pause: Option<(String, Duration)>,
-    /// Whether the verdicts may be different for another consumer.
-    pub(super) is_per_consumer: bool,
+    pub(super) pause: Option<Pause>,
+    /// `None` if the work ended before it had a chain.
+    pub(super) traits: Option<ChainTraits>,
+    pub(super) probe_has_verdict: bool,
 }
 
-/// The messages of one entry on which the retry policy has given up.
-#[derive(Clone, Debug)]
-pub(super) struct DeadLetters {
-    pub(super) entry: Received,
-    pub(super) chunks: Vec<Received>,
-    pub(super) messages: BTreeMap<u32, Waiting>,
+/// The reason why the filters cannot be called.
+pub(super) struct Pause {
+    pub(super) reason: String,
+    /// The delay before trying again.
+    pub(super) delay: Duration,
+    /// Whether a filter has failed on all recent messages.
+    pub(super) is_failing: bool,
 }
 
-/// What to send.
+/// What the queue needs to know about the filters.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ChainTraits {
+    /// Whether the verdicts may be different at another delivery.
+    pub(super) is_per_attempt: bool,
+    /// Whether they depend on the consumer, so that a rescheduled message may be meant for another.
+    pub(super) routes: bool,
+    /// Whether the failure policy is `pause`.
+    pub(super) pauses: bool,
+    /// See [`weir_filter::Pinned::gives_verdicts`].
+    pub(super) gives_verdicts: bool,
+}
+
+/// What to send to the broker.
 #[derive(Debug, Default)]
 pub(super) struct Output {
-    pub(super) deliveries: Vec<Delivery>,
     /// Entries to acknowledge individually.
     pub(super) rejected: Vec<MessageIdData>,
     /// Entries to redeliver to another consumer.
     pub(super) returned: Vec<Position>,
+    /// Whether to ask for all unacknowledged entries again.
+    pub(super) rewinds: bool,
     pub(super) permits: u32,
 }
 
@@ -109,13 +145,15 @@ pub(super) struct Queue {
     timers: BTreeSet<(Instant, u64)>,
     /// Held entries with waiting messages.
     waiting: BTreeSet<u64>,
-    /// Held entries whose waiting messages are to be dead-lettered.
-    exhausted: Vec<u64>,
     evaluating: Vec<u64>,
-    publishing: Vec<u64>,
     was_retry: bool,
-    pause: Option<(String, Instant)>,
-    dead_letter_error: Option<String>,
+    pause: Option<Pause>,
+    /// The end of the pause.
+    resume_at: Instant,
+    traits: ChainTraits,
+    failures: Failures,
+    rewinds: Rewinds,
+    shortage: Shortage,
     /// The permits of the entries that will use up the client's.
     queued: i64,
     bytes: usize,
@@ -136,12 +174,14 @@ impl Queue {
             fresh: VecDeque::new(),
             timers: BTreeSet::new(),
             waiting: BTreeSet::new(),
-            exhausted: Vec::new(),
             evaluating: Vec::new(),
-            publishing: Vec::new(),
             was_retry: false,
             pause: None,
-            dead_letter_error: None,
+            resume_at: Instant::now(),
+            traits: ChainTraits::default(),
+            failures: Failures::default(),
+            rewinds: Rewinds::default(),
+            shortage: Shortage::None,
             queued: 0,
             bytes: 0,
             has_discarded: false,
@@ -155,26 +195,26 @@ impl Queue {
     }
 
     /// Adds an entry from the broker.
-    pub(super) fn receive(&mut self, mut entry: Received, chunk: Option<Chunk>, now: Instant) {
+    pub(super) fn receive(&mut self, mut entry: Received, chunk: Option<Chunk>, form: Form, now: Instant) {
+        let position = entry.position();
         self.permits.received(entry.charged(), entry.memory());
-        if self.pause.is_some() || !self.waiting.is_empty() {
-            // Permits bound the number of messages, but they may be far larger than the earlier ones.
-            self.has_discarded |= self.bytes > self.rules.max_bytes && !self.is_assembling(now);
-            let is_same = |held: &Received| held.position() == entry.position() && held.bytes == entry.bytes;
-            if self.rules.is_shared && chunk.is_none() && self.waiting().any(is_same) {
-                // The client has asked for all unacknowledged entries again.
-                return;
-            }
-            entry.detach();
-        }
-        if self.has_discarded {
+        if !self.is_current(position, now) {
             return;
         }
-        let id = self.next_id;
-        self.next_id += 1;
-        let (position, held) = (entry.position(), Held::new(entry));
-        (self.queued, self.bytes) = (self.queued + i64::from(held.queued), self.bytes + held.entry.memory());
-        self.held.insert(id, held);
+        // Permits bound the number of messages, but they may be far larger than the earlier ones.
+        self.has_discarded |= self.bytes > self.max_stalled_bytes() && self.is_stalled();
+        let is_same = |id| {
+            let held: &Held = &self.held[id];
+            held.entry.position() == position && held.entry.bytes == entry.bytes
+        };
+        // An entry can come twice if it was on its way when the client asked for a redelivery.
+        if self.has_discarded || (!self.is_ordered() && chunk.is_none() && self.waiting.iter().any(is_same)) {
+            return;
+        }
+        if self.is_waiting() {
+            entry.detach();
+        }
+        let id = self.hold(Held::new(entry, form));
         let Some(chunk) = chunk else { return self.fresh.push_back(id) };
         match (self.open_messages.receive(id, chunk, now), chunk.is_first) {
             // The producer has started the message again.
@@ -204,11 +244,27 @@ impl Queue {
         }
     }
 
+    /// Delivers the messages of an earlier delivery once more, in a rewritten batch.
+    pub(super) fn repeat(&mut self, delivery: Delivery) {
+        let accepted = delivery.shown().iter(delivery.entry.messages).collect();
+        let id =
+            self.hold(Held { accepted, ..Held::new(delivery.entry, Form::Rewritten { unbatches: false }) });
+        self.fresh.push_back(id);
+    }
+
+    /// Tells the queue how much memory the connection and the instance have left.
+    pub(super) fn set_shortage(&mut self, shortage: Shortage) {
+        if std::mem::replace(&mut self.shortage, shortage) != shortage {
+            self.give_up();
+        }
+    }
+
     /// Returns the next tasks, unless an evaluation is in progress or the filters are paused.
     pub(super) fn work(&mut self, now: Instant) -> Option<Work> {
-        if self.is_evaluating() || self.pause.as_ref().is_some_and(|(_, until)| now < *until) {
+        if self.is_evaluating() || (self.pause.is_some() && now < self.resume_at) {
             return None;
         }
+        while self.fresh.pop_front_if(|id| !self.held.contains_key(id)).is_some() {}
         // Retries and new entries take turns.
         let mut ids = if self.was_retry && !self.fresh.is_empty() { Vec::new() } else { self.take_due(now) };
         self.was_retry = !ids.is_empty();
@@ -225,8 +281,8 @@ impl Queue {
             self.fresh.back().or(ids.last()).filter(|id| self.pause.is_some() && self.held.contains_key(id));
         let work = Work {
             purpose: if is_retry { EvaluationPurpose::Retry } else { EvaluationPurpose::Delivery },
-            tasks: ids.iter().map(|id| self.task(*id, now)).collect(),
-            probe: newest.map(|id| self.task(*id, now)),
+            tasks: ids.iter().map(|id| self.task(*id)).collect(),
+            probe: self.witness_after(ids[0]).map(Witness::task).or_else(|| newest.map(|id| self.task(*id))),
         };
         self.evaluating = ids;
         Some(work)
@@ -234,11 +290,12 @@ impl Queue {
 
     /// Applies the result of the last [`work`](Self::work).
     pub(super) fn evaluated(&mut self, evaluated: Evaluated, now: Instant) {
-        self.pause = evaluated.pause.map(|(reason, delay)| (reason, now + delay));
+        self.pause = evaluated.pause.inspect(|pause| self.resume_at = now + pause.delay);
+        self.traits = evaluated.traits.unwrap_or(self.traits);
         let mut unfinished: BTreeSet<u64> = self.evaluating.drain(..).collect();
         for result in evaluated.results {
             unfinished.remove(&result.tag.id);
-            self.apply(&result, evaluated.is_per_consumer, now);
+            self.apply(result, now);
         }
         for id in unfinished.into_iter().rev() {
             match self.waiting.contains(&id) {
@@ -246,84 +303,71 @@ impl Queue {
                 false => self.fresh.push_front(id),
             }
         }
-    }
-
-    /// Returns the messages to publish to the dead-letter topic, unless a publish is in progress.
-    pub(super) fn dead_letters(&mut self) -> Option<Vec<DeadLetters>> {
-        self.exhausted.retain(|id| self.held.contains_key(id));
-        if self.exhausted.is_empty() || !self.publishing.is_empty() {
-            return None;
-        }
-        self.publishing = std::mem::take(&mut self.exhausted);
-        let letters = |held: &Held| DeadLetters {
-            entry: held.entry.clone(),
-            chunks: held.chunks.iter().map(|id| self.held[id].entry.clone()).collect(),
-            messages: held.waiting.clone(),
-        };
-        let letters = self.publishing.iter().map(|id| letters(&self.held[id])).collect();
-        // Chunks that arrive from now on are not part of this publish.
-        self.publishing.iter().for_each(|id| self.open_messages.decide(*id, Some(Follow::Quarantine)));
-        Some(letters)
-    }
-
-    /// Applies the result of publishing the last [`dead_letters`](Self::dead_letters).
-    pub(super) fn published(&mut self, result: Result<(), String>, now: Instant) {
-        self.dead_letter_error = result.err();
-        for id in std::mem::take(&mut self.publishing) {
-            let Some(held) = self.held.get_mut(&id) else { continue };
-            if self.dead_letter_error.is_some() {
-                self.schedule(id, now + self.rules.retry.max_delay().min(Duration::from_secs(5)));
-            } else {
-                held.waiting.clear();
-                self.finish(id, None);
-            }
-        }
+        self.give_up();
     }
 
     /// Ends the pause and all backoffs, because the filters have changed.
     pub(super) fn retry_now(&mut self, now: Instant) {
-        if let Some((_, until)) = &mut self.pause {
-            *until = now;
+        (self.resume_at, self.failures.latest_verdict, self.failures.witness) = (now, None, None);
+        for id in self.timers.iter().map(|(_, id)| *id).collect::<Vec<_>>() {
+            self.held.entry(id).and_modify(|held| held.needs_retry = true);
+            self.schedule(id, now);
         }
-        let ids: Vec<u64> = self.timers.iter().map(|(_, id)| *id).collect();
-        ids.into_iter().for_each(|id| self.schedule(id, now));
     }
 
-    /// Returns what to send now. While memory is short, the consumer asks for one message at a time.
-    pub(super) fn output(&mut self, shortage: Shortage, now: Instant) -> Output {
-        let barrier = self.held.keys().next().copied().filter(|_| !self.rules.is_shared).unwrap_or(u64::MAX);
-        while let Some(first) =
-            self.ready.first_entry().filter(|first| *first.key() < barrier && self.permits.may_deliver())
+    /// Passes on the entries that may be delivered now. `send` returns the permits that one has used, or `None`
+    /// if it has to wait.
+    pub(super) fn deliver(&mut self, mut send: impl FnMut(&Delivery) -> Option<u32>) {
+        let barrier = if self.is_ordered() { self.held.keys().next().copied() } else { self.stop() };
+        while self.permits.may_deliver()
+            && let Some(first) = self.ready.first_entry()
+            && barrier.is_none_or(|barrier| *first.key() < barrier)
+            && let Some(permits) = send(first.get())
         {
             let delivery = first.remove();
-            self.permits.delivered(delivery.permits);
-            (self.queued, self.bytes) =
-                (self.queued - i64::from(delivery.permits), self.bytes - delivery.entry.memory());
-            self.output.deliveries.push(delivery);
+            self.permits.delivered(permits);
+            (self.queued, self.bytes) = (self.queued - delivery.permits(), self.bytes - delivery.memory());
         }
+    }
+
+    /// Returns what to send to the broker now. While memory is short, the consumer asks for one message at a time.
+    pub(super) fn output(&mut self, now: Instant) -> Output {
         let window = self.rules.max_bytes / WINDOW_DIVISOR;
-        let active = self.bytes - if self.rules.is_shared { self.waiting_bytes() } else { 0 };
-        let (queued, free_bytes) = match shortage {
-            _ if self.has_discarded => (self.queued, 0),
-            Shortage::Total => (self.queued, usize::from(self.bytes == 0)),
+        let (active, is_stalled) = (self.bytes - self.waiting_bytes(), self.is_stalled());
+        let (queued, free_bytes) = match self.shortage {
+            _ if self.has_discarded || (is_stalled && self.bytes >= self.max_stalled_bytes()) => (0, 0),
+            Shortage::Total => (self.queued, usize::from(active == 0 && !self.is_full())),
             // The remaining chunks may be behind more entries than the client has permits for.
-            _ if self.is_assembling(now) => (i64::MIN, window),
-            _ if self.is_full() => (self.queued, 0),
+            _ if self.is_assembling() && (!is_stalled || active < window) => (i64::MIN, window),
+            _ if self.is_full() => (0, 0),
             Shortage::Connection => (self.queued, usize::from(active == 0)),
-            Shortage::None => (self.queued, window.saturating_sub(active).max(usize::from(active == 0))),
+            _ => (self.queued, window.saturating_sub(active).max(usize::from(active == 0))),
         };
         self.output.permits = if free_bytes > 0 { self.permits.request(queued, free_bytes) } else { 0 };
+        self.open_messages.tick(now, self.permits.may_receive() && !self.has_discarded);
+        self.output.rewinds = self.rewinds.deadline.take_if(|deadline| *deadline <= now).is_some();
         std::mem::take(&mut self.output)
     }
 
-    /// Returns when the next [`work`](Self::work) is due, if that depends on a timer.
+    /// Returns when the queue next has something to do, if that depends on a timer.
     pub(super) fn next_timer(&self) -> Option<Instant> {
-        let timer = self.pause.as_ref().map(|(_, until)| *until).or(self.timers.first().map(|(due, _)| *due));
-        timer.filter(|_| !self.is_evaluating())
+        let work = self.pause.as_ref().map(|_| self.resume_at).or(self.timers.first().map(|(due, _)| *due));
+        work.filter(|_| !self.is_evaluating()).into_iter().chain(self.rewinds.deadline).min()
     }
 
-    pub(super) fn is_evaluating(&self) -> bool {
-        !self.evaluating.is_empty()
+    /// Returns whether a job is running that will soon free memory.
+    pub(super) fn is_busy(&self) -> bool {
+        self.is_evaluating() || self.failures.is_publishing()
+    }
+
+    /// Returns whether some entries wait for a retry.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.pause.is_some() || !self.waiting.is_empty()
+    }
+
+    /// Returns whether delivery can go on once further chunks have arrived.
+    pub(super) fn needs_chunks(&self) -> bool {
+        self.is_assembling() && !self.is_stalled()
     }
 
     /// Returns the memory that the entries use.
@@ -331,50 +375,33 @@ impl Queue {
         self.bytes
     }
 
-    /// Returns the entries that have waiting messages.
-    pub(super) fn waiting(&self) -> impl DoubleEndedIterator<Item = &Received> {
-        self.waiting.iter().map(|id| &self.held[id].entry)
-    }
-
-    /// Returns whether entries were discarded, and all earlier ones are done. The broker sends them again when
-    /// the consumer reconnects.
+    /// Returns whether entries were discarded, and the consumer needs them now. The broker sends them again when
+    /// it reconnects.
     pub(super) fn must_reconnect(&self) -> bool {
-        self.has_discarded && self.bytes == 0
+        self.has_discarded
+            && !self.is_stalled()
+            && !self.is_busy()
+            && (self.bytes == self.waiting_bytes() || self.is_assembling())
     }
 
-    /// Returns the reason why the consumer receives nothing, if a filter is the cause.
-    pub(super) fn pause_reason(&self) -> Option<String> {
-        if let Some((reason, _)) = &self.pause {
-            return Some(reason.clone());
-        }
-        let oldest = self.held[self.waiting.first()?].describe_wait()?;
-        let reason = match self.rules.is_shared {
-            true if !self.is_full() && self.dead_letter_error.is_none() => return None,
-            true => format!("{} entries are withheld; the oldest: {oldest}", self.waiting.len()),
-            false => format!("later messages cannot overtake on this subscription type; {oldest}"),
-        };
-        Some(
-            self.dead_letter_error
-                .iter()
-                .fold(reason, |reason, error| format!("{reason}; cannot quarantine: {error}")),
-        )
+    fn is_evaluating(&self) -> bool {
+        !self.evaluating.is_empty()
     }
 
-    pub(super) fn waiting_messages(&self) -> usize {
-        self.waiting.iter().map(|id| self.held[id].waiting.len()).sum()
+    fn max_stalled_bytes(&self) -> usize {
+        if self.shortage == Shortage::None { self.rules.max_bytes } else { RESERVED_BYTES }
     }
 
-    fn waiting_bytes(&self) -> usize {
-        self.waiting().map(Received::memory).sum()
+    fn is_assembling(&self) -> bool {
+        self.bytes < MAX_UNCOMPRESSED_SIZE && self.open_messages.expecting().next().is_some()
     }
 
-    /// Returns whether so much is waiting that no more is requested.
-    fn is_full(&self) -> bool {
-        self.waiting_messages() >= self.rules.max_waiting || self.waiting_bytes() >= self.rules.max_bytes / 2
-    }
-
-    fn is_assembling(&self, now: Instant) -> bool {
-        self.bytes < MAX_UNCOMPRESSED_SIZE && self.open_messages.expecting(now).next().is_some()
+    fn hold(&mut self, held: Held) -> u64 {
+        let id = self.next_id;
+        self.next_id += 1;
+        (self.queued, self.bytes) = (self.queued + i64::from(held.queued), self.bytes + held.entry.memory());
+        self.held.insert(id, held);
+        id
     }
 
     /// Removes and returns the entries that are due for an evaluation. Hands back those for other consumers.
@@ -385,7 +412,7 @@ impl Queue {
         {
             self.timers.remove(&(due, id));
             let held = self.held.get_mut(&id).expect("an entry with a timer is held");
-            held.due = None;
+            (held.due, held.needs_retry) = (None, true);
             if held.is_returned {
                 self.open_messages.decide(id, None);
                 let returned = self.remove(id).into_iter().map(|(_, entry)| entry.position());
@@ -398,20 +425,19 @@ impl Queue {
         ids
     }
 
-    fn task(&self, id: u64, now: Instant) -> EntryTask<RemoteTag> {
-        let Held { entry, chunks, accepted, waiting, follows_quarantined, .. } = &self.held[&id];
+    fn task(&self, id: u64) -> EntryTask<RemoteTag> {
+        let Held { entry, form, chunks, accepted, waiting, follows_quarantined, .. } = &self.held[&id];
         let action = match (waiting.is_empty(), accepted.is_empty()) {
             (false, _) => TaskAction::Evaluate(Indexes::Only(waiting.keys().copied().collect())),
             (true, false) => TaskAction::Deliver(Indexes::Only(accepted.as_slice().into())),
-            (true, true) => TaskAction::Evaluate(entry.unacked()),
+            (true, true) => TaskAction::Evaluate(self.undecided(entry, *form)),
         };
         let tag =
             RemoteTag { id, position: entry.position(), failed_before: waiting.keys().copied().collect() };
         let mut task = EntryTask::new(tag, entry.bytes.clone(), entry.messages, action);
-        let is_rewritten = self.rules.form == PartialBatches::Rewritten;
-        task.forms = BatchForms { masked: !is_rewritten, rewritten: is_rewritten, padded: false };
+        form.request(&mut task);
         task.target.redelivery_count = entry.command.redelivery_count();
-        if self.bytes < MAX_UNCOMPRESSED_SIZE && self.open_messages.expecting(now).any(|first| first == id) {
+        if self.bytes < MAX_UNCOMPRESSED_SIZE && self.open_messages.expecting().any(|first| first == id) {
             task.chunks = FollowingChunks::Incomplete;
         } else if *follows_quarantined {
             task.chunks = FollowingChunks::Missing("the first chunk of the message was quarantined");
@@ -423,12 +449,34 @@ impl Queue {
         task
     }
 
-    fn apply(&mut self, result: &TaskResult<RemoteTag>, is_per_consumer: bool, now: Instant) {
-        let (id, waits) = (result.tag.id, &result.waits);
+    /// Returns the messages for the first evaluation of an entry.
+    fn undecided(&self, entry: &Received, form: Form) -> Indexes {
+        let all = if form.is_rewritten() { Indexes::All } else { entry.unacked() };
+        let history = self.failures.histories.get(&entry.position());
+        let Some(history) = history.filter(|history| !history.quarantined.is_empty()) else { return all };
+        let rest = all.iter(entry.messages).filter(|index| history.quarantined.binary_search(index).is_err());
+        Some(Indexes::Only(rest.collect())).filter(|rest| !rest.is_empty()).unwrap_or(all)
+    }
+
+    fn apply(&mut self, mut result: TaskResult<RemoteTag>, now: Instant) {
+        let id = result.tag.id;
         let Some(held) = self.held.get_mut(&id) else { return };
-        if let [(_, WaitReason::NotEvaluated(delay))] = waits[..] {
+        if let [(_, WaitReason::NotEvaluated(delay))] = result.waits[..] {
             return self.schedule(id, now + delay);
         }
+        if let TaskAction::Evaluate(evaluated) = &result.action {
+            // A reject may come from a filter before the one that fails.
+            let has_reject = result.waits.len() < evaluated.count(result.messages) as usize;
+            if result.outbound.is_some() || (has_reject && self.traits.gives_verdicts) {
+                self.failures.latest_verdict = self.failures.latest_verdict.max(Some(id));
+            }
+        }
+        if !result.waits.is_empty() && result.messages == held.entry.messages {
+            // The others were evaluated only for the numbering.
+            let unacked = held.entry.unacked();
+            result.waits.retain(|(index, _)| unacked.contains(*index));
+        }
+        let waits = &result.waits;
         if waits.is_empty() && (held.accepted.is_empty() || matches!(result.action, TaskAction::Deliver(_))) {
             held.accepted.clear();
             return self.finish(id, result.outbound.as_ref());
@@ -436,6 +484,9 @@ impl Queue {
         held.accepted
             .extend(result.outbound.iter().flat_map(|outbound| outbound.accepted.iter(result.messages)));
         held.accepted.sort_unstable();
+        if let Some(history) = self.failures.histories.get_mut(&held.entry.position()) {
+            held.waiting.append(&mut history.waiting);
+        }
         let mut delay = held.wait(waits, &self.rules.retry);
         if waits.is_empty() {
             return self.finish(id, None);
@@ -443,29 +494,28 @@ impl Queue {
         if self.waiting.insert(id) {
             held.entry.detach();
         }
-        let is_rescheduled = waits.iter().all(|(_, wait)| matches!(wait, WaitReason::Reschedule(..)));
-        held.is_returned =
-            self.rules.is_shared && is_per_consumer && is_rescheduled && held.accepted.is_empty();
+        held.is_returned = self.rules.dispatch == Dispatch::Shared
+            && self.traits.is_per_attempt
+            && held.is_rescheduled()
+            && held.accepted.is_empty();
         if held.is_returned && held.entry.command.redelivery_count() < MAX_IMMEDIATE_RETURNS {
             delay = Duration::ZERO;
         }
-        let is_exhausted = held.is_exhausted() && !held.is_returned;
-        if self.rules.is_shared {
-            // Other entries take its place.
-            for id in std::iter::once(id).chain(held.chunks.clone()) {
-                let held = self.held.get_mut(&id).expect("the chunks of a held entry are held");
-                self.queued -= i64::from(std::mem::take(&mut held.queued));
-            }
+        // Other entries take its place. Even where they cannot overtake, they show whether the filters work.
+        for id in std::iter::once(id).chain(held.chunks.clone()) {
+            let held = self.held.get_mut(&id).expect("the chunks of a held entry are held");
+            self.queued -= i64::from(std::mem::take(&mut held.queued));
         }
-        if is_exhausted { self.exhausted.push(id) } else { self.schedule(id, now + delay) }
+        self.schedule(id, now + delay);
     }
 
     /// Completes an entry that has no waiting messages. If earlier evaluations accepted some of its messages,
     /// one more task has to assemble the batch.
     fn finish(&mut self, id: u64, outbound: Option<&OutboundEntry>) {
         self.waiting.remove(&id);
-        match outbound {
-            _ if !self.held[&id].accepted.is_empty() => self.fresh.push_front(id),
+        let held = &self.held[&id];
+        match outbound.filter(|outbound| !held.entry.unacked_among(&outbound.accepted).is_empty()) {
+            _ if !held.accepted.is_empty() => self.fresh.push_front(id),
             Some(outbound) => self.accept(id, Some(outbound)),
             None => self.reject(id),
         }
@@ -473,13 +523,13 @@ impl Queue {
 
     fn accept(&mut self, first: u64, outbound: Option<&OutboundEntry>) {
         self.open_messages.decide(first, Some(Follow::Accept));
+        let form = self.held[&first].form;
         for (id, entry) in self.remove(first) {
             let delivery = match outbound.filter(|_| id == first) {
-                Some(outbound) => entry.reduced(outbound, self.rules.form),
-                None => entry.unchanged(),
+                Some(outbound) => Delivery::reduced(entry, outbound, form),
+                None => Delivery::unchanged(entry),
             };
-            (self.queued, self.bytes) =
-                (self.queued + i64::from(delivery.permits), self.bytes + delivery.entry.memory());
+            (self.queued, self.bytes) = (self.queued + delivery.permits(), self.bytes + delivery.memory());
             self.ready.insert(id, delivery);
         }
     }

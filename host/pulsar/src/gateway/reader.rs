@@ -78,7 +78,8 @@ impl Reader {
             start_message_rollback_duration_sec: max_age.map(|age| age.as_secs()),
             ..self.request.clone()
         };
-        self.connection.request(subscribe).await.map(drop)
+        self.request.consumer_id = self.connection.subscribe(subscribe).await?;
+        Ok(())
     }
 
     /// Returns the topic's last entry, and whether the reader will reach it. Must precede [`next`](Self::next),

@@ -1,5 +1,6 @@
 //! The protocol state of a relayed connection: which frames pass unchanged, and what happens to the others.
 
+mod consuming;
 mod subscribe;
 mod watch;
 
@@ -7,35 +8,34 @@ use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 use weir_listing::Client;
-use weir_pipeline::PartialBatches;
 use weir_wire::pulsar::command::{
-    Command, CommandAck, CommandAuthChallenge, CommandAuthResponse, CommandCloseConsumer,
-    CommandCloseProducer, CommandConnect, CommandConnected, CommandError, CommandFlow,
+    Command, CommandAck, CommandActiveConsumerChange, CommandAuthChallenge, CommandAuthResponse,
+    CommandCloseConsumer, CommandCloseProducer, CommandConnect, CommandConnected, CommandError, CommandFlow,
     CommandGetLastMessageId, CommandGetLastMessageIdResponse, CommandGetTopicsOfNamespace,
     CommandGetTopicsOfNamespaceResponse, CommandLookupTopic, CommandLookupTopicResponse, CommandMessage,
-    CommandSeek, CommandSend, CommandSendError, CommandSendReceipt, CommandSubscribe, CommandSuccess,
-    CommandTopicMigrated, CommandUnsubscribe, CommandWatchTopicList, CommandWatchTopicListClose,
-    CommandWatchTopicListSuccess, CommandWatchTopicUpdate, ResourceType,
+    CommandRedeliverUnacknowledgedMessages, CommandSeek, CommandSend, CommandSendError, CommandSendReceipt,
+    CommandSubscribe, CommandSuccess, CommandTopicMigrated, CommandUnsubscribe, CommandWatchTopicList,
+    CommandWatchTopicListClose, CommandWatchTopicListSuccess, CommandWatchTopicUpdate, ResourceType,
 };
 use weir_wire::pulsar::frame::Header;
 use weir_wire::pulsar::{Frame, Limits, NO_REQUEST, ServerError, entry};
 
 use self::subscribe::HeldFrame;
 use self::watch::{WatchEvent, Watchers};
-use super::acks::{Acks, position};
+use super::acks::position;
 use super::admission::Admitted;
-use super::consumer::{Consumer, ConsumerEvent};
+use super::consumer::Consumer;
+use super::filtered::ConsumerEvent;
 use super::listing::{self, ListingEvent, Listings, PendingListing};
 use super::login::Login;
 use super::memory::Memory;
-use super::queue::{Received, unacked};
+use super::queue::charged;
 use super::stream::{Inbound, Outbound, Route};
-use super::{Gateway, lookup, tail};
+use super::{Gateway, lookup};
 use crate::client_kind::ClientKind;
 use crate::errors::{ConnectionError, RequestError};
 
@@ -65,6 +65,8 @@ enum Request {
     Subscribe(Consumer),
     Unsubscribe(u64),
     LastMessageId(u64),
+    /// The gateway's own GET_LAST_MESSAGE_ID, with the id and serial number of the consumer.
+    Positions(u64, u64),
 }
 
 /// The state of one connection.
@@ -136,6 +138,7 @@ impl Relay {
                 | CommandGetLastMessageId::TYPE
                 | CommandGetTopicsOfNamespace::TYPE
                 | CommandLookupTopic::TYPE
+                | CommandRedeliverUnacknowledgedMessages::TYPE
                 | CommandSeek::TYPE
                 | CommandSubscribe::TYPE
                 | CommandUnsubscribe::TYPE
@@ -200,45 +203,16 @@ impl Relay {
                 );
             }
             Command::CloseConsumer(CommandCloseConsumer { consumer_id, .. }) => {
+                self.before_close(consumer_id);
                 self.close_consumer(consumer_id);
                 self.requests.retain(|_, request| !matches!(request, Request::Subscribe(consumer) if consumer.id == consumer_id));
             }
-            Command::Flow(flow) => {
-                // The broker ignores permits for a consumer that it has not accepted yet.
-                let Some(consumer) = self.consumers.get_mut(&flow.consumer_id) else { return };
-                if let Some(filtered) = consumer.filtered(&self.gateway, &self.memory) {
-                    filtered.queue.grant(flow.message_permits);
-                    self.changed.insert(flow.consumer_id);
-                    return;
-                }
-                consumer.relayed_permits =
-                    consumer.relayed_permits.saturating_add(flow.message_permits.into());
-            }
-            Command::Ack(ack) => {
-                let translated = match self.consumers.get_mut(&ack.consumer_id) {
-                    Some(consumer) => consumer
-                        .filtered(&self.gateway, &self.memory)
-                        .and_then(|filtered| filtered.acks.translate(&ack)),
-                    // Nothing is known about the numbering of its batches.
-                    None => Acks::new(PartialBatches::Rewritten).translate(&ack),
-                };
-                if let Some(translated) = translated {
-                    translated.to_broker.into_iter().for_each(|ack| self.to_broker.send(ack));
-                    return translated
-                        .to_client
-                        .into_iter()
-                        .for_each(|response| self.to_client.send(response));
-                }
-            }
-            Command::Seek(mut seek) => {
-                // The ack set would be in the numbering of a rewritten batch.
-                if let Some(consumer) = self.consumers.get_mut(&seek.consumer_id)
-                    && consumer.form == PartialBatches::Rewritten
-                    && consumer.filtered(&self.gateway, &self.memory).is_some()
-                    && let Some(id) = &mut seek.message_id
-                {
-                    id.ack_set.clear();
-                    return self.to_broker.send(seek);
+            Command::Flow(flow) => return self.flow(flow.consumer_id, flow.message_permits, bytes),
+            Command::Ack(ack) => return self.acknowledge(ack, bytes),
+            Command::Seek(seek) => return self.seek(seek),
+            Command::RedeliverUnacknowledgedMessages(request) => {
+                if let Some(filtered) = self.filtered(request.consumer_id) {
+                    filtered.redeliver(&request.message_ids.iter().map(position).collect::<Vec<_>>());
                 }
             }
             _ => {}
@@ -283,6 +257,9 @@ impl Relay {
 
     /// Processes what has arrived from the broker.
     pub(super) fn read_broker(&mut self, inbound: &mut Inbound) -> Result<(), ConnectionError> {
+        if self.gateway.shared_state.as_ref().is_some_and(|state| state.stale_reason().is_some()) {
+            self.consumers.values_mut().for_each(|consumer| consumer.intercept(&self.gateway, &self.memory));
+        }
         let mut delivered = (0, 0);
         loop {
             let route = |header: &Header<'_>| match header.number {
@@ -298,8 +275,8 @@ impl Relay {
                     if consumer.filtered(&self.gateway, &self.memory).is_some() {
                         return Route::Decode;
                     }
-                    let charged = unacked(&command, messages).count(messages);
-                    consumer.relayed_permits -= i64::from(charged);
+                    let charged = charged(&command, messages);
+                    consumer.relayed(position(&command.message_id), charged);
                     delivered = (delivered.0 + u64::from(charged), delivered.1 + header.entry_len as u64);
                     Route::Relay
                 }
@@ -307,7 +284,8 @@ impl Relay {
                     self.unconfirmed = self.unconfirmed.saturating_sub(1);
                     Route::Relay
                 }
-                CommandAuthChallenge::TYPE
+                CommandActiveConsumerChange::TYPE
+                | CommandAuthChallenge::TYPE
                 | CommandCloseConsumer::TYPE
                 | CommandCloseProducer::TYPE
                 | CommandConnected::TYPE
@@ -340,22 +318,14 @@ impl Relay {
         Ok(())
     }
 
-    fn message(&mut self, command: CommandMessage, entry: Bytes, bytes: &[u8]) {
-        // An entry for a closed consumer must not pass unfiltered. The broker delivers it again.
-        let Some(consumer) = self.consumers.get_mut(&command.consumer_id) else { return };
-        let (id, entry) = (command.consumer_id, Received::new(command, entry));
-        if let Some(filtered) = consumer.filtered(&self.gateway, &self.memory) {
-            filtered.receive(entry);
-            self.changed.insert(id);
-        } else {
-            consumer.relayed_permits -= i64::from(entry.charged());
-            self.to_client.forward(bytes);
-        }
-    }
-
     fn broker_command(&mut self, command: Command, bytes: &[u8]) {
         let Some(command) = self.offer_to_watches(command) else { return };
         match command {
+            Command::ActiveConsumerChange(change) => {
+                if let Some(filtered) = self.filtered(change.consumer_id) {
+                    filtered.set_active(change.is_active());
+                }
+            }
             Command::AuthChallenge(_) => self.login.broker_challenged(),
             Command::Connected(mut connected) => {
                 self.client.role.clone_from(&self.login.role);
@@ -388,6 +358,7 @@ impl Relay {
             }
             Command::Error(error) => match self.requests.remove(&error.request_id) {
                 Some(Request::Subscribe(consumer)) => self.release_id(consumer.id),
+                Some(Request::Positions(..)) => return,
                 Some(Request::Listing(listing)) => {
                     return self.to_client.send(CommandError { request_id: listing.request_id, ..error });
                 }
@@ -425,11 +396,11 @@ impl Relay {
                 }
                 return;
             }
-            Command::GetLastMessageIdResponse(response) => {
-                if let Some(Request::LastMessageId(id)) = self.requests.remove(&response.request_id) {
-                    return self.last_message_id(id, response);
-                }
-            }
+            Command::GetLastMessageIdResponse(response) => match self.requests.remove(&response.request_id) {
+                Some(Request::LastMessageId(id)) => return self.last_message_id(id, response),
+                Some(Request::Positions(id, serial)) => return self.positions(id, serial, &response),
+                _ => {}
+            },
             _ => {}
         }
         self.to_client.forward(bytes);
@@ -458,34 +429,6 @@ impl Relay {
                 });
             }
         }
-    }
-
-    fn last_message_id(&mut self, id: u64, mut response: CommandGetLastMessageIdResponse) {
-        let end = position(&response.last_message_id);
-        // An empty topic has a negative id.
-        let consumer = self.consumers.get_mut(&id).filter(|_| (end.ledger | end.entry).cast_signed() >= 0);
-        let search = |consumer: &mut Consumer| {
-            Some((
-                consumer.serial,
-                consumer.filtered(&self.gateway, &self.memory)?.search(&self.login.credentials)?,
-            ))
-        };
-        let Some((serial, (search, generations))) = consumer.and_then(search) else {
-            return self.to_client.send(response);
-        };
-        if let Some(known) = search.known.filter(|known| known.end == end) {
-            known.apply(&mut response);
-            return self.to_client.send(response);
-        }
-        self.answer(async move {
-            let found = tokio::time::timeout(tail::TIMEOUT, search.run(end)).await;
-            let found = found
-                .map_err(|_elapsed| "timed out".to_owned())
-                .and_then(|found| found.map_err(|error| error.text));
-            let tail = found.inspect_err(|error| debug!(error, "cannot find the last accepted message")).ok();
-            tail.inspect(|tail| tail.apply(&mut response));
-            (response.into(), tail.map(|tail| (id, serial, ConsumerEvent::Tail(tail, generations))))
-        });
     }
 
     /// Runs a job that answers a request and may open a side connection.
@@ -532,25 +475,6 @@ impl Relay {
         {
             filtered.handle(event);
             self.changed.insert(id);
-        }
-        Ok(())
-    }
-
-    /// Lets the filtered consumers react to what has been processed. Their acknowledgements and permits are thus
-    /// coalesced over a whole read.
-    pub(super) fn advance(&mut self) -> Result<(), ConnectionError> {
-        for id in self.changed.drain() {
-            let Some(consumer) = self.consumers.get_mut(&id) else { continue };
-            let serial = consumer.serial;
-            let Some(filtered) = consumer.filtered(&self.gateway, &self.memory) else { continue };
-            let event = move |event| Event { consumer: Some((id, serial, event)), ..Event::default() };
-            let outbound = (&mut self.to_client, &mut self.to_broker);
-            filtered.advance(outbound, &self.login.credentials, &mut self.jobs, event);
-            if filtered.queue.must_reconnect() {
-                let reason = "a consumer needs its entries again: it exceeded limits.pending-deliveries while paused, or the broker \
- rewound in the middle of a chunked message";
-                return Err(ConnectionError::Violation(reason.to_owned()));
-            }
         }
         Ok(())
     }

@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use tracing::warn;
 use weir_broker::remote::RemoteEvaluator;
 use weir_broker::{Broker, SubscriptionFilterStats};
 use weir_filter::Chain;
@@ -29,6 +31,9 @@ pub(super) struct Subscription {
     pub(super) stats: Mutex<FilterStats>,
     /// The status of each connected consumer, by its serial number.
     pub(super) consumers: Mutex<HashMap<u64, ConsumerStatus>>,
+    /// The number of failed messages that a reader has skipped.
+    pub(super) skipped: AtomicU64,
+    warning: Mutex<Option<String>>,
     chain: Mutex<Option<Arc<Chain>>>,
 }
 
@@ -55,6 +60,8 @@ impl Subscriptions {
             evaluator: broker.remote_evaluator(),
             stats: Mutex::default(),
             consumers: Mutex::default(),
+            skipped: AtomicU64::new(0),
+            warning: Mutex::default(),
             chain: Mutex::default(),
         };
         let key = (topic.clone(), name.into());
@@ -88,6 +95,13 @@ impl Subscription {
         self.chain.lock().take_if(|chain| consumers.is_empty() && chain.consumer_filter().is_some());
     }
 
+    /// Shows a warning in the status, and logs it if it is new.
+    pub(super) fn warn(&self, warning: &str) {
+        if self.warning.lock().replace(warning.to_owned()).as_deref() != Some(warning) {
+            warn!(topic = %self.topic, subscription = &*self.name, "{warning}");
+        }
+    }
+
     pub(super) fn filter_stats(&self) -> SubscriptionFilterStats {
         let GatewaySubscription { subscription, withheld, paused, .. } = self.status().summary;
         let stats = FilterStats { withheld_now: withheld, ..self.stats.lock().clone() };
@@ -112,6 +126,10 @@ impl Subscription {
             paused: consumers.values().find_map(|status| status.paused.clone()),
             last_failure: stats.last_failure,
         };
-        GatewaySubscriptionDetails { summary, skipped: 0, warning: None }
+        GatewaySubscriptionDetails {
+            summary,
+            skipped: self.skipped.load(Ordering::Relaxed),
+            warning: self.warning.lock().clone(),
+        }
     }
 }

@@ -7,8 +7,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use weir_filter::Chain;
-use weir_pipeline::{EntryDecoder as _, EvaluationPurpose, PartialBatches};
+use weir_pipeline::{EntryDecoder as _, EvaluationPurpose};
 use weir_store::Position;
 use weir_wire::pulsar::command::{CommandGetLastMessageIdResponse, MessageIdData};
 use weir_wire::pulsar::entry::Entry;
@@ -17,8 +18,7 @@ use super::acks::{position, whole};
 use super::cluster::unavailable;
 use super::credentials::Credentials;
 use super::evaluation::Evaluator;
-use super::memory::Shortage;
-use super::queue::{Queue, Received, Rules, Work};
+use super::queue::{Dispatch, Form, Queue, Rules, Work};
 use super::reader::Reader;
 use crate::errors::RequestError;
 
@@ -42,11 +42,20 @@ pub(super) struct Tail {
     is_inside_message: bool,
 }
 
+/// What a window has shown.
+#[derive(Default)]
+struct Findings {
+    last: Option<(Position, i32)>,
+    has_verdicts: bool,
+    has_failures: bool,
+}
+
 /// A search for one consumer.
 pub(super) struct Search {
     pub(super) evaluator: Arc<Evaluator>,
     pub(super) chain: Arc<Chain>,
     pub(super) rules: Rules,
+    pub(super) form: Form,
     pub(super) credentials: Credentials,
     /// An earlier result with the same filters. Only later entries are read.
     pub(super) known: Option<Tail>,
@@ -86,7 +95,11 @@ impl Search {
         let mut starts = window_starts(end);
         loop {
             let start = starts.next().map_or(floor, |start| start.max(floor));
-            let tail = self.scan(&mut reader, start, end).await?;
+            let mut found = Findings::default();
+            let tail = self.scan(&mut reader, start, end, &mut found).await?;
+            if start == floor && known.is_none() && found.has_failures && !found.has_verdicts {
+                return Err(unavailable("the filters fail on every message"));
+            }
             if tail.last.is_some() || start == floor {
                 return Ok(Tail { last: tail.last.or(known.and_then(|known| known.last)), ..tail });
             }
@@ -94,54 +107,73 @@ impl Search {
     }
 
     /// Reads and evaluates the entries from `start` to `end`, and returns the last that may be delivered.
-    async fn scan(&self, reader: &mut Reader, start: Position, end: Position) -> Result<Tail, RequestError> {
+    async fn scan(
+        &self,
+        reader: &mut Reader,
+        start: Position,
+        end: Position,
+        found: &mut Findings,
+    ) -> Result<Tail, RequestError> {
         let gateway = &self.evaluator.gateway;
         reader.start(start, None).await?;
-        let rules = Rules { is_shared: true, max_bytes: usize::MAX, ..self.rules };
-        let (mut queue, mut last, mut has_begun) = (Queue::new(rules, i64::MAX / 2), None, false);
+        let rules =
+            Rules { dispatch: Dispatch::Shared, has_quarantine: false, max_bytes: usize::MAX, ..self.rules };
+        let (mut queue, mut has_begun) = (Queue::new(rules, i64::MAX / 2), false);
+        queue.assume_filters_work();
         loop {
             let entry = reader.next().await?;
             let (at, chunk) = (entry.position(), gateway.decoder.delivery_metadata(&entry.bytes).chunk);
             // Leading chunks belong to a message that a larger window contains.
             has_begun |= chunk.is_none_or(|chunk| chunk.is_first);
             if has_begun && at <= end {
-                queue.receive(entry, chunk, Instant::now());
+                queue.receive(entry, chunk, self.form, Instant::now());
             }
             if at >= end || queue.bytes() >= GROUP_BYTES {
-                last = last.max(self.evaluate(&mut queue).await?);
+                self.evaluate(&mut queue, found).await?;
             }
             if at >= end {
-                return Ok(Tail { end, last, is_inside_message: chunk.is_some_and(|chunk| !chunk.is_last) });
+                return Ok(Tail {
+                    end,
+                    last: found.last,
+                    is_inside_message: chunk.is_some_and(|chunk| !chunk.is_last),
+                });
             }
         }
     }
 
-    /// Evaluates the queued entries once. A withheld or rescheduled message counts as deliverable.
-    async fn evaluate(&self, queue: &mut Queue) -> Result<Option<(Position, i32)>, RequestError> {
+    /// Evaluates the queued entries once. A message that would be retried counts as deliverable.
+    async fn evaluate(&self, queue: &mut Queue, found: &mut Findings) -> Result<(), RequestError> {
         let now = Instant::now();
         while let Some(work) = queue.work(now) {
             let work = Work { purpose: EvaluationPurpose::DryRun, ..work };
             let mut evaluated = Arc::clone(&self.evaluator).run(Some(Arc::clone(&self.chain)), work).await;
-            if let Some((reason, _)) = evaluated.pause {
-                return Err(unavailable(reason));
+            if let Some(pause) = evaluated.pause {
+                return Err(unavailable(pause.reason));
             }
-            evaluated.is_per_consumer = false;
+            evaluated.traits.iter_mut().for_each(|traits| traits.is_per_attempt = false);
+            found.has_verdicts |=
+                evaluated.results.iter().any(|result| result.waits.len() < result.messages as usize);
             queue.evaluated(evaluated, now);
+            if queue.dead_letters().is_some() {
+                found.has_failures = true;
+                queue.published(Ok(()), now);
+            }
         }
-        let id = |entry: &Received, index: u32| {
-            let is_batch = Entry::parse(&entry.bytes).is_ok_and(|entry| entry.is_batch());
-            (entry.position(), if is_batch { index.cast_signed() } else { -1 })
+        let mut note = |position, bytes: &Bytes, index: u32| {
+            let is_batch = Entry::parse(bytes).is_ok_and(|entry| entry.is_batch());
+            found.last = found.last.max(Some((position, if is_batch { index.cast_signed() } else { -1 })));
         };
-        let waiting = queue.waiting().next_back().map(|entry| id(entry, entry.messages - 1));
-        let delivered = queue.output(Shortage::None, now).deliveries.pop().map(|delivery| {
-            let last_shown = delivery.shown.count(delivery.entry.messages) - 1;
-            let stored = delivery
-                .shown
-                .stored_index(last_shown)
-                .filter(|_| self.rules.form != PartialBatches::Rewritten);
-            id(&delivery.entry, stored.unwrap_or(last_shown))
+        if let Some(entry) = queue.waiting().next_back() {
+            note(entry.position(), &entry.bytes, entry.messages - 1);
+        }
+        queue.deliver(|delivery| {
+            let last = delivery.accepted.count(delivery.entry.messages) - 1;
+            let stored = delivery.accepted.stored_index(last).filter(|_| !self.form.is_rewritten());
+            note(delivery.entry.position(), &delivery.bytes, stored.unwrap_or(last));
+            Some(0)
         });
-        Ok(waiting.max(delivered))
+        queue.output(now);
+        Ok(())
     }
 }
 

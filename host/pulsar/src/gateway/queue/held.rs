@@ -6,11 +6,12 @@ use std::time::{Duration, Instant, SystemTime};
 use bytes::Bytes;
 use weir_filter::RetryPolicy;
 use weir_filter::retry::{Attempts, RetryCause};
-use weir_pipeline::{Indexes, OutboundEntry, PartialBatches, WaitReason, WithholdCause};
+use weir_pipeline::{Indexes, WaitReason, WithholdCause};
 use weir_store::Position;
 use weir_wire::pulsar::command::{CommandMessage, MessageIdData};
 use weir_wire::pulsar::{ack_set, entry};
 
+use super::delivery::Form;
 use crate::gateway::acks::{only, position, whole};
 
 /// Memory that a held entry uses in addition to its bytes.
@@ -25,31 +26,21 @@ pub(in crate::gateway) struct Received {
     pub(in crate::gateway) messages: u32,
 }
 
-/// An entry as the client receives it.
-#[derive(Debug)]
-pub(in crate::gateway) struct Delivery {
-    pub(in crate::gateway) entry: Received,
-    /// The stored messages that the broker offered.
-    pub(in crate::gateway) offered: Indexes,
-    /// The stored messages that the client passes to the application.
-    pub(in crate::gateway) shown: Indexes,
-    /// The number of permits that the client returns for it.
-    pub(super) permits: u32,
-}
-
 /// A message without a final outcome.
 #[derive(Clone, Debug)]
 pub(in crate::gateway) struct Waiting {
     pub(in crate::gateway) cause: WithholdCause,
     pub(in crate::gateway) attempts: Attempts,
     pub(in crate::gateway) since: SystemTime,
-    is_exhausted: bool,
+    /// Whether it has used all its attempts.
+    pub(super) is_exhausted: bool,
 }
 
 /// An entry that is not yet decided.
 #[derive(Debug)]
 pub(super) struct Held {
     pub(super) entry: Received,
+    pub(super) form: Form,
     /// The ids of the further chunks, if this is the first chunk of a message. They share its outcome.
     pub(super) chunks: Vec<u64>,
     /// The permits by which the entry reduces what the gateway requests from the broker.
@@ -59,19 +50,25 @@ pub(super) struct Held {
     pub(super) waiting: BTreeMap<u32, Waiting>,
     /// Set while the entry waits for a timer.
     pub(super) due: Option<Instant>,
-    /// Whether it then goes back to the broker, for another consumer.
+    /// Whether it must be evaluated again before the queue may give up on it.
+    pub(super) needs_retry: bool,
+    /// Whether it goes back to the broker when it is due, for another consumer.
     pub(super) is_returned: bool,
     /// Whether it is a chunk whose first chunk has been quarantined.
     pub(super) follows_quarantined: bool,
 }
 
-/// Returns the messages of an entry that are not acknowledged. The broker charges a permit for each.
-pub(in crate::gateway) fn unacked(command: &CommandMessage, messages: u32) -> Indexes {
-    // The count comes from a producer, so do not iterate up to it.
-    let covered = u32::try_from(command.ack_set.len() * 64).unwrap_or(u32::MAX);
-    match ack_set::unacked(&command.ack_set, messages.min(covered)) {
-        indexes if indexes.is_empty() => Indexes::All,
-        indexes => Indexes::Only(indexes.into()),
+/// Returns the permits that the broker charges for an entry: one for each bit of its ack set, if it has one.
+pub(in crate::gateway) fn charged(command: &CommandMessage, messages: u32) -> u32 {
+    match command.ack_set.iter().map(|word| word.count_ones()).sum() {
+        0 => messages,
+        bits => bits,
+    }
+}
+
+impl Waiting {
+    pub(super) fn has_failed(&self) -> bool {
+        matches!(self.cause, WithholdCause::FilterFailed(_) | WithholdCause::Unreadable(_))
     }
 }
 
@@ -84,13 +81,32 @@ impl Received {
         position(&self.command.message_id)
     }
 
+    pub(super) fn is_chunk(&self) -> bool {
+        entry::dispatch_metadata(&self.bytes).chunk.is_some()
+    }
+
+    /// Returns the messages that are not acknowledged.
     pub(in crate::gateway) fn unacked(&self) -> Indexes {
-        unacked(&self.command, self.messages)
+        // The count comes from a producer, so do not iterate up to it.
+        let covered = u32::try_from(self.command.ack_set.len() * 64).unwrap_or(u32::MAX);
+        match ack_set::unacked(&self.command.ack_set, self.messages.min(covered)) {
+            indexes if indexes.is_empty() => Indexes::All,
+            indexes => Indexes::Only(indexes.into()),
+        }
+    }
+
+    pub(super) fn unacked_among(&self, messages: &Indexes) -> Indexes {
+        match self.unacked() {
+            Indexes::All => messages.clone(),
+            Indexes::Only(all) => {
+                Indexes::Only(all.iter().copied().filter(|index| messages.contains(*index)).collect())
+            }
+        }
     }
 
     /// Returns the permits that the broker has charged for the entry.
     pub(in crate::gateway) fn charged(&self) -> u32 {
-        self.unacked().count(self.messages)
+        charged(&self.command, self.messages)
     }
 
     pub(super) fn memory(&self) -> usize {
@@ -98,7 +114,7 @@ impl Received {
     }
 
     /// Copies the bytes, so that an entry that stays for long does not retain the buffer that it arrived in.
-    pub(super) fn detach(&mut self) {
+    pub(in crate::gateway) fn detach(&mut self) {
         self.bytes = Bytes::copy_from_slice(&self.bytes);
     }
 
@@ -112,42 +128,15 @@ impl Received {
             }
         }
     }
-
-    /// Prepares the delivery of the entry as the broker sent it.
-    pub(super) fn unchanged(self) -> Delivery {
-        Delivery { permits: self.charged(), offered: self.unacked(), shown: Indexes::All, entry: self }
-    }
-
-    /// Prepares the delivery of the accepted messages.
-    pub(super) fn reduced(mut self, outbound: &OutboundEntry, form: PartialBatches) -> Delivery {
-        let rendered = outbound.render(form).expect("the task asked for this form");
-        let broker_metadata = entry::broker_metadata(&self.bytes);
-        let bytes = match (&rendered.numbering, &rendered.ack_set) {
-            (Indexes::All, None) => return self.unchanged(),
-            // Clients derive a message's index in the topic from the broker's metadata and the batch size, so
-            // only a batch with the stored numbering can keep it.
-            (Indexes::All, _) if !rendered.bytes.starts_with(broker_metadata) => {
-                [broker_metadata, &rendered.bytes].concat().into()
-            }
-            _ => rendered.bytes,
-        };
-        let offered = self.unacked();
-        self.command.ack_set =
-            ack_set::from_unacked(rendered.ack_set.iter().flat_map(|indexes| indexes.iter().copied()));
-        Delivery {
-            entry: Self { bytes, ..self },
-            offered,
-            shown: outbound.accepted.clone(),
-            permits: rendered.permits,
-        }
-    }
 }
 
 impl Held {
-    pub(super) fn new(entry: Received) -> Self {
+    pub(super) fn new(entry: Received, form: Form) -> Self {
         let (queued, waiting) = (entry.charged(), BTreeMap::new());
         Self {
             entry,
+            form,
+            needs_retry: false,
             chunks: Vec::new(),
             queued,
             accepted: Vec::new(),
@@ -161,6 +150,7 @@ impl Held {
     /// Replaces the waiting messages after an evaluation, and returns the delay before the next one.
     pub(super) fn wait(&mut self, waits: &[(u32, WaitReason)], policy: &RetryPolicy<'_>) -> Duration {
         let (before, mut longest) = (std::mem::take(&mut self.waiting), Duration::ZERO);
+        self.needs_retry = false;
         for (index, reason) in waits {
             let cause = WithholdCause::for_quarantine(reason).unwrap_or(WithholdCause::NotEvaluated);
             let retry_cause = match reason {
@@ -178,9 +168,9 @@ impl Held {
         longest
     }
 
-    /// Returns whether the retry policy has given up on all waiting messages.
-    pub(super) fn is_exhausted(&self) -> bool {
-        self.waiting.values().all(|waiting| waiting.is_exhausted)
+    /// Returns whether a filter has rescheduled all waiting messages.
+    pub(super) fn is_rescheduled(&self) -> bool {
+        self.waiting.values().all(|waiting| matches!(waiting.cause, WithholdCause::Rescheduled(_)))
     }
 
     /// Describes the first waiting message, if there is one.

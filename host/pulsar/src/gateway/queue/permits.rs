@@ -42,6 +42,11 @@ impl Permits {
         self.client > 0
     }
 
+    /// Returns whether the broker can send another entry.
+    pub(super) fn may_receive(&self) -> bool {
+        self.broker > 0
+    }
+
     pub(super) fn delivered(&mut self, permits: u32) {
         self.client -= i64::from(permits);
     }

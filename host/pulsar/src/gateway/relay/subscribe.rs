@@ -20,7 +20,13 @@ pub(super) enum HeldFrame {
 impl Relay {
     pub(super) fn subscribe(&mut self, request: CommandSubscribe, bytes: &[u8]) {
         let request_id = request.request_id;
-        let consumer = Consumer::new(&self.gateway, request, self.kind, self.client.role.clone());
+        let consumer = Consumer::new(
+            &self.gateway,
+            request,
+            self.kind,
+            self.client.role.clone(),
+            self.client_limits.unwrap_or_default(),
+        );
         match consumer.and_then(|consumer| self.check_id(consumer)) {
             // Without room, `request` refuses it.
             Ok(consumer) if consumer.admission.states_filter() && self.has_room_for_request() => {
@@ -38,7 +44,7 @@ impl Relay {
 
     /// Handles the broker's SUCCESS.
     pub(super) fn subscribed(&mut self, consumer: Consumer, bytes: &[u8]) {
-        if !consumer.admission.reads_stored {
+        if !consumer.admission.has_record {
             return self.accept(consumer, bytes);
         }
         let check =
@@ -63,7 +69,7 @@ impl Relay {
         self.answering -= 1;
         let Some((mut consumer, frame)) = self.admitting.remove(&serial) else { return };
         let (id, request_id) = (consumer.id, consumer.request_id());
-        match (result.map(|filter| consumer.filter = filter), frame) {
+        match (result.map(|(filter, record)| consumer.admit(filter, record)), frame) {
             (Ok(()), HeldFrame::Subscribe(bytes)) => {
                 self.request(request_id, Ok(Request::Subscribe(consumer)), &bytes);
             }
@@ -75,6 +81,9 @@ impl Relay {
 
     fn accept(&mut self, consumer: Consumer, success: &[u8]) {
         self.gateway.listing.record_subscription(&self.client, consumer.subscription_properties());
+        if consumer.needs_topic_end() {
+            self.request_positions(consumer.id, consumer.serial);
+        }
         self.consumers.entry(consumer.id).or_insert(consumer);
         self.to_client.forward(success);
     }

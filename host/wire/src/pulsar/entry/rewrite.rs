@@ -3,12 +3,48 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::metadata_view::tag;
-use super::{EntryError, OpenEntry, build};
+use super::{BROKER_MAGIC, EntryError, OpenEntry, be_u32, broker_metadata, build};
 use crate::pulsar::codec::compress_as;
 use crate::pulsar::protobuf_reader::{Value, fields, put_varint_field};
 
 /// An empty batch slot: the metadata length, `payload_size = 0` and `compacted_out = true`.
 const EMPTY_SLOT: [u8; 8] = [0, 0, 0, 4, 3 << 3, 0, 4 << 3, 1];
+
+/// The fields that describe one message: each one's tag in `SingleMessageMetadata` and in `MessageMetadata`, and
+/// whether a message that lacks it has the batch's value. Source: Pulsar's Java `MessageImpl`.
+const MESSAGE_FIELDS: [(u32, u32, bool); 8] = [
+    (1, 4, false),  // properties
+    (2, 6, false),  // partition_key
+    (5, 12, true),  // event_time
+    (6, 17, false), // partition_key_b64_encoded
+    (7, 18, false), // ordering_key
+    (8, 2, true),   // sequence_id
+    (9, 25, true),  // null_value
+    (10, 30, true), // null_partition_key
+];
+
+/// The tag of `index` in `BrokerEntryMetadata`: the number of the batch's last slot in the topic.
+const BROKER_INDEX_TAG: u32 = 2;
+
+/// Returns a masked batch with the broker metadata of the `stored` entry, adjusted for its `padding`.
+pub fn with_broker_metadata(stored: &[u8], masked: Bytes, padding: u32) -> Bytes {
+    let Some(original) = broker_metadata(stored).get(6..).filter(|_| broker_metadata(&masked).is_empty())
+    else {
+        return masked;
+    };
+    let mut metadata = BytesMut::new();
+    for field in fields(original).map_while(Result::ok) {
+        match (field.tag, field.value) {
+            (BROKER_INDEX_TAG, Value::Varint(index)) => {
+                put_varint_field(field.tag, index.wrapping_add(padding.into()), &mut metadata);
+            }
+            _ => metadata.put_slice(&original[field.range]),
+        }
+    }
+    [&BROKER_MAGIC.to_be_bytes()[..], &(metadata.len() as u32).to_be_bytes(), &metadata, &masked]
+        .concat()
+        .into()
+}
 
 impl OpenEntry {
     /// Returns the entry with only the messages for which `keep` is true, with its original compression and a
@@ -44,6 +80,46 @@ impl OpenEntry {
         let slots = self.records().zip(keep).map(|(record, keep)| if *keep { record } else { &EMPTY_SLOT });
         let slots: Vec<&[u8]> = slots.chain(std::iter::repeat_n(&EMPTY_SLOT[..], padding)).collect();
         self.with_records(&slots, &vec![true; keep.len()])
+    }
+
+    /// Returns one message of the batch as an unbatched entry, with its original compression and a checksum.
+    ///
+    /// # Errors
+    /// When the entry is not a batch or has no such message, or the codec fails.
+    pub fn unbatch(&self, index: usize) -> Result<Bytes, EntryError> {
+        let record = self.batch.then(|| self.records().nth(index)).flatten();
+        let parts = record.and_then(|record| record.get(4..)?.split_at_checked(be_u32(record, 0)? as usize));
+        let (own, payload) =
+            parts.ok_or(EntryError::NotDivisible("it is not a batch with such a message"))?;
+        let mut replaced = vec![
+            tag::NUM_MESSAGES_IN_BATCH,
+            tag::COMPACTED_BATCH_INDEXES,
+            tag::UNCOMPRESSED_SIZE,
+            tag::HIGHEST_SEQUENCE_ID,
+        ];
+        let mut metadata = BytesMut::new();
+        for (own_tag, entry_tag, is_inherited) in MESSAGE_FIELDS {
+            let before = metadata.len();
+            for field in fields(own).flatten().filter(|field| field.tag == own_tag) {
+                // The key is a varint whose lowest three bits are the wire type.
+                let encoded = &own[field.range];
+                let key_bytes = encoded.iter().take_while(|byte| **byte >= 0x80).count() + 1;
+                prost::encoding::encode_varint(
+                    u64::from(entry_tag << 3) | u64::from(encoded[0] & 7),
+                    &mut metadata,
+                );
+                metadata.put_slice(&encoded[key_bytes..]);
+            }
+            replaced.extend((!is_inherited || metadata.len() > before).then_some(entry_tag));
+        }
+        let original = self.entry.metadata_bytes();
+        for field in fields(original).flatten().filter(|field| !replaced.contains(&field.tag)) {
+            metadata.put_slice(&original[field.range]);
+        }
+        put_varint_field(tag::UNCOMPRESSED_SIZE, payload.len() as u64, &mut metadata);
+        let payload =
+            compress_as(self.entry.compression()?, &self.entry.payload(), &self.body.slice_ref(payload))?;
+        Ok(build::frame(&metadata, &payload))
     }
 
     /// Checks that `keep` can be applied to the entry, and returns whether it keeps every message.

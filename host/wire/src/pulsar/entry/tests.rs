@@ -236,6 +236,43 @@ fn broker_metadata_is_skipped() {
     assert!(verify_checksum(&stored).unwrap().is_some());
     assert_eq!(payloads(&open(&stored)), ["a", "bc"]);
     assert_eq!(deliverable(&stored).unwrap(), BATCH);
+    let padded = with_broker_metadata(&stored, open(&stored).mask(&[true, true], 1).unwrap(), 1);
+    assert_eq!((&broker_metadata(&padded)[6..], open(&padded).len()), (&[1 << 3, 1, 2 << 3, 43][..], 3));
+}
+
+#[test]
+fn unbatched_message_has_its_own_fields_and_none_of_its_neighbours() {
+    for compression in CODECS {
+        let mut batch = BatchBuilder::new();
+        batch.push(message(7, &[("a", "1")]), b"first");
+        let (ordering_key, event_time) = (Some(Bytes::from_static(b"o")), Some(5));
+        batch.push(
+            SingleMessageMetadata {
+                ordering_key: ordering_key.clone(),
+                event_time,
+                ..message(8, &[("b", "2")])
+            },
+            b"second",
+        );
+        let of_first = MessageMetadata {
+            partition_key: Some("k".into()),
+            properties: vec![KeyValue::new("a", "1")],
+            ..metadata()
+        };
+        let unbatched = open(&open(&batch.finish(of_first, compression).unwrap()).unbatch(1).unwrap());
+        let found = unbatched.entry().metadata().unwrap();
+        let expected = MessageMetadata {
+            sequence_id: 8,
+            properties: vec![KeyValue::new("b", "2")],
+            ordering_key,
+            event_time,
+            uncompressed_size: Some(6),
+            compression: found.compression,
+            ..metadata()
+        };
+        assert_eq!(found, expected);
+        assert_eq!(payloads(&unbatched), ["second"]);
+    }
 }
 
 #[test]

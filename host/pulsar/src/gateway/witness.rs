@@ -1,0 +1,66 @@
+//! The search for a witness: a recent entry for which failing filters give a verdict.
+//!
+//! It shows that the messages at the cursor are at fault and the filters are not. The consumer's own entries cannot
+//! show that if the run of bad messages is longer than what the gateway holds.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use weir_filter::Chain;
+use weir_pipeline::{EntryDecoder as _, EvaluationPurpose, FollowingChunks};
+use weir_store::Position;
+
+use super::cluster::unavailable;
+use super::credentials::Credentials;
+use super::evaluation::Evaluator;
+use super::queue::{Witness, Work};
+use super::reader::Reader;
+use crate::errors::RequestError;
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Number of entries before the last one that are tried too.
+const EARLIER_ENTRIES: u64 = 15;
+
+/// Tries the entries up to `last`, with the client's credentials, and returns the latest that gets a verdict.
+pub(super) async fn find(
+    evaluator: Arc<Evaluator>,
+    chain: Arc<Chain>,
+    credentials: Credentials,
+    last: Position,
+) -> Result<Option<Witness>, RequestError> {
+    let search = async {
+        let Evaluator { gateway, subscription, reads_compacted, .. } = &*evaluator;
+        let (topic, name) = (&subscription.topic, &subscription.name);
+        let mut reader =
+            Reader::connect(&gateway.cluster, &credentials, topic, name, *reads_compacted).await?;
+        reader.start(Position { entry: last.entry.saturating_sub(EARLIER_ENTRIES), ..last }, None).await?;
+        let (mut witness, mut incomplete, mut is_last) = (None, HashMap::new(), false);
+        while !is_last {
+            let mut entry = reader.next().await?;
+            is_last = entry.position() >= last;
+            entry.detach();
+            let candidate = match gateway.decoder.delivery_metadata(&entry.bytes).chunk {
+                None => Witness { entry, chunks: FollowingChunks::None },
+                Some(chunk) => {
+                    let mut chunks: Vec<_> = incomplete.remove(&chunk.message).unwrap_or_default();
+                    chunks.push(entry);
+                    if !chunk.is_last {
+                        incomplete.insert(chunk.message, chunks);
+                        continue;
+                    }
+                    let others = chunks.drain(1..).map(|chunk| chunk.bytes).collect();
+                    Witness { entry: chunks.remove(0), chunks: FollowingChunks::Complete(others) }
+                }
+            };
+            let work =
+                Work { purpose: EvaluationPurpose::DryRun, tasks: Vec::new(), probe: Some(candidate.task()) };
+            if Arc::clone(&evaluator).run(Some(Arc::clone(&chain)), work).await.probe_has_verdict {
+                witness = Some(candidate);
+            }
+        }
+        Ok(witness)
+    };
+    tokio::time::timeout(TIMEOUT, search).await.map_err(|_elapsed| unavailable("timed out"))?
+}

@@ -1,0 +1,104 @@
+//! Batch index acknowledgements where the gateway cannot know the client's options or what it holds, and the
+//! behaviour of clients that it works around or warns of.
+
+use serde_json::json;
+use weir_tests::stock::Client;
+use weir_tests::wait;
+
+use super::{Gateway, LATE, OLD_JAVA, accepted, letters, rejected};
+
+const JAVA_4_1: Client = Client::Java("4.1.1");
+
+#[test]
+fn java_without_index_acknowledgements_gets_rewritten_batches_after_one_silent_consumer() {
+    let gateway = Gateway::start("no-index-acks", LATE, &[]).unwrap();
+    let ([mut java], topic) = (gateway.clients([JAVA_4_1]).unwrap(), gateway.filtered_topic("t"));
+    java.subscribe(&topic, "default", "");
+    java.subscribe(&topic, "declared", "\tbatch-index=no\t.weir.batch-index-ack=false");
+    java.subscribe(&topic, "silent", "\tbatch-index=no");
+    java.publish(&topic, "\tbatch=4", &letters("aBcD"));
+    for (name, index, backlog) in [("default", 3, 0), ("declared", 1, 0), ("silent", 3, 1)] {
+        java.consume(name, &["B", "D"]);
+        assert_eq!(java.id("D").1, index, "{name}");
+        java.run(&format!("close\tas={name}"));
+        gateway.cluster.wait_for_backlog(&topic, name, backlog);
+    }
+    gateway.wait_for_status(&topic, "silent", "warning", "weir.batch-index-ack=false");
+    wait::until("a rewritten batch", || {
+        java.subscribe(&topic, "silent", "\tbatch-index=no");
+        java.consume("silent", &["B", "D"]);
+        java.run("close\tas=silent");
+        (java.id("D").1 == 1).then_some(()).ok_or("it is masked")
+    });
+    gateway.cluster.wait_for_backlog(&topic, "silent", 0);
+}
+
+#[test]
+fn late_acknowledgement_of_a_rewritten_batch_loses_nothing_after_its_binding_is_gone() {
+    let gateway = Gateway::start("late-index-ack", LATE, &[]).unwrap();
+    let ([mut python], topic) = (gateway.clients([Client::Python]).unwrap(), gateway.filtered_topic("t"));
+    python.subscribe(&topic, "s", "\ttype=shared\tbatch-index=yes");
+    python.publish(&topic, "\tbatch=6", &letters("aBcDeF"));
+    python.expect("s", &["B", "D", "F"]);
+    let _ = gateway.weir.call("DELETE", &format!("/weir/v1/bindings?topic={topic}"), b"").ok();
+    let _gateway = gateway.restart();
+    python.expect("s", &["a"]);
+    python.run("acknowledge\tas=s\tpayload=B");
+    python.run("close\tas=s");
+    python.subscribe(&topic, "s", "\ttype=shared");
+    python.expect("s", &["a", "B", "c", "D", "e", "F"]);
+}
+
+#[test]
+fn rejected_messages_do_not_use_up_the_limit_of_unacknowledged_ones() {
+    let gateway = Gateway::start("hidden", LATE, &[]).unwrap();
+    let limit = format!("/admin/v2/namespaces/{}/maxUnackedMessagesPerConsumer", gateway.namespace);
+    let _ = gateway.cluster.call("POST", &limit, &json!(7000)).ok();
+    let ([mut python], topic) = (gateway.clients([Client::Python]).unwrap(), gateway.filtered_topic("t"));
+    python.subscribe(&topic, "s", "\ttype=shared");
+    for n in 0..9 {
+        let mut batch = vec![rejected("x"); 999];
+        batch.push(accepted(&n.to_string()));
+        python.publish(&topic, "\tbatch=1000", &batch);
+        python.expect("s", &[n.to_string()]);
+    }
+    for n in 0..9 {
+        python.run(&format!("acknowledge\tas=s\tpayload={n}"));
+    }
+    gateway.cluster.wait_for_backlog(&topic, "s", 0);
+    assert_eq!(gateway.cluster.stats(&topic)["subscriptions"]["s"]["unackedMessages"], 0);
+}
+
+#[test]
+fn only_accepted_message_of_a_batch_reaches_older_java_unbatched() {
+    let gateway = Gateway::start("unbatched", LATE, &[]).unwrap();
+    let ([mut java], topic) = (gateway.clients([OLD_JAVA]).unwrap(), gateway.filtered_topic("t"));
+    java.subscribe(&topic, "s", "");
+    java.publish(
+        &topic,
+        "\tbatch=2\tcompression=lz4",
+        &[rejected("a\tkey=first"), accepted("B\tkey=second")],
+    );
+    let message = java.receive("s");
+    assert_eq!(["payload", "key", ".delay"].map(|name| &message[name]), ["B", "second", "90"]);
+    let id = &java.run("identify\tpayload=B")["id"];
+    assert!(id.ends_with(":-1"), "{id}");
+    java.run("acknowledge\tas=s\tpayload=B");
+    gateway.cluster.wait_for_backlog(&topic, "s", 0);
+}
+
+#[test]
+fn status_names_the_remedy_for_faults_of_clients() {
+    let gateway = Gateway::start("advice", LATE, &[]).unwrap();
+    let ([mut python, mut go], topic) =
+        (gateway.clients([Client::Python, Client::Go]).unwrap(), gateway.filtered_topic("t"));
+    python.subscribe(&topic, "python", "\ttype=shared\tbatch-index=yes\t.weir.batch-index-ack=true");
+    go.subscribe(&topic, "go", "");
+    python.publish(&topic, "\tbatch=2", &letters("aB"));
+    python.expect("python", &["B"]);
+    python.run("refuse\tas=python\tpayload=B");
+    gateway.wait_for_status(&topic, "python", "warning", "remove the property weir.batch-index-ack");
+    go.expect("go", &["B"]);
+    go.run("seek\tas=go\tpayload=B");
+    gateway.wait_for_status(&topic, "go", "warning", "subscribe again after a seek");
+}
