@@ -28,7 +28,7 @@ fn retry_copy_is_not_rejected_for_its_topic_or_producer() {
         let weir = home.start();
         let topic = |name: &str| format!("persistent://{namespace}/{name}");
         bind(&weir, "pattern", &topic("bound.*"), &[FROM_SHOP, "!has(properties.junk)"]);
-        let stated = format!("\t.weir.filter=cel:{FROM_SHOP}");
+        let stated = format!("\tfilter=cel:{FROM_SHOP}");
         let mut go = Driver::start(Client::Go, &weir.service_url())?;
         for client in [&mut Driver::start(Client::Java("4.2.4"), &weir.service_url())?, &mut go] {
             for (case, options) in [("bound", ""), ("stated", &*stated)] {

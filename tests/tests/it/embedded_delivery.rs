@@ -50,7 +50,7 @@ fn batch(payloads: &[impl AsRef<str>]) -> Vec<u8> {
 /// Returns one of the two chunks of a message that was published long ago.
 fn chunk(message: &str, index: u64) -> Vec<u8> {
     let metadata = Fields::new().bytes(1, "p").int(2, 0).int(3, 1).int(9, 2);
-    entry_of(metadata.bytes(26, message).int(27, 2).int(28, 2).int(29, index), b"7")
+    entry_of(metadata.bytes(26, message).int(27, 2).int(28, 2).int(29, index), b"}")
 }
 
 fn publish(weir: &Weir, topic: &str, entries: &[Vec<u8>]) {
