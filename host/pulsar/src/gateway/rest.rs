@@ -195,6 +195,10 @@ impl Rest {
                 StatusCode::NO_CONTENT => {
                     serde_json::from_str("{}").map(Some).map_err(|error| failed(&error))
                 }
+                // Pulsar answers thus for a policy that is not set.
+                StatusCode::OK if body.is_empty() => {
+                    serde_json::from_str("null").map(Some).map_err(|error| failed(&error))
+                }
                 StatusCode::OK => serde_json::from_slice(&body).map(Some).map_err(|error| failed(&error)),
                 _ => {
                     let body = String::from_utf8_lossy(&body[..body.len().min(300)]);
