@@ -1,9 +1,10 @@
 // An operator on a gateway to a real Pulsar cluster.
 
 import assert from "node:assert/strict";
-import { button, finish, look, open, region, row, see, step } from "./browser.js";
-import { TOPIC, dropFromQuarantine, filterTopic } from "./tasks.js";
-import { setup } from "./weir.js";
+import { readFileSync } from "node:fs";
+import { button, confirm, finish, look, open, region, row, see, step } from "./browser.js";
+import { TOPIC, dropFile, dropFromQuarantine, filterTopic } from "./tasks.js";
+import { guestPath, rest, setup } from "./weir.js";
 
 const { namespace } = setup;
 
@@ -11,6 +12,17 @@ await step("overview", async () => {
   await open("");
   await see("Connections", region("Gateway"));
   await look("gateway");
+});
+
+await step("a change warns of an unreachable instance", async () => {
+  await see("unreachable: no report for", region("Gateway"));
+  await open("extensions");
+  await dropFile(readFileSync(guestPath("region")));
+  await confirm("Upload");
+  await see(`unreachable instances: ${setup.vanished}`);
+  await look("warning");
+  await button("Dismiss").click();
+  await rest("DELETE", `/weir/v1/gateway/instances?instance=${setup.vanished}`);
 });
 
 await filterTopic(namespace, "demo.Swap");

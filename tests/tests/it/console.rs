@@ -64,5 +64,8 @@ fn a_tenant_admin_sees_and_changes_only_its_tenant() {
 #[test]
 fn an_operator_runs_a_gateway() {
     let Some(cluster) = PulsarCluster::shared() else { return };
-    run("gateway", cluster.gateway(), json!({ "namespace": cluster.create_namespace("console") }));
+    let state = tempfile::tempdir().unwrap();
+    let vanished = crate::instances::add_vanished(state.path());
+    let home = cluster.gateway().set(&format!("gateway.state={}", state.path().display()));
+    run("gateway", home, json!({ "namespace": cluster.create_namespace("console"), "vanished": vanished }));
 }

@@ -20,6 +20,16 @@ pub(super) fn name(weir: &Weir) -> String {
     fs::read_to_string(weir.home().data().join("state/name")).unwrap()
 }
 
+/// Leaves the report of an instance that crashed two hours ago, and returns its name.
+pub(super) fn add_vanished(state: &Path) -> String {
+    let weir = home(state).start();
+    let name = name(&weir);
+    drop(weir.kill());
+    let report = File::open(state.join(format!("instances/{name}.json"))).unwrap();
+    report.set_modified(SystemTime::now() - Duration::from_secs(7200)).unwrap();
+    name
+}
+
 /// Runs a command, and returns all that it prints, as an error if it fails.
 pub(super) fn run(weir: &Weir, command: &str) -> Result<String, String> {
     let output = weir.command(&Vec::from_iter(command.split(' ')));
@@ -86,14 +96,11 @@ fn change_returns_when_all_instances_have_applied_it() {
 #[test]
 fn vanished_instance_is_listed_and_named_by_every_change_until_it_is_forgotten() {
     let state = tempfile::tempdir().unwrap();
-    let [a, b, stopped] = [(); 3].map(|()| home(state.path()).start());
-    let vanished = name(&b);
-    drop((b.kill(), stopped.stop()));
+    let (vanished, a) = (add_vanished(state.path()), home(state.path()).start());
+    drop(home(state.path()).start().stop());
     let invalid =
         "[[bindings]]\ntopic = 't'\nfilters = [{ class = 'weir.Cel', config = { expression = '(' } }]";
     assert!(home(state.path()).config(invalid).try_start().is_err());
-    let report = File::open(state.path().join(format!("instances/{vanished}.json"))).unwrap();
-    report.set_modified(SystemTime::now() - Duration::from_secs(7200)).unwrap();
 
     let listed = instances(&a);
     assert_eq!(listed.len(), 2, "{listed:?}");
