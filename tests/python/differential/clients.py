@@ -36,7 +36,7 @@ class Client:
 
 
 JAVA_4_1 = Client("java-4.1.1", True)
-# The gateway needs 20 seconds to detect this client's option, so only the `fallback` scenarios use it.
+# The gateway needs half a minute to detect this client's option, so only the `fallback` scenarios use it.
 UNDECLARED = Client("java-4.1.1", False)
 CLIENTS = [
     JAVA_4_1,

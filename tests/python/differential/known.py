@@ -5,6 +5,9 @@ import re
 
 from servers import WORKSPACE
 
+from .clients import JAVA_4_1, UNDECLARED
+from .run import EMPTY
+
 KNOWN = {}
 
 
@@ -30,6 +33,59 @@ def documented():
     return set(re.findall(r"^\| `([a-z-]+)` \|", (WORKSPACE / "docs/reference/differences.md").read_text(), re.MULTILINE))
 
 
+def is_masked(run):
+    client = run.client
+    is_by_default = client.library == "java-4.2.4" or (client == JAVA_4_1 and run.route == "gateway")
+    return is_by_default or (client.has_index_acks and client.is_declared)
+
+
+def acknowledges_rewritten_indexes(run):
+    return run.client.has_index_acks and not is_masked(run)
+
+
 @known
-def fewer_duplicates(run, change):
-    return change.is_acknowledged and change.surplus < 0 and change.step.startswith(("redelivered", "dead", "after the skip"))
+def fewer_duplicates(_run, change):
+    is_repetition = change.step.startswith(("redelivered", "dead-lettered", "after the skip"))
+    return is_repetition and change.is_acknowledged and change.surplus < 0
+
+
+@known
+def backlog_index_acks(run, change):
+    is_repeated = change.is_duplicate or (change.step == "further attempts" and change.surplus == 1)
+    if not (is_repeated and run.route == "gateway" and run.is_selective and acknowledges_rewritten_indexes(run)):
+        return False
+    entry = run.entries[change.number]
+    if run.scenario.family in ("negative", "dead-letters"):
+        return entry.is_partial and change.number < run.initial_backlog
+    # The consumer subscribes again, and finds everything in the backlog.
+    return run.scenario.family in ("resubscribe", "takeover", "restart", "unload") and len(entry.accepted) > 1
+
+
+@known
+def cumulative_index_acks(run, change):
+    is_affected = run.scenario.family in ("resubscribe-cumulative", "restart-cumulative") and acknowledges_rewritten_indexes(run)
+    return is_affected and change.is_duplicate and run.is_selective and change.number in run.observations["batch"].numbers
+
+
+@known
+def seek_by_stored_id(run, change):
+    is_affected = run.scenario.family == "seek-stored" and run.is_selective and not is_masked(run)
+    return is_affected and change.step == "after the seek" and change.surplus < 0
+
+
+@known
+def undeclared_option(run, change):
+    is_affected = run.client == UNDECLARED and run.route == "gateway" and change.step == "processed"
+    return is_affected and change.is_duplicate and run.entries[change.number].is_partial
+
+
+@known
+def empty_dead_letters(run, change):
+    is_affected = run.client.language == "python" and run.client.is_declared and run.is_selective
+    return is_affected and change.step == "dead-lettered" and change.number == EMPTY
+
+
+@known
+def cumulative_filter_change(run, change):
+    is_affected = run.scenario.family == "rebind-cumulative" and acknowledges_rewritten_indexes(run)
+    return is_affected and change.step == "redelivered" and change.surplus < 0 and len(run.entries[change.number].numbers) > 1

@@ -118,8 +118,8 @@ class Run:
     def backlog(self, suffix=""):
         return self.broker.subscription(self.topic + suffix, SUBSCRIPTION)["msgBacklog"]
 
-    def await_backlog(self, entries=0, suffix=""):
-        until(f"a backlog of {entries}", lambda: self.backlog(suffix), lambda found: found == entries)
+    def await_backlog(self, suffix=""):
+        until("an empty backlog", lambda: self.backlog(suffix), lambda found: found == 0)
 
     def await_cursor(self, number):
         def cursor():

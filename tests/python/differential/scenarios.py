@@ -253,7 +253,16 @@ def dead_letters(run):
             run.ask("refuse", number)
         if not is_last:
             receive_again(run, wanted=refused)
-    run.await_backlog()
+    further = []
+
+    def refuse_further():
+        while (number := run.poll(50)) is not None:
+            further.append(number)
+            run.ask("refuse", number)
+        return run.backlog()
+
+    until("an empty backlog", refuse_further, lambda backlog: backlog == 0)
+    run.observe("further attempts", further)
     letters = until("dead letters", lambda: [number_of(one.data()) for one in run.broker.read(topic)], set(refused).issubset)
     run.observe("dead-lettered", letters)
 
@@ -359,6 +368,20 @@ def seek(run):
     batch = run.publish("--++-++-+")
     run.observe("batch", run.drain())
     run.ask("seek", batch[2])
+    run.observe("after the seek", run.drain())
+    finish_cumulatively(run)
+
+
+@scenario("exclusive", is_short=False)
+def seek_stored(run):
+    """Seeks to the producer's id of a message, which a reader reports."""
+    batch = run.publish("--++-++-++")
+    consumer = run.subscribe()
+    run.observe("batch", run.receive(batch))
+    run.subscribe("read")
+    list(run.receive(batch))
+    run.consumer = consumer
+    run.ask("seek", batch[1])
     run.observe("after the seek", run.drain())
     finish_cumulatively(run)
 
