@@ -66,7 +66,7 @@ impl Evaluator {
         let (started, mut hooks) = (Instant::now(), self.hooks());
         for task in &mut tasks {
             if let Some(form) = &mut task.tag.same_numbering {
-                form.encode(&*self.topic.context.decoder, &task.bytes);
+                form.encode(&*self.topic.context.decoder, &task.bytes, task.target.consumer.is_some());
             }
         }
         let result = self.job(worker, &mut hooks).run(chain, tasks);

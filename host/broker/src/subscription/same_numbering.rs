@@ -1,4 +1,4 @@
-//! Redelivery of a rewritten batch that a client has partly acknowledged by index.
+//! Redelivery of a filtered batch that a client has partly acknowledged by index.
 //!
 //! Rewriting the rest would lower its indexes. The client would drop it as a duplicate after a cumulative
 //! acknowledgement, and further index acknowledgements would be ambiguous. So the batch keeps its numbering, and an
@@ -9,9 +9,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use weir_pipeline::{EntryDecoder, Indexes, PartialBatches, RenderedEntry};
 
+use crate::decoded_cache::detached;
+
 #[derive(Clone, Debug)]
 pub(crate) struct SameNumbering {
-    /// The messages of the rewritten batch.
+    /// The messages of the batch as it was sent.
     sent: Indexes,
     /// Those that are not acknowledged.
     unacked: Indexes,
@@ -24,14 +26,26 @@ impl SameNumbering {
     }
 
     /// Builds the batch from the stored entry. If that fails, the pipeline reports the same error.
-    pub(super) fn encode(&mut self, decoder: &dyn EntryDecoder, stored: &Bytes) {
-        let encoded = decoder.decode(stored).and_then(|stored| {
-            let (sent, unacked) = (self.sent.flags(stored.len()), self.unacked.flags(stored.len()));
-            let keep: Vec<bool> =
-                sent.iter().zip(unacked).filter_map(|(sent, keep)| sent.then_some(keep)).collect();
-            decoder.decode(&stored.retain(&sent)?)?.mask(&keep, 0)
-        });
-        self.bytes = encoded.ok();
+    ///
+    /// Acknowledged messages keep their content, which the C++ client copies to its dead-letter topic, unless
+    /// verdicts are `per_consumer` and this consumer may not be meant to have it.
+    pub(super) fn encode(&mut self, decoder: &dyn EntryDecoder, stored: &Bytes, per_consumer: bool) {
+        let sent = match &self.sent {
+            Indexes::All => Ok(detached(stored)),
+            sent @ Indexes::Only(_) => {
+                decoder.decode(stored).and_then(|all| all.retain(&sent.flags(all.len())))
+            }
+        };
+        let mask = |sent: Bytes| {
+            let batch = decoder.decode(&sent)?;
+            let indexes = (0..).take(batch.len()).filter_map(|slot| self.sent.stored_index(slot));
+            batch.mask(&indexes.map(|index| self.unacked.contains(index)).collect::<Vec<_>>(), 0)
+        };
+        self.bytes = if per_consumer { sent.and_then(mask) } else { sent }.ok();
+    }
+
+    pub(super) fn has_producers_indexes(&self) -> bool {
+        self.sent == Indexes::All
     }
 
     pub(super) fn size(&self) -> usize {

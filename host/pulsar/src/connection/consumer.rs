@@ -135,11 +135,8 @@ impl Connection<'_> {
         let is_reader = !durable && kind == SubscriptionType::Exclusive && has_start;
         let metadata = frames::properties(request.metadata.clone());
         let partial_batches = self.kind.partial_batches(&metadata, is_reader)?;
-        // Like a reader, any client that honours an `ack_set` gets one. But the C++ client would publish the empty
-        // slots to its dead-letter topic, which only shared subscriptions have.
-        let publishes_empty_slots = matches!(self.kind, ClientKind::Cpp(_))
-            && matches!(kind, SubscriptionType::Shared | SubscriptionType::KeyShared);
-        let index_acked_batches = self.kind.partial_batches(&metadata, !publishes_empty_slots)?;
+        // Like a reader, any client that honours an `ack_set` gets one.
+        let index_acked_batches = self.kind.partial_batches(&metadata, true)?;
         let priority = request.priority_level();
         let key_ranges = request.key_shared_meta.as_ref().and_then(key_ranges).transpose()?;
         // A reconnecting client that omits the flag has not asked to recreate the topic. See

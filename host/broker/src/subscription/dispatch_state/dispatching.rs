@@ -99,7 +99,9 @@ impl DispatchState {
         };
         let form = consumer.form(self.history.index_acked.contains(&part.id()));
         // A consumer of masked batches relies on the producer's indexes.
-        let same = prepared.same_numbering.filter(|_| consumer.batches == PartialBatches::Rewritten);
+        let same = prepared
+            .same_numbering
+            .filter(|same| same.has_producers_indexes() || consumer.batches == PartialBatches::Rewritten);
         let same = same.and_then(|same| same.render(&prepared.outbound.accepted, open.messages, form));
         let Some(RenderedEntry { bytes, numbering, ack_set, messages, permits }) =
             same.or_else(|| prepared.outbound.render(form))

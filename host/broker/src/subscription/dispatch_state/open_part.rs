@@ -52,6 +52,8 @@ pub(super) struct OpenPart {
     /// Whether a filter may have removed messages. If so, the part is masked or rewritten even after the
     /// binding is removed.
     pub is_reduced: bool,
+    /// Whether the part began with all messages of its entry, unlike after a seek into a batch.
+    pub was_whole: bool,
     /// Set once later entries may have been delivered before this part.
     pub deferred: Option<Deferral>,
     /// The consumers for which a filter has rescheduled the part in the current pass over all consumers.
@@ -122,6 +124,7 @@ impl OpenPart {
             times_sent: 0,
             numbering,
             is_reduced: false,
+            was_whole: false,
             deferred: None,
             declined: BTreeSet::new(),
         }
@@ -156,6 +159,11 @@ impl OpenPart {
         let TaskAction::Evaluate(wanted) = action else { return false };
         let indexes = self.indexes();
         !wanted.iter(self.messages).all(|index| indexes.binary_search(&index).is_ok())
+    }
+
+    /// Returns whether messages have left the part, and all of them by being acknowledged.
+    pub(super) fn lacks_only_acked(&self) -> bool {
+        self.was_whole && !self.is_reduced && self.waiting.is_empty() && self.len() < u64::from(self.messages)
     }
 
     pub(super) fn unacked_count(&self) -> u64 {

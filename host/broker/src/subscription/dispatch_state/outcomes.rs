@@ -129,6 +129,7 @@ impl DispatchState {
         }
         let open = OpenPart {
             is_reduced: self.history.may_be_reduced(position, result.action.indexes()),
+            was_whole: *result.action.indexes() == Indexes::All,
             deferred: self.history.may_be_deferred(position).then(Deferral::default),
             ..OpenPart::new(result.tag.previous, result.messages, self.history.numbering_of_new(position))
         };

@@ -183,12 +183,16 @@ impl DispatchState {
                 let was_evaluated = open.waiting.iter().all(|waiting| waiting.was_evaluated);
                 let is_index_acked = self.history.index_acked.contains(&part.id());
                 let needed = needed[usize::from(is_index_acked)];
-                let same_numbering = match &open.numbering {
-                    Numbering::Consistent(sent @ Indexes::Only(_)) if is_index_acked && needed.masked => {
-                        Some(Box::new(SameNumbering::new(sent.clone(), action.indexes().clone())))
+                let sent = match &open.numbering {
+                    Numbering::Consistent(sent @ Indexes::Only(_)) if is_index_acked => Some(sent),
+                    Numbering::Consistent(sent @ Indexes::All) if has_chain && open.lacks_only_acked() => {
+                        Some(sent)
                     }
                     _ => None,
                 };
+                let same_numbering = sent
+                    .filter(|_| needed.masked)
+                    .map(|sent| Box::new(SameNumbering::new(sent.clone(), action.indexes().clone())));
                 let tag = TaskTag {
                     part,
                     previous: open.previous,
