@@ -108,6 +108,10 @@ fn quarantine_works_in_a_strict_namespace_and_does_not_expire() {
     let Some(fixture) = Fixture::start("letters-strict", |home| home) else { return };
     let Some(mut client) = fixture.client(Client::Python) else { return };
     fixture.call("PUT", "out/subscription/out", &Value::Null);
+    // With transactions on, a broker loads no topic unless it may read this one exclusively.
+    let snapshots = "__transaction_buffer_snapshot";
+    let _ = fixture.cluster.stats(&fixture.topic(snapshots));
+    fixture.call("POST", &format!("{snapshots}/subscriptionTypesEnabled"), &json!(["Exclusive"]));
     fixture.set_policies(&json!({
         "autoTopicCreation": { "allowAutoTopicCreation": false },
         "autoSubscriptionCreation": { "allowAutoSubscriptionCreation": false },
