@@ -5,6 +5,7 @@
 //! otherwise. A client whose acknowledgements would be dropped is sent all accepted messages of the batch, so
 //! that it acknowledges the whole entry in the end.
 
+mod batch;
 #[cfg(test)]
 mod tests;
 
@@ -18,8 +19,9 @@ use weir_wire::pulsar::command::{
 };
 use weir_wire::pulsar::{ServerError, ack_set};
 
+use self::batch::Batch;
 use super::batch_form::FormChooser;
-use super::numbering::{EarlierDeliveries, Numberings, bit_length};
+use super::numbering::{EarlierDeliveries, Numberings};
 use super::queue::{Delivery, Form, Layout, Received};
 
 /// Maximum number of unacknowledged batches that are remembered for one consumer. A forgotten batch may have
@@ -37,26 +39,13 @@ const MAX_ACK_SET_BITS: u32 = 1 << 24;
 pub(super) struct Acks {
     pub(super) forms: FormChooser,
     pub(super) earlier: EarlierDeliveries,
+    /// Whether the client may reconnect to release 33351de, which renumbers every partly acknowledged batch.
+    pub(super) may_meet_older_release: bool,
     batches: BTreeMap<Position, Batch>,
     /// The sum of [`Batch::hidden`].
     hidden: u64,
     /// Acknowledgements of rejected messages, to be sent before any others.
     rejections: Vec<MessageIdData>,
-}
-
-/// The latest delivery of a batch. All indexes are the stored ones.
-struct Batch {
-    messages: u32,
-    /// The other messages are acknowledged, but perhaps only in an open transaction.
-    offered: Indexes,
-    accepted: Indexes,
-    /// The number of rejected messages that the broker has not been told of.
-    hidden: u32,
-    /// What remains after the client's index acknowledgements outside transactions.
-    unacked: Indexes,
-    numberings: Numberings,
-    /// Whether the broker has been asked to deliver it again.
-    is_returned: bool,
 }
 
 /// The commands that replace a client's acknowledgement.
@@ -70,7 +59,7 @@ pub(super) struct Translated {
 
 impl Acks {
     pub(super) fn new(forms: FormChooser, earlier: EarlierDeliveries) -> Self {
-        Self { forms, earlier, batches: BTreeMap::new(), hidden: 0, rejections: Vec::new() }
+        Self { forms, earlier, may_meet_older_release: false, batches: BTreeMap::new(), hidden: 0, rejections: Vec::new() }
     }
 
     /// Returns the form in which to prepare an entry.
@@ -151,20 +140,18 @@ impl Acks {
     }
 
     fn remember(&mut self, delivery: &Delivery) {
-        let (position, messages) = (delivery.entry.position(), delivery.entry.messages);
-        let mut numberings = self.forget(position).map(|batch| batch.numberings).unwrap_or_default();
-        numberings.add(delivery.numbering());
+let position = delivery.entry.position();
+let batch = Batch::new(delivery, self.forget(position));
         if let Some(&oldest) = self.batches.keys().next().filter(|_| self.batches.len() >= MAX_REMEMBERED) {
             // The client's own acknowledgements can then complete it.
-            self.reject_hidden(oldest);
-            self.forget(oldest).inspect(|batch| self.earlier.add(oldest, &batch.numberings));
-        }
-        let offered = delivery.entry.unacked();
-        let hidden = offered.count(messages).saturating_sub(delivery.shown().count(messages));
-        let (accepted, unacked) = (delivery.accepted.clone(), Indexes::All);
-        let batch = Batch { messages, offered, accepted, hidden, unacked, numberings, is_returned: false };
-        self.batches.insert(position, batch);
-        self.hidden += u64::from(hidden);
+if let Some(batch) = self.forget(oldest) {
+ let has_hidden = batch.hidden > 0 || (batch.is_split && !batch.stand_ins.is_empty());
+ self.rejections.extend(has_hidden.then(|| only(oldest, batch.messages, |index| batch.is_hidden(index))));
+ self.earlier.add(oldest, &batch.numberings);
+}
+}
+self.hidden += u64::from(batch.hidden);
+self.batches.insert(position, batch);
         if self.hidden > MAX_HIDDEN && self.forms.shares_subscription {
             self.reject_hidden(position);
         }
@@ -177,7 +164,9 @@ impl Acks {
     fn reject_hidden(&mut self, position: Position) {
         if let Some(batch) = self.batches.get_mut(&position).filter(|batch| batch.hidden > 0) {
             self.hidden -= u64::from(std::mem::take(&mut batch.hidden));
-            self.rejections.push(only(position, batch.messages, |index| batch.is_hidden(index)));
+            batch.is_split = true;
+let is_spare = |index| batch.stand_ins.iter().all(|(_, stand_in)| *stand_in != index);
+self.rejections.push(only(position, batch.messages, |index| batch.is_hidden(index) && is_spare(index)));
         }
     }
 
@@ -191,6 +180,7 @@ impl Acks {
             self.forget(first);
         }
         let applied = if id.ack_set.is_empty() { Some(id) } else { self.partial(id, is_cumulative) };
+        let applied = applied.filter(|id| id.ack_set.is_empty() || !(is_cumulative && self.may_meet_older_release));
         if applied.as_ref().is_some_and(|id| id.ack_set.is_empty()) {
             self.forget(position);
         }
@@ -211,10 +201,11 @@ impl Acks {
             let is_earlier = is_cumulative && !batch.offered.contains(*index);
             batch.unacked.contains(*index) && !batch.is_hidden(*index) && !is_earlier
         });
-        // An instance of an earlier release would send the rest with lower indexes, which clients drop.
+        // The rest could come back with lower indexes, which clients drop as duplicates.
         if is_cumulative && slots != Indexes::All && !unacked.is_empty() {
             return None;
         }
+(batch.stand_ins, batch.is_split) = (Vec::new(), true);
         batch.unacked = Indexes::Only(unacked.as_slice().into());
         Some(batch.id(position, unacked))
     }
@@ -228,46 +219,23 @@ impl Acks {
         let Some(batch) = self.batches.get(&position) else {
             return (id.ack_set.is_empty() || self.is_stored(position)).then_some(id);
         };
-        let slots = if id.ack_set.is_empty() {
-            // The broker refuses the whole entry once some of its indexes are acknowledged.
-            let is_intact = batch.offered == Indexes::All && batch.hidden > 0;
-            if is_cumulative || is_intact || batch.accepted == Indexes::All {
-                return Some(id);
-            }
-            batch.accepted.clone()
-        } else {
-            self.numberings(position).of(&id, true, batch.messages)?
-        };
-        let mut unacked = batch.unacked_by(&id, &slots);
-        // A cumulative acknowledgement replaces the broker's ack set.
-        unacked.retain(|index| !is_cumulative || batch.accepted.contains(*index));
+let slots = match id.ack_set[..] { [] => batch.accepted.clone(), _ => self.numberings(position).of(&id, true, batch.messages)? };
+let mut unacked = batch.unacked_by(&id, &slots);
+if is_cumulative {
+ // It replaces the broker's ack set.
+ unacked.retain(|index| batch.accepted.contains(*index));
+} else if !batch.is_split && !unacked.iter().any(|index| batch.accepted.contains(*index)) {
+ // The broker would see no conflict with the empty ack set that indexes leave.
+ self.hidden -= u64::from(self.batches.get_mut(&position).map_or(0, |batch| std::mem::take(&mut batch.hidden)));
+ return Some(whole(position));
+} else {
+ batch.remove_stand_ins(&mut unacked);
+}
         let translated = batch.id(position, unacked);
         if !is_cumulative {
             self.reject_hidden(position);
         }
         Some(translated)
-    }
-}
-
-impl Batch {
-    fn is_hidden(&self, index: u32) -> bool {
-        self.offered.contains(index) && !self.accepted.contains(index)
-    }
-
-    /// Returns the messages that an id does not acknowledge, if the client's batch had these `slots`.
-    fn unacked_by(&self, id: &MessageIdData, slots: &Indexes) -> Vec<u32> {
-        let Indexes::Only(slots) = slots else {
-            // Nothing has verified the size of a batch that is delivered as stored.
-            return ack_set::unacked(&id.ack_set, bit_length(&id.ack_set).min(self.messages.into()) as u32);
-        };
-        let is_acked = |slot| !ack_set::is_unacked(&id.ack_set, slot as u32);
-        let all = 0..self.messages.min(MAX_ACK_SET_BITS);
-        all.filter(|index| !slots.binary_search(index).is_ok_and(is_acked)).collect()
-    }
-
-    fn id(&self, position: Position, unacked: Vec<u32>) -> MessageIdData {
-        let batch_size = i32::try_from(self.messages).ok().filter(|_| !unacked.is_empty());
-        MessageIdData { ack_set: ack_set::from_unacked(unacked), batch_size, ..whole(position) }
     }
 }
 

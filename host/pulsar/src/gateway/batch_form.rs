@@ -17,9 +17,10 @@ use super::queue::{Delivery, Form, Layout, Received};
 use crate::client_kind::{BatchSupport, Masking};
 
 /// The silence after which a consumer gets a trial. It doubles with each trial.
-const TRIAL_DELAY: Duration = Duration::from_secs(20);
+const TRIAL_DELAY: Duration = Duration::from_secs(30);
 
-/// The same, if earlier consumers of the subscription have only ever acknowledged by index.
+/// The same, if the application is probably just slow: it has left other entries unacknowledged too, or earlier
+/// consumers of the subscription have acknowledged by index.
 const LONG_TRIAL_DELAY: Duration = Duration::from_secs(300);
 
 /// Chooses the form of a consumer's batches.
@@ -39,6 +40,9 @@ pub(super) struct FormChooser {
     has_transactions: bool,
     /// Whether it is assumed to complete masked batches, until it has shown that.
     is_assumed: bool,
+    /// Whether it has received an entry that is not masked, and whether it has acknowledged anything.
+    has_unmasked: bool,
+    has_acks: bool,
     trial_delay: Duration,
     /// The latest batch that was masked on that assumption, and the start of the silence.
     unanswered: Option<(Delivery, Instant)>,
@@ -111,7 +115,9 @@ impl FormChooser {
         if !self.unrecorded.is_empty() {
             return false;
         }
-        if matches!(delivery.layout, Layout::Masked { .. }) && self.is_assumed && !self.is_proven() {
+let is_masked = matches!(delivery.layout, Layout::Masked { .. });
+self.has_unmasked |= !is_masked;
+ if is_masked && self.is_assumed && !self.is_proven() {
             let since = self.unanswered.take().map_or(now, |(_, since)| since);
             self.unanswered = Some((delivery.clone(), since));
         }
@@ -120,6 +126,7 @@ impl FormChooser {
 
     /// Learns from an acknowledgement.
     pub(super) fn observe(&mut self, ack: &CommandAck, now: Instant) {
+self.has_acks = true;
         let names = |entry| ack.message_id.iter().any(|id| position(id) == entry);
         if ack.message_id.iter().any(|id| !id.ack_set.is_empty()) {
             let is_transactional = ack.txnid_most_bits.is_some();
@@ -144,7 +151,8 @@ impl FormChooser {
 
     /// Returns when the next trial is due.
     pub(super) fn trial_due(&self) -> Option<Instant> {
-        self.unanswered.as_ref().map(|(_, since)| *since + self.trial_delay)
+        let least = if self.is_slow() { LONG_TRIAL_DELAY } else { TRIAL_DELAY };
+self.unanswered.as_ref().map(|(_, since)| *since + self.trial_delay.max(least))
     }
 
     /// Returns the delivery to repeat in rewritten form, if a trial is due.
@@ -155,9 +163,9 @@ impl FormChooser {
         Some(delivery)
     }
 
-    /// Forgets the batch for a trial, because the broker will deliver it again or to another consumer.
-    pub(super) fn rewound(&mut self) {
-        self.unanswered = None;
+    /// Forgets the batch for a trial if the broker takes it back. Without positions, it takes back all entries.
+    pub(super) fn rewound(&mut self, positions: &[Position]) {
+        self.unanswered.take_if(|(latest, _)| positions.is_empty() || !self.shares_subscription || positions.contains(&latest.entry.position()));
     }
 
     /// Returns true once after the fallback. The masked batches then have to be delivered again.
@@ -167,7 +175,7 @@ impl FormChooser {
 
     /// Returns whether the consumer is silent about masked batches, although it should acknowledge them by default.
     pub(super) fn is_silent(&self) -> bool {
-        self.client.masking == Masking::ByDefault && (self.unanswered.is_some() || self.trial.is_some())
+        self.client.masking == Masking::ByDefault && !self.is_slow() && (self.unanswered.is_some() || self.trial.is_some())
     }
 
     /// Returns the next mark to record.
@@ -178,6 +186,8 @@ impl FormChooser {
     pub(super) fn recorded(&mut self, mark: Mark) {
         self.unrecorded.retain(|other| *other != mark);
     }
+
+fn is_slow(&self) -> bool { self.has_unmasked && !self.has_acks }
 
     fn is_proven(&self) -> bool {
         self.has_index_acks || self.has_transactions

@@ -12,7 +12,7 @@ use std::time::Instant;
 use weir_filter::RetryPolicy;
 use weir_filter::retry::Backoff;
 use weir_pipeline::ConsumerIdentity;
-use weir_state::{Mark, Record};
+use weir_state::{Mark, Record, SharedState};
 use weir_store::Position;
 use weir_types::{Domain, TopicName};
 use weir_wire::pulsar::Limits;
@@ -126,6 +126,14 @@ impl Consumer {
         self.earlier.add_stored(position);
     }
 
+    /// Removes the filter of a deleted subscription from its record, because the name may be used again.
+    pub(super) async fn unsubscribed(mut self, gateway: Arc<Gateway>) {
+        self.filtered = None;
+        if self.filter.is_some_and(|filter| filter.is_stored) {
+            gateway.records.set_filter(&self.topic, &self.request.subscription, None).await;
+        }
+    }
+
     pub(super) fn subscription(&self) -> &str {
         &self.request.subscription
     }
@@ -228,9 +236,12 @@ impl Consumer {
         // Compaction can leave a batch that cannot be rebuilt.
         let max_padded_bytes = if request.read_compacted() { 0 } else { self.max_entry_bytes / 2 };
         let marks = self.record.as_ref().map(|record| record.marks.clone());
-        let forms =
-            FormChooser::new(self.batches, rules.dispatch != Dispatch::Single, max_padded_bytes, marks);
-        let acks = Acks::new(forms, self.earlier);
+let (mut batches, is_single) = (self.batches, rules.dispatch == Dispatch::Single);
+let may_meet_older_release = batches.masking != Masking::Always && gateway.shared_state.as_ref().is_some_and(SharedState::has_older_peers);
+// After a cumulative acknowledgement in a masked batch, the client would drop that release's rewritten one.
+if may_meet_older_release && is_single && batches.masking == Masking::ByDefault { batches.masking = Masking::WithIndexAcks; }
+let mut acks = Acks::new(FormChooser::new(batches, !is_single, max_padded_bytes, marks), self.earlier);
+acks.may_meet_older_release = may_meet_older_release;
         Filtered::new(
             (self.serial, self.client),
             evaluator,

@@ -124,8 +124,9 @@ impl Evaluator {
             None => tokio::task::spawn_blocking(move || chain.pin()).await.map_err(Panicked::from)?,
         };
         let chain = chain.check_abandoned()?;
-        if let Some(paused) = chain.paused() {
-            return Err(paused.clone().into());
+        // A probe without tasks is meant to close an open circuit breaker.
+        if let Some(pause) = chain.paused().cloned().map(Pause::from) && !(pause.is_failing && work.tasks.is_empty()) {
+            return Err(pause);
         }
         let properties = match &self.own_properties {
             Some(properties) => Arc::clone(properties),

@@ -129,15 +129,14 @@ impl Filtered {
 
     /// Prepares for a redelivery of these entries, or without any, of all.
     pub(super) fn redeliver(&mut self, positions: &[Position]) {
-        if self.queue.redeliver(positions) {
-            self.acks.forms.rewound();
-        }
-    }
+self.queue.redeliver(positions);
+self.acks.forms.rewound(positions);
+}
 
     pub(super) fn set_active(&mut self, is_active: bool) {
         self.queue.set_active(is_active);
         if !is_active {
-            self.acks.forms.rewound();
+            self.acks.forms.rewound(&[]);
         }
     }
 

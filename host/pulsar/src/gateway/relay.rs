@@ -348,7 +348,9 @@ impl Relay {
             Command::Success(CommandSuccess { request_id, .. }) => match self.requests.remove(&request_id) {
                 Some(Request::Subscribe(consumer)) => return self.subscribed(consumer, bytes),
                 Some(Request::Unsubscribe(id)) => {
-                    self.consumers.remove(&id);
+if let Some(consumer) = self.consumers.remove(&id) {
+// The job must outlive the connection.
+tokio::spawn(consumer.unsubscribed(Arc::clone(&self.gateway))); }
                     self.release_id(id);
                 }
                 _ => {}

@@ -14,7 +14,7 @@ use weir_store::Position;
 use super::cluster::unavailable;
 use super::credentials::Credentials;
 use super::evaluation::Evaluator;
-use super::queue::{Witness, Work};
+use super::queue::{Evaluated, Witness, Work};
 use super::reader::Reader;
 use crate::errors::RequestError;
 
@@ -56,9 +56,11 @@ pub(super) async fn find(
             };
             let work =
                 Work { purpose: EvaluationPurpose::DryRun, tasks: Vec::new(), probe: Some(candidate.task()) };
-            if Arc::clone(&evaluator).run(Some(Arc::clone(&chain)), work).await.probe_has_verdict {
-                witness = Some(candidate);
-            }
+match Arc::clone(&evaluator).run(Some(Arc::clone(&chain)), work).await {
+ Evaluated { pause: Some(pause), .. } => return Err(unavailable(pause.reason)),
+ Evaluated { probe_has_verdict: true, .. } => witness = Some(candidate),
+ _ => {}
+}
         }
         Ok(witness)
     };

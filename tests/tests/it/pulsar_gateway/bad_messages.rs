@@ -87,7 +87,7 @@ fn pause_policy_stops_until_the_operator_skips_the_message() {
 
 #[test]
 fn paused_consumers_stay_within_the_total_limit_and_lose_nothing() {
-    let limits = ["limits.pending-deliveries=6MiB", "limits.total-pending-deliveries=6MiB"];
+    let limits = ["limits.max-message-size=1MiB", "limits.pending-deliveries=6MiB", "limits.total-pending-deliveries=6MiB"];
     let (gateway, mut python, topic) = start("paused-memory", "pause", &limits);
     let names = ["a", "b", "c", "d"];
     names.iter().for_each(|name| python.subscribe(&topic, name, ""));

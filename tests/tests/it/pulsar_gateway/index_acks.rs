@@ -5,7 +5,7 @@ use serde_json::json;
 use weir_tests::stock::Client;
 use weir_tests::wait;
 
-use super::{Gateway, LATE, OLD_JAVA, accepted, letters, rejected};
+use super::{Gateway, JAVA, LATE, OLD_JAVA, accepted, letters, rejected};
 
 const JAVA_4_1: Client = Client::Java("4.1.1");
 
@@ -101,4 +101,29 @@ fn status_names_the_remedy_for_faults_of_clients() {
     go.expect("go", &["B"]);
     go.run("seek\tas=go\tpayload=B");
     gateway.wait_for_status(&topic, "go", "warning", "subscribe again after a seek");
+}
+
+/// On Pulsar, these would be batches of one and of two messages, in which the second acknowledgement conflicts.
+#[test]
+fn second_transaction_conflicts_wherever_the_accepted_messages_are_in_their_batch() {
+    let gateway = Gateway::start("conflicts", LATE, &[]).unwrap();
+    for mut java in gateway.clients([JAVA, OLD_JAVA]).unwrap() {
+        let topic = gateway.filtered_topic(&java.name);
+        java.subscribe(&topic, "s", "\ttype=shared\ttransactional=yes\tbatch-index=yes");
+        java.publish(&topic, "\tbatch=100", &letters(&format!("A{}B xCx", "x".repeat(98))));
+        java.expect("s", &["A", "B", "C"]);
+        for payload in ["B", "C", "A"] {
+            let acknowledge = |name| format!("acknowledge\tas=s\tpayload={payload}\ttransaction={name}");
+            java.run("begin\tas=first");
+            java.run(&acknowledge("first"));
+            if payload != "A" {
+                java.run("begin\tas=second");
+                let second = format!("{:?}", java.session.request(&acknowledge("second")));
+                assert!(second.contains("pending ack"), "{}, {payload}: {second}", java.name);
+                java.run("abort\tas=second");
+            }
+            java.run("commit\tas=first");
+        }
+        gateway.cluster.wait_for_backlog(&topic, "s", 0);
+    }
 }

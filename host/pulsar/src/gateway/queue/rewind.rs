@@ -24,22 +24,19 @@ pub(super) struct Rewinds {
 }
 
 impl Queue {
-    /// Drops the entries that a redelivery request covers. Without positions, those are all. Returns whether it
-    /// covers all.
-    pub(in crate::gateway) fn redeliver(&mut self, positions: &[Position]) -> bool {
+    /// Drops the entries that a redelivery request covers. Without positions, those are all.
+    pub(in crate::gateway) fn redeliver(&mut self, positions: &[Position]) {
         let is_single = self.rules.dispatch == Dispatch::Single;
-        let covers_all = is_single || positions.is_empty();
         // A non-persistent topic sends nothing twice.
         if self.rules.is_persistent {
             self.rewinds.is_awaited |= is_single && (self.bytes > 0 || self.has_discarded);
-            if covers_all {
+            if is_single || positions.is_empty() {
                 self.drop_all();
             } else {
                 // A chunked message goes back only as a whole, which a client cannot ask for before it has it.
                 self.drop_entries(|position, is_chunk| !is_chunk && positions.contains(&position));
             }
         }
-        covers_all
     }
 
     /// Handles the broker's choice of the active Failover consumer. It has rewound by then.

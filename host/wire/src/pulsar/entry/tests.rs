@@ -629,3 +629,17 @@ fn masked_batch_keeps_indexes_and_drops_hidden_content() {
         assert_eq!((masked.entry().sequence_id(), masked.entry().last_sequence_id()), (5, 7));
     }
 }
+
+#[test]
+fn fuzz_unbatching_keeps_the_payload() {
+    let with_index = [&[0x0e, 0x02, 0, 0, 0, 2, 2 << 3, 42], BATCH].concat();
+    weir_fuzz::fuzz(&[with_index, batch_of_ten(CompressionType::None).to_vec()], |bytes, _| {
+        assert!(with_broker_metadata(bytes, Bytes::from_static(SINGLE), 1).ends_with(SINGLE));
+        let open = |stored: Bytes| Entry::parse(&stored).and_then(|entry| entry.open(1 << 16));
+        if let Ok(batch) = open(Bytes::copy_from_slice(bytes))
+            && let Ok(single) = batch.unbatch(0).and_then(open)
+        {
+            assert_eq!(single.message(0).unwrap().payload(), batch.message(0).unwrap().payload());
+        }
+    });
+}

@@ -177,7 +177,7 @@ impl World {
 
     fn rewind(&mut self) {
         self.queue.redeliver(&[]);
-        self.acks.forms.rewound();
+        self.acks.forms.rewound(&[]);
         self.next_entry = 0;
     }
 
