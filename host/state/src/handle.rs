@@ -128,6 +128,11 @@ impl SharedState {
         blocking(&self.0, init).await
     }
 
+    /// Returns whether another live instance runs release 33351de, as during a rolling upgrade.
+    pub fn has_older_peers(&self) -> bool {
+        self.0.status.borrow().has_older_peers
+    }
+
     /// Applies the newest generation. Blocks, and fails if the store cannot be read.
     pub fn refresh(&self) -> io::Result<()> {
         self.0.refresh()

@@ -18,6 +18,8 @@ pub(crate) struct Status {
     pub problems: Option<String>,
     /// Whether the instance has only the generation from its disk, and a live peer has a later one.
     pub is_behind: bool,
+    /// Whether a live peer runs release 33351de.
+    pub has_older_peers: bool,
     /// Until when the instance may serve without another successful poll. `None` without a limit.
     pub deadline: Option<Instant>,
     /// How the local setup differs, by the name of the other instance.
@@ -50,6 +52,7 @@ impl Status {
     }
 
     pub(crate) fn last_error(&self) -> Option<String> {
+        self.has_older_peers = peers.iter().any(|peer| peer.is_live() && peer.details.is_none());
         let disagreement = self.disagreements.first_key_value().map(|(name, differences)| {
             format!("differs from instance {name} in {differences}; give all instances the same files")
         });

@@ -59,7 +59,14 @@ pub(super) struct Translated {
 
 impl Acks {
     pub(super) fn new(forms: FormChooser, earlier: EarlierDeliveries) -> Self {
-        Self { forms, earlier, may_meet_older_release: false, batches: BTreeMap::new(), hidden: 0, rejections: Vec::new() }
+        Self {
+            forms,
+            earlier,
+            may_meet_older_release: false,
+            batches: BTreeMap::new(),
+            hidden: 0,
+            rejections: Vec::new(),
+        }
     }
 
     /// Returns the form in which to prepare an entry.
@@ -140,18 +147,19 @@ impl Acks {
     }
 
     fn remember(&mut self, delivery: &Delivery) {
-let position = delivery.entry.position();
-let batch = Batch::new(delivery, self.forget(position));
+        let position = delivery.entry.position();
+        let batch = Batch::new(delivery, self.forget(position));
         if let Some(&oldest) = self.batches.keys().next().filter(|_| self.batches.len() >= MAX_REMEMBERED) {
             // The client's own acknowledgements can then complete it.
-if let Some(batch) = self.forget(oldest) {
- let has_hidden = batch.hidden > 0 || (batch.is_split && !batch.stand_ins.is_empty());
- self.rejections.extend(has_hidden.then(|| only(oldest, batch.messages, |index| batch.is_hidden(index))));
- self.earlier.add(oldest, &batch.numberings);
-}
-}
-self.hidden += u64::from(batch.hidden);
-self.batches.insert(position, batch);
+            if let Some(batch) = self.forget(oldest) {
+                let has_hidden = batch.hidden > 0 || (batch.is_split && !batch.stand_ins.is_empty());
+                self.rejections
+                    .extend(has_hidden.then(|| only(oldest, batch.messages, |index| batch.is_hidden(index))));
+                self.earlier.add(oldest, &batch.numberings);
+            }
+        }
+        self.hidden += u64::from(batch.hidden);
+        self.batches.insert(position, batch);
         if self.hidden > MAX_HIDDEN && self.forms.shares_subscription {
             self.reject_hidden(position);
         }
@@ -165,8 +173,9 @@ self.batches.insert(position, batch);
         if let Some(batch) = self.batches.get_mut(&position).filter(|batch| batch.hidden > 0) {
             self.hidden -= u64::from(std::mem::take(&mut batch.hidden));
             batch.is_split = true;
-let is_spare = |index| batch.stand_ins.iter().all(|(_, stand_in)| *stand_in != index);
-self.rejections.push(only(position, batch.messages, |index| batch.is_hidden(index) && is_spare(index)));
+            let is_spare = |index| batch.stand_ins.iter().all(|(_, stand_in)| *stand_in != index);
+            self.rejections
+                .push(only(position, batch.messages, |index| batch.is_hidden(index) && is_spare(index)));
         }
     }
 
@@ -180,7 +189,8 @@ self.rejections.push(only(position, batch.messages, |index| batch.is_hidden(inde
             self.forget(first);
         }
         let applied = if id.ack_set.is_empty() { Some(id) } else { self.partial(id, is_cumulative) };
-        let applied = applied.filter(|id| id.ack_set.is_empty() || !(is_cumulative && self.may_meet_older_release));
+        let applied =
+            applied.filter(|id| id.ack_set.is_empty() || !(is_cumulative && self.may_meet_older_release));
         if applied.as_ref().is_some_and(|id| id.ack_set.is_empty()) {
             self.forget(position);
         }
@@ -205,7 +215,7 @@ self.rejections.push(only(position, batch.messages, |index| batch.is_hidden(inde
         if is_cumulative && slots != Indexes::All && !unacked.is_empty() {
             return None;
         }
-(batch.stand_ins, batch.is_split) = (Vec::new(), true);
+        (batch.stand_ins, batch.is_split) = (Vec::new(), true);
         batch.unacked = Indexes::Only(unacked.as_slice().into());
         Some(batch.id(position, unacked))
     }
@@ -219,18 +229,23 @@ self.rejections.push(only(position, batch.messages, |index| batch.is_hidden(inde
         let Some(batch) = self.batches.get(&position) else {
             return (id.ack_set.is_empty() || self.is_stored(position)).then_some(id);
         };
-let slots = match id.ack_set[..] { [] => batch.accepted.clone(), _ => self.numberings(position).of(&id, true, batch.messages)? };
-let mut unacked = batch.unacked_by(&id, &slots);
-if is_cumulative {
- // It replaces the broker's ack set.
- unacked.retain(|index| batch.accepted.contains(*index));
-} else if !batch.is_split && !unacked.iter().any(|index| batch.accepted.contains(*index)) {
- // The broker would see no conflict with the empty ack set that indexes leave.
- self.hidden -= u64::from(self.batches.get_mut(&position).map_or(0, |batch| std::mem::take(&mut batch.hidden)));
- return Some(whole(position));
-} else {
- batch.remove_stand_ins(&mut unacked);
-}
+        let slots = match id.ack_set[..] {
+            [] => batch.accepted.clone(),
+            _ => self.numberings(position).of(&id, true, batch.messages)?,
+        };
+        let mut unacked = batch.unacked_by(&id, &slots);
+        if is_cumulative {
+            // It replaces the broker's ack set.
+            unacked.retain(|index| batch.accepted.contains(*index));
+        } else if !batch.is_split && !unacked.iter().any(|index| batch.accepted.contains(*index)) {
+            // The broker would see no conflict with the empty ack set that indexes leave.
+            self.hidden -= u64::from(
+                self.batches.get_mut(&position).map_or(0, |batch| std::mem::take(&mut batch.hidden)),
+            );
+            return Some(whole(position));
+        } else {
+            batch.remove_stand_ins(&mut unacked);
+        }
         let translated = batch.id(position, unacked);
         if !is_cumulative {
             self.reject_hidden(position);

@@ -61,7 +61,11 @@ impl Admission {
             stated: stated(&of_subscription, &properties(request.metadata.clone()))?.map(str::to_owned),
             is_exclusive: request.sub_type() == SubType::Exclusive,
             has_record: is_durable,
-            reads_stored: is_on && is_durable && gateway.has_admin_url,
+            // The admin API cannot address these names.
+            reads_stored: is_on
+                && is_durable
+                && gateway.has_admin_url
+                && !matches!(&*request.subscription, "." | ".."),
         };
         let problem = match text_in(&of_subscription) {
             _ if !is_on || admission.is_exclusive || admission.stated.is_none() => return Ok(admission),

@@ -115,9 +115,9 @@ impl FormChooser {
         if !self.unrecorded.is_empty() {
             return false;
         }
-let is_masked = matches!(delivery.layout, Layout::Masked { .. });
-self.has_unmasked |= !is_masked;
- if is_masked && self.is_assumed && !self.is_proven() {
+        let is_masked = matches!(delivery.layout, Layout::Masked { .. });
+        self.has_unmasked |= !is_masked;
+        if is_masked && self.is_assumed && !self.is_proven() {
             let since = self.unanswered.take().map_or(now, |(_, since)| since);
             self.unanswered = Some((delivery.clone(), since));
         }
@@ -126,7 +126,7 @@ self.has_unmasked |= !is_masked;
 
     /// Learns from an acknowledgement.
     pub(super) fn observe(&mut self, ack: &CommandAck, now: Instant) {
-self.has_acks = true;
+        self.has_acks = true;
         let names = |entry| ack.message_id.iter().any(|id| position(id) == entry);
         if ack.message_id.iter().any(|id| !id.ack_set.is_empty()) {
             let is_transactional = ack.txnid_most_bits.is_some();
@@ -152,7 +152,7 @@ self.has_acks = true;
     /// Returns when the next trial is due.
     pub(super) fn trial_due(&self) -> Option<Instant> {
         let least = if self.is_slow() { LONG_TRIAL_DELAY } else { TRIAL_DELAY };
-self.unanswered.as_ref().map(|(_, since)| *since + self.trial_delay.max(least))
+        self.unanswered.as_ref().map(|(_, since)| *since + self.trial_delay.max(least))
     }
 
     /// Returns the delivery to repeat in rewritten form, if a trial is due.
@@ -165,7 +165,9 @@ self.unanswered.as_ref().map(|(_, since)| *since + self.trial_delay.max(least))
 
     /// Forgets the batch for a trial if the broker takes it back. Without positions, it takes back all entries.
     pub(super) fn rewound(&mut self, positions: &[Position]) {
-        self.unanswered.take_if(|(latest, _)| positions.is_empty() || !self.shares_subscription || positions.contains(&latest.entry.position()));
+        self.unanswered.take_if(|(latest, _)| {
+            positions.is_empty() || !self.shares_subscription || positions.contains(&latest.entry.position())
+        });
     }
 
     /// Returns true once after the fallback. The masked batches then have to be delivered again.
@@ -175,7 +177,9 @@ self.unanswered.as_ref().map(|(_, since)| *since + self.trial_delay.max(least))
 
     /// Returns whether the consumer is silent about masked batches, although it should acknowledge them by default.
     pub(super) fn is_silent(&self) -> bool {
-        self.client.masking == Masking::ByDefault && !self.is_slow() && (self.unanswered.is_some() || self.trial.is_some())
+        self.client.masking == Masking::ByDefault
+            && !self.is_slow()
+            && (self.unanswered.is_some() || self.trial.is_some())
     }
 
     /// Returns the next mark to record.
@@ -187,7 +191,9 @@ self.unanswered.as_ref().map(|(_, since)| *since + self.trial_delay.max(least))
         self.unrecorded.retain(|other| *other != mark);
     }
 
-fn is_slow(&self) -> bool { self.has_unmasked && !self.has_acks }
+    fn is_slow(&self) -> bool {
+        self.has_unmasked && !self.has_acks
+    }
 
     fn is_proven(&self) -> bool {
         self.has_index_acks || self.has_transactions

@@ -236,12 +236,16 @@ impl Consumer {
         // Compaction can leave a batch that cannot be rebuilt.
         let max_padded_bytes = if request.read_compacted() { 0 } else { self.max_entry_bytes / 2 };
         let marks = self.record.as_ref().map(|record| record.marks.clone());
-let (mut batches, is_single) = (self.batches, rules.dispatch == Dispatch::Single);
-let may_meet_older_release = batches.masking != Masking::Always && gateway.shared_state.as_ref().is_some_and(SharedState::has_older_peers);
-// After a cumulative acknowledgement in a masked batch, the client would drop that release's rewritten one.
-if may_meet_older_release && is_single && batches.masking == Masking::ByDefault { batches.masking = Masking::WithIndexAcks; }
-let mut acks = Acks::new(FormChooser::new(batches, !is_single, max_padded_bytes, marks), self.earlier);
-acks.may_meet_older_release = may_meet_older_release;
+        let (mut batches, is_single) = (self.batches, rules.dispatch == Dispatch::Single);
+        let may_meet_older_release = batches.masking != Masking::Always
+            && gateway.shared_state.as_ref().is_some_and(SharedState::has_older_peers);
+        // After a cumulative acknowledgement in a masked batch, the client would drop that release's rewritten one.
+        if may_meet_older_release && is_single && batches.masking == Masking::ByDefault {
+            batches.masking = Masking::WithIndexAcks;
+        }
+        let mut acks =
+            Acks::new(FormChooser::new(batches, !is_single, max_padded_bytes, marks), self.earlier);
+        acks.may_meet_older_release = may_meet_older_release;
         Filtered::new(
             (self.serial, self.client),
             evaluator,

@@ -125,7 +125,9 @@ impl Evaluator {
         };
         let chain = chain.check_abandoned()?;
         // A probe without tasks is meant to close an open circuit breaker.
-        if let Some(pause) = chain.paused().cloned().map(Pause::from) && !(pause.is_failing && work.tasks.is_empty()) {
+        if let Some(pause) = chain.paused().cloned().map(Pause::from)
+            && !(pause.is_failing && work.tasks.is_empty())
+        {
             return Err(pause);
         }
         let properties = match &self.own_properties {

@@ -19,7 +19,7 @@ use super::acks::{Acks, Translated, individual, position, whole};
 use super::credentials::Credentials;
 use super::evaluation::Evaluator;
 use super::memory::{Memory, Shortage};
-use super::queue::{DeadLetters, Evaluated, Layout, Queue, Received, Rules, Witness};
+use super::queue::{DeadLetters, Evaluated, Layout, Queue, Received, Rules};
 use super::stream::Outbound;
 use super::subscriptions::ConsumerStatus;
 use super::tail::{Search, Tail};
@@ -52,7 +52,7 @@ pub(super) struct Filtered {
     positions_due: Option<Instant>,
     /// The topic's last entry, until it is used to search for a witness.
     last_entry: Option<Position>,
-    /// The last entry of the latest such search.
+    /// The position up to which such searches have got, exclusive.
     searched: Option<Position>,
     running: RunningJobs,
     /// Entries to ask the broker for again.
@@ -79,7 +79,7 @@ pub(super) enum ConsumerEvent {
     Recorded(Mark),
     Timer,
     Tail(Tail, (u64, u64)),
-    Witness(Result<Option<Box<Witness>>, RequestError>, (u64, u64)),
+    Witness(Result<Box<witness::Found>, RequestError>, (u64, u64)),
 }
 
 impl Filtered {
@@ -129,9 +129,9 @@ impl Filtered {
 
     /// Prepares for a redelivery of these entries, or without any, of all.
     pub(super) fn redeliver(&mut self, positions: &[Position]) {
-self.queue.redeliver(positions);
-self.acks.forms.rewound(positions);
-}
+        self.queue.redeliver(positions);
+        self.acks.forms.rewound(positions);
+    }
 
     pub(super) fn set_active(&mut self, is_active: bool) {
         self.queue.set_active(is_active);
@@ -143,7 +143,7 @@ self.acks.forms.rewound(positions);
     /// Returns whether to ask the broker for its [positions](Self::positions) now.
     pub(super) fn wants_positions(&mut self) -> bool {
         if !self.queue.is_waiting() || !self.rules.is_persistent {
-            self.positions_due = None;
+            (self.positions_due, self.searched) = (None, None);
             return false;
         }
         let now = Instant::now();
@@ -180,12 +180,14 @@ self.acks.forms.rewound(positions);
             ConsumerEvent::Witness(result, generations) => {
                 self.running.witness = false;
                 match result {
-                    Ok(Some(entry)) if generations == self.generations => {
-                        self.queue.witnessed(*entry, Instant::now())
+                    Ok(found) if generations == self.generations => {
+                        self.searched = Some(found.next);
+                        if let Some(witness) = found.witness {
+                            self.queue.witnessed(witness, Instant::now());
+                        }
                     }
                     Ok(_) => {}
                     Err(error) => {
-                        self.searched = None;
                         let warning =
                             format!("cannot test the failing filter on newer messages: {}", error.text);
                         self.evaluator.subscription.warn(&warning);
@@ -351,14 +353,17 @@ self.acks.forms.rewound(positions);
         &mut self,
         credentials: &Credentials,
     ) -> Option<impl Future<Output = ConsumerEvent> + use<>> {
-        let last = self.last_entry.take().filter(|last| self.searched != Some(*last))?;
-        let chain = self.chain.clone().filter(|_| !self.running.witness && self.queue.needs_witness())?;
-        (self.searched, self.running.witness) = (Some(last), true);
-        let search = witness::find(Arc::clone(&self.evaluator), chain, credentials.clone(), last);
+        let last = self.last_entry.take().filter(|_| !self.running.witness)?;
+        let start = self.searched.max(Some(self.queue.needs_witness()?)).filter(|start| *start <= last)?;
+        let search = witness::find(
+            Arc::clone(&self.evaluator),
+            self.chain.clone()?,
+            credentials.clone(),
+            (start, last),
+        );
         let generations = self.generations;
-        Some(
-            async move { ConsumerEvent::Witness(search.await.map(|found| found.map(Box::new)), generations) },
-        )
+        self.running.witness = true;
+        Some(async move { ConsumerEvent::Witness(search.await, generations) })
     }
 
     fn deliver(&mut self, to_client: &mut Outbound, now: Instant) {

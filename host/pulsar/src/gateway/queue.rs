@@ -201,6 +201,16 @@ impl Queue {
         if !self.is_current(position, now) {
             return;
         }
+        if let Some(sample) = self.failures.sample.take().filter(|_| self.is_sampling()) {
+            self.remove(sample);
+            self.fresh.pop_back_if(|id| *id == sample);
+        }
+        let is_at_limit = self.bytes > self.max_stalled_bytes() || !self.permits.exceed(self.queued);
+        if self.is_sampling() && is_at_limit && chunk.is_none() {
+            let id = self.hold(Held::new(entry, form));
+            self.failures.sample = Some(id);
+            return self.fresh.push_back(id);
+        }
         // Permits bound the number of messages, but they may be far larger than the earlier ones.
         self.has_discarded |= self.bytes > self.max_stalled_bytes() && self.is_stalled();
         let is_same = |id| {
@@ -335,6 +345,7 @@ impl Queue {
         let window = self.rules.max_bytes / WINDOW_DIVISOR;
         let (active, is_stalled) = (self.bytes - self.waiting_bytes(), self.is_stalled());
         let (queued, free_bytes) = match self.shortage {
+            _ if self.is_sampling() => (i64::MIN, 1),
             _ if self.has_discarded || (is_stalled && self.bytes >= self.max_stalled_bytes()) => (0, 0),
             Shortage::Total => (self.queued, usize::from(active == 0 && !self.is_full())),
             // The remaining chunks may be behind more entries than the client has permits for.

@@ -348,9 +348,10 @@ impl Relay {
             Command::Success(CommandSuccess { request_id, .. }) => match self.requests.remove(&request_id) {
                 Some(Request::Subscribe(consumer)) => return self.subscribed(consumer, bytes),
                 Some(Request::Unsubscribe(id)) => {
-if let Some(consumer) = self.consumers.remove(&id) {
-// The job must outlive the connection.
-tokio::spawn(consumer.unsubscribed(Arc::clone(&self.gateway))); }
+                    if let Some(consumer) = self.consumers.remove(&id) {
+                        // The job must outlive the connection.
+                        tokio::spawn(consumer.unsubscribed(Arc::clone(&self.gateway)));
+                    }
                     self.release_id(id);
                 }
                 _ => {}

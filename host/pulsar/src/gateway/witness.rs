@@ -1,11 +1,11 @@
-//! The search for a witness: a recent entry for which failing filters give a verdict.
+//! The search for a witness: a later entry for which failing filters give a verdict.
 //!
 //! It shows that the messages at the cursor are at fault and the filters are not. The consumer's own entries cannot
 //! show that if the run of bad messages is longer than what the gateway holds.
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use weir_filter::Chain;
 use weir_pipeline::{EntryDecoder as _, EvaluationPurpose, FollowingChunks};
@@ -20,26 +20,35 @@ use crate::errors::RequestError;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Number of entries before the last one that are tried too.
-const EARLIER_ENTRIES: u64 = 15;
+/// Time for which one search tries entries. The next continues where it ended.
+const TIME_SLICE: Duration = Duration::from_secs(1);
 
-/// Tries the entries up to `last`, with the client's credentials, and returns the latest that gets a verdict.
+/// The result of a search.
+pub(super) struct Found {
+    /// The latest entry that got a verdict.
+    pub(super) witness: Option<Witness>,
+    /// The start of the next search.
+    pub(super) next: Position,
+}
+
+/// Tries the entries from `start` to `last`, which it reads with the client's credentials.
 pub(super) async fn find(
     evaluator: Arc<Evaluator>,
     chain: Arc<Chain>,
     credentials: Credentials,
-    last: Position,
-) -> Result<Option<Witness>, RequestError> {
+    (start, last): (Position, Position),
+) -> Result<Box<Found>, RequestError> {
     let search = async {
         let Evaluator { gateway, subscription, reads_compacted, .. } = &*evaluator;
         let (topic, name) = (&subscription.topic, &subscription.name);
         let mut reader =
             Reader::connect(&gateway.cluster, &credentials, topic, name, *reads_compacted).await?;
-        reader.start(Position { entry: last.entry.saturating_sub(EARLIER_ENTRIES), ..last }, None).await?;
-        let (mut witness, mut incomplete, mut is_last) = (None, HashMap::new(), false);
-        while !is_last {
+        reader.start(start, None).await?;
+        let (mut witness, mut incomplete, mut next) = (None, HashMap::new(), start);
+        let deadline = Instant::now() + TIME_SLICE;
+        while next <= last && Instant::now() < deadline {
             let mut entry = reader.next().await?;
-            is_last = entry.position() >= last;
+            next = Position { entry: entry.position().entry + 1, ..entry.position() };
             entry.detach();
             let candidate = match gateway.decoder.delivery_metadata(&entry.bytes).chunk {
                 None => Witness { entry, chunks: FollowingChunks::None },
@@ -56,13 +65,15 @@ pub(super) async fn find(
             };
             let work =
                 Work { purpose: EvaluationPurpose::DryRun, tasks: Vec::new(), probe: Some(candidate.task()) };
-match Arc::clone(&evaluator).run(Some(Arc::clone(&chain)), work).await {
- Evaluated { pause: Some(pause), .. } => return Err(unavailable(pause.reason)),
- Evaluated { probe_has_verdict: true, .. } => witness = Some(candidate),
- _ => {}
-}
+            match Arc::clone(&evaluator).run(Some(Arc::clone(&chain)), work).await {
+                Evaluated { pause: Some(pause), .. } => return Err(unavailable(pause.reason)),
+                Evaluated { probe_has_verdict: true, .. } => witness = Some(candidate),
+                _ => {}
+            }
         }
-        Ok(witness)
+        let unfinished =
+            incomplete.values().map(|chunks| chunks[0].position()).filter(|first| *first > start).min();
+        Ok(Box::new(Found { witness, next: unfinished.unwrap_or(next) }))
     };
     tokio::time::timeout(TIMEOUT, search).await.map_err(|_elapsed| unavailable("timed out"))?
 }

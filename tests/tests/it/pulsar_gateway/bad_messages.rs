@@ -65,6 +65,22 @@ fn run_of_bad_payloads_keeps_the_backlog_until_a_newer_message_gets_a_verdict() 
 }
 
 #[test]
+fn non_persistent_topic_resumes_after_a_run_of_bad_payloads() {
+    let (gateway, mut python, topic) = start("bad-run-unstored", "withhold", &[]);
+    let topic = format!("non-{topic}");
+    gateway.bind_expression(&topic, "payload > 0", "withhold");
+    python.subscribe(&topic, "s", "\tqueue=10");
+    wait::until("a pause", || {
+        python.publish(&topic, "\tbatch=50", &["bad"; 50]);
+        gateway.subscription_status(&topic, "s").get("paused").map(drop).ok_or("none")
+    });
+    wait::until("a good message", || {
+        python.publish(&topic, "", &["1"]);
+        python.session.request("receive\tas=s\twithin=500").unwrap().ok_or("none")
+    });
+}
+
+#[test]
 fn pause_policy_stops_until_the_operator_skips_the_message() {
     let (gateway, mut python, topic) = start("pause-policy", "pause", &["broker.quarantine-after=1"]);
     let kinds = ["exclusive", "shared"];
@@ -87,7 +103,11 @@ fn pause_policy_stops_until_the_operator_skips_the_message() {
 
 #[test]
 fn paused_consumers_stay_within_the_total_limit_and_lose_nothing() {
-    let limits = ["limits.max-message-size=1MiB", "limits.pending-deliveries=6MiB", "limits.total-pending-deliveries=6MiB"];
+    let limits = [
+        "limits.max-message-size=1MiB",
+        "limits.pending-deliveries=6MiB",
+        "limits.total-pending-deliveries=6MiB",
+    ];
     let (gateway, mut python, topic) = start("paused-memory", "pause", &limits);
     let names = ["a", "b", "c", "d"];
     names.iter().for_each(|name| python.subscribe(&topic, name, ""));

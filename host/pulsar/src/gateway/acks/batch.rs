@@ -37,9 +37,11 @@ pub(super) struct Batch {
 impl Batch {
     /// `previous` is the delivery that this one replaces.
     pub(super) fn new(delivery: &Delivery, previous: Option<Self>) -> Self {
-        let (messages, offered, shown) = (delivery.entry.messages, delivery.entry.unacked(), delivery.shown());
+        let (messages, offered, shown) =
+            (delivery.entry.messages, delivery.entry.unacked(), delivery.shown());
         let is_split = offered != Indexes::All || previous.as_ref().is_some_and(|batch| batch.is_split);
-        let (mut numberings, mut stand_ins) = previous.map(|batch| (batch.numberings, batch.stand_ins)).unwrap_or_default();
+        let (mut numberings, mut stand_ins) =
+            previous.map(|batch| (batch.numberings, batch.stand_ins)).unwrap_or_default();
         numberings.add(delivery.numbering());
         // The client may still acknowledge messages of the previous delivery.
         stand_ins.retain(|(message, stand_in)| !offered.contains(*message) && !offered.contains(*stand_in));
@@ -49,7 +51,17 @@ impl Batch {
         }
         let hidden = offered.count(messages).saturating_sub(shown.count(messages));
         let (accepted, unacked) = (delivery.accepted.clone(), Indexes::All);
-        Self { messages, offered, accepted, hidden, unacked, numberings, is_split, stand_ins, is_returned: false }
+        Self {
+            messages,
+            offered,
+            accepted,
+            hidden,
+            unacked,
+            numberings,
+            is_split,
+            stand_ins,
+            is_returned: false,
+        }
     }
 
     /// Removes the stand-ins of the messages that are not in this ascending list.
@@ -81,4 +93,3 @@ impl Batch {
         MessageIdData { ack_set: ack_set::from_unacked(unacked), batch_size, ..whole(position) }
     }
 }
-

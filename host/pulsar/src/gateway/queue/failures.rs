@@ -55,6 +55,8 @@ pub(super) struct Failures {
     pub(super) latest_verdict: Option<u64>,
     /// An entry further on in the topic for which they gave one.
     pub(super) witness: Option<Witness>,
+    /// The entry that was received beyond the usual limits, to test the filters.
+    pub(super) sample: Option<u64>,
     pub(super) histories: BTreeMap<Position, History>,
     /// Held entries whose waiting messages are to be dead-lettered.
     pub(super) exhausted: Vec<u64>,
@@ -126,11 +128,25 @@ impl Queue {
         }
     }
 
-    /// Returns whether only a verdict on a newer entry of the topic can end a pause.
-    pub(in crate::gateway) fn needs_witness(&self) -> bool {
+    /// Returns the position of the oldest entry, if only a verdict on a later one can end a pause.
+    pub(in crate::gateway) fn needs_witness(&self) -> Option<Position> {
         let is_unproven = |id: &u64| self.is_final(&self.held[id]) && !self.has_evidence(*id);
-        let is_failing = self.pause.as_ref().is_some_and(|pause| pause.is_failing);
-        !self.traits.pauses && (is_failing || (self.is_stalled() && self.waiting.iter().any(is_unproven)))
+        let is_needed = self.is_failing() || (self.is_stalled() && self.waiting.iter().any(is_unproven));
+        self.held
+            .values()
+            .next()
+            .filter(|_| is_needed && !self.traits.pauses)
+            .map(|held| held.entry.position())
+    }
+
+    /// Returns whether arriving entries serve only to test the filters. A non-persistent topic cannot be searched
+    /// for a witness, and its broker would drop these entries for lack of permits.
+    pub(super) fn is_sampling(&self) -> bool {
+        !self.rules.is_persistent && self.is_failing()
+    }
+
+    fn is_failing(&self) -> bool {
+        self.pause.as_ref().is_some_and(|pause| pause.is_failing)
     }
 
     /// Records a newer entry of the topic for which the filters gave a verdict.

@@ -42,6 +42,11 @@ impl Permits {
         self.client > 0
     }
 
+    /// Returns whether the client can take more than this many messages.
+    pub(super) fn exceed(&self, queued: i64) -> bool {
+        self.client > queued
+    }
+
     /// Returns whether the broker can send another entry.
     pub(super) fn may_receive(&self) -> bool {
         self.broker > 0
