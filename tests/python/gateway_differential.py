@@ -22,15 +22,22 @@ from differential.scenarios import SCENARIOS
 from differential.stage import Stage
 
 
+def sample(clients, turn):
+    """Returns the clients and filters of the short form. The last two differ between scenarios."""
+    rewritten = [client for client in clients if str(client) in ("python-on", "go-on", "java-4.0.9-on")] or clients
+    return [
+        (clients[0], "selective"),
+        (rewritten[turn % len(rewritten)], "selective"),
+        (clients[turn % len(clients)], list(FILTERS)[turn % len(FILTERS)]),
+    ]
+
+
 def select(arguments, turn, scenario):
     """Returns the cases of a scenario as (client, filter, route)."""
-    first, *others = scenario.clients
     if arguments.full or arguments.only:
-        pairs = itertools.product(scenario.clients, FILTERS)
-    elif scenario.is_short:
-        pairs = [(first, "selective"), ((others or [first])[turn % max(len(others), 1)], "selective")]
+        pairs = itertools.product(scenario.clients, FILTERS if scenario.is_short or arguments.only else ["selective"])
     else:
-        pairs = []
+        pairs = sample(scenario.clients, turn) if scenario.is_short else []
     routes = ["gateway", "embedded"] if scenario.runs_embedded else ["gateway"]
     cases = dict.fromkeys((*pair, route) for pair in pairs for route in routes)
     return [case for case in cases if re.search(arguments.only, "/".join([scenario.name, *map(str, case)]))]
@@ -69,7 +76,9 @@ def main(arguments):
                 return check(stage, cases)
 
         totals = sum(ThreadPoolExecutor(arguments.jobs).map(perform, plan), Counter())
-    print(f"seed {arguments.seed}: {dict(totals)}; repeat a case with: make differential ARGS='--only NAME'", flush=True)
+    print(
+        f"seed {arguments.seed}: {dict(totals)}; repeat a case with: make differential ARGS='--only NAME'", flush=True
+    )
     if arguments.full and not arguments.only and (unseen := set(KNOWN) - set(totals)):
         raise ValueError(f"these differences no longer occur; remove them from the table: {unseen}")
     return totals["passed"] > 0 and not totals["failed"]

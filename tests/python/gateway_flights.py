@@ -91,9 +91,13 @@ class Flights:
         assert len(messages) == self.late_count, f"{len(messages)} flights arrived instead of {self.late_count}"
         for carrier, expected in self.late.items():
             found = [content(message) for message in messages if message.partition_key() == carrier]
-            assert found == expected, f"{carrier}: wrong order, or wrong rows {dict(found).keys() ^ dict(expected).keys()}"
+            assert found == expected, (
+                f"{carrier}: wrong order, or wrong rows {dict(found).keys() ^ dict(expected).keys()}"
+            )
         found = sorted(map(content, letters))
-        assert found == list(self.corrupted.items()), f"quarantined {[row for row, _ in found]}, not {list(self.corrupted)}"
+        assert found == list(self.corrupted.items()), (
+            f"quarantined {[row for row, _ in found]}, not {list(self.corrupted)}"
+        )
 
 
 def content(message):

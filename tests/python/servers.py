@@ -142,7 +142,15 @@ class Weir(Server):
 
     def start(self, binary):
         """Starts the process. It is killed when the calling thread ends, so it never outlives the test."""
-        command = ["setpriv", "--pdeathsig", "KILL", os.path.abspath(binary), "serve", "--data=data", "--plugins=plugins"]
+        command = [
+            "setpriv",
+            "--pdeathsig",
+            "KILL",
+            os.path.abspath(binary),
+            "serve",
+            "--data=data",
+            "--plugins=plugins",
+        ]
         command += [f"--set={setting}" for setting in self.settings]
         environment = {name: value for name, value in os.environ.items() if not name.startswith("WEIR_")}
         with self.log.open("ab") as log:

@@ -30,7 +30,9 @@ def known(rule):
 
 
 def documented():
-    return set(re.findall(r"^\| `([a-z-]+)` \|", (WORKSPACE / "docs/reference/differences.md").read_text(), re.MULTILINE))
+    return set(
+        re.findall(r"^\| `([a-z-]+)` \|", (WORKSPACE / "docs/reference/differences.md").read_text(), re.MULTILINE)
+    )
 
 
 def is_masked(run):
@@ -63,8 +65,13 @@ def backlog_index_acks(run, change):
 
 @known
 def cumulative_index_acks(run, change):
-    is_affected = run.scenario.family in ("resubscribe-cumulative", "restart-cumulative") and acknowledges_rewritten_indexes(run)
-    return is_affected and change.is_duplicate and run.is_selective and change.number in run.observations["batch"].numbers
+    is_affected = run.scenario.family in (
+        "resubscribe-cumulative",
+        "restart-cumulative",
+    ) and acknowledges_rewritten_indexes(run)
+    return (
+        is_affected and change.is_duplicate and run.is_selective and change.number in run.observations["batch"].numbers
+    )
 
 
 @known
@@ -88,4 +95,9 @@ def empty_dead_letters(run, change):
 @known
 def cumulative_filter_change(run, change):
     is_affected = run.scenario.family == "rebind-cumulative" and acknowledges_rewritten_indexes(run)
-    return is_affected and change.step == "redelivered" and change.surplus < 0 and len(run.entries[change.number].numbers) > 1
+    return (
+        is_affected
+        and change.step == "redelivered"
+        and change.surplus < 0
+        and len(run.entries[change.number].numbers) > 1
+    )

@@ -16,7 +16,11 @@ import pulsar
 from servers import TIMEOUT_SECONDS, StepError, until
 
 # A client's retry copy has another producer, and must pass all the same.
-FILTERS = {"none": None, "all": 'producer.startsWith("source")', "selective": 'producer.startsWith("source") && payload.keep'}
+FILTERS = {
+    "none": None,
+    "all": 'producer.startsWith("source")',
+    "selective": 'producer.startsWith("source") && payload.keep',
+}
 SUBSCRIPTION = "s"
 # The number of a received message whose payload is empty.
 EMPTY = -1

@@ -31,8 +31,10 @@ class Scenario:
 
 
 def scenario(*types, is_short=True, **options):
-    """Registers a scenario for each subscription type. The short form has only the first."""
-    return lambda steps: SCENARIOS.extend(Scenario(steps, kind, is_short and kind == types[0], **options) for kind in types)
+    """Registers a scenario for each subscription type. Only the first is in the short form, and has all filters."""
+    return lambda steps: SCENARIOS.extend(
+        Scenario(steps, kind, is_short and kind == types[0], **options) for kind in types
+    )
 
 
 # Common steps
@@ -55,7 +57,9 @@ def receive_traffic(run, fences=1, **options):
 
 def part_of_each_batch(run):
     groups = run.pending_by_entry()
-    return [number for group in groups for number in run.random.sample(group, len(group) // 2 or run.random.randrange(2))]
+    return [
+        number for group in groups for number in run.random.sample(group, len(group) // 2 or run.random.randrange(2))
+    ]
 
 
 def acknowledge_part(run):
@@ -263,7 +267,9 @@ def dead_letters(run):
 
     until("an empty backlog", refuse_further, lambda backlog: backlog == 0)
     run.observe("further attempts", further)
-    letters = until("dead letters", lambda: [number_of(one.data()) for one in run.broker.read(topic)], set(refused).issubset)
+    letters = until(
+        "dead letters", lambda: [number_of(one.data()) for one in run.broker.read(topic)], set(refused).issubset
+    )
     run.observe("dead-lettered", letters)
 
 
@@ -332,7 +338,9 @@ def transaction_restart(run):
 
 
 # With index acknowledgements, Go's last one in a batch conflicts with its earlier ones, also on Pulsar.
-@scenario("key-shared", clients=[c for c in GO if not c.has_index_acks] + JAVA, runs_embedded=False, has_transactions=True)
+@scenario(
+    "key-shared", clients=[c for c in GO if not c.has_index_acks] + JAVA, runs_embedded=False, has_transactions=True
+)
 def transaction_abort(run):
     receive_traffic(run, fences=0)
     transact(run, "aborted", "abort", run.pending())

@@ -18,7 +18,10 @@ class Stage(contextlib.ExitStack):
         self.arguments, self.drivers, self.namespace, self.scenario = arguments, drivers, namespace, scenario
         self.admin_relay, self.arrivals = Relay(cluster.admin), queue.SimpleQueue()
         state = self.enter_context(tempfile.TemporaryDirectory(prefix="weir-state-"))
-        self.servers = {"pulsar": cluster, "gateway": self.start(cluster.gateway_settings(state, self.admin_relay.address))}
+        self.servers = {
+            "pulsar": cluster,
+            "gateway": self.start(cluster.gateway_settings(state, self.admin_relay.address)),
+        }
         if scenario.runs_embedded:
             # The cluster's limit, so that the same messages are chunked.
             self.servers["embedded"] = self.start(["limits.max-message-size=64KiB"])
