@@ -250,6 +250,11 @@ fn weir_filters_for_two_brokers() {
 fn check_changes_of_the_shared_state(cluster: &Cluster, weir: &Weir, newest: &Script, state: &Path) {
     let bind =
         |weir, expression| run(weir, &format!("filter bind --group T@newest --cel {expression}")).unwrap();
+    bind(weir, "properties.n=='99'");
+    // An installed class takes precedence over the binding.
+    run(weir, "extension remove demo.Swap --force").unwrap();
+    send(cluster, 98..100);
+    check_bodies(&receive_all(newest, 1), 99..100);
     bind(weir, "true");
     send(cluster, 100..104);
     check_bodies(&receive_all(newest, 4), 100..104);
