@@ -52,7 +52,6 @@ impl Status {
     }
 
     pub(crate) fn last_error(&self) -> Option<String> {
-        self.has_older_peers = peers.iter().any(|peer| peer.is_live() && peer.details.is_none());
         let disagreement = self.disagreements.first_key_value().map(|(name, differences)| {
             format!("differs from instance {name} in {differences}; give all instances the same files")
         });
@@ -88,6 +87,7 @@ impl Status {
 
     /// Compares the local setup with those of the live peers, and returns whether the result has changed.
     pub(crate) fn compare(&mut self, peers: &[Peer]) -> bool {
+        self.has_older_peers = peers.iter().any(|peer| peer.is_live() && peer.details.is_none());
         let disagreement = |Peer { instance, details, .. }: &Peer| {
             // An upload hides a file of the same class, so only equal generations can be compared.
             let differences = match instance.generation == self.generation {
