@@ -11,18 +11,15 @@ use weir_pipeline::{
     BatchResult, DecodeError, DeliveryTarget, EntryDecoder, EntryHandle, EvaluationPurpose, FollowingChunks,
     Hooks, Indexes, Job, Selection, SubscriptionContext,
 };
-use weir_store::{Position, StoredEntry};
+use weir_store::StoredEntry;
 use weir_types::TopicName;
 
 use super::failure_log::log_failures;
-use super::task::{EntryTask, StoredTag, TaskResult, TaskTag, new_task};
+use super::task::{EntryTask, Probed, StoredTag, TaskResult, TaskTag, new_task};
 use crate::decisions::{BatchRecord, OutcomeKind};
 use crate::decoded_cache::detached;
 use crate::replay_source::{ShadowEntry, ShadowSubmission};
 use crate::topic_core::TopicCore;
-
-/// Time after which no further entry is tried as a probe.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(20);
 
 #[derive(Clone)]
 pub(crate) struct Evaluator {
@@ -38,8 +35,7 @@ pub(crate) struct EvaluatedBatch {
     pub shadow_batches: Vec<ShadowSubmission>,
     /// Time spent on a filter worker with a chain.
     pub elapsed: Duration,
-    /// The entry that got a verdict as a probe.
-    pub probe: Option<Position>,
+    pub probe: Probed,
 }
 
 impl EvaluatedBatch {
@@ -50,7 +46,7 @@ impl EvaluatedBatch {
             records: Vec::new(),
             shadow_batches: Vec::new(),
             elapsed: Duration::ZERO,
-            probe: None,
+            probe: Probed::default(),
         }
     }
 }
@@ -87,25 +83,28 @@ impl Evaluator {
         EvaluatedBatch { probe, ..hooks.into_batch(result, elapsed + started.elapsed()) }
     }
 
-    /// Returns the first of `entries` that gets a verdict as a [probe](Job::probe).
+    /// Tries `entries` as [probes](Job::probe) until one gets a verdict or the time slice ends. Returns that entry,
+    /// and the last one that got none.
     pub(crate) fn probe(
         &self,
         worker: &mut Worker,
         chain: &Pinned,
         entries: Vec<StoredEntry>,
         target: &DeliveryTarget,
-    ) -> Option<Position> {
-        let started = Instant::now();
+    ) -> Probed {
+        let (started, mut probed) = (Instant::now(), Probed::default());
         for entry in entries {
+            let position = Some(entry.position);
             let task = EntryTask { target: target.clone(), ..new_task(entry, Indexes::All) };
             if self.job(worker, &mut self.hooks()).probe(chain, &task) {
-                return Some(task.tag.part.position);
+                return Probed { verdict_at: position, ..probed };
             }
-            if started.elapsed() > PROBE_TIMEOUT {
+            probed.failed_up_to = position;
+            if started.elapsed() > worker.time_slice() {
                 break;
             }
         }
-        None
+        probed
     }
 
     fn hooks(&self) -> RecordingHooks<'_, TaskTag> {
@@ -138,7 +137,7 @@ impl<'a, T> RecordingHooks<'a, T> {
             records: self.records,
             shadow_batches: self.shadow_batches,
             elapsed,
-            probe: None,
+            probe: Probed::default(),
         }
     }
 }

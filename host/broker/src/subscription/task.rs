@@ -26,6 +26,13 @@ pub(crate) struct TaskTag {
     pub same_numbering: Option<Box<SameNumbering>>,
 }
 
+/// The result of trying entries as probes.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Probed {
+    pub verdict_at: Option<Position>,
+    pub failed_up_to: Option<Position>,
+}
+
 /// What the logs need to know about the entry of a task.
 pub(crate) trait StoredTag {
     fn position(&self) -> Position;

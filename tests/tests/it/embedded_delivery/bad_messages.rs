@@ -41,10 +41,10 @@ fn run_of_bad_payloads_is_kept_until_a_later_message_gets_a_verdict() {
     let kinds = ["exclusive", "shared", "key-shared"];
     kinds.iter().for_each(|kind| client.subscribe("t", kind, &format!("\ttype={kind}")));
     wait_for_all(&weir, "t", |it| it["paused"].is_object() && it["msgBacklog"] == 5000);
-    publish(&weir, "t", &["1", BAD].map(single));
+    publish(&weir, "t", &["1", BAD, BAD, BAD].map(single));
     kinds.iter().for_each(|kind| client.consume(kind, &["1"]));
     let count = |value: &serde_json::Value| value.as_u64().unwrap();
-    wait_for_all(&weir, "t", |it| count(&it["msgBacklog"]) + count(&it["quarantinedMsgNow"]) == 5001);
+    wait_for_all(&weir, "t", |it| count(&it["msgBacklog"]) + count(&it["quarantinedMsgNow"]) == 5003);
 }
 
 #[test]

@@ -24,7 +24,7 @@ use crate::subscription::dispatch_state::NextAction;
 use crate::subscription::evaluate::EvaluatedBatch;
 use crate::subscription::failure_log::log_skipped;
 use crate::subscription::part::Part;
-use crate::subscription::task::{EntryTask, TaskResult, TaskTag};
+use crate::subscription::task::{EntryTask, Probed, TaskResult, TaskTag};
 use crate::subscription::types::has_key;
 use crate::subscription::{Subscription, cursor};
 
@@ -206,11 +206,14 @@ async fn evaluate_batch(
         return Some(subscription.topic.context.workers.run(reduce).await);
     };
     let (first, target) = tasks.first().map(|task| (task.tag.part.position, task.target.clone()))?;
-    let probes = read_probes(subscription, first).await;
+    let [newest, unread] = read_probes(subscription, first).await;
     let begin = {
         let (evaluator, chain) = (evaluator.clone(), chain.clone());
         move |worker: &mut Worker| {
-            let probe = evaluator.probe(worker, &chain, probes, &target);
+            let probe = match evaluator.probe(worker, &chain, newest, &target).verdict_at {
+                None => evaluator.probe(worker, &chain, unread, &target),
+                verdict_at => Probed { verdict_at, failed_up_to: None },
+            };
             EvaluatedBatch { probe, ..evaluator.run(worker, Some(&chain), tasks) }
         }
     };
@@ -245,7 +248,7 @@ fn apply_batch(
     subscription: &Subscription,
     epoch: u64,
     batch: BatchResult<TaskTag>,
-    (chain, probe): (Option<&Pinned>, Option<Position>),
+    (chain, probe): (Option<&Pinned>, Probed),
     parts: &[Part],
     read_to: Option<Position>,
     reservation: &mut Reservation,

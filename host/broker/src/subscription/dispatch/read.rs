@@ -25,8 +25,8 @@ const MAX_SUSPECT_READ_BYTES: usize = 64 * 1024;
 /// message is larger than the message.
 const MAX_READ_MESSAGES: u64 = 64 * 1024;
 
-/// The distances from the topic's end of the entries that serve as probes. The newest may be bad too.
-const PROBE_DISTANCES: [u64; 8] = [0, 1, 2, 4, 16, 64, 256, 1024];
+/// Maximum number of unread entries that one attempt tries as probes.
+const MAX_PROBE_ENTRIES: usize = 4096;
 
 /// The metadata read from a batch's entries, for shared or filtered subscriptions.
 #[derive(Default)]
@@ -130,26 +130,17 @@ pub(super) async fn read_batch(
     blocking("reading", read).await
 }
 
-/// Returns recent entries as probes, newest first, if the filters may be at fault for failures from `first` on.
-pub(super) async fn read_probes(subscription: &Arc<Subscription>, first: Position) -> Vec<StoredEntry> {
-    let is_wanted = {
+/// Returns probes, if the filters may be at fault for failures from `first` on: the topic's newest entry and,
+/// because that may be bad too, the next unread ones that have not been tried.
+pub(super) async fn read_probes(subscription: &Arc<Subscription>, first: Position) -> [Vec<StoredEntry>; 2] {
+    let from = {
         let state = subscription.state.lock();
-        state.pause.prefers_new_entries() || state.wants_probe(first)
+        (state.pause.prefers_new_entries() || state.wants_probe(first)).then(|| state.next_probe())
     };
     let last = *subscription.topic.last.borrow();
-    let Some(last) = last.filter(|_| is_wanted) else { return Vec::new() };
-    let subscription = Arc::clone(subscription);
-    let read = move || {
-        let mut probes: Vec<StoredEntry> = Vec::new();
-        for entry in PROBE_DISTANCES.into_iter().filter_map(|distance| last.entry.checked_sub(distance)) {
-            let position = Position { entry, ..last };
-            if position < first || probes.iter().map(|it| it.bytes.len()).sum::<usize>() > MAX_READ_BYTES {
-                break;
-            }
-            probes.extend(subscription.read(position, 1, 0)?);
-        }
-        Ok(probes)
-    };
+    let Some((from, last)) = from.zip(last) else { return Default::default() };
+    let reader = Arc::clone(subscription);
+    let read = move || Ok([reader.read(last, 1, 0)?, reader.read(from, MAX_PROBE_ENTRIES, MAX_READ_BYTES)?]);
     // If the read fails, this attempt proceeds without a probe.
     blocking("reading probes", read).await.unwrap_or_default()
 }

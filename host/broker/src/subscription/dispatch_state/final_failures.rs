@@ -13,7 +13,8 @@ use weir_store::Position;
 
 use super::DispatchState;
 use super::open_part::{PartState, WaitingMessage};
-use crate::subscription::task::TaskResult;
+use crate::position::next;
+use crate::subscription::task::{Probed, TaskResult};
 
 /// Minimum time between probes of newly published entries while failures in doubt prevent reading them.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,6 +28,8 @@ pub(super) struct ChainEvidence {
     gives_verdicts: bool,
     /// The last entry that got a verdict.
     proven_up_to: Option<Position>,
+    /// The last of the unread entries that have failed as probes.
+    tried_up_to: Option<Position>,
     /// The first entry with a failure in doubt.
     first_doubt: Option<Position>,
     /// The topic's last entry at the latest probe that was brought forward, and its time.
@@ -34,13 +37,12 @@ pub(super) struct ChainEvidence {
 }
 
 impl DispatchState {
-    /// Records what a batch has shown, before its results are applied. `probe` is an entry that got a verdict as a
-    /// probe.
+    /// Records what a batch has shown, before its results are applied.
     pub(crate) fn record_evidence(
         &mut self,
         chain: &Pinned,
         results: &[TaskResult],
-        probe: Option<Position>,
+        probe: Probed,
         now: Instant,
     ) {
         let has_verdict = |result: &&TaskResult| {
@@ -51,8 +53,10 @@ impl DispatchState {
         (evidence.pauses, evidence.gives_verdicts) =
             (chain.on_failure() == OnFailure::Pause, chain.gives_verdicts());
         let last = results.iter().rfind(has_verdict).filter(|_| evidence.gives_verdicts);
-        let proven = evidence.proven_up_to.max(probe).max(last.map(|result| result.tag.part.position));
+        let proven =
+            evidence.proven_up_to.max(probe.verdict_at).max(last.map(|result| result.tag.part.position));
         evidence.proven_up_to = proven;
+        evidence.tried_up_to = evidence.tried_up_to.max(probe.failed_up_to);
         if evidence.first_doubt.take_if(|first| Some(*first) <= proven).is_some() {
             self.retry_doubts(usize::MAX, now);
         }
@@ -61,6 +65,12 @@ impl DispatchState {
     /// Discards the evidence, because the filters may have changed.
     pub(crate) fn forget_evidence(&mut self) {
         self.evidence = ChainEvidence { first_doubt: self.evidence.first_doubt, ..ChainEvidence::default() };
+    }
+
+    /// Returns the first unread entry that has not failed as a probe.
+    pub(crate) fn next_probe(&self) -> Position {
+        let (unread, _) = self.read.next_read();
+        self.evidence.tried_up_to.map_or(unread, |tried| next(tried).max(unread))
     }
 
     /// Returns whether a probe could keep failures at this entry from blocking later ones.

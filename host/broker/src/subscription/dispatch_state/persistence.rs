@@ -110,6 +110,7 @@ impl DispatchState {
         self.parts = OpenParts::default();
         self.waiting = WaitingCounts::default();
         self.halt = None;
+        self.forget_evidence();
         self.chunks = ChunkTracker::default();
         if let Some(keys) = &mut self.keys {
             **keys = KeyRouter::default();
