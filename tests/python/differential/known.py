@@ -42,7 +42,7 @@ def is_masked(run):
 
 
 def acknowledges_rewritten_indexes(run):
-    return run.client.has_index_acks and not is_masked(run)
+    return run.route == "gateway" and run.client.has_index_acks and not is_masked(run)
 
 
 @known
@@ -54,7 +54,7 @@ def fewer_duplicates(_run, change):
 @known
 def backlog_index_acks(run, change):
     is_repeated = change.is_duplicate or (change.step == "further attempts" and change.surplus == 1)
-    if not (is_repeated and run.route == "gateway" and run.is_selective and acknowledges_rewritten_indexes(run)):
+    if not (is_repeated and run.is_selective and acknowledges_rewritten_indexes(run)):
         return False
     entry = run.entries[change.number]
     if run.scenario.family in ("negative", "dead-letters"):

@@ -47,9 +47,9 @@ class Stage(contextlib.ExitStack):
 
     def perform(self, runs):
         options = {"transactional": "yes"} if self.scenario.has_transactions else {}
-        for driver, name, url in {(run.driver, run.connection, run.server.url) for run in runs}:
+        connections = {(run.driver, run.connection, run.server.url) for run in runs}
+        for driver, name, url in connections:
             driver.request("connect", name, url=url, **options)
-            self.callback(driver.request, "close", name)
         threads = ThreadPoolExecutor(len(runs))
         waiting = futures = [threads.submit(run.perform) for run in runs]
         for future in futures:
@@ -59,6 +59,9 @@ class Stage(contextlib.ExitStack):
             fault()
             for _, done in waiting:
                 done.set()
+        # A Java client takes two seconds to close. A failure to close does not concern the comparison.
+        for driver, name, _ in connections:
+            threads.submit(driver.request, "close", name)
         threads.shutdown()
         for future in futures:
             future.result()
