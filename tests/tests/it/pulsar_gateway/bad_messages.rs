@@ -21,18 +21,18 @@ fn quarantined(gateway: &Gateway, topic: &str, subscription: &str) -> u64 {
 }
 
 #[test]
-fn bad_payload_is_quarantined_at_once_where_it_would_block_others() {
+fn bad_payload_is_quarantined_at_once_on_every_subscription_type() {
     let (gateway, mut python, topic) = start("bad-payload", "withhold", &[]);
-    let kinds = [("exclusive", 2), ("failover", 2), ("key-shared", 2), ("shared", 1)];
-    for (kind, _) in kinds {
+    let kinds = ["exclusive", "failover", "key-shared", "shared"];
+    for kind in kinds {
         python.subscribe(&topic, kind, &format!("\ttype={kind}\tqueue=1"));
     }
     python.publish(&topic, "", &["bad", "1"]);
     python.publish(&topic, "\tbatch=4", &["2", "bad", "0", "3"]);
-    for (kind, letters) in kinds {
+    for kind in kinds {
         python.consume(kind, &["1", "2", "3"]);
-        gateway.cluster.wait_for_backlog(&topic, kind, 2 - letters);
-        assert_eq!(quarantined(&gateway, &topic, kind), letters, "{kind}");
+        gateway.cluster.wait_for_backlog(&topic, kind, 0);
+        assert_eq!(quarantined(&gateway, &topic, kind), 2, "{kind}");
     }
 }
 

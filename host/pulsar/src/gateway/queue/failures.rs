@@ -131,7 +131,7 @@ impl Queue {
     /// Returns the position of the oldest entry, if only a verdict on a later one can end a pause.
     pub(in crate::gateway) fn needs_witness(&self) -> Option<Position> {
         let is_unproven = |id: &u64| self.is_final(&self.held[id]) && !self.has_evidence(*id);
-        let is_needed = self.is_failing() || (self.is_stalled() && self.waiting.iter().any(is_unproven));
+        let is_needed = self.is_failing() || self.waiting.iter().any(is_unproven);
         self.held
             .values()
             .next()
@@ -210,19 +210,18 @@ impl Queue {
         self.failures.latest_verdict = Some(u64::MAX - MAX_ENTRIES_SINCE_VERDICT);
     }
 
-    /// Gives up on the entries that have used their attempts, and on final failures that block other messages.
+    /// Gives up on the entries that have used their attempts, and on final failures. Even on a Shared subscription
+    /// those hold back the cursor, and each reconnect would restart their attempts.
     pub(super) fn give_up(&mut self) {
         if let Some(oldest) = self.held.values().next() {
             self.failures.witness.take_if(|witness| witness.entry.position() < oldest.entry.position());
         }
-        let blocks_all = self.is_ordered() || self.is_full();
         let is_hopeless = |id: &u64| {
             let held = &self.held[id];
-            let is_blocking = blocks_all || !held.accepted.is_empty() || !self.rules.has_quarantine;
             held.due.is_some()
                 && !held.needs_retry
                 && !held.is_returned
-                && (self.is_exhausted(held) || (is_blocking && self.is_final(held) && self.has_evidence(*id)))
+                && (self.is_exhausted(held) || (self.is_final(held) && self.has_evidence(*id)))
         };
         for id in self.waiting.iter().copied().filter(is_hopeless).collect::<Vec<_>>() {
             if let Some(due) = self.held.get_mut(&id).and_then(|held| held.due.take()) {
