@@ -43,7 +43,7 @@ impl Gateway {
             Self::Forget { name } => {
                 global.admin()?.forget_gateway_instance(&name).await?;
                 output::result(global.output, &serde_json::json!({ "forgotten": name }), |_| {
-                    output::line(&format!("forgot instance {name}"))
+                    output::line(&format!("forgot instance {name}"));
                 })
             }
         }

@@ -231,7 +231,7 @@ impl Acknowledger {
             match connection.subscribe(request.clone()).await {
                 Ok(consumer_id) => return Ok(Self { connection, consumer_id, letters }),
                 Err(error) if error.code == ServerError::ConsumerBusy => {
-                    tokio::time::sleep(SUBSCRIBE_RETRY_DELAY).await
+                    tokio::time::sleep(SUBSCRIBE_RETRY_DELAY).await;
                 }
                 Err(error) => {
                     return Err(BrokerError::Cluster(format!(

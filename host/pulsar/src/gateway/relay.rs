@@ -62,7 +62,7 @@ pub(super) struct Event {
 enum Request {
     Lookup(Box<CommandLookupTopic>),
     Listing(Box<PendingListing>),
-    Subscribe(Consumer),
+    Subscribe(Box<Consumer>),
     Unsubscribe(u64),
     LastMessageId(u64),
     /// The gateway's own GET_LAST_MESSAGE_ID, with the id and serial number of the consumer.
@@ -346,7 +346,7 @@ impl Relay {
             Command::Success(CommandSuccess { request_id: OWN_REQUEST, .. })
             | Command::Error(CommandError { request_id: OWN_REQUEST, .. }) => return,
             Command::Success(CommandSuccess { request_id, .. }) => match self.requests.remove(&request_id) {
-                Some(Request::Subscribe(consumer)) => return self.subscribed(consumer, bytes),
+                Some(Request::Subscribe(consumer)) => return self.subscribed(*consumer, bytes),
                 Some(Request::Unsubscribe(id)) => {
                     if let Some(consumer) = self.consumers.remove(&id) {
                         // The job must outlive the connection.

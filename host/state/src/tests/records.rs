@@ -112,7 +112,7 @@ async fn any_trace_of_the_release_without_records_makes_them_incomplete_for_good
         match trace {
             "report" => store.add_released_instance(),
             "generation" => {
-                store.bucket().put(&super::object_name(1), generation(1, "7").as_bytes()).unwrap()
+                store.bucket().put(&super::object_name(1), generation(1, "7").as_bytes()).unwrap();
             }
             "data directory" => {
                 fs::create_dir(disk.path().join("state")).unwrap();

@@ -38,7 +38,7 @@ impl Relay {
                     check.await
                 });
             }
-            consumer => self.request(request_id, consumer.map(Request::Subscribe), bytes),
+            consumer => self.request(request_id, consumer.map(Box::new).map(Request::Subscribe), bytes),
         }
     }
 
@@ -71,7 +71,7 @@ impl Relay {
         let (id, request_id) = (consumer.id, consumer.request_id());
         match (result.map(|(filter, record)| consumer.admit(filter, record)), frame) {
             (Ok(()), HeldFrame::Subscribe(bytes)) => {
-                self.request(request_id, Ok(Request::Subscribe(consumer)), &bytes);
+                self.request(request_id, Ok(Request::Subscribe(Box::new(consumer))), &bytes);
             }
             (Ok(()), HeldFrame::Success(bytes)) => self.accept(consumer, &bytes),
             (Err(error), _) => self.refuse(request_id, error),
@@ -111,7 +111,7 @@ impl Relay {
     /// Returns the consumer that has this id or is asking for it.
     fn with_id(&self, id: u64) -> Option<&Consumer> {
         let subscribing = self.requests.values().filter_map(|request| match request {
-            Request::Subscribe(consumer) => Some(consumer),
+            Request::Subscribe(consumer) => Some(&**consumer),
             _ => None,
         });
         let mut pending = subscribing.chain(self.admitting.values().map(|(consumer, _)| consumer));
