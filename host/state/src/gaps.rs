@@ -26,7 +26,7 @@ impl Gaps {
         self.exist.load(Ordering::Acquire)
     }
 
-    /// Notes evidence of a gap, for good. Blocks.
+    /// Notes evidence of a gap permanently. Blocks.
     pub(crate) fn note(&self) -> io::Result<()> {
         if self.exist.swap(true, Ordering::AcqRel) { Ok(()) } else { self.local.put(OBJECT, b"") }
     }

@@ -1,4 +1,4 @@
-//! Entries that the broker has taken back: after a redelivery request, a failover, a rewind or a skip.
+//! Entries that the broker has withdrawn: after a redelivery request, a failover, a rewind or a skip.
 //!
 //! Delivering them would reorder messages. On an Exclusive or Failover subscription, the entries that were
 //! already on their way must be dropped as well, because a cumulative acknowledgement of one of those would
