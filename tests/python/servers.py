@@ -163,10 +163,9 @@ class Weir(Server):
         self.call("GET", "/weir/v1/ready")
         return True
 
-    def restart(self, signal, binary):
+    def stop(self, signal):
         self.process.send_signal(signal)
         self.process.wait()
-        self.start(binary)
 
     def bind(self, expression, **scope):
         filters = [{"class": "weir.Cel", "config": {"expression": expression}}]

@@ -189,6 +189,8 @@ public class Client {
                 return "ok";
             case "identify":
                 return "ok\tid=" + RECEIVED.get(given.get("payload")).getMessageId();
+            case "last":
+                return "ok\tid=" + consumer.getLastMessageId();
             case "seek":
                 consumer.seek(RECEIVED.get(given.get("payload")).getMessageId());
                 return "ok";
@@ -321,6 +323,9 @@ public class Client {
         }
         if (given.containsKey("ungrouped")) {
             consumer.acknowledgmentGroupTime(0, TimeUnit.MILLISECONDS);
+        }
+        if (given.containsKey("group")) {
+            consumer.acknowledgmentGroupTime(Long.parseLong(given.get("group")), TimeUnit.MILLISECONDS);
         }
         if (given.containsKey("name")) {
             consumer.consumerName(given.get("name"));

@@ -54,8 +54,11 @@ def fewer_duplicates(_run, change):
 @known
 def backlog_index_acks(run, change):
     is_repeated = change.is_duplicate or (change.step == "further attempts" and change.surplus == 1)
-    if not (is_repeated and run.is_selective and acknowledges_rewritten_indexes(run)):
+    if not (is_repeated and run.is_selective and run.client.has_index_acks and not is_masked(run)):
         return False
+    if run.route == "embedded":
+        is_second = run.scenario.family == "resubscribe" and change.step == "redelivered twice"
+        return is_second and run.client != JAVA_4_1 and run.entries[change.number].is_partial
     entry = run.entries[change.number]
     if run.scenario.family in ("negative", "dead-letters"):
         return entry.is_partial and change.number < run.initial_backlog
@@ -87,9 +90,21 @@ def undeclared_option(run, change):
 
 
 @known
+def ack_timeout(run, change):
+    is_affected = run.scenario.family == "ack-timeout" and is_masked(run) and change.step == "dead-lettered"
+    return is_affected and change.is_duplicate and run.entries[change.number].is_partial
+
+
+@known
 def empty_dead_letters(run, change):
     is_affected = run.client.language == "python" and run.client.is_declared and run.is_selective
     return is_affected and change.step == "dead-lettered" and change.number == EMPTY
+
+
+@known
+def grouped_filter_change(run, change):
+    is_affected = run.scenario.family == "rebind-grouped" and acknowledges_rewritten_indexes(run)
+    return is_affected and change.step == "redelivered" and change.number == run.entries[0].numbers[-1]
 
 
 @known

@@ -10,6 +10,7 @@ from .run import FILTERS, SUBSCRIPTION, number_of
 
 SCENARIOS = []
 JAVA, GO = ([client for client in CLIENTS if client.language == name] for name in ("java", "go"))
+GROUPING = [client for client in JAVA if client.has_index_acks]
 
 
 @dataclasses.dataclass
@@ -273,6 +274,24 @@ def dead_letters(run):
     run.observe("dead-lettered", letters)
 
 
+@scenario("shared", clients=[JAVA_4_1], is_short=False)
+def ack_timeout(run):
+    """Java 4.1 never stops the timer of a batch with an ack set. On Pulsar, that is a partly acknowledged one."""
+    topic, seconds = f"persistent://{run.stage.namespace}/dead-{run.topic.split('/')[-1]}", 30
+    receive_traffic(run, dead_letters=topic, redeliveries=1, patience=seconds * 1000)
+    first, *_ = run.publish("+++")
+    run.drain()
+    run.acknowledge([first])
+    run.await_acknowledgements()
+    for group in run.pending_by_entry():
+        run.ask("refuse", group[0])
+    receive_again(run, wanted=run.pending())
+    finish(run)
+    time.sleep(seconds + 3)
+    letters = until("dead letters", lambda: [number_of(one.data()) for one in run.broker.read(topic)])
+    run.observe("dead-lettered", letters)
+
+
 @scenario("shared", clients=JAVA + GO)
 def retry(run):
     retries = f"-{SUBSCRIPTION}-RETRY"
@@ -438,6 +457,25 @@ def restart_cumulative(run):
     finish_cumulatively(run)
 
 
+@scenario("shared", "exclusive", clients=GROUPING, runs_embedded=False, is_short=False)
+def restart_grouped(run):
+    """Java drops the redelivered messages whose acknowledgements it has not sent yet."""
+    seconds = 3
+    run.subscribe(**{".weir.batch-index-ack": "false"})
+    run.acknowledge(list(run.receive(run.publish("-++"))))
+    run.await_backlog()
+    run.ask("close")
+    run.subscribe(group=seconds * 1000)
+    run.observe("delivered", run.receive(run.publish("-+-++ ++-+ +++")))
+    run.stage.together(run.stage.stop)
+    run.acknowledge([group[-1] for group in run.pending_by_entry()])
+    run.restart()
+    observe_pending(run, run.drain())
+    time.sleep(seconds)
+    run.acknowledge(run.pending())
+    process(run, [run.consumer])
+
+
 @scenario("shared", runs_embedded=False)
 def unload(run):
     """The consumer subscribes again on the same connection."""
@@ -489,6 +527,22 @@ def rebind_cumulative(run):
     run.restart()
     observe_pending(run, run.drain())
     finish_cumulatively(run)
+
+
+@scenario("exclusive", clients=GROUPING, runs_embedded=False, is_short=False)
+def rebind_grouped(run):
+    """Java merges its acknowledgements of two deliveries, if it has not sent those of the first."""
+    run.subscribe(group=600_000)
+    first, second, _ = batch = run.publish("-+++")
+    run.observe("delivered", run.receive(batch))
+    run.acknowledge([first])
+    run.bind(FILTERS["all"])
+    run.restart()
+    run.acknowledge([number for number in run.drain([second]) if number <= second])
+    run.resubscribe()
+    observe_pending(run, numbers := run.drain())
+    run.acknowledge(numbers)
+    run.await_backlog()
 
 
 def acknowledge_late(run, reconnect):

@@ -30,11 +30,16 @@ class Stage(contextlib.ExitStack):
     def start(self, settings):
         return self.enter_context(contextlib.closing(Weir(self.arguments.previous or self.arguments.weir, settings)))
 
-    def restart(self):
-        self.servers["gateway"].restart(signal.SIGKILL, self.arguments.weir)
+    def stop(self):
+        self.servers["gateway"].stop(signal.SIGKILL)
         if self.scenario.runs_embedded:
             # Like an unload in Pulsar, this saves the cursors.
-            self.servers["embedded"].restart(signal.SIGTERM, self.arguments.weir)
+            self.servers["embedded"].stop(signal.SIGTERM)
+
+    def restart(self):
+        self.stop()
+        for route in self.servers.keys() - {"pulsar"}:
+            self.servers[route].start(self.arguments.weir)
 
     def toggle_admin_api(self):
         self.admin_relay.is_down = not self.admin_relay.is_down

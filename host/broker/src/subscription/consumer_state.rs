@@ -31,6 +31,8 @@ pub(crate) struct ConsumerState {
     pub origin: ClientOrigin,
     pub batches: PartialBatches,
     index_acked_batches: PartialBatches,
+    /// Whether it has acknowledged by index, or does so by default.
+    pub acks_by_index: bool,
     /// The highest id that the consumer has acknowledged cumulatively.
     pub acked_up_to: Option<Position>,
     pub has_late_warning: bool,
@@ -62,11 +64,28 @@ pub(crate) struct ConsumerState {
     pub wake: Arc<Notify>,
 }
 
+/// For which consumers of rewritten batches the rest of a batch keeps its indexes, and so has an `ack_set`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeptIndexes {
+    /// No such consumer has acknowledged part of it by index.
+    No,
+    /// For those that acknowledge by index. Others would never complete it.
+    WithIndexAcks,
+    /// As in Pulsar. No filter has removed a message, or part of it was acknowledged cumulatively, so that the
+    /// client would drop lower indexes.
+    ForAll,
+}
+
+impl KeptIndexes {
+    pub(crate) const ALL: [Self; 3] = [Self::No, Self::WithIndexAcks, Self::ForAll];
+}
+
 impl ConsumerState {
     pub(crate) fn new(options: ConsumerOptions, wake: Arc<Notify>) -> Self {
         Self {
             batches: options.partial_batches,
             index_acked_batches: options.index_acked_batches,
+            acks_by_index: options.acks_by_index,
             acked_up_to: None,
             has_late_warning: false,
             never_acks_masked: options.never_acks_masked,
@@ -96,10 +115,11 @@ impl ConsumerState {
     }
 
     /// Returns the form in which the consumer receives a filtered batch.
-    pub(crate) fn form(&self, is_index_acked: bool) -> PartialBatches {
-        match self.batches {
-            PartialBatches::Rewritten if is_index_acked => self.index_acked_batches,
-            form => form,
+    pub(crate) fn form(&self, kept: KeptIndexes) -> PartialBatches {
+        match (self.batches, kept, self.acks_by_index) {
+            (PartialBatches::Rewritten, KeptIndexes::ForAll, _)
+            | (PartialBatches::Rewritten, KeptIndexes::WithIndexAcks, true) => self.index_acked_batches,
+            (form, ..) => form,
         }
     }
 

@@ -240,7 +240,7 @@ impl DispatchState {
             keys.finish(part);
         }
         self.chunks.finish(part.position);
-        self.history.index_acked.remove(&part.id());
+        self.history.record_completed(part.id());
         if let Some(open) = self.parts.remove(part) {
             self.waiting.remove(&open.waiting, &self.limits.retry);
             self.version.advance();

@@ -81,6 +81,8 @@ pub struct ConsumerOptions {
     /// The form in which it receives a batch again after a batch index acknowledgement: masked if the client
     /// honours the `ack_set` that Pulsar would send.
     pub index_acked_batches: PartialBatches,
+    /// Whether its client acknowledges by index unless the application turns that off.
+    pub acks_by_index: bool,
     /// Whether this is a reader whose client never acknowledges masked batches. Such batches are completed
     /// some time after they are sent.
     pub never_acks_masked: bool,

@@ -563,6 +563,7 @@ pub(super) fn options(kind: SubscriptionType) -> ConsumerOptions {
         consumer_epoch: None,
         partial_batches: PartialBatches::Rewritten,
         index_acked_batches: PartialBatches::Rewritten,
+        acks_by_index: false,
         never_acks_masked: false,
         origin: ClientOrigin::default(),
         budget: DeliveryBudget::new(usize::MAX, usize::MAX, 1 << 20).connection(),

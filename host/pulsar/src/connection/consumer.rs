@@ -26,7 +26,7 @@ use weir_wire::pulsar::{NO_REQUEST, ServerError, ack_set};
 use super::Connection;
 use super::schema;
 use super::session::Lease;
-use crate::client_kind::ClientKind;
+use crate::client_kind::{ClientKind, Masking};
 use crate::errors::{ConnectionError, RequestError};
 use crate::frames;
 use crate::outbox::{Closed, Outbox};
@@ -137,6 +137,7 @@ impl Connection<'_> {
         let partial_batches = self.kind.partial_batches(&metadata, is_reader)?;
         // Like a reader, any client that honours an `ack_set` gets one.
         let index_acked_batches = self.kind.partial_batches(&metadata, true)?;
+        let acks_by_index = self.kind.batch_support(&metadata, false)?.masking == Masking::ByDefault;
         let priority = request.priority_level();
         let key_ranges = request.key_shared_meta.as_ref().and_then(key_ranges).transpose()?;
         // A reconnecting client that omits the flag has not asked to recreate the topic. See
@@ -170,6 +171,7 @@ impl Connection<'_> {
             consumer_epoch: request.consumer_epoch.filter(|epoch| *epoch != NO_EPOCH),
             partial_batches,
             index_acked_batches,
+            acks_by_index,
             never_acks_masked: is_reader && matches!(self.kind, ClientKind::Cpp(_) | ClientKind::Go(_)),
             origin: self.origin.clone(),
             budget: self.share.clone(),

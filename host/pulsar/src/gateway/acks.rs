@@ -6,6 +6,7 @@
 //! that it acknowledges the whole entry in the end.
 
 mod batch;
+mod grouping;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,7 @@ use weir_wire::pulsar::command::{
 use weir_wire::pulsar::{ServerError, ack_set};
 
 use self::batch::Batch;
+pub(super) use self::grouping::Grouping;
 use super::batch_form::FormChooser;
 use super::numbering::{EarlierDeliveries, Numberings};
 use super::queue::{Delivery, Form, Layout, Received};
@@ -39,8 +41,12 @@ const MAX_ACK_SET_BITS: u32 = 1 << 24;
 pub(super) struct Acks {
     pub(super) forms: FormChooser,
     pub(super) earlier: EarlierDeliveries,
+    pub(super) grouping: Grouping,
     /// Whether the client may reconnect to release 33351de, which renumbers every partly acknowledged batch.
     pub(super) may_meet_older_release: bool,
+    /// The first masked batch that index acknowledgements have completed. A request to redeliver it shows that the
+    /// client's acknowledgement timer is still running.
+    pub(super) first_completed: Option<Position>,
     batches: BTreeMap<Position, Batch>,
     /// The sum of [`Batch::hidden`].
     hidden: u64,
@@ -62,7 +68,9 @@ impl Acks {
         Self {
             forms,
             earlier,
+            grouping: Grouping::default(),
             may_meet_older_release: false,
+            first_completed: None,
             batches: BTreeMap::new(),
             hidden: 0,
             rejections: Vec::new(),
@@ -75,12 +83,15 @@ impl Acks {
     }
 
     /// Records a delivery. Returns its command and the permits that the client will return for it, or `None` if it
-    /// must wait until the subscription's record is written.
+    /// must wait for the subscription's record or for the client's grouped acknowledgements.
     pub(super) fn deliver(&mut self, delivery: &Delivery, now: Instant) -> Option<(CommandMessage, u32)> {
-        if !self.forms.admit(delivery, now) {
+        let (entry, stored) = (&delivery.entry, delivery.numbering());
+        let is_early = self.grouping.may_be_pending()
+            && entry.messages > 1
+            && self.numberings(entry.position()).may_be_rewritten();
+        if is_early || !self.forms.admit(delivery, now) {
             return None;
         }
-        let (entry, stored) = (&delivery.entry, delivery.numbering());
         if entry.messages > 1 {
             self.remember(delivery);
         }
@@ -113,7 +124,7 @@ impl Acks {
         for id in std::mem::take(&mut ack.message_id) {
             let position = position(&id);
             if ack.txnid_most_bits.is_none() {
-                ack.message_id.extend(self.plain(id, is_cumulative));
+                ack.message_id.extend(self.plain(id, is_cumulative, now));
             } else if let Some(id) = self.transactional(id, is_cumulative) {
                 ack.message_id.push(id);
             } else {
@@ -166,6 +177,7 @@ impl Acks {
     }
 
     fn forget(&mut self, position: Position) -> Option<Batch> {
+        self.grouping.remove_stuck(position);
         self.batches.remove(&position).inspect(|batch| self.hidden -= u64::from(batch.hidden))
     }
 
@@ -180,8 +192,12 @@ impl Acks {
     }
 
     /// Translates an acknowledgement outside a transaction, or returns `None` to drop it.
-    fn plain(&mut self, id: MessageIdData, is_cumulative: bool) -> Option<MessageIdData> {
+    fn plain(&mut self, id: MessageIdData, is_cumulative: bool, now: Instant) -> Option<MessageIdData> {
         let position = position(&id);
+        if !is_cumulative && self.is_lost_in_grouping(&id) {
+            self.grouping.add_stuck(position, now);
+            return None;
+        }
         // Java acknowledges the entry before a batch, which can have the id -1.
         let has_earlier = is_cumulative && id.entry_id.cast_signed() >= 0;
         while let Some(&first) = self.batches.keys().next().filter(|first| has_earlier && **first < position)
@@ -200,6 +216,20 @@ impl Acks {
         })
     }
 
+    /// Returns whether an individual acknowledgement must be dropped, although it may stand for those that would have
+    /// completed the batch. See [`Grouping`].
+    fn is_lost_in_grouping(&mut self, id: &MessageIdData) -> bool {
+        let (numberings, is_java) = (self.numberings(position(id)), self.forms.client.is_java);
+        let batch = self.batches.get_mut(&position(id));
+        let Some(batch) = batch.filter(|_| is_java && numberings.may_be_rewritten()) else { return false };
+        if id.ack_set.is_empty() {
+            // Indexes of the masked batch may have emptied the set of a rewritten one. Later deliveries are trusted,
+            // because a dead-letter policy acknowledges whole entries.
+            return batch.is_masked && batch.is_first_delivery;
+        }
+        numberings.of(id, false, batch.messages).is_none() && (batch.is_masked || batch.add_dropped(id))
+    }
+
     fn partial(&mut self, id: MessageIdData, is_cumulative: bool) -> Option<MessageIdData> {
         let (position, numberings) = (position(&id), self.numberings(position(&id)));
         let Some(batch) = self.batches.get_mut(&position) else {
@@ -214,6 +244,9 @@ impl Acks {
         // The rest could come back with lower indexes, which clients drop as duplicates.
         if is_cumulative && slots != Indexes::All && !unacked.is_empty() {
             return None;
+        }
+        if batch.is_masked && unacked.is_empty() {
+            self.first_completed.get_or_insert(position);
         }
         (batch.stand_ins, batch.is_split) = (Vec::new(), true);
         batch.unacked = Indexes::Only(unacked.as_slice().into());

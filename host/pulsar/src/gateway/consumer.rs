@@ -19,7 +19,7 @@ use weir_wire::pulsar::Limits;
 use weir_wire::pulsar::command::{CommandGetLastMessageIdResponse, CommandSubscribe, SubType};
 
 use super::Gateway;
-use super::acks::{Acks, position};
+use super::acks::{Acks, Grouping, position};
 use super::admission::Admission;
 use super::batch_form::FormChooser;
 use super::evaluation::Evaluator;
@@ -246,6 +246,9 @@ impl Consumer {
         let mut acks =
             Acks::new(FormChooser::new(batches, !is_single, max_padded_bytes, marks), self.earlier);
         acks.may_meet_older_release = may_meet_older_release;
+        if batches.is_java {
+            acks.grouping = Grouping::after_subscribe(Instant::now());
+        }
         Filtered::new(
             (self.serial, self.client),
             evaluator,

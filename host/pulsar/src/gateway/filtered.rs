@@ -129,6 +129,11 @@ impl Filtered {
 
     /// Prepares for a redelivery of these entries, or without any, of all.
     pub(super) fn redeliver(&mut self, positions: &[Position]) {
+        if self.acks.forms.client.is_java
+            && self.acks.first_completed.is_some_and(|it| positions.contains(&it))
+        {
+            self.evaluator.subscription.warn(advice::ACK_TIMEOUT);
+        }
         self.queue.redeliver(positions);
         self.acks.forms.rewound(positions);
     }
@@ -258,8 +263,8 @@ impl Filtered {
                 event(ConsumerEvent::Recorded(mark))
             });
         }
-        let due = self.queue.next_timer().into_iter().chain(self.acks.forms.trial_due()).min();
-        if let Some(due) = due.filter(|_| !self.running.timer) {
+        let timers = [self.queue.next_timer(), self.acks.forms.trial_due(), self.acks.grouping.next_timer()];
+        if let Some(due) = timers.into_iter().flatten().min().filter(|_| !self.running.timer) {
             self.running.timer = true;
             jobs.spawn(async move {
                 tokio::time::sleep_until(due.min(now + POLL_INTERVAL).into()).await;
@@ -304,6 +309,7 @@ impl Filtered {
             self.redeliver(&[]);
             to_broker.send(self.redelivery(&[]));
         }
+        self.returned.extend(self.acks.grouping.tick(now));
         for returned in std::mem::take(&mut self.returned).chunks(MAX_IDS) {
             self.redeliver(returned);
             to_broker.send(self.redelivery(returned));

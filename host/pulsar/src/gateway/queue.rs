@@ -441,7 +441,7 @@ impl Queue {
         let action = match (waiting.is_empty(), accepted.is_empty()) {
             (false, _) => TaskAction::Evaluate(Indexes::Only(waiting.keys().copied().collect())),
             (true, false) => TaskAction::Deliver(Indexes::Only(accepted.as_slice().into())),
-            (true, true) => TaskAction::Evaluate(self.undecided(entry, *form)),
+            (true, true) => TaskAction::Evaluate(self.undecided(entry)),
         };
         let tag =
             RemoteTag { id, position: entry.position(), failed_before: waiting.keys().copied().collect() };
@@ -460,13 +460,15 @@ impl Queue {
         task
     }
 
-    /// Returns the messages for the first evaluation of an entry.
-    fn undecided(&self, entry: &Received, form: Form) -> Indexes {
-        let all = if form.is_rewritten() { Indexes::All } else { entry.unacked() };
+    /// Returns the messages for the first evaluation of an entry. Those that are acknowledged count too, so that a
+    /// redelivery has the same numbering and content.
+    fn undecided(&self, entry: &Received) -> Indexes {
         let history = self.failures.histories.get(&entry.position());
-        let Some(history) = history.filter(|history| !history.quarantined.is_empty()) else { return all };
-        let rest = all.iter(entry.messages).filter(|index| history.quarantined.binary_search(index).is_err());
-        Some(Indexes::Only(rest.collect())).filter(|rest| !rest.is_empty()).unwrap_or(all)
+        let rest = history.filter(|history| !history.quarantined.is_empty()).map(|history| {
+            let is_left = |index: &u32| history.quarantined.binary_search(index).is_err();
+            Indexes::Only((0..entry.messages).filter(is_left).collect())
+        });
+        rest.filter(|rest| !rest.is_empty()).unwrap_or(Indexes::All)
     }
 
     fn apply(&mut self, mut result: TaskResult<RemoteTag>, now: Instant) {

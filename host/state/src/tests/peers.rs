@@ -98,6 +98,19 @@ fn pause_policy_needs_all_instances_upgraded_and_raises_the_format() {
 }
 
 #[test]
+fn instance_knows_of_a_live_one_of_an_earlier_release() {
+    let store = Store::new();
+    let (a, b) = (store.instance(), store.instance());
+    let has_older_peers = || a.state.0.survey().is_ok() && a.state.has_older_peers();
+    b.state.0.report().unwrap();
+    assert!(!has_older_peers());
+    store.add_released_instance();
+    assert!(has_older_peers() && store.instance().state.has_older_peers());
+    backdate(&store.path("instances/old.json"));
+    assert!(!has_older_peers());
+}
+
+#[test]
 fn fuzz_report() {
     let store = Store::new();
     let (a, b) = (store.instance(), store.instance());

@@ -82,10 +82,10 @@ pub struct CursorFilterState {
     /// Names of the consumers that may reconnect and acknowledge cumulatively.
     #[serde(default)]
     pub consumers: Vec<String>,
-    /// IDs of the batches that a consumer of rewritten batches has partly acknowledged by index. Their remaining
-    /// messages must not get lower indexes.
+    /// IDs of the batches that a consumer of rewritten batches has partly acknowledged by index, each with
+    /// whether its remaining messages must keep their indexes for any consumer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub index_acked: Vec<Position>,
+    pub index_acked: Vec<(Position, bool)>,
 }
 
 pub(crate) fn encode_cursor(cursor: &CursorState) -> Vec<u8> {
@@ -282,7 +282,7 @@ mod tests {
         ) {
             let filtered = filtered.map(|(has_deferred, at, name)| {
                 let at = Some(at);
-                CursorFilterState { has_deferred, sent_up_to: at, deferred_up_to: at, reduced_up_to: at, consumers: vec![name], index_acked: Vec::from_iter(at) }
+                CursorFilterState { has_deferred, sent_up_to: at, deferred_up_to: at, reduced_up_to: at, consumers: vec![name], index_acked: Vec::from_iter(at.zip(Some(has_deferred))) }
             });
             let part = |(position, (messages, alias, indexes))| AliasedPart { position, messages, alias, indexes };
             let aliased = aliased.into_iter().map(part).collect();

@@ -6,6 +6,7 @@ use weir_tests::stock::Client;
 use weir_tests::wait;
 
 use super::{Gateway, JAVA, LATE, OLD_JAVA, accepted, letters, rejected};
+use crate::driver::Driver;
 
 const JAVA_4_1: Client = Client::Java("4.1.1");
 
@@ -90,8 +91,8 @@ fn only_accepted_message_of_a_batch_reaches_older_java_unbatched() {
 #[test]
 fn status_names_the_remedy_for_faults_of_clients() {
     let gateway = Gateway::start("advice", LATE, &[]).unwrap();
-    let ([mut python, mut go], topic) =
-        (gateway.clients([Client::Python, Client::Go]).unwrap(), gateway.filtered_topic("t"));
+    let ([mut python, mut go, mut java], topic) =
+        (gateway.clients([Client::Python, Client::Go, JAVA_4_1]).unwrap(), gateway.filtered_topic("t"));
     python.subscribe(&topic, "python", "\ttype=shared\tbatch-index=yes\t.weir.batch-index-ack=true");
     go.subscribe(&topic, "go", "");
     python.publish(&topic, "\tbatch=2", &letters("aB"));
@@ -101,6 +102,31 @@ fn status_names_the_remedy_for_faults_of_clients() {
     go.expect("go", &["B"]);
     go.run("seek\tas=go\tpayload=B");
     gateway.wait_for_status(&topic, "go", "warning", "subscribe again after a seek");
+    java.subscribe(&topic, "java", "\ttype=shared\tpatience=2000");
+    java.consume("java", &["B"]);
+    gateway.wait_for_status(&topic, "java", "warning", "ackTimeout has expired");
+}
+
+/// Flink's connector asks on a subscription of its own where a bounded job ends.
+#[test]
+fn log_names_the_binding_that_lets_a_bounded_flink_job_end() {
+    const STOP: &str = "LatestMessageStopCursor";
+    let gateway = Gateway::start("flink", LATE, &[]).unwrap();
+    let ([mut java], topic) = (gateway.clients([OLD_JAVA]).unwrap(), gateway.topic("t"));
+    let bind = |subscription| gateway.weir.bind(&topic, subscription, LATE.0, &json!(null), "withhold");
+    let last_entry = |java: &mut Driver| {
+        let id = java.run(&format!("last\tas={STOP}"))["id"].clone();
+        id.split(':').nth(1).unwrap().to_owned()
+    };
+    bind("job");
+    java.subscribe(&topic, STOP, "");
+    java.publish(&topic, "", &letters("ABc"));
+    assert_eq!(last_entry(&mut java), "2");
+    wait::until("the warning", || {
+        gateway.weir.log().into_iter().find(|line| line.contains("a bounded Flink job")).ok_or("none")
+    });
+    bind(STOP);
+    assert_eq!(last_entry(&mut java), "1");
 }
 
 /// On Pulsar, these would be batches of one and of two messages, in which the second acknowledgement conflicts.

@@ -28,7 +28,7 @@ impl DispatchState {
     ) -> Result<(), ConsumerClosed> {
         let unacked = self.consumers.get(consumer_id).ok_or(ConsumerClosed)?.unacked;
         match kind {
-            AckKind::Individual => acks.iter().for_each(|ack| self.acknowledge_one(consumer_id, ack)),
+            AckKind::Individual => acks.iter().for_each(|ack| self.acknowledge_one(consumer_id, kind, ack)),
             AckKind::Cumulative if self.consumers.is_shared() => {}
             AckKind::Cumulative => acks.iter().for_each(|ack| self.acknowledge_up_to(consumer_id, ack)),
         }
@@ -36,8 +36,10 @@ impl DispatchState {
         Ok(())
     }
 
-    fn acknowledge_one(&mut self, consumer_id: u64, ack: &Ack) {
+    fn acknowledge_one(&mut self, consumer_id: u64, kind: AckKind, ack: &Ack) {
         let (id, is_whole) = (ack.position, is_whole(ack));
+        let Some(consumer) = self.consumers.get_mut(consumer_id) else { return };
+        consumer.acks_by_index |= !is_whole;
         let Some((part, open)) = self.parts.find(id).and_then(|part| Some((part, self.parts.get(part)?)))
         else {
             if is_whole {
@@ -51,8 +53,8 @@ impl DispatchState {
         if is_whole {
             self.finish(part);
         } else if let Some(remaining) = open.numbering.unacknowledged(ack, open.messages) {
-            if self.consumers.get(consumer_id).is_some_and(|it| it.batches == PartialBatches::Rewritten) {
-                self.history.index_acked.insert(id);
+            if consumer.batches == PartialBatches::Rewritten {
+                self.history.record_index_acked(id, kind == AckKind::Cumulative || !open.is_reduced);
             }
             self.retain_unacked(part, &remaining);
         }
@@ -80,7 +82,7 @@ impl DispatchState {
             if let Some(part) = named {
                 self.finish_before(part, |open| open.deferred.is_none() && open.times_sent > 0);
             }
-            return self.acknowledge_one(consumer_id, ack);
+            return self.acknowledge_one(consumer_id, AckKind::Cumulative, ack);
         }
         let received_all = self.history.holds_all_up_to(id);
         let applies_to_named = match named.and_then(|part| self.parts.get(part)) {
@@ -92,7 +94,7 @@ impl DispatchState {
             Some(deferred) => recipient.has_reached(id) && deferred.in_order_at == Some(recipient.number),
         });
         if applies_to_named {
-            self.acknowledge_one(consumer_id, ack);
+            self.acknowledge_one(consumer_id, AckKind::Cumulative, ack);
         }
         if received_all && self.read.is_unread(id) {
             self.unread.acknowledge_up_to(if is_whole(ack) { Some(id) } else { before(id) });

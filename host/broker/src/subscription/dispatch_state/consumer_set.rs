@@ -10,7 +10,7 @@ use weir_pipeline::{BatchForms, KeyHash, PartialBatches};
 use crate::delivery_budget::{ConnectionBudget, Reservation};
 use crate::limits::MAX_READ_ENTRIES;
 use crate::rate_meter::OutgoingCounters;
-use crate::subscription::consumer_state::ConsumerState;
+use crate::subscription::consumer_state::{ConsumerState, KeptIndexes};
 use crate::subscription::part::Part;
 use crate::subscription::types::{Delivery, KeyRanges, SubscriptionType};
 
@@ -186,9 +186,8 @@ impl ConsumerSet {
     }
 
     /// Returns the forms that the connected consumers need for a filtered batch.
-    pub(super) fn forms_needed(&self, is_index_acked: bool) -> BatchForms {
-        let is_rewritten =
-            |consumer: &ConsumerState| consumer.form(is_index_acked) == PartialBatches::Rewritten;
+    pub(super) fn forms_needed(&self, kept: KeptIndexes) -> BatchForms {
+        let is_rewritten = |consumer: &ConsumerState| consumer.form(kept) == PartialBatches::Rewritten;
         let masked = !self.by_id.values().all(is_rewritten);
         BatchForms { masked, rewritten: !masked || self.by_id.values().any(is_rewritten), padded: false }
     }

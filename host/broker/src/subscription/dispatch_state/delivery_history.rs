@@ -7,7 +7,7 @@
 //! The cursor does not track each delivery. After a crash with consumers connected, any entry may have been
 //! sent. If one of them received rewritten batches, any batch may have been rewritten: see `batch_index`.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use weir_pipeline::Indexes;
 use weir_store::{CursorFilterState, CursorState, Position};
@@ -15,6 +15,7 @@ use weir_store::{CursorFilterState, CursorState, Position};
 use super::batch_index::Numbering;
 use super::cursor_version::CursorVersion;
 use super::recipients::{Recipient, Recipients};
+use crate::subscription::consumer_state::KeptIndexes;
 
 /// The deliveries that the previous process may have made.
 #[derive(Clone, Copy, Debug, Default)]
@@ -50,7 +51,7 @@ pub(super) struct DeliveryHistory {
     /// write.
     is_rewrite_open_ended: bool,
     /// See [`CursorFilterState::index_acked`].
-    pub index_acked: BTreeSet<Position>,
+    index_acked: BTreeMap<Position, bool>,
     /// The cursor's filter state, except for what is in `recipients` and `index_acked`.
     filtered: Option<CursorFilterState>,
 }
@@ -61,7 +62,7 @@ impl DeliveryHistory {
         let names = filtered.as_mut().map(|filtered| std::mem::take(&mut filtered.consumers));
         let index_acked = match &mut filtered {
             Some(filtered) => filtered.index_acked.drain(..).collect(),
-            None => cursor.partly_acked.iter().map(|(position, _)| *position).collect(),
+            None => cursor.partly_acked.iter().map(|(position, _)| (*position, true)).collect(),
         };
         Self {
             index_acked,
@@ -80,7 +81,8 @@ impl DeliveryHistory {
             true => Some(Position { ledger: u64::MAX, entry: u64::MAX }),
             false => self.rewritten_up_to,
         };
-        let index_acked = self.index_acked.iter().copied().filter(|id| Some(*id) > mark_delete);
+        let index_acked =
+            self.index_acked.iter().map(|(id, it)| (*id, *it)).filter(|(id, _)| Some(*id) > mark_delete);
         let filtered = self.filtered.as_ref().map(|filtered| CursorFilterState {
             consumers: self.recipients.names(),
             index_acked: index_acked.collect(),
@@ -116,6 +118,23 @@ impl DeliveryHistory {
             if !std::mem::replace(&mut self.is_rewrite_open_ended, true) {
                 version.require_persist();
             }
+        }
+    }
+
+    /// Records an index acknowledgement by a consumer of rewritten batches.
+    pub(super) fn record_index_acked(&mut self, id: Position, keeps_indexes_for_all: bool) {
+        *self.index_acked.entry(id).or_default() |= keeps_indexes_for_all;
+    }
+
+    pub(super) fn record_completed(&mut self, id: Position) {
+        self.index_acked.remove(&id);
+    }
+
+    pub(super) fn kept_indexes(&self, id: Position) -> KeptIndexes {
+        match self.index_acked.get(&id) {
+            None => KeptIndexes::No,
+            Some(false) => KeptIndexes::WithIndexAcks,
+            Some(true) => KeptIndexes::ForAll,
         }
     }
 

@@ -97,7 +97,7 @@ impl DispatchState {
         let (Some(open), Some(consumer)) = (self.parts.get_mut(part), self.consumers.get(id)) else {
             return;
         };
-        let form = consumer.form(self.history.index_acked.contains(&part.id()));
+        let form = consumer.form(self.history.kept_indexes(part.id()));
         // A consumer of masked batches relies on the producer's indexes.
         let same = prepared
             .same_numbering

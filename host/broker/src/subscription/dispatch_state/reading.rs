@@ -10,6 +10,7 @@ use weir_store::{Position, StoredEntry};
 use super::batch_index::Numbering;
 use super::open_part::{OpenPart, PartState, PreparedPart};
 use super::{DispatchLimits, DispatchState, NextAction};
+use crate::subscription::consumer_state::KeptIndexes;
 use crate::subscription::part::Part;
 use crate::subscription::same_numbering::SameNumbering;
 use crate::subscription::task::{EntryTask, TaskResult, TaskTag, new_task};
@@ -115,9 +116,9 @@ impl DispatchState {
         Some((first, usize::try_from(end.entry - first.entry + 1).unwrap_or(1)))
     }
 
-    /// Returns the forms that consumers need for a filtered batch: before and after a batch index acknowledgement.
-    fn forms_needed(&self) -> [BatchForms; 2] {
-        [false, true].map(|is_index_acked| self.consumers.forms_needed(is_index_acked))
+    /// Returns the forms that consumers need for a filtered batch, by its [`KeptIndexes`].
+    fn forms_needed(&self) -> [BatchForms; 3] {
+        KeptIndexes::ALL.map(|kept| self.consumers.forms_needed(kept))
     }
 
     /// Creates tasks for new entries. Their aliased parts are opened when the results are applied.
@@ -133,7 +134,7 @@ impl DispatchState {
                 let is_filtered = has_chain || self.history.may_be_reduced(position, &indexes);
                 let mut task = new_task(entry, indexes);
                 task.tag.previous = previous;
-                let needed = needed[usize::from(self.history.index_acked.contains(&position))];
+                let needed = needed[self.history.kept_indexes(position) as usize];
                 task.forms = forms(needed, is_filtered, &self.history.numbering_of_new(position));
                 task.preserves_order = self.is_key_shared();
                 tasks.push(task);
@@ -181,10 +182,10 @@ impl DispatchState {
                 let mut failed_before: Vec<u32> = failed.map(|waiting| waiting.index).collect();
                 failed_before.sort_unstable();
                 let was_evaluated = open.waiting.iter().all(|waiting| waiting.was_evaluated);
-                let is_index_acked = self.history.index_acked.contains(&part.id());
-                let needed = needed[usize::from(is_index_acked)];
+                let kept = self.history.kept_indexes(part.id());
+                let needed = needed[kept as usize];
                 let sent = match &open.numbering {
-                    Numbering::Consistent(sent @ Indexes::Only(_)) if is_index_acked => Some(sent),
+                    Numbering::Consistent(sent @ Indexes::Only(_)) if kept != KeptIndexes::No => Some(sent),
                     Numbering::Consistent(sent @ Indexes::All) if has_chain && open.lacks_only_acked() => {
                         Some(sent)
                     }

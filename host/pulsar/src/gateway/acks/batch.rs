@@ -7,7 +7,7 @@ use weir_wire::pulsar::command::MessageIdData;
 
 use super::{MAX_ACK_SET_BITS, whole};
 use crate::gateway::numbering::{Numberings, bit_length};
-use crate::gateway::queue::Delivery;
+use crate::gateway::queue::{Delivery, Layout};
 
 /// The latest delivery of a batch. All indexes are the stored ones.
 pub(super) struct Batch {
@@ -32,6 +32,11 @@ pub(super) struct Batch {
     pub(super) stand_ins: Vec<(u32, u32)>,
     /// Whether the broker has been asked to deliver it again.
     pub(super) is_returned: bool,
+    pub(super) is_masked: bool,
+    /// Whether this connection has sent it only once.
+    pub(super) is_first_delivery: bool,
+    /// The intersection of the ack sets that were dropped for their unknown numbering.
+    dropped: Option<Vec<i64>>,
 }
 
 impl Batch {
@@ -40,6 +45,7 @@ impl Batch {
         let (messages, offered, shown) =
             (delivery.entry.messages, delivery.entry.unacked(), delivery.shown());
         let is_split = offered != Indexes::All || previous.as_ref().is_some_and(|batch| batch.is_split);
+        let is_first_delivery = previous.is_none();
         let (mut numberings, mut stand_ins) =
             previous.map(|batch| (batch.numberings, batch.stand_ins)).unwrap_or_default();
         numberings.add(delivery.numbering());
@@ -61,7 +67,19 @@ impl Batch {
             is_split,
             stand_ins,
             is_returned: false,
+            is_masked: matches!(delivery.layout, Layout::Masked { .. }),
+            is_first_delivery,
+            dropped: None,
         }
+    }
+
+    /// Records a dropped acknowledgement. Returns whether the client has now named every index.
+    pub(super) fn add_dropped(&mut self, id: &MessageIdData) -> bool {
+        let words = id.ack_set.iter().copied().take(self.messages.div_ceil(u64::BITS) as usize);
+        let rest = self.dropped.get_or_insert_with(|| words.collect());
+        rest.truncate(id.ack_set.len());
+        rest.iter_mut().zip(&id.ack_set).for_each(|(rest, word)| *rest &= word);
+        bit_length(rest) == 0
     }
 
     /// Removes the stand-ins of the messages that are not in this ascending list.

@@ -95,6 +95,65 @@ fn padding_tells_a_masked_batch_from_one_that_an_earlier_release_rewrote() {
     assert_eq!(sent(&mut acks, ack(0b101_1111)), [(5, vec![0b00_1010], false)]);
 }
 
+/// Returns whether the batch goes back to the broker once the client has had time to complete it.
+fn is_returned(acks: &mut Acks) -> bool {
+    assert!(acks.grouping.tick(Instant::now()).is_empty());
+    acks.grouping.tick(Instant::now() + grouping::RETURN_DELAY).contains(&AT)
+}
+
+#[test]
+fn batch_in_an_unknown_numbering_waits_for_grouped_acknowledgements() {
+    let (batch, now) = (delivery(Layout::Rewritten, &[1, 4], &[]), Instant::now());
+    for is_backlog in [false, true] {
+        let mut acks = consumer(Masking::WithIndexAcks, is_backlog);
+        acks.grouping = Grouping::after_subscribe(now);
+        assert_eq!(acks.deliver(&batch, now).is_none(), is_backlog);
+        acks.grouping.tick(acks.grouping.next_timer().unwrap());
+        assert!(acks.deliver(&batch, now).is_some());
+    }
+}
+
+#[test]
+fn rewritten_batch_returns_once_dropped_acknowledgements_have_named_all_its_messages() {
+    let mut acks = consumer(Masking::WithIndexAcks, true);
+    deliver(&mut acks, Layout::Rewritten, &[1, 2, 4], &[]);
+    for (unacked, expected) in [(0b110, false), (0b101, false), (0b001, true)] {
+        assert_eq!(sent(&mut acks, ack(unacked)), []);
+        assert_eq!(is_returned(&mut acks), expected);
+    }
+    assert!(acks.form(&delivery(MASKED, &[], &[]).entry).is_rewritten(), "Java must keep its numbering");
+}
+
+#[test]
+fn masked_batch_returns_unless_its_own_acknowledgements_complete_it() {
+    let whole_entry = || individual(1, vec![whole(AT)]);
+    for (late, is_completed) in [(ack(0b10), false), (ack(0b10), true), (whole_entry(), false)] {
+        let mut acks = consumer(Masking::ByDefault, true);
+        deliver(&mut acks, Layout::Masked { slots: 7 }, &[1, 5], &[]);
+        assert_eq!(sent(&mut acks, late), []);
+        let last = if is_completed {
+            ack(0b101_1101)
+        } else {
+            assert!(is_returned(&mut acks));
+            deliver(&mut acks, Layout::Masked { slots: 7 }, &[1, 5], &[]);
+            whole_entry()
+        };
+        assert_eq!(sent(&mut acks, last), [(5, vec![], false)]);
+        assert!(!is_returned(&mut acks));
+    }
+}
+
+#[test]
+fn partial_cumulative_acknowledgement_is_not_applied_beside_an_older_release() {
+    for (is_upgrading, expected) in [(false, (5, vec![0b01_0000], false)), (true, (4, vec![], false))] {
+        let mut acks = consumer(Masking::ByDefault, false);
+        acks.may_meet_older_release = is_upgrading;
+        deliver(&mut acks, MASKED, &[1, 4], &[]);
+        let cumulative = CommandAck { ack_type: AckType::Cumulative.into(), ..ack(0b11_1100) };
+        assert_eq!(sent(&mut acks, cumulative), [expected]);
+    }
+}
+
 #[test]
 fn first_rewritten_batch_waits_for_the_record() {
     let forms = FormChooser::new(BatchSupport::default(), true, 0, Some(Vec::new()));
