@@ -43,6 +43,14 @@ pub(super) struct BatchSupport {
     pub(super) is_java: bool,
 }
 
+impl BatchSupport {
+    /// Returns whether the client may get rewritten batches, and keeps one pending ack set for all deliveries of an
+    /// entry, as Java and Go do.
+    pub(super) fn merges_index_acks(self) -> bool {
+        matches!(self.masking, Masking::ByDefault | Masking::WithIndexAcks)
+    }
+}
+
 impl ClientKind {
     pub(super) fn of(connect: &CommandConnect) -> Self {
         let text = connect.client_version.as_str();

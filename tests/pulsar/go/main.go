@@ -321,6 +321,9 @@ func consume(r request) (string, error) {
 	if r.given["ungrouped"] != "" {
 		options.AckGroupingOptions = &pulsar.AckGroupingOptions{}
 	}
+	if r.given["group"] != "" {
+		options.AckGroupingOptions = &pulsar.AckGroupingOptions{MaxSize: 1000, MaxTime: time.Duration(r.number("group", 0)) * time.Millisecond}
+	}
 	if filter := r.given["filter"]; filter != "" {
 		options.SubscriptionProperties = map[string]string{"weir.filter": filter}
 	}

@@ -10,7 +10,7 @@ from .run import FILTERS, SUBSCRIPTION, number_of
 
 SCENARIOS = []
 JAVA, GO = ([client for client in CLIENTS if client.language == name] for name in ("java", "go"))
-GROUPING = [client for client in JAVA if client.has_index_acks]
+GROUPING = [client for client in JAVA + GO if client.has_index_acks]
 
 
 @dataclasses.dataclass
@@ -279,8 +279,7 @@ def ack_timeout(run):
     """Java 4.1 never stops the timer of a batch with an ack set. On Pulsar, that is a partly acknowledged one."""
     topic, seconds = f"persistent://{run.stage.namespace}/dead-{run.topic.split('/')[-1]}", 30
     receive_traffic(run, dead_letters=topic, redeliveries=1, patience=seconds * 1000)
-    first, *_ = run.publish("+++")
-    run.drain()
+    first, *_ = run.receive(run.publish("+++"))
     run.acknowledge([first])
     run.await_acknowledgements()
     for group in run.pending_by_entry():
@@ -459,7 +458,7 @@ def restart_cumulative(run):
 
 @scenario("shared", "exclusive", clients=GROUPING, runs_embedded=False, is_short=False)
 def restart_grouped(run):
-    """Java drops the redelivered messages whose acknowledgements it has not sent yet."""
+    """The client drops the redelivered messages whose acknowledgements it has not sent yet."""
     seconds = 3
     run.subscribe(**{".weir.batch-index-ack": "false"})
     run.acknowledge(list(run.receive(run.publish("-++"))))
@@ -470,9 +469,9 @@ def restart_grouped(run):
     run.stage.together(run.stage.stop)
     run.acknowledge([group[-1] for group in run.pending_by_entry()])
     run.restart()
-    observe_pending(run, run.drain())
+    observe_pending(run, numbers := run.drain())
     time.sleep(seconds)
-    run.acknowledge(run.pending())
+    run.acknowledge(numbers)
     process(run, [run.consumer])
 
 
@@ -531,7 +530,7 @@ def rebind_cumulative(run):
 
 @scenario("exclusive", clients=GROUPING, runs_embedded=False, is_short=False)
 def rebind_grouped(run):
-    """Java merges its acknowledgements of two deliveries, if it has not sent those of the first."""
+    """The client merges its acknowledgements of two deliveries, if it has not sent those of the first."""
     run.subscribe(group=600_000)
     first, second, _ = batch = run.publish("-+++")
     run.observe("delivered", run.receive(batch))

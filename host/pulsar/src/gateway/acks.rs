@@ -194,9 +194,11 @@ impl Acks {
     /// Translates an acknowledgement outside a transaction, or returns `None` to drop it.
     fn plain(&mut self, id: MessageIdData, is_cumulative: bool, now: Instant) -> Option<MessageIdData> {
         let position = position(&id);
-        if !is_cumulative && self.is_lost_in_grouping(&id) {
+        if !is_cumulative && self.may_be_stuck(&id) {
             self.grouping.add_stuck(position, now);
-            return None;
+            if id.ack_set.is_empty() {
+                return None;
+            }
         }
         // Java acknowledges the entry before a batch, which can have the id -1.
         let has_earlier = is_cumulative && id.entry_id.cast_signed() >= 0;
@@ -216,18 +218,19 @@ impl Acks {
         })
     }
 
-    /// Returns whether an individual acknowledgement must be dropped, although it may stand for those that would have
-    /// completed the batch. See [`Grouping`].
-    fn is_lost_in_grouping(&mut self, id: &MessageIdData) -> bool {
-        let (numberings, is_java) = (self.numberings(position(id)), self.forms.client.is_java);
+    /// Returns whether the client may be unable to complete a batch unless this individual acknowledgement does. See
+    /// [`Grouping`].
+    fn may_be_stuck(&mut self, id: &MessageIdData) -> bool {
+        let (numberings, merges) = (self.numberings(position(id)), self.forms.client.merges_index_acks());
         let batch = self.batches.get_mut(&position(id));
-        let Some(batch) = batch.filter(|_| is_java && numberings.may_be_rewritten()) else { return false };
-        if id.ack_set.is_empty() {
-            // Indexes of the masked batch may have emptied the set of a rewritten one. Later deliveries are trusted,
+        match batch.filter(|_| merges && numberings.may_be_rewritten()) {
+            None => false,
+            // Indexes of a masked batch may have emptied the set of a rewritten one. Later deliveries are trusted,
             // because a dead-letter policy acknowledges whole entries.
-            return batch.is_masked && batch.is_first_delivery;
+            Some(batch) if id.ack_set.is_empty() => batch.is_masked && batch.is_first_delivery,
+            Some(batch) if batch.is_masked => numberings.of(id, false, batch.messages).is_none(),
+            Some(batch) => batch.add_named(id),
         }
-        numberings.of(id, false, batch.messages).is_none() && (batch.is_masked || batch.add_dropped(id))
     }
 
     fn partial(&mut self, id: MessageIdData, is_cumulative: bool) -> Option<MessageIdData> {

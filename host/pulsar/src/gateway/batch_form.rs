@@ -89,11 +89,6 @@ impl FormChooser {
     pub(super) fn choose(&self, entry: &Received, held: &Numberings) -> Form {
         let is_masked = match self.client.masking {
             Masking::WithIndexAcks if self.is_assumed || self.has_transactions => !held.differ_in_size(),
-            // With cumulative acknowledgements, the client would drop the batch if it came back rewritten. Java would
-            // merge the acknowledgements of both numberings.
-            Masking::WithIndexAcks if self.has_index_acks && self.shares_subscription => {
-                !held.is_unique() && !self.client.is_java
-            }
             _ => self.usual() == Form::Masked,
         };
         if !is_masked || !held.may_be_rewritten() {

@@ -246,7 +246,7 @@ impl Consumer {
         let mut acks =
             Acks::new(FormChooser::new(batches, !is_single, max_padded_bytes, marks), self.earlier);
         acks.may_meet_older_release = may_meet_older_release;
-        if batches.is_java {
+        if batches.merges_index_acks() {
             acks.grouping = Grouping::after_subscribe(Instant::now());
         }
         Filtered::new(

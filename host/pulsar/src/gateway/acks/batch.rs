@@ -35,8 +35,8 @@ pub(super) struct Batch {
     pub(super) is_masked: bool,
     /// Whether this connection has sent it only once.
     pub(super) is_first_delivery: bool,
-    /// The intersection of the ack sets that were dropped for their unknown numbering.
-    dropped: Option<Vec<i64>>,
+    /// The intersection of the client's ack sets, in whichever numbering.
+    unnamed: Option<Vec<i64>>,
 }
 
 impl Batch {
@@ -69,14 +69,14 @@ impl Batch {
             is_returned: false,
             is_masked: matches!(delivery.layout, Layout::Masked { .. }),
             is_first_delivery,
-            dropped: None,
+            unnamed: None,
         }
     }
 
-    /// Records a dropped acknowledgement. Returns whether the client has now named every index.
-    pub(super) fn add_dropped(&mut self, id: &MessageIdData) -> bool {
+    /// Records an index acknowledgement. Returns whether the client has now named every index.
+    pub(super) fn add_named(&mut self, id: &MessageIdData) -> bool {
         let words = id.ack_set.iter().copied().take(self.messages.div_ceil(u64::BITS) as usize);
-        let rest = self.dropped.get_or_insert_with(|| words.collect());
+        let rest = self.unnamed.get_or_insert_with(|| words.collect());
         rest.truncate(id.ack_set.len());
         rest.iter_mut().zip(&id.ack_set).for_each(|(rest, word)| *rest &= word);
         bit_length(rest) == 0

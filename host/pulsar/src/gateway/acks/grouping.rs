@@ -1,10 +1,10 @@
-//! Precautions against the Java client's grouping of index acknowledgements.
+//! Precautions against the grouping of index acknowledgements in the Java and Go clients.
 //!
-//! The client collects them for 100 ms in one ack set for each entry, also across a reconnect and whatever their
+//! Such a client collects them for 100 ms in one ack set for each entry, also across a reconnect and whatever their
 //! numbering. While that set is pending, it drops arriving messages whose index is not in it, and merges new
 //! acknowledgements into it. If the gateway cannot apply the result, nothing else would complete the batch.
 //!
-//! Source: Pulsar `PersistentAcknowledgmentsGroupingTracker`.
+//! Source: Pulsar `PersistentAcknowledgmentsGroupingTracker`, and `timedAckGroupingTracker` in pulsar-client-go.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use weir_store::Position;
 /// Time after subscribing in which a client with default options sends what it has collected.
 const FLUSH_TIME: Duration = Duration::from_millis(250);
 
-/// Time after the last dropped acknowledgement in which the client may still complete its batches.
+/// Time after the last sign of a stuck batch in which the client may still complete it.
 pub(super) const RETURN_DELAY: Duration = Duration::from_secs(5);
 
 /// The timers of one consumer.

@@ -121,7 +121,16 @@ fn rewritten_batch_returns_once_dropped_acknowledgements_have_named_all_its_mess
         assert_eq!(sent(&mut acks, ack(unacked)), []);
         assert_eq!(is_returned(&mut acks), expected);
     }
-    assert!(acks.form(&delivery(MASKED, &[], &[]).entry).is_rewritten(), "Java must keep its numbering");
+    assert!(acks.form(&delivery(MASKED, &[], &[]).entry).is_rewritten(), "it must keep its numbering");
+}
+
+#[test]
+fn stored_batch_returns_if_only_a_dropped_acknowledgement_has_named_its_last_message() {
+    let mut acks = consumer(Masking::WithIndexAcks, true);
+    deliver(&mut acks, Layout::Stored, &[0, 1, 2, 3, 4, 5], &[]);
+    assert_eq!(sent(&mut acks, ack(0b01_1111)), []);
+    assert_eq!(sent(&mut acks, ack(0b10_0000)), [(5, vec![0b10_0000], false)]);
+    assert!(is_returned(&mut acks));
 }
 
 #[test]
