@@ -71,7 +71,7 @@ check: fmt clippy guests ## check format, lints and unit tests; needs only Rust
 .PHONY: test-crate
 test-crate: guests ## run the unit tests of one crate (CRATE=broker [FILTER=cursor])
 	$(if $(CRATE),,$(error name a crate, as in: make test-crate CRATE=broker))
-	cargo test --locked -p weir $(FOR_TESTS) $(if $(filter weir,$(CRATE)),--bins,-p weir-$(CRATE:weir-%=%) --lib) -- $(FILTER)
+	cargo test --locked -p weir $(FOR_TESTS) -p weir-$(CRATE:weir-%=%) --lib -- $(FILTER)
 
 # The test dependencies that are downloaded rather than compiled.
 .PHONY: downloads

@@ -10,10 +10,10 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("wasmtime", &["weir-runtime"]),
     ("abi_stable", &["weir-runtime", "weir-plugin-api"]),
     ("fjall", &["weir-store"]),
-    ("object_store", &["weir-store"]),
+    ("object_store", &["weir-bucket"]),
     ("prost", &["weir-wire"]),
     ("axum", &["weir-admin"]),
-    ("reqwest", &["weir-auth", "weir-client", "weir-oci", "weir-pulsar", "weir-store"]),
+    ("reqwest", &["weir-auth", "weir-bucket", "weir-client", "weir-oci", "weir-pulsar-gateway"]),
 ];
 
 /// Crates that are synchronous, so that a caller can run them on any thread.
@@ -89,7 +89,9 @@ fn directories(pattern: &str) -> Vec<std::path::PathBuf> {
 fn crates_use_only_allowed_workspace_crates() {
     let (mut dependencies, rules) = (dependencies(), allowed_dependencies());
     assert!(rules.keys().all(|package| dependencies.contains_key(package)), "unknown crate in {rules:?}");
-    dependencies.remove("weir");
+    for wiring in ["weir", "weir-cli", "weir-server"] {
+        dependencies.remove(wiring);
+    }
     // Guests, samples and the test harness may use the plugin API, but no host crate.
     let outside = BTreeSet::from(["weir-plugin-api".to_owned()]);
     for (package, uses) in &dependencies {
@@ -100,6 +102,18 @@ fn crates_use_only_allowed_workspace_crates() {
             "{package} must not depend on {excess:?}; see the code map in ARCHITECTURE.md"
         );
     }
+}
+
+#[test]
+fn pulsar_gateway_needs_neither_the_broker_nor_the_store() {
+    let dependencies = dependencies();
+    let (mut pending, mut used) = (vec!["weir-pulsar-gateway"], BTreeSet::new());
+    while let Some(package) = pending.pop() {
+        let uses = dependencies.get(package).into_iter().flatten();
+        pending.extend(uses.map(String::as_str).filter(|name| used.insert(*name)));
+    }
+    assert!(used.contains("weir-runtime"), "indirect dependencies are missing from {used:?}");
+    assert!(!used.contains("weir-broker") && !used.contains("weir-store"), "{used:?}");
 }
 
 #[test]
@@ -147,7 +161,11 @@ fn internal_crates_do_not_re_export_each_other() {
 
 #[test]
 fn unsafe_code_is_confined_to_allowed_modules() {
-    let allowed = ["plugin-api/", "host/runtime/src/native/library.rs", "host/runtime/src/compiled.rs"];
+    let allowed = [
+        "plugin-api/",
+        "host/extensions/runtime/src/native/library.rs",
+        "host/extensions/runtime/src/compiled.rs",
+    ];
     for (name, text) in
         sources().iter().filter(|(name, _)| !allowed.iter().any(|prefix| name.starts_with(prefix)))
     {

@@ -11,7 +11,7 @@ fn inspect(arguments: &[&str]) -> Output {
 
 #[test]
 fn inspect_describes_object() {
-    let golden = workspace().join("host/store/src/object/golden.ledger");
+    let golden = workspace().join("host/embedded/store/src/object/golden.ledger");
     let golden = golden.to_str().unwrap();
     let output = inspect(&[golden, "-o", "json"]);
     assert!(output.status.success(), "{output:?}");
@@ -29,7 +29,7 @@ fn inspect_describes_object() {
 
 #[test]
 fn inspect_reports_damage_with_its_offset() {
-    let golden = std::fs::read(workspace().join("host/store/src/object/golden.ledger")).unwrap();
+    let golden = std::fs::read(workspace().join("host/embedded/store/src/object/golden.ledger")).unwrap();
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("bad.ledger");
     let inspect_error = |bytes: &[u8]| {

@@ -1,0 +1,188 @@
+//! The topics that weir's own routes work on: those of the embedded broker, or of the cluster behind a gateway.
+
+mod embedded;
+mod gateway;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::Value;
+use weir_broker::usage::BrokerUsage;
+use weir_broker::{Broker, BrokerError, BrokerMetrics, Measured};
+use weir_filter::Binding;
+use weir_inspect::{Diagnosis, Inspector, Replay, Start};
+use weir_listing::{AcceptedQuery, ListResponse, Listing};
+use weir_model::GatewayDetails;
+use weir_pipeline::SubscriptionFilterStats;
+use weir_pulsar_gateway::Gateway;
+use weir_types::access::Permission;
+use weir_types::{Mode, NamespaceName, Position, SeekTo, TopicName};
+
+use crate::Shared;
+use crate::errors::ApiResult;
+use crate::lookup::partition_names;
+use crate::quarantine::{MessageId, Quarantine};
+
+/// The mode in which Pulsar clients are served.
+pub struct PulsarBackend(pub(crate) Box<dyn Backend>);
+
+impl PulsarBackend {
+    /// The embedded broker, whose topics are in the index of `listing`.
+    pub fn embedded(broker: Arc<Broker>, listing: Arc<Listing>) -> Self {
+        Self(Box::new(embedded::EmbeddedBackend { broker, listing }))
+    }
+
+    /// The cluster behind a gateway.
+    pub fn gateway(gateway: Arc<Gateway>) -> Self {
+        Self(Box::new(gateway::GatewayBackend(gateway)))
+    }
+}
+
+/// Everything that differs between the modes. Except where noted, a topic is a non-partitioned topic or one partition.
+#[async_trait]
+pub(crate) trait Backend: Send + Sync {
+    /// Returns `embedded` or `gateway`.
+    fn mode(&self) -> &'static str;
+
+    /// Returns the embedded broker. Pulsar's own admin API needs it.
+    fn embedded(&self) -> Option<&Arc<Broker>>;
+
+    /// Returns the decision logs and traces.
+    fn inspector(&self) -> &Inspector;
+
+    /// Returns why the topics cannot be served, apart from the state of the store.
+    async fn unready_reason(&self) -> Option<String>;
+
+    /// Returns the status of a gateway's brokers, connections and subscriptions.
+    async fn gateway_status(&self) -> Option<GatewayDetails>;
+
+    /// Returns whether a role that is not a superuser has a permission.
+    async fn is_granted(&self, role: &str, permission: &Permission) -> Result<bool, BrokerError>;
+
+    async fn tenants(&self) -> Result<Vec<String>, BrokerError>;
+
+    /// Returns the namespaces of a tenant, or of all tenants.
+    async fn namespaces(&self, tenant: Option<&str>) -> Result<Vec<NamespaceName>, BrokerError>;
+
+    /// Returns whether a namespace is known not to exist. Otherwise its listing may still find that out.
+    fn lacks_namespace(&self, namespace: &NamespaceName) -> bool;
+
+    /// Checks that the topics of a bundle are all the topics of its namespace.
+    fn check_bundle(&self, namespace: &NamespaceName, bundle: &str) -> ApiResult<()>;
+
+    /// Lists topics through the lister.
+    async fn list(&self, query: AcceptedQuery) -> ApiResult<ListResponse>;
+
+    /// Lists topics without the lister, including system topics.
+    async fn all_topics(&self, namespace: NamespaceName, mode: Mode) -> ApiResult<ListResponse>;
+
+    /// Returns the topics that are known without a request, on which two patterns must not overlap.
+    fn known_topics(&self) -> Vec<TopicName>;
+
+    /// Returns what is known of a base topic without a request, and without loading it.
+    async fn topic_details(&self, topic: &TopicName) -> Option<TopicDetails>;
+
+    /// Returns the number of partitions, or `None` if the name is not that of a partitioned topic.
+    async fn partition_count(&self, topic: &TopicName) -> Result<Option<u32>, BrokerError>;
+
+    /// Returns the statistics in Pulsar's format, with the reasons for paused subscriptions.
+    async fn stats(&self, topic: &TopicName) -> Result<Value, BrokerError>;
+
+    /// Returns the position after the last entry of each ledger, oldest first.
+    async fn ledger_ends(&self, topic: &TopicName) -> Result<Vec<Position>, BrokerError>;
+
+    /// Opens the stored messages. Filters see `subscription` and its properties.
+    async fn replay(
+        &self,
+        topic: &TopicName,
+        subscription: Option<&str>,
+        start: Start,
+    ) -> Result<Replay, BrokerError>;
+
+    /// Returns the first stored entry that a subscription has not acknowledged, if there is one.
+    async fn first_unacknowledged(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+    ) -> Result<Option<Position>, BrokerError>;
+
+    async fn seek(&self, topic: &TopicName, subscription: &str, to: SeekTo) -> Result<(), BrokerError>;
+
+    async fn delete_subscription(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        force: bool,
+    ) -> Result<(), BrokerError>;
+
+    /// Returns the warnings about a binding that apply only in this mode.
+    async fn binding_warnings(&self, admin: &Shared, binding: &Binding) -> ApiResult<Vec<String>>;
+
+    fn quarantine(&self) -> &dyn Quarantine;
+
+    /// Diagnoses a message of a topic, which may be partitioned. Returns it with its partition and stored position.
+    async fn diagnose(
+        &self,
+        topic: &TopicName,
+        subscription: &str,
+        message: &MessageId,
+        reevaluate: bool,
+    ) -> ApiResult<(TopicName, Position, Diagnosis)>;
+
+    /// Calls `visit` with the subscriptions that this instance serves. Blocks briefly.
+    fn visit_subscriptions(&self, visit: &mut dyn FnMut(&TopicName, &str, Findings));
+
+    /// Returns a recent measurement of backlog and storage, if they are known here.
+    async fn usage(&self) -> Option<Measured<BrokerUsage>>;
+
+    /// Returns the totals for `/metrics`. Blocks briefly.
+    fn totals(&self) -> Totals;
+
+    /// Returns the statistics of the filtered subscriptions, sorted by name. Blocks briefly.
+    fn filter_stats(&self) -> Vec<SubscriptionFilterStats>;
+
+    /// Returns the partitions of a partitioned topic, or else the name itself, which need not exist.
+    async fn partitions(&self, topic: &TopicName) -> Result<Vec<TopicName>, BrokerError> {
+        Ok(partition_names(topic, self.partition_count(topic).await?))
+    }
+}
+
+pub(crate) struct TopicDetails {
+    pub(crate) properties: BTreeMap<String, String>,
+    /// `None` unless all partitions are loaded.
+    pub(crate) activity: Option<TopicActivity>,
+}
+
+/// The statistics of a loaded topic.
+#[derive(Default, Serialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct TopicActivity {
+    /// Unacknowledged messages, summed over the subscriptions.
+    backlog: u64,
+    subscriptions: usize,
+    /// Messages published per second.
+    rate_in: f64,
+    storage_bytes: u64,
+}
+
+/// What needs attention on a subscription.
+#[derive(Default, PartialEq)]
+pub(crate) struct Findings {
+    pub(crate) paused: Option<String>,
+    pub(crate) warning: Option<String>,
+    pub(crate) quarantined: u64,
+    pub(crate) skipped: u64,
+}
+
+/// Every mode reports all totals, with zero for what it does not have.
+#[derive(Default)]
+pub(crate) struct Totals {
+    pub(crate) broker: BrokerMetrics,
+    pub(crate) properties_age: Duration,
+    pub(crate) dead_letters: u64,
+    pub(crate) skipped: u64,
+}

@@ -1,0 +1,282 @@
+//! Admin routes that try a binding on recent messages without setting it.
+
+pub(crate) mod gateway;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::http::StatusCode;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use weir_broker::BrokerError;
+use weir_filter::{
+    Binding, Bindings, Coverage, MessageLocation, Pinned, StepVerdict, Target, Viewable as _, Worker,
+};
+use weir_inspect::ReplayBatch;
+use weir_model::{BindingPreview, FilterPreview, PreviewFailure, VerdictCounts};
+use weir_types::{Cell, Field, Mode, TopicName};
+
+use super::access::Access;
+use super::errors::{ApiError, ApiResult};
+use super::extensions::blocking;
+use super::extractors::{QueryParams, RequestBody};
+use super::ownership::tenant_of;
+use super::recent::{Item, Scan, with_view};
+use super::route_builder::{Api, post};
+use super::{Shared, bindings};
+
+const DEFAULT_COUNT: usize = 1000;
+
+/// Number of messages in which a check looks for properties.
+const CHECK_COUNT: usize = 100;
+
+/// Time for which a check that already has warnings looks at messages.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Maximum number of topics and partitions that are read for a pattern.
+const MAX_PATTERN_TOPICS: usize = 100;
+
+/// Maximum number of failure reasons that are reported for one filter.
+const MAX_REASONS: usize = 5;
+
+pub(super) fn routes() -> Api {
+    let preview = post(preview, "Evaluate recent messages with a binding, without setting it");
+    let check = post(check, "List likely mistakes in a binding, without evaluating messages");
+    Api::new()
+        .route("/bindings/preview", preview.body::<bindings::BindingRequest>("a binding"))
+        .route("/bindings/check", check.body::<bindings::BindingRequest>("a binding"))
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct PreviewParams {
+    count: Option<usize>,
+}
+
+async fn preview(
+    access: Access,
+    QueryParams(PreviewParams { count }): QueryParams<PreviewParams>,
+    RequestBody(body): RequestBody,
+) -> ApiResult<Json<BindingPreview>> {
+    let binding = bindings::read(&access, &body).await?;
+    let (scan, chain) = prepare(&access.admin, &binding, count.unwrap_or(DEFAULT_COUNT)).await?;
+    let is_partial = matches!(binding.target, Target::Pattern(_)) && scan.topics.len() == MAX_PATTERN_TOPICS;
+    if let Some(paused) = chain.paused() {
+        return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, paused.reason.to_string()));
+    }
+    let pinned = chain.clone();
+    let mut recent = scan.run(&access.admin, move |worker, batch| evaluate(worker, &pinned, batch)).await?;
+    let (evaluated, presence): (Vec<_>, Vec<_>) = recent.take().into_iter().unzip();
+    let mut warnings = property_warnings(&chain, &presence);
+    if chain.reads().iter().any(Field::is_consumer_field) {
+        warnings.push("a filter reads the consumer or its role, which a dry run does not have".to_owned());
+    }
+    if recent.unreadable > 0 {
+        warnings.push(format!("messages that cannot be decoded were skipped: {}", recent.unreadable));
+    }
+    warnings
+        .extend(is_partial.then(|| format!("only the first {MAX_PATTERN_TOPICS} matching topics were read")));
+    warnings.extend(recent.stopped);
+    warnings.extend(
+        access
+            .admin
+            .backend()
+            .binding_warnings(&access.admin, &binding)
+            .await
+            .unwrap_or_else(|error| vec![error.reason]),
+    );
+    let filters = binding.filters.iter().enumerate();
+    Ok(Json(BindingPreview {
+        counts: tally(evaluated.iter().filter_map(Evaluated::outcome)),
+        filters: filters.map(|(step, filter)| summarize(filter.class.as_str(), step, &evaluated)).collect(),
+        warnings,
+    }))
+}
+
+async fn check(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<Vec<String>>> {
+    let binding = bindings::read(&access, &body).await?;
+    let check = async {
+        let (scan, chain) = prepare(&access.admin, &binding, CHECK_COUNT).await?;
+        let fields = properties_read(&chain);
+        // Without properties to look for, the scan only shows that the topic exists.
+        let scan = if fields.is_empty() { Scan { count: 1, ..scan } } else { scan };
+        let recent = scan.run(&access.admin, move |_, batch| find_properties(&fields, batch));
+        ApiResult::Ok(property_warnings(&chain, &recent.await?.take()))
+    };
+    let mut warnings = access.admin.backend().binding_warnings(&access.admin, &binding).await?;
+    // A slow or failing scan must not hide those warnings.
+    let limit = if warnings.is_empty() { Duration::MAX } else { SCAN_TIMEOUT };
+    match tokio::time::timeout(limit, check).await {
+        Ok(Ok(more)) => warnings.extend(more),
+        Ok(Err(error)) if error.status == StatusCode::NOT_FOUND => warnings.push(error.reason),
+        Ok(Err(error)) if warnings.is_empty() => return Err(error),
+        _ => warnings.push("recent messages could not be checked; a dry run reports the cause".to_owned()),
+    }
+    Ok(Json(warnings))
+}
+
+/// Validates a binding. A table of its own keeps it away from subscriptions.
+async fn own_table(admin: &Shared, binding: Binding) -> ApiResult<Bindings> {
+    let table = Bindings::with_shadows(Arc::clone(admin.bindings.shadows()));
+    Ok(blocking(admin, move |_| table.put(binding, []).map(|()| table)).await??)
+}
+
+/// Validates a binding, and returns the scan of its topics and its configured filters.
+async fn prepare(admin: &Shared, binding: &Binding, count: usize) -> ApiResult<(Scan, Pinned)> {
+    let table = own_table(admin, binding.clone()).await?;
+    let topics = match &binding.target {
+        Target::Topic(topic) => admin.backend().partitions(topic).await?,
+        Target::Pattern(_) => matching_topics(admin, &binding.target).await?,
+        Target::Group(_) => {
+            return Err(ApiError::unsupported(
+                "a dry run needs a Pulsar topic or pattern, not a RocketMQ group",
+            ));
+        }
+    };
+    let subscription = binding.subscription.clone();
+    let first =
+        topics.first().ok_or_else(|| ApiError::not_found("no persistent topic matches the pattern"))?;
+    let chain = table.chain(first, subscription.as_deref().unwrap_or_default());
+    let chain =
+        chain.ok_or_else(|| ApiError::conflict(format!("the system topic {first} is never filtered")))?;
+    Ok((Scan { topics, subscription, count }, blocking(admin, move |_| chain.pin()).await?))
+}
+
+async fn matching_topics(admin: &Shared, pattern: &Target) -> ApiResult<Vec<TopicName>> {
+    let coverage = Arc::new(Coverage::new(pattern.clone(), None)?);
+    let mut topics = Vec::new();
+    for namespace in admin.backend().namespaces(tenant_of(pattern).as_deref()).await? {
+        let (names, coverage) =
+            (admin.backend().all_topics(namespace, Mode::Persistent).await?.topics, Arc::clone(&coverage));
+        let room = MAX_PATTERN_TOPICS - topics.len();
+        let matching = blocking(admin, move |_| {
+            let names = names.iter().filter_map(|name| TopicName::new(name).ok());
+            names.filter(|topic| coverage.covers(topic, "")).take(room).collect::<Vec<_>>()
+        });
+        topics.extend(matching.await?);
+        if topics.len() == MAX_PATTERN_TOPICS {
+            break;
+        }
+    }
+    Ok(topics)
+}
+
+/// The verdicts on one message, from each filter that it reached.
+struct Evaluated {
+    location: MessageLocation,
+    steps: Vec<StepVerdict>,
+}
+
+impl Evaluated {
+    fn outcome(&self) -> Option<&StepVerdict> {
+        self.steps.iter().rfind(|step| **step != StepVerdict::Accepted).or(self.steps.last())
+    }
+}
+
+type Observation = (Evaluated, Vec<Presence>);
+
+fn evaluate(
+    worker: &mut Worker,
+    chain: &Pinned,
+    batch: &ReplayBatch,
+) -> Result<Vec<Item<Observation>>, BrokerError> {
+    let verdicts = with_view(batch, chain.reads(), |view| worker.evaluate_steps(chain, view))?;
+    let messages = find_properties(&properties_read(chain), batch)?.into_iter().zip(verdicts);
+    let items = messages.map(|(Item { row, bytes, value }, steps)| Item {
+        row,
+        bytes: bytes + steps.iter().filter_map(StepVerdict::failure).map(str::len).sum::<usize>(),
+        value: (Evaluated { location: batch.location(row), steps }, value),
+    });
+    Ok(items.collect())
+}
+
+fn tally<'a>(verdicts: impl Iterator<Item = &'a StepVerdict>) -> VerdictCounts {
+    let mut counts = VerdictCounts::default();
+    for verdict in verdicts {
+        counts.messages += 1;
+        match verdict {
+            StepVerdict::Accepted => counts.accepted += 1,
+            StepVerdict::Rejected => counts.rejected += 1,
+            StepVerdict::Rescheduled => counts.rescheduled += 1,
+            StepVerdict::Failed(_) => counts.failed += 1,
+        }
+    }
+    counts
+}
+
+fn summarize(class: &str, step: usize, messages: &[Evaluated]) -> FilterPreview {
+    let mut failures = BTreeMap::new();
+    for Evaluated { location: MessageLocation { topic, id, .. }, steps } in messages {
+        let Some(reason) = steps.get(step).and_then(StepVerdict::failure) else { continue };
+        let new =
+            || PreviewFailure { reason: reason.into(), messages: 0, topic: topic.clone(), id: id.clone() };
+        failures.entry(reason).or_insert_with(new).messages += 1;
+    }
+    let mut failures: Vec<_> = failures.into_values().collect();
+    failures.sort_by_key(|failure| Reverse(failure.messages));
+    failures.truncate(MAX_REASONS);
+    let counts = tally(messages.iter().filter_map(|message| message.steps.get(step)));
+    FilterPreview { class: class.to_owned(), counts, failures }
+}
+
+/// Where a message has a name that a filter reads as a property, from worst to best.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Presence {
+    Missing,
+    InPayload,
+    InProperties,
+}
+
+fn properties_read(chain: &Pinned) -> BTreeSet<Arc<str>> {
+    let name = |field: &Field| match field {
+        Field::Property(name) | Field::Number(name) => Some(Arc::clone(name)),
+        _ => None,
+    };
+    chain.reads().iter().filter_map(name).collect()
+}
+
+/// Returns the presence of each name in each message.
+fn find_properties(
+    names: &BTreeSet<Arc<str>>,
+    batch: &ReplayBatch,
+) -> Result<Vec<Item<Vec<Presence>>>, BrokerError> {
+    let fields = names.iter().cloned().map(Field::Property).chain([Field::Payload]).collect();
+    with_view(batch, &fields, |view| {
+        let item = |row| {
+            let payload = std::cell::LazyCell::new(|| {
+                serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(view.payload(row)?).ok()
+            });
+            let presence = names.iter().enumerate().map(|(column, name)| match view.cell(row, column) {
+                Cell::Missing if payload.iter().any(|json| json.contains_key(&**name)) => Presence::InPayload,
+                Cell::Missing => Presence::Missing,
+                _ => Presence::InProperties,
+            });
+            Item { row, bytes: names.len(), value: presence.collect() }
+        };
+        (0..).take(view.len()).map(item).collect()
+    })
+}
+
+fn property_warnings(chain: &Pinned, messages: &[Vec<Presence>]) -> Vec<String> {
+    let warning = |(column, name): (usize, Arc<str>)| {
+        let is_identifier = name.starts_with(|first: char| first.is_ascii_alphabetic())
+            && name.chars().all(|next| next.is_ascii_alphanumeric() || next == '_');
+        let access = if is_identifier { format!("payload.{name}") } else { format!("payload[{name:?}]") };
+        let hint = match messages.iter().map(|presence| presence[column]).max()? {
+            Presence::InProperties => return None,
+            Presence::InPayload => {
+                format!("; their JSON payloads have such a field, which weir.Cel (--cel) reads as {access}")
+            }
+            Presence::Missing => String::new(),
+        };
+        let count = messages.len();
+        Some(format!(
+            "a filter reads the property {name:?}, but none of the recent messages ({count}) has it{hint}"
+        ))
+    };
+    properties_read(chain).into_iter().enumerate().filter_map(warning).collect()
+}

@@ -1,0 +1,185 @@
+//! The bindings and the lister that operators choose at run time, and their records in the data directory.
+//!
+//! With shared state, that state decides. The records are then read only when the instance first joins it.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use tokio::sync::Semaphore;
+use tracing::{error, info, warn};
+use weir_filter::{Binding, BindingError, Bindings, Target};
+use weir_listing::Listing;
+use weir_state::ChosenLister;
+use weir_store::{Records, StoreError};
+use weir_types::TopicName;
+
+use super::errors::{ApiError, ApiResult};
+
+const BINDINGS: &str = "bindings";
+const LISTING: &str = "listing";
+const LISTER: &str = "lister";
+
+/// The owner of the stored bindings and the stored lister, in every mode.
+#[derive(Clone)]
+pub struct Choices {
+    records: Records,
+    bindings: Arc<Bindings>,
+    /// One permit, which keeps the stored choices and the active ones equal.
+    change: Arc<Semaphore>,
+}
+
+impl Choices {
+    /// Creates the owner. Nothing is read yet.
+    pub fn new(records: Records, bindings: Arc<Bindings>) -> Self {
+        Self { records, bindings, change: Arc::new(Semaphore::new(1)) }
+    }
+
+    /// Returns the stored bindings. Blocks.
+    pub fn stored_bindings(&self) -> Result<Vec<Binding>, StoreError> {
+        Ok(self.records.scan(BINDINGS, "")?.into_iter().map(|(_, binding)| binding).collect())
+    }
+
+    /// Returns the stored lister. Blocks.
+    pub fn stored_lister(&self) -> Result<Option<ChosenLister>, StoreError> {
+        self.records.get(LISTING, LISTER)
+    }
+
+    /// Activates the stored bindings. Those of the configuration file must have been added first.
+    pub fn restore(&self, stored: Vec<Binding>) {
+        let keys = Vec::from_iter(stored.iter().map(|it| key(&it.target, it.subscription.as_deref())));
+        for (key, restored) in keys.into_iter().zip(self.bindings.restore(stored)) {
+            match restored {
+                Ok(()) => {}
+                Err(BindingError::DefinedInFile { .. }) => {
+                    info!(key, "a stored binding is inactive while the configuration file overrides it");
+                }
+                Err(error) => error!(key, %error, "failed to restore binding"),
+            }
+        }
+    }
+
+    /// Sets a binding, unless its pattern overlaps with another on one of `topics`. It is active and durable when this
+    /// returns. Batches in flight finish with the previous binding. On error, nothing has changed.
+    pub(super) async fn put_binding(&self, binding: Binding, topics: Vec<TopicName>) -> ApiResult<()> {
+        self.change(move |Self { records, bindings, .. }| {
+            let (target, subscription) = (&binding.target, binding.subscription.as_deref());
+            let key = key(target, subscription);
+            let is_replaced = |it: &Binding| it.target == *target && it.subscription == binding.subscription;
+            let before = bindings.list().into_iter().find(is_replaced);
+            bindings.put(binding.clone(), topics)?;
+            let Err(error) = records.put(BINDINGS, &key, &binding) else { return Ok(()) };
+            if bindings.is_shared() {
+                warn!(key, %error, "cannot store a local copy of a shared binding");
+                return Ok(());
+            }
+            // A binding that could not be persisted must not stay active.
+            let rollback = match before {
+                Some(before) => bindings.restore([before]).into_iter().collect(),
+                None => bindings.remove(target, subscription).map(drop),
+            };
+            if let Err(error) = rollback {
+                error!(key, %error, "binding is active but was not persisted; set it again");
+            }
+            Err(error.into())
+        })
+        .await
+    }
+
+    /// Removes a binding durably, and returns whether it existed. Fails if it comes from the configuration file.
+    pub(super) async fn remove_binding(
+        &self,
+        target: Target,
+        subscription: Option<String>,
+    ) -> ApiResult<bool> {
+        self.change(move |Self { records, bindings, .. }| {
+            let removed = bindings.remove(&target, subscription.as_deref())?;
+            if removed {
+                records.delete(BINDINGS, &key(&target, subscription.as_deref()))?;
+            }
+            Ok(removed)
+        })
+        .await
+    }
+
+    /// Stores and activates the lister of an instance without shared state. `None` is the configured one.
+    pub(super) async fn set_lister(
+        &self,
+        listing: Arc<Listing>,
+        chosen: Option<ChosenLister>,
+    ) -> ApiResult<()> {
+        self.change(move |Self { records, .. }| {
+            match &chosen {
+                Some(chosen) => records.put(LISTING, LISTER, chosen)?,
+                None => records.delete(LISTING, LISTER)?,
+            }
+            listing.choose(chosen.map(|it| (it.class, it.config)));
+            Ok(())
+        })
+        .await
+    }
+
+    /// Runs one change at a time. Those that wait occupy no blocking thread.
+    async fn change<T: Send + 'static>(
+        &self,
+        change: impl FnOnce(Self) -> ApiResult<T> + Send + 'static,
+    ) -> ApiResult<T> {
+        let (permit, this) = (Arc::clone(&self.change).acquire_owned().await, self.clone());
+        let done = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            change(this)
+        });
+        done.await.map_err(|error| {
+            ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the change was aborted: {error}"))
+        })?
+    }
+}
+
+fn key(target: &Target, subscription: Option<&str>) -> String {
+    let (kind, text) = match target {
+        Target::Topic(topic) => ("topic", topic.as_str()),
+        Target::Pattern(pattern) => ("pattern", pattern.as_str()),
+        Target::Group(group) => ("group", group.as_str()),
+    };
+    serde_json::json!([kind, text, subscription]).to_string()
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use weir_filter::{FilterRef, OnFailure, Origin};
+    use weir_registry::Registry;
+    use weir_store::{Options, Store};
+    use weir_types::ClassName;
+
+    use super::*;
+
+    pub(crate) fn bindings() -> Arc<Bindings> {
+        Arc::new(Bindings::new(Registry::with_builtins(weir_filter::builtins())))
+    }
+
+    pub(crate) fn binding(topic: &str) -> Binding {
+        let config = Some(serde_json::json!({ "expression": "a" }));
+        Binding {
+            target: Target::Topic(TopicName::new(topic).unwrap()),
+            subscription: Some("s".to_owned()),
+            filters: vec![FilterRef { class: ClassName::new("weir.Tag").unwrap(), config }],
+            on_failure: OnFailure::Discard,
+            origin: Origin::Rest,
+        }
+    }
+
+    #[tokio::test]
+    async fn bindings_survive_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, _) = Store::open(dir.path(), Options::default()).unwrap();
+        let choices = Choices::new(store.records(), bindings());
+        for topic in ["t", "u"] {
+            choices.put_binding(binding(topic), Vec::new()).await.unwrap();
+        }
+        for existed in [true, false] {
+            assert_eq!(choices.remove_binding(binding("u").target, Some("s".to_owned())).await, Ok(existed));
+        }
+        let restarted = Choices::new(store.records(), bindings());
+        restarted.restore(restarted.stored_bindings().unwrap());
+        assert_eq!(restarted.bindings.list(), [binding("t")]);
+    }
+}

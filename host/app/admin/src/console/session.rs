@@ -1,0 +1,80 @@
+//! Routes that tell callers who they are and which tenants they manage.
+
+use axum::Json;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use schemars::JsonSchema;
+use serde::Serialize;
+use weir_types::access::Permission;
+
+use crate::access::Access;
+use crate::errors::ApiResult;
+use crate::route_builder::{Api, get};
+
+/// Number of tenants about which a gateway asks its cluster at a time.
+const CONCURRENT_TENANTS: usize = 8;
+
+pub(super) fn routes() -> Api {
+    Api::new()
+        .route("/session", get(session, "Get the caller's role, and weir's mode and version"))
+        .route("/tenants", get(tenants, "List the tenants that the caller manages, with their namespaces"))
+}
+
+/// The caller and the instance.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+struct Session {
+    version: &'static str,
+    /// How Pulsar clients are served: `embedded` or `gateway`.
+    mode: &'static str,
+    cluster: String,
+    /// `off`, `admin-token` or `on`.
+    authentication: &'static str,
+    role: Option<String>,
+    superuser: bool,
+    /// Whether there is an admin token that the caller has not sent.
+    read_only: bool,
+}
+
+async fn session(access: Access) -> Json<Session> {
+    let Access { admin, caller, sees_configs, .. } = access;
+    Json(Session {
+        version: env!("CARGO_PKG_VERSION"),
+        mode: admin.backend().mode(),
+        cluster: admin.options.cluster.clone(),
+        authentication: match (admin.authenticator.is_enabled(), admin.authenticator.has_admin_token()) {
+            (true, _) => "on",
+            (false, true) => "admin-token",
+            (false, false) => "off",
+        },
+        role: caller.role.as_deref().map(str::to_owned),
+        superuser: caller.is_superuser,
+        read_only: !sees_configs,
+    })
+}
+
+/// A tenant of which the caller is an admin.
+#[derive(Serialize, JsonSchema)]
+struct ManagedTenant {
+    name: String,
+    /// Each as `TENANT/NAMESPACE`.
+    namespaces: Vec<String>,
+}
+
+async fn tenants(access: Access) -> ApiResult<Json<Vec<ManagedTenant>>> {
+    let admin = &access.admin;
+    let mut names = admin.backend().tenants().await?;
+    names.sort();
+    let requests: Vec<_> = names.into_iter().map(|name| managed(&access, name)).collect();
+    let tenants: Vec<_> = stream::iter(requests).buffered(CONCURRENT_TENANTS).try_collect().await?;
+    Ok(Json(tenants.into_iter().flatten().collect()))
+}
+
+async fn managed(access: &Access, name: String) -> ApiResult<Option<ManagedTenant>> {
+    if !access.has(&Permission::TenantAdmin(name.clone())).await? {
+        return Ok(None);
+    }
+    let namespaces = access.admin.backend().namespaces(Some(&name)).await?;
+    let mut namespaces: Vec<_> = namespaces.iter().map(ToString::to_string).collect();
+    namespaces.sort();
+    Ok(Some(ManagedTenant { name, namespaces }))
+}

@@ -1,0 +1,338 @@
+//! Admin HTTP server. It serves the parts of Pulsar's REST API that the CLI, topic listing and `pulsar-admin`
+//! need, weir's own API under `/weir/v1`, `/metrics` and the web console.
+//!
+//! weir's own routes work over the `backend` trait, so no handler knows the mode. Those of Pulsar's API take the
+//! broker from `embedded`.
+//!
+//! Each group of routes has its own file. As in Pulsar, every error body is `{"reason": "…"}`. The `errors`
+//! module maps errors to status codes, and `permissions` says who may call each route.
+
+mod access;
+mod audit;
+mod auth;
+mod backend;
+mod binding_preview;
+mod bindings;
+mod brokers;
+mod browser_guard;
+mod candidate;
+mod choices;
+mod console;
+mod drain_body;
+mod embedded;
+mod entry_filters;
+mod errors;
+mod extensions;
+mod extractors;
+mod gateway;
+mod grants;
+mod listener;
+mod lister;
+mod logs;
+mod lookup;
+mod message_diagnosis;
+mod message_search;
+mod messages;
+mod metrics;
+mod namespace_operations;
+mod namespace_policies;
+mod namespaces;
+mod ndjson;
+mod offload;
+mod openapi;
+mod ownership;
+mod paths;
+mod permissions;
+mod policies;
+mod properties;
+mod quarantine;
+mod query_validation;
+mod recent;
+mod replay;
+mod responses;
+mod retention;
+mod rocketmq;
+mod route_builder;
+mod schemas;
+mod signature;
+mod startup_gate;
+mod status;
+mod subscription_tools;
+mod subscriptions;
+mod topic_lists;
+mod topic_stats;
+mod topics;
+mod trace;
+mod unsupported;
+mod upload;
+mod upload_config;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{ConnectInfo, DefaultBodyLimit, Request};
+use axum::middleware::{self, Next};
+use axum::response::Response;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+use weir_auth::{AuditLog, Authenticator};
+use weir_broker::Retention;
+use weir_broker::queues::Queues;
+use weir_filter::consumer_filter::Allowed;
+use weir_filter::{Bindings, Workers};
+use weir_inspect::DryRuns;
+use weir_listing::Listing;
+use weir_net::memory::Pool;
+use weir_net::{AdvertisedAddress, Limits, Listener, Metrics, ServiceUrls};
+use weir_registry::Registry;
+use weir_state::SharedState;
+use weir_store::Records;
+use weir_types::Domain;
+use weir_units::{ByteSize, Percentage};
+
+use backend::Backend;
+pub use backend::PulsarBackend;
+pub use choices::Choices;
+pub use console::ConsoleCache;
+use errors::ApiError;
+use listener::{LimitedListener, Peer};
+use route_builder::{Api, get};
+use signature::Content;
+pub use startup_gate::StartupGate;
+
+/// The configuration values that the admin API applies or reports.
+pub struct Options {
+    /// `[limits]`.
+    pub limits: Limits,
+    /// `listen.allowed-hosts`.
+    pub allowed_hosts: Vec<String>,
+    /// `broker.cluster`.
+    pub cluster: String,
+    /// `broker.auto-create-topics`.
+    pub auto_create_topics: bool,
+    /// `broker.consumer-filters`.
+    pub consumer_filters: Allowed,
+    /// The default retention, from `[storage]`.
+    pub retention: Retention,
+    /// The object store, from `[offload]`.
+    pub offload: OffloadLocation,
+    /// `plugins.max-artifact-size`.
+    pub max_artifact_size: ByteSize,
+    /// `plugins.replay-share`.
+    pub replay_share: Percentage,
+    /// `plugins.replay-timeout`.
+    pub replay_timeout: Duration,
+}
+
+/// Where ledgers are offloaded. An empty value is not set.
+pub struct OffloadLocation {
+    /// `offload.to`.
+    pub to: String,
+    /// `offload.endpoint`.
+    pub endpoint: String,
+    /// `offload.region`.
+    pub region: String,
+}
+
+/// State shared by all admin request handlers.
+pub struct Admin {
+    /// The embedded broker, or the gateway that serves Pulsar clients in its place.
+    pub backend: PulsarBackend,
+    /// The store in the data directory, whose health is reported.
+    pub records: Records,
+    /// The filter worker threads.
+    pub workers: Arc<Workers>,
+    /// The registered extensions.
+    pub extensions: Arc<Registry>,
+    /// The topic listing service.
+    pub listing: Arc<Listing>,
+    /// Stores the bindings and the lister that are chosen at run time.
+    pub choices: Choices,
+    /// The filter bindings.
+    pub bindings: Arc<Bindings>,
+    /// The state that this instance shares with others, if `gateway.state` is set.
+    pub shared_state: Option<SharedState>,
+    /// Topics used by RocketMQ clients.
+    pub queues: Arc<Queues>,
+    /// The embedded RocketMQ broker, if it runs.
+    pub rocketmq: Option<Arc<weir_rocketmq::server::Service>>,
+    /// Settings from the configuration.
+    pub options: Options,
+    /// Identifies clients.
+    pub authenticator: Arc<Authenticator>,
+    /// Where changes are recorded.
+    pub audit: AuditLog,
+    /// The address that identifies this broker.
+    pub advertised: AdvertisedAddress,
+    /// The addresses that lookups return.
+    pub urls: ServiceUrls,
+    /// Local address of the Pulsar listener.
+    pub pulsar: SocketAddr,
+    /// The counters of the listeners.
+    pub metrics: Metrics,
+    /// Limits on concurrent expensive requests.
+    pub permits: Permits,
+    /// Speeds up the console's repeated requests.
+    pub console: ConsoleCache,
+    /// Cancelled on shutdown to end long-running responses.
+    pub stop: CancellationToken,
+    /// Readiness flag. Set once all listeners are serving, cleared when shutdown begins.
+    pub ready: AtomicBool,
+}
+
+impl Admin {
+    fn backend(&self) -> &dyn Backend {
+        &*self.backend.0
+    }
+}
+
+/// Limits on concurrent expensive requests.
+pub struct Permits {
+    /// Further uploads wait before their body is read.
+    uploads: Semaphore,
+    /// Clients that follow extension logs.
+    followers: Arc<Semaphore>,
+    replays: Arc<Semaphore>,
+    /// Scans of recent messages. They can be long, and readers wait for the broker's own dry runs.
+    scans: DryRuns,
+    /// Each read of the audit log uses a blocking thread. Other roles share the first permit, and superusers the second.
+    audit_reads: [Arc<Semaphore>; 2],
+}
+
+impl Default for Permits {
+    fn default() -> Self {
+        Self {
+            uploads: Semaphore::new(MAX_UPLOADS),
+            followers: Arc::new(Semaphore::new(MAX_FOLLOWERS)),
+            replays: Arc::new(Semaphore::new(MAX_REPLAYS)),
+            scans: DryRuns::default(),
+            audit_reads: std::array::from_fn(|_| Arc::new(Semaphore::new(1))),
+        }
+    }
+}
+
+/// Maximum concurrent uploads. Each holds an artifact of up to `plugins.max-artifact-size` in memory.
+const MAX_UPLOADS: usize = 4;
+
+/// Maximum concurrent log followers. Each holds a connection.
+const MAX_FOLLOWERS: usize = 16;
+
+/// Maximum concurrent replays. Each uses a thread.
+const MAX_REPLAYS: usize = 2;
+
+/// The router's state. As a type of this crate, it lets [`extractors`] be implemented for types of other crates.
+#[derive(Clone)]
+struct Shared(Arc<Admin>);
+
+impl std::ops::Deref for Shared {
+    type Target = Admin;
+
+    fn deref(&self) -> &Admin {
+        &self.0
+    }
+}
+
+/// Serves requests until `stop` is cancelled, then waits for the requests in flight. Until [`open`] is
+/// called, responses report that weir is starting.
+///
+/// # Errors
+/// Fails if the listener fails.
+pub async fn serve(
+    listeners: Vec<Listener>,
+    limits: Limits,
+    start: Arc<StartupGate>,
+    stop: CancellationToken,
+) -> std::io::Result<()> {
+    let listener =
+        LimitedListener::new(listeners, limits.admin_connections, limits.admin_idle, start.blocks_others());
+    let service = Router::new()
+        .fallback(startup_gate::handle)
+        .layer(middleware::from_fn(log))
+        .layer(middleware::from_fn(drain_body::drain_unread_body))
+        .with_state(start);
+    let service = service.into_make_service_with_connect_info::<Peer>();
+    axum::serve(listener, service).with_graceful_shutdown(stop.cancelled_owned()).await
+}
+
+/// Opens the startup gate so that requests reach the admin routes.
+pub fn open(start: &StartupGate, admin: Arc<Admin>) {
+    start.listing.get_or_init(|| Arc::clone(&admin.listing));
+    let admin = Shared(admin);
+    start.routes.send_replace(Some((router(admin.clone(), start.budget.clone()), admin)));
+}
+
+fn router(admin: Shared, budget: Pool) -> Router {
+    let body_limit = admin.options.limits.admin_body.bytes();
+    let api = all_routes();
+    let operations: Arc<[route_builder::Operation]> = api.operations.as_slice().into();
+    let response_limits = Arc::new(responses::ResponseLimits::new(&operations, budget));
+    api.with_openapi()
+        .fallback(unsupported::handle)
+        .method_not_allowed_fallback(method_not_allowed)
+        .layer(DefaultBodyLimit::max(body_limit))
+        .layer(middleware::from_fn_with_state(response_limits, responses::limit))
+        .layer(middleware::from_fn_with_state(operations, query_validation::validate_query))
+        .layer(middleware::from_fn_with_state(admin.clone(), gateway::confirm_changes))
+        .layer(middleware::from_fn_with_state(admin.clone(), embedded::guard))
+        .layer(middleware::from_fn_with_state(admin.clone(), auth::guard))
+        .layer(middleware::from_fn_with_state(admin.clone(), browser_guard::guard))
+        .layer(middleware::map_response(errors::to_json_error))
+        .with_state(admin)
+}
+
+/// Returns weir's extension management routes.
+fn extension_routes() -> Api {
+    extensions::routes()
+        .merge(candidate::routes())
+        .merge(logs::routes())
+        .merge(bindings::routes())
+        .merge(binding_preview::routes())
+        .merge(lister::routes())
+        .merge(quarantine::routes())
+        .merge(message_diagnosis::routes())
+        .merge(trace::routes())
+}
+
+fn all_routes() -> Api {
+    let metrics = get(metrics::scrape, "Get Prometheus metrics")
+        .returns(Content::Text("text/plain"))
+        .returns(Content::Text("application/openmetrics-text"));
+    Api::new()
+        .nest(
+            "/weir/v1",
+            extension_routes()
+                .merge(audit::routes())
+                .merge(console::routes())
+                .merge(message_search::routes())
+                .merge(subscription_tools::routes())
+                .merge(status::routes())
+                .merge(gateway::routes())
+                .merge(rocketmq::routes())
+                .merge(topic_lists::all_topics_routes()),
+        )
+        .route("/metrics", metrics)
+        .nest("/admin/v2", namespaces::routes().merge(brokers::routes()))
+        .nest("/admin/v2/persistent", topics::routes(Domain::Persistent))
+        .nest("/admin/v2/non-persistent", topics::routes(Domain::NonPersistent))
+        .nest("/admin/v2/schemas", schemas::routes())
+        .nest("/lookup/v2", topics::lookup_routes())
+}
+
+async fn method_not_allowed(request: Request) -> ApiError {
+    ApiError::unsupported(format!(
+        "{} does not support the method {}",
+        request.uri().path(),
+        request.method()
+    ))
+}
+
+async fn log(ConnectInfo(peer): ConnectInfo<Peer>, request: Request, next: Next) -> Response {
+    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+    let response = next.run(request).await;
+    debug!(%peer, %method, path, status = response.status().as_u16(), "admin request");
+    response
+}

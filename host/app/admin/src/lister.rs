@@ -1,0 +1,146 @@
+//! Admin routes that choose the lister, and that preview a client's listing.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::http::StatusCode;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use weir_auth::Caller;
+use weir_listing::{Client, Query};
+use weir_model::{ActiveLister, AuditRecord, ListingPreview};
+use weir_state::ChosenLister;
+use weir_types::access::Permission;
+use weir_types::{Kind, ListRequest, Mode, NamespaceName};
+
+use super::access::Access;
+use super::errors::{ApiError, ApiResult};
+use super::extensions::blocking;
+use super::extractors::{NoBody, QueryParams, RequestBody, from_json};
+use super::lookup::require_namespace;
+use super::ownership::check_use;
+use super::route_builder::{Api, get};
+use super::{Admin, Shared, audit, properties};
+
+const BODY: &str = "a lister such as {\"class\": \"…\", \"config\": {…}}";
+
+const DEFAULT_LIMIT: usize = 1000;
+
+/// Maximum number of names in a preview.
+const MAX_LIMIT: usize = 100_000;
+
+pub(super) fn routes() -> Api {
+    let lister = get(show, "Get the lister in use")
+        .put(choose, "Switch to another lister")
+        .body::<ChosenLister>(BODY)
+        .delete(reset, "Switch back to the lister in listing.class");
+    let preview = get(preview, "List the topics that a client with a given role and properties would see");
+    Api::new().route("/listing/lister", lister).route("/listing/preview/{tenant}/{namespace}", preview)
+}
+
+async fn show(admin: Shared) -> Json<ActiveLister> {
+    let choice = admin.listing.choice();
+    Json(ActiveLister {
+        class: choice.class.to_string(),
+        origin: if choice.is_configured { "file" } else { "rest" }.to_owned(),
+        configured: admin.listing.config().class.to_string(),
+    })
+}
+
+async fn choose(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<ActiveLister>> {
+    let chosen: ChosenLister = from_json(&body, BODY)?;
+    check_use(&chosen.class, None)?;
+    let record = AuditRecord { sha256: audit::digest(&body), ..audit::of_class(&chosen.class) };
+    switch(&access.admin, Some(chosen)).await?;
+    access.audit("lister.use", record).await;
+    Ok(show(access.admin).await)
+}
+
+async fn reset(access: Access, _: NoBody) -> ApiResult<Json<ActiveLister>> {
+    switch(&access.admin, None).await?;
+    access.audit("lister.reset", audit::of_class(&access.admin.listing.config().class)).await;
+    Ok(show(access.admin).await)
+}
+
+/// Validates, stores and activates a lister. `None` is the configured one.
+async fn switch(admin: &Shared, chosen: Option<ChosenLister>) -> ApiResult<()> {
+    let (shared, lister) = (admin.clone(), chosen.clone());
+    blocking(admin, move |_| validate_and_share(&shared, lister.as_ref())).await??;
+    match admin.shared_state {
+        Some(_) => Ok(()),
+        None => admin.choices.set_lister(Arc::clone(&admin.listing), chosen).await,
+    }
+}
+
+/// Validates a lister, and writes it to the shared state if there is one. Blocks.
+fn validate_and_share(admin: &Admin, chosen: Option<&ChosenLister>) -> ApiResult<()> {
+    let unshared =
+        |error: std::io::Error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
+    // Another instance may just have registered the class.
+    admin.shared_state.iter().try_for_each(|state| state.refresh().map_err(unshared))?;
+    let file = admin.listing.config();
+    let (class, config) = chosen.map_or((&file.class, &file.config), |it| (&it.class, &it.config));
+    let usable = admin.extensions.configured(class, Kind::Lister, config.as_ref());
+    usable.map_err(|error| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))?;
+    admin.shared_state.iter().try_for_each(|state| state.set_lister(chosen).map_err(unshared))
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case")]
+struct PreviewParams {
+    role: Option<String>,
+    /// In the form `key=value,key=value`.
+    properties: String,
+    client_version: String,
+    pattern: Option<String>,
+    limit: Option<usize>,
+}
+
+async fn preview(
+    access: Access,
+    namespace: NamespaceName,
+    QueryParams(params): QueryParams<PreviewParams>,
+) -> ApiResult<Json<ListingPreview>> {
+    /// No real connection has this id.
+    const CONNECTION: u64 = u64::MAX - 1;
+    let (admin, limit) = (&access.admin, params.limit.unwrap_or(DEFAULT_LIMIT));
+    if limit > MAX_LIMIT {
+        return Err(ApiError::bad_request(format!("limit is {limit}, expected at most {MAX_LIMIT}")));
+    }
+    let properties = properties::parse(&params.properties).map_err(ApiError::bad_request)?;
+    require_namespace(admin, &namespace)?;
+    let mut warnings = Vec::from_iter(role_warning(&access, params.role.as_deref(), &namespace).await?);
+    let role = params.role.map(Into::into);
+    let client = Client { connection: CONNECTION, peer: String::new(), version: params.client_version, role };
+    let request = ListRequest { namespace, mode: Mode::Persistent, properties, role: client.role.clone() };
+    let query = admin
+        .listing
+        .accept(Some(&client), Query { request, pattern: params.pattern.clone(), hash: None })?;
+    admin.listing.remove_connection(CONNECTION);
+    let (lister, properties) = (query.lister().to_string(), query.request().properties.clone());
+    let list = admin.backend().list(query).await?;
+    if params.pattern.is_some() && !list.filtered {
+        warnings.push("the pattern was not applied; the client would apply it to this list".to_owned());
+    }
+    let topics = list.topics.iter().take(limit).map(str::to_owned).collect();
+    Ok(Json(ListingPreview { lister, properties, topics, total: list.topics.len() as u64, warnings }))
+}
+
+/// Returns why no real client with this role would reach the lister, if that is so.
+async fn role_warning(
+    access: &Access,
+    role: Option<&str>,
+    namespace: &NamespaceName,
+) -> ApiResult<Option<String>> {
+    let authenticator = &access.admin.authenticator;
+    let Some(role) = role else { return Ok(None) };
+    if !authenticator.is_enabled() {
+        return Ok(Some("authentication is off, so real clients have no role".to_owned()));
+    }
+    let is_superuser = authenticator.config().superuser_roles.iter().any(|it| it == role);
+    let client =
+        Access { caller: Caller { role: Some(role.into()), is_superuser, expires: None }, ..access.clone() };
+    let permission = Permission::List(namespace.clone());
+    let is_allowed = client.has(&permission).await?;
+    Ok((!is_allowed).then(|| format!("the client would be refused: {}", permission.refusal(role))))
+}

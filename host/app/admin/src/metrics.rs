@@ -1,0 +1,371 @@
+//! The `/metrics` endpoint, in the format that the scraper accepts.
+//!
+//! Backlog and storage come from a recent measurement, and other values from counters that other components own.
+//! Only a limited number of topics, subscriptions and groups get their own series. Class labels are safe because
+//! operators register few classes.
+
+mod candidates;
+mod filters;
+mod format;
+mod series;
+mod usage;
+
+use std::collections::HashMap;
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use futures_util::future::OptionFuture;
+use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder};
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
+use prometheus_client::metrics::exemplar::Exemplar;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::info::Info;
+use prometheus_client::metrics::{MetricType, TypedMetric};
+use prometheus_client::registry::{Metric, Registry, Unit};
+use weir_broker::BrokerMetrics;
+use weir_model::Extension;
+use weir_registry::{CallStats, VersionTotals};
+use weir_runtime::{LoaderMetrics, LogMetrics, log_metrics};
+use weir_state::SharedState;
+use weir_types::LatencyHistogram;
+
+use super::Admin;
+use super::backend::Totals;
+use super::errors::ApiError;
+use super::status::unready_reason;
+use super::{MAX_FOLLOWERS, Shared};
+use format::{Format, Label};
+
+/// Time after which an unfinished readiness check counts as failed. It is well below the usual scrape timeout.
+const READINESS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Labels that identify an extension version.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct VersionLabels {
+    class: Label,
+    version: Label,
+}
+
+/// Labels for an extension version and its artifact form.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct FormLabels {
+    class: Label,
+    version: Label,
+    form: Label,
+}
+
+/// Labels for a verdict or failure kind of an extension version.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OutcomeLabels {
+    class: Label,
+    version: Label,
+    outcome: Label,
+}
+
+/// Labels for the guest log lines of a class, across all its versions.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct LogLabels {
+    class: Label,
+    outcome: &'static str,
+}
+
+/// Collects and encodes the current values of all metrics.
+pub(super) async fn scrape(admin: Shared, headers: HeaderMap) -> Response {
+    let format = Format::negotiate(&headers);
+    let (pulsar, rocketmq, unready) = tokio::join!(
+        admin.backend().usage(),
+        OptionFuture::from(admin.rocketmq.is_some().then(|| admin.queues.usage())),
+        tokio::time::timeout(READINESS_TIMEOUT, unready_reason(&admin)),
+    );
+    // Collection takes several locks. One of them is held during disk I/O while a failed store is reopened.
+    let text = tokio::task::spawn_blocking(move || {
+        let mut registry = Registry::default();
+        let build_info = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
+        registry.register("weir_build", "Build information", build_info);
+        admin.metrics.register(&mut registry);
+        broker(&admin, &mut registry);
+        filters::register(&admin, &mut registry);
+        let help = "1 while the readiness check passes, 0 otherwise";
+        registry.register("weir_ready", help, gauge(matches!(unready, Ok(None)).into()));
+        let age = pulsar.as_ref().map(|usage| usage.age).max(rocketmq.as_ref().map(|usage| usage.age));
+        let help = "Age of the measurement of backlog, lag, topic rates and storage size";
+        registry.register("weir_measurement_age_seconds", help, gauge(age.unwrap_or_default().as_secs()));
+        if let Some(usage) = pulsar.and_then(|usage| usage.value) {
+            usage::register_pulsar(&usage, &admin.options.cluster, &mut registry);
+        }
+        if let Some(usage) = rocketmq.and_then(|usage| usage.value) {
+            usage::register_rocketmq(&usage, &mut registry);
+        }
+        extensions(&admin.extensions, &mut registry);
+        candidates::register(admin.bindings.shadows(), &mut registry);
+        shared_state(admin.shared_state.as_ref(), &mut registry);
+        let followers = MAX_FOLLOWERS - admin.permits.followers.available_permits();
+        let help = "Connections that are following an extension log";
+        registry.register("weir_log_followers", help, gauge(followers as u64));
+        format.encode(&registry)
+    });
+    let failed = |reason: String| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, reason).into_response();
+    match text.await {
+        Ok(Ok(text)) => {
+            ([(header::CONTENT_TYPE, format.content_type()), (header::VARY, "Accept")], text).into_response()
+        }
+        Ok(Err(error)) => failed(format!("cannot encode metrics: {error}")),
+        Err(error) => failed(format!("metrics collection was aborted: {error}")),
+    }
+}
+
+fn shared_state(state: Option<&SharedState>, registry: &mut Registry) {
+    let instance = state.map(SharedState::instance).unwrap_or_default();
+    let help = "Generation of the shared state (gateway.state) that this instance has applied";
+    registry.register("weir_gateway_state_generation", help, gauge(instance.generation.unwrap_or(0)));
+    let help = "1 while this instance cannot read the shared state or apply all of it, or its local files differ from another's";
+    registry.register("weir_gateway_state_failing", help, gauge(instance.last_error.is_some().into()));
+}
+
+fn broker(admin: &Admin, registry: &mut Registry) {
+    let Totals { broker: metrics, properties_age, dead_letters, skipped } = admin.backend().totals();
+    let (store_failing, store_failures) = admin.records.failures();
+    let blocked_threads = admin.workers.n_blocked() as u64;
+    let BrokerMetrics {
+        topics,
+        partitions,
+        loaded,
+        subscriptions,
+        paused_subscriptions,
+        producers,
+        consumers,
+        unacked_messages,
+        withheld_messages,
+        rescheduled_messages,
+        quarantined_messages,
+        pending_delivery_bytes,
+        topics_to_remove,
+        ledgers_offloaded,
+        offload_failures,
+        orphan_objects,
+    } = metrics;
+    let weir = registry.sub_registry_with_prefix("weir");
+    for (name, help, value) in [
+        (
+            "gateway_properties_age_seconds",
+            "Age of the oldest topic properties that the Pulsar gateway holds for listings",
+            properties_age.as_secs(),
+        ),
+        ("topics", "Topics, counting a partitioned topic once", topics),
+        ("topic_partitions", "Topics, counting each partition separately", partitions),
+        ("topics_loaded", "Loaded topics, counting each partition separately", loaded),
+        ("subscriptions", "Subscriptions of loaded topics", subscriptions),
+        (
+            "subscriptions_paused",
+            "Subscriptions whose delivery is paused at the cursor by a filter",
+            paused_subscriptions,
+        ),
+        ("producers", "Connected producers", producers),
+        ("consumers", "Connected consumers", consumers),
+        ("unacked_messages", "Messages delivered to consumers and not yet acknowledged", unacked_messages),
+        ("withheld_messages", "Messages withheld after a filter failure", withheld_messages),
+        (
+            "rescheduled_messages",
+            "Messages waiting after being rescheduled by a filter",
+            rescheduled_messages,
+        ),
+        ("quarantined_messages", "Quarantined messages of loaded topics", quarantined_messages),
+        (
+            "delivering_bytes",
+            "Bytes of entries held in memory for delivery to consumers",
+            pending_delivery_bytes,
+        ),
+        (
+            "topics_to_remove",
+            "Deleted topics whose entries have not yet been removed from disk",
+            topics_to_remove,
+        ),
+        ("store_failing", "1 while the store is not writable, 0 otherwise", u64::from(store_failing)),
+    ] {
+        weir.register(name, help, gauge(value));
+    }
+    if let Some((available, size)) = admin.records.disk_space() {
+        let help = "Available space on the file system of the data directory";
+        weir.register("disk_available_bytes", help, gauge(available));
+        weir.register("disk_size_bytes", "Size of the file system of the data directory", gauge(size));
+    }
+    let help = "Messages that the Pulsar gateway has quarantined in dead-letter topics";
+    weir.register("gateway_quarantined_messages", help, counter(dead_letters));
+    let help = "Messages that readers skipped behind the Pulsar gateway because a filter failed on them";
+    weir.register("gateway_skipped_messages", help, counter(skipped));
+    let help = "Filter worker threads blocked by a hung extension";
+    register_renamed(weir, "filter_threads_blocked", "judging_threads_held", help, gauge(blocked_threads));
+    for (name, help, value) in [
+        ("store_failures", "Failed writes and failed attempts to reopen the store", store_failures),
+        ("ledgers_offloaded", "Ledgers offloaded to the object store", ledgers_offloaded),
+        ("offload_failures", "Failed attempts to offload a ledger", offload_failures),
+        ("orphan_objects", "Orphaned objects deleted from the object store", orphan_objects),
+    ] {
+        weir.register(name, help, counter(value));
+    }
+}
+
+fn extensions(extensions: &weir_registry::Registry, registry: &mut Registry) {
+    let LoaderMetrics { libraries, max_libraries, compilations, compile_time, cache_hits, damaged } =
+        extensions.loader_metrics();
+    let sub_registry = registry.sub_registry_with_prefix("weir_extension");
+    let help = "Native libraries loaded; they stay loaded until restart";
+    sub_registry.register("native_libraries", help, gauge(libraries as u64));
+    let help = "Maximum number of loaded native libraries (plugins.max-native-libraries)";
+    sub_registry.register("native_libraries_limit", help, gauge(max_libraries as u64));
+    let help = "Component compilations, by either compiler";
+    sub_registry.register("compilations", help, counter(compilations));
+    let help = "Wall-clock time spent compiling components";
+    sub_registry.register_with_unit(
+        "compile",
+        help,
+        Unit::Seconds,
+        ConstCounter::new(compile_time.as_secs_f64()),
+    );
+    let help = "Components loaded from the compilation cache";
+    register_renamed(sub_registry, "compile_cache_hits", "found_compiled", help, counter(cache_hits));
+    let help = "Compilation cache files that were corrupt or incompatible and were recompiled";
+    sub_registry.register("code_damaged", help, counter(damaged));
+    let help = "Versions and configurations rolled back automatically after too many failures on trial";
+    let rollbacks = counter(extensions.auto_rollbacks());
+    register_renamed(sub_registry, "rollbacks", "versions_taken_back", help, rollbacks);
+    let weir = registry.sub_registry_with_prefix("weir");
+    let help = "Files in the plugin directory that are not active";
+    let files = gauge(extensions.rejected_files().len() as u64);
+    register_renamed(weir, "plugin_files_inactive", "drop_folder_files_not_in_force", help, files);
+
+    let versions = VersionMetrics::default();
+    // Skip group registrations: clients choose their class names, so cardinality would be unbounded.
+    let installed = extensions.list().into_iter().filter(|extension| extension.key.is_installed());
+    installed.for_each(|extension| versions.add_active(&extension.summary));
+    extensions.totals().into_iter().for_each(|totals| versions.add(totals));
+    let sub_registry = registry.sub_registry_with_prefix("weir_extension");
+    let help = "1 if the version is active and can be called, 0 otherwise";
+    register_renamed(sub_registry, "active", "in_force", help, versions.active);
+    let help = "Messages evaluated, by verdict (the outcome broke is a failure)";
+    sub_registry.register("messages", help, versions.messages);
+    sub_registry.register("calls", "Calls by outcome: answered, or the kind of failure", versions.calls);
+    let help = "Calls that exceeded their deadline and could not be interrupted";
+    sub_registry.register("late_calls", help, versions.late_calls);
+    sub_registry.register("listings", "Topic listings served", versions.listings);
+    let help = "Duration of a message batch or a topic listing, regardless of the number of calls";
+    sub_registry.register_with_unit("call", help, Unit::Seconds, versions.times);
+    sub_registry.register("instances", "Live instances", versions.instances);
+    let help = "Memory used by the instances of a component";
+    sub_registry.register_with_unit("memory", help, Unit::Bytes, versions.memory);
+    let help = "Wall-clock time to compile a component or load it from the cache";
+    sub_registry.register_with_unit("version_compile", help, Unit::Seconds, versions.compiling);
+    let lines = Family::<LogLabels, Counter>::default();
+    for LogMetrics { class, logged, dropped } in log_metrics() {
+        for (outcome, count) in [("logged", logged), ("dropped", dropped)] {
+            lines.get_or_create(&LogLabels { class: Label::new(&class), outcome }).inc_by(count);
+        }
+    }
+    let help = "Guest log lines; dropped lines exceeded the rate limit of the class";
+    sub_registry.register("log_lines", help, lines);
+}
+
+/// Latency histogram of a version's batches and listings, with the total duration.
+#[derive(Debug, Default)]
+struct CallHistogram(OnceLock<(LatencyHistogram, Duration)>);
+
+impl TypedMetric for CallHistogram {
+    const TYPE: MetricType = MetricType::Histogram;
+}
+
+impl EncodeMetric for CallHistogram {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), std::fmt::Error> {
+        let Some((times, sum)) = self.0.get() else { return Ok(()) };
+        // The encoder represents the `+Inf` bucket as `f64::MAX`.
+        let buckets = times.buckets().map(|(bound, n)| (if bound.is_finite() { bound } else { f64::MAX }, n));
+        let buckets: Vec<(f64, u64)> = buckets.collect();
+        let no_exemplars: Option<&HashMap<usize, Exemplar<VersionLabels, f64>>> = None;
+        encoder.encode_histogram(sum.as_secs_f64(), times.count(), &buckets, no_exemplars)
+    }
+
+    fn metric_type(&self) -> MetricType {
+        Self::TYPE
+    }
+}
+
+/// Per-version metrics: which versions are active, and each version's totals since startup.
+#[derive(Default)]
+struct VersionMetrics {
+    active: Family<FormLabels, Gauge>,
+    messages: Family<OutcomeLabels, Counter>,
+    calls: Family<OutcomeLabels, Counter>,
+    late_calls: Family<VersionLabels, Counter>,
+    listings: Family<VersionLabels, Counter>,
+    times: Family<VersionLabels, CallHistogram>,
+    instances: Family<VersionLabels, Gauge>,
+    memory: Family<VersionLabels, Gauge>,
+    compiling: Family<VersionLabels, Counter<f64, AtomicU64>>,
+}
+
+impl VersionMetrics {
+    fn add_active(&self, extension: &Extension) {
+        let Extension { class, version, form, state, .. } = extension;
+        let labels =
+            FormLabels { class: Label::new(class), version: Label::new(version), form: Label::new(form) };
+        self.active.get_or_create(&labels).set(i64::from(state.starts_with("in-force")));
+    }
+
+    fn add(&self, VersionTotals { class, version, counts }: VersionTotals) {
+        let (class, version) = (Label::new(class), Label::new(version));
+        let outcome_labels = |outcome: &str| OutcomeLabels {
+            class: class.clone(),
+            version: version.clone(),
+            outcome: Label::new(outcome),
+        };
+        let CallStats { calls, accepted, rejected, rescheduled, failed, answered, failed_calls, .. } =
+            &counts;
+        for (outcome, count) in
+            [("accepted", accepted), ("rejected", rejected), ("rescheduled", rescheduled), ("broke", failed)]
+        {
+            self.messages.get_or_create(&outcome_labels(outcome)).inc_by(*count);
+        }
+        let failed: u64 = failed_calls.values().sum();
+        self.calls.get_or_create(&outcome_labels("answered")).inc_by(calls.saturating_sub(failed));
+        for (kind, count) in failed_calls {
+            self.calls.get_or_create(&outcome_labels(kind)).inc_by(*count);
+        }
+        let labels = VersionLabels { class, version };
+        self.listings.get_or_create(&labels).inc_by(*answered);
+        self.late_calls.get_or_create(&labels).inc_by(counts.late_calls);
+        for (family, current) in [(&self.instances, counts.instances), (&self.memory, counts.memory)] {
+            family.get_or_create(&labels).set(i64::try_from(current).unwrap_or(i64::MAX));
+        }
+        let compile_time = Duration::from_micros(counts.compile_micros);
+        self.compiling.get_or_create(&labels).inc_by(compile_time.as_secs_f64());
+        let histogram = (counts.latencies, Duration::from_micros(counts.micros));
+        self.times.get_or_create(&labels).0.get_or_init(|| histogram);
+    }
+}
+
+/// Registers a metric under its current name, and under the former one that released dashboards use.
+fn register_renamed(
+    registry: &mut Registry,
+    name: &str,
+    former: &str,
+    help: &str,
+    metric: impl Metric + Clone,
+) {
+    registry.register(former, format!("{help} (deprecated name)"), metric.clone());
+    registry.register(name, help, metric);
+}
+
+fn gauge(value: u64) -> Gauge {
+    let gauge = Gauge::default();
+    gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
+    gauge
+}
+
+fn counter(value: u64) -> Counter {
+    let counter = Counter::default();
+    counter.inc_by(value);
+    counter
+}

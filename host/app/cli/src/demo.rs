@@ -1,0 +1,112 @@
+//! `weir demo`: a temporary server with sample filters and generated traffic.
+
+mod fraud_check;
+mod scenario;
+mod traffic;
+
+use std::net::TcpListener;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use clap::Args;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::oneshot;
+use weir_client::{Admin, Client, ClientOptions};
+use weir_server::config::{self, Config, KeyOrigins, Sources};
+use weir_server::serve::{self, Ready};
+
+use super::{Format, GlobalOptions, output};
+
+/// Time allowed for work in progress to end before the directory is removed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+const SETTINGS: &[&str] = &[
+    "listen.rocketmq-name-server=",
+    "listen.rocketmq-broker=",
+    "listen.rocketmq-filter-server=",
+    // The sample failures would fill the terminal with warnings.
+    "log.filter=error",
+    "storage.sync=false",
+    // Recent messages stay available for previews.
+    "storage.retention-time=15m",
+    "storage.retention-size=64MiB",
+    "storage.max-ledger-age=15m",
+    "broker.withhold-initial-backoff=200ms",
+    "broker.quarantine-after=3",
+];
+
+/// Arguments of `weir demo`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  weir demo")]
+pub(super) struct Demo {
+    /// Listen on any free ports, even if the default ones are available.
+    #[arg(long)]
+    free_ports: bool,
+}
+
+impl Demo {
+    pub(super) fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        let directory = tempfile::TempDir::with_prefix("weir-demo-");
+        let directory = directory.context("cannot create a temporary directory; check TMPDIR")?;
+        let (config, origins) = self.config(directory.path())?;
+        super::logging::init(&config.log)?;
+        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+        let result = runtime.block_on(run_until_signal(config, origins, global.output));
+        runtime.shutdown_timeout(STOP_TIMEOUT);
+        result.and(directory.close().context("cannot remove the temporary directory"))
+    }
+
+    /// Ignores files and the environment, which may describe a real deployment.
+    fn config(&self, directory: &Path) -> anyhow::Result<(Config, KeyOrigins)> {
+        let settings = SETTINGS.iter().copied().map(str::to_owned).collect();
+        let (mut config, origins) =
+            config::read(&Sources { settings, ..Sources::default() })?.into_result()?;
+        (config.storage.data, config.plugins.directory) = (directory.join("data"), directory.join("plugins"));
+        for address in [&mut config.listen.pulsar, &mut config.listen.admin] {
+            if self.free_ports || TcpListener::bind(address.as_str()).is_err() {
+                "127.0.0.1:0".clone_into(address);
+            }
+        }
+        Ok((config, origins))
+    }
+}
+
+/// Does not drain the server, because its data is discarded.
+async fn run_until_signal(config: Config, origins: KeyOrigins, format: Format) -> anyhow::Result<()> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+    let (report, ready) = oneshot::channel();
+    tokio::select! {
+        biased;
+        _ = interrupt.recv() => Ok(()),
+        _ = terminate.recv() => Ok(()),
+        _ = hangup.recv() => Ok(()),
+        result = serve::run(config, origins, |ready| drop(report.send(ready))) => result,
+        Err(error) = async { start(ready.await?, format).await } => Err(error.context("cannot set up the demo")),
+    }
+}
+
+async fn start(ready: Ready, format: Format) -> anyhow::Result<()> {
+    let (url, service_url) = (format!("http://{}", ready.admin), format!("pulsar://{}", ready.pulsar));
+    scenario::create(&Admin::new(&url, None)?).await?;
+    traffic::start(&Client::connect(&service_url, ClientOptions::default()).await?).await?;
+    let text = match format {
+        Format::Json => {
+            serde_json::json!({ "console": format!("{url}/"), "pulsar": service_url }).to_string()
+        }
+        Format::Table => format!(
+            "console  {url}/\npulsar   {service_url}\n\n\
+             Open the console to watch sample orders, payments and shipments pass their filters. Or run:\n  \
+             weir --url {url} subscription list orders\n  \
+             weir --url {url} extension diff {}\n\n\
+             Press Ctrl-C to stop. All data is then deleted.",
+            fraud_check::CLASS
+        ),
+    };
+    for line in text.lines() {
+        output::line_if_open(line);
+    }
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! `weir extension register`: uploads a component as the active version of its class, or as a candidate.
+
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use clap::Args;
+use http::StatusCode;
+use weir_client::Admin;
+use weir_client::admin::UploadOptions;
+use weir_client::admin::model::{Registered, build_label};
+use weir_registry::RegisterError;
+
+use crate::artifact::{self, Component};
+use crate::config_argument::read_config;
+use crate::{Format, GlobalOptions, arguments, output};
+
+#[derive(Debug, Args)]
+pub(crate) struct Register {
+    /// Component file, a pipe such as /dev/stdin, or oci://REGISTRY/NAME:TAG, which is pulled with its
+    /// signatures. Native libraries can only be loaded from the plugin directory.
+    file: PathBuf,
+    /// Signature of the component: the file that cosign sign-blob --bundle writes.
+    #[arg(long, value_name = "BUNDLE")]
+    signature: Option<PathBuf>,
+    /// Class name to register. Defaults to the class that the component declares.
+    #[arg(long, value_parser = arguments::class)]
+    class: Option<String>,
+    /// Register it for this tenant only, as the class CLASS@TENANT.
+    #[arg(long)]
+    tenant: Option<String>,
+    /// Configuration: inline JSON or the path of a JSON file. It is activated atomically with the
+    /// component.
+    #[arg(long, value_name = "FILE|JSON")]
+    config: Option<String>,
+    /// Activate without a trial, even if this artifact was rolled back or rejects a binding's
+    /// configuration. Delivery pauses for such a binding unless its failure policy is `deliver`.
+    #[arg(long)]
+    force: bool,
+    /// Register as a candidate, which runs in shadow mode and does not affect delivery.
+    #[arg(long, conflicts_with = "force")]
+    shadow: bool,
+}
+
+impl Register {
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        let component = artifact::fetch(&self.file, self.signature.as_deref(), global.output).await?;
+        let admin = global.admin()?;
+        let registered = self.upload(&admin, component).await?;
+        if global.output == Format::Json {
+            return output::json(&registered);
+        }
+        let Registered { class, unchanged, replaced, configured, .. } = &registered;
+        let build = describe_build(&admin, &registered).await;
+        if self.shadow {
+            let status = match (unchanged, replaced) {
+                (true, _) => "is already running in shadow mode; nothing changed",
+                (false, true) => "is running in shadow mode and replaces the previous candidate",
+                (false, false) => "is running in shadow mode",
+            };
+            output::line(&format!("the candidate of {class} {status} ({build})"));
+            output::line(&format!("compare it with the active version: weir extension diff {class}"));
+            return Ok(());
+        }
+        let status = match (unchanged, replaced) {
+            (true, _) if *configured => "was already active; its configuration was updated",
+            (true, _) => "was already active; nothing changed",
+            (false, true) => "is now active and replaces the previous version",
+            (false, false) => "is now active",
+        };
+        output::line(&format!("{class} {status} ({build})"));
+        Ok(())
+    }
+
+    async fn upload(
+        &self,
+        admin: &Admin,
+        Component { bytes, signature }: Component,
+    ) -> anyhow::Result<Registered> {
+        let (bytes, mut options) = (Bytes::from(bytes), UploadOptions::default());
+        options.config = self.config.as_deref().map(read_config).transpose()?;
+        (options.tenant, options.signature) = (self.tenant.clone(), signature);
+        (options.force, options.shadow) = (self.force, self.shadow);
+        let class = match &self.class {
+            Some(class) => class.clone(),
+            None => {
+                let form = weir_runtime::sniff(&bytes).map_err(RegisterError::NotAnArtifact);
+                form.with_context(|| self.file.display().to_string())?;
+                match admin.upload(bytes.clone(), &options).await {
+                    // An older server needs the class, which only loading the component reveals.
+                    Err(error) if error.status() == Some(StatusCode::METHOD_NOT_ALLOWED) => {
+                        artifact::class_of(&bytes, &self.file)?
+                    }
+                    result => return Ok(result?),
+                }
+            }
+        };
+        let class = artifact::full_name(class, self.tenant.as_deref())?;
+        let (signature, config) = (options.signature.as_deref(), options.config.as_ref());
+        Ok(match self.shadow {
+            true => admin.register_candidate_with_signature(&class, bytes, signature, config).await?,
+            false => admin.register_with_signature(&class, bytes, signature, config, self.force).await?,
+        })
+    }
+}
+
+/// Names the build that was registered. The response has only its digest, so this asks for its version.
+pub(crate) async fn describe_build(admin: &Admin, Registered { class, sha256, .. }: &Registered) -> String {
+    // The registration has succeeded, so a failure here must not fail the command.
+    let active = serde_json::json!(admin.extension(class).await.ok());
+    let build = [&active, &active["candidate"]].into_iter().find(|build| build["sha256"] == *sha256);
+    match build.and_then(|build| build["version"].as_str()) {
+        Some(version) => format!("version {}", build_label(version, sha256)),
+        None => format!("sha256 {sha256}"),
+    }
+}

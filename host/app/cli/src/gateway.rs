@@ -1,0 +1,114 @@
+//! `weir gateway`: commands that inspect a gateway and manage its shared state.
+
+use anyhow::ensure;
+use clap::Subcommand;
+use weir_client::admin::model::{GatewayDetails, GatewayInit};
+use weir_server::serve::shared_state;
+
+use super::GlobalOptions;
+use super::config::ConfigArgs;
+use super::output::{self, Table, or_dash};
+
+/// Subcommands of `weir gateway`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Gateway {
+    /// Show this instance's brokers, connections and filtered subscriptions, and the state generation of every
+    /// instance.
+    #[command(after_help = "Example:\n  weir gateway status")]
+    Status,
+    /// Create the shared state in an empty store, for instances with gateway.state-required.
+    ///
+    /// The store is the gateway.state of the given configuration, or else that of the running server. A store that
+    /// already has a state is left unchanged.
+    #[command(after_help = "Example:\n  weir gateway init --set gateway.state=s3://bucket/weir")]
+    Init(ConfigArgs),
+    /// Remove an instance that has stopped without a shutdown, so that changes no longer warn of it.
+    #[command(after_help = "Example:\n  weir gateway forget weir-1-3fa9c1d2")]
+    Forget {
+        /// The instance's name in `weir gateway status`.
+        name: String,
+    },
+}
+
+impl Gateway {
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        match self {
+            Self::Status => output::result(global.output, &global.admin()?.gateway_details().await?, print),
+            Self::Init(args) => output::result(global.output, &init(&args, global).await?, |outcome| {
+                output::line(&match outcome.created {
+                    true => "created the shared state".to_owned(),
+                    false => format!("the shared state already exists, at generation {}", outcome.generation),
+                });
+            }),
+            Self::Forget { name } => {
+                global.admin()?.forget_gateway_instance(&name).await?;
+                output::result(global.output, &serde_json::json!({ "forgotten": name }), |_| {
+                    output::line(&format!("forgot instance {name}"));
+                })
+            }
+        }
+    }
+}
+
+async fn init(args: &ConfigArgs, global: &GlobalOptions) -> anyhow::Result<GatewayInit> {
+    if args.is_given() || global.url.is_none() {
+        let (config, _) = args.load(Vec::new())?;
+        if let Some(outcome) = tokio::task::spawn_blocking(move || shared_state::init(&config)).await?? {
+            return Ok(outcome);
+        }
+        ensure!(!args.is_given(), "this configuration has no gateway.state");
+    }
+    Ok(global.admin()?.init_gateway_state().await?)
+}
+
+fn print(status: &GatewayDetails) {
+    let GatewayDetails { connections, held_bytes, cluster_error, brokers, subscriptions, instances } = status;
+    let text = |text: &Option<String>| or_dash(text.as_deref().unwrap_or_default());
+    output::line(&format!("Pulsar client connections: {connections}; bytes held for them: {held_bytes}"));
+    cluster_error.iter().for_each(|error| output::line(error));
+    section(["broker", "connections"], brokers, |row| [row.address.clone(), row.connections.to_string()]);
+    let headings = [
+        "topic",
+        "subscription",
+        "consumers",
+        "accepted",
+        "rejected",
+        "withheld",
+        "quarantined",
+        "skipped",
+        "paused",
+    ];
+    section(headings, subscriptions, |details| {
+        let row = &details.summary;
+        let counts = [row.consumers, row.accepted, row.rejected, row.withheld, row.quarantined];
+        let [consumers, accepted, rejected, withheld, quarantined] = counts.map(|count| count.to_string());
+        [
+            row.topic.clone(),
+            row.subscription.clone(),
+            consumers,
+            accepted,
+            rejected,
+            withheld,
+            quarantined,
+            details.skipped.to_string(),
+            text(&row.paused),
+        ]
+    });
+    let warned = Vec::from_iter(subscriptions.iter().filter(|details| details.warning.is_some()));
+    section(["topic", "subscription", "warning"], &warned, |details| {
+        [details.summary.topic.clone(), details.summary.subscription.clone(), text(&details.warning)]
+    });
+    section(["instance", "generation", "error"], instances, |row| {
+        [row.name.clone(), text(&row.generation.map(|number| number.to_string())), text(&row.last_error)]
+    });
+}
+
+/// Prints a table after an empty line, unless it has no rows.
+fn section<T, const N: usize>(headings: [&str; N], rows: &[T], cells: impl Fn(&T) -> [String; N]) {
+    if !rows.is_empty() {
+        let mut table = Table::new(&headings);
+        rows.iter().for_each(|row| table.row(cells(row)));
+        output::line("");
+        table.print();
+    }
+}

@@ -1,0 +1,208 @@
+//! `weir try`: runs an extension on sample input, in this process, with the server's registry and runtime.
+//!
+//! For a filter, `sample` reads the messages, `evaluate` calls it and `filter` prints the results. `lister` does
+//! all three for a lister. `report` has the output that both kinds share.
+
+mod evaluate;
+mod filter;
+mod lister;
+mod report;
+mod sample;
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use clap::{ArgGroup, Args};
+use indicatif::ProgressBar;
+use serde_json::{Value, json};
+use stdio_override::StdoutOverride;
+use tempfile::TempDir;
+use weir_registry::{ConfiguredExtension, ExtensionInfo, Options, Registry};
+use weir_runtime::{Grant, Limits, LogCapture};
+use weir_server::config::{MAX_ARTIFACT_SIZE, builtins};
+use weir_types::{ClassName, Kind};
+use weir_units::{ByteSize, duration};
+
+use super::config_argument::read_config;
+use super::{GlobalOptions, arguments};
+
+/// Components of at least this size run unoptimized code unless `--optimize` is given. Cranelift takes seconds
+/// for each megabyte.
+const LARGE_COMPONENT_BYTES: u64 = 1 << 20;
+
+#[derive(Debug, Args)]
+#[command(
+    group = ArgGroup::new("source").required(true).args(["input", "topic"]),
+    after_help = "Examples:\n  echo '{\"properties\": {\"delay\": \"90\"}, \"expect\": \"accept\"}' | weir try \
+         plugins/late-flights.wasm --input -\n  weir try weir.Cel --config '{\"expression\": \"payload.priority > 7\"}' \
+         --topic orders\n\nFor a filter, each input line is a message: {\"payload\": …, \"properties\": {…}, \"expect\": \
+         \"accept\"}.\nFor a lister, it is a topic, {\"topic\": \"a\", \"properties\": {…}}, or a request,\n{\"list\": \
+         {\"properties\": {…}}, \"expect\": [\"a\"]}. The command fails if an expectation is not met."
+)]
+pub(super) struct Try {
+    /// Component, native library, or the name of a built-in class. A native library runs with your permissions.
+    #[arg(value_name = "ARTIFACT|CLASS")]
+    artifact: PathBuf,
+    /// File with one JSON object on each line, or - for standard input.
+    #[arg(long, value_name = "FILE")]
+    input: Option<PathBuf>,
+    /// Evaluate the most recent stored messages of this topic, read from a running weir.
+    #[arg(long, value_parser = arguments::full_topic)]
+    topic: Option<String>,
+    /// Number of messages to take from --topic.
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 100, conflicts_with = "input", value_parser = arguments::number)]
+    last: u64,
+    /// Subscription name that the filter sees, unless a line sets another.
+    #[arg(short = 's', long, default_value = "try")]
+    subscription: String,
+    /// Configuration: inline JSON or the path of a JSON file.
+    #[arg(long, value_name = "FILE|JSON")]
+    config: Option<String>,
+    /// Time limit for each message or listing. Defaults to the server's default.
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    deadline: Option<Duration>,
+    /// Memory limit of a component. Defaults to the server's default.
+    #[arg(long, value_name = "SIZE")]
+    memory: Option<ByteSize>,
+    /// Capability to grant to a component: clock.
+    #[arg(long = "grant", value_name = "NAME", value_parser = |name: &str| serde_json::from_value::<Grant>(json!(name)))]
+    grants: Vec<Grant>,
+    /// Wait for optimized code for a component of 1 MiB or more, to measure the cost that it has in a server.
+    #[arg(long)]
+    optimize: bool,
+}
+
+/// The extension to try, in a temporary registry.
+struct LocalExtension {
+    registry: Arc<Registry>,
+    class: ClassName,
+    config: Value,
+    limits: Limits,
+    log: &'static LogCapture,
+    /// Declared last, so that the registry stops compiling before its directory is removed.
+    _directory: TempDir,
+}
+
+/// A line of the input that is not blank.
+struct InputLine {
+    number: u64,
+    text: String,
+}
+
+impl Try {
+    pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        let config = self.config.as_deref().map_or_else(|| Ok(json!({})), read_config)?;
+        let Some(input) = &self.input else {
+            let topic = self.topic.as_deref().expect("clap requires --input or --topic");
+            let samples = sample::fetch(&global.admin()?, topic, self.last, &self.subscription).await?;
+            let extension = self.load(config)?;
+            if !extension.implements(Kind::Filter) {
+                bail!(
+                    "{} is a lister, which reads no messages; give it topics with --input",
+                    extension.class
+                );
+            }
+            return filter::run(&extension, samples, global.output).await;
+        };
+        let lines = read_lines(input)?;
+        let extension = self.load(config)?;
+        if extension.implements(Kind::Lister)
+            && (!extension.implements(Kind::Filter) || lister::has_request(&lines))
+        {
+            return lister::run(&extension, &lines, global.output).await;
+        }
+        filter::run(&extension, sample::parse(&lines, &self.subscription)?, global.output).await
+    }
+
+    fn load(&self, config: Value) -> anyhow::Result<LocalExtension> {
+        let defaults = Limits::default();
+        let limits = Limits {
+            deadline: self.deadline.unwrap_or(defaults.deadline),
+            memory: self.memory.map_or(defaults.memory, ByteSize::bytes),
+            grants: self.grants.iter().copied().collect(),
+        };
+        let directory = TempDir::new().context("cannot create a temporary directory")?;
+        let is_large = self.artifact.metadata().is_ok_and(|file| file.len() >= LARGE_COMPONENT_BYTES);
+        let options = Options {
+            max_artifact_size: MAX_ARTIFACT_SIZE.0,
+            tiered_compilation: is_large && !self.optimize,
+            ..Options::new(directory.path().to_owned(), limits)
+        };
+        let registry = Registry::open(options, builtins())
+            .with_context(|| format!("cannot use {}", directory.path().display()))?;
+        let log = LogCapture::start();
+        let class = activate(&registry, &self.artifact, &config);
+        report::print_startup_log(log);
+        Ok(LocalExtension { class: class?, registry, config, limits, log, _directory: directory })
+    }
+}
+
+impl LocalExtension {
+    fn info(&self) -> ExtensionInfo {
+        self.registry.info(&self.class).expect("the class was activated and is never removed")
+    }
+
+    fn implements(&self, kind: Kind) -> bool {
+        self.info().summary.kinds.iter().any(|name| name == kind.as_str())
+    }
+
+    fn configured(&self, kind: Kind) -> anyhow::Result<Arc<ConfiguredExtension>> {
+        match self.registry.configured(&self.class, kind, Some(&self.config)) {
+            Err(error) if self.config == json!({}) => bail!("{error}; pass a configuration with --config"),
+            result => Ok(result?),
+        }
+    }
+}
+
+/// Returns the built-in class of that name, or loads the file.
+fn activate(registry: &Registry, artifact: &Path, config: &Value) -> anyhow::Result<ClassName> {
+    let name = artifact.display().to_string();
+    let builtins: Vec<ClassName> = registry.list().into_iter().map(|info| info.key.class).collect();
+    if let Some(class) = builtins.iter().find(|class| class.as_str() == name) {
+        return Ok(class.clone());
+    }
+    if matches!(artifact.try_exists(), Ok(false)) {
+        let names: Vec<&str> = builtins.iter().map(ClassName::as_str).collect();
+        bail!("{name} is neither a file nor a built-in class ({})", names.join(", "));
+    }
+    if artifact.is_dir() {
+        bail!("{name} is a directory; expected the file that weir build writes, such as dist/NAME.wasm");
+    }
+    let _diverted = divert_stdout()?;
+    let progress = ProgressBar::new_spinner().with_message("loading");
+    progress.enable_steady_tick(Duration::from_millis(100));
+    let class = registry.activate_unstored(artifact, config);
+    progress.finish_and_clear();
+    class.context(name)
+}
+
+/// Sends standard output to standard error until the result is dropped. What a native library prints would
+/// otherwise mix with the results.
+fn divert_stdout() -> anyhow::Result<StdoutOverride> {
+    StdoutOverride::from_io_ref(&io::stderr()).context("cannot redirect standard output")
+}
+
+fn read_lines(file: &Path) -> anyhow::Result<Vec<InputLine>> {
+    let is_stdin = file == Path::new("-");
+    let name = if is_stdin { "standard input".to_owned() } else { file.display().to_string() };
+    let context = || format!("cannot read {name}");
+    let input: Box<dyn BufRead> = match is_stdin {
+        true => Box::new(io::stdin().lock()),
+        false => Box::new(BufReader::new(File::open(file).with_context(context)?)),
+    };
+    let mut lines = Vec::new();
+    for (number, text) in (1..).zip(weir_text::Lines::new(input)) {
+        let text = text.with_context(context)?;
+        if !text.trim().is_empty() {
+            lines.push(InputLine { number, text });
+        }
+    }
+    if lines.is_empty() {
+        bail!("{name} is empty; expected one JSON object on each line");
+    }
+    Ok(lines)
+}

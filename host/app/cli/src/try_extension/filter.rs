@@ -1,0 +1,181 @@
+//! `weir try` for a filter: prints a result for each message, then a summary.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::bail;
+use serde::Serialize;
+use tokio::sync::watch;
+use weir_registry::ConfiguredExtension;
+use weir_runtime::CapturedLine;
+use weir_types::{Field, Kind, Verdict};
+
+use super::evaluate::{Cost, Evaluation, Evaluator, Outcome};
+use super::report::{self, Failure};
+use super::sample::{Origin, Sample, VerdictName};
+use super::{LocalExtension, divert_stdout};
+use crate::{Format, output};
+
+/// A call to native code counts as hung once it has exceeded its deadline by this much.
+const HANG_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Number of characters shown of a message.
+const PREVIEW_CHARS: usize = 72;
+
+#[derive(Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct MessageResult<'a> {
+    #[serde(flatten)]
+    origin: &'a Origin,
+    verdict: VerdictName,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    delay_ms: Option<u64>,
+    /// Set only if it differs from `verdict`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    batch_verdict: Option<VerdictName>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expect: Option<VerdictName>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    matches: Option<bool>,
+    logs: Vec<CapturedLine>,
+    failure: Option<Failure>,
+    nanos_per_message: Option<u64>,
+}
+
+pub(super) async fn run(
+    extension: &LocalExtension,
+    samples: Vec<Sample>,
+    format: Format,
+) -> anyhow::Result<()> {
+    let (filter, samples) = (extension.configured(Kind::Filter)?, Arc::from(samples));
+    let Evaluation { outcomes, cost } = evaluate(extension, &filter, &samples).await?;
+    let per_message = cost.as_ref().ok().and_then(Option::as_ref).map(|cost| cost.per_message);
+    let results: Vec<_> = samples
+        .iter()
+        .zip(outcomes)
+        .map(|(sample, outcome)| MessageResult::new(sample, outcome, per_message))
+        .collect();
+    let width = samples.iter().map(|sample| sample.origin.to_string().len()).max().unwrap_or(0);
+    for (result, sample) in results.iter().zip(&*samples) {
+        match format {
+            Format::Json => report::print_json(result)?,
+            Format::Table => result.print(sample, width),
+        }
+    }
+    let cost = match cost {
+        Ok(Some(Cost { per_message, evaluations, batch_size })) => format!(
+            "{} per message (time in filter calls; mean of {evaluations} evaluations in batches of {batch_size})",
+            output::format_duration(per_message)
+        ),
+        Ok(None) => "not measured, because every message failed".to_owned(),
+        Err(failure) => {
+            format!("not measured, because messages that pass alone failed as a batch ({failure})")
+        }
+    };
+    report::print_summary(extension, &totals(&results), &cost, format);
+    for field in filter.reads().iter() {
+        if let Field::Property(name) | Field::Number(name) = field
+            && !samples.iter().any(|sample| sample.properties.contains_key(&**name))
+        {
+            output::note(&format!("the filter reads the property {name:?}, which no message has"));
+        }
+    }
+    report::check_expectations(results.iter().map(|result| (result.origin, result.matches)))
+}
+
+/// Evaluates on another thread, because native code cannot be interrupted.
+async fn evaluate(
+    extension: &LocalExtension,
+    filter: &Arc<ConfiguredExtension>,
+    samples: &Arc<[Sample]>,
+) -> anyhow::Result<Evaluation> {
+    let _diverted = divert_stdout()?;
+    let (progress, mut calls) = watch::channel(0);
+    let evaluator =
+        Evaluator { filter: Arc::clone(filter), samples: Arc::clone(samples), log: extension.log, progress };
+    let mut evaluation = tokio::task::spawn_blocking(move || evaluator.run());
+    let timeout = extension.limits.deadline.saturating_add(HANG_TIMEOUT);
+    loop {
+        if let Ok(done) = tokio::time::timeout(timeout, &mut evaluation).await {
+            return done?;
+        }
+        let call = calls.borrow_and_update();
+        if !call.has_changed() && !filter.is_component() {
+            bail!(
+                "{}: the filter has not returned for over {}; native code cannot be interrupted",
+                samples[*call].origin,
+                output::format_duration(timeout)
+            );
+        }
+    }
+}
+
+impl<'a> MessageResult<'a> {
+    fn new(sample: &'a Sample, outcome: Outcome, per_message: Option<Duration>) -> Self {
+        let verdict = name(outcome.verdict);
+        let batch_verdict = outcome.batch_verdict.map(name).filter(|other| *other != verdict);
+        Self {
+            origin: &sample.origin,
+            verdict,
+            delay_ms: match outcome.verdict {
+                Verdict::Reschedule(delay) => Duration::from(delay).as_millis().try_into().ok(),
+                Verdict::Accept | Verdict::Reject | Verdict::Failed => None,
+            },
+            batch_verdict,
+            expect: sample.expect,
+            matches: sample.expect.map(|expected| expected == verdict && batch_verdict.is_none()),
+            logs: outcome.logs,
+            failure: outcome.failure.map(Failure::from),
+            nanos_per_message: per_message.and_then(|time| time.as_nanos().try_into().ok()),
+        }
+    }
+
+    fn print(&self, sample: &Sample, width: usize) {
+        let verdict = match self.delay_ms.map(Duration::from_millis) {
+            Some(delay) => format!("{} in {}", self.verdict, output::format_duration(delay)),
+            None => self.verdict.to_string(),
+        };
+        output::line_if_open(
+            format!("{:width$}  {verdict:6}  {}", self.origin.to_string(), preview(sample)).trim_end(),
+        );
+        report::print_details(&self.logs, self.failure.as_ref());
+        if let Some(verdict) = self.batch_verdict {
+            report::print_detail(
+                "in a batch",
+                &format!("{verdict}; the verdict depends on more than this message"),
+            );
+        }
+        if let (Some(expected), Some(false)) = (self.expect, self.matches) {
+            report::print_detail("MISMATCH", &format!("expected {expected}"));
+        }
+    }
+}
+
+fn name(verdict: Verdict) -> VerdictName {
+    match verdict {
+        Verdict::Accept => VerdictName::Accept,
+        Verdict::Reject => VerdictName::Reject,
+        Verdict::Reschedule(_) => VerdictName::Reschedule,
+        Verdict::Failed => VerdictName::Fail,
+    }
+}
+
+fn preview(Sample { properties, payload, .. }: &Sample) -> String {
+    let properties: String = properties.iter().map(|(name, value)| format!("{name}={value} ")).collect();
+    let text = match str::from_utf8(payload) {
+        Ok(text) => format!("{properties}{text}"),
+        Err(_binary) => format!("{properties}({}, binary)", output::format_size(payload.len() as u64)),
+    };
+    output::shorten(&text, PREVIEW_CHARS)
+}
+
+fn totals(results: &[MessageResult<'_>]) -> String {
+    let count = |verdict| results.iter().filter(|result| result.verdict == verdict).count();
+    format!(
+        "{} accepted, {} rejected, {} rescheduled, {} failed",
+        count(VerdictName::Accept),
+        count(VerdictName::Reject),
+        count(VerdictName::Reschedule),
+        count(VerdictName::Fail)
+    )
+}

@@ -1,0 +1,341 @@
+//! Sample messages, from input lines or from a topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+use anyhow::{Context as _, bail};
+use bytes::Bytes;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use weir_client::Admin;
+use weir_client::admin::MessageQuery;
+use weir_schema::SchemaKind;
+use weir_types::message::DeliveryContext;
+use weir_types::{Field, Messages, TopicName};
+
+use super::InputLine;
+use crate::output;
+use crate::produce::json_line::{Content, parse_message};
+
+const DEFAULT_TOPIC: &str = "persistent://public/default/try";
+const DEFAULT_PRODUCER: &str = "try";
+
+/// A verdict as input and output name it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum VerdictName {
+    Accept,
+    Reject,
+    Reschedule,
+    Fail,
+}
+
+impl std::fmt::Display for VerdictName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// Where a sample comes from.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Origin {
+    Line(u64),
+    Id(String),
+}
+
+impl std::fmt::Display for Origin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Line(number) => write!(f, "line {number}"),
+            Self::Id(id) => f.write_str(id),
+        }
+    }
+}
+
+/// A message with every field that a filter can read.
+#[derive(Debug)]
+pub(super) struct Sample {
+    pub(super) origin: Origin,
+    pub(super) expect: Option<VerdictName>,
+    pub(super) payload: Bytes,
+    pub(super) properties: BTreeMap<String, String>,
+    key: Option<String>,
+    ordering_key: Option<Bytes>,
+    topic: String,
+    producer: String,
+    publish_time: i64,
+    event_time: Option<i64>,
+    sequence_id: i64,
+    schema: Option<Schema>,
+    delivery: Delivery,
+}
+
+#[derive(Clone, Debug)]
+struct Schema {
+    kind: String,
+    definition: Bytes,
+    version: i64,
+}
+
+#[derive(Debug, Default)]
+struct Delivery {
+    subscription: String,
+    subscription_properties: BTreeMap<String, String>,
+    consumer: Option<String>,
+    consumer_properties: BTreeMap<String, String>,
+    role: Option<String>,
+    redelivery_count: u32,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case", expecting = "an object")]
+struct SampleLine {
+    payload: Content,
+    payload_base64: Option<String>,
+    properties: BTreeMap<String, String>,
+    expect: Option<VerdictName>,
+    key: Option<String>,
+    ordering_key: Option<Content>,
+    ordering_key_base64: Option<String>,
+    topic: Option<TopicName>,
+    producer: Option<String>,
+    publish_time: Option<i64>,
+    event_time: Option<i64>,
+    sequence_id: Option<i64>,
+    schema_type: Option<SchemaKind>,
+    schema_definition: Option<Content>,
+    schema_definition_base64: Option<String>,
+    schema_version: Option<i64>,
+    subscription: Option<String>,
+    subscription_properties: BTreeMap<String, String>,
+    consumer: Option<String>,
+    consumer_properties: BTreeMap<String, String>,
+    role: Option<String>,
+    redelivery_count: u32,
+    /// Accepted so that the output of `weir consume -o json` is valid input.
+    #[serde(rename = "id")]
+    _id: IgnoredAny,
+}
+
+/// Parses the input of a filter.
+pub(super) fn parse(lines: &[InputLine], subscription: &str) -> anyhow::Result<Vec<Sample>> {
+    let (mut samples, mut definitions) = (Vec::new(), BTreeSet::new());
+    for (index, line) in (0..).zip(lines) {
+        let mut sample = parse_line(line, index, subscription).with_context(|| Origin::Line(line.number))?;
+        // As in the server, messages share their schema, which makes it cheaper to pass.
+        if let Some(Schema { definition, .. }) = &mut sample.schema {
+            match definitions.get(&*definition) {
+                Some(shared) => *definition = Bytes::clone(shared),
+                None => drop(definitions.insert(definition.clone())),
+            }
+        }
+        samples.push(sample);
+    }
+    Ok(samples)
+}
+
+fn parse_line(input: &InputLine, index: i64, subscription: &str) -> anyhow::Result<Sample> {
+    let line: SampleLine = parse_message(&input.text)?;
+    let definition = line
+        .schema_definition
+        .unwrap_or_default()
+        .or_base64(line.schema_definition_base64, "schema-definition")?;
+    let schema = match line.schema_type {
+        None if definition.is_some() || line.schema_version.is_some() => {
+            bail!("a schema needs a schema-type, such as \"AVRO\" or \"JSON\"")
+        }
+        None | Some(SchemaKind::None) => None,
+        Some(SchemaKind::Avro) if line.payload.is_object() => {
+            bail!("an AVRO payload is binary; give it as payload-base64")
+        }
+        Some(kind) => Some(Schema {
+            kind: kind.to_string(),
+            definition: definition.unwrap_or_default(),
+            version: line.schema_version.unwrap_or(0),
+        }),
+    };
+    Ok(Sample {
+        origin: Origin::Line(input.number),
+        expect: line.expect,
+        payload: line.payload.or_base64(line.payload_base64, "payload")?.unwrap_or_default(),
+        properties: line.properties,
+        key: line.key,
+        ordering_key: line
+            .ordering_key
+            .unwrap_or_default()
+            .or_base64(line.ordering_key_base64, "ordering-key")?,
+        topic: line.topic.as_ref().map_or(DEFAULT_TOPIC, TopicName::as_str).to_owned(),
+        producer: line.producer.unwrap_or_else(|| DEFAULT_PRODUCER.to_owned()),
+        publish_time: line
+            .publish_time
+            .unwrap_or_else(|| weir_model::timestamp(SystemTime::now()).cast_signed()),
+        event_time: line.event_time,
+        sequence_id: line.sequence_id.unwrap_or(index),
+        schema,
+        delivery: Delivery {
+            subscription: line.subscription.unwrap_or_else(|| subscription.to_owned()),
+            subscription_properties: line.subscription_properties,
+            // Properties need a consumer to belong to.
+            consumer: line.consumer.or_else(|| (!line.consumer_properties.is_empty()).then(String::new)),
+            consumer_properties: line.consumer_properties,
+            role: line.role,
+            redelivery_count: line.redelivery_count,
+        },
+    })
+}
+
+/// Reads the last `count` messages of a topic, oldest first.
+pub(super) async fn fetch(
+    admin: &Admin,
+    topic: &str,
+    count: u64,
+    subscription: &str,
+) -> anyhow::Result<Vec<Sample>> {
+    let page = admin.messages(&MessageQuery::new(topic).count(count)).await?;
+    if page.unreadable > 0 {
+        output::note(&format!(
+            "{} not be decoded",
+            output::pluralize(page.unreadable, "message could", "messages could")
+        ));
+    }
+    if let Some(reason) = &page.stopped {
+        output::note(&format!("older messages were not read: {reason}"));
+    }
+    if page.messages.is_empty() {
+        bail!("{topic} has no stored messages to evaluate");
+    }
+    let schemas: Vec<Schema> = page
+        .schemas
+        .into_iter()
+        .map(|schema| Schema {
+            kind: schema.kind,
+            definition: schema.definition.into(),
+            version: schema.version,
+        })
+        .collect();
+    let samples = page.messages.into_iter().map(|message| Sample {
+        origin: Origin::Id(message.id),
+        expect: None,
+        payload: message.payload.into(),
+        properties: message.properties,
+        key: message.key,
+        ordering_key: message.ordering_key.map(Bytes::from),
+        topic: message.topic,
+        producer: message.producer,
+        publish_time: message.publish_time,
+        event_time: message.event_time,
+        sequence_id: message.sequence_id,
+        schema: schemas.iter().find(|schema| Some(schema.version) == message.schema_version).cloned(),
+        delivery: Delivery { subscription: subscription.to_owned(), ..Delivery::default() },
+    });
+    Ok(samples.collect())
+}
+
+impl Sample {
+    /// Appends this message to a batch.
+    pub(super) fn append_to<'a>(&'a self, messages: &mut Messages<'a>) {
+        let (index, mut row) = (messages.len(), messages.row());
+        row.payload(&self.payload);
+        self.properties.iter().for_each(|(name, value)| row.property(name, value));
+        row.text(&Field::Topic, &self.topic);
+        row.text(&Field::Producer, &self.producer);
+        row.number(&Field::PublishTime, self.publish_time);
+        row.number(&Field::SequenceId, self.sequence_id);
+        self.key.iter().for_each(|key| row.text(&Field::Key, key));
+        self.ordering_key.iter().for_each(|key| row.bytes(&Field::OrderingKey, key));
+        self.event_time.iter().for_each(|time| row.number(&Field::EventTime, *time));
+        if let Some(Schema { kind, definition, version }) = &self.schema {
+            row.text(&Field::SchemaType, kind);
+            row.bytes(&Field::SchemaDefinition, definition);
+            row.number(&Field::SchemaVersion, *version);
+        }
+        let delivery = &self.delivery;
+        let context = DeliveryContext {
+            subscription: Some(&delivery.subscription),
+            properties: &delivery.subscription_properties,
+            consumer: delivery.consumer.as_deref().map(|name| (name, &delivery.consumer_properties)),
+            role: delivery.role.as_deref(),
+            redelivery_count: delivery.redelivery_count,
+        };
+        messages.fill_delivery_context(index..index + 1, &context);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_types::message::Cell;
+
+    use super::*;
+
+    const FULL: &str = r#"{"payload-base64": "/wA=", "properties": {"p": "7"}, "key": "k", "ordering-key": "o",
+        "topic": "t", "producer": "pr", "publish-time": 1, "event-time": 2, "sequence-id": 3, "subscription": "s",
+        "subscription-properties": {"p": "sp"}, "consumer": "c", "consumer-properties": {"p": "cp"}, "role": "r",
+        "redelivery-count": 4, "schema-type": "AVRO", "schema-definition": {"type": "int"}, "schema-version": 5}"#;
+
+    fn sample(text: &str) -> anyhow::Result<Sample> {
+        Ok(parse(&[InputLine { number: 9, text: text.to_owned() }], "try")?.remove(0))
+    }
+
+    #[test]
+    fn line_sets_every_readable_field() {
+        let expected = [
+            (Field::Payload, Cell::Bytes(b"\xff\0")),
+            (Field::Property("p".into()), Cell::Text("7")),
+            (Field::Number("p".into()), Cell::Number(7)),
+            (Field::Key, Cell::Text("k")),
+            (Field::OrderingKey, Cell::Bytes(b"o")),
+            (Field::Topic, Cell::Text("persistent://public/default/t")),
+            (Field::Producer, Cell::Text("pr")),
+            (Field::PublishTime, Cell::Number(1)),
+            (Field::EventTime, Cell::Number(2)),
+            (Field::SequenceId, Cell::Number(3)),
+            (Field::Subscription, Cell::Text("s")),
+            (Field::SubscriptionProperty("p".into()), Cell::Text("sp")),
+            (Field::Consumer, Cell::Text("c")),
+            (Field::ConsumerProperty("p".into()), Cell::Text("cp")),
+            (Field::Role, Cell::Text("r")),
+            (Field::RedeliveryCount, Cell::Number(4)),
+            (Field::SchemaType, Cell::Text("AVRO")),
+            (Field::SchemaDefinition, Cell::Bytes(br#"{"type":"int"}"#)),
+            (Field::SchemaVersion, Cell::Number(5)),
+        ];
+        let samples = ["{}", FULL].map(|text| sample(text).unwrap());
+        let mut messages = Messages::new(expected.iter().map(|(field, _)| field.clone()).collect());
+        samples.iter().for_each(|sample| sample.append_to(&mut messages));
+        for (name, field) in Field::NAMED {
+            assert!(messages.fields().contains(&field), "an input line cannot set {name}");
+        }
+        for (column, (field, cell)) in expected.iter().enumerate() {
+            assert_eq!(messages.cell(1, column), *cell, "{field}");
+            assert_ne!(messages.cell(0, column), *cell, "{field}");
+        }
+    }
+
+    #[test]
+    fn invalid_line_names_its_number_and_cause() {
+        for (text, reason) in [
+            (r#"{"paylod": 1}"#, "unknown field `paylod`"),
+            (r#"{"expect": "yes"}"#, "expected one of `accept`, `reject`, `reschedule`, `fail`"),
+            (r#"{"properties": {"p": 7}}"#, "expected a string"),
+            (r#"{"payload": 1, "payload-base64": ""}"#, "mutually exclusive"),
+            (r#"{"payload-base64": "?"}"#, "payload-base64 is not valid base64"),
+            (r#"{"schema-version": 1}"#, "needs a schema-type"),
+            (r#"{"schema-type": "avro"}"#, "`AVRO`"),
+            (r#"{"schema-type": "AVRO", "payload": {}}"#, "give it as payload-base64"),
+            ("[1]", "found an array"),
+        ] {
+            let error = format!("{:#}", sample(text).unwrap_err());
+            assert!(error.starts_with("line 9: ") && error.contains(reason), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn fuzz_message_lines() {
+        let seeds = [FULL.into(), br#"{"payload": {"a": [1e9, "\u00e9"]}, "expect": "fail"}"#.into()];
+        weir_fuzz::fuzz(&seeds, |bytes, _| match sample(&String::from_utf8_lossy(bytes)) {
+            Ok(sample) => sample.append_to(&mut Messages::new(Field::NAMED.map(|(_, field)| field).into())),
+            Err(error) => assert_eq!(error.to_string(), "line 9"),
+        });
+    }
+}

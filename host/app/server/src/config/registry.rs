@@ -1,0 +1,90 @@
+//! Registry settings that follow from the configuration, shared by validation, the dry run and startup.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use weir_net::FileError;
+use weir_oci::TrustedKeys;
+use weir_registry::{ClassOptions, SignatureVerifier, TrialRule};
+
+use super::{Config, Extension};
+
+/// The subdirectory of the data directory that stores registrations.
+pub(crate) const EXTENSIONS_DIR: &str = "extensions";
+
+/// Returns the directory that stores registrations and their artifacts.
+pub(crate) fn extensions_dir(config: &Config) -> PathBuf {
+    config.storage.data.join(EXTENSIONS_DIR)
+}
+
+/// Returns the built-in extensions.
+pub fn builtins() -> Vec<weir_registry::Builtin> {
+    let mut builtins = weir_filter::builtins();
+    builtins.push(weir_listing::property_equality());
+    builtins
+}
+
+/// The verifier for `plugins.trusted-keys`.
+#[derive(Debug)]
+struct CosignVerifier(TrustedKeys);
+
+impl SignatureVerifier for CosignVerifier {
+    fn verify(&self, artifact: &[u8], signature: &str) -> Result<(), String> {
+        self.0.verify(artifact, signature).map_err(|error| error.to_string())
+    }
+}
+
+/// Reads `plugins.trusted-keys`. Returns `None` if signatures are not required.
+fn verifier(paths: &[PathBuf]) -> Result<Option<Arc<dyn SignatureVerifier>>, FileError> {
+    if paths.is_empty() {
+        return Ok(None);
+    }
+    let mut keys = TrustedKeys::default();
+    for path in paths {
+        let added = fs::read(path).map_err(|error| error.to_string()).and_then(|pem| keys.add_pem(&pem));
+        added.map_err(|reason| FileError { key: "plugins.trusted-keys", path: path.clone(), reason })?;
+    }
+    Ok(Some(Arc::new(CosignVerifier(keys))))
+}
+
+/// Builds the registry options from `[plugins]` and `[extensions]`, for extensions stored in `dir`.
+///
+/// # Errors
+/// Fails if a file of `plugins.trusted-keys` cannot be used.
+pub(crate) fn registry_options(config: &Config, dir: PathBuf) -> Result<weir_registry::Options, FileError> {
+    let limits = |extension: &Extension| weir_runtime::Limits {
+        deadline: extension.deadline,
+        memory: extension.memory.bytes(),
+        grants: extension.grants.iter().copied().collect(),
+    };
+    let allowed = &config.plugins.native_sha256;
+    Ok(weir_registry::Options {
+        verifier: verifier(&config.plugins.trusted_keys)?,
+        max_artifact_size: config.plugins.max_artifact_size.0,
+        native_sha256: (!allowed.is_empty())
+            .then(|| allowed.iter().map(|d| d.to_ascii_lowercase()).collect()),
+        tiered_compilation: config.plugins.tiered_compilation,
+        max_tenant_extensions: config.plugins.max_tenant_extensions,
+        keep_versions: config.plugins.keep_versions,
+        trial: TrialRule {
+            messages: config.plugins.trial_messages,
+            minimum: config.plugins.trial_minimum,
+            max_failures_per_million: config.plugins.trial_max_failure_rate.0,
+        },
+        max_native_libraries: config.plugins.max_native_libraries,
+        shared_limits: weir_runtime::SharedLimits {
+            tenant_memory: config.plugins.max_tenant_memory.bytes(),
+            total_memory: config.plugins.max_total_memory.bytes(),
+        },
+        classes: config
+            .extensions
+            .iter()
+            .map(|(class, extension)| {
+                let options = ClassOptions { limits: limits(extension), config: extension.config.clone() };
+                (class.clone(), options)
+            })
+            .collect(),
+        ..weir_registry::Options::new(dir, limits(&Extension::default()))
+    })
+}

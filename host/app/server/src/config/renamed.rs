@@ -1,0 +1,84 @@
+//! Former names of configuration keys and log targets. They are released, so every source still accepts them.
+
+use serde::Serialize;
+use toml::{Table, Value};
+
+/// Section, former name and current name of each renamed key.
+pub(super) const RENAMED: [(&str, &str, &str); 7] = [
+    ("broker", "withhold-first-pause", "withhold-initial-backoff"),
+    ("broker", "withhold-longest-pause", "withhold-max-backoff"),
+    ("limits", "all-deliveries", "total-pending-deliveries"),
+    ("limits", "judging-threads", "filter-threads"),
+    ("plugins", "folder", "directory"),
+    ("plugins", "replay-longest", "replay-timeout"),
+    ("plugins", "trial-broken", "trial-max-failure-rate"),
+];
+
+/// Returns `path` with the current name of its key.
+pub(super) fn current(path: &[String]) -> Vec<String> {
+    match RENAMED.iter().find(|(section, former, _)| path == [*section, *former]) {
+        Some((section, _, name)) => vec![(*section).to_owned(), (*name).to_owned()],
+        None => path.to_vec(),
+    }
+}
+
+/// Returns the former dotted name of a dotted key, if it was renamed.
+pub(super) fn former(key: &str) -> Option<String> {
+    let renamed = RENAMED.iter().find(|(section, _, name)| key.split_once('.') == Some((section, name)));
+    renamed.map(|(section, former, _)| format!("{section}.{former}"))
+}
+
+/// Moves values from former names to current ones. Returns the key and the reason for each former name that
+/// contradicts the current one.
+pub(super) fn upgrade(table: &mut Table) -> Vec<(String, String)> {
+    let mut conflicts = Vec::new();
+    for (section, former, name) in RENAMED {
+        let Some(Value::Table(keys)) = table.get_mut(section) else { continue };
+        let Some(value) = keys.remove(former) else { continue };
+        if *keys.entry(name).or_insert_with(|| value.clone()) != value {
+            let reason =
+                format!("is the former name of `{name}`, which has a different value; remove one of them");
+            conflicts.push((format!("{section}.{former}"), reason));
+        }
+    }
+    conflicts
+}
+
+/// Formats a configuration as TOML. Renamed keys have their former names, because scripts read and edit this
+/// output. A comment gives the current name.
+pub fn to_toml(config: &impl Serialize) -> Result<String, toml::ser::Error> {
+    let mut text = toml::to_string(config)?;
+    for (section, former, name) in RENAMED {
+        let key = format!("\n{name} = ");
+        let start = text.find(&format!("\n[{section}]\n")).unwrap_or(0);
+        if let Some(at) = text[start..].find(&key).map(|at| start + at) {
+            text.replace_range(at..at + key.len(), &format!("\n# Standard name: {name}\n{former} = "));
+        }
+    }
+    Ok(text)
+}
+
+/// Converts a configuration to JSON, with renamed keys under both names.
+pub fn to_json(config: &impl Serialize) -> serde_json::Result<serde_json::Value> {
+    let mut json = serde_json::to_value(config)?;
+    for (section, former, name) in RENAMED {
+        json[section][former] = json[section][name].clone();
+    }
+    Ok(json)
+}
+
+/// Returns the log targets that replaced a former one.
+pub(super) fn log_targets(former: &str) -> &'static [&'static str] {
+    match former {
+        "weir_extension" => &["weir_registry", "weir_runtime"],
+        "weir_gateway" | "weir::rocketmq" => &["weir_rocketmq"],
+        "weir::pulsar" => &["weir_pulsar"],
+        "weir::admin" => &["weir_admin"],
+        "weir::serve" => &["weir_server::serve"],
+        "weir::cli" => &["weir_cli"],
+        "weir_pulsar::gateway" => &["weir_pulsar_gateway"],
+        "weir_broker" => &["weir_inspect"],
+        "weir_store" => &["weir_bucket"],
+        _ => &[],
+    }
+}

@@ -1,0 +1,767 @@
+use super::{Config, LoadedConfig, Sources, read};
+
+const SAMPLE_FILE: &str = include_str!("../../../../../conf/host.toml");
+
+fn load(text: &str, environment: &[(&str, &str)], settings: &[&str]) -> Result<Config, String> {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("host.toml");
+    std::fs::write(&file, text).unwrap();
+    let sources = Sources {
+        file: Some(file),
+        environment: environment.iter().map(|(k, v)| ((*k).to_owned(), (*v).into())).collect(),
+        settings: settings.iter().map(|s| (*s).to_owned()).collect(),
+    };
+    let read = read(&sources).and_then(LoadedConfig::into_result);
+    read.map(|(config, _)| config).map_err(|error| error.to_string())
+}
+
+#[track_caller]
+fn assert_rejected(text: &str, settings: &[&str], parts: &[&str]) {
+    let error = load(text, &[], settings).unwrap_err();
+    for part in parts {
+        assert!(error.contains(part), "{part:?} is not in:\n{error}");
+    }
+}
+
+#[test]
+fn sample_file_lists_every_key_with_its_default() {
+    assert_eq!(toml::from_str::<Config>(SAMPLE_FILE).unwrap(), Config::default());
+
+    let shown: toml::Table = SAMPLE_FILE.parse().unwrap();
+    let defaults = toml::Table::try_from(Config::default()).unwrap();
+    for (section, keys) in defaults.iter().filter_map(|(name, value)| Some((name, value.as_table()?))) {
+        for key in keys.keys() {
+            assert!(
+                shown.get(section).and_then(|s| s.get(key)).is_some(),
+                "{section}.{key} is missing from the sample file"
+            );
+        }
+    }
+}
+
+/// `weir-net` and `weir-broker` do not depend on each other, so both state these.
+#[test]
+fn broker_and_listeners_agree_on_their_default_limits() {
+    let (limits, broker) = (Config::default().limits, weir_broker::BrokerOptions::default());
+    assert_eq!(limits.max_message_size.bytes(), broker.max_message_size);
+    assert_eq!(limits.pending_deliveries.bytes(), broker.pending_deliveries);
+    assert_eq!(limits.total_pending_deliveries.bytes(), broker.total_pending_deliveries);
+}
+
+#[test]
+fn final_failures_are_retried_only_on_a_chosen_schedule() {
+    let (printed, edited) = (
+        super::to_toml(&Config::default()).unwrap(),
+        SAMPLE_FILE.replace("quarantine-after = 10", "quarantine-after = 3"),
+    );
+    for (file, environment, settings, expected) in [
+        ("", &[][..], &["broker.max-withheld=5"][..], false),
+        (SAMPLE_FILE, &[], &[], false),
+        (&printed, &[], &[], false),
+        (&edited, &[], &[], true),
+        ("[broker]\nquarantine-after = 10", &[], &[], true),
+        (SAMPLE_FILE, &[("WEIR_BROKER_QUARANTINE_AFTER", "10")], &[], true),
+        (SAMPLE_FILE, &[], &["broker.withhold-first-pause=1s"], true),
+    ] {
+        let broker = load(file, environment, settings).unwrap().broker;
+        assert_eq!(broker.retries_final_failures, expected, "{file:.40} {environment:?} {settings:?}");
+    }
+}
+
+#[test]
+fn former_key_names_work_in_every_source() {
+    let expected = load("[limits]\nfilter-threads = 3", &[], &[]).unwrap();
+    assert_eq!(expected.limits.filter_threads, 3);
+    for (file, environment, settings) in [
+        ("[limits]\njudging-threads = 3", &[][..], &[][..]),
+        ("[limits]\njudging-threads = 3\nfilter-threads = 3", &[], &[]),
+        ("[limits]\nfilter-threads = 5", &[("WEIR_LIMITS_JUDGING_THREADS", "3")], &[]),
+        ("[limits]\nfilter-threads = 5", &[], &["limits.judging-threads=3"]),
+        ("[limits]\njudging-threads = 5", &[], &["limits.filter-threads=3"]),
+    ] {
+        assert_eq!(
+            load(file, environment, settings).unwrap(),
+            expected,
+            "{file} {environment:?} {settings:?}"
+        );
+    }
+}
+
+#[test]
+fn printed_configuration_keeps_the_former_names_and_can_be_edited() {
+    let text = super::to_toml(&Config::default()).unwrap();
+    let (table, json) = (text.parse::<toml::Table>().unwrap(), super::to_json(&Config::default()).unwrap());
+    for (section, former, name) in super::renamed::RENAMED {
+        assert!(table[section].get(former).is_some() && table[section].get(name).is_none(), "{former}");
+        assert!(!json[section][former].is_null() && json[section][former] == json[section][name], "{former}");
+    }
+    let edited = load(&text.replace("judging-threads = 0", "judging-threads = 3"), &[], &[]).unwrap();
+    assert_eq!(edited, load("[limits]\nfilter-threads = 3", &[], &[]).unwrap());
+}
+
+#[test]
+fn former_log_target_selects_the_crates_that_replaced_it() {
+    let filter = super::log_filter("warn,weir_extension=debug").unwrap().to_string();
+    assert!(filter.contains("weir_registry=debug") && filter.contains("weir_runtime=debug"), "{filter}");
+}
+
+#[test]
+fn errors_name_a_renamed_key_as_it_was_written() {
+    assert_rejected("[plugins]\n\nreplay-longest = 'x'", &[], &["line 3: plugins.replay-longest is invalid"]);
+    assert_rejected("", &["plugins.replay-longest=0s"], &["replay-longest=0s: plugins.replay-longest is 0s"]);
+    assert_rejected(
+        "[plugins]\ndirectory = 'a'\nfolder = 'b'",
+        &[],
+        &["line 3: plugins.folder is the former name of `directory`, which has a different value"],
+    );
+}
+
+#[test]
+fn every_key_in_sample_file_has_a_comment() {
+    let lines: Vec<&str> = SAMPLE_FILE.lines().collect();
+    for pair in lines.windows(2).filter(|pair| pair[1].contains(" = ") && !pair[1].starts_with('#')) {
+        assert!(pair[0].starts_with("# "), "{:?} has no comment", pair[1]);
+    }
+}
+
+#[test]
+fn examples_in_sample_file_are_valid() {
+    let start = SAMPLE_FILE.find("# [extensions.").unwrap();
+    let example: String = SAMPLE_FILE[start..]
+        .lines()
+        .filter_map(|line| line.strip_prefix("# "))
+        .filter(|l| !l.contains("None by"))
+        .fold(String::new(), |text, line| text + line + "\n");
+    let config = load(&example, &[], &[]).unwrap();
+    assert_eq!(config.bindings().unwrap().len(), 1);
+    assert_eq!(config.extensions.len(), 1);
+}
+
+#[test]
+fn command_line_overrides_environment_which_overrides_file() {
+    let text = "[listen]\npulsar = '1.1.1.1:1'\nadmin = '1.1.1.1:1'\nadvertised = 'a'";
+    let environment = [("WEIR_LISTEN_ADMIN", "2.2.2.2:2"), ("WEIR_LISTEN_PULSAR", "2.2.2.2:2")];
+    let config = load(text, &environment, &["listen.pulsar=3.3.3.3:3"]).unwrap();
+    assert_eq!(config.listen.pulsar, "3.3.3.3:3");
+    assert_eq!(config.listen.admin, "2.2.2.2:2");
+    assert_eq!(config.listen.advertised, "a");
+}
+
+#[test]
+fn settings_are_parsed_by_key_type() {
+    let settings = [
+        "listen.token=12345",
+        "limits.connections=7",
+        "limits.keep-alive=2m",
+        "limits.max-message-size=1MiB",
+        "plugins.native-sha256=[]",
+        "broker.auto-create-topics=false",
+        "extensions.\"demo.A\".deadline=\"5ms\"",
+        "extensions.\"demo.A\".config={ minutes = 3 }",
+    ];
+    let config = load("", &[], &settings).unwrap();
+    assert_eq!(config.listen.token, "12345");
+    assert_eq!(config.limits.connections, 7);
+    assert_eq!(config.limits.keep_alive.as_secs(), 120);
+    assert_eq!(config.limits.max_message_size.bytes(), 1 << 20);
+    assert!(!config.broker.auto_create_topics);
+    let (class, extension) = config.extensions.first_key_value().unwrap();
+    assert_eq!((class.as_str(), extension.deadline.as_millis()), ("demo.A", 5));
+    assert_eq!(extension.config, Some(serde_json::json!({ "minutes": 3 })));
+}
+
+#[test]
+fn cli_and_unrelated_variables_are_ignored() {
+    let environment =
+        [("WEIR_URL", "x"), ("WEIR_SERVICE_URL", "x"), ("HOME", "x"), ("WEIR_OTHER_THING", "x")];
+    assert_eq!(load("", &environment, &[]).unwrap(), Config::default());
+}
+
+#[test]
+fn unknown_key_reports_its_origin_and_a_suggestion() {
+    assert_rejected(
+        "[listen]\npulzar = 'x'",
+        &[],
+        &["host.toml, line 2: listen.pulzar is not a known key; did you mean `pulsar`?"],
+    );
+    assert_rejected("[listn]\n", &[], &["line 1: listn is not a known key; did you mean `listen`?"]);
+    assert_rejected(
+        "",
+        &["limits.conections=5"],
+        &["--set limits.conections=5: ", "did you mean `connections`?"],
+    );
+    assert_rejected(
+        "",
+        &["x.y=5"],
+        &["--set x.y=5: x.y is not a known key: there is no section `x`; expected one of "],
+    );
+    let binding = "[[bindings]]\ntopic = 'a'\nfilters = ['a']\nsubscribtion = 's'";
+    assert_rejected(
+        binding,
+        &[],
+        &["line 4: bindings[0].subscribtion is not a known key; did you mean `subscription`?"],
+    );
+    for (name, suggestion) in [
+        ("WEIR_LIMITS_KEEPALIVE", "WEIR_LIMITS_KEEP_ALIVE"),
+        ("WEIR_LISTN_PULSAR", "WEIR_LISTEN_PULSAR"),
+        ("WEIR_DATA", "WEIR_STORAGE_DATA"),
+        ("WEIR_SERVICE_ULR", "WEIR_SERVICE_URL"),
+    ] {
+        let error = load("", &[(name, "1s")], &[]).unwrap_err();
+        assert_eq!(error, format!("{name} is not a known variable; did you mean {suggestion}?"));
+    }
+}
+
+#[test]
+fn invalid_value_reports_the_expected_format() {
+    assert_rejected(
+        "[limits]\nkeep-alive = 'soon'",
+        &[],
+        &["line 2", "\"soon\" is not a duration", "\"50ms\""],
+    );
+    assert_rejected(
+        "[limits]\nmax-message-size = '5 stone'",
+        &[],
+        &["\"5 stone\" is not a size", "\"64MiB\""],
+    );
+    assert_rejected("", &["listen.pulsar=6650"], &["listen.pulsar is \"6650\"", "expected host:port"]);
+    assert_rejected("", &["listen.advertised=pulsar://x"], &["without a scheme"]);
+    assert_rejected("", &["nonsense"], &["expected key=value"]);
+    assert_rejected("[[bindings]]\nfilters = ['a']", &[], &["bindings[0] has no topic, pattern or group"]);
+    assert_rejected("[[bindings]]\ntopic = 'a'\nfilters = []", &[], &["bindings[0] has no filters"]);
+    assert_rejected("[[bindings]]\ntopic = 'x://'\nfilters = ['a']", &[], &["is not a valid topic name"]);
+    assert_rejected("[extensions.\"a b\"]\n", &[], &["contains ' '"]);
+}
+
+/// An invalid setting for each key, with the expected error.
+const INVALID_SETTINGS: &[(&str, &str)] = &[
+    ("listen.pulsar=6650", "listen.pulsar is \"6650\", expected host:port"),
+    ("listen.admin=localhost:http", "listen.admin is \"localhost:http\", expected host:port"),
+    ("listen.rocketmq-name-server=9876", "listen.rocketmq-name-server is \"9876\", expected host:port"),
+    ("listen.rocketmq-broker=127.0.0.1:2", "has port 2, expected a port above 2"),
+    ("listen.rocketmq-broker=127.0.0.1:9876", "which conflicts with listen.rocketmq-name-server"),
+    ("listen.advertised=weir.example:99999", "expected host or host:port without a scheme"),
+    ("listen.token=two words", "listen.token contains a space"),
+    ("storage.data=", "storage.data is empty, expected a directory"),
+    ("storage.max-entries-per-ledger=0", "expected at least 1"),
+    ("storage.max-ledger-size=0", "storage.max-ledger-size is 0B, expected at least 1KiB"),
+    ("storage.max-ledger-age=0s", "storage.max-ledger-age is 0s, expected at least 1ms"),
+    ("storage.min-ledger-age=5h", "is 5h, expected at most storage.max-ledger-age, which is 4h"),
+    (
+        "storage.retention-size=-1",
+        "\"-1\" is not a size; expected a number and a unit, as in \"64MiB\", or \"unlimited\"",
+    ),
+    (
+        "storage.retention-time=-1",
+        "expected a number and a unit, as in \"50ms\" or \"7days\", or \"unlimited\"",
+    ),
+    ("storage.retention-time=1h", "storage.retention-time has no effect while storage.retention-size is 0"),
+    ("storage.retention-size=unlimited", "has no effect while storage.retention-time is 0"),
+    ("storage.retention-check=0s", "storage.retention-check is 0s, expected at least 10ms"),
+    ("offload.to=ftp://host/folder", "unknown scheme ftp://; expected s3://, gs://, azure:// or a directory"),
+    ("offload.to=s3://id:secret@bucket", "credentials are not allowed in the address"),
+    ("offload.to=s3:/bucket", "expected scheme://bucket/prefix"),
+    ("offload.endpoint=localhost:7070", "expected http://host:port or https://host:port"),
+    ("offload.region=eu west", "offload.region is \"eu west\", expected a region"),
+    ("offload.threshold-size=-1", "\"-1\" is not a size; expected a number and a unit"),
+    ("offload.threshold-time=soon", "\"soon\" is not a duration"),
+    ("offload.deletion-lag=1000years", "offload.deletion-lag is 1000years, expected at most 1year"),
+    ("offload.read-first=tape", "expected `disk` or `objects`"),
+    ("offload.concurrent-topics=0", "offload.concurrent-topics is 0, expected at least 1"),
+    ("offload.cache=1KiB", "offload.cache is 1KiB, expected at least 1MiB"),
+    ("offload.compression=gzip", "unknown compression \"gzip\"; expected \"none\", \"lz4\""),
+    ("offload.sweep=0s", "offload.sweep is 0s, expected at least 1s"),
+    ("broker.cluster=a/b", "broker.cluster is \"a/b\", expected letters, digits and"),
+    ("broker.max-partitions=0", "expected at least 1"),
+    ("broker.max-partitions=4000000000", "expected at most 1000000"),
+    ("broker.withhold-initial-backoff=0s", "broker.withhold-initial-backoff is 0s, expected at least 1ms"),
+    ("broker.withhold-max-backoff=1000years", "expected at most 1year"),
+    ("broker.max-withheld=0", "expected at least 1"),
+    ("broker.quarantine-after=10000000", "expected at most 1000000"),
+    ("broker.schema-compatibility=NONE", "expected one of"),
+    ("broker.consumer-filters=some", "expected one of `all`, `expressions`, `off`"),
+    ("tls.cert-file=missing", "expected an existing file"),
+    ("tls.key-file=missing", "expected an existing file"),
+    ("tls.client-ca-file=missing", "expected an existing file"),
+    ("auth.token-public-key=missing", "expected an existing file"),
+    ("auth.oidc-ca-file=missing", "expected an existing file"),
+    ("auth.rocketmq-accounts-file=missing", "expected an existing file"),
+    ("gateway.rocketmq-credentials-file=missing", "expected an existing file"),
+    ("gateway.tls-ca-file=missing", "expected an existing file"),
+    ("gateway.tls-cert-file=missing", "expected an existing file"),
+    ("gateway.tls-key-file=missing", "expected an existing file"),
+    ("auth.token-secret-key=missing", "expected a path, not the key itself"),
+    ("plugins.trusted-keys=[\"missing\"]", "expected an existing file"),
+    ("listen.pulsar-tls=127.0.0.1:6651", "listen.pulsar-tls requires tls.cert-file"),
+    ("listen.admin-tls=127.0.0.1:6650", "conflicts with listen.pulsar"),
+    ("listen.rocketmq-tls=enforcing", "listen.rocketmq-tls requires tls.cert-file"),
+    ("listen.advertised-tls=https://weir", "expected host or host:port"),
+    ("listen.allowed-hosts=[\"weir:8080\"]", "without a scheme or port"),
+    ("auth.oidc-issuers=[\"http://issuer.example\"]", "expected an https:// URL"),
+    ("auth.oidc-issuers=[\"https://issuer.example\"]", "requires auth.audiences"),
+    ("auth.audiences=[\"weir\"]", "has no effect while authentication is off"),
+    ("auth.superuser-roles=[\"admin\"]", "has no effect while authentication is off"),
+    ("auth.metrics-roles=[\" prometheus\"]", "without surrounding spaces"),
+    ("auth.anonymous-role=guest", "has no effect while authentication is off"),
+    ("auth.role-claim=", "auth.role-claim is empty"),
+    ("auth.failures-per-minute=2000000", "expected at most 1000000"),
+    ("auth.uploads-per-minute=2000000", "expected at most 1000000"),
+    ("gateway.pulsar-proxy-role=true", "requires authentication"),
+    ("plugins.max-tenant-extensions=2000000", "expected at most 100000"),
+    ("plugins.max-tenant-memory=1KiB", "expected at least 1MiB"),
+    ("plugins.max-total-memory=1KiB", "expected at least 1MiB"),
+    ("broker.message-ttl=0s", "expected at least 1s"),
+    ("broker.max-quarantined=0", "broker.max-quarantined is 0, expected at least 1"),
+    ("listen.rocketmq-filter-server=10921", "listen.rocketmq-filter-server is \"10921\", expected host:port"),
+    ("rocketmq.upload=maybe", "rocketmq.upload is invalid: \"maybe\" is not true, false or \"loopback\""),
+    ("rocketmq.delay-levels=1s 5", "is not a list of durations"),
+    ("rocketmq.delay-levels=0s", "rocketmq.delay-levels is 0s, expected at least 1ms"),
+    ("rocketmq.retention-time=3", "\"3\" is not a duration"),
+    ("rocketmq.retention-size=some", "\"some\" is not a size"),
+    ("rocketmq.broker-name=a b", "rocketmq.broker-name is \"a b\", expected letters, digits and"),
+    ("rocketmq.default-queues=0", "rocketmq.default-queues is 0, expected at least 1"),
+    ("rocketmq.default-queues=2000", "expected at most rocketmq.max-queues, which is 1024"),
+    ("rocketmq.max-queues=0", "rocketmq.max-queues is 0, expected at least 1"),
+    ("gateway.pulsar-service-url=broker:6650", "expected pulsar://host:port"),
+    ("gateway.pulsar-admin-url=broker:8080", "expected http://host:port"),
+    ("gateway.pulsar-allowed-brokers=['10.0.0.0/33']", "expected a host name"),
+    ("gateway.pulsar-properties-refresh=10ms", "gateway.pulsar-properties-refresh is 10ms"),
+    ("gateway.pulsar-token-file=nowhere", "expected an existing file"),
+    ("gateway.state=ftp://host/state", "unknown scheme ftp://"),
+    ("gateway.state-endpoint=minio", "gateway.state-endpoint is \"minio\", expected http://host:port"),
+    ("gateway.state-region=eu west", "gateway.state-region is \"eu west\", expected a region"),
+    ("gateway.state-max-outage=10ms", "gateway.state-max-outage is 10ms, expected at least 1s"),
+    ("gateway.state-required=true", "gateway.state-required is set, but gateway.state is empty"),
+    ("gateway.registrations=nowhere", "gateway.registrations is nowhere, expected an existing directory"),
+    (
+        "gateway.rocketmq-name-servers=['nowhere']",
+        "contains \"nowhere\", expected host:port, such as \"10.0.0.7:9876\"",
+    ),
+    ("plugins.directory=", "plugins.directory is empty, expected a directory"),
+    (
+        "plugins.directory=data/extensions/artifacts",
+        "which is inside data/extensions, a directory reserved for weir",
+    ),
+    ("plugins.poll=0s", "plugins.poll is 0s, expected at least 10ms"),
+    ("plugins.native-sha256=['abc']", "contains \"abc\", expected 64 hex digits"),
+    ("plugins.max-native-libraries=1000000", "expected at most 100000"),
+    ("plugins.max-artifact-size=1TiB", "is 1TiB, expected at most 1GiB"),
+    ("plugins.max-artifact-size=100G", "plugins.max-artifact-size is 100GiB, expected at most 1GiB"),
+    ("plugins.keep-versions=1000000", "expected at most 1000"),
+    ("plugins.trial-messages=10000000000", "expected at most 1000000000"),
+    ("plugins.trial-minimum=0", "plugins.trial-minimum is 0, expected at least 1"),
+    ("plugins.trial-minimum=2000", "is 2000, expected at most plugins.trial-messages, which is 1000"),
+    (
+        "plugins.trial-max-failure-rate=1",
+        "\"1\" is not a percentage; expected a number from 0 to 100 followed by %, as in \"0.5%\"",
+    ),
+    ("plugins.trial-max-failure-rate=101%", "\"101%\" is not a percentage"),
+    ("plugins.trial-max-failure-rate=-1%", "\"-1%\" is not a percentage"),
+    ("plugins.trial-max-failure-rate=1.00001%", "\"1.00001%\" is not a percentage"),
+    ("plugins.shadow-share=10", "\"10\" is not a percentage"),
+    ("plugins.replay-share=0%", "plugins.replay-share is 0%, expected a positive share"),
+    ("plugins.replay-timeout=10ms", "plugins.replay-timeout is 10ms, expected at least 1s"),
+    ("listing.class=no class", "contains ' '"),
+    ("listing.pattern-max-length=1000000000", "expected at most 100000"),
+    ("listing.pattern-timeout=0s", "listing.pattern-timeout is 0s, expected at least 1ms"),
+    ("listing.memory=1KiB", "listing.memory is 1KiB, expected at least 1MiB"),
+    ("listing.memory-timeout=0s", "expected at least 1ms"),
+    ("listing.memory-queue=10000000", "expected at most 1000000"),
+    ("listing.watch-renewal=0s", "listing.watch-renewal is 0s, expected at least 10ms"),
+    ("listing.watch-memory=2TB", "is 2TiB, expected at most 1TiB"),
+    ("listing.rules=[{ properties = {} }]", "listing.rules[0] has no properties"),
+    (
+        "listing.rules=[{ client-version = 'Pulsar-CPP*', properties = { a = '1' } }]",
+        "listing.rules[0] has the client-version \"Pulsar-CPP*\"; expected a version prefix",
+    ),
+    ("listing.rules=[{ properties = { '' = 'a' } }]", "listing.rules[0] has a property with an empty name"),
+    (
+        "listing.rules=[{ properties = { a = '1' } }, { namespace = 'public/default', properties = { a = '2' } }]",
+        "listing.rules[1] is unreachable: listing.rules[0] matches every client",
+    ),
+    ("listing.concurrent-calls=0", "expected a nonzero"),
+    ("listing.concurrent-calls=100000", "expected at most 1024"),
+    ("listing.call-timeout=0s", "expected at least 1ms"),
+    ("listing.max-in-flight=0", "expected a nonzero"),
+    ("listing.max-topics=0", "listing.max-topics is 0, expected at least 1"),
+    ("listing.max-properties=1000000", "expected at most 10000"),
+    ("listing.max-property-length=0", "expected at least 1"),
+    ("limits.max-message-size=2GiB", "limits.max-message-size is 2GiB, expected at most 1GiB"),
+    ("limits.max-message-size=0", "limits.max-message-size is 0B, expected at least 1KiB"),
+    ("limits.connections=0", "limits.connections is 0, expected at least 1"),
+    ("limits.handles-per-connection=0", "expected at least 1"),
+    ("limits.handshake-timeout=0s", "expected at least 1ms"),
+    ("limits.keep-alive=0s", "expected at least 1ms"),
+    ("limits.pending-requests=0", "expected at least 1"),
+    ("limits.pending-publish=0", "limits.pending-publish is 0B, expected at least 1KiB"),
+    ("limits.pending-output=0", "limits.pending-output is 0B, expected at least 1KiB"),
+    ("limits.pending-deliveries=0", "limits.pending-deliveries is 0B, expected at least 1KiB"),
+    (
+        "limits.total-pending-deliveries=16MiB",
+        "expected at least four times limits.max-message-size, which is 5MiB",
+    ),
+    ("limits.admin-body=100G", "limits.admin-body is 100GiB, expected at most 1GiB"),
+    ("limits.admin-connections=0", "expected at least 1"),
+    ("limits.admin-idle=0s", "expected at least 1ms"),
+    ("limits.filter-threads=1000000", "expected at most 1024"),
+    ("limits.drain-timeout=1000years", "expected at most 1year"),
+    (
+        "log.filter=inof",
+        "log.filter is \"inof\", in which \"inof\" has no valid level; expected a comma-separated list",
+    ),
+    ("log.filter=info,fjall=loud", "in which \"fjall=loud\" has no valid level"),
+    ("log.filter=", "has no valid level"),
+    ("log.filter=weir[{=debug", "log.filter is \"weir[{=debug\""),
+    ("log.format=xml", "expected `text` or `json`"),
+    ("extensions.\"demo.A\".deadline=\"0s\"", "extensions.\"demo.A\".deadline is 0s, expected at least"),
+    ("extensions.\"demo.A\".memory=\"1KiB\"", "expected at least 64KiB"),
+    ("extensions.\"demo.A\".memory=\"8GiB\"", "expected at most 4GiB"),
+];
+
+/// Keys that accept any value of their type, with the reason.
+const ANY_VALUE: &[(&str, &str)] = &[
+    ("storage.sync", "a boolean"),
+    ("gateway.pulsar-verifies-tokens", "a boolean"),
+    ("gateway.rocketmq-tls", "a boolean"),
+    ("listen.token-file", "checked at startup, when the file is read or created"),
+    ("offload.credentials-file", "checked at startup, when the file is read"),
+    ("gateway.state-credentials-file", "checked at startup, when the file is read"),
+    ("broker.auto-create-topics", "a boolean"),
+    ("broker.deduplication", "a boolean"),
+    ("listing.evaluate-patterns", "a boolean"),
+    ("listing.watchers", "a boolean"),
+    ("plugins.tiered-compilation", "a boolean"),
+];
+
+#[test]
+fn every_key_is_validated_or_exempt() {
+    for (setting, reason) in INVALID_SETTINGS {
+        let shown = if setting.starts_with("listen.token=") { "listen.token: " } else { setting };
+        assert_rejected("", &[setting], &[reason, &format!("--set {shown}")]);
+    }
+    let longest =
+        "broker.withhold-max-backoff is 1m, expected at least broker.withhold-initial-backoff, which is 2m";
+    assert_rejected("", &["broker.withhold-initial-backoff=2m"], &[longest]);
+    let defaults = toml::Table::try_from(Config::default()).unwrap();
+    for (section, keys) in defaults.iter().filter_map(|(name, value)| Some((name, value.as_table()?))) {
+        for key in keys.keys().map(|key| format!("{section}.{key}")) {
+            let has_example =
+                INVALID_SETTINGS.iter().any(|(setting, _)| setting.split('=').next() == Some(&key));
+            let is_exempt = ANY_VALUE.iter().any(|(name, _)| *name == key);
+            assert!(has_example ^ is_exempt, "{key} needs either an invalid example or an exemption");
+        }
+    }
+}
+
+#[test]
+fn errors_do_not_quote_secrets() {
+    for (text, setting) in [
+        ("[listen]\ntoken = 314159", "storage.sync=true"),
+        ("[listen]\ntoken-file = 'token'", "listen.token=314159"),
+        ("[gateway]\npulsar-admin-url = 'https://user:314159@host'", "storage.sync=true"),
+        ("[auth]\ntoken-secret-key = 'data:;base64,314159'", "storage.sync=true"),
+    ] {
+        let error = load(text, &[], &[setting]).unwrap_err();
+        assert!(!error.contains("314159"), "{error}");
+    }
+}
+
+#[test]
+fn every_duration_rejects_a_bare_capital_m() {
+    let defaults = toml::Table::try_from(Config::default()).unwrap();
+    let mut keys = vec!["extensions.\"demo.A\".deadline".to_owned()];
+    for (section, table) in defaults.iter().filter_map(|(name, value)| Some((name, value.as_table()?))) {
+        keys.extend(table.keys().map(|key| format!("{section}.{key}")));
+    }
+    let error = |key: &str, value: &str| load("", &[], &[&format!("{key}={value}")]).err();
+    keys.retain(|key| error(key, "soon").is_some_and(|error| error.contains("is not a duration")));
+    assert!(keys.len() >= 20, "{keys:?}");
+    for key in keys {
+        assert_rejected("", &[&format!("{key}=10M")], &["\"10M\" is ambiguous", "write min or months"]);
+    }
+}
+
+#[test]
+fn bare_number_is_bytes_for_sizes_and_invalid_for_durations() {
+    let text = "[storage]\nretention-size = 4096\nretention-time = 'Unlimited'\nmin-ledger-age = 0";
+    let storage = load(text, &[], &[]).unwrap().storage;
+    assert_eq!((storage.retention_size, storage.retention_time), (Some(super::ByteSize(4096)), None));
+    assert!(storage.min_ledger_age.is_zero());
+    assert_rejected("[limits]\nkeep-alive = 30", &[], &["\"30\" is not a duration", "a number and a unit"]);
+}
+
+#[test]
+fn paths_that_need_shell_expansion_are_rejected() {
+    for key in [
+        "listen.token-file",
+        "storage.data",
+        "offload.to",
+        "offload.credentials-file",
+        "gateway.pulsar-token-file",
+        "gateway.registrations",
+        "gateway.state",
+        "gateway.state-credentials-file",
+        "plugins.directory",
+    ] {
+        for path in ["~", "~/weir", "~me/weir", "$HOME/weir", "${HOME}/weir", "%APPDATA%/weir"] {
+            assert_rejected("", &[&format!("{key}={path}")], &[key, "does not expand ~ or variables"]);
+        }
+    }
+    assert_rejected("", &["offload.to=file://~/objects"], &["does not expand ~ or variables"]);
+    assert_rejected("", &["storage.data=s3://bucket/data"], &["expected a local path"]);
+    assert_rejected("[storage]\ndata = \"weir\\new\"", &[], &["contains a control character"]);
+    assert_eq!(load("", &[], &["storage.data=./~/weir"]).unwrap().storage.data.to_str(), Some("./~/weir"));
+}
+
+#[test]
+fn invalid_addresses_are_rejected() {
+    for good in ["localhost:1", "weir_1.example:1", "0:1", "127.1:1", "[::1]:1", "::1:1", "fe80::1%eth0:1"] {
+        load("", &[], &[&format!("listen.pulsar={good}")]).unwrap();
+    }
+    for bad in [
+        "pulsar://127.0.0.1:1",
+        "*:1",
+        ":1",
+        "a b:1",
+        "a:1,b:2",
+        "a:1;b:2",
+        "127.0.0.256:1",
+        "[::1:1",
+        "a:1/",
+    ] {
+        assert_rejected("", &[&format!("listen.pulsar={bad}")], &["expected host:port without a scheme"]);
+        assert_rejected("", &[&format!("gateway.rocketmq-name-servers=['{bad}']")], &["expected host:port"]);
+    }
+    assert_rejected("", &["listen.admin=127.0.0.1:10909"], &["also listens two ports lower"]);
+    for good in ["http://127.0.0.1:9000/account", "https://minio.example", "http://[::1]:9000"] {
+        load("", &[], &[&format!("offload.endpoint={good}")]).unwrap();
+    }
+    for bad in ["http://", "http://a b", "http://minio:port", "http://minio:99999", "s3://minio"] {
+        assert_rejected("", &[&format!("offload.endpoint={bad}")], &["expected http://host:port"]);
+    }
+}
+
+#[test]
+fn conflicting_listen_addresses_are_rejected() {
+    let load_with = |pulsar: &str, admin: &str| {
+        load("", &[], &[&format!("listen.pulsar={pulsar}"), &format!("listen.admin={admin}")]).map(drop)
+    };
+    for (pulsar, admin) in [
+        ("127.0.0.1:7000", "127.0.0.1:7000"),
+        ("0.0.0.0:7000", "127.0.0.1:7000"),
+        ("127.0.0.1:7000", "localhost:7000"),
+        ("127.0.0.1:7000", "[::]:7000"),
+        ("weir.example:7000", "weir.example:7000"),
+    ] {
+        let error = load_with(pulsar, admin).unwrap_err();
+        assert!(error.contains("which conflicts with listen.pulsar"), "{pulsar} and {admin}: {error}");
+    }
+    for (pulsar, admin) in [("127.0.0.1:0", "127.0.0.1:0"), ("127.0.0.1:7000", "127.0.0.2:7000")] {
+        load_with(pulsar, admin).unwrap();
+    }
+}
+
+#[test]
+fn rocketmq_requires_both_addresses_or_neither() {
+    let off = ["listen.rocketmq-name-server=", "listen.rocketmq-broker="];
+    load("", &[], &off).unwrap();
+    assert_rejected(
+        "",
+        &off[..1],
+        &["listen.rocketmq-broker is set, but listen.rocketmq-name-server is not"],
+    );
+    assert_rejected(
+        "",
+        &off[1..],
+        &["listen.rocketmq-broker is empty, but listen.rocketmq-name-server is not"],
+    );
+}
+
+#[test]
+fn gateway_requires_a_filter_server_but_no_name_server() {
+    let gateway = "gateway.rocketmq-name-servers=['127.0.0.1:9999']";
+    load("", &[], &[gateway, "listen.rocketmq-name-server="]).unwrap();
+    let reason = "listen.rocketmq-filter-server is empty, expected host:port because \
+         gateway.rocketmq-name-servers is set";
+    assert_rejected("", &[gateway, "listen.rocketmq-filter-server="], &[reason]);
+}
+
+#[test]
+fn advertised_address_is_validated() {
+    for good in ["weir.example", "weir.example:7650", "10.0.0.1", "::1", "[::1]", "[::1]:6650"] {
+        load("", &[], &[&format!("listen.advertised={good}")]).unwrap();
+    }
+    for bad in ["pulsar://x", "x/y", "x:0", "x:port", "[::1", "a b", ":6650"] {
+        assert_rejected(
+            "",
+            &[&format!("listen.advertised={bad}")],
+            &["listen.advertised is", "without a scheme"],
+        );
+    }
+}
+
+#[test]
+fn valid_log_filters_are_accepted() {
+    for good in ["info", "off", "WARN", "info,fjall=warn", "weir[pulsar{peer=1}]=debug,warn"] {
+        load("", &[], &[&format!("log.filter={good}")]).unwrap_or_else(|error| panic!("{good}: {error}"));
+    }
+}
+
+#[test]
+fn invalid_bindings_are_rejected() {
+    let binding = |text: &str| format!("[[bindings]]\nfilters = ['demo.A']\n{text}\n");
+    let pattern = binding("pattern = 'public/default/('");
+    assert_rejected(
+        &pattern,
+        &[],
+        &["bindings[0] is invalid: invalid pattern \"public/default/(\"", "unclosed group"],
+    );
+    let flights = binding("topic = 'flights'\nsubscription = 's'");
+    let full = binding("topic = 'persistent://public/default/flights'\nsubscription = 's'");
+    let twice = format!("{flights}{}{full}", binding("topic = 'flights'"));
+    assert_rejected(
+        &twice,
+        &[],
+        &["host.toml, line 8: bindings[2] has the same topic and subscription as bindings[0]"],
+    );
+    let twice = binding("pattern = 'a/b/.*'").repeat(2);
+    assert_rejected(&twice, &[], &["bindings[1] has the same pattern and subscription as bindings[0]"]);
+    let same = format!("{}{}", binding("pattern = 'a/b/.*'"), binding("pattern = 'persistent://a/b/.*'"));
+    assert_rejected(&same, &[], &["bindings[1] is invalid: patterns", "both match the same topics"]);
+    assert_rejected(
+        &binding("topic = 'flights-partition-1'"),
+        &[],
+        &["bindings[0] is invalid", "is a single partition"],
+    );
+    assert_rejected(
+        &binding("topic = 'a'\nsubscription = ''"),
+        &[],
+        &["bindings[0] is invalid: the subscription name has 0 bytes"],
+    );
+    let lister = "[[bindings]]\ntopic = 'a'\nfilters = ['weir.PropertyEquality']";
+    assert_rejected(lister, &[], &["bindings[0] is invalid: weir.PropertyEquality is not a filter"]);
+    let filters = vec!["'demo.A'"; 33].join(",");
+    let many = format!("[[bindings]]\ntopic = 'a'\nfilters = [{filters}]");
+    assert_rejected(&many, &[], &["bindings[0] is invalid: the binding has 33 filters; the limit is 32"]);
+}
+
+#[test]
+fn all_errors_are_reported_with_their_origins() {
+    let text = "[limits]\nconnections = 0\nkeep-alive = '0s'";
+    let error = load(text, &[("WEIR_LISTEN_ADMIN", "nowhere")], &["limits.connections=0"]).unwrap_err();
+    let lines: Vec<&str> = error.lines().collect();
+    assert_eq!(lines.len(), 3, "{error}");
+    assert!(lines[0].starts_with("WEIR_LISTEN_ADMIN: listen.admin is"), "{error}");
+    assert!(lines[1].starts_with("--set limits.connections=0: limits.connections is 0"), "{error}");
+    assert!(lines[2].contains("host.toml, line 3: limits.keep-alive is 0s"), "{error}");
+}
+
+#[test]
+fn parse_and_validation_errors_are_reported_together() {
+    let text = "[limits]\nkeep-alive = 'soon'\nconections = 5\nmax-message-size = 'x'\ntotal-pending-deliveries = '8MiB'\n\
+        [listing]\nclass = 5\n[log]\nfilter = 'inof'\n[extensions.'a b']\ndeadline = '1ms'\nmemory = '1MiB'\n\
+        [extensions.'demo.A']\nmemory = '1KiB'\ndeadlin = '1ms'\n\
+        [[bindings]]\ntopic = 'x://'\nfilters = ['a b']\n[[bindings]]\ntopic = 'a'\n";
+    let error = load(text, &[("WEIR_LIMITS_CONNECTIONS", "many")], &["broker.max-partitions=0"]);
+    let error = error.unwrap_err();
+    let found: Vec<&str> =
+        error.lines().map(|line| line.split_once("host.toml").map_or(line, |(_, l)| l)).collect();
+    for (found, expected) in found.iter().zip([
+        ", line 2: limits.keep-alive is invalid: \"soon\" is not a duration",
+        ", line 3: limits.conections is not a known key; did you mean `connections`?",
+        ", line 4: limits.max-message-size is invalid: \"x\" is not a size",
+        ", line 7: listing.class is invalid: invalid type: integer `5`",
+        ", line 11: extensions.\"a b\".deadline is invalid: class name \"a b\" contains ' '",
+        ", line 15: extensions.\"demo.A\".deadlin is not a known key; did you mean `deadline`?",
+        ", line 17: bindings[0].topic is invalid: \"x://\" is not a valid topic name",
+        ", line 18: bindings[0].filters is invalid: class name \"a b\" contains ' '",
+        ", line 19: bindings[1] is invalid: missing field `filters`",
+        "WEIR_LIMITS_CONNECTIONS: limits.connections is invalid: invalid type: string \"many\"",
+        "--set broker.max-partitions=0: broker.max-partitions is 0, expected at least 1",
+        ", line 9: log.filter is \"inof\"",
+        ", line 14: extensions.\"demo.A\".memory is 1KiB, expected at least 64KiB",
+    ]) {
+        assert!(found.starts_with(expected), "{expected:?} is not the start of {found:?} in:\n{error}");
+    }
+    assert_eq!(found.len(), 13, "errors that depend on an unparsed value must be omitted: {error}");
+}
+
+/// `listen.token` is a prefix of `listen.token-file`, but neither is nested under the other.
+#[test]
+fn key_is_not_confused_with_one_that_it_prefixes() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path().display();
+    let file = format!("[listen]\ntoken-file = \"{dir}\"\n");
+    let is_a_directory = "line 2: listen.token-file is ";
+    assert_rejected(&file, &["listen.token=secret"], &[is_a_directory]);
+    let unreadable = format!("{file}token = 5\n");
+    assert_rejected(&unreadable, &[], &["line 3: listen.token is invalid", is_a_directory]);
+    let class = "[extensions.'demo.A.B']\nmemory = '1KiB'\n";
+    assert_rejected(
+        class,
+        &["extensions.\"demo.A\"={ memory = \"1MiB\" }"],
+        &["line 2: extensions.\"demo.A.B\".memory is"],
+    );
+    // Setting a whole section makes that setting the origin of all its keys.
+    let bindings = "bindings=[{topic=\"t\", filters=[]}]";
+    assert_rejected("", &[bindings], &["--set bindings=", ": bindings[0] has no filters"]);
+}
+
+#[test]
+fn toml_syntax_errors_are_reported_with_line_numbers() {
+    assert_rejected("[limits\nconnections = 5\n", &[], &["host.toml, line 1 is not valid TOML: "]);
+    assert_rejected(
+        "[limits]\nconnections = \n[log]\nfilter = info\n",
+        &[],
+        &["line 2 is not valid TOML", "line 4 is not valid TOML"],
+    );
+    assert_rejected("[limits]\nconnections = 99999999999999999999\n", &[], &["line 2"]);
+    assert_rejected("[limits]\nconnections\u{a0}= 5\n", &[], &["line 2 is not valid TOML", "found U+00A0"]);
+    assert_rejected(
+        "[extensions.'demo.A']\nconfig = { a = [nan] }",
+        &[],
+        &["line 2", "nan and inf are not supported"],
+    );
+    assert_rejected(
+        "listen = 5",
+        &[],
+        &["line 1: listen is invalid: invalid type: integer `5`, expected a table"],
+    );
+}
+
+#[test]
+fn file_and_directory_mixups_are_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("file");
+    std::fs::write(&file, "").unwrap();
+    for key in ["storage.data", "plugins.directory"] {
+        let setting = format!("{key}={}", file.display());
+        assert_rejected(
+            "",
+            &[&setting],
+            &[&format!("{key} is "), "file, which is a file; expected a directory"],
+        );
+    }
+    let setting = format!("listen.token-file={}", dir.path().display());
+    assert_rejected("", &[&setting], &["which is a directory; expected a file"]);
+}
+
+#[test]
+fn printed_configuration_round_trips() {
+    let settings =
+        ["extensions.\"demo.A\".config={ a = [1] }", "bindings=[{topic=\"t\", filters=[\"demo.A\"]}]"];
+    let config = load("", &[], &settings).unwrap();
+    assert_eq!(toml::from_str::<Config>(&toml::to_string(&config).unwrap()).unwrap(), config);
+}
+
+#[test]
+fn sizes_are_displayed_in_the_largest_whole_unit() {
+    for (text, shown) in
+        [("10K", "10KiB"), ("1536", "1536B"), ("5gib", "5GiB"), ("0", "0B"), ("2048", "2KiB")]
+    {
+        assert_eq!(text.parse::<super::ByteSize>().unwrap().to_string(), shown);
+    }
+    for bad in ["", "1,5G", "10X", "-1", "99999999999G"] {
+        assert!(bad.parse::<super::ByteSize>().is_err(), "{bad}");
+    }
+}

@@ -1,0 +1,83 @@
+//! Gateway mode: builds the `weir_rocketmq::gateway` listeners and options from the configuration.
+
+use std::sync::Arc;
+
+use tokio_util::sync::CancellationToken;
+use weir_filter::GroupFilters;
+use weir_rocketmq::gateway::{Connector, Gateway, Limits, Listeners, Options};
+
+use super::server::Server;
+use crate::config::Config;
+use weir_net::Metrics;
+use weir_net::{AdvertisedAddress, MAX_DECOMPRESSION_RATIO};
+
+/// Bytes that a frame may have beyond the maximum message size, for its header and other messages in the same
+/// response.
+const FRAME_PADDING: usize = 1024 * 1024;
+
+/// Multiple of `limits.keep-alive` after which a client that has sent no complete frame is disconnected, as
+/// in RocketMQ.
+const IDLE_KEEP_ALIVES: u32 = 4;
+
+/// Binds the gateway's listeners, or returns `None` if gateway mode is off.
+///
+/// # Errors
+/// Fails if an address cannot be bound.
+pub(super) async fn bind(config: &Config) -> anyhow::Result<Option<Listeners>> {
+    if !config.is_gateway() {
+        return Ok(None);
+    }
+    let name_server = Some(config.listen.rocketmq_name_server.as_str()).filter(|address| !address.is_empty());
+    let filter_server = &config.listen.rocketmq_filter_server;
+    let bound = Listeners::bind(name_server, filter_server).await;
+    bound.map(Some).map_err(|(address, error)| {
+        anyhow::Error::from(error).context(format!(
+            "cannot listen on {address} for RocketMQ clients; is the real name server using it? \
+                 (choose another address with --set listen.rocketmq-name-server=HOST:PORT, or leave that \
+                 key empty so that clients use the real name server; the other gateway address is \
+                 listen.rocketmq-filter-server)"
+        ))
+    })
+}
+
+/// Runs the gateway until `stop` is cancelled.
+pub(super) fn serve(
+    server: &Server,
+    config: &Config,
+    advertised: &AdvertisedAddress,
+    metrics: &Metrics,
+    listeners: Listeners,
+    stop: CancellationToken,
+) -> impl Future<Output = ()> + Send + 'static {
+    let uploads = config.rocketmq.upload.is_allowed(listeners.are_loopback());
+    let filters = GroupFilters::new(Arc::clone(&server.bindings), uploads);
+    let (limits, advertised) = (&config.limits, advertised.clone());
+    let max_message_size = limits.max_message_size.bytes();
+    let tls = server.security.client_tls.clone().filter(|_| config.gateway.rocketmq_tls);
+    let state = server.shared_state.clone();
+    let options = Options {
+        name_servers: config.gateway.rocketmq_name_servers.clone(),
+        connector: Arc::new(Connector::new(tls, server.security.rocketmq_credentials.clone())),
+        security: server.security.for_rocketmq(config, &server.audit),
+        limits: Limits {
+            connections: limits.connections,
+            pulls: limits.handles_per_connection,
+            frame: max_message_size.saturating_add(FRAME_PADDING),
+            filter: config.plugins.max_artifact_size.bytes(),
+            pending_output: limits.pending_output.bytes(),
+            pending_requests: limits.pending_publish.bytes(),
+            pending_deliveries: limits.pending_deliveries.bytes(),
+            total_pending_deliveries: limits.total_pending_deliveries.bytes(),
+            max_decompressed_size: max_message_size.saturating_mul(MAX_DECOMPRESSION_RATIO),
+            idle_timeout: limits.keep_alive.saturating_mul(IDLE_KEEP_ALIVES),
+        },
+        advertise: Box::new(move |local| advertised.with_port(local.port()).address(local)),
+        delay_levels: config.rocketmq.delay_levels.0.clone(),
+        max_attempts: config.broker.quarantine_after,
+        registrations: Some(config.gateway.registrations.clone()).filter(|dir| !dir.as_os_str().is_empty()),
+        stale_reason: Box::new(move || state.as_ref()?.stale_reason()),
+        on_verdicts: weir_rocketmq::server::trace_gateway(server.pulsar.inspector().group_decisions()),
+        metrics: metrics.clone(),
+    };
+    Gateway::serve(filters, Arc::clone(&server.workers), options, listeners, stop)
+}

@@ -1,0 +1,256 @@
+//! Opening of the server's components, from the store up.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::available_parallelism;
+
+use anyhow::{Context, anyhow};
+use tracing::info;
+use weir_admin::Choices;
+use weir_auth::AuditLog;
+use weir_auth::admin_token::{self, Token};
+use weir_broker::queues::{QueueOptions, Queues};
+use weir_broker::{Broker, Retention};
+use weir_filter::{Binding, Bindings, Shadows, Workers, usage_in};
+use weir_inspect::Inspector;
+use weir_listing::{Index, Listing};
+use weir_net::Metrics;
+use weir_pulsar_gateway::Gateway;
+use weir_registry::{AuditHook, Registry, WatchOptions, Watcher};
+use weir_state::SharedState;
+use weir_store::{Records, RolloverPolicy, Store};
+use weir_types::Kind;
+
+use super::security::{AUDIT_DIR, Security, open_audit_log};
+use super::startup_dirs::StartupDir;
+use super::validate_classes::{ClassReport, Coverage};
+use super::{offload, pulsar_broker, pulsar_gateway, shared_state};
+use crate::config::{self, Config, EXTENSIONS_DIR, builtins, extensions_dir, registry_options};
+
+/// Entries that weir creates in the data directory. The store comes last because it holds the lock against
+/// other instances.
+const DATA_DIR_ENTRIES: [&str; 5] =
+    [admin_token::FILE_NAME, AUDIT_DIR, EXTENSIONS_DIR, shared_state::STATE_DIR, STORE_DIR];
+const STORE_DIR: &str = "store";
+
+/// What serves Pulsar clients.
+pub(super) enum PulsarMode {
+    Embedded(Arc<Broker>),
+    Gateway(Arc<Gateway>),
+}
+
+impl PulsarMode {
+    pub(super) fn inspector(&self) -> &Inspector {
+        match self {
+            Self::Embedded(broker) => broker.inspector(),
+            Self::Gateway(gateway) => gateway.inspector(),
+        }
+    }
+}
+
+/// The components of a running server, from the store up to the services that the listeners use.
+pub(super) struct Server {
+    pub(super) pulsar: PulsarMode,
+    pub(super) records: Records,
+    pub(super) queues: Arc<Queues>,
+    pub(super) workers: Arc<Workers>,
+    pub(super) extensions: Arc<Registry>,
+    pub(super) listing: Arc<Listing>,
+    pub(super) choices: Choices,
+    pub(super) bindings: Arc<Bindings>,
+    pub(super) shared_state: Option<SharedState>,
+    pub(super) security: Security,
+    pub(super) audit: AuditLog,
+    pub(super) metrics: Metrics,
+    /// Plugin directory watcher, stopped on drop.
+    _watcher: Watcher,
+}
+
+impl Server {
+    /// Opens all components, starting with the store, and then obtains the token. Blocks. On failure, removes
+    /// weir's files from a newly created data directory.
+    pub(super) fn open(
+        config: &Config,
+        origins: &config::KeyOrigins,
+        security: Security,
+        loopback: bool,
+        data: &mut StartupDir,
+        gate: &weir_admin::StartupGate,
+    ) -> anyhow::Result<(Self, Option<Token>)> {
+        let dir = &config.plugins.directory;
+        let was_missing = !dir.exists();
+        let plugins = StartupDir::create(dir)
+            .with_context(|| format!("cannot create plugins.directory {}", dir.display()))?;
+        gate.step("opening the store (storage.data)");
+        let store = open_store(config)?;
+        let opened =
+            Self::open_with_store(&store, config, origins, security, gate, was_missing).and_then(|server| {
+                let token = Token::obtain(config.listen.token_source(), &config.storage.data, loopback)?;
+                if let Some(token) = &token {
+                    server.security.authenticator.set_admin_token(token.clone());
+                }
+                Ok((server, token))
+            });
+        match opened {
+            Ok(opened) => {
+                plugins.keep();
+                Ok(opened)
+            }
+            Err(error) => {
+                // The plugin directory may be inside the data directory.
+                drop(plugins);
+                data.discard(&DATA_DIR_ENTRIES);
+                Err(error)
+            }
+        }
+    }
+
+    fn open_with_store(
+        store: &Store,
+        config: &Config,
+        origins: &config::KeyOrigins,
+        security: Security,
+        gate: &weir_admin::StartupGate,
+        was_missing: bool,
+    ) -> anyhow::Result<Self> {
+        let audit = open_audit_log(config)?;
+        gate.step("loading registered extensions");
+        let mut options = registry_options(config, extensions_dir(config))?;
+        let log = audit.clone();
+        options.audit = AuditHook::new(move |record| log.record_blocking(record));
+        let extensions =
+            Registry::open(options, builtins()).context("cannot read the registered extensions")?;
+        if was_missing {
+            extensions.directory_was_missing(&config.plugins.directory);
+        }
+        let shadows = Shadows::new(Arc::clone(&extensions), config.plugins.shadow_share.0);
+        let bindings = Arc::new(Bindings::with_shadows(shadows));
+        let class = config.listing.class.clone();
+        let from_file = config.bindings().map_err(|reason| anyhow!(reason))?;
+        let choices = Choices::new(store.records(), Arc::clone(&bindings));
+        let stored = choices.stored_bindings().context("cannot read the stored bindings")?;
+        let index = Arc::new(Index::default());
+        let listing =
+            Arc::new(Listing::new(Arc::clone(&extensions), Arc::clone(&index), config.listing.clone()));
+        let lister = choices.stored_lister().context("cannot read the chosen lister")?;
+        listing.choose(lister.clone().map(|it| (it.class, it.config)));
+        let opened = Arc::new(AtomicBool::new(false));
+        // Set this before scanning the plugin directory: a file that changed while weir was stopped may no
+        // longer be the kind of extension that its class is used as.
+        extensions.set_usage({
+            let initial_bindings: Vec<Binding> = from_file.iter().chain(&stored).cloned().collect();
+            let (bound, listing, opened) =
+                (Arc::downgrade(&bindings), Arc::downgrade(&listing), Arc::clone(&opened));
+            move |queried| {
+                if let Some(usage) = listing.upgrade().and_then(|listing| listing.usage(queried)) {
+                    return Some(usage);
+                }
+                // During startup the bindings are still being added one at a time.
+                if !opened.load(Ordering::Acquire)
+                    && let Some(usage) = usage_in(&initial_bindings, queried)
+                {
+                    return Some(usage);
+                }
+                bound.upgrade()?.usage(queried)
+            }
+        });
+        // Load the plugin directory first, because the lister and bindings with a configuration depend on it.
+        gate.step("loading the plugin directory (plugins.directory)");
+        let watcher = watch(config, &extensions)?;
+        gate.step("loading the shared state (gateway.state)");
+        let shared_state =
+            shared_state::start(config, &bindings, stored.clone(), Arc::clone(&listing), lister)?;
+        let startup = shared_state::Startup::new(shared_state.as_ref());
+        let issues = ClassReport::validate(config, &extensions, Coverage::Complete).invalid;
+        if !issues.is_empty() {
+            let issues = issues.into_iter().map(|(key, reason)| origins.issue(key, reason));
+            return Err(config::ConfigError::Invalid(issues.collect()).into());
+        }
+        bindings
+            .put_all(from_file)
+            .map_err(|(i, error)| anyhow!(error).context(format!("bindings[{i}] of the configuration")))?;
+        choices.restore(stored);
+        // With shared state the lister may still arrive. weir is not ready until then.
+        if shared_state.is_none() {
+            extensions.configured(&class, Kind::Lister, config.listing.config.as_ref()).with_context(
+                || format!("cannot start: topic listing is unavailable with listing.class \"{class}\""),
+            )?;
+        }
+        let threads = match config.limits.filter_threads {
+            0 => available_parallelism().map_or(1, usize::from),
+            threads => threads,
+        };
+        gate.step("loading topics");
+        offload::open(config, store)?;
+        let (workers, metrics) = (Arc::new(Workers::new(threads)), Metrics::default());
+        let pulsar = if config.is_pulsar_gateway() {
+            let core = pulsar_gateway::Core {
+                bindings: Arc::clone(&bindings),
+                workers: Arc::clone(&workers),
+                listing: Arc::clone(&listing),
+                shared_state: shared_state.clone(),
+                metrics: metrics.clone(),
+            };
+            PulsarMode::Gateway(pulsar_gateway::create(config, &security, core)?)
+        } else {
+            PulsarMode::Embedded(pulsar_broker::open(
+                config,
+                store,
+                index,
+                Arc::clone(&bindings),
+                Arc::clone(&workers),
+            )?)
+        };
+        let queues = QueueOptions {
+            max_queues: config.rocketmq.max_queues,
+            retention: Retention {
+                size: config.rocketmq.retention_size.map(|size| size.0),
+                time: config.rocketmq.retention_time,
+                check: config.storage.retention_check,
+            },
+            ..QueueOptions::default()
+        };
+        let queues = Queues::open(store, queues).context("cannot read the queues of RocketMQ topics")?;
+        startup.succeed();
+        opened.store(true, Ordering::Release);
+        info!(directory = %config.storage.data.display(), "store opened");
+        Ok(Self {
+            pulsar,
+            records: store.records(),
+            queues,
+            workers,
+            extensions,
+            listing,
+            choices,
+            bindings,
+            shared_state,
+            security,
+            audit,
+            metrics,
+            _watcher: watcher,
+        })
+    }
+}
+
+fn open_store(config: &Config) -> anyhow::Result<Store> {
+    let dir = config.storage.data.join(STORE_DIR);
+    let options = weir_store::Options {
+        max_entries_per_ledger: config.storage.max_entries_per_ledger,
+        sync_appends: config.storage.sync,
+    };
+    // The store has already logged any repairs.
+    let (store, _) = Store::open(&dir, options).context("cannot open the store")?;
+    store.set_rollover_policy(RolloverPolicy {
+        max_bytes: config.storage.max_ledger_size.0,
+        max_age: config.storage.max_ledger_age,
+        min_age: config.storage.min_ledger_age,
+    });
+    Ok(store)
+}
+
+fn watch(config: &Config, extensions: &Arc<Registry>) -> anyhow::Result<Watcher> {
+    let dir = &config.plugins.directory;
+    let options = WatchOptions { poll: config.plugins.poll, ..WatchOptions::default() };
+    let started = Watcher::start(Arc::clone(extensions), dir.clone(), options);
+    started.with_context(|| format!("cannot watch plugins.directory {}", dir.display()))
+}

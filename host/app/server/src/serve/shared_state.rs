@@ -1,0 +1,139 @@
+//! Shared state setup from `gateway.state`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info};
+use weir_bucket::Bucket;
+use weir_client::admin::model::GatewayInit;
+use weir_filter::{Binding, Bindings};
+use weir_listing::Listing;
+use weir_state::{ChosenLister, Records, SharedState};
+
+use super::object_store::variables;
+use crate::config::Config;
+
+/// The subdirectory of the data directory that holds the last generation and the records of subscriptions.
+pub(super) const STATE_DIR: &str = "state";
+
+/// Connects `bindings`, their registry and `listing` to the shared state, if one is configured. `stored` are the
+/// bindings in the local store. Blocks.
+///
+/// # Errors
+/// Fails if the credentials are invalid or the data directory cannot be written. weir starts without the store.
+pub(super) fn start(
+    config: &Config,
+    bindings: &Arc<Bindings>,
+    stored: Vec<Binding>,
+    listing: Arc<Listing>,
+    stored_lister: Option<ChosenLister>,
+) -> anyhow::Result<Option<SharedState>> {
+    let Some(bucket) = bucket(config)? else { return Ok(None) };
+    let directory = config.storage.data.join(STATE_DIR);
+    let options = weir_state::Options {
+        bucket,
+        directory,
+        is_required: config.gateway.state_required,
+        max_outage: config.gateway.state_max_outage,
+        configured: configured(config),
+        bindings: Arc::clone(bindings),
+        unshared_bindings: stored,
+        unshared_lister: stored_lister,
+        activate_lister: Box::new(move |lister| listing.choose(lister.map(|it| (it.class, it.config)))),
+    };
+    let state = SharedState::start(options).context("cannot keep the shared state in storage.data")?;
+    let instance = state.instance();
+    info!(
+        state = config.gateway.state,
+        instance = instance.name,
+        generation = instance.generation,
+        "sharing is enabled"
+    );
+    Ok(Some(state))
+}
+
+/// Returns the parts of the configuration that decide verdicts and listings, for comparison with other instances.
+fn configured(config: &Config) -> BTreeMap<String, String> {
+    let canonical = |mut value: serde_json::Value| {
+        value.sort_all_objects();
+        value.to_string()
+    };
+    let mut bindings = Vec::from_iter(config.bindings().iter().flatten().map(|it| canonical(json!(it))));
+    bindings.sort();
+    let sections = [
+        ("the bindings of the configuration file", json!(bindings)),
+        ("listing.class or listing.config", json!([config.listing.class, config.listing.config])),
+        ("broker.consumer-filters", json!(config.broker.consumer_filters)),
+    ];
+    let classes = config.extensions.iter().filter_map(|(class, extension)| {
+        Some((format!("extensions.\"{class}\".config"), canonical(extension.config.clone()?)))
+    });
+    classes.chain(sections.map(|(name, value)| (name.to_owned(), canonical(value)))).collect()
+}
+
+/// Withdraws the instance's report if its startup fails, so that the others neither wait for it nor warn of it.
+pub(super) struct Startup(Option<SharedState>);
+
+impl Startup {
+    pub(super) fn new(state: Option<&SharedState>) -> Self {
+        Self(state.cloned())
+    }
+
+    pub(super) fn succeed(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for Startup {
+    fn drop(&mut self) {
+        if let Some(Err(error)) = self.0.as_ref().map(SharedState::abandon) {
+            debug!(%error, "cannot withdraw this instance's report");
+        }
+    }
+}
+
+/// Opens the records of the Pulsar gateway's subscriptions.
+pub(super) fn records(config: &Config, state: Option<&SharedState>) -> anyhow::Result<Records> {
+    let opened = Records::open(config.storage.data.join(STATE_DIR), state);
+    opened.context("cannot keep the records of subscriptions in storage.data")
+}
+
+/// Creates the state in `gateway.state`, if that is set. A directory is created too, but not its parent, which may be
+/// a missing volume. Blocks.
+pub fn init(config: &Config) -> anyhow::Result<Option<GatewayInit>> {
+    let Some(bucket) = bucket(config)? else { return Ok(None) };
+    bucket
+        .create_directory()
+        .with_context(|| format!("cannot create gateway.state {}", config.gateway.state))?;
+    Ok(Some(weir_state::init(Arc::new(bucket))?))
+}
+
+/// Returns the store of `gateway.state`, if it is set, without contacting it.
+pub(super) fn bucket(config: &Config) -> anyhow::Result<Option<Bucket>> {
+    if config.gateway.state.is_empty() {
+        return Ok(None);
+    }
+    let address = config.gateway.state.parse()?;
+    Ok(Some(Bucket::open(&address, &variables(&address, &config.state_store())?).context("gateway.state")?))
+}
+
+/// Runs a listener once the state has been loaded, because it would deliver unfiltered without the bindings. Clients
+/// wait in the socket's backlog until then.
+pub(super) fn once_loaded<F: Future<Output = ()>>(
+    state: Option<&SharedState>,
+    stop: &CancellationToken,
+    listener: F,
+) -> impl Future<Output = ()> + use<F> {
+    let (state, stop) = (state.cloned(), stop.clone());
+    async move {
+        if let Some(state) = state
+            && stop.run_until_cancelled(state.loaded()).await.is_none()
+        {
+            return;
+        }
+        listener.await;
+    }
+}

@@ -1,0 +1,304 @@
+//! Validation of the classes that the configuration references: each must be of the expected kind and accept
+//! its configuration.
+//!
+//! At startup this runs against the loaded extensions. `weir config check` runs it against a temporary copy.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use tempfile::TempDir;
+use weir_filter::FilterRef;
+use weir_net::FileError;
+use weir_registry::{ConfigCheck, ExtensionInfo, Registry, RejectedFile, WatchOptions, Watcher};
+use weir_types::{ClassName, Form, Kind};
+
+use crate::config::{BindingEntry, Config, builtins, extensions_dir, registry_options};
+
+/// Result of validating the referenced classes.
+#[derive(Debug, Default)]
+pub struct ClassReport {
+    /// Invalid keys with their reasons. Any entry prevents startup. After a complete scan, a `listing.class`
+    /// that cannot be resolved is also listed, because topic listing would be unavailable whatever the cause.
+    pub invalid: Vec<(String, String)>,
+    /// Distinct reasons why classes could not be checked. Their subscriptions wait, and everything else is
+    /// served.
+    pub unchecked: Vec<String>,
+}
+
+/// Whether the check saw all extensions that startup would find.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Coverage {
+    /// All extensions were seen.
+    Complete,
+    /// Some were not seen, so a missing class may be among them.
+    Partial,
+}
+
+/// Result of a dry run of extension loading.
+#[derive(Debug, Default)]
+pub struct DryRunReport {
+    /// The result of validating the classes in use.
+    pub class_report: ClassReport,
+    /// Files in the plugin directory that would not be activated.
+    pub rejected: Vec<RejectedFile>,
+    /// Number of classes that would be available, including built-in ones. `None` if nothing could be
+    /// checked.
+    pub classes: Option<usize>,
+    /// Sources that were checked.
+    pub checked: Vec<String>,
+    /// Sources that were not checked, with reasons.
+    pub not_checked: Vec<String>,
+}
+
+impl ClassReport {
+    /// Validates every class that the configuration references. Calls into extensions.
+    pub(crate) fn validate(config: &Config, extensions: &Registry, coverage: Coverage) -> Self {
+        let mut report = Self::default();
+        let listing = &config.listing;
+        let key = if listing.config.is_some() { "listing.config" } else { "listing.class" };
+        let mut unusable = |note: &str, reason: String| {
+            let reason = format!("cannot be used, so topic listing would be unavailable{note}: {reason}");
+            report.invalid.push((key.to_owned(), reason));
+        };
+        match extensions.check_config(&listing.class, Some(Kind::Lister), listing.config.as_ref()) {
+            ConfigCheck::Valid => {}
+            ConfigCheck::Invalid(reason) => unusable("", reason),
+            // The shared state may still provide the lister.
+            ConfigCheck::Unknown(reason)
+                if coverage == Coverage::Complete && config.gateway.state.is_empty() =>
+            {
+                unusable(" (the cause may be outside the configuration)", reason);
+            }
+            ConfigCheck::Unknown(reason) => report.unchecked.push(reason),
+        }
+        for (class, extension) in &config.extensions {
+            if extension.config.is_some() {
+                let key = format!("extensions.\"{class}\".config");
+                report.add(key, extensions.check_config(class, None, None));
+            }
+        }
+        let class_errors: BTreeSet<String> =
+            report.invalid.iter().map(|(_, reason)| reason.clone()).collect();
+        for (i, entry) in config.bindings.iter().enumerate() {
+            for FilterRef { class, config } in entry.filters() {
+                let key = match config {
+                    Some(_) => format!("bindings[{i}].filters.\"{class}\".config"),
+                    None => format!("bindings[{i}].filters.\"{class}\""),
+                };
+                let fit = extensions.check_config(&class, Some(Kind::Filter), config.as_ref());
+                // An invalid class configuration has already been reported above.
+                if !matches!(&fit, ConfigCheck::Invalid(reason) if class_errors.contains(&rejected(reason))) {
+                    report.add(key, fit);
+                }
+            }
+        }
+        report
+    }
+
+    fn add(&mut self, key: String, fit: ConfigCheck) {
+        match fit {
+            ConfigCheck::Valid => {}
+            ConfigCheck::Invalid(reason) => self.invalid.push((key, rejected(&reason))),
+            ConfigCheck::Unknown(reason) if self.unchecked.contains(&reason) => {}
+            ConfigCheck::Unknown(reason) => self.unchecked.push(reason),
+        }
+    }
+}
+
+fn rejected(reason: &str) -> String {
+    format!("is invalid: {reason}")
+}
+
+/// Loads the extensions as startup does, but in a temporary directory: first the registered ones, then those
+/// in the plugin directory. The data and plugin directories are only read, so a running server may be using
+/// them.
+///
+/// Nothing is checked if the temporary directory cannot be created, the stored registrations are unreadable, or
+/// a trusted key is invalid. Only the last is an error.
+pub fn dry_run_startup(config: &Config) -> DryRunReport {
+    match open_copy(config) {
+        Ok((temp_dir, extensions)) => check_extensions(config, temp_dir.path(), &extensions),
+        Err(error) => {
+            let mut report = DryRunReport::default();
+            if let Some(FileError { key, path, reason }) = error.downcast_ref() {
+                let reason = format!("cannot be used: {}: {reason}", path.display());
+                report.class_report.invalid.push(((*key).to_owned(), reason));
+            }
+            report
+                .not_checked
+                .push(format!("classes, and the configurations of extensions and bindings: {error:#}"));
+            report
+        }
+    }
+}
+
+fn open_copy(config: &Config) -> anyhow::Result<(TempDir, Arc<Registry>)> {
+    let temp_dir = TempDir::new().context("cannot create a temporary directory to load extensions")?;
+    let registry_dir = extensions_dir(config);
+    let opened =
+        Registry::open_copy(registry_options(config, temp_dir.path().to_owned())?, builtins(), &registry_dir);
+    let extensions = opened.with_context(|| format!("cannot inspect {}", registry_dir.display()))?;
+    Ok((temp_dir, extensions))
+}
+
+fn check_extensions(config: &Config, temp_dir: &Path, extensions: &Arc<Registry>) -> DryRunReport {
+    let mut coverage = Coverage::Complete;
+    let (mut checked, mut not_checked) = (Vec::new(), Vec::new());
+    let registry_dir = extensions_dir(config);
+    if registry_dir.is_dir() {
+        checked.push(format!("the registrations in {}", registry_dir.display()));
+    } else {
+        not_checked.push(format!("{}: does not exist yet, so nothing is registered", registry_dir.display()));
+    }
+    let lister = config.listing.class.clone();
+    let bound: BTreeSet<ClassName> =
+        config.bindings.iter().flat_map(BindingEntry::filters).map(|filter| filter.class).collect();
+    extensions.set_usage(move |class| match *class == lister {
+        true => Some(Kind::Lister.into()),
+        false => bound.contains(class).then(|| Kind::Filter.into()),
+    });
+    let dir = &config.plugins.directory;
+    let watcher = scan_once(extensions, dir.clone());
+    match &watcher {
+        Ok(_) => checked.push(format!("the files in {}", dir.display())),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            not_checked.push(format!("{}: does not exist yet", dir.display()));
+        }
+        Err(error) => {
+            coverage = Coverage::Partial;
+            not_checked.push(format!("{}: {error}", dir.display()));
+        }
+    }
+    let mut rejected = extensions.rejected_files();
+    if is_noexec(temp_dir) {
+        let unchecked = take_unchecked_libraries(&mut rejected, &extensions.list(), temp_dir);
+        if !unchecked.is_empty() {
+            coverage = Coverage::Partial;
+        }
+        not_checked.extend(unchecked);
+    }
+    DryRunReport {
+        class_report: ClassReport::validate(config, extensions, coverage),
+        rejected,
+        classes: Some(extensions.list().len()),
+        checked,
+        not_checked,
+    }
+}
+
+/// Returns whether the directory is on a `noexec` mount, where libraries cannot be loaded.
+fn is_noexec(dir: &Path) -> bool {
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::fs::{StatVfsMountFlags, statvfs};
+        statvfs(dir).is_ok_and(|stats| stats.f_flag.contains(StatVfsMountFlags::NOEXEC))
+    }
+    // Other systems do not report this flag here, and do not mount their temporary directories `noexec`.
+    #[cfg(not(target_os = "linux"))]
+    {
+        let _ = dir;
+        false
+    }
+}
+
+/// Describes the native libraries that failed to load in the `noexec` directory `temp_dir`, and removes those
+/// of the plugin directory from `rejected`. These failures say nothing about startup, which loads the
+/// libraries elsewhere.
+fn take_unchecked_libraries(
+    rejected: &mut Vec<RejectedFile>,
+    known: &[ExtensionInfo],
+    temp_dir: &Path,
+) -> Vec<String> {
+    let (libraries, others): (Vec<_>, Vec<_>) = std::mem::take(rejected)
+        .into_iter()
+        .partition(|file| file.path.extension().is_some_and(|extension| extension == "so"));
+    *rejected = others;
+    let from_plugin_dir = libraries.into_iter().map(|file| (file.path.display().to_string(), file.reason));
+    let unloaded = known.iter().filter(|e| e.summary.form == Form::Native.as_str() && e.code.is_empty());
+    let registered = unloaded.map(|e| (e.summary.class.clone(), e.summary.state.clone()));
+    let mount = temp_dir.parent().unwrap_or(temp_dir).display();
+    from_plugin_dir
+        .chain(registered)
+        .map(|(name, reason)| {
+            format!(
+                "{name}: {reason} (it was loaded in {mount}, which is mounted noexec; the server \
+                     loads it elsewhere, so set TMPDIR to another directory to check it)"
+            )
+        })
+        .collect()
+}
+
+/// Loads every file in the plugin directory once, without watching for changes.
+fn scan_once(extensions: &Arc<Registry>, dir: PathBuf) -> std::io::Result<Watcher> {
+    let never = std::time::Duration::from_secs(24 * 3600);
+    let options = WatchOptions { quiet: never, poll: never, events: false, retry_delay: never };
+    Watcher::start(Arc::clone(extensions), dir, options)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::time::SystemTime;
+
+    use super::*;
+
+    fn config_in(home: &Path) -> Config {
+        let mut config = Config::default();
+        config.storage.data = home.join("data");
+        config.plugins.directory = home.join("plugins");
+        config
+    }
+
+    #[test]
+    fn unreadable_registrations_are_reported_as_not_checked() {
+        let home = tempfile::tempdir().unwrap();
+        let mut config = config_in(home.path());
+        config.listing.class = ClassName::new("demo.None").unwrap();
+        fs::create_dir_all(home.path().join("data/extensions")).unwrap();
+        fs::write(home.path().join("data/extensions/registrations"), "not a directory").unwrap();
+        let outcome = dry_run_startup(&config);
+        assert!(outcome.not_checked.len() == 1 && outcome.not_checked[0].contains("cannot inspect"));
+        assert!(outcome.class_report.invalid.is_empty() && outcome.classes.is_none(), "{outcome:?}");
+    }
+
+    #[test]
+    fn missing_lister_is_an_error_only_after_a_complete_scan() {
+        let home = tempfile::tempdir().unwrap();
+        let mut config = config_in(home.path());
+        config.listing.class = ClassName::new("demo.None").unwrap();
+        let (_temp_dir, extensions) = open_copy(&config).unwrap();
+        let complete = ClassReport::validate(&config, &extensions, Coverage::Complete);
+        assert!(
+            complete.invalid[0].1.contains("may be outside the configuration): demo.None is not registered")
+        );
+        let partial = ClassReport::validate(&config, &extensions, Coverage::Partial);
+        assert!(partial.invalid.is_empty() && partial.unchecked[0].contains("demo.None"), "{partial:?}");
+    }
+
+    #[test]
+    fn libraries_on_a_noexec_mount_are_reported_as_not_checked() {
+        let file = |path: &str| RejectedFile {
+            path: path.into(),
+            class: None,
+            reason: "the system cannot load it".to_owned(),
+            since: SystemTime::now(),
+        };
+        let mut rejected = vec![file("plugins/late.so"), file("plugins/page.wasm")];
+        let unchecked = take_unchecked_libraries(&mut rejected, &[], Path::new("/tmp/room"));
+        assert_eq!(
+            rejected.iter().map(|file| &*file.path).collect::<Vec<_>>(),
+            [Path::new("plugins/page.wasm")]
+        );
+        assert!(
+            unchecked.len() == 1 && unchecked[0].starts_with("plugins/late.so: the system cannot"),
+            "{unchecked:?}"
+        );
+        assert!(unchecked[0].contains("in /tmp, which is mounted noexec"), "{unchecked:?}");
+        assert!(
+            !is_noexec(Path::new(env!("CARGO_MANIFEST_DIR"))),
+            "the build directory must allow execution"
+        );
+    }
+}

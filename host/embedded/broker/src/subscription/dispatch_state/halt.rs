@@ -1,0 +1,111 @@
+//! Halts: delivery stops at one part, which stays unread or ready and holds no memory. Earlier parts are still
+//! delivered and redelivered.
+//!
+//! The failure policy `pause` halts at a whole entry. Sending the start of its batch would give the rest an alias,
+//! which a client that acknowledges cumulatively would drop.
+
+use tokio::time::Instant;
+use weir_filter::PauseReason;
+use weir_filter::retry::{Attempts, RetryCause};
+use weir_pipeline::{WaitReason, WithholdCause};
+use weir_types::Position;
+
+use super::DispatchState;
+use crate::subscription::part::Part;
+use crate::subscription::task::{EntryTask, TaskResult};
+
+pub(super) struct Halt {
+    pub part: Part,
+    /// The time of the next attempt.
+    pub until: Instant,
+    pub reason: String,
+    attempts: Option<Attempts>,
+    /// The messages that have failed, ascending.
+    failed: Vec<u32>,
+}
+
+impl DispatchState {
+    /// Halts at the first chunk of a message whose other chunks have not arrived.
+    pub(crate) fn halt_for_chunks(&mut self, position: Position, until: Instant) {
+        let reason = "waiting for the remaining chunks of a message".to_owned();
+        self.halt =
+            Some(Halt { part: Part::of(position), until, reason, attempts: None, failed: Vec::new() });
+    }
+
+    /// Halts at the first of the sorted `results` that has a failure, and removes it and all later ones.
+    pub(crate) fn halt_at_failure(&mut self, results: &mut Vec<TaskResult>, now: Instant) {
+        let mut candidates =
+            results.iter().enumerate().filter(|(_, it)| !self.chunks.is_later_chunk(it.tag.part.position));
+        let found = candidates.find_map(|(at, result)| Some((at, failures(result).next()?)));
+        let Some((at, (index, cause))) = found else { return };
+        let part = results[at].tag.part;
+        let cause = match cause {
+            WithholdCause::FilterFailed(failure) => failure.to_string(),
+            WithholdCause::Unreadable(reason) => reason.to_string(),
+            WithholdCause::Rescheduled(_) | WithholdCause::NotEvaluated => {
+                "it was not evaluated in time".into()
+            }
+        };
+        let message = format!("batch index {index} of {}:{}", part.position.ledger, part.position.entry);
+        let before = self.halt.take().filter(|halt| halt.part == part).and_then(|halt| halt.attempts);
+        let decision = self.limits.retry.decide(before, RetryCause::Failed);
+        let failed: Vec<u32> = failures(&results[at]).map(|(index, _)| index).collect();
+        if before.is_none() {
+            self.filter_stats.failed_withheld += failed.len() as u64;
+        }
+        let reason = PauseReason::Stopped { message, cause }.to_string();
+        self.halt = Some(Halt {
+            part,
+            until: now + decision.delay,
+            reason,
+            attempts: Some(decision.attempts),
+            failed,
+        });
+        results.truncate(at);
+    }
+
+    /// Marks the task of the failing part as a retry, so that it neither logs again nor opens a circuit breaker.
+    pub(crate) fn mark_halted_task(&self, tasks: &mut [EntryTask]) {
+        if let Some(halt) = self.halt.as_ref().filter(|halt| halt.attempts.is_some())
+            && let Some(task) = tasks.iter_mut().find(|task| task.tag.part == halt.part)
+        {
+            task.tag.was_evaluated = true;
+            task.tag.failed_before.clone_from(&halt.failed);
+        }
+    }
+
+    pub(crate) fn is_halted(&self) -> bool {
+        self.halt.is_some()
+    }
+
+    /// Makes the next attempt due, because the filters may have changed.
+    pub(crate) fn retry_halted_now(&mut self, now: Instant) {
+        if let Some(halt) = &mut self.halt {
+            halt.until = now;
+        }
+    }
+
+    /// Ends a halt that no consumer is connected to retry.
+    pub(crate) fn end_idle_halt(&mut self) {
+        if self.consumers.is_empty() && self.halt.take().is_some() {
+            self.pause.set_read_block(None);
+        }
+    }
+
+    /// Ends the halt if its part has been skipped or acknowledged, or has expired.
+    pub(super) fn end_obsolete_halt(&mut self) {
+        self.halt.take_if(|halt| !self.parts.contains(halt.part) && !self.read.is_unread(halt.part.position));
+    }
+
+    /// Returns whether a halt keeps an open part from being read now.
+    pub(super) fn is_held_by_halt(&self, part: Part, now: Instant) -> bool {
+        self.halt.as_ref().is_some_and(|halt| part > halt.part || (part == halt.part && halt.until > now))
+    }
+}
+
+fn failures(result: &TaskResult) -> impl Iterator<Item = (u32, &WithholdCause)> {
+    result.waits.iter().filter_map(|(index, wait)| match wait {
+        WaitReason::Withhold(cause) => Some((*index, cause)),
+        _ => None,
+    })
+}

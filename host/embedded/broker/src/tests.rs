@@ -1,0 +1,31 @@
+//! Broker tests with the real store, filter workers and bindings, and built-in filters. Entries use a small
+//! test-only format; see `harness`.
+
+mod backlog_analysis;
+mod catalogue;
+mod chunks;
+mod consumer_verdicts;
+mod crash;
+mod decoded_cache;
+mod deduplication;
+mod delivery;
+mod delivery_budget;
+mod diagnosis;
+mod expiry;
+mod filters;
+mod harness;
+mod hung_filter;
+mod ledgers;
+mod model;
+mod non_persistent;
+mod parts;
+mod producers;
+mod quarantine;
+mod quarantine_model;
+mod reschedule;
+mod restarts;
+mod schemas;
+mod shared_model;
+mod sharing;
+mod swapping;
+mod unloading;

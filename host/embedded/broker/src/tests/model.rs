@@ -1,0 +1,405 @@
+//! Model test of acknowledgements. It interleaves publishing, reading, late and repeated acknowledgements,
+//! acknowledgements from other consumers, consumer replacement, quarantine release, filter changes, unbinding
+//! and restarts.
+//!
+//! The clients behave like stock clients: they keep one tracker per delivery, finish a batch with a
+//! whole-entry acknowledgement, and drop messages positioned before their last cumulative acknowledgement.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use weir_filter::OnFailure;
+use weir_types::Position;
+
+use weir_filter::Target;
+use weir_pipeline::PartialBatches;
+
+use super::harness::*;
+use crate::*;
+
+/// Message prefixes. `test.Words` chooses its verdict by the prefix; `test.Regions` reads it as the target
+/// consumer's region.
+const WORDS: &[&str] = &["yes", "yes", "yes", "later", "later", "no", "no", "sick", "bad"];
+
+/// How a client acknowledges batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AckStyle {
+    /// Acknowledges whole entries only.
+    Default,
+    /// Acknowledges by batch index without having declared support for it.
+    ByIndex,
+    /// Acknowledges by batch index and receives masked batches. Its tracker starts with all slots.
+    Declared,
+    /// Receives masked batches. Its tracker starts from the `ack_set`.
+    Modern,
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    Publish {
+        batched: bool,
+        words: Vec<&'static str>,
+    },
+    /// Each consumer reads the deliveries that arrive within a short timeout.
+    Read,
+    /// Any consumer acknowledges the messages selected by `bits` from any earlier delivery to any consumer.
+    Acknowledge {
+        by: usize,
+        delivery: usize,
+        bits: u8,
+    },
+    /// Any consumer acknowledges cumulatively up to one message of an earlier delivery. The acknowledgement
+    /// may be lost.
+    AcknowledgeUpTo {
+        by: usize,
+        delivery: usize,
+        message: usize,
+        is_lost: bool,
+    },
+    Redeliver(usize),
+    /// A consumer closes and a new one replaces it.
+    Replace(usize, AckStyle),
+    /// A consumer loses its connection and reconnects.
+    Reconnect(usize),
+    Bind(Option<&'static str>),
+    Release,
+    /// The broker is killed and restarted, and the consumers reconnect.
+    Restart,
+}
+
+fn ack_styles() -> impl Strategy<Value = AckStyle> {
+    prop::sample::select(&[AckStyle::Default, AckStyle::ByIndex, AckStyle::Declared, AckStyle::Modern][..])
+}
+
+fn classes() -> impl Strategy<Value = Option<&'static str>> {
+    prop::sample::select(&[Some("test.Words"), Some("test.Words"), Some("test.Regions"), None][..])
+}
+
+fn steps() -> impl Strategy<Value = Vec<Step>> {
+    let words = prop::collection::vec(prop::sample::select(WORDS), 1..6);
+    let step = prop_oneof![
+        3 => (prop::bool::weighted(0.8), words).prop_map(|(batched, words)| Step::Publish { batched, words }),
+        8 => Just(Step::Read),
+        8 => any::<(usize, usize, u8)>().prop_map(|(by, delivery, bits)| Step::Acknowledge { by, delivery, bits }),
+        3 => any::<(usize, usize, usize, bool)>()
+            .prop_map(|(by, delivery, message, is_lost)| Step::AcknowledgeUpTo { by, delivery, message, is_lost }),
+        1 => any::<usize>().prop_map(Step::Redeliver),
+        2 => (any::<usize>(), ack_styles()).prop_map(|(which, ack_style)| Step::Replace(which, ack_style)),
+        1 => any::<usize>().prop_map(Step::Reconnect),
+        2 => classes().prop_map(Step::Bind),
+        1 => Just(Step::Release),
+        1 => Just(Step::Restart),
+    ];
+    prop::collection::vec(step, 10..50)
+}
+
+/// The client's state for one delivery.
+struct Handle {
+    id: Position,
+    /// The texts passed to the application, by the client's batch index.
+    shown: BTreeMap<u32, String>,
+    /// The slots that the client still tracks as unacknowledged.
+    tracker: BTreeSet<u32>,
+    by_index: bool,
+    /// Whether it was delivered since the last restart.
+    is_current: bool,
+}
+
+/// An application's consumer, which outlives its connections.
+struct App {
+    name: String,
+    ack_style: AckStyle,
+    client: Option<Client>,
+    /// The last cumulative acknowledgement, in the form in which clients compare ids.
+    acknowledged: Option<(u64, i64)>,
+}
+
+struct World {
+    harness: Harness,
+    topic: Arc<Topic>,
+    kind: SubscriptionType,
+    apps: Vec<App>,
+    n_apps: usize,
+    /// The id that the producer received for each message.
+    published: BTreeMap<String, (Position, u32)>,
+    handles: Vec<Handle>,
+    /// The messages most recently delivered under each id.
+    parts: BTreeMap<Position, BTreeSet<String>>,
+    /// Messages that an acknowledgement was allowed to complete.
+    intended: BTreeSet<String>,
+    /// Messages that must not be redelivered.
+    completed: BTreeSet<String>,
+}
+
+fn signed(id: Position) -> (u64, i64) {
+    (id.ledger, id.entry.cast_signed())
+}
+
+impl World {
+    async fn new(kind: SubscriptionType, class: Option<&str>, ack_style: AckStyle) -> Self {
+        let harness = Harness::with(2, 1000).await;
+        let topic = harness.topic("t").await;
+        let mut world = Self {
+            harness,
+            topic,
+            kind,
+            apps: Vec::new(),
+            n_apps: 0,
+            published: BTreeMap::new(),
+            handles: Vec::new(),
+            parts: BTreeMap::new(),
+            intended: BTreeSet::new(),
+            completed: BTreeSet::new(),
+        };
+        world.bind(class);
+        for which in 0..if kind.is_shared() { 2 } else { 1 } {
+            let app = world.new_app(ack_style);
+            world.apps.push(app);
+            world.connect(which).await;
+        }
+        world
+    }
+
+    fn new_app(&mut self, ack_style: AckStyle) -> App {
+        self.n_apps += 1;
+        App { name: format!("app {}", self.n_apps), ack_style, client: None, acknowledged: None }
+    }
+
+    async fn connect(&mut self, which: usize) {
+        let app = &mut self.apps[which];
+        app.client = None;
+        let options = ConsumerOptions {
+            consumer_name: app.name.clone(),
+            metadata: [("region".to_owned(), ["yes", "later"][which].to_owned())].into(),
+            partial_batches: match app.ack_style {
+                AckStyle::Default | AckStyle::ByIndex => PartialBatches::Rewritten,
+                AckStyle::Declared | AckStyle::Modern => MASKED,
+            },
+            index_acked_batches: MASKED,
+            ..options(self.kind)
+        };
+        app.client = Some(Client::with(&self.topic, options, 0).await);
+    }
+
+    async fn replace(&mut self, which: usize, ack_style: AckStyle) {
+        self.consumer(which).mark_closed_by_client();
+        self.apps[which] = self.new_app(ack_style);
+        self.connect(which).await;
+    }
+
+    fn consumer(&self, which: usize) -> &Consumer {
+        &self.apps[which % self.apps.len()].client.as_ref().unwrap().consumer
+    }
+
+    fn bind(&self, class: Option<&str>) {
+        match class {
+            Some(class) => self.harness.put_binding(binding("t", class, OnFailure::Withhold)),
+            None => self.harness.remove_binding(&Target::Topic(self.topic.name().clone()), Some("s")),
+        }
+    }
+
+    async fn publish(&mut self, batched: bool, words: &[&str]) {
+        let names: Vec<String> =
+            (self.published.len()..).zip(words).map(|(n, word)| format!("{word} {n}")).collect();
+        for names in names.chunks(if batched { names.len() } else { 1 }) {
+            let entry = encode(if batched { b'B' } else { b'S' }, 0, names);
+            let position = publish(&self.topic, [entry]).await[0];
+            self.published.extend(names.iter().cloned().zip((0..).map(|index| (position, index))));
+        }
+    }
+
+    /// Lets each consumer read the deliveries that arrive within a short timeout. Which ones arrive depends
+    /// on timing; the invariants do not.
+    async fn read(&mut self) {
+        for which in 0..self.apps.len() {
+            // Until permits are granted, the consumer's acknowledgements may refer to entries that the
+            // dispatcher has not read yet.
+            self.consumer(which).flow(1000);
+            loop {
+                let deliveries = &mut self.apps[which].client.as_mut().unwrap().deliveries;
+                let Ok(next) = tokio::time::timeout(PAUSE * 3 / 4, deliveries.next()).await else { break };
+                self.received(which, &next.unwrap());
+            }
+        }
+    }
+
+    fn received(&mut self, which: usize, delivery: &Delivery) {
+        let (app, id) = (&self.apps[which], delivery.position);
+        let (texts, indexes) = visible(delivery);
+        let shown: BTreeMap<u32, String> = indexes.into_iter().zip(texts).collect();
+        for (index, text) in &shown {
+            assert!(!self.completed.contains(text), "{text} was delivered after its acknowledgement");
+            let (position, published_index) = self.published[text];
+            assert!(
+                id == position || is_alias(id),
+                "{text} was published as {position:?} but delivered as {id:?}"
+            );
+            if matches!(app.ack_style, AckStyle::Declared | AckStyle::Modern) {
+                assert_eq!(
+                    *index, published_index,
+                    "{text} was delivered with a different index than it was published with"
+                );
+            }
+            // A crash can lose the record that a message was filtered out, and another filter may then accept
+            // it.
+            let is_new = self.parts.get(&id).is_some_and(|before| !before.contains(text));
+            assert!(
+                !is_new || text.starts_with("no"),
+                "{text} was added to the part already delivered as {id:?}"
+            );
+        }
+        self.parts.insert(id, shown.values().cloned().collect());
+        if Some(signed(id)) <= app.acknowledged {
+            return;
+        }
+        let tracker = match app.ack_style {
+            AckStyle::Modern => shown.keys().copied().collect(),
+            _ => (0..).take(texts_in(delivery)).collect(),
+        };
+        self.handles.push(Handle {
+            id,
+            shown,
+            tracker,
+            by_index: app.ack_style != AckStyle::Default,
+            is_current: true,
+        });
+    }
+
+    async fn acknowledge(&mut self, by: usize, which: usize, bits: u8) {
+        let handle = &mut self.handles[which];
+        for (index, text) in handle.shown.iter().filter(|(index, _)| bits >> (*index % 8) & 1 == 1) {
+            handle.tracker.remove(index);
+            self.intended.insert(text.clone());
+        }
+        let Some(ack) = handle.ack() else { return };
+        // A message that a filter has since moved to an alias or to the quarantine is delivered once more.
+        let last_sent = &self.parts[&handle.id];
+        let is_outstanding =
+            |text: &&String| handle.is_current && ack.unacked.is_none() && last_sent.contains(*text);
+        let is_stable = |text: &&String| text.starts_with("yes") && !self.kind.is_shared();
+        self.completed.extend(handle.shown.values().filter(is_outstanding).filter(is_stable).cloned());
+        self.consumer(by).acknowledge(AckKind::Individual, &[ack]).await.unwrap();
+    }
+
+    async fn acknowledge_up_to(&mut self, by: usize, which: usize, message: usize, is_lost: bool) {
+        if self.kind.is_shared() {
+            return;
+        }
+        let handle = &mut self.handles[which];
+        let (&index, text) = handle.shown.iter().nth(message % handle.shown.len()).unwrap();
+        handle.tracker.retain(|other| *other > index);
+        let (id, named) = (handle.id, self.published[text]);
+        self.intended.extend(handle.shown.range(..=index).map(|(_, text)| text.clone()));
+        let before = Ack {
+            position: Position { entry: id.entry.wrapping_sub(1), ..id },
+            unacked: None,
+            batch_size: None,
+        };
+        let Some(ack) = handle.ack().or(Some(before).filter(|_| id.entry > 0)) else { return };
+        for other in self.handles.iter().filter(|other| other.id != id) {
+            let is_earlier =
+                |text: &&String| self.published[*text].0 < named.0 || (is_alias(id) && other.id == named.0);
+            self.intended.extend(other.shown.values().filter(is_earlier).cloned());
+        }
+        let which = by % self.apps.len();
+        let up_to =
+            (ack.position.ledger, ack.position.entry.cast_signed() - i64::from(ack.unacked.is_some()));
+        self.apps[which].acknowledged = self.apps[which].acknowledged.max(Some(up_to));
+        if !is_lost {
+            self.consumer(by).acknowledge(AckKind::Cumulative, &[ack]).await.unwrap();
+        }
+    }
+
+    async fn step(mut self, step: Step) -> Self {
+        let (n_apps, n_handles) = (self.apps.len(), self.handles.len());
+        match step {
+            Step::Publish { batched, words } => self.publish(batched, &words).await,
+            Step::Read => self.read().await,
+            Step::Acknowledge { .. } | Step::AcknowledgeUpTo { .. } if n_handles == 0 => {}
+            Step::Acknowledge { by, delivery, bits } => {
+                self.acknowledge(by, delivery % n_handles, bits).await;
+            }
+            Step::AcknowledgeUpTo { by, delivery, message, is_lost } => {
+                self.acknowledge_up_to(by, delivery % n_handles, message, is_lost).await;
+            }
+            Step::Redeliver(which) => self.consumer(which).redeliver(None),
+            Step::Replace(which, ack_style) => self.replace(which % n_apps, ack_style).await,
+            Step::Reconnect(which) => self.connect(which % n_apps).await,
+            Step::Bind(class) => self.bind(class),
+            Step::Release => _ = self.topic.release("s", QuarantineSelection::All).await.unwrap(),
+            Step::Restart => {
+                self.apps.iter_mut().for_each(|app| app.client = None);
+                self.handles.iter_mut().for_each(|handle| handle.is_current = false);
+                drop(self.topic);
+                self.harness = self.harness.restart().await;
+                self.topic = self.harness.topic("t").await;
+                for which in 0..n_apps {
+                    self.connect(which).await;
+                }
+            }
+        }
+        self
+    }
+
+    /// Unbinds the filter and checks that new consumers receive every message that was neither filtered out
+    /// nor acknowledged, leaving an empty backlog.
+    async fn finish(mut self) {
+        self.bind(None);
+        for which in 0..self.apps.len() {
+            self.replace(which, AckStyle::Modern).await;
+        }
+        let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
+        self.handles.clear();
+        loop {
+            self.topic.release("s", QuarantineSelection::All).await.unwrap();
+            self.read().await;
+            for which in 0..self.handles.len() {
+                self.acknowledge(0, which, u8::MAX).await;
+            }
+            self.handles.clear();
+            let stats = until(&self.topic, |_| true).await;
+            if (stats.msg_backlog, stats.unacked_messages, stats.filter.quarantined_now) == (0, 0, 0) {
+                break;
+            }
+            assert!(tokio::time::Instant::now() < deadline, "the backlog did not drain: {stats:#?}");
+        }
+        let is_lost = |text: &&String| !self.intended.contains(*text) && !text.starts_with("no");
+        assert_eq!(self.published.keys().filter(is_lost).collect::<Vec<_>>(), Vec::<&String>::new(), "lost");
+    }
+}
+
+fn texts_in(delivery: &Delivery) -> usize {
+    texts(&delivery.entry).len()
+}
+
+impl Handle {
+    /// Returns the acknowledgement, if any, that the client sends for the tracker's current state.
+    fn ack(&self) -> Option<Ack> {
+        let unacked = (!self.tracker.is_empty()).then(|| self.tracker.iter().copied().collect());
+        (self.by_index || unacked.is_none()).then_some(Ack { position: self.id, unacked, batch_size: None })
+    }
+}
+
+async fn run_model(kind: SubscriptionType, class: Option<&str>, ack_style: AckStyle, steps: Vec<Step>) {
+    let mut world = World::new(kind, class, ack_style).await;
+    for step in steps {
+        world = world.step(step).await;
+    }
+    world.finish().await;
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 48, rng_seed: RngSeed::Fixed(31), ..ProptestConfig::default() })]
+
+    #[test]
+    fn ack_completes_only_the_intended_messages(
+        kind in prop::sample::select(ALL_KINDS),
+        (class, ack_style) in (classes(), ack_styles()),
+        steps in steps(),
+    ) {
+        let runtime = tokio::runtime::Builder::new_multi_thread().enable_time().build().unwrap();
+        runtime.block_on(run_model(kind, class, ack_style, steps));
+    }
+}

@@ -1,0 +1,153 @@
+//! The consumer API: permits, acknowledgements, redelivery and seeks.
+
+use std::sync::Arc;
+
+use weir_filter::consumer_filter::ConsumerFilter;
+use weir_pipeline::PartialBatches;
+use weir_types::{Position, SeekTo};
+
+use super::Topic;
+use crate::error::BrokerError;
+use crate::position::TopicBounds;
+use crate::subscription::Subscription;
+use crate::subscription::cursor::wait_until_persisted;
+use crate::subscription::deliveries::Deliveries;
+use crate::subscription::types::{Ack, AckKind, ConsumerOptions};
+
+/// A consumer's handle for requests to its subscription.
+///
+/// Dropping it closes the consumer, and its unacknowledged messages are redelivered to other consumers. A
+/// handle that the broker has closed still keeps a non-durable subscription alive, so that a client closed by
+/// a seek reconnects at the new position.
+pub struct Consumer {
+    topic: Arc<Topic>,
+    subscription: Arc<Subscription>,
+    id: u64,
+    name: String,
+    batches: PartialBatches,
+}
+
+impl Consumer {
+    /// Adds a consumer to a subscription of `topic`. The caller must hold the topic's lock.
+    pub(super) fn attach(
+        topic: &Arc<Topic>,
+        subscription: &Arc<Subscription>,
+        options: ConsumerOptions,
+        filter: Option<Arc<ConsumerFilter>>,
+    ) -> Result<(Self, Deliveries), BrokerError> {
+        let (name, batches) = (options.consumer_name.clone(), options.partial_batches);
+        let (id, deliveries) = subscription.add_consumer(options, filter)?;
+        let (topic, subscription) = (Arc::clone(topic), Arc::clone(subscription));
+        Ok((Self { topic, subscription, id, name, batches }, deliveries))
+    }
+
+    /// Returns the consumer name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns whether the consumer belongs to this topic, as opposed to another one of the same name.
+    pub fn consumes(&self, topic: &Topic) -> bool {
+        self.topic.core().id == topic.core().id
+    }
+
+    /// Returns the subscription name.
+    pub fn subscription(&self) -> &str {
+        &self.subscription.name
+    }
+
+    /// Grants the broker permits to send more messages.
+    pub fn flow(&self, permits: u32) {
+        self.subscription.state.lock().consumers.flow(self.id, permits);
+        self.subscription.wake_dispatcher();
+    }
+
+    /// Acknowledges messages. The call applies them in memory, and the future resolves once the cursor would
+    /// survive a process exit. Unknown positions and indexes are ignored.
+    ///
+    /// # Errors
+    /// Fails if the store cannot be written. Also fails if the consumer is closed, in which case nothing is
+    /// acknowledged and its messages are redelivered.
+    pub fn acknowledge(
+        &self,
+        kind: AckKind,
+        acks: &[Ack],
+    ) -> impl Future<Output = Result<(), BrokerError>> + Send + use<> {
+        let acknowledged = self.subscription.acknowledge(self.id, kind, acks);
+        let subscription = Arc::clone(&self.subscription);
+        async move { wait_until_persisted(subscription, acknowledged?).await }
+    }
+
+    /// Requests redelivery of the given entries, or of all unacknowledged ones. An Exclusive or Failover
+    /// subscription always redelivers all, to preserve their order.
+    pub fn redeliver(&self, positions: Option<&[Position]>) {
+        self.subscription.state.lock().redeliver(self.id, positions);
+        self.subscription.wake_dispatcher();
+    }
+
+    /// Requests redelivery of all unacknowledged entries under a new
+    /// [epoch](crate::Delivery::consumer_epoch).
+    pub fn begin_epoch(&self, epoch: u64) {
+        self.subscription.state.lock().begin_epoch(self.id, epoch);
+        self.subscription.wake_dispatcher();
+    }
+
+    /// Records that the client closed the consumer deliberately, rather than losing its connection. The next
+    /// consumer with this name is treated as a different one.
+    pub fn mark_closed_by_client(&self) {
+        self.subscription.state.lock().remove_recipient(self.id, &self.name);
+        self.subscription.wake_writer();
+    }
+
+    /// Returns whether the broker has closed the consumer. See [`Deliveries::next`].
+    pub fn is_closed(&self) -> bool {
+        self.subscription.state.lock().consumers.get(self.id).is_none()
+    }
+
+    /// Moves the cursor durably and closes all consumers of the subscription, whose clients then reconnect.
+    ///
+    /// # Errors
+    /// Fails without any change if the store cannot be read or written, or the subscription is closed.
+    pub async fn seek(&self, to: SeekTo) -> Result<(), BrokerError> {
+        let is_rewritten = self.batches == PartialBatches::Rewritten && self.subscription.chain().is_some();
+        let to = match to {
+            // The client skips to the index itself, counting in the rewritten batch, so the broker must not
+            // skip messages too.
+            SeekTo::Message(location) if is_rewritten => SeekTo::Position(location.position),
+            other => other,
+        };
+        self.subscription.seek(to).await
+    }
+
+    /// Returns the topic's first and last entries, or `None` if it is empty. Filtered-out messages are
+    /// excluded. Withheld and rescheduled messages are included, because they may still be delivered. The
+    /// call can take up to ten seconds.
+    pub fn topic_bounds(
+        &self,
+    ) -> impl Future<Output = Result<Option<TopicBounds>, BrokerError>> + Send + use<> {
+        Arc::clone(&self.subscription).topic_bounds(self.batches)
+    }
+
+    /// Returns the position up to which every message is acknowledged or filtered out, or `None` before the
+    /// first entry.
+    pub fn mark_delete(&self) -> Option<Position> {
+        self.subscription.state.lock().mark_delete()
+    }
+
+    /// Deletes the subscription and closes this consumer. With `force`, also closes the other consumers.
+    ///
+    /// # Errors
+    /// Returns [`BrokerError::InUse`] if there are other consumers and `force` is false.
+    pub async fn unsubscribe(&self, force: bool) -> Result<(), BrokerError> {
+        self.topic.drop_subscription(&self.subscription.name, Some(self.id), force).await
+    }
+}
+
+impl Drop for Consumer {
+    fn drop(&mut self) {
+        let is_last = self.subscription.remove_consumer(self.id);
+        if is_last && !self.subscription.durable {
+            self.topic.remove_if_unused(&self.subscription);
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! Consumer filters: the filter that a Pulsar client states in the property `weir.filter`.
+//!
+//! It is appended to the operator's binding. A reject acknowledges a message for all consumers, so a subscription
+//! has at most one such filter at a time, and a consumer that states another is refused.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use weir_registry::{Registry, Unavailable, check_config_limits};
+use weir_types::{ClassName, Kind, TopicName};
+
+use crate::binding::FilterRef;
+use crate::workers::tenant_of;
+
+/// The name of the subscription or consumer property.
+pub const PROPERTY: &str = "weir.filter";
+
+/// Maximum length of the property's value.
+pub const MAX_FILTER_BYTES: usize = 16 * 1024;
+
+/// Maximum number of different expressions in use on one tenant's topics.
+pub const MAX_TENANT_EXPRESSIONS: usize = 1000;
+
+/// Like [`MAX_TENANT_EXPRESSIONS`], for other classes. Each configuration needs instances of its own.
+pub const MAX_TENANT_CLASS_FILTERS: usize = 32;
+
+/// The prefixes of expressions, and their classes.
+const LANGUAGES: [(&str, &str); 2] = [("cel", "weir.Cel"), ("sql92", "weir.Sql92")];
+
+const FORMS: &str = "expected cel:EXPRESSION, sql92:EXPRESSION, CLASS or CLASS:{JSON configuration}";
+
+type Properties = BTreeMap<String, String>;
+
+/// The filters that consumers may state: `broker.consumer-filters`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Allowed {
+    /// Expressions and installed classes.
+    #[default]
+    All,
+    /// Only CEL and SQL92.
+    Expressions,
+    /// None. Filters that subscriptions have stored are ignored.
+    Off,
+}
+
+/// The reason for refusing a consumer or a subscription's properties.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("cannot use {PROPERTY}: {0}")]
+pub struct Refusal(pub String);
+
+/// A value of the property. It counts towards its tenant's limit until it is dropped.
+#[derive(Debug, PartialEq)]
+pub struct ConsumerFilter {
+    text: String,
+    /// An error is possible only in a stored filter, and pauses delivery.
+    pub(crate) parsed: Result<FilterRef, Refusal>,
+}
+
+impl ConsumerFilter {
+    /// Returns the value of the property, without surrounding white space.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    fn is_expression(&self) -> bool {
+        self.parsed.as_ref().is_ok_and(is_expression)
+    }
+}
+
+/// Returns the filter in a set of properties. An empty value means none.
+pub fn text_in(properties: &Properties) -> Option<&str> {
+    properties.get(PROPERTY).map(|text| text.trim()).filter(|text| !text.is_empty())
+}
+
+/// Returns the filter that a subscribe request states in either set of properties.
+///
+/// # Errors
+/// Fails if they state different ones.
+pub fn stated<'a>(
+    subscription: &'a Properties,
+    consumer: &'a Properties,
+) -> Result<Option<&'a str>, Refusal> {
+    match (text_in(subscription), text_in(consumer)) {
+        (Some(one), Some(other)) if one != other => {
+            Err(Refusal("the subscription property and the consumer property differ; set only one".into()))
+        }
+        (one, other) => Ok(one.or(other)),
+    }
+}
+
+/// Checks a new consumer against the filter that its subscription stores. One that states none takes it.
+///
+/// # Errors
+/// Fails if it states a different one.
+pub fn check_stored(stored: &str, stated: Option<&ConsumerFilter>) -> Result<(), Refusal> {
+    match stated {
+        Some(stated) if stated.text != stored => Err(Refusal(format!(
+            "the subscription has the filter {stored:?}; state that one or none, use another subscription, or \
+             change it with `pulsar-admin topics update-subscription-properties`"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// The consumer filters in use.
+pub struct ConsumerFilters {
+    extensions: Arc<Registry>,
+    allowed: Allowed,
+    by_tenant: Mutex<HashMap<Arc<str>, Vec<Weak<ConsumerFilter>>>>,
+}
+
+impl ConsumerFilters {
+    /// Creates an empty table whose filters are checked against `extensions`.
+    pub fn new(extensions: Arc<Registry>, allowed: Allowed) -> Self {
+        Self { extensions, allowed, by_tenant: Mutex::default() }
+    }
+
+    /// Returns which filters consumers may state.
+    pub fn allowed(&self) -> Allowed {
+        self.allowed
+    }
+
+    /// Checks a filter that a client states for a topic. Configures its class, which can block.
+    ///
+    /// # Errors
+    /// Fails if the filter is malformed or not allowed, its class cannot be used, or the tenant has too many.
+    pub fn admit(&self, topic: &TopicName, text: &str) -> Result<Arc<ConsumerFilter>, Refusal> {
+        let FilterRef { class, config } = self.parse(topic, text)?;
+        let (filter, others) = self.share(topic, text);
+        let (kind, limit) = match filter.is_expression() {
+            true => ("expressions", MAX_TENANT_EXPRESSIONS),
+            false => ("class filters", MAX_TENANT_CLASS_FILTERS),
+        };
+        if others >= limit {
+            return Err(Refusal(format!(
+                "the tenant's consumers have reached the limit of {limit} different {kind}"
+            )));
+        }
+        let configured = self.extensions.configured(&class, Kind::Filter, config.as_ref());
+        configured.map(|_| filter).map_err(|error| Refusal(error.to_string()))
+    }
+
+    /// Returns the filter in a subscription's stored properties. Calls no extension.
+    pub fn restore(&self, topic: &TopicName, properties: &Properties) -> Option<Arc<ConsumerFilter>> {
+        let text = text_in(properties).filter(|_| self.allowed != Allowed::Off)?;
+        Some(self.share(topic, text).0)
+    }
+
+    /// Returns the tenant's filter with this text. If it is new, also returns how many others of its kind exist.
+    fn share(&self, topic: &TopicName, text: &str) -> (Arc<ConsumerFilter>, usize) {
+        let new = Arc::new(ConsumerFilter { text: text.to_owned(), parsed: self.parse(topic, text) });
+        let (mut by_tenant, tenant) = (self.by_tenant.lock(), tenant_of(topic));
+        if !by_tenant.contains_key(&tenant) {
+            by_tenant.retain(|_, filters| filters.iter().any(|filter| filter.strong_count() > 0));
+        }
+        let filters = by_tenant.entry(tenant).or_default();
+        filters.retain(|filter| filter.strong_count() > 0);
+        let in_use = || filters.iter().filter_map(Weak::upgrade);
+        if let Some(existing) = in_use().find(|filter| *filter == new) {
+            return (existing, 0);
+        }
+        let others = in_use().filter(|filter| filter.is_expression() == new.is_expression()).count();
+        filters.push(Arc::downgrade(&new));
+        (new, others)
+    }
+
+    fn parse(&self, topic: &TopicName, text: &str) -> Result<FilterRef, Refusal> {
+        if self.allowed == Allowed::Off {
+            return Err(Refusal("consumer filters are turned off (broker.consumer-filters)".into()));
+        }
+        if topic.is_system() {
+            return Err(Refusal("filters do not apply to system topics".into()));
+        }
+        let filter = parse(text).map_err(Refusal)?;
+        if self.allowed == Allowed::Expressions && !is_expression(&filter) {
+            return Err(Refusal("only cel: and sql92: are allowed (broker.consumer-filters)".into()));
+        }
+        // The answer must not reveal whether another tenant has this class.
+        if filter.class.tenant().is_some_and(|owner| owner != &*tenant_of(topic)) {
+            return Err(Refusal(Unavailable::Missing { class: filter.class }.to_string()));
+        }
+        Ok(filter)
+    }
+}
+
+fn is_expression(filter: &FilterRef) -> bool {
+    LANGUAGES.iter().any(|(_, class)| filter.class.as_str() == *class)
+}
+
+fn parse(text: &str) -> Result<FilterRef, String> {
+    if text.len() > MAX_FILTER_BYTES {
+        return Err(format!("it has {} bytes; the limit is {MAX_FILTER_BYTES}", text.len()));
+    }
+    let (prefix, rest) = text.split_once(':').unwrap_or((text, ""));
+    let language = LANGUAGES.iter().find(|(name, _)| prefix.trim().eq_ignore_ascii_case(name));
+    // A tenant's name may contain a colon, so the configuration starts at its brace.
+    let (name, json) = text.split_at(text.find('{').unwrap_or(text.len()));
+    let name = language.map_or_else(|| name.trim().trim_end_matches(':').trim(), |(_, class)| class);
+    let class = ClassName::new(name).map_err(|_not_a_class| FORMS)?;
+    let config = match language {
+        Some(_) => Some(json!({ "expression": rest.trim() })),
+        None if json.is_empty() => None,
+        None => Some(weir_text::json::from_slice(json.as_bytes()).map_err(|error| {
+            let hint = weir_text::json::hint(json, &error).map(|hint| format!("; {hint}"));
+            format!("the configuration of {class} is not valid JSON: {error}{}", hint.unwrap_or_default())
+        })?),
+    };
+    config.as_ref().map(check_config_limits).transpose()?;
+    Ok(FilterRef { class, config })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn filters(allowed: Allowed) -> ConsumerFilters {
+        ConsumerFilters::new(Registry::with_builtins(crate::builtins()), allowed)
+    }
+
+    fn topic(tenant: &str) -> TopicName {
+        TopicName::new(&format!("{tenant}/default/t")).unwrap()
+    }
+
+    #[test]
+    fn each_form_names_a_class_and_a_configuration() {
+        for (text, class, config) in [
+            ("cel:a ? {1: 2} : b", "weir.Cel", Some(json!({ "expression": "a ? {1: 2} : b" }))),
+            ("SQL92 : a > 1", "weir.Sql92", Some(json!({ "expression": "a > 1" }))),
+            ("my.Urgent", "my.Urgent", None),
+            (r#"my.Urgent@acme: {"above": 7}"#, "my.Urgent@acme", Some(json!({ "above": 7 }))),
+        ] {
+            assert_eq!(parse(text), Ok(FilterRef { class: ClassName::new(class).unwrap(), config }));
+        }
+    }
+
+    #[test]
+    fn refusal_names_the_cause() {
+        for (allowed, text, reason) in [
+            (Allowed::All, "priority > 7", "expected cel:EXPRESSION"),
+            (Allowed::All, "jq:.a", "expected cel:EXPRESSION"),
+            (Allowed::All, "sql92:a >", "expected a name"),
+            (Allowed::All, "weir.Tag:{'a': 1}", "not valid JSON"),
+            (Allowed::All, "weir.Tag:{}", "required property"),
+            (Allowed::All, "my.Missing", "my.Missing is not registered"),
+            (Allowed::All, &"x".repeat(MAX_FILTER_BYTES + 1), "the limit is 16384"),
+            (Allowed::Expressions, "my.Urgent", "only cel: and sql92:"),
+            (Allowed::Off, "sql92:a > 1", "turned off"),
+        ] {
+            let refusal = filters(allowed).admit(&topic("a"), text).unwrap_err().to_string();
+            assert!(refusal.contains(reason), "{refusal}");
+        }
+    }
+
+    #[test]
+    fn tenant_class_is_only_for_its_own_topics() {
+        let filters = filters(Allowed::All);
+        assert!(filters.parse(&topic("a"), "my.Class@a").is_ok());
+        assert_eq!(
+            filters.parse(&topic("b"), "my.Class@a"),
+            Err(Refusal("my.Class@a is not registered".into()))
+        );
+    }
+
+    #[test]
+    fn limit_counts_the_different_filters_that_a_tenant_has_in_use() {
+        let filters = filters(Allowed::All);
+        let admit =
+            |tenant, n| filters.admit(&topic(tenant), &format!(r#"weir.Tag:{{"expression": "t{n}"}}"#));
+        let mut held: Vec<_> = (0..MAX_TENANT_CLASS_FILTERS).map(|n| admit("a", n).unwrap()).collect();
+        assert!(admit("a", 99).unwrap_err().0.contains("limit of 32"));
+        assert!(admit("a", 0).is_ok() && admit("b", 99).is_ok());
+        assert!(filters.admit(&topic("a"), "sql92:a > 1").is_ok());
+        held.pop();
+        assert!(admit("a", 99).is_ok());
+    }
+
+    #[test]
+    fn fuzz_property() {
+        let seeds = ["cel:payload.a > 1", "sql92:a = 'é'", r#"my.A@t:{"a": [1, "é"]}"#].map(Vec::from);
+        weir_fuzz::fuzz(&seeds, |bytes, _| {
+            if let Ok(FilterRef { config: Some(config), .. }) = parse(&String::from_utf8_lossy(bytes)) {
+                assert!(config.is_object());
+            }
+        });
+    }
+}

@@ -1,0 +1,54 @@
+//! The filter pipeline for Pulsar entries: decode, evaluate, and mask or rewrite.
+//!
+//! This crate knows no store, socket, cursor or consumer queue, so the entries may come from the embedded
+//! broker's store or from another broker.
+//!
+//! To filter a batch of entries:
+//!
+//! 1. Create an [`EntryTask`] for each entry, with a tag that identifies it.
+//! 2. On a filter worker, call [`Job::run`], and then [`Job::resume`] while
+//!    [`BatchResult::has_partial_entry`].
+//! 3. For each [`TaskResult`], send the [rendered](OutboundEntry::render) entry, and submit the waiting
+//!    messages again later. Submit tasks without a result again too.
+//!
+//! The modules, from the bottom up:
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | `decoder`, `decoded` | The interface to an entry format, and decoded entries |
+//! | `indexes` | Sets of messages within a batch |
+//! | `schemas`, `context` | The schemas, subscription and consumer that filters can read |
+//! | `outbound` | Masking and rewriting |
+//! | `stats` | Counts of outcomes |
+//! | `task` | Input and output for one entry |
+//! | `selection`, `hooks` | The messages under evaluation, and the caller's access to them |
+//! | `job` | Grouping, time slices, ordering, and the failure policy for unreadable entries |
+
+mod context;
+mod decoded;
+mod decoder;
+mod hooks;
+mod indexes;
+mod job;
+mod outbound;
+mod schemas;
+mod selection;
+mod stats;
+mod task;
+
+pub use context::{ConsumerIdentity, DeliveryTarget, SubscriptionContext};
+pub use decoded::{EntryHandle, FollowingChunks, SharedBatch};
+pub use decoder::{
+    Chunk, DecodeError, DecodedMessages, DeliveryMetadata, EntryDecoder, KeyHash, MessageHash, Sequence,
+};
+pub use hooks::Hooks;
+pub use indexes::Indexes;
+pub use job::{BatchResult, EvaluationPurpose, Job};
+pub use outbound::{BatchExtent, BatchForms, OutboundEntry, PartialBatches, RenderedEntry};
+pub use schemas::{MessageSchema, SchemaSource, Schemas};
+pub use selection::Selection;
+pub use stats::{FilterStats, SubscriptionFilterStats};
+pub use task::{EntryTask, TaskAction, TaskResult, WaitReason, WithholdCause};
+
+#[cfg(test)]
+mod tests;

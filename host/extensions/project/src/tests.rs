@@ -1,0 +1,92 @@
+//! Tests that need no compiler. The integration tests build projects.
+
+use std::cell::Cell;
+use std::fs;
+use std::path::Path;
+
+use crate::project::refresh_sdk;
+use crate::{Build, Error, Kind, Language, Manifest, create, embedded};
+
+fn rust_filter(name: &str) -> Result<Manifest, Error> {
+    Manifest::new(name, Language::named("rust")?, Kind::Filter)
+}
+
+#[test]
+fn project_name_is_validated_and_becomes_the_class() {
+    for (name, class) in [("a", "my.A"), ("big-orders", "my.BigOrders"), ("EU__only-2", "my.EUOnly2")] {
+        assert_eq!(rust_filter(name).unwrap().initial_class(), class);
+    }
+    for name in ["", "2nd", "a b", "a/../b", "a.b", "größe", "a\"", &"a".repeat(65)] {
+        assert!(rust_filter(name).unwrap_err().to_string().contains("invalid project name"), "{name}");
+    }
+}
+
+#[test]
+fn every_project_template_is_complete() {
+    let filters = Language::ALL.map(|language| (language, Kind::Filter));
+    let listers = ["rust", "python", "typescript"].map(|name| (Language::named(name).unwrap(), Kind::Lister));
+    for (language, kind) in filters.into_iter().chain(listers) {
+        let (dir, manifest) = (tempfile::tempdir().unwrap(), Manifest::new("a-b", language, kind).unwrap());
+        create(dir.path(), &manifest).unwrap();
+        let read = |name: &str| fs::read_to_string(dir.path().join(name)).expect(name);
+        assert!(read(&manifest.source()).contains("\"my.AB\""), "{manifest:?}");
+        assert!(read("README.md").contains("dist/a-b.wasm") && !read("README.md").contains("{{"));
+        assert!(read(".gitignore").starts_with("/.weir/\n/dist/\n"));
+        assert!(read("messages.jsonl").contains("expect") && !read(".weir/sdk/README.md").is_empty());
+        let saved = Manifest::read(dir.path()).unwrap();
+        assert_eq!((&*saved.name, saved.language.name, saved.kind), ("a-b", language.name, kind));
+    }
+}
+
+#[test]
+fn rust_projects_pin_the_toolchain_of_weir() {
+    let channel =
+        |file: &[u8]| toml::from_slice::<toml::Table>(file).unwrap()["toolchain"]["channel"].clone();
+    let template = embedded::template(&rust_filter("a").unwrap()).unwrap();
+    let own = include_bytes!("../../../../rust-toolchain.toml");
+    assert_eq!(channel(&template[Path::new("rust-toolchain.toml")]), channel(own));
+}
+
+#[test]
+fn project_sdk_is_rewritten_only_if_it_differs() {
+    let (dir, manifest) = (tempfile::tempdir().unwrap(), rust_filter("a").unwrap());
+    create(dir.path(), &manifest).unwrap();
+    let (file, obsolete) = (dir.path().join(".weir/sdk/src/lib.rs"), dir.path().join(".weir/sdk/src/old.rs"));
+    let content = fs::read(&file).unwrap();
+
+    fs::File::open(&file).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    refresh_sdk(dir.path(), &manifest).unwrap();
+    assert_eq!(file.metadata().unwrap().modified().unwrap(), std::time::UNIX_EPOCH);
+
+    for changed in [&file, &obsolete] {
+        fs::write(changed, "from an older weir").unwrap();
+        refresh_sdk(dir.path(), &manifest).unwrap();
+        assert!(fs::read(&file).unwrap() == content && !obsolete.exists());
+    }
+}
+
+#[test]
+fn project_tool_is_installed_again_after_a_failure_an_upgrade_or_a_move() {
+    let root = tempfile::tempdir().unwrap();
+    let installs = |project: &str, version: &str, succeeds: bool| {
+        let dir = root.path().join(project);
+        let [sdk, wit, scratch] = Default::default();
+        let build =
+            Build { kind: Kind::Filter, dir: &dir, sdk, wit, scratch, shared_tools: None, progress: &|_| {} };
+        let was_called = Cell::new(false);
+        let result = build.tool("tool", version, |empty| {
+            was_called.set(true);
+            fs::File::create_new(empty.join(version)).unwrap();
+            if succeeds { Ok(()) } else { Err(Error::Invalid("interrupted".into())) }
+        });
+        assert_eq!(result.is_ok(), succeeds);
+        assert_eq!(dir.join(".weir/tools/tool").join(version).exists(), succeeds);
+        was_called.get()
+    };
+    assert!(installs("a", "1", false));
+    assert!(installs("a", "1", true));
+    assert!(!installs("a", "1", true));
+    assert!(installs("a", "2", true));
+    fs::rename(root.path().join("a"), root.path().join("b")).unwrap();
+    assert!(installs("b", "2", true));
+}

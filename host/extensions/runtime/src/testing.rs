@@ -1,0 +1,45 @@
+//! Test support for this crate and, with the `testing` feature, for the crates above it.
+
+use std::path::{Path, PathBuf};
+
+use crate::child::run_task;
+use crate::subprocess::CHILD_TASK_ENV;
+
+/// Runs the task and exits if this process is a child. Call it from the test that
+/// [`ChildCommand::this_test`](crate::ChildCommand::this_test) names.
+pub fn run_child_task() {
+    if std::env::var_os(CHILD_TASK_ENV).is_some() {
+        std::process::exit(run_task().into());
+    }
+}
+
+/// Reads a guest built by `make guests`.
+#[track_caller]
+pub fn guest(file: &str) -> Vec<u8> {
+    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(
+        || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../target")),
+        PathBuf::from,
+    );
+    let path = target.join("guests").join(file);
+    match std::fs::read(&path) {
+        Ok(bytes) => bytes,
+        Err(error) => panic!("cannot read {} ({error}); run `make guests` first", path.display()),
+    }
+}
+
+/// Builds a C library whose constructor runs `body`.
+pub fn with_constructor(directory: &Path, name: &str, body: &str) -> Vec<u8> {
+    let source = directory.join(format!("{name}.c"));
+    let library = directory.join(format!("{name}.so"));
+    let text = format!(
+        "#include <stdlib.h>\n#include <stdio.h>\n#include <unistd.h>\n\
+         __attribute__((constructor)) static void constructor(void) {{ {body} }}\n"
+    );
+    std::fs::write(&source, text).expect("the directory is writable");
+    // Use the compiler that Rust links with.
+    let mut cc = std::process::Command::new("cc");
+    let built = cc.args(["-shared", "-fPIC", "-Wl,-z,lazy", "-o"]).args([&library, &source]).output();
+    let built = built.expect("Rust links with cc");
+    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
+    std::fs::read(library).expect("cc wrote the library")
+}

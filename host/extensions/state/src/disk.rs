@@ -1,0 +1,104 @@
+//! What an instance keeps in its data directory. The registry keeps the extensions itself.
+//!
+//! ```text
+//! name              the instance's name
+//! joined            exists once the instance has added what it had before to the shared state
+//! generation.json   the last generation applied, in the format of the store; its modification time is
+//!                   when it was last known to be the newest
+//! ```
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use tracing::warn;
+use weir_bucket::Bucket;
+
+use crate::facts;
+use crate::manifest::Manifest;
+
+const NAME: &str = "name";
+const JOINED: &str = "joined";
+const GENERATION: &str = "generation.json";
+
+pub(crate) struct Disk(PathBuf);
+
+impl Disk {
+    pub(crate) fn open(directory: PathBuf) -> io::Result<Self> {
+        fs::create_dir_all(&directory)?;
+        Ok(Self(directory))
+    }
+
+    /// Returns the instance's name, which is chosen on the first call.
+    pub(crate) fn name(&self) -> io::Result<String> {
+        let clean = |text: &str| {
+            text.chars()
+                .filter(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.'))
+                .take(100)
+                .collect::<String>()
+        };
+        if let Some(name) = self.read(NAME)? {
+            return Ok(clean(&String::from_utf8_lossy(&name)));
+        }
+        let host =
+            fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_else(|_not_linux| "weir".to_owned());
+        let name = format!("{}-{:08x}", clean(&host), getrandom::u32()?);
+        self.write(NAME, name.as_bytes())?;
+        Ok(name)
+    }
+
+    pub(crate) fn has_joined(&self) -> io::Result<bool> {
+        self.0.join(JOINED).try_exists()
+    }
+
+    pub(crate) fn set_joined(&self) -> io::Result<()> {
+        self.write(JOINED, b"")
+    }
+
+    /// Returns the last generation applied. Without a readable one, the instance waits for the store.
+    pub(crate) fn generation(&self) -> io::Result<Option<Manifest>> {
+        let Some(bytes) = self.read(GENERATION)? else { return Ok(None) };
+        let decoded = Manifest::decode(GENERATION, &bytes);
+        Ok(decoded.inspect_err(|error| warn!(%error, "ignoring the local copy of the shared state")).ok())
+    }
+
+    pub(crate) fn set_generation(&self, manifest: &Manifest) -> io::Result<()> {
+        self.write(GENERATION, &manifest.encode())
+    }
+
+    /// Records that the last generation applied is still the newest.
+    pub(crate) fn confirm_generation(&self) -> io::Result<()> {
+        File::options().write(true).open(self.0.join(GENERATION))?.set_modified(SystemTime::now())
+    }
+
+    /// Returns the time since that was last known.
+    pub(crate) fn generation_age(&self) -> Option<Duration> {
+        fs::metadata(self.0.join(GENERATION)).ok()?.modified().ok()?.elapsed().ok()
+    }
+
+    /// Returns the directory as a place for objects.
+    pub(crate) fn bucket(&self) -> Bucket {
+        Bucket::directory(self.0.clone())
+    }
+
+    pub(crate) fn has_records(&self) -> io::Result<bool> {
+        self.0.join(facts::FOLDER).try_exists()
+    }
+
+    fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        match fs::read(self.0.join(name)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
+    fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        let temporary = self.0.join(format!("{name}.tmp"));
+        let mut file = File::create(&temporary)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        fs::rename(temporary, self.0.join(name))?;
+        File::open(&self.0)?.sync_all()
+    }
+}

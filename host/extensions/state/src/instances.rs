@@ -1,0 +1,192 @@
+//! Reports through which instances learn of each other.
+
+use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tracing::debug;
+use weir_bucket::{Bucket, ListedObject};
+use weir_filter::group_filters::MEMBER_TIMEOUT;
+use weir_model::GatewayInstance;
+use weir_registry::{MAX_GROUPS, digest_of};
+
+use crate::error::StateError;
+use crate::manifest::is_within;
+use crate::peers::{Details, LIVE_PERIOD, Peer};
+
+const FOLDER: &str = "instances";
+
+/// Interval between reports while nothing changes.
+pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Time for which an instance that stopped reporting stays visible. It may be cut off and still filter.
+pub(crate) const UNREACHABLE_PERIOD: Duration = Duration::from_secs(7 * 24 * 3600);
+
+const MAX_REPORT_BYTES: u64 = 512 << 10;
+
+/// Maximum number of other instances whose reports are read.
+const MAX_INSTANCES: usize = 1000;
+
+/// Maximum number of filter versions in a report. A group has two during a rolling deployment.
+const MAX_SENT: usize = 2 * MAX_GROUPS;
+
+#[derive(Serialize, Deserialize)]
+struct Report {
+    instance: GatewayInstance,
+    /// Hashes of the filter versions that RocketMQ consumers keep sending to the instance.
+    sent: Vec<String>,
+    details: Option<Details>,
+}
+
+pub(crate) struct Instances {
+    bucket: Arc<Bucket>,
+    pub name: String,
+    /// When a consumer last sent each filter version to this instance.
+    sent: Mutex<HashMap<String, Instant>>,
+    /// The versions in the reports of the others, and when those were read.
+    sent_elsewhere: Mutex<(HashSet<String>, Option<Instant>)>,
+    /// The unreachable instances by object name, whose reports need not be read again.
+    unreachable: Mutex<HashMap<String, Peer>>,
+    /// Whether the report has been withdrawn. Held while it is written, so that it cannot reappear.
+    has_left: Mutex<bool>,
+}
+
+impl Instances {
+    pub(crate) fn new(bucket: Arc<Bucket>, name: String) -> Self {
+        Self {
+            bucket,
+            name,
+            sent: Mutex::default(),
+            sent_elsewhere: Mutex::default(),
+            unreachable: Mutex::default(),
+            has_left: Mutex::default(),
+        }
+    }
+
+    fn object_name(&self) -> String {
+        format!("{FOLDER}/{}.json", self.name)
+    }
+
+    /// Writes what `current` returns. It is called under the lock, so that an earlier status cannot replace a later one.
+    pub(crate) fn report(
+        &self,
+        current: impl FnOnce() -> (GatewayInstance, Details),
+    ) -> Result<(), StateError> {
+        let (name, has_left) = (self.object_name(), self.has_left.lock());
+        let (instance, details) = current();
+        let sent = {
+            let mut sent = self.sent.lock();
+            sent.retain(|_, at| at.elapsed() < MEMBER_TIMEOUT);
+            sent.keys().cloned().collect()
+        };
+        let bytes = serde_json::to_vec(&Report { instance, sent, details: Some(details) })
+            .expect("a report has only string keys");
+        if *has_left {
+            Ok(())
+        } else {
+            self.bucket.put(&name, &bytes).map_err(StateError::store("write", &name))
+        }
+    }
+
+    /// Withdraws this instance's report for good.
+    pub(crate) fn leave(&self) -> Result<(), StateError> {
+        *self.has_left.lock() = true;
+        self.delete(&format!("{}.json", self.name))
+    }
+
+    /// Deletes another instance's report, and returns whether there was one. A running instance writes it again.
+    pub(crate) fn forget(&self, name: &str) -> Result<bool, StateError> {
+        let found = self.list()?.into_iter().find(|object| object.name.strip_suffix(".json") == Some(name));
+        found.map_or(Ok(false), |object| self.delete(&object.name).map(|()| true))
+    }
+
+    /// Deletes the reports that are older than [`UNREACHABLE_PERIOD`].
+    pub(crate) fn prune(&self, now: SystemTime) -> Result<(), StateError> {
+        let mut old = self.list()?.into_iter().filter(|it| !is_within(UNREACHABLE_PERIOD, it.modified, now));
+        old.try_for_each(|object| self.delete(&object.name))
+    }
+
+    fn delete(&self, object: &str) -> Result<(), StateError> {
+        let name = format!("{FOLDER}/{object}");
+        self.bucket.delete(&name).map_err(StateError::store("delete", &name))
+    }
+
+    /// Returns the other instances, live or not, sorted by name.
+    pub(crate) fn others(&self, now: SystemTime) -> Result<Vec<Peer>, StateError> {
+        let (mut others, mut unreachable) = (Vec::new(), HashMap::new());
+        for object in self.list()?.into_iter().take(MAX_INSTANCES) {
+            let (written, age) = (object.modified, now.duration_since(object.modified).unwrap_or_default());
+            let known = self.unreachable.lock().get(&object.name).filter(|it| it.written == written).cloned();
+            let peer = if let Some(known) = known {
+                Peer { age, ..known }
+            } else if let Some(Report { instance, details, .. }) = self.read(&object)? {
+                Peer { instance, details, written, age }
+            } else {
+                continue;
+            };
+            if !peer.is_live() {
+                unreachable.insert(object.name, peer.clone());
+            }
+            others.push(peer);
+        }
+        *self.unreachable.lock() = unreachable;
+        others.sort_by(|a, b| a.instance.name.cmp(&b.instance.name));
+        Ok(others)
+    }
+
+    /// Lists the reports of the others, newest first.
+    fn list(&self) -> Result<Vec<ListedObject>, StateError> {
+        let mut listed = self.bucket.list(FOLDER).map_err(StateError::store("list", FOLDER))?;
+        listed.retain(|object| object.name.strip_suffix(".json").is_some_and(|name| name != self.name));
+        listed.sort_by_key(|object| Reverse(object.modified));
+        Ok(listed)
+    }
+
+    /// Returns `None` if the report is unreadable, or if its instance has just stopped.
+    fn read(&self, object: &ListedObject) -> Result<Option<Report>, StateError> {
+        let name = format!("{FOLDER}/{}", object.name);
+        let bytes = self.bucket.read(&name, MAX_REPORT_BYTES).map_err(StateError::store("read", &name))?;
+        let report = bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose();
+        Ok(report
+            .inspect_err(|error| debug!(name, %error, "ignoring an unreadable report"))
+            .unwrap_or_default())
+    }
+
+    fn read_sent(&self) -> Result<HashSet<String>, StateError> {
+        let (mut sent, now) = (HashSet::new(), SystemTime::now());
+        for object in self.list()?.iter().take(MAX_INSTANCES) {
+            if is_within(LIVE_PERIOD, object.modified, now)
+                && let Some(report) = self.read(object)?
+            {
+                sent.extend(report.sent.into_iter().take(MAX_SENT - sent.len()));
+            }
+        }
+        Ok(sent)
+    }
+
+    pub(crate) fn record_sent(&self, version: &str) {
+        let (hash, mut sent) = (hash(version), self.sent.lock());
+        if sent.len() < MAX_SENT || sent.contains_key(&hash) {
+            sent.insert(hash, Instant::now());
+        }
+    }
+
+    pub(crate) fn is_sent_elsewhere(&self, version: &str) -> bool {
+        let (versions, read_at) = &mut *self.sent_elsewhere.lock();
+        if read_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
+            match self.read_sent() {
+                Ok(current) => *versions = current,
+                Err(error) => debug!(%error, "cannot read the reports; using the previous ones"),
+            }
+            *read_at = Some(Instant::now());
+        }
+        versions.contains(&hash(version))
+    }
+}
+
+fn hash(version: &str) -> String {
+    digest_of(version.as_bytes())[..16].to_owned()
+}

@@ -1,0 +1,155 @@
+//! Records of Pulsar subscriptions: facts that outlive a connection and an instance.
+//!
+//! They are outside the generations, because consumers write them and only a new consumer reads them. The data
+//! directory has a copy of all that this instance has read or written, which answers while the store does not.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use tracing::{error, warn};
+use weir_bucket::Bucket;
+use weir_types::TopicName;
+
+use crate::facts::{self, Fact, Mark, Record, missing_marks};
+use crate::handle::SharedState;
+use crate::replica::Replica;
+
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Longer than a read, because other instances do not see a fact that goes to the outbox.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Interval between attempts to write a mark that neither the store nor the data directory accepts.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Maximum number of concurrent operations. Each uses a thread.
+const MAX_OPERATIONS: usize = 64;
+
+/// The records of all subscriptions. A partition has its own. Clones are cheap.
+#[derive(Clone)]
+pub struct Records {
+    local: Arc<Bucket>,
+    replica: Option<Arc<Replica>>,
+    operations: Arc<Semaphore>,
+}
+
+impl Records {
+    /// Keeps the records in the shared state if there is one, and in `directory` in any case.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be created.
+    pub fn open(directory: PathBuf, shared: Option<&SharedState>) -> io::Result<Self> {
+        std::fs::create_dir_all(&directory)?;
+        Ok(Self {
+            local: Arc::new(Bucket::directory(directory)),
+            replica: shared.map(|state| Arc::clone(&state.0)),
+            operations: Arc::new(Semaphore::new(MAX_OPERATIONS)),
+        })
+    }
+
+    /// Reads a record from the store. If the store is known to be down, or does not answer within two seconds, returns
+    /// what this instance has read or written before.
+    pub async fn read(&self, topic: &TopicName, subscription: &str) -> Record {
+        let _permit = self.operations.acquire().await;
+        let key = facts::key(topic, subscription);
+        let read = {
+            let key = key.clone();
+            move |bucket: &Bucket| facts::read(bucket, &key)
+        };
+        let known = blocking(&self.local, read.clone()).await.unwrap_or_else(|error| {
+            warn!(%topic, subscription, %error, "cannot read a subscription's record in storage.data");
+            Record { is_stale: true, ..Record::default() }
+        });
+        let Some(replica) = &self.replica else { return known };
+        let Some(mut record) = request(replica, READ_TIMEOUT, read).await else {
+            return Record { is_stale: true, ..known };
+        };
+        let marks = missing_marks(&record, &known).into_iter().map(|mark| Fact::mark(&key, mark));
+        let filter = record.filter.as_ref().filter(|_| record.filter != known.filter);
+        self.copy(marks.chain(filter.map(|text| Fact::filter(&key, text.as_deref()))).collect()).await;
+        // The store may have been restored from a backup.
+        for mark in missing_marks(&known, &record) {
+            record.marks.push(mark);
+            if let Err(error) = self.write(Fact::mark(&key, mark)).await {
+                warn!(%topic, subscription, %error, "cannot restore a subscription's record");
+            }
+        }
+        Record { filter: record.filter.or(known.filter), is_complete: !replica.gaps.exist(), ..record }
+    }
+
+    /// Adds a mark, and returns when it is durable in the store. While the store is down, returns when it is durable in
+    /// the data directory, from where it reaches the store later. Waits for as long as neither can be written.
+    pub async fn mark(&self, topic: &TopicName, subscription: &str, mark: Mark) {
+        loop {
+            let permit = self.operations.acquire().await;
+            let Err(error) = self.write(Fact::mark(&facts::key(topic, subscription), mark)).await else {
+                return;
+            };
+            drop(permit);
+            error!(%topic, subscription, %error, "a consumer waits until storage.data can be written");
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Records the text of the stored `weir.filter`, or that there is none. The last writer wins.
+    pub async fn set_filter(&self, topic: &TopicName, subscription: &str, text: Option<&str>) {
+        let _permit = self.operations.acquire().await;
+        if let Err(error) = self.write(Fact::filter(&facts::key(topic, subscription), text)).await {
+            error!(%topic, subscription, %error, "cannot record a subscription's filter in storage.data");
+        }
+    }
+
+    async fn write(&self, fact: Fact) -> io::Result<()> {
+        let put = |fact: Fact| move |bucket: &Bucket| fact.put(bucket);
+        let Some(replica) = &self.replica else { return blocking(&self.local, put(fact)).await };
+        if request(replica, WRITE_TIMEOUT, put(fact.clone())).await.is_none() {
+            let fact = fact.clone();
+            blocking(replica, move |replica| replica.outbox.add(&fact)).await?;
+        }
+        // The copy comes last, because a caller that reads a fact does not write it again.
+        self.copy(vec![fact]).await;
+        Ok(())
+    }
+
+    /// Keeps facts for the next outage of the store.
+    async fn copy(&self, facts: Vec<Fact>) {
+        if !facts.is_empty()
+            && let Err(error) =
+                blocking(&self.local, move |local| facts.iter().try_for_each(|fact| fact.put(local))).await
+        {
+            warn!(%error, "cannot copy a subscription's record to storage.data");
+        }
+    }
+}
+
+/// Makes a request to the store, unless it is known to be down.
+async fn request<T: Send + 'static>(
+    replica: &Replica,
+    limit: Duration,
+    work: impl FnOnce(&Bucket) -> io::Result<T> + Send + 'static,
+) -> Option<T> {
+    if replica.outbox.is_store_down() || replica.status.borrow().failure.is_some() {
+        return None;
+    }
+    let result = timeout(limit, blocking(&replica.bucket, work)).await.map_err(io::Error::from).flatten();
+    if let Err(error) = &result
+        && replica.outbox.set_store_down()
+    {
+        warn!(%error, "cannot use the subscriptions' records in the shared state; using the local copies");
+    }
+    result.ok()
+}
+
+/// Runs `work` on a blocking thread.
+pub(crate) async fn blocking<S: Send + Sync + 'static, T: Send + 'static>(
+    subject: &Arc<S>,
+    work: impl FnOnce(&S) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let subject = Arc::clone(subject);
+    spawn_blocking(move || work(&subject)).await?
+}

@@ -1,0 +1,422 @@
+//! This instance's replica of the shared state: the registry and the binding table, kept equal to the newest
+//! generation. Both publish their changes through it. All methods block.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tracing::{debug, warn};
+use weir_bucket::Bucket;
+use weir_filter::{Binding, BindingStore, Bindings, Coverage};
+use weir_model::{GatewayInstance, timestamp};
+use weir_registry::{ExtensionStore, SharedExtensions};
+use weir_types::TopicName;
+
+use crate::artifacts;
+use crate::disk::Disk;
+use crate::error::StateError;
+use crate::gaps::Gaps;
+use crate::generations::{Generations, object_name};
+use crate::instances::Instances;
+use crate::manifest::{ChosenLister, Manifest, REMOVAL_MEMORY, RemovedBinding, is_within};
+use crate::outbox::Outbox;
+use crate::peers::{Details, Peer, ensure_not_behind};
+use crate::setup::Setup;
+use crate::status::Status;
+
+/// Interval at which a generation is applied again while part of it does not work on this instance.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Maximum number of extensions that an error names.
+const MAX_PROBLEMS: usize = 5;
+
+/// Maximum length of an error in characters. It may quote a stored value.
+const MAX_ERROR_CHARS: usize = 4096;
+
+/// What [`SharedState::start`](crate::SharedState::start) connects.
+pub struct Options {
+    /// The store.
+    pub bucket: Bucket,
+    /// `gateway.state-required`.
+    pub is_required: bool,
+    /// `gateway.state-max-outage`.
+    pub max_outage: Option<Duration>,
+    /// The parts of the configuration file that all instances should have in common: descriptions and values.
+    pub configured: BTreeMap<String, String>,
+    /// Directory for this instance's own files. Created if missing.
+    pub directory: PathBuf,
+    /// The binding table, with its registry.
+    pub bindings: Arc<Bindings>,
+    /// The bindings that were set through the REST API without shared state. An instance that joins for the first
+    /// time adds them, like its uploads, unless the shared state has its own.
+    pub unshared_bindings: Vec<Binding>,
+    /// The lister that was chosen without shared state. It is added in the same way.
+    pub unshared_lister: Option<ChosenLister>,
+    /// Receives the lister of each generation that is activated.
+    pub activate_lister: Box<dyn Fn(Option<ChosenLister>) + Send + Sync>,
+}
+
+pub(crate) struct Replica {
+    pub bucket: Arc<Bucket>,
+    pub outbox: Outbox,
+    pub gaps: Gaps,
+    max_outage: Option<Duration>,
+    configured: BTreeMap<String, String>,
+    pub generations: Generations,
+    pub instances: Instances,
+    disk: Disk,
+    bindings: Arc<Bindings>,
+    unshared_lister: Option<ChosenLister>,
+    activate_lister: Box<dyn Fn(Option<ChosenLister>) + Send + Sync>,
+    /// Held while a generation is applied, which includes loading its extensions. Delivery never takes it.
+    applied: Mutex<Applied>,
+    removed: ArcSwap<Vec<(Arc<Coverage>, RemovedBinding)>>,
+    pub status: watch::Sender<Status>,
+}
+
+#[derive(Default)]
+struct Applied {
+    /// `Some` until this instance has joined.
+    unshared_bindings: Option<Vec<Binding>>,
+    /// The generation last applied and the registry's counter before that, with the time. The registry also changes
+    /// through the plugin directory.
+    last: Option<(u64, u64, Instant)>,
+    /// The generation on disk.
+    saved: Option<u64>,
+}
+
+impl Replica {
+    /// Connects the registry and the binding table, and restores the generation on disk. Does not use the store.
+    pub(crate) fn open(options: Options) -> io::Result<Arc<Self>> {
+        let Options {
+            bindings, unshared_lister, activate_lister, is_required, max_outage, configured, ..
+        } = options;
+        let (bucket, disk) = (Arc::new(options.bucket), Disk::open(options.directory)?);
+        let (saved, gaps) = (disk.generation()?.map(Arc::new), Gaps::open(disk.bucket())?);
+        let unshared_bindings = (!disk.has_joined()?).then_some(options.unshared_bindings);
+        // The store knows nothing of what an instance filtered before it joined.
+        let has_filtered_alone = match &unshared_bindings {
+            Some(bindings) => !bindings.is_empty() || disk.has_records()?,
+            None => false,
+        };
+        if has_filtered_alone || saved.as_ref().is_some_and(|saved| saved.has_gaps) {
+            gaps.note()?;
+        }
+        let replica = Arc::new(Self {
+            generations: Generations::new(Arc::clone(&bucket), is_required),
+            outbox: Outbox::open(disk.bucket())?,
+            instances: Instances::new(Arc::clone(&bucket), disk.name()?),
+            applied: Mutex::new(Applied { unshared_bindings, ..Applied::default() }),
+            removed: ArcSwap::default(),
+            status: watch::Sender::default(),
+            bucket,
+            disk,
+            gaps,
+            max_outage,
+            configured,
+            bindings,
+            unshared_lister,
+            activate_lister,
+        });
+        replica.bindings.share(Arc::<Self>::downgrade(&replica));
+        replica.bindings.extensions().share(Arc::<Self>::downgrade(&replica));
+        if let Some(saved) = saved.filter(|saved| saved.generation > 0 || !is_required)
+            && let Err(error) = replica.restore(&saved)
+        {
+            warn!(%error, "ignoring the local copy of the shared state");
+        }
+        Ok(replica)
+    }
+
+    /// Activates the generation from the disk. The registry has restored its own extensions, which are at least as new.
+    fn restore(&self, saved: &Arc<Manifest>) -> Result<(), StateError> {
+        self.prepare_bindings(saved)?();
+        let age = self.disk.generation_age().unwrap_or(Duration::MAX);
+        self.status.send_modify(|status| {
+            status.generation = Some(saved.generation);
+            status.details.generation_id = saved.id_of(saved.generation);
+            status.deadline =
+                self.max_outage.and_then(|limit| Instant::now().checked_add(limit.saturating_sub(age)));
+        });
+        Ok(())
+    }
+
+    /// Publishes the outcomes of trials, applies the newest generation, and records how that went.
+    pub(crate) fn poll(&self) {
+        let polled = self.generations.poll().map_err(io::Error::from).and_then(|newest| {
+            let outcomes = self.bindings.extensions().trial_outcomes();
+            if outcomes.is_empty() {
+                return self.apply(newest);
+            }
+            let published = self.generations.update(|manifest| {
+                outcomes.apply(&mut manifest.extensions);
+                Ok(())
+            });
+            self.apply(published.as_ref().map_or(newest, Arc::clone)).and(published.map(drop))
+        });
+        let failure = polled.err().map(|error| shorten(&error.to_string()));
+        let has_only_its_disk = {
+            let status = self.status.borrow();
+            status.generation.is_some() && !status.has_followed()
+        };
+        // If the reports cannot be read either, the last finding stands.
+        if has_only_its_disk && let Ok(peers) = self.instances.others(SystemTime::now()) {
+            self.status.send_if_modified(|status| {
+                let is_ahead = |peer: &Peer| peer.is_live() && peer.instance.generation > status.generation;
+                let is_behind = !status.has_followed() && peers.iter().any(is_ahead);
+                std::mem::replace(&mut status.is_behind, is_behind) != is_behind
+            });
+        }
+        if failure.is_none()
+            && self.max_outage.is_some()
+            && let Err(error) = self.confirm_saved()
+        {
+            debug!(%error, "after a restart, the local copy of the shared state will count as older than it is");
+        }
+        self.status.send_if_modified(|status| status.set_polled(failure, self.max_outage));
+    }
+
+    /// Records that the generation on disk is current, unless the applied one could not be saved.
+    fn confirm_saved(&self) -> io::Result<()> {
+        let applied = self.applied.lock();
+        let is_saved = applied.saved == applied.last.map(|(generation, ..)| generation);
+        if is_saved { self.disk.confirm_generation() } else { Ok(()) }
+    }
+
+    /// Reads the reports of the other instances, and draws the conclusions for this one.
+    pub(crate) fn survey(&self) -> io::Result<Vec<Peer>> {
+        let peers = self.instances.others(SystemTime::now())?;
+        self.status.send_if_modified(|status| status.compare(&peers));
+        if peers.iter().any(|peer| peer.details.is_none()) {
+            self.gaps.note().map_err(StateError::Disk)?;
+        }
+        match self.gaps.share(&self.bucket) {
+            // An instance that can only read the store still follows it.
+            Err(error) if self.gaps.exist() => debug!(%error, "cannot store that the records have gaps"),
+            shared => shared.map_err(StateError::store("read", "flags"))?,
+        }
+        Ok(peers)
+    }
+
+    pub(crate) fn report(&self) -> Result<(), StateError> {
+        self.instances.report(|| {
+            let status = self.status.borrow();
+            (self.describe(&status), status.details.clone())
+        })
+    }
+
+    /// Applies a generation, unless a later one has been applied. Extensions come first, so that the bindings find
+    /// them. On an error, nothing has changed.
+    fn apply(&self, mut manifest: Arc<Manifest>) -> io::Result<()> {
+        let (extensions, mut applied) = (self.bindings.extensions(), self.applied.lock());
+        if applied.last.is_none() {
+            // The order matters. A change after the report waits for this instance, and a peer can be ahead of the
+            // generation that is read last only if the store has lost its own.
+            if let Err(error) = self.report() {
+                debug!(%error, "cannot announce this instance");
+            }
+            let peers = self.survey()?;
+            manifest = self.generations.newest()?;
+            ensure_not_behind(&peers, &manifest)?;
+        }
+        if manifest.has_gaps {
+            self.gaps.note().map_err(StateError::Disk)?;
+        }
+        if let Some(bindings) = &applied.unshared_bindings {
+            manifest = self.join(&manifest, bindings)?;
+            applied.unshared_bindings = None;
+        }
+        let (generation, counter) = (manifest.generation, extensions.generation());
+        if let Some((last, last_counter, at)) = applied.last {
+            let is_retry = self.status.borrow().problems.is_some() && at.elapsed() >= RETRY_INTERVAL;
+            if generation < last || (generation == last && counter == last_counter && !is_retry) {
+                return Ok(());
+            }
+        }
+        let activate = self.prepare_bindings(&manifest)?;
+        let fetch = |sha256: &str, size| Ok(artifacts::get(&self.bucket, sha256, size)?);
+        let mut problems = extensions.adopt(generation, &manifest.extensions, &fetch, activate)?;
+        applied.last = Some((generation, counter, Instant::now()));
+        if applied.saved != Some(generation) {
+            debug!(generation, "shared state applied");
+            match self.disk.set_generation(&manifest) {
+                Ok(()) => applied.saved = Some(generation),
+                Err(error) => problems.insert(0, StateError::Disk(error).to_string()),
+            }
+        }
+        if problems.len() > MAX_PROBLEMS {
+            let more = problems.split_off(MAX_PROBLEMS).len();
+            problems.push(format!("and {more} more"));
+        }
+        let problems = (!problems.is_empty()).then(|| shorten(&problems.join("; ")));
+        if self.status.borrow().problems != problems {
+            problems
+                .iter()
+                .for_each(|error| warn!(generation, error, "part of the shared state does not work here"));
+        }
+        let details = Details { generation_id: manifest.id_of(generation), setup: Some(self.setup()) };
+        self.status.send_if_modified(|status| {
+            let before = status.clone();
+            (status.generation, status.details) = (Some(generation), details);
+            (status.problems, status.is_behind) = (problems, false);
+            *status != before
+        });
+        Ok(())
+    }
+
+    fn setup(&self) -> Setup {
+        let files = self.bindings.extensions().local_versions().into_iter();
+        let files =
+            files.map(|(class, sha256)| (format!("the version of {class} in plugins.directory"), sha256));
+        Setup::new(files.chain(self.configured.clone()).collect())
+    }
+
+    /// Validates the bindings of a generation, and returns the function that activates them and its lister.
+    fn prepare_bindings(&self, manifest: &Arc<Manifest>) -> Result<impl FnOnce(), StateError> {
+        let generation = manifest.generation;
+        let corrupt =
+            |error| StateError::Corrupt { name: object_name(generation), reason: format!("{error}") };
+        let bindings = self.bindings.prepare(&manifest.bindings).map_err(corrupt)?;
+        let known = self.removed.load_full();
+        let compiled: HashMap<_, _> =
+            known.iter().map(|(coverage, known)| ((&known.target, &known.subscription), coverage)).collect();
+        let mut removed = Vec::new();
+        for binding @ RemovedBinding { target, subscription, .. } in &manifest.removed_bindings {
+            let coverage = match compiled.get(&(target, subscription)) {
+                Some(coverage) => Arc::clone(coverage),
+                None => Arc::new(Coverage::new(target.clone(), subscription.clone()).map_err(corrupt)?),
+            };
+            removed.push((coverage, binding.clone()));
+        }
+        Ok(move || {
+            // Whoever finds a binding gone must find its removal.
+            self.removed.store(Arc::new(removed));
+            self.bindings.replace(bindings);
+            (self.activate_lister)(manifest.lister.clone());
+            self.generations.set_applied(Arc::clone(manifest));
+        })
+    }
+
+    /// Adds the uploads, configurations and bindings that this instance had without shared state, so that they are
+    /// not lost. Where the shared state has its own, that wins.
+    fn join(&self, newest: &Manifest, bindings: &[Binding]) -> io::Result<Arc<Manifest>> {
+        let extensions = self.bindings.extensions();
+        let own = extensions.shared_extensions().missing_from(&newest.extensions);
+        for sha256 in own.artifacts().collect::<HashSet<_>>() {
+            // The generation reports an artifact that is missing.
+            extensions
+                .artifact(sha256)
+                .map_or(Ok(()), |bytes| artifacts::put(&self.bucket, sha256, &bytes))?;
+        }
+        let joined = self.generations.update(|manifest| {
+            manifest.extensions.extend(own.missing_from(&manifest.extensions));
+            let taken: HashSet<_> = manifest.bindings.iter().map(|b| (&b.target, &b.subscription)).collect();
+            let added =
+                bindings.iter().filter(|binding| !taken.contains(&(&binding.target, &binding.subscription)));
+            let added: Vec<Binding> = added.cloned().collect();
+            manifest.bindings.extend(added);
+            manifest.lister = manifest.lister.take().or_else(|| self.unshared_lister.clone());
+            Ok(())
+        })?;
+        self.disk.set_joined().map_err(StateError::Disk)?;
+        Ok(joined)
+    }
+
+    /// Stores a change as the next generation, and applies that.
+    pub(crate) fn publish(&self, mut change: impl FnMut(&mut Manifest)) -> io::Result<()> {
+        if !self.status.borrow().has_followed() {
+            // The store may have lost generations, and must not get others in their place.
+            ExtensionStore::refresh(self)?;
+        }
+        let stored = self.generations.update(|manifest| {
+            let used_pause = manifest.uses_pause();
+            change(manifest);
+            if !used_pause
+                && manifest.uses_pause()
+                && let Some(old) =
+                    self.survey()?.into_iter().find(|peer| peer.is_live() && peer.details.is_none())
+            {
+                return Err(StateError::NotUpgraded(old.instance.name).into());
+            }
+            Ok(())
+        })?;
+        self.apply(stored).map_err(|error| {
+            io::Error::other(format!(
+                "the change was stored, but is not active on this instance yet: {error}"
+            ))
+        })
+    }
+
+    /// Deletes what nobody needs any more. Nothing is deleted while the newest generation is unreadable.
+    pub(crate) fn clean_up(&self, now: SystemTime) -> Result<(), StateError> {
+        let newest = self.generations.newest()?;
+        artifacts::clean_up(&self.bucket, &newest.extensions, self.bindings.extensions(), now)?;
+        self.generations.prune(newest.generation, now)?;
+        self.instances.prune(now)?;
+        artifacts::delete_old(&self.bucket, Bucket::TEMPORARY, now, |_| false)
+    }
+
+    pub(crate) fn was_bound(&self, topic: &TopicName, subscription: &str, now: SystemTime) -> bool {
+        self.removed.load().iter().any(|(coverage, removed)| {
+            is_within(REMOVAL_MEMORY, removed.at, now) && coverage.covers(topic, subscription)
+        })
+    }
+
+    pub(crate) fn instance(&self) -> GatewayInstance {
+        self.describe(&self.status.borrow())
+    }
+
+    fn describe(&self, status: &Status) -> GatewayInstance {
+        GatewayInstance {
+            name: self.instances.name.clone(),
+            generation: status.generation,
+            last_error: status.last_error(),
+            reported_at: timestamp(SystemTime::now()),
+            ..GatewayInstance::default()
+        }
+    }
+}
+
+fn shorten(error: &str) -> String {
+    error.chars().take(MAX_ERROR_CHARS).collect()
+}
+
+impl ExtensionStore for Replica {
+    fn refresh(&self) -> io::Result<()> {
+        self.apply(self.generations.newest()?)
+    }
+
+    fn put_artifact(&self, sha256: &str, bytes: &[u8]) -> io::Result<()> {
+        Ok(artifacts::put(&self.bucket, sha256, bytes)?)
+    }
+
+    fn update(&self, change: &dyn Fn(&mut SharedExtensions) -> io::Result<()>) -> io::Result<u64> {
+        Ok(self.generations.update(|manifest| change(&mut manifest.extensions))?.generation)
+    }
+}
+
+impl BindingStore for Replica {
+    fn refresh(&self) -> io::Result<()> {
+        ExtensionStore::refresh(self)
+    }
+
+    fn update(&self, change: &mut dyn FnMut(&mut Vec<Binding>)) -> io::Result<()> {
+        self.publish(|manifest| match manifest.has_gaps || self.gaps.exist() {
+            true => manifest.change_bindings(SystemTime::now(), &mut *change),
+            false => change(&mut manifest.bindings),
+        })
+    }
+
+    fn record_sent(&self, version: &str) {
+        self.instances.record_sent(version);
+    }
+
+    fn is_sent_elsewhere(&self, version: &str) -> bool {
+        self.instances.is_sent_elsewhere(version)
+    }
+}

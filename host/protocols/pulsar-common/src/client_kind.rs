@@ -1,0 +1,188 @@
+//! Client detection: infers from the version in CONNECT how a client handles a masked batch.
+
+use std::collections::BTreeMap;
+
+use weir_pipeline::PartialBatches;
+use weir_wire::pulsar::command::{CommandConnect, FeatureFlags};
+
+use super::errors::RequestError;
+
+/// The consumer property by which an application declares whether it has enabled batch index acknowledgement.
+const INDEX_ACK_PROPERTY: &str = "weir.batch-index-ack";
+
+/// A client library and its version.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ClientKind {
+    /// The Java client.
+    Java([u32; 3]),
+    /// The C++ client, and the Python and Node.js ones that wrap it.
+    Cpp([u32; 3]),
+    /// The Go client.
+    Go([u32; 3]),
+    /// weir's own client.
+    Weir,
+    /// Any other client.
+    #[default]
+    Unknown,
+}
+
+/// When a consumer completes a masked batch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Masking {
+    /// With any options.
+    Always,
+    /// Unless the application has turned batch index acknowledgement off.
+    ByDefault,
+    /// Only if the application acknowledges by index.
+    WithIndexAcks,
+    /// It must get rewritten batches.
+    #[default]
+    Never,
+}
+
+/// How a consumer handles batches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BatchSupport {
+    /// When it completes a masked batch.
+    pub masking: Masking,
+    /// Whether it returns a permit for each message that an `ack_set` hides.
+    pub counts_empty_slots: bool,
+    /// Whether it is the Java client.
+    pub is_java: bool,
+}
+
+impl BatchSupport {
+    /// Returns whether the client may get rewritten batches, and keeps one pending ack set for all deliveries of an
+    /// entry, as Java and Go do.
+    pub fn merges_index_acks(self) -> bool {
+        matches!(self.masking, Masking::ByDefault | Masking::WithIndexAcks)
+    }
+}
+
+impl ClientKind {
+    /// Identifies the client that has sent a CONNECT.
+    pub fn of(connect: &CommandConnect) -> Self {
+        let text = connect.client_version.as_str();
+        let after =
+            |prefixes: &[&str]| prefixes.iter().find_map(|prefix| version(text.strip_prefix(prefix)?));
+        // Java and C++ clients before 3.0 send a bare version number; only the Java ones have this flag.
+        let is_old_java =
+            connect.feature_flags.as_ref().is_some_and(FeatureFlags::supports_broker_entry_metadata);
+        (after(&["Pulsar-Java-v"]).or(version(text).filter(|_| is_old_java)).map(Self::Java))
+            .or(after(&["Pulsar-CPP-v"]).map(Self::Cpp))
+            .or(after(&["Pulsar-Go-v", "Pulsar Go v"]).map(Self::Go))
+            .or(after(&["weir-"]).map(|_| Self::Weir))
+            .unwrap_or_default()
+    }
+
+    /// Returns how a consumer of this client receives filtered batches from the embedded broker.
+    ///
+    /// # Errors
+    /// When its property [`INDEX_ACK_PROPERTY`] is not a boolean.
+    pub fn partial_batches(
+        self,
+        properties: &BTreeMap<String, String>,
+        is_reader: bool,
+    ) -> Result<PartialBatches, RequestError> {
+        let BatchSupport { masking, counts_empty_slots, .. } = self.batch_support(properties, is_reader)?;
+        Ok(match masking {
+            Masking::Always => PartialBatches::Masked { counts_empty_slots },
+            _ => PartialBatches::Rewritten,
+        })
+    }
+
+    /// Returns how a consumer of this client handles batches. Fails as [`partial_batches`](Self::partial_batches).
+    pub fn batch_support(
+        self,
+        properties: &BTreeMap<String, String>,
+        is_reader: bool,
+    ) -> Result<BatchSupport, RequestError> {
+        let declared =
+            properties.get(INDEX_ACK_PROPERTY).map(|value| value.trim().to_ascii_lowercase().parse());
+        let acknowledges_by_index = declared.transpose().map_err(|_not_a_boolean| {
+            let text = format!("the consumer property {INDEX_ACK_PROPERTY} must be true or false");
+            RequestError::not_allowed(text)
+        })?;
+        // Whether the client skips the messages that an `ack_set` hides, and whether it fully acknowledges
+        // such a batch with default options.
+        let (skips, completes) = match self {
+            Self::Java(version) => (version >= [2, 6, 0], version >= [4, 2, 4]),
+            Self::Cpp(version) => (version >= [3, 2, 0], false),
+            Self::Go(version) => (version >= [0, 10, 0], false),
+            Self::Weir => (true, true),
+            Self::Unknown => (false, false),
+        };
+        // An unknown client is charged the lower amount: it would stall if it returned fewer permits than it owes.
+        let counts_empty_slots = matches!(self, Self::Cpp(_) | Self::Go(_) | Self::Weir);
+        let masking = match (self, acknowledges_by_index) {
+            _ if completes || (is_reader && skips) => Masking::Always,
+            (_, Some(true)) => Masking::Always,
+            (Self::Java(version), None) if version >= [4, 1, 0] => Masking::ByDefault,
+            // The C++ client would publish the empty slots to its dead-letter topic.
+            (Self::Java(_) | Self::Go(_), _) if skips => Masking::WithIndexAcks,
+            _ => Masking::Never,
+        };
+        Ok(BatchSupport { masking, counts_empty_slots, is_java: matches!(self, Self::Java(_)) })
+    }
+}
+
+/// Parses the three numbers at the start of a version string.
+fn version(text: &str) -> Option<[u32; 3]> {
+    let mut numbers = text.split(|character: char| !character.is_ascii_digit()).map(str::parse);
+    Some([numbers.next()?.ok()?, numbers.next()?.ok()?, numbers.next()?.ok()?])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_masked(
+        version: &str,
+        has_flag: bool,
+        property: Option<&str>,
+        is_reader: bool,
+    ) -> Result<bool, RequestError> {
+        let flags =
+            FeatureFlags { supports_broker_entry_metadata: Some(has_flag), ..FeatureFlags::default() };
+        let connect = CommandConnect {
+            client_version: version.to_owned(),
+            feature_flags: Some(flags),
+            ..Default::default()
+        };
+        let properties =
+            property.iter().map(|value| (INDEX_ACK_PROPERTY.to_owned(), (*value).to_owned())).collect();
+        Ok(ClientKind::of(&connect).partial_batches(&properties, is_reader)? != PartialBatches::Rewritten)
+    }
+
+    #[test]
+    fn batches_are_masked_only_for_capable_clients() {
+        for (version, has_flag, consumer, reader) in [
+            ("Pulsar-Java-v4.2.4", true, true, true),
+            ("Pulsar-Java-v4.10.0-SNAPSHOT-my-app", true, true, true),
+            ("Pulsar-Java-v5.0.1", true, true, true),
+            ("Pulsar-Java-v4.2.3", true, false, true),
+            ("2.10.6", true, false, true),
+            ("2.10.2", false, false, false),
+            ("Pulsar-CPP-v4.2.0", true, false, true),
+            ("Pulsar-Go-v0.19.0", true, false, true),
+            ("Pulsar Go v0.9.0", true, false, false),
+            ("weir-0.1.0", false, true, true),
+            ("2.0.1-incubating", false, false, false),
+            ("", false, false, false),
+        ] {
+            let found = [false, true].map(|is_reader| is_masked(version, has_flag, None, is_reader));
+            assert_eq!(found, [Ok(consumer), Ok(reader)], "{version}");
+            assert_eq!(is_masked(version, has_flag, Some("True"), false), Ok(true), "{version}");
+            assert_eq!(is_masked(version, has_flag, Some("false"), false), Ok(consumer), "{version}");
+        }
+        let error = is_masked("", false, Some("yes"), false).unwrap_err();
+        assert_eq!(error.text, "the consumer property weir.batch-index-ack must be true or false");
+    }
+
+    #[test]
+    fn fuzz_any_client_version_is_accepted() {
+        weir_fuzz::fuzz(&["Pulsar-Java-v4.2.4-x".into(), "2.10.6".into()], |bytes, _| {
+            assert_eq!(is_masked(&String::from_utf8_lossy(bytes), true, Some("true"), false), Ok(true));
+        });
+    }
+}

@@ -1,0 +1,41 @@
+//! The parts of Pulsar's protocol that the embedded broker and the gateway have in common.
+//!
+//! | Module | Contents |
+//! | --- | --- |
+//! | `decoder`, `message_view`, `rest_entry` | Entries as filters, operators and REST clients see them |
+//! | `client_kind` | How each client treats a partly filtered batch |
+//! | `errors`, [`frames`] | Error codes, and encoded commands |
+//! | [`topic_list`], [`watch_frames`] | Topic listings, and their updates |
+
+mod client_kind;
+mod decoder;
+mod errors;
+pub mod frames;
+mod message_view;
+mod rest_entry;
+pub mod topic_list;
+pub mod watch_frames;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use weir_net::{Acceptor, Limits, Metrics};
+use weir_wire::pulsar::{NO_REQUEST, ServerError};
+
+pub use client_kind::{BatchSupport, ClientKind, Masking};
+pub use decoder::PulsarEntryDecoder;
+pub use errors::{ConnectionError, RequestError};
+pub use message_view::view_message;
+pub use rest_entry::as_http;
+
+/// Returns an acceptor that tells clients when it refuses them because of the connection limit.
+pub fn acceptor(limits: &Limits, metrics: &Metrics) -> Acceptor {
+    let reason = format!("too many connections; the limit is {}", limits.connections);
+    let rejection = frames::error(NO_REQUEST, ServerError::NotAllowedError, reason);
+    Acceptor::new(limits.connections, metrics.pulsar.clone()).with_rejection(&rejection.head)
+}
+
+/// Returns the ID for a new connection.
+pub fn next_connection_id() -> u64 {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    NEXT.fetch_add(1, Ordering::Relaxed)
+}

@@ -1,0 +1,57 @@
+//! Precautions against the grouping of index acknowledgements in the Java and Go clients.
+//!
+//! Such a client collects them for 100 ms in one ack set for each entry, also across a reconnect and whatever their
+//! numbering. While that set is pending, it drops arriving messages whose index is not in it, and merges new
+//! acknowledgements into it. If the gateway cannot apply the result, nothing else would complete the batch.
+//!
+//! Source: Pulsar `PersistentAcknowledgmentsGroupingTracker`, and `timedAckGroupingTracker` in pulsar-client-go.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use weir_types::Position;
+
+/// Time after subscribing in which a client with default options sends what it has collected.
+const FLUSH_TIME: Duration = Duration::from_millis(250);
+
+/// Time after the last sign of a stuck batch in which the client may still complete it.
+pub(super) const RETURN_DELAY: Duration = Duration::from_secs(5);
+
+/// The timers of one consumer.
+#[derive(Default)]
+pub(crate) struct Grouping {
+    flushed_at: Option<Instant>,
+    /// The batches that the client may be unable to complete, and when to deliver them again.
+    stuck: BTreeSet<Position>,
+    return_at: Option<Instant>,
+}
+
+impl Grouping {
+    /// Starts with a client that may have collected acknowledgements on an earlier connection.
+    pub(crate) fn after_subscribe(now: Instant) -> Self {
+        Self { flushed_at: Some(now + FLUSH_TIME), ..Self::default() }
+    }
+
+    pub(crate) fn next_timer(&self) -> Option<Instant> {
+        self.flushed_at.into_iter().chain(self.return_at).min()
+    }
+
+    pub(super) fn may_be_pending(&self) -> bool {
+        self.flushed_at.is_some()
+    }
+
+    pub(super) fn add_stuck(&mut self, position: Position, now: Instant) {
+        self.stuck.insert(position);
+        self.return_at = Some(now + RETURN_DELAY);
+    }
+
+    pub(super) fn remove_stuck(&mut self, position: Position) {
+        self.stuck.remove(&position);
+    }
+
+    /// Advances the time, and returns the batches to deliver again.
+    pub(crate) fn tick(&mut self, now: Instant) -> BTreeSet<Position> {
+        self.flushed_at.take_if(|at| *at <= now);
+        self.return_at.take_if(|at| *at <= now).map(|_| std::mem::take(&mut self.stuck)).unwrap_or_default()
+    }
+}

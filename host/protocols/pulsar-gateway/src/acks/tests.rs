@@ -1,0 +1,209 @@
+use bytes::Bytes;
+use weir_pulsar_common::{BatchSupport, Masking};
+use weir_state::Mark;
+
+use super::*;
+
+const AT: Position = Position { ledger: 3, entry: 5 };
+const MASKED: Layout = Layout::Masked { slots: 6 };
+
+/// Returns a consumer of a subscription that has had rewritten batches. The topic ended before or at [`AT`].
+fn consumer(masking: Masking, is_backlog: bool) -> Acks {
+    let marks = vec![Mark::Rewritten, Mark::IndexAcks, Mark::NoIndexAcks, Mark::Transactions];
+    let client = BatchSupport { masking, counts_empty_slots: false, is_java: true };
+    let mut earlier = EarlierDeliveries::new(masking != Masking::Always);
+    earlier.end_at(Position { entry: 4 + u64::from(is_backlog), ..AT });
+    Acks::new(FormChooser::new(client, true, 100, Some(marks)), earlier)
+}
+
+/// Returns a delivery of some messages of a batch of six.
+fn delivery(layout: Layout, accepted: &[u32], ack_set: &[i64]) -> Delivery {
+    let command =
+        CommandMessage { message_id: whole(AT), ack_set: ack_set.into(), ..CommandMessage::default() };
+    let entry = Received { command, bytes: Bytes::new(), messages: 6 };
+    Delivery { entry, bytes: Bytes::new(), layout, accepted: Indexes::Only(accepted.into()) }
+}
+
+/// Returns the ack set that the client receives.
+fn deliver(acks: &mut Acks, layout: Layout, accepted: &[u32], ack_set: &[i64]) -> Vec<i64> {
+    acks.deliver(&delivery(layout, accepted, ack_set), Instant::now()).unwrap().0.ack_set
+}
+
+fn ack(unacked: i64) -> CommandAck {
+    let id = MessageIdData { ack_set: vec![unacked], ..whole(AT) };
+    CommandAck { request_id: Some(9), ..individual(1, vec![id]) }
+}
+
+fn in_transaction(unacked: i64, batch_size: i32) -> CommandAck {
+    let mut ack = CommandAck { txnid_least_bits: Some(1), txnid_most_bits: Some(0), ..ack(unacked) };
+    ack.message_id[0].batch_size = Some(batch_size);
+    ack
+}
+
+/// Returns the entry, the ack set and whether it is transactional, for each id that is sent to the broker.
+fn sent(acks: &mut Acks, ack: CommandAck) -> Vec<(u64, Vec<i64>, bool)> {
+    let ids = |ack: CommandAck| {
+        ack.message_id.into_iter().map(move |id| (id.entry_id, id.ack_set, ack.txnid_most_bits.is_some()))
+    };
+    acks.translate(ack, Instant::now()).to_broker.into_iter().flat_map(ids).collect()
+}
+
+#[test]
+fn completes_a_masked_batch_with_its_last_shown_message() {
+    let mut acks = consumer(Masking::Always, true);
+    assert_eq!(deliver(&mut acks, MASKED, &[1, 4], &[]), [0b01_0010]);
+    assert_eq!(sent(&mut acks, ack(0b11_1101)), [(5, vec![0b01_0000], false)]);
+    assert_eq!(sent(&mut acks, ack(0b10_1111)), [(5, vec![], false)]);
+    assert!(acks.batches.is_empty());
+    assert_eq!(sent(&mut acks, ack(0b10_1111)), [(5, vec![0b10_1111], false)], "true indexes are relayed");
+}
+
+#[test]
+fn applies_indexes_of_a_rewritten_batch_until_it_has_a_second_numbering() {
+    let mut acks = consumer(Masking::Never, false);
+    deliver(&mut acks, Layout::Rewritten, &[1, 2, 4], &[]);
+    assert_eq!(sent(&mut acks, ack(0b110)), [(5, vec![0b01_0100], false)]);
+    assert_eq!(deliver(&mut acks, Layout::Rewritten, &[1, 2, 4], &[0b01_0100]), [0b110]);
+    assert!(deliver(&mut acks, Layout::Rewritten, &[0, 2, 4], &[0b01_0100]).is_empty());
+    assert_eq!(sent(&mut acks, ack(0b100)), []);
+}
+
+#[test]
+fn drops_indexes_of_the_backlog_but_answers_and_sends_no_ack_set() {
+    let mut acks = consumer(Masking::Never, true);
+    deliver(&mut acks, Layout::Rewritten, &[1, 4], &[]);
+    let expected = Translated { to_client: response(&ack(0b10), false), ..Translated::default() };
+    assert_eq!(acks.translate(ack(0b10), Instant::now()), expected);
+    assert!(deliver(&mut acks, Layout::Rewritten, &[1, 4], &[0b01_0000]).is_empty());
+}
+
+#[test]
+fn partial_cumulative_acknowledgement_of_a_rewritten_batch_covers_only_earlier_entries() {
+    let mut acks = consumer(Masking::Never, false);
+    deliver(&mut acks, Layout::Rewritten, &[1, 4], &[]);
+    let cumulative = CommandAck { ack_type: AckType::Cumulative.into(), ..ack(0b10) };
+    assert_eq!(sent(&mut acks, cumulative), [(4, vec![], false)]);
+}
+
+#[test]
+fn padding_tells_a_masked_batch_from_one_that_an_earlier_release_rewrote() {
+    let mut acks = consumer(Masking::ByDefault, true);
+    assert_eq!(acks.form(&delivery(MASKED, &[], &[]).entry), Form::Padded { even_if_whole: true });
+    assert_eq!(sent(&mut acks, ack(0b110)), []);
+    deliver(&mut acks, Layout::Masked { slots: 7 }, &[1, 3, 5], &[]);
+    assert_eq!(sent(&mut acks, ack(0b110)), []);
+    assert_eq!(sent(&mut acks, ack(0b101_1111)), [(5, vec![0b00_1010], false)]);
+}
+
+/// Returns whether the batch goes back to the broker once the client has had time to complete it.
+fn is_returned(acks: &mut Acks) -> bool {
+    assert!(acks.grouping.tick(Instant::now()).is_empty());
+    acks.grouping.tick(Instant::now() + grouping::RETURN_DELAY).contains(&AT)
+}
+
+#[test]
+fn batch_in_an_unknown_numbering_waits_for_grouped_acknowledgements() {
+    let (batch, now) = (delivery(Layout::Rewritten, &[1, 4], &[]), Instant::now());
+    for is_backlog in [false, true] {
+        let mut acks = consumer(Masking::WithIndexAcks, is_backlog);
+        acks.grouping = Grouping::after_subscribe(now);
+        assert_eq!(acks.deliver(&batch, now).is_none(), is_backlog);
+        acks.grouping.tick(acks.grouping.next_timer().unwrap());
+        assert!(acks.deliver(&batch, now).is_some());
+    }
+}
+
+#[test]
+fn rewritten_batch_returns_once_dropped_acknowledgements_have_named_all_its_messages() {
+    let mut acks = consumer(Masking::WithIndexAcks, true);
+    deliver(&mut acks, Layout::Rewritten, &[1, 2, 4], &[]);
+    for (unacked, expected) in [(0b110, false), (0b101, false), (0b001, true)] {
+        assert_eq!(sent(&mut acks, ack(unacked)), []);
+        assert_eq!(is_returned(&mut acks), expected);
+    }
+    assert!(acks.form(&delivery(MASKED, &[], &[]).entry).is_rewritten(), "it must keep its numbering");
+}
+
+#[test]
+fn stored_batch_returns_if_only_a_dropped_acknowledgement_has_named_its_last_message() {
+    let mut acks = consumer(Masking::WithIndexAcks, true);
+    deliver(&mut acks, Layout::Stored, &[0, 1, 2, 3, 4, 5], &[]);
+    assert_eq!(sent(&mut acks, ack(0b01_1111)), []);
+    assert_eq!(sent(&mut acks, ack(0b10_0000)), [(5, vec![0b10_0000], false)]);
+    assert!(is_returned(&mut acks));
+}
+
+#[test]
+fn masked_batch_returns_unless_its_own_acknowledgements_complete_it() {
+    let whole_entry = || individual(1, vec![whole(AT)]);
+    for (late, is_completed) in [(ack(0b10), false), (ack(0b10), true), (whole_entry(), false)] {
+        let mut acks = consumer(Masking::ByDefault, true);
+        deliver(&mut acks, Layout::Masked { slots: 7 }, &[1, 5], &[]);
+        assert_eq!(sent(&mut acks, late), []);
+        let last = if is_completed {
+            ack(0b101_1101)
+        } else {
+            assert!(is_returned(&mut acks));
+            deliver(&mut acks, Layout::Masked { slots: 7 }, &[1, 5], &[]);
+            whole_entry()
+        };
+        assert_eq!(sent(&mut acks, last), [(5, vec![], false)]);
+        assert!(!is_returned(&mut acks));
+    }
+}
+
+#[test]
+fn partial_cumulative_acknowledgement_is_not_applied_beside_an_older_release() {
+    for (is_upgrading, expected) in [(false, (5, vec![0b01_0000], false)), (true, (4, vec![], false))] {
+        let mut acks = consumer(Masking::ByDefault, false);
+        acks.may_meet_older_release = is_upgrading;
+        deliver(&mut acks, MASKED, &[1, 4], &[]);
+        let cumulative = CommandAck { ack_type: AckType::Cumulative.into(), ..ack(0b11_1100) };
+        assert_eq!(sent(&mut acks, cumulative), [expected]);
+    }
+}
+
+#[test]
+fn first_rewritten_batch_waits_for_the_record() {
+    let forms = FormChooser::new(BatchSupport::default(), true, 0, Some(Vec::new()));
+    let (mut acks, batch) =
+        (Acks::new(forms, EarlierDeliveries::new(false)), delivery(Layout::Rewritten, &[1], &[]));
+    assert_eq!(
+        (acks.deliver(&batch, Instant::now()), acks.forms.unrecorded()),
+        (None, Some(Mark::Rewritten))
+    );
+    acks.forms.recorded(Mark::Rewritten);
+    assert!(acks.deliver(&batch, Instant::now()).is_some());
+}
+
+#[test]
+fn acknowledges_hidden_messages_once_and_outside_the_transaction() {
+    for (layout, size, first, second) in
+        [(MASKED, 6, 0b11_1101, 0b10_1111), (Layout::Rewritten, 2, 0b10, 0b01)]
+    {
+        let mut acks = consumer(Masking::WithIndexAcks, false);
+        deliver(&mut acks, layout, &[1, 4], &[]);
+        let expected = [(5, vec![0b01_0010], false), (5, vec![0b11_1101], true)];
+        assert_eq!(sent(&mut acks, in_transaction(first, size)), expected);
+        assert_eq!(sent(&mut acks, in_transaction(second, size)), [(5, vec![0b10_1111], true)]);
+    }
+}
+
+#[test]
+fn leaves_messages_that_the_broker_did_not_offer_to_their_transaction() {
+    let mut acks = consumer(Masking::Always, true);
+    deliver(&mut acks, MASKED, &[2], &[0b11_1110]);
+    assert_eq!(sent(&mut acks, ack(0b11_1011)), [(5, vec![0b00_0001], false)]);
+    let again = sent(&mut acks, in_transaction(0b11_1110, 6));
+    assert_eq!(again.last(), Some(&(5, vec![0b11_1110], true)), "the broker must see the conflict");
+}
+
+#[test]
+fn fails_a_transactional_acknowledgement_in_an_unknown_numbering_and_masks_the_redelivery() {
+    let mut acks = consumer(Masking::WithIndexAcks, true);
+    deliver(&mut acks, Layout::Rewritten, &[1, 4], &[]);
+    let refusal = response(&in_transaction(0b10, 2), true);
+    let expected = Translated { to_broker: vec![], to_client: refusal, returned: vec![AT] };
+    assert_eq!(acks.translate(in_transaction(0b10, 2), Instant::now()), expected);
+    assert!(!acks.form(&delivery(MASKED, &[], &[]).entry).is_rewritten());
+}

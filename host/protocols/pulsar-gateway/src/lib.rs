@@ -1,0 +1,311 @@
+//! The Pulsar gateway: weir's filters and listers in front of a real cluster.
+//!
+//! Clients connect to the gateway as they would to Pulsar Proxy. Frames are relayed unchanged, except lookups,
+//! listings and the traffic of bound subscriptions. No state outlives a connection, so losing an instance can
+//! cause duplicates but no loss.
+//!
+//! The modules, from the bottom up:
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | `allow_list`, `cluster`, `probe` | Which brokers may be reached, connecting to them, and whether one answers |
+//! | `credentials`, `login` | What brokers are told about the gateway and its clients, and authenticating those |
+//! | `stream`, `memory` | Relaying bytes, and accounting for held entries |
+//! | `side_connection`, `side_producer`, `reader`, `rest`, `lookup`, `schemas` | The gateway's own requests to the cluster |
+//! | `queue`, `numbering`, `batch_form`, `acks` | Acknowledgements, held entries and permits of a filtered consumer, without I/O |
+//! | `subscriptions`, `stored_filter`, `evaluation`, `witness`, `advice`, `dead_letter`, `tail` | The jobs that a filtered consumer needs |
+//! | `topic_table`, `topic_cache`, `topic_properties` | The topics of listed namespaces, and their properties |
+//! | `listing`, `topic_watch`, `admin_listing` | Listings and watches for clients, and listings for the admin API |
+//! | `admission`, `filtered`, `consumer`, `relay`, `connection` | A consumer, the protocol state of a connection, and its sockets |
+//! | `stored`, `cursor`, `backlog` | Reading the cluster's entries, acknowledgements and dead letters for operators |
+//! | `tools`, `administration`, `quarantine`, `diagnosis`, `grants` | The operator's requests, and the cluster's grants that allow them |
+
+mod acks;
+mod admin_listing;
+mod administration;
+mod admission;
+mod advice;
+mod allow_list;
+mod backlog;
+mod batch_form;
+mod cluster;
+mod connection;
+mod consumer;
+mod credentials;
+mod cursor;
+mod dead_letter;
+mod diagnosis;
+mod evaluation;
+mod filtered;
+mod grants;
+mod listing;
+mod login;
+mod lookup;
+mod memory;
+mod numbering;
+mod probe;
+mod quarantine;
+mod queue;
+mod reader;
+mod relay;
+mod rest;
+mod schemas;
+mod side_connection;
+mod side_producer;
+mod stored;
+mod stored_filter;
+mod stream;
+mod subscriptions;
+mod tail;
+mod tools;
+mod topic_cache;
+mod topic_properties;
+mod topic_table;
+mod topic_watch;
+mod witness;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tracing::{Instrument as _, info_span};
+use weir_auth::Authenticator;
+use weir_filter::consumer_filter::{Allowed, ConsumerFilters};
+use weir_filter::{Bindings, RetryPolicy, Workers};
+use weir_inspect::{Inspector, RemoteEvaluator};
+use weir_listing::Listing;
+use weir_model::GatewayDetails;
+use weir_net::{Limits, Listener, Metrics};
+use weir_pipeline::SubscriptionFilterStats;
+use weir_pulsar_common::PulsarEntryDecoder;
+use weir_state::{Records, SharedState};
+use weir_types::TopicName;
+use weir_wire::pulsar::FRAME_PADDING;
+
+pub use admin_listing::AdminListError;
+pub use allow_list::{AllowList, AllowedBroker};
+pub use backlog::Origin;
+use cluster::Cluster;
+pub use cluster::{ClusterTls, ServiceUrl};
+pub use credentials::OwnIdentity;
+use grants::GrantCache;
+pub use quarantine::{Destination, PageStart};
+pub use rest::AdminUrl;
+use rest::Rest;
+use subscriptions::Subscriptions;
+use topic_cache::TopicCache;
+
+/// Limit on the large commands that all clients together are sending, in bytes.
+const MAX_LARGE_COMMAND_BYTES: usize = 64 << 20;
+
+/// The settings and components of a [`Gateway`].
+pub struct Options {
+    /// `gateway.pulsar-service-url`.
+    pub service_url: ServiceUrl,
+    /// `gateway.pulsar-admin-url`.
+    pub admin_url: Option<AdminUrl>,
+    /// `gateway.pulsar-allowed-brokers`.
+    pub allowed_brokers: AllowList,
+    /// The gateway's own credentials.
+    pub identity: OwnIdentity,
+    /// `gateway.tls-*`.
+    pub tls: ClusterTls,
+    /// Authenticates clients, if it is on.
+    pub authenticator: Arc<Authenticator>,
+    /// `gateway.pulsar-verifies-tokens`.
+    pub brokers_verify_tokens: bool,
+    /// `gateway.pulsar-properties-refresh`.
+    pub properties_refresh: Duration,
+    /// Resource limits for peers.
+    pub limits: Limits,
+    /// The metrics to update.
+    pub metrics: Metrics,
+    /// What happens to messages on which a filter fails.
+    pub failures: FailureOptions,
+    /// `broker.consumer-filters`.
+    pub consumer_filters: Allowed,
+    /// The filter bindings.
+    pub bindings: Arc<Bindings>,
+    /// The filter worker threads.
+    pub workers: Arc<Workers>,
+    /// Decides which topics a client may see.
+    pub listing: Arc<Listing>,
+    /// `gateway.state`. Clients are refused until it has been loaded.
+    pub shared_state: Option<SharedState>,
+    /// Durable facts about subscriptions.
+    pub records: Records,
+}
+
+/// The settings for messages on which a filter fails.
+pub struct FailureOptions {
+    /// The backoff, and the attempts before quarantine.
+    pub retry: RetryPolicy<'static>,
+    /// Whether a final failure gets all its attempts even if other messages must wait for them.
+    pub retries_final_failures: bool,
+    /// `broker.max-withheld`.
+    pub max_withheld: usize,
+}
+
+/// State shared by all connections.
+pub struct Gateway {
+    cluster: Arc<Cluster>,
+    rest: Arc<Rest>,
+    has_admin_url: bool,
+    logins: Arc<login::Policy>,
+    grants: GrantCache,
+    topics: Arc<TopicCache>,
+    limits: Limits,
+    metrics: Metrics,
+    failures: FailureOptions,
+    consumer_filters: Arc<ConsumerFilters>,
+    inspector: Inspector,
+    bindings: Arc<Bindings>,
+    workers: Arc<Workers>,
+    listing: Arc<Listing>,
+    decoder: PulsarEntryDecoder,
+    shared_state: Option<SharedState>,
+    records: Records,
+    subscriptions: Subscriptions,
+    /// The memory of the entries that filtered consumers hold.
+    held_bytes: Arc<AtomicUsize>,
+    /// One permit, for the consumer that may complete a chunked message while memory is exhausted.
+    overdraft: Arc<Semaphore>,
+    quarantined: AtomicUsize,
+    dead_letters: dead_letter::DeadLetterState,
+    skipped: AtomicUsize,
+    /// One permit for each of [`MAX_LARGE_COMMAND_BYTES`].
+    large_commands: Semaphore,
+    /// One permit for each operator's request that may read from the cluster.
+    tool_requests: Semaphore,
+    /// One permit for each fetch of schemas.
+    schema_fetches: Arc<Semaphore>,
+    /// One permit for each request for the filter that a new consumer's subscription stores.
+    filter_lookups: Semaphore,
+}
+
+impl Gateway {
+    /// Creates a gateway. It does not contact the cluster until it is used.
+    pub fn new(options: Options) -> Arc<Self> {
+        let cluster = Arc::new(Cluster::new(
+            options.service_url,
+            options.allowed_brokers,
+            options.identity,
+            options.tls,
+        ));
+        let has_admin_url = options.admin_url.is_some();
+        let rest = Arc::new(Rest::new(Arc::clone(&cluster), options.admin_url));
+        Arc::new(Self {
+            topics: TopicCache::new(options.properties_refresh, topic_properties::fetcher(Arc::clone(&rest))),
+            rest,
+            cluster,
+            logins: Arc::new(login::Policy {
+                authenticator: options.authenticator,
+                brokers_verify_tokens: options.brokers_verify_tokens,
+                refresh_timeout: options.limits.handshake_timeout,
+            }),
+            grants: GrantCache::default(),
+            decoder: PulsarEntryDecoder::new(options.limits.max_message_size.bytes()),
+            limits: options.limits,
+            metrics: options.metrics,
+            failures: options.failures,
+            consumer_filters: Arc::new(ConsumerFilters::new(
+                Arc::clone(options.bindings.extensions()),
+                options.consumer_filters,
+            )),
+            inspector: Inspector::default(),
+            bindings: options.bindings,
+            workers: options.workers,
+            listing: options.listing,
+            shared_state: options.shared_state,
+            records: options.records,
+            subscriptions: Subscriptions::default(),
+            held_bytes: Arc::default(),
+            overdraft: Arc::new(Semaphore::new(1)),
+            quarantined: AtomicUsize::new(0),
+            dead_letters: dead_letter::DeadLetterState::default(),
+            skipped: AtomicUsize::new(0),
+            large_commands: Semaphore::new(MAX_LARGE_COMMAND_BYTES),
+            schema_fetches: Arc::new(Semaphore::new(schemas::MAX_FETCHES)),
+            filter_lookups: Semaphore::new(admission::MAX_LOOKUPS),
+            has_admin_url,
+            tool_requests: Semaphore::new(tools::MAX_TOOL_REQUESTS),
+        })
+    }
+
+    /// Accepts connections until `stop` is cancelled, then waits for the open ones to drain.
+    pub async fn serve(self: Arc<Self>, listeners: Vec<Listener>, stop: CancellationToken) {
+        let acceptor = weir_pulsar_common::acceptor(&self.limits, &self.metrics);
+        let serve = |socket, peer| {
+            connection::run(socket, peer, Arc::clone(&self), stop.clone())
+                .instrument(info_span!("pulsar", %peer))
+        };
+        acceptor.run(listeners, &stop, serve).await;
+        acceptor.drain().await;
+    }
+
+    /// Returns the reason why no broker answers, if none does.
+    pub async fn cluster_error(&self) -> Option<String> {
+        probe::error(&self.cluster).await
+    }
+
+    /// Returns this instance's connections and filtered subscriptions.
+    pub fn status(&self) -> GatewayDetails {
+        GatewayDetails {
+            connections: self.metrics.pulsar.open(),
+            held_bytes: self.held_bytes.load(Ordering::Relaxed) as u64,
+            brokers: self.cluster.brokers(),
+            subscriptions: self
+                .subscriptions
+                .all()
+                .iter()
+                .map(|subscription| subscription.status())
+                .collect(),
+            ..GatewayDetails::default()
+        }
+    }
+
+    /// Returns the subscriptions of a topic or partition that are paused on this instance, with the reasons.
+    pub fn pauses(&self, topic: &TopicName) -> Vec<(String, String)> {
+        let own = self.subscriptions.all().into_iter().filter(|subscription| subscription.topic == *topic);
+        own.filter_map(|it| Some((it.name.to_string(), it.status().summary.paused?))).collect()
+    }
+
+    /// Returns the topics on which this instance has filtered a subscription.
+    pub fn filtered_topics(&self) -> Vec<TopicName> {
+        self.subscriptions.all().iter().map(|subscription| subscription.topic.clone()).collect()
+    }
+
+    /// Returns the age of the oldest topic properties that are cached for listings, or zero.
+    pub fn properties_age(&self) -> Duration {
+        self.topics.properties_age()
+    }
+
+    /// Returns the decision logs, traces and dry-run threads of the subscriptions.
+    pub fn inspector(&self) -> &Inspector {
+        &self.inspector
+    }
+
+    /// Creates an evaluator with a decision log of its own.
+    fn evaluator(&self) -> RemoteEvaluator {
+        // Clients apply their size limit to a message without its headers.
+        let max_entry = self.limits.max_message_size.bytes() + FRAME_PADDING;
+        self.inspector.remote_evaluator(Arc::new(PulsarEntryDecoder::new(max_entry)))
+    }
+
+    /// Returns the statistics of the filtered subscriptions, sorted by name.
+    pub fn filter_stats(&self) -> Vec<SubscriptionFilterStats> {
+        self.subscriptions.all().iter().map(|subscription| subscription.filter_stats()).collect()
+    }
+
+    /// Returns the number of messages that readers have skipped on this instance because a filter failed on them.
+    pub fn skipped_messages(&self) -> u64 {
+        self.skipped.load(Ordering::Relaxed) as u64
+    }
+
+    /// Returns the number of messages that this instance has quarantined in dead-letter topics.
+    pub fn quarantined_messages(&self) -> u64 {
+        self.quarantined.load(Ordering::Relaxed) as u64
+    }
+}

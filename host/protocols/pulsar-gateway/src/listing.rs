@@ -1,0 +1,146 @@
+//! Listings on a relayed connection.
+//!
+//! Each one is sent to the broker without its pattern and properties, so that the broker authorizes it and returns
+//! all names. The response is then built as in the embedded broker.
+//!
+//! The request to the broker has an id that the gateway never repeats. A client could reuse its own ids, and so have
+//! the answer for one namespace taken as permission to see the cached topics of another.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use weir_listing::{AcceptedQuery, Client};
+use weir_pulsar_common::{ConnectionError, RequestError, frames, topic_list};
+use weir_wire::pulsar::ServerError;
+use weir_wire::pulsar::command::{CommandGetTopicsOfNamespace, CommandGetTopicsOfNamespaceResponse};
+
+use super::Gateway;
+use super::topic_cache::NamesRequest;
+
+/// Limit on the memory of one connection's pending listings, in bytes.
+const MAX_PENDING_BYTES: usize = 8 << 20;
+
+/// Memory that a pending listing uses in addition to its request.
+const PENDING_OVERHEAD_BYTES: usize = 2048;
+
+/// Time that a client may take to read a response while other listings wait for `listing.memory`.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The listings of one connection.
+pub(super) struct Listings {
+    pub(super) broker: SocketAddr,
+    /// The id of the last request to the broker. Ids count down, away from those of clients.
+    last_id: u64,
+    /// One permit for each of [`MAX_PENDING_BYTES`].
+    pending: Arc<Semaphore>,
+    /// One permit, held from building a response until it has been written.
+    pub(super) responding: Arc<Semaphore>,
+}
+
+/// A listing that waits for the broker's response.
+pub(super) struct PendingListing {
+    /// The id of the client's request.
+    pub(super) request_id: u64,
+    /// The id of the request to the broker.
+    pub(super) own_id: u64,
+    query: AcceptedQuery,
+    has_pattern: bool,
+    names: NamesRequest,
+    memory: OwnedSemaphorePermit,
+}
+
+/// The result of a listing's job.
+pub(super) enum ListingEvent {
+    /// A frame for the client. The channel closes when the frame is dropped.
+    Response(Bytes, oneshot::Receiver<()>),
+    /// The result of [`await_written`].
+    Written(Result<(), ConnectionError>),
+}
+
+impl Listings {
+    /// Creates the listings of a connection to `broker`. Their requests have ids below `ids_below`.
+    pub(super) fn new(broker: SocketAddr, ids_below: u64) -> Self {
+        Self {
+            broker,
+            last_id: ids_below,
+            pending: Arc::new(Semaphore::new(MAX_PENDING_BYTES)),
+            responding: Arc::new(Semaphore::new(1)),
+        }
+    }
+
+    /// Returns a new id for a request to the broker.
+    pub(super) fn next_id(&mut self) -> u64 {
+        self.last_id -= 1;
+        self.last_id
+    }
+
+    /// Accepts a client's request, whose frame has `bytes` bytes.
+    pub(super) fn begin(
+        &mut self,
+        gateway: &Gateway,
+        client: &Client,
+        request: CommandGetTopicsOfNamespace,
+        bytes: usize,
+    ) -> Result<Box<PendingListing>, RequestError> {
+        let bytes = u32::try_from(bytes + PENDING_OVERHEAD_BYTES).unwrap_or(u32::MAX);
+        let memory = Arc::clone(&self.pending).try_acquire_many_owned(bytes).map_err(|_exhausted| {
+            let text = format!(
+                "too many pending listings; the limit is {MAX_PENDING_BYTES} bytes for each connection"
+            );
+            RequestError::new(ServerError::TooManyRequests, text)
+        })?;
+        let (request_id, has_pattern) = (request.request_id, request.topics_pattern.is_some());
+        let mut query = topic_list::query(request)?;
+        query.request.role.clone_from(&client.role);
+        let query = gateway.listing.accept(Some(client), query).inspect_err(|_| {
+            gateway.metrics.listings_failed.inc();
+        })?;
+        let names = gateway.topics.request(query.request(), self.broker);
+        Ok(Box::new(PendingListing { request_id, own_id: self.next_id(), query, has_pattern, names, memory }))
+    }
+
+    /// Takes the broker's response, and returns the job that builds the client's.
+    pub(super) fn complete(
+        &self,
+        gateway: &Arc<Gateway>,
+        PendingListing { request_id, query, has_pattern, names, memory, .. }: PendingListing,
+        response: CommandGetTopicsOfNamespaceResponse,
+        max_frame_bytes: usize,
+    ) -> impl Future<Output = ListingEvent> + Send + use<> {
+        let index = gateway.topics.index(names, response, query.needs_properties());
+        let (gateway, responding) = (Arc::clone(gateway), Arc::clone(&self.responding));
+        async move {
+            let prepared = async { Ok(gateway.listing.prepare(&index.await?, query).await?) }.await;
+            let (sender, written) = oneshot::channel();
+            let guard = (responding.acquire_owned().await.ok(), memory, sender);
+            let frame = match topic_list::finish(prepared, has_pattern, max_frame_bytes, &gateway.metrics)
+                .await
+            {
+                Ok(listed) => topic_list::response(request_id, listed, guard),
+                Err(error) => frames::attach_guard(frames::error(request_id, error.code, error.text), guard),
+            };
+            ListingEvent::Response(frame.head, written)
+        }
+    }
+}
+
+impl PendingListing {
+    /// Returns the frame for the broker.
+    pub(super) fn frame(&self) -> Bytes {
+        frames::simple(self.names.command(self.own_id)).head
+    }
+}
+
+/// Waits until a response has been written. Fails if the client withholds memory from others by not reading it.
+pub(super) async fn await_written(gateway: Arc<Gateway>, mut written: oneshot::Receiver<()>) -> ListingEvent {
+    while tokio::time::timeout(STALL_TIMEOUT, &mut written).await.is_err() {
+        if gateway.listing.is_short_of_memory() {
+            let reason = "the client does not read its topic list, and others are waiting for listing.memory";
+            return ListingEvent::Written(Err(ConnectionError::Violation(reason.to_owned())));
+        }
+    }
+    ListingEvent::Written(Ok(()))
+}

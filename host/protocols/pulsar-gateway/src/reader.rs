@@ -1,0 +1,114 @@
+//! A temporary reader of one topic. It acknowledges nothing, never creates the topic, and the broker forgets it
+//! when its connection closes. Callers put a time limit on their work.
+
+use std::time::{Duration, SystemTime};
+
+use weir_pulsar_common::RequestError;
+use weir_types::{Position, TopicName};
+use weir_wire::pulsar::command::{
+    Command, CommandCloseConsumer, CommandFlow, CommandGetLastMessageId, CommandSubscribe, MessageIdData,
+    SubType,
+};
+
+use super::acks::{position, whole};
+use super::cluster::Cluster;
+use super::credentials::Credentials;
+use super::queue::Received;
+use super::side_connection::{SideConnection, unexpected};
+
+/// The permits that a reader keeps at the broker.
+const PERMITS: u32 = 1000;
+
+/// A connection to a topic's broker, with at most one non-durable consumer at a time.
+pub(super) struct Reader {
+    connection: SideConnection,
+    /// The request for the current consumer, without its start. The id is 0 until there is one.
+    request: CommandSubscribe,
+    /// The permits that the broker lacks.
+    used: u32,
+}
+
+impl Reader {
+    /// Connects to the topic's broker. The reader's subscription names begin with `name`, because Pulsar can
+    /// require them to begin with the role.
+    pub(super) async fn connect(
+        cluster: &Cluster,
+        credentials: &Credentials,
+        topic: &TopicName,
+        name: &str,
+        reads_compacted: bool,
+    ) -> Result<Self, RequestError> {
+        let request = CommandSubscribe {
+            topic: topic.to_string(),
+            subscription: name.to_owned(),
+            sub_type: SubType::Exclusive.into(),
+            durable: Some(false),
+            read_compacted: Some(reads_compacted),
+            force_topic_creation: Some(false),
+            ..CommandSubscribe::default()
+        };
+        Ok(Self {
+            connection: SideConnection::to_owner(cluster, credentials, topic).await?,
+            request,
+            used: 0,
+        })
+    }
+
+    /// Starts or restarts at the first entry at or after `start`. With `max_age`, the broker starts at the first
+    /// entry that is no older by its own clock, or at `start` if it fails to find that.
+    pub(super) async fn start(
+        &mut self,
+        start: Position,
+        max_age: Option<Duration>,
+    ) -> Result<(), RequestError> {
+        let consumer_id = self.request.consumer_id;
+        if consumer_id > 0 {
+            self.connection
+                .request(CommandCloseConsumer { consumer_id, ..CommandCloseConsumer::default() })
+                .await?;
+        }
+        self.request.consumer_id += 1;
+        self.used = PERMITS;
+        let unique = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
+        let subscribe = CommandSubscribe {
+            subscription: format!("{}-weir-{unique:x}", self.request.subscription),
+            // With a batch index, the start is inclusive.
+            start_message_id: Some(MessageIdData { batch_index: Some(0), ..whole(start) }),
+            start_message_rollback_duration_sec: max_age.map(|age| age.as_secs()),
+            ..self.request.clone()
+        };
+        self.request.consumer_id = self.connection.subscribe(subscribe).await?;
+        Ok(())
+    }
+
+    /// Returns the topic's last entry, and whether the reader will reach it. Must precede [`next`](Self::next),
+    /// because it discards deliveries.
+    pub(super) async fn last(&mut self) -> Result<Option<(Position, bool)>, RequestError> {
+        let request = CommandGetLastMessageId { consumer_id: self.request.consumer_id, request_id: 0 };
+        let response = match self.connection.request(request).await? {
+            Command::GetLastMessageIdResponse(response) => response,
+            other => return Err(unexpected(&other)),
+        };
+        let signed = |id: &MessageIdData| (id.ledger_id.cast_signed(), id.entry_id.cast_signed());
+        let last = &response.last_message_id;
+        let is_ahead = response.consumer_mark_delete_position.is_none_or(|mark| signed(&mark) < signed(last));
+        Ok((signed(last).1 >= 0).then(|| (position(last), is_ahead)))
+    }
+
+    /// Waits for the next entry.
+    pub(super) async fn next(&mut self) -> Result<Received, RequestError> {
+        let consumer_id = self.request.consumer_id;
+        if self.used >= PERMITS / 2 {
+            let message_permits = std::mem::take(&mut self.used);
+            self.connection.send(CommandFlow { consumer_id, message_permits }).await?;
+        }
+        loop {
+            let (command, bytes) = self.connection.message().await?;
+            if command.consumer_id == consumer_id {
+                let entry = Received::new(command, bytes);
+                self.used = self.used.saturating_add(entry.charged());
+                return Ok(entry);
+            }
+        }
+    }
+}

@@ -1,0 +1,489 @@
+//! The protocol state of a relayed connection: which frames pass unchanged, and what happens to the others.
+
+mod consuming;
+mod subscribe;
+mod watch;
+
+use std::collections::{HashMap, HashSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tracing::{info, warn};
+use weir_listing::Client;
+use weir_pulsar_common::{ClientKind, ConnectionError, RequestError};
+use weir_wire::pulsar::command::{
+    Command, CommandAck, CommandActiveConsumerChange, CommandAuthChallenge, CommandAuthResponse,
+    CommandCloseConsumer, CommandCloseProducer, CommandConnect, CommandConnected, CommandError, CommandFlow,
+    CommandGetLastMessageId, CommandGetLastMessageIdResponse, CommandGetTopicsOfNamespace,
+    CommandGetTopicsOfNamespaceResponse, CommandLookupTopic, CommandLookupTopicResponse, CommandMessage,
+    CommandRedeliverUnacknowledgedMessages, CommandSeek, CommandSend, CommandSendError, CommandSendReceipt,
+    CommandSubscribe, CommandSuccess, CommandTopicMigrated, CommandUnsubscribe, CommandWatchTopicList,
+    CommandWatchTopicListClose, CommandWatchTopicListSuccess, CommandWatchTopicUpdate, ResourceType,
+};
+use weir_wire::pulsar::frame::Header;
+use weir_wire::pulsar::{Frame, Limits, NO_REQUEST, ServerError, entry};
+
+use self::subscribe::HeldFrame;
+use self::watch::{WatchEvent, Watchers};
+use super::acks::position;
+use super::admission::Admitted;
+use super::consumer::Consumer;
+use super::filtered::ConsumerEvent;
+use super::listing::{self, ListingEvent, Listings, PendingListing};
+use super::login::Login;
+use super::memory::Memory;
+use super::queue::charged;
+use super::stream::{Inbound, Outbound, Route};
+use super::{Gateway, lookup};
+
+/// Maximum number of side connections for one client connection.
+const MAX_SIDE_CONNECTIONS: usize = 8;
+
+/// The request id of the gateway's own requests on a client's connection. Their responses are dropped.
+const OWN_REQUEST: u64 = NO_REQUEST - 1;
+
+/// The result of a job.
+#[derive(Default)]
+pub(super) struct Event {
+    /// The response to a client's request.
+    response: Option<Command>,
+    /// The id and serial number of a consumer, and the result for it.
+    consumer: Option<(u64, u64, ConsumerEvent)>,
+    /// The serial number of a new consumer, and the result of a step of its admission.
+    admitted: Option<(u64, Admitted)>,
+    listing: Option<ListingEvent>,
+    watch: Option<Box<WatchEvent>>,
+}
+
+/// A client's request whose response the gateway needs.
+enum Request {
+    Lookup(Box<CommandLookupTopic>),
+    Listing(Box<PendingListing>),
+    Subscribe(Box<Consumer>),
+    Unsubscribe(u64),
+    LastMessageId(u64),
+    /// The gateway's own GET_LAST_MESSAGE_ID, with the id and serial number of the consumer.
+    Positions(u64, u64),
+}
+
+/// The state of one connection.
+pub(super) struct Relay {
+    gateway: Arc<Gateway>,
+    pub(super) login: Login,
+    kind: ClientKind,
+    /// It has a role only once the broker has accepted it.
+    client: Client,
+    /// The limits for the client's frames, once the broker has accepted it.
+    pub(super) client_limits: Option<Limits>,
+    /// The requests by the ids that the broker sees.
+    requests: HashMap<u64, Request>,
+    /// The number of requests that a job will answer.
+    answering: usize,
+    /// The new consumers that wait for a job, by serial number.
+    admitting: HashMap<u64, (Consumer, HeldFrame)>,
+    consumers: HashMap<u64, Consumer>,
+    /// The filtered consumers that may have something to do.
+    changed: HashSet<u64>,
+    side_connections: Arc<Semaphore>,
+    listings: Listings,
+    watchers: Watchers,
+    /// The number of SENDs without a response.
+    pub(super) unconfirmed: u64,
+    pub(super) memory: Arc<Memory>,
+    pub(super) jobs: JoinSet<Event>,
+    pub(super) to_client: Outbound,
+    pub(super) to_broker: Outbound,
+}
+
+impl Relay {
+    /// Starts to relay a connection by forwarding its CONNECT.
+    pub(super) fn new(gateway: Arc<Gateway>, login: Login, client: Client, broker: SocketAddr) -> Self {
+        let mut to_broker = Outbound::default();
+        to_broker.send(login.credentials.connect.clone());
+        Self {
+            kind: ClientKind::of(&login.credentials.connect),
+            login,
+            client,
+            client_limits: None,
+            requests: HashMap::new(),
+            answering: 0,
+            admitting: HashMap::new(),
+            consumers: HashMap::new(),
+            changed: HashSet::new(),
+            side_connections: Arc::new(Semaphore::new(MAX_SIDE_CONNECTIONS)),
+            listings: Listings::new(broker, OWN_REQUEST),
+            watchers: Watchers::new(),
+            unconfirmed: 0,
+            memory: Arc::new(Memory::new(Arc::clone(&gateway.held_bytes), &gateway.limits)),
+            jobs: JoinSet::new(),
+            to_client: Outbound::default(),
+            to_broker,
+            gateway,
+        }
+    }
+
+    /// Processes what has arrived from the client.
+    pub(super) fn read_client(&mut self, inbound: &mut Inbound) -> Result<(), ConnectionError> {
+        loop {
+            let route = |header: &Header<'_>| match header.number {
+                _ if self.client_limits.is_none() => Route::Decode,
+                CommandAck::TYPE
+                | CommandAuthResponse::TYPE
+                | CommandCloseConsumer::TYPE
+                | CommandConnect::TYPE
+                | CommandFlow::TYPE
+                | CommandGetLastMessageId::TYPE
+                | CommandGetTopicsOfNamespace::TYPE
+                | CommandLookupTopic::TYPE
+                | CommandRedeliverUnacknowledgedMessages::TYPE
+                | CommandSeek::TYPE
+                | CommandSubscribe::TYPE
+                | CommandUnsubscribe::TYPE
+                | CommandWatchTopicList::TYPE
+                | CommandWatchTopicListClose::TYPE => Route::Decode,
+                number => {
+                    self.unconfirmed += u64::from(number == CommandSend::TYPE);
+                    Route::Relay
+                }
+            };
+            match inbound
+                .next(&mut self.to_broker, route)
+                .map_err(|error| ConnectionError::Violation(error.to_string()))?
+            {
+                Some((Frame::Simple(Command::Connect(_)), _)) => {
+                    return Err(ConnectionError::Violation("received a second CONNECT".into()));
+                }
+                // Until the peer has shown that it is a broker and accepts the client, nothing else may reach it.
+                Some((frame, _))
+                    if self.client_limits.is_none()
+                        && !matches!(
+                            frame,
+                            Frame::Simple(Command::AuthResponse(_) | Command::Ping(_) | Command::Pong(_))
+                        ) =>
+                {
+                    return Err(ConnectionError::Violation("received a request before CONNECTED".into()));
+                }
+                Some((Frame::Simple(command), bytes)) => self.client_command(command, &bytes),
+                Some((_, bytes)) => self.to_broker.forward(&bytes),
+                None => return Ok(()),
+            }
+        }
+    }
+
+    fn client_command(&mut self, command: Command, bytes: &[u8]) {
+        match command {
+            Command::AuthResponse(response) => return self.login.receive(response),
+            Command::LookupTopic(lookup) => {
+                return self.request(lookup.request_id, Ok(Request::Lookup(Box::new(lookup))), bytes);
+            }
+            Command::GetTopicsOfNamespace(request) => {
+                let request_id = request.request_id;
+                let pending = self.listings.begin(&self.gateway, &self.client, request, bytes.len());
+                let frame = pending.as_ref().map(|pending| pending.frame()).unwrap_or_default();
+                return self.request(request_id, pending.map(Request::Listing), &frame);
+            }
+            Command::WatchTopicList(request) => return self.watch(request),
+            Command::WatchTopicListClose(request) => return self.close_watch(&request),
+            Command::Subscribe(request) => return self.subscribe(request, bytes),
+            Command::Unsubscribe(request) => {
+                return self.request(
+                    request.request_id,
+                    Ok(Request::Unsubscribe(request.consumer_id)),
+                    bytes,
+                );
+            }
+            Command::GetLastMessageId(request) => {
+                return self.request(
+                    request.request_id,
+                    Ok(Request::LastMessageId(request.consumer_id)),
+                    bytes,
+                );
+            }
+            Command::CloseConsumer(CommandCloseConsumer { consumer_id, .. }) => {
+                self.before_close(consumer_id);
+                self.close_consumer(consumer_id);
+                self.requests.retain(|_, request| !matches!(request, Request::Subscribe(consumer) if consumer.id == consumer_id));
+            }
+            Command::Flow(flow) => return self.flow(flow.consumer_id, flow.message_permits, bytes),
+            Command::Ack(ack) => return self.acknowledge(ack, bytes),
+            Command::Seek(seek) => return self.seek(seek),
+            Command::RedeliverUnacknowledgedMessages(request) => {
+                if let Some(filtered) = self.filtered(request.consumer_id) {
+                    filtered.redeliver(&request.message_ids.iter().map(position).collect::<Vec<_>>());
+                }
+            }
+            _ => {}
+        }
+        self.to_broker.forward(bytes);
+    }
+
+    /// Forwards a request and remembers it until the broker responds.
+    fn request(&mut self, request_id: u64, request: Result<Request, RequestError>, bytes: &[u8]) {
+        let limit = self.gateway.limits.handles_per_connection;
+        let id_at_broker = match &request {
+            Ok(Request::Listing(listing)) => listing.own_id,
+            _ => request_id,
+        };
+        let error = match request {
+            Ok(Request::Subscribe(_)) if self.consumers.len() >= limit => RequestError::not_allowed(format!(
+                "too many consumers on this connection; the limit is {limit}"
+            )),
+            Ok(_) if !self.has_room_for_request() => RequestError::new(
+                ServerError::TooManyRequests,
+                format!("too many pending requests; the limit is {limit}"),
+            ),
+            Ok(_) if self.requests.contains_key(&id_at_broker) => {
+                RequestError::not_allowed(format!("request id {id_at_broker} is in use"))
+            }
+            Ok(request) => {
+                self.requests.insert(id_at_broker, request);
+                return self.to_broker.forward(bytes);
+            }
+            Err(error) => error,
+        };
+        self.refuse(request_id, error);
+    }
+
+    fn has_room_for_request(&self) -> bool {
+        self.requests.len() + self.answering < self.gateway.limits.handles_per_connection
+    }
+
+    fn refuse(&mut self, request_id: u64, error: RequestError) {
+        self.to_client.send(CommandError { request_id, error: error.code.into(), message: error.text });
+    }
+
+    /// Processes what has arrived from the broker.
+    pub(super) fn read_broker(&mut self, inbound: &mut Inbound) -> Result<(), ConnectionError> {
+        if self.gateway.shared_state.as_ref().is_some_and(|state| state.stale_reason().is_some()) {
+            self.consumers.values_mut().for_each(|consumer| consumer.intercept(&self.gateway, &self.memory));
+        }
+        let mut delivered = (0, 0);
+        loop {
+            let route = |header: &Header<'_>| match header.number {
+                CommandMessage::TYPE => {
+                    let Some((command, messages)) =
+                        header.message().zip(entry::declared_messages(header.entry))
+                    else {
+                        return Route::Decode;
+                    };
+                    let Some(consumer) = self.consumers.get_mut(&command.consumer_id) else {
+                        return Route::Decode;
+                    };
+                    if consumer.filtered(&self.gateway, &self.memory).is_some() {
+                        return Route::Decode;
+                    }
+                    let charged = charged(&command, messages);
+                    consumer.relayed(position(&command.message_id), charged);
+                    delivered = (delivered.0 + u64::from(charged), delivered.1 + header.entry_len as u64);
+                    Route::Relay
+                }
+                CommandSendReceipt::TYPE | CommandSendError::TYPE => {
+                    self.unconfirmed = self.unconfirmed.saturating_sub(1);
+                    Route::Relay
+                }
+                CommandActiveConsumerChange::TYPE
+                | CommandAuthChallenge::TYPE
+                | CommandCloseConsumer::TYPE
+                | CommandCloseProducer::TYPE
+                | CommandConnected::TYPE
+                | CommandError::TYPE
+                | CommandGetLastMessageIdResponse::TYPE
+                | CommandGetTopicsOfNamespaceResponse::TYPE
+                | CommandLookupTopicResponse::TYPE
+                | CommandSuccess::TYPE
+                | CommandTopicMigrated::TYPE
+                | CommandWatchTopicListSuccess::TYPE
+                | CommandWatchTopicUpdate::TYPE => Route::Decode,
+                _ => Route::Relay,
+            };
+            let next = inbound.next(&mut self.to_client, route);
+            match next.map_err(|error| {
+                ConnectionError::Violation(format!("invalid frame from the broker: {error}"))
+            })? {
+                Some((Frame::Payload(Command::Message(command), entry), bytes)) => {
+                    self.message(command, entry, &bytes);
+                }
+                Some((Frame::Simple(command), bytes)) => self.broker_command(command, &bytes),
+                Some((_, bytes)) => self.to_client.forward(&bytes),
+                None => break,
+            }
+        }
+        if delivered.0 > 0 {
+            self.gateway.metrics.delivered_messages.inc_by(delivered.0);
+            self.gateway.metrics.delivered_bytes.inc_by(delivered.1);
+        }
+        Ok(())
+    }
+
+    fn broker_command(&mut self, command: Command, bytes: &[u8]) {
+        let Some(command) = self.offer_to_watches(command) else { return };
+        match command {
+            Command::ActiveConsumerChange(change) => {
+                if let Some(filtered) = self.filtered(change.consumer_id) {
+                    filtered.set_active(change.is_active());
+                }
+            }
+            Command::AuthChallenge(_) => self.login.broker_challenged(),
+            Command::Connected(mut connected) => {
+                self.client.role.clone_from(&self.login.role);
+                info!(client = self.client.version, role = self.client.role.as_deref(), "connected");
+                let max_message_size = connected.max_message_size.and_then(|size| usize::try_from(size).ok());
+                self.client_limits = Some(max_message_size.map_or_else(Limits::default, Limits::server));
+                // Scalable topics would pass unfiltered. Re-encoding also clears the flags that weir does not know.
+                if let Some(flags) = &mut connected.feature_flags {
+                    (flags.supports_scalable_topics, flags.supports_tc_metadata_discovery) = (None, None);
+                    // The gateway answers repeated watch requests itself, even if the broker is too old for that.
+                    let watches =
+                        Some(flags.supports_topic_watchers() && self.gateway.listing.offers_watches());
+                    (flags.supports_topic_watchers, flags.supports_topic_watcher_reconcile) =
+                        (watches, watches);
+                }
+                return self.to_client.send(connected);
+            }
+            Command::Success(CommandSuccess { request_id: OWN_REQUEST, .. })
+            | Command::Error(CommandError { request_id: OWN_REQUEST, .. }) => return,
+            Command::Success(CommandSuccess { request_id, .. }) => match self.requests.remove(&request_id) {
+                Some(Request::Subscribe(consumer)) => return self.subscribed(*consumer, bytes),
+                Some(Request::Unsubscribe(id)) => {
+                    if let Some(consumer) = self.consumers.remove(&id) {
+                        // The job must outlive the connection.
+                        tokio::spawn(consumer.unsubscribed(Arc::clone(&self.gateway)));
+                    }
+                    self.release_id(id);
+                }
+                _ => {}
+            },
+            Command::Error(error) if self.client_limits.is_none() => {
+                info!(reason = error.message, "the broker refused the connection");
+            }
+            Command::Error(error) => match self.requests.remove(&error.request_id) {
+                Some(Request::Subscribe(consumer)) => self.release_id(consumer.id),
+                Some(Request::Positions(..)) => return,
+                Some(Request::Listing(listing)) => {
+                    return self.to_client.send(CommandError { request_id: listing.request_id, ..error });
+                }
+                _ => {}
+            },
+            Command::CloseConsumer(mut close) => {
+                if !self.close_consumer(close.consumer_id) {
+                    return;
+                }
+                let url = &self.gateway.cluster.url;
+                url.align(&mut close.assigned_broker_service_url, &mut close.assigned_broker_service_url_tls);
+                return self.to_client.send(close);
+            }
+            Command::CloseProducer(mut close) => {
+                let url = &self.gateway.cluster.url;
+                url.align(&mut close.assigned_broker_service_url, &mut close.assigned_broker_service_url_tls);
+                return self.to_client.send(close);
+            }
+            Command::TopicMigrated(migrated) => return self.migrated(&migrated),
+            Command::LookupTopicResponse(response) => {
+                // A response that is not rewritten would lead the client to the broker.
+                let Some(Request::Lookup(request)) = self.requests.remove(&response.request_id) else {
+                    return;
+                };
+                let (gateway, credentials) = (Arc::clone(&self.gateway), self.login.credentials.clone());
+                return self.answer(async move {
+                    (lookup::complete(&gateway.cluster, &credentials, *request, response).await.into(), None)
+                });
+            }
+            Command::GetTopicsOfNamespaceResponse(response) => {
+                // The broker's own list must never reach the client.
+                if let Some(Request::Listing(pending)) = self.requests.remove(&response.request_id) {
+                    let limits = self.client_limits.unwrap_or_default();
+                    self.listing_job(self.listings.complete(&self.gateway, *pending, response, limits.frame));
+                }
+                return;
+            }
+            Command::GetLastMessageIdResponse(response) => match self.requests.remove(&response.request_id) {
+                Some(Request::LastMessageId(id)) => return self.last_message_id(id, response),
+                Some(Request::Positions(id, serial)) => return self.positions(id, serial, &response),
+                _ => {}
+            },
+            _ => {}
+        }
+        self.to_client.forward(bytes);
+    }
+
+    /// Closes the producer or consumer, because the client would go to the other cluster directly.
+    fn migrated(&mut self, migrated: &CommandTopicMigrated) {
+        let (id, request_id) = (migrated.resource_id, NO_REQUEST);
+        warn!(
+            to = migrated.broker_service_url(),
+            "a topic has migrated to another cluster; point its clients at a gateway for that cluster"
+        );
+        match migrated.resource_type() {
+            ResourceType::Producer => self.to_client.send(CommandCloseProducer {
+                producer_id: id,
+                request_id,
+                ..Default::default()
+            }),
+            ResourceType::Consumer => {
+                self.close_consumer(id);
+                self.release_id(id);
+                self.to_client.send(CommandCloseConsumer {
+                    consumer_id: id,
+                    request_id,
+                    ..Default::default()
+                });
+            }
+        }
+    }
+
+    /// Runs a job that answers a request and may open a side connection.
+    fn answer(
+        &mut self,
+        job: impl Future<Output = (Command, Option<(u64, u64, ConsumerEvent)>)> + Send + 'static,
+    ) {
+        let side_connections = Arc::clone(&self.side_connections);
+        self.answering += 1;
+        self.jobs.spawn(async move {
+            let _permit = side_connections.acquire().await;
+            let (response, consumer) = job.await;
+            Event { response: Some(response), consumer, ..Event::default() }
+        });
+    }
+
+    fn listing_job(&mut self, job: impl Future<Output = ListingEvent> + Send + 'static) {
+        self.jobs.spawn(async { Event { listing: Some(job.await), ..Event::default() } });
+    }
+
+    /// Processes the result of a job.
+    pub(super) fn handle(&mut self, event: Event) -> Result<(), ConnectionError> {
+        match event.listing {
+            Some(ListingEvent::Response(frame, written)) => {
+                self.to_client.send_guarded(frame);
+                self.listing_job(listing::await_written(Arc::clone(&self.gateway), written));
+            }
+            Some(ListingEvent::Written(result)) => result?,
+            None => {}
+        }
+        if let Some(event) = event.watch {
+            self.watch_event(*event);
+        }
+        if let Some((serial, result)) = event.admitted {
+            self.admitted(serial, result);
+        }
+        if let Some(response) = event.response {
+            self.answering -= 1;
+            self.to_client.send(response);
+        }
+        if let Some((id, serial, event)) = event.consumer
+            && let Some(consumer) = self.consumers.get_mut(&id).filter(|consumer| consumer.serial == serial)
+            && let Some(filtered) = consumer.filtered(&self.gateway, &self.memory)
+        {
+            filtered.handle(event);
+            self.changed.insert(id);
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Relay {
+    fn drop(&mut self) {
+        self.gateway.listing.remove_connection(self.client.connection);
+    }
+}

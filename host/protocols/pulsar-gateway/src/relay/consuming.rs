@@ -1,0 +1,148 @@
+//! The commands of accepted consumers on a relayed connection.
+
+use bytes::Bytes;
+use tracing::debug;
+use weir_pulsar_common::{ClientKind, ConnectionError};
+use weir_state::Mark;
+use weir_wire::pulsar::command::{
+    CommandAck, CommandGetLastMessageId, CommandGetLastMessageIdResponse, CommandMessage, CommandSeek,
+};
+
+use super::{Event, Relay, Request};
+use crate::acks::{self, position};
+use crate::filtered::{ConsumerEvent, Filtered};
+use crate::queue::Received;
+use crate::{advice, tail};
+
+/// The id of the gateway's own GET_LAST_MESSAGE_ID is this plus the consumer's serial number.
+const POSITIONS_REQUEST: u64 = 1 << 63;
+
+impl Relay {
+    /// Returns a consumer if it is filtered. It reacts at the next [`advance`](Self::advance).
+    pub(super) fn filtered(&mut self, id: u64) -> Option<&mut Filtered> {
+        let filtered = self.consumers.get_mut(&id)?.filtered(&self.gateway, &self.memory)?;
+        self.changed.insert(id);
+        Some(filtered)
+    }
+
+    pub(super) fn flow(&mut self, id: u64, permits: u32, bytes: &[u8]) {
+        if let Some(filtered) = self.filtered(id) {
+            filtered.queue.grant(permits);
+        } else if let Some(consumer) = self.consumers.get_mut(&id) {
+            // The broker would ignore permits for a consumer that it has not accepted yet.
+            consumer.relayed_permits = consumer.relayed_permits.saturating_add(permits.into());
+            self.to_broker.forward(bytes);
+        }
+    }
+
+    pub(super) fn acknowledge(&mut self, ack: CommandAck, bytes: &[u8]) {
+        let is_open = self.consumers.contains_key(&ack.consumer_id);
+        let translated = match self.filtered(ack.consumer_id) {
+            Some(filtered) => filtered.acknowledge(ack),
+            None if is_open => return self.to_broker.forward(bytes),
+            None => acks::without_consumer(ack),
+        };
+        translated.to_broker.into_iter().for_each(|ack| self.to_broker.send(ack));
+        translated.to_client.into_iter().for_each(|response| self.to_client.send(response));
+    }
+
+    pub(super) fn seek(&mut self, mut seek: CommandSeek) {
+        let is_go = matches!(self.kind, ClientKind::Go(_));
+        if let Some((filtered, id)) = self.filtered(seek.consumer_id).zip(seek.message_id.as_mut()) {
+            // The ack set would be in the numbering of a rewritten batch.
+            if filtered.acks.forms.usual().is_rewritten() {
+                id.ack_set.clear();
+            }
+            if is_go && id.ledger_id.cast_signed() >= 0 && filtered.evaluator.own_properties.is_none() {
+                filtered.evaluator.subscription.warn(advice::GO_SEEK);
+            }
+        }
+        self.to_broker.send(seek);
+    }
+
+    /// Prepares for a client's CLOSE_CONSUMER. A consumer that lives too briefly for a trial would otherwise leave
+    /// the same masked batches unacknowledged each time.
+    pub(super) fn before_close(&mut self, id: u64) {
+        if let Some(filtered) = self.filtered(id).filter(|filtered| filtered.acks.forms.is_silent()) {
+            filtered.evaluator.subscription.warn(advice::NO_INDEX_ACKS);
+            // The job must outlive the connection.
+            tokio::spawn(filtered.record(Mark::NoIndexAcks));
+        }
+    }
+
+    pub(super) fn message(&mut self, command: CommandMessage, entry: Bytes, bytes: &[u8]) {
+        let (id, entry) = (command.consumer_id, Received::new(command, entry));
+        // An entry for a closed consumer must not pass unfiltered. The broker delivers it again.
+        if let Some(filtered) = self.filtered(id) {
+            filtered.receive(entry);
+        } else if let Some(consumer) = self.consumers.get_mut(&id) {
+            consumer.relayed(entry.position(), entry.charged());
+            self.to_client.forward(bytes);
+        }
+    }
+
+    /// Asks the broker for a consumer's cursor and the end of its topic, unless that request is pending.
+    pub(super) fn request_positions(&mut self, consumer_id: u64, serial: u64) {
+        let request_id = POSITIONS_REQUEST + serial;
+        self.requests.entry(request_id).or_insert_with(|| {
+            self.to_broker.send(CommandGetLastMessageId { consumer_id, request_id });
+            Request::Positions(consumer_id, serial)
+        });
+    }
+
+    pub(super) fn positions(&mut self, id: u64, serial: u64, response: &CommandGetLastMessageIdResponse) {
+        if let Some(consumer) = self.consumers.get_mut(&id).filter(|consumer| consumer.serial == serial) {
+            consumer.positions(response);
+            self.changed.insert(id);
+        }
+    }
+
+    pub(super) fn last_message_id(&mut self, id: u64, mut response: CommandGetLastMessageIdResponse) {
+        let end = position(&response.last_message_id);
+        // An empty topic has a negative id.
+        let consumer = self.consumers.get_mut(&id).filter(|_| (end.ledger | end.entry).cast_signed() >= 0);
+        let Some(consumer) = consumer else { return self.to_client.send(response) };
+        let (serial, filtered) = (consumer.serial, consumer.filtered(&self.gateway, &self.memory));
+        let Some((search, generations)) =
+            filtered.and_then(|filtered| filtered.search(&self.login.credentials))
+        else {
+            advice::check_last_id_request(&self.gateway.bindings, &consumer.topic, consumer.subscription());
+            return self.to_client.send(response);
+        };
+        if let Some(known) = search.known.filter(|known| known.end == end) {
+            known.apply(&mut response);
+            return self.to_client.send(response);
+        }
+        self.answer(async move {
+            let found = tokio::time::timeout(tail::TIMEOUT, search.run(end)).await;
+            let found = found
+                .map_err(|_elapsed| "timed out".to_owned())
+                .and_then(|found| found.map_err(|error| error.text));
+            let tail = found.inspect_err(|error| debug!(error, "cannot find the last accepted message")).ok();
+            tail.inspect(|tail| tail.apply(&mut response));
+            (response.into(), tail.map(|tail| (id, serial, ConsumerEvent::Tail(tail, generations))))
+        });
+    }
+
+    /// Lets the filtered consumers react to what has been processed. Their acknowledgements and permits are thus
+    /// coalesced over a whole read.
+    pub(crate) fn advance(&mut self) -> Result<(), ConnectionError> {
+        let mut waiting = Vec::new();
+        for id in self.changed.drain() {
+            let Some(consumer) = self.consumers.get_mut(&id) else { continue };
+            let serial = consumer.serial;
+            let Some(filtered) = consumer.filtered(&self.gateway, &self.memory) else { continue };
+            let event = move |event| Event { consumer: Some((id, serial, event)), ..Event::default() };
+            let outbound = (&mut self.to_client, &mut self.to_broker);
+            filtered.advance(outbound, &self.login.credentials, &mut self.jobs, event);
+            waiting.extend(filtered.wants_positions().then_some((id, serial)));
+            if filtered.queue.must_reconnect() {
+                let reason = "a consumer needs its entries again: it exceeded its memory while paused, or the \
+                              broker rewound in the middle of a chunked message";
+                return Err(ConnectionError::Violation(reason.to_owned()));
+            }
+        }
+        waiting.into_iter().for_each(|(id, serial)| self.request_positions(id, serial));
+        Ok(())
+    }
+}

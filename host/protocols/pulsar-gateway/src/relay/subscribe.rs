@@ -1,0 +1,132 @@
+//! SUBSCRIBE on a relayed connection: consumer ids, and the frames that wait during an admission.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use weir_pulsar_common::RequestError;
+use weir_wire::pulsar::command::{CommandCloseConsumer, CommandSubscribe};
+
+use super::{Event, OWN_REQUEST, Relay, Request};
+use crate::admission::Admitted;
+use crate::cluster::unavailable;
+use crate::consumer::Consumer;
+
+/// The frame that is forwarded when a step of the admission succeeds.
+pub(super) enum HeldFrame {
+    Subscribe(Bytes),
+    Success(Bytes),
+}
+
+impl Relay {
+    pub(super) fn subscribe(&mut self, request: CommandSubscribe, bytes: &[u8]) {
+        let request_id = request.request_id;
+        let consumer = Consumer::new(
+            &self.gateway,
+            request,
+            self.kind,
+            self.client.role.clone(),
+            self.client_limits.unwrap_or_default(),
+        );
+        match consumer.and_then(|consumer| self.check_id(consumer)) {
+            // Without room, `request` refuses it.
+            Ok(consumer) if consumer.admission.states_filter() && self.has_room_for_request() => {
+                let (gateway, credentials) = (Arc::clone(&self.gateway), self.login.credentials.clone());
+                let check = consumer.admission.clone().before_subscribe(gateway, credentials);
+                let side_connections = Arc::clone(&self.side_connections);
+                self.hold(consumer, HeldFrame::Subscribe(Bytes::copy_from_slice(bytes)), async move {
+                    let _permit = side_connections.acquire().await;
+                    check.await
+                });
+            }
+            consumer => self.request(request_id, consumer.map(Box::new).map(Request::Subscribe), bytes),
+        }
+    }
+
+    /// Handles the broker's SUCCESS.
+    pub(super) fn subscribed(&mut self, consumer: Consumer, bytes: &[u8]) {
+        if !consumer.admission.has_record {
+            return self.accept(consumer, bytes);
+        }
+        let check =
+            consumer.admission.clone().after_subscribe(Arc::clone(&self.gateway), consumer.filter.clone());
+        self.hold(consumer, HeldFrame::Success(Bytes::copy_from_slice(bytes)), check);
+    }
+
+    fn hold(
+        &mut self,
+        consumer: Consumer,
+        frame: HeldFrame,
+        step: impl Future<Output = Admitted> + Send + 'static,
+    ) {
+        let serial = consumer.serial;
+        self.admitting.insert(serial, (consumer, frame));
+        self.answering += 1;
+        self.jobs.spawn(async move { Event { admitted: Some((serial, step.await)), ..Event::default() } });
+    }
+
+    /// Handles the result of a step, unless the consumer has been closed.
+    pub(super) fn admitted(&mut self, serial: u64, result: Admitted) {
+        self.answering -= 1;
+        let Some((mut consumer, frame)) = self.admitting.remove(&serial) else { return };
+        let (id, request_id) = (consumer.id, consumer.request_id());
+        match (result.map(|(filter, record)| consumer.admit(filter, record)), frame) {
+            (Ok(()), HeldFrame::Subscribe(bytes)) => {
+                self.request(request_id, Ok(Request::Subscribe(Box::new(consumer))), &bytes);
+            }
+            (Ok(()), HeldFrame::Success(bytes)) => self.accept(consumer, &bytes),
+            (Err(error), _) => self.refuse(request_id, error),
+        }
+        self.release_id(id);
+    }
+
+    fn accept(&mut self, consumer: Consumer, success: &[u8]) {
+        self.gateway.listing.record_subscription(&self.client, consumer.subscription_properties());
+        if consumer.needs_topic_end() {
+            self.request_positions(consumer.id, consumer.serial);
+        }
+        self.consumers.entry(consumer.id).or_insert(consumer);
+        self.to_client.forward(success);
+    }
+
+    /// Forgets a consumer that either side has closed. Returns false if the client was still waiting for it, and
+    /// has now been told to try again.
+    pub(super) fn close_consumer(&mut self, id: u64) -> bool {
+        let waiting: Vec<_> = self.admitting.extract_if(|_, (consumer, _)| consumer.id == id).collect();
+        for (_, (consumer, _)) in &waiting {
+            self.refuse(consumer.request_id(), unavailable("the consumer was closed while it subscribed"));
+        }
+        self.consumers.remove(&id).is_some() || waiting.is_empty()
+    }
+
+    /// The broker accepts a SUBSCRIBE for an id that is in use without looking at its topic.
+    fn check_id(&self, new: Consumer) -> Result<Consumer, RequestError> {
+        match self.with_id(new.id) {
+            Some(old) if !old.is_same(&new) => {
+                Err(RequestError::not_allowed(format!("consumer id {} is in use", new.id)))
+            }
+            _ => Ok(new),
+        }
+    }
+
+    /// Returns the consumer that has this id or is asking for it.
+    fn with_id(&self, id: u64) -> Option<&Consumer> {
+        let subscribing = self.requests.values().filter_map(|request| match request {
+            Request::Subscribe(consumer) => Some(&**consumer),
+            _ => None,
+        });
+        let mut pending = subscribing.chain(self.admitting.values().map(|(consumer, _)| consumer));
+        self.consumers.get(&id).or_else(|| pending.find(|consumer| consumer.id == id))
+    }
+
+    /// Makes sure that the broker has no consumer with an id that the gateway has forgotten. A client that reuses
+    /// request ids could otherwise have that consumer mistaken for one of another topic.
+    pub(super) fn release_id(&mut self, consumer_id: u64) {
+        if self.with_id(consumer_id).is_none() {
+            self.to_broker.send(CommandCloseConsumer {
+                consumer_id,
+                request_id: OWN_REQUEST,
+                ..Default::default()
+            });
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Replays, and what they share with the other tools for operators: limits, and the context that filters see.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use weir_inspect::{Replay, Start, ToolError};
+use weir_pipeline::SubscriptionContext;
+use weir_types::TopicName;
+
+use super::Gateway;
+use super::schemas::SchemaCache;
+use super::stored::StoredEntries;
+
+/// Maximum number of operators' requests that read from the cluster at once. Further ones wait.
+pub(super) const MAX_TOOL_REQUESTS: usize = 4;
+
+/// Time allowed for such a request. The command line waits 60 seconds.
+const TIMEOUT: Duration = Duration::from_secs(50);
+
+impl Gateway {
+    /// Starts a read-only replay of a non-partitioned topic or a partition, up to its current last entry.
+    /// Filters see `subscription` and its properties.
+    ///
+    /// # Errors
+    /// Fails if the topic does not exist, or the cluster cannot be read.
+    pub async fn replay(
+        &self,
+        topic: &TopicName,
+        subscription: Option<&str>,
+        start: Start,
+    ) -> Result<Replay, ToolError> {
+        self.run_tool(async {
+            let entries = StoredEntries::open(&self.cluster, topic, start).await?;
+            let (context, last) = (self.tool_context(topic, subscription, true).await?, entries.last);
+            Ok(self.evaluator().replay(context, entries, last))
+        })
+        .await
+    }
+
+    /// Runs an operator's request within the limits on concurrency and time.
+    pub(super) async fn run_tool<T>(
+        &self,
+        request: impl Future<Output = Result<T, ToolError>>,
+    ) -> Result<T, ToolError> {
+        let run = async {
+            let _permit = self.tool_requests.acquire().await.expect("the semaphore is never closed");
+            request.await
+        };
+        tokio::time::timeout(TIMEOUT, run).await.unwrap_or_else(|_elapsed| {
+            Err(ToolError::TooSlow(format!(
+                "the request timed out after {} s: the cluster or a filter is slow, or other requests are in \
+                 progress",
+                TIMEOUT.as_secs()
+            )))
+        })
+    }
+
+    /// Returns the subscription as filters see it. One that does not exist has no properties.
+    pub(super) async fn tool_context(
+        &self,
+        topic: &TopicName,
+        subscription: Option<&str>,
+        needs_properties: bool,
+    ) -> Result<SubscriptionContext, ToolError> {
+        let properties = match subscription.filter(|_| needs_properties) {
+            Some(name) => {
+                self.rest.get(topic, &["subscription", name, "properties"]).await.map_err(|error| {
+                    ToolError::Cluster(format!("cannot get the subscription's properties: {}", error.text))
+                })?
+            }
+            None => None,
+        };
+        Ok(SubscriptionContext {
+            topic: topic.clone(),
+            subscription: subscription.map(Arc::from),
+            properties: Arc::new(properties.unwrap_or_default()),
+            schemas: SchemaCache::new(self),
+        })
+    }
+}

@@ -1,0 +1,419 @@
+//! Handlers for SUBSCRIBE, FLOW, UNSUBSCRIBE and CLOSE_CONSUMER, and the task that sends a consumer's
+//! deliveries.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use tokio::task::JoinHandle;
+use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOwned};
+use weir_broker::{
+    BrokerError, Consumer, ConsumerOptions, Deliveries, Delivery, KeyRanges, SubscriptionStart,
+    SubscriptionType,
+};
+use weir_pipeline::KeyHash;
+use weir_pulsar_common::{ClientKind, ConnectionError, Masking, RequestError, frames};
+use weir_schema::SchemaKind;
+use weir_types::{Position, TopicName};
+use weir_wire::pulsar::command::{
+    CommandActiveConsumerChange, CommandCloseConsumer, CommandFlow, CommandMessage, CommandSubscribe,
+    CommandUnsubscribe, InitialPosition, IntRange, KeySharedMeta, KeySharedMode, MessageIdData, SubType,
+};
+use weir_wire::pulsar::entry::deliverable;
+use weir_wire::pulsar::{NO_REQUEST, ServerError, ack_set};
+
+use super::Connection;
+use super::schema;
+use super::session::Lease;
+use crate::errors::refusal;
+use crate::outbox::{Closed, Outbox};
+use weir_net::Metrics;
+
+/// The consumer epoch that a client without epoch support may send: −1.
+pub(super) const NO_EPOCH: u64 = u64::MAX;
+
+/// The protocol version that introduced ACTIVE_CONSUMER_CHANGE.
+const ACTIVE_CONSUMER_CHANGE_SINCE: i32 = 12;
+
+/// A consumer of this connection.
+pub(super) struct ConsumerHandle {
+    pub(super) consumer: Consumer,
+    pub(super) topic: TopicName,
+    pub(super) subscription: String,
+    is_reader: bool,
+    /// The client acknowledges messages below this position without passing them to the application. The Go
+    /// client does this after a seek.
+    pub(super) discards_below: Option<Position>,
+    /// The task that sends deliveries. It ends when the broker closes the consumer.
+    delivery_task: JoinHandle<()>,
+    /// Cancelled once the delivery task has sent everything for the consumer, including CLOSE_CONSUMER.
+    close_notified: CancellationToken,
+    /// Set when the client itself requested the close, so that it gets no CLOSE_CONSUMER.
+    closed_by_client: Arc<AtomicBool>,
+    _lease: Lease,
+}
+
+impl ConsumerHandle {
+    /// Returns a future that completes once the client has been notified that its consumer was closed.
+    pub(super) fn close_notified(&self) -> WaitForCancellationFutureOwned {
+        self.close_notified.clone().cancelled_owned()
+    }
+
+    /// Closes the consumer in the broker. Unacknowledged messages will be redelivered.
+    pub(super) async fn close(self) {
+        self.delivery_task.abort();
+        // The cancellation error is expected. Nothing is sent for the consumer after this.
+        let _aborted = self.delivery_task.await;
+    }
+}
+
+impl Connection<'_> {
+    pub(super) async fn subscribe(
+        &mut self,
+        request: CommandSubscribe,
+        lease: Lease,
+    ) -> Result<(), ConnectionError> {
+        let (id, request_id) = (request.consumer_id, request.request_id);
+        if self.consumers.get(&id).is_some_and(|existing| !existing.consumer.is_closed()) {
+            return Ok(self.responses.push_ready(frames::success(request_id)).await?);
+        }
+        // Keep the closed consumer until its replacement exists: a reader's subscription lives only as long
+        // as its consumers, and the broker closes them on a seek.
+        let closed = self.consumers.remove(&id);
+        let handle = match self.new_consumer(request, closed.as_ref(), lease).await {
+            Ok(handle) => handle,
+            Err(error) => {
+                self.consumers.extend(closed.map(|closed| (id, closed)));
+                return self.reject(request_id, error).await;
+            }
+        };
+        if let Some(closed) = closed {
+            closed.close().await;
+        }
+        self.consumers.insert(id, handle);
+        // Nothing is delivered before FLOW, which clients send after this response.
+        Ok(self.responses.push_ready(frames::success(request_id)).await?)
+    }
+
+    /// Creates a consumer. `previous` is the consumer with the same ID that the broker closed, if any.
+    async fn new_consumer(
+        &self,
+        request: CommandSubscribe,
+        previous: Option<&ConsumerHandle>,
+        lease: Lease,
+    ) -> Result<ConsumerHandle, RequestError> {
+        let kind = match request.sub_type() {
+            SubType::Exclusive => SubscriptionType::Exclusive,
+            SubType::Shared => SubscriptionType::Shared,
+            SubType::Failover => SubscriptionType::Failover,
+            SubType::KeyShared => SubscriptionType::KeyShared,
+        };
+        // weir never compacts topics, so `readCompacted` reads all messages, as in Pulsar before the first
+        // compaction.
+        if request.read_compacted()
+            && !matches!(kind, SubscriptionType::Exclusive | SubscriptionType::Failover)
+        {
+            let text = "readCompacted only allowed on failover or exclusive subscriptions";
+            return Err(RequestError::not_allowed(text));
+        }
+        if request.replicate_subscription_state() {
+            let text = "geo-replication is not supported: subscribe without replicateSubscriptionState";
+            return Err(RequestError::not_allowed(text));
+        }
+        if request.key_shared_meta.as_ref().is_some_and(KeySharedMeta::entry_bucket_dispatch) {
+            let text = "entry-bucket dispatch is not supported: subscribe without entryBucketDispatch";
+            return Err(RequestError::not_allowed(text));
+        }
+        self.check_handle_limit()?;
+        let name = TopicName::new(&request.topic)?;
+        let durable = request.durable();
+        // After a seek, consumers other than readers also send a start message ID.
+        let has_start = previous.map_or(request.start_message_id.is_some(), |previous| previous.is_reader);
+        let is_reader = !durable && kind == SubscriptionType::Exclusive && has_start;
+        let metadata = frames::properties(request.metadata.clone());
+        let partial_batches = self.kind.partial_batches(&metadata, is_reader)?;
+        // Like a reader, any client that honours an `ack_set` gets one.
+        let index_acked_batches = self.kind.partial_batches(&metadata, true)?;
+        let acks_by_index = self.kind.batch_support(&metadata, false)?.masking == Masking::ByDefault;
+        let priority = request.priority_level();
+        let key_ranges = request.key_shared_meta.as_ref().and_then(key_ranges).transpose()?;
+        // A reconnecting client that omits the flag has not asked to recreate the topic. See
+        // `TopicRecreated`.
+        let omits_creation_flag = request.force_topic_creation.is_none();
+        let create = request.force_topic_creation() && !(omits_creation_flag && previous.is_some());
+        let topic = self.service.broker.topic(&name, create).await.map_err(refusal)?;
+        let schema = request.schema.as_ref().map(schema::read).transpose()?.flatten();
+        let accepts_any_schema = schema.as_ref().is_some_and(|schema| schema.kind == SchemaKind::AutoConsume);
+        if let Some(schema) = schema {
+            topic.check_schema(schema).await.map_err(refusal)?;
+        }
+        let start = match previous {
+            // The topic was recreated, so all its messages are newer than the consumer.
+            Some(previous) if !previous.consumer.consumes(&topic) => SubscriptionStart::Earliest,
+            _ => start(&request),
+        };
+        let subscription_properties = frames::properties(request.subscription_properties);
+        let options = ConsumerOptions {
+            subscription: request.subscription.clone(),
+            kind,
+            start,
+            durable,
+            create: true,
+            consumer_name: request.consumer_name.unwrap_or_default(),
+            metadata,
+            subscription_properties: subscription_properties.clone(),
+            accepts_any_schema,
+            priority,
+            key_ranges,
+            consumer_epoch: request.consumer_epoch.filter(|epoch| *epoch != NO_EPOCH),
+            partial_batches,
+            index_acked_batches,
+            acks_by_index,
+            never_acks_masked: is_reader && matches!(self.kind, ClientKind::Cpp(_) | ClientKind::Go(_)),
+            origin: self.origin.clone(),
+            budget: self.share.clone(),
+        };
+        let (consumer, deliveries) = topic.subscribe(options).await.map_err(refusal)?;
+        self.service.listing.record_subscription(&self.client, subscription_properties);
+        let closed_by_client = Arc::new(AtomicBool::new(false));
+        let task = DeliveryTask {
+            consumer_id: request.consumer_id,
+            partition: topic.name().partition().and_then(|index| i32::try_from(index).ok()).unwrap_or(-1),
+            outbox: self.outbox.clone(),
+            metrics: self.service.metrics.clone(),
+            closed_by_client: Arc::clone(&closed_by_client),
+            supports_active_change: self.protocol >= ACTIVE_CONSUMER_CHANGE_SINCE,
+        };
+        let topic_recreated: Option<TopicRecreated> =
+            omits_creation_flag.then(|| Box::pin(self.service.broker.wait_until_created(&name)) as _);
+        let notified = CancellationToken::new();
+        let delivery_task =
+            tokio::spawn(task.run(deliveries, topic_recreated, notified.clone().drop_guard()));
+        Ok(ConsumerHandle {
+            consumer,
+            topic: topic.name().clone(),
+            subscription: request.subscription,
+            is_reader,
+            discards_below: previous.and_then(|previous| previous.discards_below),
+            delivery_task,
+            close_notified: notified,
+            closed_by_client,
+            _lease: lease,
+        })
+    }
+
+    pub(super) fn flow(&self, request: &CommandFlow) -> Result<(), ConnectionError> {
+        if request.message_permits == 0 {
+            return Err(ConnectionError::Violation("FLOW has zero permits".into()));
+        }
+        // An unknown consumer was closed while this command was in flight.
+        if let Some(handle) = self.consumers.get(&request.consumer_id) {
+            handle.consumer.flow(request.message_permits);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn unsubscribe(&mut self, request: CommandUnsubscribe) -> Result<(), ConnectionError> {
+        let Some(handle) = self.consumers.remove(&request.consumer_id) else {
+            return self.reject(request.request_id, RequestError::no_consumer()).await;
+        };
+        handle.closed_by_client.store(true, Ordering::Relaxed);
+        match handle.consumer.unsubscribe(request.force()).await {
+            // The subscription may have been deleted with its topic.
+            Ok(()) | Err(BrokerError::SubscriptionNotFound(_)) => {
+                handle.close().await;
+                Ok(self.responses.push_ready(frames::success(request.request_id)).await?)
+            }
+            Err(error) => {
+                handle.closed_by_client.store(false, Ordering::Relaxed);
+                self.consumers.insert(request.consumer_id, handle);
+                self.reject(request.request_id, refusal(error)).await
+            }
+        }
+    }
+
+    /// Handles CLOSE_CONSUMER. An unknown consumer is treated as already closed.
+    pub(super) async fn close_consumer(
+        &mut self,
+        request: CommandCloseConsumer,
+    ) -> Result<(), ConnectionError> {
+        if let Some(handle) = self.consumers.remove(&request.consumer_id) {
+            handle.consumer.mark_closed_by_client();
+            handle.close().await;
+        }
+        Ok(self.responses.push_ready(frames::success(request.request_id)).await?)
+    }
+}
+
+/// Returns the sticky hash ranges of a Key_Shared consumer, or `None` if the broker assigns the keys.
+fn key_ranges(meta: &KeySharedMeta) -> Option<Result<KeyRanges, RequestError>> {
+    if meta.key_shared_mode() != KeySharedMode::Sticky {
+        return None;
+    }
+    let range = |range: &IntRange| {
+        let bounds = KeyHash::try_from(range.start).ok().zip(KeyHash::try_from(range.end).ok());
+        bounds.filter(|(start, end)| start <= end).map(|(start, end)| start..=end).ok_or_else(|| {
+            let text = format!(
+                "invalid key hash range {}-{}: expected ascending bounds from 0 to 65535",
+                range.start, range.end
+            );
+            RequestError::new(ServerError::ConsumerAssignError, text)
+        })
+    };
+    Some(meta.hash_ranges.iter().map(range).collect())
+}
+
+/// Returns the start position of a new subscription. For a reader's start message, the whole entry is
+/// delivered and the client skips the earlier messages in it.
+fn start(request: &CommandSubscribe) -> SubscriptionStart {
+    match &request.start_message_id {
+        _ if request.start_message_rollback_duration_sec() > 0 => {
+            SubscriptionStart::Since(seconds_ago(request.start_message_rollback_duration_sec()))
+        }
+        Some(id) => match target_position(id) {
+            TargetPosition::Earliest => SubscriptionStart::Earliest,
+            TargetPosition::Latest => SubscriptionStart::Latest,
+            TargetPosition::At(position) => SubscriptionStart::At(position),
+        },
+        None if request.initial_position() == InitialPosition::Earliest => SubscriptionStart::Earliest,
+        None => SubscriptionStart::Latest,
+    }
+}
+
+/// The position that a message ID denotes in SUBSCRIBE or SEEK.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TargetPosition {
+    Earliest,
+    Latest,
+    At(Position),
+}
+
+pub(super) fn target_position(id: &MessageIdData) -> TargetPosition {
+    // On the wire, earliest is -1:-1, and latest has `i64::MAX` in both fields. Entry -1 precedes the first
+    // entry of its ledger, and so do the other negative entry IDs, which are aliases.
+    const LATEST: u64 = i64::MAX as u64;
+    let id = id.first_chunk_message_id.as_deref().unwrap_or(id);
+    match (id.ledger_id, id.entry_id) {
+        (u64::MAX, _) => TargetPosition::Earliest,
+        (LATEST, _) => TargetPosition::Latest,
+        (ledger, entry) if entry > LATEST => TargetPosition::At(Position { ledger, entry: 0 }),
+        (ledger, entry) => TargetPosition::At(Position { ledger, entry }),
+    }
+}
+
+fn seconds_ago(seconds: u64) -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(now.as_millis()).unwrap_or(u64::MAX).saturating_sub(seconds.saturating_mul(1000))
+}
+
+/// The task that sends one consumer's deliveries.
+struct DeliveryTask {
+    consumer_id: u64,
+    partition: i32,
+    outbox: Outbox,
+    metrics: Metrics,
+    closed_by_client: Arc<AtomicBool>,
+    supports_active_change: bool,
+}
+
+/// Completes when a consumer's deleted topic is created again. Used for clients that omit
+/// `force_topic_creation`: the C++ client and its wrappers.
+///
+/// Such a client resubscribes immediately after CLOSE_CONSUMER, which in Pulsar recreates the deleted topic.
+/// If weir rejected the request, the client would retry forever, and a pattern consumer would fail entirely
+/// on finding the topic missing from a listing, because it can only unsubscribe while connected. weir
+/// therefore delays CLOSE_CONSUMER until the topic exists again.
+type TopicRecreated = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+impl DeliveryTask {
+    /// Sends deliveries until the consumer closes. `notified` is dropped once nothing more will be sent about
+    /// the close.
+    async fn run(
+        self,
+        mut deliveries: Deliveries,
+        topic_recreated: Option<TopicRecreated>,
+        notified: DropGuard,
+    ) {
+        let mut active = deliveries.active();
+        loop {
+            let delivery = tokio::select! {
+                biased;
+                // The channel closes with the consumer, which `deliveries` then reports.
+                Ok(()) = active.changed(), if self.supports_active_change => {
+                    let is_active = *active.borrow_and_update();
+                    let change = CommandActiveConsumerChange { consumer_id: self.consumer_id, is_active };
+                    if self.outbox.send(frames::simple(change)).await.is_err() {
+                        return;
+                    }
+                    continue;
+                }
+                delivery = deliveries.next() => delivery,
+            };
+            let Some(delivery) = delivery else { break };
+            if self.send(delivery).await.is_err() {
+                return;
+            }
+        }
+        self.notify_closed(deliveries, topic_recreated, notified).await;
+    }
+
+    async fn send(&self, delivery: Delivery) -> Result<(), Closed> {
+        let unacked = delivery.ack_set.iter().flat_map(|unacked| unacked.iter().copied());
+        let command = CommandMessage {
+            consumer_id: self.consumer_id,
+            ack_set: ack_set::from_unacked(unacked),
+            message_id: MessageIdData {
+                ledger_id: delivery.position.ledger,
+                entry_id: delivery.position.entry,
+                partition: Some(self.partition),
+                ..MessageIdData::default()
+            },
+            redelivery_count: (delivery.redelivery_count > 0).then_some(delivery.redelivery_count),
+            consumer_epoch: delivery.consumer_epoch,
+        };
+        self.metrics.delivered_messages.inc_by(u64::from(delivery.messages));
+        self.metrics.delivered_bytes.inc_by(delivery.entry.len() as u64);
+        // Some clients interpret the first bytes of every entry as a checksum.
+        let entry = deliverable(&delivery.entry).unwrap_or(delivery.entry);
+        self.outbox.deliver(frames::message(command, entry), delivery.reservation).await
+    }
+
+    /// Notifies the client that the broker has closed the consumer.
+    async fn notify_closed(
+        self,
+        deliveries: Deliveries,
+        topic_recreated: Option<TopicRecreated>,
+        notified: DropGuard,
+    ) {
+        if self.closed_by_client.load(Ordering::Relaxed) {
+            return;
+        }
+        if let Some(topic_recreated) = topic_recreated
+            && deliveries.is_topic_deleted().await
+        {
+            drop(notified);
+            topic_recreated.await;
+        }
+        let closed = CommandCloseConsumer {
+            consumer_id: self.consumer_id,
+            request_id: NO_REQUEST,
+            ..Default::default()
+        };
+        let _closed = self.outbox.send(frames::simple(closed)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn message_id_maps_to_start_position() {
+        let id = |ledger_id, entry_id| MessageIdData { ledger_id, entry_id, ..MessageIdData::default() };
+        assert_eq!(target_position(&id(u64::MAX, u64::MAX)), TargetPosition::Earliest);
+        assert_eq!(target_position(&id(i64::MAX as u64, i64::MAX as u64)), TargetPosition::Latest);
+        assert_eq!(target_position(&id(3, 7)), TargetPosition::At(Position { ledger: 3, entry: 7 }));
+        assert_eq!(target_position(&id(3, u64::MAX)), TargetPosition::At(Position { ledger: 3, entry: 0 }));
+    }
+}
