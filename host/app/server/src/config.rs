@@ -393,6 +393,7 @@ pub(crate) enum FilterEntry {
 }
 
 impl Listen {
+    /// Returns where the admin token comes from.
     pub fn token_source(&self) -> TokenSource<'_> {
         TokenSource { token: &self.token, token_file: &self.token_file }
     }

@@ -184,7 +184,7 @@ fn entries(topic: &TopicName, subscription: &str, letters: &DeadLetters) -> Vec<
             .map(|version| version.iter().map(|byte| format!("{byte:02x}")).collect::<String>());
         let mut added = provenance(topic, subscription, entry.position(), index, waiting);
         added.extend(schema.map(|version| KeyValue::new(property::SCHEMA_VERSION, version)));
-        for own in metadata.properties.iter_mut().filter(|own| property::ALL.contains(&own.key.as_str())) {
+        for own in metadata.properties.iter_mut().filter(|own| is_reserved(&own.key)) {
             own.key.insert_str(0, property::ORIGINAL);
         }
         metadata.properties.append(&mut added);
@@ -193,11 +193,16 @@ fn entries(topic: &TopicName, subscription: &str, letters: &DeadLetters) -> Vec<
     parts.into_iter().map(build).collect()
 }
 
+/// Returns whether a dead letter uses a property name itself, or for one of its message's properties.
+fn is_reserved(name: &str) -> bool {
+    property::ALL.contains(&name.trim_start_matches(property::ORIGINAL))
+}
+
 /// Turns the properties of a dead letter into those of its message.
 pub(super) fn restore_properties(properties: &mut Vec<KeyValue>) {
     properties.retain(|pair| !property::ALL.contains(&pair.key.as_str()));
     for pair in properties {
-        if pair.key.strip_prefix(property::ORIGINAL).is_some_and(|name| property::ALL.contains(&name)) {
+        if pair.key.strip_prefix(property::ORIGINAL).is_some_and(is_reserved) {
             pair.key.drain(..property::ORIGINAL.len());
         }
     }

@@ -192,8 +192,13 @@ impl Filtered {
                     }
                     Ok(_) => {}
                     Err(error) => {
-                        let warning =
-                            format!("cannot test the failing filter on newer messages: {}", error.text);
+                        self.queue.read_ahead();
+                        let warning = format!(
+                            "cannot open a reader to test the failing filter on newer messages: {}; the consumer reads \
+                             ahead instead, up to limits.pending-deliveries. For longer runs of bad messages, let the \
+                             topic have one more consumer and subscription",
+                            error.text
+                        );
                         self.evaluator.subscription.warn(&warning);
                     }
                 }
@@ -365,6 +370,7 @@ impl Filtered {
             self.chain.clone()?,
             credentials.clone(),
             (start, last),
+            self.queue.candidates(start),
         );
         let generations = self.generations;
         self.running.witness = true;

@@ -279,7 +279,11 @@ impl Queue {
         let mut ids = if self.was_retry && !self.fresh.is_empty() { Vec::new() } else { self.take_due(now) };
         self.was_retry = !ids.is_empty();
         if ids.is_empty() {
-            ids.extend(self.fresh.drain(..self.fresh.len().min(MAX_TASKS)));
+            let stop = self.stop().unwrap_or(u64::MAX);
+            let (before, behind): (Vec<_>, Vec<_>) =
+                self.fresh.drain(..self.fresh.len().min(MAX_TASKS)).partition(|id| *id < stop);
+            behind.into_iter().rev().for_each(|id| self.fresh.push_front(id));
+            ids = before;
             ids.retain(|id| self.held.contains_key(id));
         }
         if ids.is_empty() {
@@ -299,12 +303,21 @@ impl Queue {
     }
 
     /// Applies the result of the last [`work`](Self::work).
-    pub(super) fn evaluated(&mut self, evaluated: Evaluated, now: Instant) {
+    pub(super) fn evaluated(&mut self, mut evaluated: Evaluated, now: Instant) {
         self.pause = evaluated.pause.inspect(|pause| self.resume_at = now + pause.delay);
         self.traits = evaluated.traits.unwrap_or(self.traits);
         let mut unfinished: BTreeSet<u64> = self.evaluating.drain(..).collect();
+        if self.traits.pauses {
+            evaluated.results.sort_by_key(|result| result.tag.id);
+        }
         for result in evaluated.results {
-            unfinished.remove(&result.tag.id);
+            // Whoever corrects the filter expects it to decide everything behind the stop.
+            let id = result.tag.id;
+            if self.traits.pauses && self.stop().is_some_and(|stop| stop < id) && !self.waiting.contains(&id)
+            {
+                continue;
+            }
+            unfinished.remove(&id);
             self.apply(result, now);
         }
         for id in unfinished.into_iter().rev() {
@@ -350,6 +363,9 @@ impl Queue {
             Shortage::Total => (self.queued, usize::from(active == 0 && !self.is_full())),
             // The remaining chunks may be behind more entries than the client has permits for.
             _ if self.is_assembling() && (!is_stalled || active < window) => (i64::MIN, window),
+            _ if self.failures.reads_ahead && self.needs_witness().is_some() => {
+                (i64::MIN, self.max_stalled_bytes().saturating_sub(self.bytes).min(window))
+            }
             _ if self.is_full() => (0, 0),
             Shortage::Connection => (self.queued, usize::from(active == 0)),
             _ => (self.queued, window.saturating_sub(active).max(usize::from(active == 0))),
@@ -437,8 +453,9 @@ impl Queue {
     }
 
     fn task(&self, id: u64) -> EntryTask<RemoteTag> {
-        let Held { entry, form, chunks, accepted, waiting, follows_quarantined, .. } = &self.held[&id];
-        let action = match (waiting.is_empty(), accepted.is_empty()) {
+        let Held { entry, form, chunks, accepted, waiting, is_stop, follows_quarantined, .. } =
+            &self.held[&id];
+        let action = match (waiting.is_empty() || *is_stop, accepted.is_empty()) {
             (false, _) => TaskAction::Evaluate(Indexes::Only(waiting.keys().copied().collect())),
             (true, false) => TaskAction::Deliver(Indexes::Only(accepted.as_slice().into())),
             (true, true) => TaskAction::Evaluate(self.undecided(entry)),
@@ -481,7 +498,8 @@ impl Queue {
             // A reject may come from a filter before the one that fails.
             let has_reject = result.waits.len() < evaluated.count(result.messages) as usize;
             if result.outbound.is_some() || (has_reject && self.traits.gives_verdicts) {
-                self.failures.latest_verdict = self.failures.latest_verdict.max(Some(id));
+                self.failures.latest_verdict =
+                    self.failures.latest_verdict.max(Some(*held.chunks.last().unwrap_or(&id)));
             }
         }
         if !result.waits.is_empty() && result.messages == held.entry.messages {
@@ -490,6 +508,7 @@ impl Queue {
             result.waits.retain(|(index, _)| unacked.contains(*index));
         }
         let waits = &result.waits;
+        held.is_stop = false;
         if waits.is_empty() && (held.accepted.is_empty() || matches!(result.action, TaskAction::Deliver(_))) {
             held.accepted.clear();
             return self.finish(id, result.outbound.as_ref());
@@ -503,6 +522,9 @@ impl Queue {
         let mut delay = held.wait(waits, &self.rules.retry);
         if waits.is_empty() {
             return self.finish(id, None);
+        }
+        if self.traits.pauses && held.waiting.values().any(Waiting::has_failed) {
+            (held.is_stop, held.accepted) = (true, Vec::new());
         }
         if self.waiting.insert(id) {
             held.entry.detach();

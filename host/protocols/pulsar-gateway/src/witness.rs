@@ -1,7 +1,8 @@
 //! The search for a witness: a later entry for which failing filters give a verdict.
 //!
 //! It shows that the messages at the cursor are at fault and the filters are not. The consumer's own entries cannot
-//! show that if the run of bad messages is longer than what the gateway holds.
+//! show that if the run of bad messages is longer than what the gateway holds, so a reader looks further on. If
+//! the broker refuses one, the consumer holds more.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,12 +11,12 @@ use std::time::{Duration, Instant};
 use weir_filter::Chain;
 use weir_pipeline::{EntryDecoder as _, EvaluationPurpose, FollowingChunks};
 use weir_pulsar_common::RequestError;
-use weir_types::Position;
+use weir_types::{Position, position};
 
 use super::cluster::unavailable;
 use super::credentials::Credentials;
 use super::evaluation::Evaluator;
-use super::queue::{Evaluated, Witness, Work};
+use super::queue::{Evaluated, Received, Witness, Work};
 use super::reader::Reader;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -31,24 +32,34 @@ pub(super) struct Found {
     pub(super) next: Position,
 }
 
-/// Tries the entries from `start` to `last`, which it reads with the client's credentials.
+/// Tries the entries from `start` to `last`: the `held` ones, or if there are none, those that it reads with the
+/// client's credentials.
 pub(super) async fn find(
     evaluator: Arc<Evaluator>,
     chain: Arc<Chain>,
     credentials: Credentials,
     (start, last): (Position, Position),
+    held: Vec<Received>,
 ) -> Result<Box<Found>, RequestError> {
     let search = async {
         let Evaluator { gateway, subscription, reads_compacted, .. } = &*evaluator;
         let (topic, name) = (&subscription.topic, &subscription.name);
-        let mut reader =
-            Reader::connect(&gateway.cluster, &credentials, topic, name, *reads_compacted).await?;
-        reader.start(start, None).await?;
-        let (mut witness, mut incomplete, mut next) = (None, HashMap::new(), start);
-        let deadline = Instant::now() + TIME_SLICE;
-        while next <= last && Instant::now() < deadline {
-            let mut entry = reader.next().await?;
-            next = Position { entry: entry.position().entry + 1, ..entry.position() };
+        let (mut reader, mut held) = (None, held.into_iter());
+        if held.as_slice().is_empty() {
+            let connected =
+                Reader::connect(&gateway.cluster, &credentials, topic, name, *reads_compacted).await?;
+            reader.insert(connected).start(start, None).await?;
+        }
+        let (mut witness, mut incomplete, mut next, mut deadline) = (None, HashMap::new(), start, None);
+        while next <= last && deadline.is_none_or(|deadline| Instant::now() < deadline) {
+            let mut entry = match (&mut reader, held.next()) {
+                (Some(reader), _) => reader.next().await?,
+                (None, Some(entry)) => entry,
+                (None, None) => break,
+            };
+            // The first entry can take a second: brokers delay a new Failover consumer, and ledgers may be offloaded.
+            deadline.get_or_insert_with(|| Instant::now() + TIME_SLICE);
+            next = position::next(entry.position());
             entry.detach();
             let candidate = match gateway.decoder.delivery_metadata(&entry.bytes).chunk {
                 None => Witness { entry, chunks: FollowingChunks::None },

@@ -102,6 +102,43 @@ fn pause_policy_stops_until_the_operator_skips_the_message() {
 }
 
 #[test]
+fn corrected_filter_decides_everything_from_the_paused_batch_on() {
+    let (gateway, mut python, topic) = start("pause-corrected", "pause", &[]);
+    let kinds = ["exclusive", "shared"];
+    for kind in kinds {
+        python.subscribe(&topic, kind, &format!("\ttype={kind}"));
+    }
+    python.publish(&topic, "\tbatch=3", &["1", "-1", "true"]);
+    python.publish(&topic, "", &["2", "-2"]);
+    for kind in kinds {
+        gateway.wait_for_status(&topic, kind, "paused", "the failure policy is pause");
+        python.expect_nothing(kind);
+    }
+    gateway.bind_expression(&topic, "payload == true || payload < 0", "pause");
+    for kind in kinds {
+        python.consume(kind, &["-1", "true", "-2"]);
+        gateway.cluster.wait_for_backlog(&topic, kind, 0);
+    }
+}
+
+#[test]
+fn run_of_bad_payloads_ends_under_policies_that_hinder_a_reader() {
+    let policies = [("maxConsumersPerTopic", json!(1)), ("subscriptionTypesEnabled", json!(["Failover"]))];
+    for (policy, value) in policies {
+        let (gateway, mut python, topic) = start(&format!("bad-run-{policy}"), "withhold", &[]);
+        let path = format!("/admin/v2/namespaces/{}/{policy}", gateway.namespace);
+        let _ = gateway.cluster.call("POST", &path, &value).ok();
+        python.subscribe(&topic, "s", "\ttype=failover\tqueue=10");
+        python.publish(&topic, "\tbatch=2", &["bad"; 300]);
+        gateway.wait_for_status(&topic, "s", "paused", "fails on every message");
+        python.publish(&topic, "", &["1"]);
+        python.consume("s", &["1"]);
+        gateway.cluster.wait_for_backlog(&topic, "s", 0);
+        assert_eq!(quarantined(&gateway, &topic, "s"), 300, "{policy}");
+    }
+}
+
+#[test]
 fn paused_consumers_stay_within_the_total_limit_and_lose_nothing() {
     let limits = [
         "limits.max-message-size=1MiB",

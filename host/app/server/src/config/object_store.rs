@@ -13,6 +13,7 @@ pub struct ObjectStoreKeys<'a> {
 }
 
 impl Config {
+    /// Returns the keys of the object store for offloaded ledgers.
     pub fn offload_store(&self) -> ObjectStoreKeys<'_> {
         ObjectStoreKeys {
             address: ("offload.to", &self.offload.to),
@@ -22,6 +23,7 @@ impl Config {
         }
     }
 
+    /// Returns the keys of the object store for the shared state.
     pub fn state_store(&self) -> ObjectStoreKeys<'_> {
         ObjectStoreKeys {
             address: ("gateway.state", &self.gateway.state),

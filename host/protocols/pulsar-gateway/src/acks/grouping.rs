@@ -6,7 +6,7 @@
 //!
 //! Source: Pulsar `PersistentAcknowledgmentsGroupingTracker`, and `timedAckGroupingTracker` in pulsar-client-go.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use weir_types::Position;
@@ -22,7 +22,8 @@ pub(super) const RETURN_DELAY: Duration = Duration::from_secs(5);
 pub(crate) struct Grouping {
     flushed_at: Option<Instant>,
     /// The batches that the client may be unable to complete, and when to deliver them again.
-    stuck: BTreeSet<Position>,
+    stuck: BTreeMap<Position, Instant>,
+    /// No later than the first of those times.
     return_at: Option<Instant>,
 }
 
@@ -41,8 +42,8 @@ impl Grouping {
     }
 
     pub(super) fn add_stuck(&mut self, position: Position, now: Instant) {
-        self.stuck.insert(position);
-        self.return_at = Some(now + RETURN_DELAY);
+        self.stuck.insert(position, now + RETURN_DELAY);
+        self.return_at.get_or_insert(now + RETURN_DELAY);
     }
 
     pub(super) fn remove_stuck(&mut self, position: Position) {
@@ -52,6 +53,28 @@ impl Grouping {
     /// Advances the time, and returns the batches to deliver again.
     pub(crate) fn tick(&mut self, now: Instant) -> BTreeSet<Position> {
         self.flushed_at.take_if(|at| *at <= now);
-        self.return_at.take_if(|at| *at <= now).map(|_| std::mem::take(&mut self.stuck)).unwrap_or_default()
+        if self.return_at.is_none_or(|at| now < at) {
+            return BTreeSet::new();
+        }
+        let due = self.stuck.extract_if(.., |_, at| *at <= now).map(|(position, _)| position).collect();
+        self.return_at = self.stuck.values().min().copied();
+        due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_batches_do_not_postpone_the_return_of_a_stuck_one() {
+        let (mut grouping, start) = (Grouping::default(), Instant::now());
+        let at = |entry| Position { ledger: 1, entry };
+        grouping.add_stuck(at(0), start);
+        grouping.add_stuck(at(1), start + RETURN_DELAY / 2);
+        for entry in [0, 1] {
+            assert_eq!(grouping.tick(grouping.next_timer().unwrap()), [at(entry)].into());
+        }
+        assert_eq!(grouping.next_timer(), None);
     }
 }

@@ -55,6 +55,8 @@ pub(super) struct Failures {
     pub(super) latest_verdict: Option<u64>,
     /// An entry further on in the topic for which they gave one.
     pub(super) witness: Option<Witness>,
+    /// Whether the broker has refused a reader, so that the consumer itself must read ahead for a witness.
+    pub(super) reads_ahead: bool,
     /// The entry that was received beyond the usual limits, to test the filters.
     pub(super) sample: Option<u64>,
     pub(super) histories: BTreeMap<Position, History>,
@@ -139,6 +141,17 @@ impl Queue {
             .map(|held| held.entry.position())
     }
 
+    /// Asks for entries beyond the client's permits whenever a witness is needed, as far as memory allows.
+    pub(crate) fn read_ahead(&mut self) {
+        self.failures.reads_ahead = true;
+    }
+
+    /// Returns the entries from `start` on that have been [read ahead](Self::read_ahead).
+    pub(crate) fn candidates(&self, start: Position) -> Vec<Received> {
+        let entries = self.held.values().map(|held| &held.entry).filter(|_| self.failures.reads_ahead);
+        entries.filter(|entry| entry.position() >= start).cloned().collect()
+    }
+
     /// Returns whether arriving entries serve only to test the filters. A non-persistent topic cannot be searched
     /// for a witness, and its broker would drop these entries for lack of permits.
     pub(super) fn is_sampling(&self) -> bool {
@@ -221,6 +234,7 @@ impl Queue {
             held.due.is_some()
                 && !held.needs_retry
                 && !held.is_returned
+                && !held.is_stop
                 && (self.is_exhausted(held) || (self.is_final(held) && self.has_evidence(*id)))
         };
         for id in self.waiting.iter().copied().filter(is_hopeless).collect::<Vec<_>>() {
@@ -233,8 +247,7 @@ impl Queue {
 
     /// Returns the first entry at which the failure policy stops delivery.
     pub(super) fn stop(&self) -> Option<u64> {
-        let has_failed = |id: &u64| self.held[id].waiting.values().any(Waiting::has_failed);
-        self.traits.pauses.then(|| self.waiting.iter().copied().find(has_failed)).flatten()
+        self.waiting.iter().copied().find(|id| self.held[id].is_stop)
     }
 
     /// Returns whether further entries would only pile up.

@@ -54,6 +54,8 @@ pub(super) struct Held {
     pub(super) needs_retry: bool,
     /// Whether it goes back to the broker when it is due, for another consumer.
     pub(super) is_returned: bool,
+    /// Whether the failure policy `pause` has stopped delivery here. None of its verdicts are kept.
+    pub(super) is_stop: bool,
     /// Whether it is a chunk whose first chunk has been quarantined.
     pub(super) follows_quarantined: bool,
 }
@@ -143,6 +145,7 @@ impl Held {
             waiting,
             due: None,
             is_returned: false,
+            is_stop: false,
             follows_quarantined: false,
         }
     }

@@ -274,6 +274,27 @@ fn failure_is_final_once_a_later_message_gets_a_verdict() {
 }
 
 #[test]
+fn nothing_behind_a_stop_is_decided_until_it_ends() {
+    for dispatch in [Dispatch::Single, Dispatch::Shared] {
+        let (mut queue, now) = (Queue::new(rules(dispatch), 10), Instant::now());
+        queue.traits.pauses = true;
+        receive(&mut queue, [0], now);
+        receive_unreadable(&mut queue, 1, now);
+        for entry in 2..4 {
+            queue.receive(received(entry, batch(&[Fate::Reject]), Vec::new()), None, REWRITTEN, now);
+            evaluate(&mut queue, now);
+            assert_eq!(queue.output(now).rejected, []);
+        }
+        receive(&mut queue, [4], now);
+        evaluate(&mut queue, now);
+        assert_eq!(delivered(&mut queue), [0]);
+        queue.skip_to(at(1));
+        evaluate(&mut queue, now);
+        assert_eq!((delivered(&mut queue), queue.output(now).rejected.len()), (vec![4], 2));
+    }
+}
+
+#[test]
 fn attempts_survive_a_redelivery() {
     let (mut queue, now) = (Queue::new(rules(Dispatch::Single), 1), Instant::now());
     for is_exhausted in [false, true] {
