@@ -277,12 +277,9 @@ fn start_as_filter_server(cluster: &Cluster) -> (Weir, SocketAddr) {
 
 #[expect(clippy::print_stdout, reason = "benchmarks print their results")]
 fn main() -> ExitCode {
-    // If a prerequisite is missing, `is_available` has already reported it.
-    let Some(artifact) = artifacts::read("urgent-west", Form::Component) else { return ExitCode::SUCCESS };
+    let artifact = artifacts::read("urgent-west", Form::Component);
     let component = base64::prelude::BASE64_STANDARD.encode(&artifact);
-    let Some(mut cluster) = Cluster::start_with("4.2.0", &["-Xms1g", "-Xmx1g"]) else {
-        return ExitCode::SUCCESS;
-    };
+    let mut cluster = Cluster::start_with("4.2.0", &["-Xms1g", "-Xmx1g"]);
     publish(cluster.broker);
     cluster.start_filter_server();
     let (weir, at) = start_as_filter_server(&cluster);

@@ -16,7 +16,7 @@ use weir_tests::load::median;
 use weir_tests::pulsar::Connection;
 use weir_tests::reference::BrokerAddresses;
 use weir_tests::standalone::Standalone;
-use weir_tests::{http, is_available, process, pulsar_cluster, python, target, wait, workspace};
+use weir_tests::{http, process, pulsar_cluster, python, require, target, wait, workspace};
 
 const ROUNDS: usize = 5;
 const MESSAGES: u32 = 40_000;
@@ -27,16 +27,16 @@ const CLASS: &str = "demo.UrgentWest";
 struct Proxy(Child);
 
 impl Proxy {
-    fn start(broker: &Standalone) -> Option<(Self, SocketAddr)> {
+    fn start(broker: &Standalone) -> (Self, SocketAddr) {
         let directory = target().join("pulsar/proxy");
-        is_available(&directory.join("classpath"), "pulsar-proxy").then_some(())?;
+        require(&directory.join("classpath"), "pulsar-proxy");
         let mut command = Command::new(workspace().join("tests/pulsar/proxy/start"));
         command.arg(directory).args([broker.pulsar.to_string(), broker.admin.to_string()]);
         let mut proxy = Self(command.stdout(Stdio::piped()).spawn().expect("the script starts"));
-        let line = BufReader::new(proxy.0.stdout.take()?).lines().next()?.ok()?;
+        let line = BufReader::new(proxy.0.stdout.take().unwrap()).lines().next().unwrap().ok().unwrap();
         let address = line.parse().expect("the script prints an address");
         wait::until("Pulsar Proxy to listen", || TcpStream::connect(address));
-        Some((proxy, address))
+        (proxy, address)
     }
 }
 
@@ -51,7 +51,7 @@ impl Drop for Proxy {
 fn client(command: &str, address: SocketAddr, topic: &str, count: u32, more: &[&str]) -> f64 {
     let (url, count) = (format!("pulsar://{address}"), count.to_string());
     let script = python::start("gateway_bench.py", &[&[command, &url, topic, &count], more].concat());
-    script.expect("the client is installed").rest()[0]["seconds"].as_f64().expect("the client reports a time")
+    script.rest()[0]["seconds"].as_f64().expect("the client reports a time")
 }
 
 /// The seconds that one route to the broker took in one round.
@@ -103,19 +103,19 @@ fn report(
     is_met
 }
 
-fn measure() -> Option<bool> {
-    let artifact = artifacts::read("urgent-west", Form::Component)?;
+fn measure() -> bool {
+    let artifact = artifacts::read("urgent-west", Form::Component);
     let broker = Standalone::start(&[
         "-XX:TieredStopAtLevel=4",
         "maxMessageSize=5242880",
         "allowOverrideEntryFilters=true",
-    ])?;
+    ]);
     for namespace in ["in-broker", "in-gateway"] {
         http::send(broker.admin, "PUT", &format!("/admin/v2/namespaces/public/{namespace}"), &json!({}));
     }
     let filters = json!({ "entryFilterNames": "urgent-west" });
     http::send(broker.admin, "POST", "/admin/v2/namespaces/public/in-broker/entryFilters", &filters);
-    let (proxy, proxy_address) = Proxy::start(&broker)?;
+    let (proxy, proxy_address) = Proxy::start(&broker);
     let addresses = BrokerAddresses { pulsar: broker.pulsar, admin: broker.admin };
     let weir = pulsar_cluster::gateway(addresses, &[addresses]).set("limits.connections=20000").start();
     let _ = weir.register(CLASS, &artifact).ok();
@@ -178,9 +178,9 @@ fn measure() -> Option<bool> {
             ..=few * most as f64 / 1e3,
         ),
     ];
-    Some(!results.contains(&false))
+    !results.contains(&false)
 }
 
 fn main() -> ExitCode {
-    if measure() == Some(true) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if measure() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

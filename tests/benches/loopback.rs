@@ -31,23 +31,23 @@ struct Instance {
     consume_quarter: Vec<f64>,
 }
 
-fn instance(name: &'static str, form: Option<Form>) -> Option<Instance> {
+fn instance(name: &'static str, form: Option<Form>) -> Instance {
     let weir = Home::new().set("plugins.poll=100ms").start();
     if let Some(form) = form {
-        let artifact = artifacts::read("urgent-west", form)?;
+        let artifact = artifacts::read("urgent-west", form);
         weir.home().install_plugin(&format!("urgent-west.{}", form.file_extension()), &artifact);
         weir.wait_until_active(CLASS, &artifact);
     }
     let (publish, consume_all, consume_quarter) = (Vec::new(), Vec::new(), Vec::new());
-    Some(Instance { name, weir, filtered: form.is_some(), publish, consume_all, consume_quarter })
+    Instance { name, weir, filtered: form.is_some(), publish, consume_all, consume_quarter }
 }
 
 /// Runs the Python driver and returns its final report.
-fn script(weir: &Weir, command: &str, topic: &str, options: &[&str]) -> Option<Value> {
+fn script(weir: &Weir, command: &str, topic: &str, options: &[&str]) -> Value {
     let url = weir.service_url();
     let mut arguments = vec![command, &url, topic];
     arguments.extend_from_slice(options);
-    python::start("throughput.py", &arguments)?.rest().pop()
+    python::start("throughput.py", &arguments).rest().pop().expect("the script reports")
 }
 
 fn rate(report: &Value) -> Option<f64> {
@@ -57,25 +57,24 @@ fn rate(report: &Value) -> Option<f64> {
 impl Instance {
     /// Publishes to a topic and consumes it. Returns both rates in messages per second, counting filtered-out
     /// messages too.
-    fn publish_and_consume(&self, round: usize, passing: &str) -> Option<(f64, f64)> {
+    fn publish_and_consume(&self, round: usize, passing: &str) -> (f64, f64) {
         let topic = format!("persistent://public/default/{passing}-{round}");
         if self.filtered {
             self.weir.bind(&topic, "bench", CLASS, &Value::Null, "withhold");
         }
         let (count, seed) = (MESSAGES.to_string(), (round + 1).to_string());
         let options = ["--count", &count, "--passing", passing, "--seed", &seed];
-        let published = script(&self.weir, "publish", &topic, &options)?;
+        let published = script(&self.weir, "publish", &topic, &options);
         let delivered = if self.filtered { published["passing"].clone() } else { json!(MESSAGES) };
-        let consumed = script(&self.weir, "consume", &topic, &["--count", &delivered.to_string()])?;
-        Some((rate(&published)?, rate(&consumed)?))
+        let consumed = script(&self.weir, "consume", &topic, &["--count", &delivered.to_string()]);
+        (rate(&published).unwrap(), rate(&consumed).unwrap())
     }
 
-    fn round(&mut self, round: usize) -> Option<()> {
-        let (publish, consume) = self.publish_and_consume(round, "all")?;
+    fn round(&mut self, round: usize) {
+        let (publish, consume) = self.publish_and_consume(round, "all");
         self.consume_all.push(consume);
         self.publish.push(publish);
-        self.consume_quarter.push(self.publish_and_consume(round, "quarter")?.1);
-        Some(())
+        self.consume_quarter.push(self.publish_and_consume(round, "quarter").1);
     }
 }
 
@@ -86,15 +85,15 @@ fn cell(rates: &[f64], baseline: &[f64]) -> String {
 }
 
 #[expect(clippy::print_stdout, reason = "benchmarks print their results")]
-fn measure() -> Option<()> {
+fn measure() {
     let mut instances = vec![
-        instance("none", None)?,
-        instance("native", Some(Form::Native))?,
-        instance("component", Some(Form::Component))?,
+        instance("none", None),
+        instance("native", Some(Form::Native)),
+        instance("component", Some(Form::Component)),
     ];
     for round in 0..ROUNDS {
         for instance in &mut instances {
-            instance.round(round)?;
+            instance.round(round);
         }
     }
     println!("messages per second with the stock Python client, and ratio to no filter; higher is better");
@@ -110,10 +109,8 @@ fn measure() -> Option<()> {
             cell(&instance.consume_quarter, &baseline.consume_quarter),
         );
     }
-    Some(())
 }
 
 fn main() {
-    // If the guests or the client are missing, `is_available` has already reported it.
-    let _ = measure();
+    measure();
 }

@@ -108,8 +108,8 @@ fn ratio(rounds: &[Round], baseline: &[Round], part: fn(&Round) -> f64) -> f64 {
 }
 
 #[expect(clippy::print_stdout, reason = "benchmarks print their results")]
-fn measure() -> Option<bool> {
-    let late = artifacts::read("late-flights", Form::Component)?;
+fn measure() -> bool {
+    let late = artifacts::read("late-flights", Form::Component);
     // The neighbour's consumers receive nothing; a long keep-alive interval avoids pinging them.
     let weir =
         Home::new().set("limits.keep-alive=10m").with_long_deadline(LATE).with_long_deadline(COSTLY).start();
@@ -222,10 +222,9 @@ fn measure() -> Option<bool> {
         }
         println!();
     }
-    Some(all_met)
+    all_met
 }
 
 fn main() -> ExitCode {
-    // If the guests are missing, `is_available` has already reported it.
-    if measure() == Some(false) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    if measure() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

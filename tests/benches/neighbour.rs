@@ -53,8 +53,8 @@ impl Row {
 }
 
 #[expect(clippy::print_stdout, reason = "benchmarks print their results")]
-fn measure() -> Option<bool> {
-    let artifact = artifacts::read("urgent-west", Form::Component)?;
+fn measure() -> bool {
+    let artifact = artifacts::read("urgent-west", Form::Component);
     let hard = artifacts::hard_to_compile(HARD);
     let weir = Home::new().set("plugins.poll=100ms").start();
     weir.home().install_plugin("urgent-west.wasm", &artifact);
@@ -107,10 +107,9 @@ fn measure() -> Option<bool> {
         }
     }
     println!("p99 of both comparisons: target {P99_TARGET}x {}", if target_met { "met" } else { "MISSED" });
-    Some(target_met)
+    target_met
 }
 
 fn main() -> ExitCode {
-    // If the guests are missing, `is_available` has already reported it.
-    if measure() == Some(false) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    if measure() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

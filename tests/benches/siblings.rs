@@ -53,7 +53,7 @@ fn stalled(weir: &Weir, topic: &str, index: usize) -> Connection {
 #[expect(clippy::print_stdout, reason = "benchmarks print their results")]
 fn main() {
     // If the guests are missing, `read` has already reported it.
-    let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
+    let late = artifacts::read("late-flights", Form::Component);
     let properties = |delay| [("carrier", "UA"), ("origin", "EWR"), ("dest", "IAH"), ("delay", delay)];
     let lists: Vec<_> =
         (1..=BATCH_SIZE).map(|n| properties(if n == BATCH_SIZE { "90" } else { "5" })).collect();

@@ -151,8 +151,8 @@ fn run(artifacts: [&[u8]; 2], work: impl FnOnce(&Weir)) -> Row {
 }
 
 #[expect(clippy::print_stdout, reason = "benchmarks print their results")]
-fn measure() -> Option<bool> {
-    let one = artifacts::read("urgent-west", Form::Component)?;
+fn measure() -> bool {
+    let one = artifacts::read("urgent-west", Form::Component);
     let other = artifacts::salted(&one, 1);
     let both = [other.as_slice(), &one];
     println!(
@@ -185,10 +185,9 @@ fn measure() -> Option<bool> {
         "memory relative to the baseline: {ratio:.2}x  target {MEMORY_TARGET}x {}",
         if target_met { "met" } else { "MISSED" }
     );
-    Some(target_met)
+    target_met
 }
 
 fn main() -> ExitCode {
-    // If the guests are missing, `is_available` has already reported it.
-    if measure() == Some(false) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    if measure() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

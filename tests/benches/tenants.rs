@@ -52,14 +52,14 @@ struct Round {
     cpus: f64,
 }
 
-fn start() -> Option<Weir> {
+fn start() -> Weir {
     let weir = Home::new().set("limits.keep-alive=10m").with_long_deadline(GREEDY_CLASS).start();
     for (tenant, class, guest) in
         [("quiet", QUIET_CLASS, "urgent-west"), ("greedy", GREEDY_CLASS, "misbehaving")]
     {
         let _ = weir.call("PUT", &format!("/admin/v2/tenants/{tenant}"), b"").ok();
         let _ = weir.call("PUT", &format!("/admin/v2/namespaces/{tenant}/default"), b"").ok();
-        let _ = weir.register(class, &artifacts::read(guest, Form::Component)?).ok();
+        let _ = weir.register(class, &artifacts::read(guest, Form::Component)).ok();
     }
     weir.bind(QUIET_TOPIC, "s", QUIET_CLASS, &Value::Null, "withhold");
     for n in 0..SUBSCRIPTIONS {
@@ -70,7 +70,7 @@ fn start() -> Option<Weir> {
     let batch = batch_entry("p", 0, &vec![(WORK, &[b'x'; 10][..]); BATCH_SIZE as usize]);
     let backlog = Entries { templates: &[batch], messages: BATCH_SIZE, count: BACKLOG_BATCHES };
     let _ = load::publish(weir.pulsar, GREEDY_TOPIC, backlog);
-    Some(weir)
+    weir
 }
 
 /// Connects a consumer to each greedy subscription. The filters run until the connections are dropped.
@@ -97,8 +97,8 @@ fn round(weir: &Weir, quiet: &mut LatencyProbe, greedy: &mut LatencyProbe) -> Ro
 }
 
 #[expect(clippy::print_stdout, reason = "benchmarks print their results")]
-fn measure() -> Option<bool> {
-    let weir = start()?;
+fn measure() -> bool {
+    let weir = start();
     let mut quiet = LatencyProbe::new(weir.pulsar, QUIET_TOPIC);
     // This probe is the greedy tenant's producer. Its own subscription has no filter, and starts after the
     // backlog.
@@ -130,10 +130,9 @@ fn measure() -> Option<bool> {
     let ratio = median(pairs.iter().map(|[alone, beside]| beside.p99 / alone.p99));
     let target_met = ratio <= P99_TARGET;
     println!("p99 {ratio:.2}x: target {P99_TARGET}x {}", if target_met { "met" } else { "MISSED" });
-    Some(target_met)
+    target_met
 }
 
 fn main() -> ExitCode {
-    // If the guests are missing, `is_available` has already reported it.
-    if measure() == Some(false) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    if measure() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -49,34 +49,34 @@ struct Server {
     _pulsar: Option<Standalone>,
 }
 
-fn weir() -> Option<Server> {
-    let artifact = artifacts::read("urgent-west", Form::Component)?;
+fn weir() -> Server {
+    let artifact = artifacts::read("urgent-west", Form::Component);
     let weir = Home::new().set("plugins.poll=100ms").set("storage.sync=false").start();
     let startup_seconds = process::age(weir.pid());
     weir.home().install_plugin("urgent-west.wasm", &artifact);
     weir.wait_until_active(CLASS, &artifact);
     let (pulsar, admin, pid) = (weir.pulsar, weir.admin, weir.pid());
-    Some(Server { pulsar, admin, pid, startup_seconds, weir: Some(weir), _pulsar: None })
+    Server { pulsar, admin, pid, startup_seconds, weir: Some(weir), _pulsar: None }
 }
 
 /// Starts the Pulsar release with the same filter implemented as a Java class.
-fn pulsar() -> Option<Server> {
+fn pulsar() -> Server {
     let lister = "pulsarResourcesExtendedClassName=org.apache.pulsar.broker.DefaultPulsarResourcesExtended";
     let settings =
         ["-XX:TieredStopAtLevel=4", lister, "maxMessageSize=5242880", "allowOverrideEntryFilters=true"];
-    let pulsar = Standalone::start(&settings)?;
+    let pulsar = Standalone::start(&settings);
     let startup_seconds = process::age(pulsar.pid);
     http::send(pulsar.admin, "PUT", "/admin/v2/namespaces/public/filtered", &json!({}));
     let filters = json!({ "entryFilterNames": "urgent-west" });
     http::send(pulsar.admin, "POST", "/admin/v2/namespaces/public/filtered/entryFilters", &filters);
-    Some(Server {
+    Server {
         pulsar: pulsar.pulsar,
         admin: pulsar.admin,
         pid: pulsar.pid,
         startup_seconds,
         weir: None,
         _pulsar: Some(pulsar),
-    })
+    }
 }
 
 impl Server {
@@ -341,9 +341,9 @@ fn list_topics(address: SocketAddr, client: usize, times: usize) {
     }
 }
 
-fn measure() -> Option<bool> {
-    let weir = weir()?;
-    let pulsar = pulsar()?;
+fn measure() -> bool {
+    let weir = weir();
+    let pulsar = pulsar();
     let startup = at_most("startup time: s", weir.startup_seconds, pulsar.startup_seconds, 0.5);
     let servers = [weir, pulsar];
     let mut lines = loads(&servers);
@@ -358,12 +358,11 @@ fn measure() -> Option<bool> {
         Some(10.0),
     ));
     lines.push(startup);
-    Some(lines.iter().all(|line| line.target_met))
+    lines.iter().all(|line| line.target_met)
 }
 
 #[expect(clippy::print_stdout, reason = "benchmarks print their results")]
 fn main() -> ExitCode {
     println!("{:<56}{:>12}{:>12}{:>10}", "", "weir", "Pulsar", "ratio");
-    // If the guests are missing, `is_available` has already reported it.
-    if measure() == Some(false) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    if measure() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

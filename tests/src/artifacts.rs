@@ -29,15 +29,15 @@ pub fn path(name: &str, form: Form) -> PathBuf {
     crate::target().join("guests").join(format!("{name}.{}", form.file_extension()))
 }
 
-/// Reads a built artifact. Returns `None`, with a warning, if it is missing and skipping is allowed.
+/// Reads a built artifact.
 ///
 /// # Panics
-/// Panics if it is missing and skipping is not allowed.
+/// Panics if it is missing.
 #[must_use]
-pub fn read(name: &str, form: Form) -> Option<Vec<u8>> {
+pub fn read(name: &str, form: Form) -> Vec<u8> {
     let path = path(name, form);
-    crate::is_available(&path, "guests")
-        .then(|| std::fs::read(&path).expect("the built artifact is readable"))
+    crate::require(&path, "guests");
+    std::fs::read(&path).expect("the built artifact is readable")
 }
 
 /// Returns the checksum that identifies an artifact in weir: CRC32 as eight hex digits.

@@ -22,17 +22,14 @@ pub struct Azure {
 }
 
 impl Azure {
-    /// Starts the emulator on a directory and creates the container. Returns `None`, with a warning, if the
-    /// emulator is missing and skipping is allowed.
+    /// Starts the emulator on a directory and creates the container.
     ///
     /// # Panics
     /// Panics if it fails to start.
     #[must_use]
-    pub fn start(directory: &Path) -> Option<Self> {
+    pub fn start(directory: &Path) -> Self {
         let emulator = crate::target().join("tools/azurite");
-        if !crate::is_available(&emulator.join(".ready"), "azure") {
-            return None;
-        }
+        crate::require(&emulator.join(".ready"), "azure");
         let mut child = Command::new(emulator.join("node_modules/.bin/azurite-blob"))
             .args(["--silent", "--disableTelemetry", "--skipApiVersionCheck", "--blobHost", "127.0.0.1"])
             .args(["--blobPort", "0", "--location"])
@@ -53,7 +50,7 @@ impl Azure {
             .args([&azure.url(), CONTAINER, ACCOUNT, KEY])
             .status();
         assert!(created.is_ok_and(|status| status.success()), "failed to create the container");
-        Some(azure)
+        azure
     }
 
     fn url(&self) -> String {

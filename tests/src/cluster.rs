@@ -84,12 +84,12 @@ fn free() -> SocketAddr {
 }
 
 impl Cluster {
-    /// Starts a cluster. Returns `None`, with a warning, if this version is missing and skipping is allowed.
+    /// Starts a cluster.
     ///
     /// # Panics
     /// Panics if it fails to start.
     #[must_use]
-    pub fn start(version: &str) -> Option<Self> {
+    pub fn start(version: &str) -> Self {
         Self::start_with(version, SMALL_JVM_OPTIONS)
     }
 
@@ -98,7 +98,7 @@ impl Cluster {
     /// # Panics
     /// Panics if it fails to start.
     #[must_use]
-    pub fn start_with(version: &str, options: &[&str]) -> Option<Self> {
+    pub fn start_with(version: &str, options: &[&str]) -> Self {
         Self::launch(version, options, String::new())
     }
 
@@ -108,7 +108,7 @@ impl Cluster {
     /// # Panics
     /// Panics if it fails to start.
     #[must_use]
-    pub fn start_secured(secrets: &Secrets) -> Option<Self> {
+    pub fn start_secured(secrets: &Secrets) -> Self {
         let certificate = format!("-Dtls.server.certPath={}", secrets.path("server.pem").display());
         let key = format!("-Dtls.server.keyPath={}", secrets.path("server.key").display());
         let options = [SMALL_JVM_OPTIONS, &["-Dtls.test.mode.enable=false", &certificate, &key]].concat();
@@ -147,11 +147,9 @@ impl Cluster {
         }
     }
 
-    fn launch(version: &str, options: &[&str], broker_settings: String) -> Option<Self> {
+    fn launch(version: &str, options: &[&str], broker_settings: String) -> Self {
         let jars = crate::target().join("rocketmq").join(version);
-        if !crate::is_available(&jars.join(".ready"), "rocketmq") {
-            return None;
-        }
+        crate::require(&jars.join(".ready"), "rocketmq");
         let directory = tempfile::tempdir().expect("the cluster directory is created");
         let (name_server, broker) = (free(), free());
         let options = options.iter().map(|option| (*option).to_owned()).collect();
@@ -167,7 +165,7 @@ impl Cluster {
         };
         cluster.run(NAME_SERVER, "namesrv.NamesrvStartup", &format!("listenPort={}\n", name_server.port()));
         cluster.start_broker();
-        Some(cluster)
+        cluster
     }
 
     /// Kills the broker with SIGKILL and waits until the name server has removed it.

@@ -17,16 +17,16 @@ pub struct Flight {
     pub carrier: String,
 }
 
-/// Reads the first `count` rows. Returns `None` if the data set is not installed.
+/// Reads the first `count` rows.
 ///
 /// # Panics
 /// Panics if the script fails.
 #[must_use]
-pub fn read(count: usize) -> Option<Vec<Flight>> {
-    let script = crate::python::start("flights.py", &["rows", "--count", &count.to_string()])?;
+pub fn read(count: usize) -> Vec<Flight> {
+    let script = crate::python::start("flights.py", &["rows", "--count", &count.to_string()]);
     let flights: Vec<Flight> = script.rest().iter().map(parse).collect();
     assert_eq!(flights.len(), count, "the data set has too few rows");
-    Some(flights)
+    flights
 }
 
 fn parse(row: &Value) -> Flight {

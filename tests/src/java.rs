@@ -18,36 +18,30 @@ pub const GO: &str = "go";
 /// Pseudo-version that selects the Python client, which wraps the C++ client.
 pub const PYTHON: &str = "python";
 
-/// Starts the driver of a client version, as installed by `make java` or `make go`. Returns `None`, with a
-/// warning, if it is missing and skipping is allowed.
+/// Starts the driver of a client version, as installed by `make java` or `make go`.
 ///
 /// # Panics
 /// Panics if it fails to start.
 #[must_use]
-pub fn start(version: &str, arguments: &[&str]) -> Option<Script> {
+pub fn start(version: &str, arguments: &[&str]) -> Script {
     if version == PYTHON {
         return crate::python::start("rocketmq_client.py", arguments);
     }
     if version == GO {
         let client = crate::target().join("go/client");
-        let available = crate::is_available(&client, "go");
-        return available.then(|| {
-            let mut command = Command::new(client);
-            command.args(arguments);
-            Script::spawn("the Go client", command)
-        });
+        crate::require(&client, "go");
+        let mut command = Command::new(client);
+        command.args(arguments);
+        return Script::spawn("the Go client", command);
     }
     start_java(version, "Client", arguments)
 }
 
-/// Runs a class or source file with this version of the Java client. Returns `None` under the same conditions
-/// as [`start`].
+/// Runs a class or source file with this version of the Java client.
 #[must_use]
-pub fn start_java(version: &str, main: &str, arguments: &[&str]) -> Option<Script> {
+pub fn start_java(version: &str, main: &str, arguments: &[&str]) -> Script {
     let directory = crate::target().join("java").join(version);
-    if !crate::is_available(&directory.join(".ready"), "java") {
-        return None;
-    }
+    crate::require(&directory.join(".ready"), "java");
     let mut command = Command::new("java");
     // Use a small heap and fast startup, since a test runs several JVMs. Client logs go to the client's
     // installation directory.
@@ -60,7 +54,7 @@ pub fn start_java(version: &str, main: &str, arguments: &[&str]) -> Option<Scrip
         .arg(class_path(&directory))
         .arg(main)
         .args(arguments);
-    Some(Script::spawn(&format!("the Java client {version}"), command))
+    Script::spawn(&format!("the Java client {version}"), command)
 }
 
 /// Returns the class path of a driver: its own classes and the client jars.
@@ -105,14 +99,14 @@ pub fn produce(
     topic: &str,
     mode: &str,
     lines: &[String],
-) -> Option<Vec<String>> {
-    let mut producer = start(version, &["produce", &server.name_server().to_string(), topic, mode])?;
+) -> Vec<String> {
+    let mut producer = start(version, &["produce", &server.name_server().to_string(), topic, mode]);
     lines.iter().for_each(|line| producer.send(line));
     producer.end_input();
     let mut reported = Vec::new();
     loop {
         match producer.line() {
-            Some(line) if line == "done" => return Some(reported),
+            Some(line) if line == "done" => return reported,
             Some(line) => reported.push(line),
             None => panic!("producer {version} exited after printing {reported:?}"),
         }
@@ -125,25 +119,22 @@ pub fn produce(
 /// Panics if it fails to start.
 #[track_caller]
 #[must_use]
-pub fn consume(server: &impl NameServer, version: &str, arguments: &[&str]) -> Option<Script> {
+pub fn consume(server: &impl NameServer, version: &str, arguments: &[&str]) -> Script {
     let name_server = server.name_server().to_string();
     let arguments: Vec<&str> = ["consume", &name_server].iter().chain(arguments).copied().collect();
-    let consumer = start(version, &arguments)?;
+    let consumer = start(version, &arguments);
     assert_eq!(consumer.line().as_deref(), Some("ready"));
-    Some(consumer)
+    consumer
 }
 
-/// Runs RocketMQ's admin tool and returns its output. Returns `None`, with a warning, if the tool is missing
-/// and skipping is allowed.
+/// Runs RocketMQ's admin tool and returns its output.
 ///
 /// # Panics
 /// Panics if it cannot be run.
 #[must_use]
-pub fn admin_tool(server: &impl NameServer, arguments: &[&str]) -> Option<String> {
+pub fn admin_tool(server: &impl NameServer, arguments: &[&str]) -> String {
     let jars = crate::target().join("rocketmq/5.4.0");
-    if !crate::is_available(&jars.join(".ready"), "rocketmq") {
-        return None;
-    }
+    crate::require(&jars.join(".ready"), "rocketmq");
     // The tool requires a logging configuration file.
     let home = tempfile::tempdir().expect("the tool's home directory is created");
     let configuration = home.path().join("conf");
@@ -164,7 +155,7 @@ pub fn admin_tool(server: &impl NameServer, arguments: &[&str]) -> Option<String
         .expect("java runs");
     // The tool reports rejected requests on stderr and continues.
     let reported = [output.stdout, output.stderr].concat();
-    Some(String::from_utf8_lossy(&reported).into_owned())
+    String::from_utf8_lossy(&reported).into_owned()
 }
 
 /// Returns the next message that a consumer receives.

@@ -23,7 +23,7 @@
 //! | [`artifacts`] | extensions built from `plugins/` and `tests/guests/`, and invalid ones |
 //!
 //! A missing prerequisite, such as the Python client or the guests, fails the test and names the command that
-//! installs it. Outside CI, setting `WEIR_TESTS_SKIP` skips the test with a warning instead.
+//! installs it.
 
 pub mod artifacts;
 pub mod azure;
@@ -69,21 +69,11 @@ pub fn workspace() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate is inside the workspace")
 }
 
-/// Returns whether the prerequisite at `path` exists.
-///
-/// If it is missing, the test fails and names the `make` target that installs it. Outside CI,
-/// `WEIR_TESTS_SKIP=1` makes this print a warning to standard error and return `false` instead.
+/// Checks that the prerequisite at `path` exists.
 ///
 /// # Panics
-/// Panics if it is missing and skipping is not allowed.
-#[must_use]
-#[expect(clippy::print_stderr, reason = "a skipped test must be visible in the output")]
-pub fn is_available(path: &Path, make: &str) -> bool {
-    if path.exists() {
-        return true;
-    }
-    let may_skip = std::env::var_os("CI").is_none() && std::env::var_os("WEIR_TESTS_SKIP").is_some();
-    assert!(may_skip, "{} is missing; run `make {make}`", path.display());
-    eprintln!("SKIPPED, this test checked nothing: {} is missing (`make {make}`)", path.display());
-    false
+/// Panics if it is missing, and names the `make` target that installs it.
+#[track_caller]
+pub fn require(path: &Path, make: &str) {
+    assert!(path.exists(), "{} is missing; run `make {make}`", path.display());
 }

@@ -16,7 +16,7 @@ use crate::python::Script;
 use crate::reference::BrokerAddresses;
 use crate::security::{jwt, setting};
 use crate::weir::Home;
-use crate::{is_available, target, wait, workspace};
+use crate::{require, target, wait, workspace};
 
 /// Environment variable that names a running cluster. Set it to the line that
 /// `tests/pulsar/broker/start-cluster` prints.
@@ -41,31 +41,27 @@ pub struct PulsarCluster {
 }
 
 impl PulsarCluster {
-    /// Returns the cluster of this process, starting it on first use unless [`CLUSTER`] is set. Returns
-    /// `None`, with a warning, if Pulsar is missing and skipping is allowed.
+    /// Returns the cluster of this process, starting it on first use unless [`CLUSTER`] is set.
     ///
     /// # Panics
     /// Panics if it fails to start.
     #[must_use]
-    pub fn shared() -> Option<&'static Self> {
-        static SHARED: OnceLock<Option<PulsarCluster>> = OnceLock::new();
-        let cluster = SHARED.get_or_init(|| match std::env::var(CLUSTER) {
-            Ok(line) => Some(Self::parse(&line)),
+    pub fn shared() -> &'static Self {
+        static SHARED: OnceLock<PulsarCluster> = OnceLock::new();
+        SHARED.get_or_init(|| match std::env::var(CLUSTER) {
+            Ok(line) => Self::parse(&line),
             Err(_unset) => Self::start(),
-        });
-        cluster.as_ref()
+        })
     }
 
-    fn start() -> Option<Self> {
+    fn start() -> Self {
         let directory = target().join("pulsar/broker");
-        if !is_available(&directory.join("classpath"), "pulsar-broker") {
-            return None;
-        }
+        require(&directory.join("classpath"), "pulsar-broker");
         let mut command = Command::new(workspace().join("tests/pulsar/broker/start-cluster"));
         command.arg(directory);
         let script = Script::spawn("start-cluster", command);
         let cluster = Self::parse(&script.line().expect("the Pulsar cluster starts"));
-        Some(Self { script: Some(Mutex::new(script)), ..cluster })
+        Self { script: Some(Mutex::new(script)), ..cluster }
     }
 
     /// Parses the line that the start script prints.

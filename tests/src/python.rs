@@ -19,23 +19,23 @@ pub struct Script {
     lines: Receiver<String>,
 }
 
-/// Returns the interpreter with the stock client installed. Returns `None`, with a warning, if it is missing
-/// and skipping is allowed.
+/// Returns the interpreter with the stock client installed.
 #[must_use]
-pub fn interpreter() -> Option<PathBuf> {
+pub fn interpreter() -> PathBuf {
     let path = crate::target().join("python/bin/python");
-    crate::is_available(&path, "python").then_some(path)
+    crate::require(&path, "python");
+    path
 }
 
-/// Starts a script from `tests/python`. Returns `None` if there is no interpreter.
+/// Starts a script from `tests/python`.
 ///
 /// # Panics
 /// Panics if it fails to start.
 #[must_use]
-pub fn start(script: &str, arguments: &[&str]) -> Option<Script> {
-    let mut command = Command::new(interpreter()?);
+pub fn start(script: &str, arguments: &[&str]) -> Script {
+    let mut command = Command::new(interpreter());
     command.arg("-u").arg(crate::workspace().join("tests/python").join(script)).args(arguments);
-    Some(Script::spawn(script, command))
+    Script::spawn(script, command)
 }
 
 impl Script {

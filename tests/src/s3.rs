@@ -30,17 +30,14 @@ pub struct S3 {
 }
 
 impl S3 {
-    /// Starts the server on a directory and creates the bucket. Returns `None`, with a warning, if the server
-    /// is missing and skipping is allowed.
+    /// Starts the server on a directory and creates the bucket.
     ///
     /// # Panics
     /// Panics if it fails to start.
     #[must_use]
-    pub fn start(directory: &Path) -> Option<Self> {
+    pub fn start(directory: &Path) -> Self {
         let binary = crate::target().join("tools/bin/versitygw");
-        if !crate::is_available(&binary, "s3") {
-            return None;
-        }
+        crate::require(&binary, "s3");
         fs::create_dir_all(directory.join(BUCKET)).expect("the bucket directory is created");
         // The server does not support port 0. A port that was just free is very likely still free.
         let address =
@@ -57,7 +54,7 @@ impl S3 {
             .expect("the S3 server starts");
         let s3 = Self { directory: directory.to_owned(), child, address };
         wait::until("the S3 server to listen", || TcpStream::connect(address).map(drop));
-        Some(s3)
+        s3
     }
 
     /// Gives the server idle scheduling priority for benchmarks, since in production it would run on another
@@ -82,7 +79,7 @@ impl S3 {
     pub fn restart(mut self) -> Self {
         self.child.kill().expect("the S3 server is killed");
         self.child.wait().expect("the S3 server exits");
-        Self::start(&self.directory).expect("the server binary still exists")
+        Self::start(&self.directory)
     }
 
     /// Returns the paths of all objects.

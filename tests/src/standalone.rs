@@ -7,7 +7,7 @@ use std::{fs, path::PathBuf};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::{is_available, target, workspace};
+use crate::{require, target, workspace};
 
 /// A running Pulsar standalone. Killed when dropped.
 pub struct Standalone {
@@ -23,17 +23,14 @@ impl Standalone {
     /// Starts Pulsar and waits until it is ready, which takes about ten seconds. Only one instance can run at
     /// a time.
     ///
-    /// `options` are broker settings (`key=value`) and JVM options. Returns `None`, with a warning, if Pulsar
-    /// is missing and skipping is allowed.
+    /// `options` are broker settings (`key=value`) and JVM options.
     ///
     /// # Panics
     /// Panics if it fails to start.
     #[must_use]
-    pub fn start(options: &[&str]) -> Option<Self> {
+    pub fn start(options: &[&str]) -> Self {
         let directory: PathBuf = target().join("pulsar/broker");
-        if !is_available(&directory.join("classpath"), "pulsar-broker") {
-            return None;
-        }
+        require(&directory.join("classpath"), "pulsar-broker");
         let start = workspace().join("tests/pulsar/broker/start");
         let started = Command::new(start).arg(&directory).args(options).stderr(Stdio::inherit()).output();
         let started = started.expect("the start script runs");
@@ -46,7 +43,7 @@ impl Standalone {
             .trim()
             .parse()
             .expect("a number");
-        Some(Self { pulsar: address(pulsar), admin: address(admin), pid })
+        Self { pulsar: address(pulsar), admin: address(admin), pid }
     }
 }
 

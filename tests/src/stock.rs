@@ -76,30 +76,30 @@ impl Client {
         }
     }
 
-    /// Starts the client's driver. Returns `None`, with a warning, if it is missing and skipping is allowed.
+    /// Starts the client's driver.
     ///
     /// # Panics
     /// Panics if it fails to start.
     #[must_use]
-    pub fn start(self, service_url: &str) -> Option<Session> {
+    pub fn start(self, service_url: &str) -> Session {
         self.start_as(service_url, &Login::default())
     }
 
     /// Like [`start`](Self::start), with TLS and credentials. The Rust driver ignores them.
     #[must_use]
-    pub fn start_as(self, service_url: &str, login: &Login) -> Option<Session> {
+    pub fn start_as(self, service_url: &str, login: &Login) -> Session {
         let mut command = match self {
-            Self::Java(version) => java(&format!("java-{version}"), "Client")?,
+            Self::Java(version) => java(&format!("java-{version}"), "Client"),
             Self::Python => {
-                let mut command = Command::new(python::interpreter()?);
+                let mut command = Command::new(python::interpreter());
                 command.arg("-u").arg(crate::workspace().join("tests/python/stock.py"));
                 command
             }
-            Self::Go => Command::new(built("go")?),
-            Self::Rust => Command::new(built("rust")?),
+            Self::Go => Command::new(built("go")),
+            Self::Rust => Command::new(built("rust")),
         };
         login.apply(command.arg(service_url));
-        Some(Session { script: Script::spawn(&self.title(), command) })
+        Session { script: Script::spawn(&self.title(), command) }
     }
 }
 
@@ -111,10 +111,10 @@ impl Client {
 /// # Panics
 /// Panics if it fails to start.
 #[must_use]
-pub fn admin(url: &str) -> Option<Session> {
-    let mut command = java("java-4.2.4", "Admin")?;
+pub fn admin(url: &str) -> Session {
+    let mut command = java("java-4.2.4", "Admin");
     command.arg(url);
-    Some(Session { script: Script::spawn("the admin client", command) })
+    Session { script: Script::spawn("the admin client", command) }
 }
 
 /// Starts the driver of the stock `pulsar-admin` of a version. A command is its argument list; the reply
@@ -123,16 +123,16 @@ pub fn admin(url: &str) -> Option<Session> {
 /// # Panics
 /// Panics if it fails to start.
 #[must_use]
-pub fn pulsar_admin(version: &str, url: &str) -> Option<Session> {
+pub fn pulsar_admin(version: &str, url: &str) -> Session {
     pulsar_admin_as(version, url, &Login::default())
 }
 
 /// Like [`pulsar_admin`], with TLS and credentials.
 #[must_use]
-pub fn pulsar_admin_as(version: &str, url: &str, login: &Login) -> Option<Session> {
-    let mut command = java(&format!("tools-{version}"), "Tool")?;
+pub fn pulsar_admin_as(version: &str, url: &str, login: &Login) -> Session {
+    let mut command = java(&format!("tools-{version}"), "Tool");
     login.apply(command.arg(url));
-    Some(Session { script: Script::spawn("pulsar-admin", command) })
+    Session { script: Script::spawn("pulsar-admin", command) }
 }
 
 /// Starts the schema driver of the stock Java client. `tests/pulsar/java/Schemas.java` documents its
@@ -141,10 +141,10 @@ pub fn pulsar_admin_as(version: &str, url: &str, login: &Login) -> Option<Sessio
 /// # Panics
 /// Panics if it fails to start.
 #[must_use]
-pub fn schemas(service_url: &str) -> Option<Session> {
-    let mut command = java("java-4.2.4", "Schemas")?;
+pub fn schemas(service_url: &str) -> Session {
+    let mut command = java("java-4.2.4", "Schemas");
     command.arg(service_url);
-    Some(Session { script: Script::spawn("the schema client", command) })
+    Session { script: Script::spawn("the schema client", command) }
 }
 
 /// Returns the version that follows `prefix` in a manifest.
@@ -153,20 +153,21 @@ fn pinned<'a>(manifest: &'a str, prefix: &str) -> &'a str {
     after.split(['"', '\n']).next().unwrap_or_default()
 }
 
-fn built(name: &str) -> Option<PathBuf> {
+fn built(name: &str) -> PathBuf {
     let path = crate::target().join("pulsar").join(name);
-    crate::is_available(&path, "pulsar-clients").then_some(path)
+    crate::require(&path, "pulsar-clients");
+    path
 }
 
-fn java(directory: &str, class: &str) -> Option<Command> {
-    let directory = built(directory)?;
+fn java(directory: &str, class: &str) -> Command {
+    let directory = built(directory);
     let mut command = Command::new("java");
     // Use a small heap and fast startup, since a test runs several JVMs.
     command
         .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m", "-cp"])
         .arg(class_path(&directory))
         .arg(class);
-    Some(command)
+    command
 }
 
 /// A running client. Killed when dropped.

@@ -67,17 +67,20 @@ impl FuzzRng {
     }
 }
 
+/// The seed of the short runs in `make test`, which must be repeatable.
+const QUICK_SEED: u64 = 0x9e37_79b9_7f4a_7c15;
+
 /// Calls `target` with each seed input, then with mutated inputs until the time limit.
 ///
 /// # Panics
 /// Panics if `target` panics. The message contains the random seed and the input.
 pub fn fuzz(seeds: &[Vec<u8>], mut target: impl FnMut(&[u8], &mut FuzzRng)) {
     let env_number = |name: &str| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
-    let time = env_number("WEIR_FUZZ_SECONDS").map_or(Duration::from_millis(200), Duration::from_secs);
-    let seed = env_number("WEIR_FUZZ_SEED").unwrap_or_else(|| {
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        now.as_nanos() as u64 | 1
-    });
+    let seconds = env_number("WEIR_FUZZ_SECONDS");
+    let time = seconds.map_or(Duration::from_millis(200), Duration::from_secs);
+    // Only `make fuzz` sets a time, and tries new inputs in each run.
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64 | 1;
+    let seed = env_number("WEIR_FUZZ_SEED").or(seconds.map(|_| now)).unwrap_or(QUICK_SEED);
     let mut rng = FuzzRng(seed);
     let mut input = Vec::new();
     let mut runs = 0_u64;

@@ -14,13 +14,13 @@ use weir_tests::weir::{Home, Weir};
 const REGION: &str = "demo.Region";
 const MISBEHAVING: &str = "demo.Misbehaving";
 
-fn start() -> Option<Weir> {
+fn start() -> Weir {
     let home = Home::new().set("broker.withhold-first-pause=20ms").set("broker.quarantine-after=2");
     let weir = home.with_long_deadline(REGION).with_long_deadline(MISBEHAVING).start();
     for (class, name) in [(REGION, "region"), (MISBEHAVING, "misbehaving")] {
-        let _ = weir.register(class, &artifacts::read(name, Form::Component)?).ok();
+        let _ = weir.register(class, &artifacts::read(name, Form::Component)).ok();
     }
-    Some(weir)
+    weir
 }
 
 /// A topic with the subscription `s`.
@@ -155,12 +155,12 @@ fn check_masked_batch_index_acks(topic: &Topic<'_>, client: &mut Session) {
 
 #[test]
 fn repeated_ack_loses_no_message_with_stock_clients() {
-    let Some(weir) = start() else { return };
+    let weir = start();
     thread::scope(|scope| {
         for kind in CLIENTS {
             let weir = &weir;
             let run = move || {
-                let Some(mut client) = kind.start(&weir.service_url()) else { return };
+                let mut client = kind.start(&weir.service_url());
                 let topic = |case: &str| Topic::new(weir, &format!("{case}{}", kind.title()));
                 check_batch_split_between_consumers(&topic("split"), &mut client);
                 check_release_from_batch(&topic("released"), &mut client);
@@ -176,7 +176,7 @@ fn repeated_ack_loses_no_message_with_stock_clients() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn weir_client_keeps_batch_indexes_and_tolerates_repeated_acks() {
-    let Some(weir) = start() else { return };
+    let weir = start();
     let topic = Topic::new(&weir, "own");
     topic.bind(REGION, "withhold");
     let client = weir_client::Client::connect(&weir.service_url(), ClientOptions::default()).await.unwrap();

@@ -89,7 +89,7 @@ fn each_option_is_honoured_or_rejected() {
 #[test]
 fn java_admin_client_handles_special_characters_in_names() {
     let weir = Home::new().start();
-    let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
+    let mut admin = stock::admin(&format!("http://{}", weir.admin));
     let mut call = |line: String| -> Value {
         let response = admin.request(&line).unwrap_or_else(|error| panic!("{line}: {error:?}"));
         serde_json::from_str(&response.unwrap()["result"]).unwrap()

@@ -9,12 +9,12 @@ use weir_tests::weir::{Home, Weir};
 const CLASS: &str = "demo.LateFlights";
 const COMPRESSIONS: [&str; 5] = ["none", "lz4", "zlib", "zstd", "snappy"];
 
-fn start() -> Option<Weir> {
-    let filter = artifacts::read("late-flights", Form::Component)?;
-    python::interpreter()?;
+fn start() -> Weir {
+    let filter = artifacts::read("late-flights", Form::Component);
+    python::interpreter();
     let weir = Home::new().start();
     let _ = weir.register(CLASS, &filter).ok();
-    Some(weir)
+    weir
 }
 
 /// Delay values of four batches: three matches, no match, all matches, and a single message.
@@ -26,8 +26,7 @@ fn publish(weir: &Weir, topic: &str, compression: &str, batched: bool) -> Vec<St
     for (b, batch) in BATCHES.iter().enumerate() {
         let size = if batched { batch.len().max(2).to_string() } else { "1".to_owned() };
         let arguments = [&weir.service_url(), topic, "--compression", compression, "--batch", &size];
-        let mut script =
-            python::start("produce.py", &arguments).expect("the interpreter was checked at startup");
+        let mut script = python::start("produce.py", &arguments);
         for (i, delay) in batch.iter().enumerate() {
             let payload = format!("{b}:{i}:{}", "long enough to be worth compressing ".repeat(3));
             if *delay > 60 {
@@ -53,7 +52,7 @@ fn consume(weir: &Weir, topic: &str, subscription: &str, options: &[&str]) -> Sc
     let url = weir.service_url();
     let mut arguments = vec![url.as_str(), topic, subscription];
     arguments.extend_from_slice(options);
-    let script = python::start("consume.py", &arguments).expect("the interpreter was checked at startup");
+    let script = python::start("consume.py", &arguments);
     assert_eq!(script.json(), json!({ "subscribed": true }));
     script
 }
@@ -88,7 +87,7 @@ fn check(weir: &Weir, topic: &str, compression: &str, batched: bool) {
 
 #[test]
 fn batches_are_filtered_with_every_compression() {
-    let Some(weir) = start() else { return };
+    let weir = start();
     for compression in COMPRESSIONS {
         check(&weir, &format!("batched-{compression}"), compression, true);
     }
@@ -96,7 +95,7 @@ fn batches_are_filtered_with_every_compression() {
 
 #[test]
 fn unbatched_messages_are_filtered() {
-    let Some(weir) = start() else { return };
+    let weir = start();
     check(&weir, "unbatched-none", "none", false);
     check(&weir, "unbatched-lz4", "lz4", false);
 }
@@ -107,9 +106,7 @@ fn subscriptions_filter_shared_batches_independently() {
     const TOPIC: &str = "persistent://public/default/viewed";
     let delay = |n: usize| (!n.is_multiple_of(7)).then_some(n * 37 % 120);
     for (form, file) in [(Form::Component, "late.wasm"), (Form::Native, "late.so")] {
-        let Some((filter, _)) = artifacts::read("late-flights", form).zip(python::interpreter()) else {
-            return;
-        };
+        let filter = artifacts::read("late-flights", form);
         let weir = Home::new().with_long_deadline(CLASS).start();
         weir.home().install_plugin(file, &filter);
         weir.wait_until_active(CLASS, &filter);
@@ -123,8 +120,7 @@ fn subscriptions_filter_shared_batches_independently() {
                 late,
             )
         });
-        let mut producer =
-            python::start("produce.py", &[&weir.service_url(), TOPIC, "--batch", "100"]).unwrap();
+        let mut producer = python::start("produce.py", &[&weir.service_url(), TOPIC, "--batch", "100"]);
         for n in 0..1000 {
             let properties = delay(n).map_or(json!({}), |delay| json!({ "delay": delay.to_string() }));
             producer.send(&json!({ "payload": n.to_string(), "properties": properties }).to_string());
@@ -140,7 +136,7 @@ fn subscriptions_filter_shared_batches_independently() {
 #[test]
 fn subscriptions_filter_unbatched_messages_independently() {
     const TOPIC: &str = "persistent://public/default/siblings";
-    let Some(weir) = start() else { return };
+    let weir = start();
     let delay = |n: u64| (!n.is_multiple_of(11)).then_some(n * 37 % 101);
     let subscriptions = [30, 60, 99].map(|minutes| {
         let (subscription, late) = (format!("s{minutes}"), (0..3000).filter(|n| delay(*n) > Some(minutes)));
@@ -148,7 +144,7 @@ fn subscriptions_filter_unbatched_messages_independently() {
         assert_eq!(consume(&weir, TOPIC, &subscription, &["--count", "0"]).rest(), Vec::<Value>::new());
         (subscription, late.map(|n| n.to_string()).collect::<Vec<_>>())
     });
-    let mut producer = python::start("produce.py", &[&weir.service_url(), TOPIC, "--batch", "1"]).unwrap();
+    let mut producer = python::start("produce.py", &[&weir.service_url(), TOPIC, "--batch", "1"]);
     for n in 0..3000 {
         let properties = delay(n).map_or(json!({}), |delay| json!({ "delay": delay.to_string() }));
         producer.send(&json!({ "payload": n.to_string(), "properties": properties }).to_string());

@@ -10,11 +10,10 @@ use crate::driver::Driver;
 const FROM_SHOP: &str = "producer == 'shop' && !topic.contains('RETRY')";
 
 /// Runs `check` with an embedded broker and with a gateway, each with a namespace.
-fn in_both_modes(name: &str, check: impl Fn(Home, &str) -> Option<()>) {
+fn in_both_modes(name: &str, check: impl Fn(Home, &str)) {
     check(Home::new(), "public/default");
-    if let Some(cluster) = PulsarCluster::shared() {
-        check(cluster.gateway(), &cluster.create_namespace(name));
-    }
+    let cluster = PulsarCluster::shared();
+    check(cluster.gateway(), &cluster.create_namespace(name));
 }
 
 fn bind(weir: &Weir, kind: &str, target: &str, expressions: &[&str]) {
@@ -29,8 +28,8 @@ fn retry_copy_is_not_rejected_for_its_topic_or_producer() {
         let topic = |name: &str| format!("persistent://{namespace}/{name}");
         bind(&weir, "pattern", &topic("bound.*"), &[FROM_SHOP, "!has(properties.junk)"]);
         let stated = format!("\tfilter=cel:{FROM_SHOP}");
-        let mut go = Driver::start(Client::Go, &weir.service_url())?;
-        for client in [&mut Driver::start(Client::Java("4.2.4"), &weir.service_url())?, &mut go] {
+        let mut go = Driver::start(Client::Go, &weir.service_url());
+        for client in [&mut Driver::start(Client::Java("4.2.4"), &weir.service_url()), &mut go] {
             for (case, options) in [("bound", ""), ("stated", &*stated)] {
                 let topic = topic(&format!("{case}{}", client.name));
                 client.subscribe(&topic, case, &format!("\ttype=shared\tretries=yes{options}"));
@@ -56,7 +55,6 @@ fn retry_copy_is_not_rejected_for_its_topic_or_producer() {
             go.publish(&topic(name), "\tname=shop", &["wanted"]);
             go.consume(subscription, &["wanted"]);
         }
-        Some(())
     });
 }
 
@@ -69,11 +67,10 @@ fn stored_binding_returns_when_the_file_no_longer_overrides_it() {
         let file = format!("[[bindings]]\ntopic = '{topic}'\non-failure = 'pause'\nfilters = [{filter}]");
         for (file, expected) in [(&*file, "2"), ("", "1")] {
             weir = weir.kill().config(file).start();
-            let mut client = Driver::start(Client::Go, &weir.service_url())?;
+            let mut client = Driver::start(Client::Go, &weir.service_url());
             client.subscribe(&topic, expected, "");
             client.publish(&topic, "", &["0", "1", "2"]);
             client.consume(expected, &[expected]);
         }
-        Some(())
     });
 }

@@ -23,7 +23,7 @@ fn start(home: Home) -> Weir {
 }
 
 /// Checks that a batch of JSON messages is filtered, and that the two bad ones follow the failure policy.
-fn check_json(weir: &Weir, topic: &str) -> Option<()> {
+fn check_json(weir: &Weir, topic: &str) {
     let url = weir.service_url();
     let config = json!({ "expression": r#"payload.priority > 7 && properties.region == "eu""# });
     let messages = [
@@ -37,11 +37,11 @@ fn check_json(weir: &Weir, topic: &str) -> Option<()> {
     let mut consumers = Vec::new();
     for (policy, expected) in [("withhold", &[0, 5][..]), ("deliver", &[0, 2, 4, 5])] {
         weir.bind(topic, policy, CEL, &config, policy);
-        let consumer = python::start("consume.py", &[&url, topic, policy])?;
+        let consumer = python::start("consume.py", &[&url, topic, policy]);
         assert_eq!(consumer.json(), json!({ "subscribed": true }));
         consumers.push((consumer, expected));
     }
-    let mut producer = python::start("produce.py", &[&url, topic])?;
+    let mut producer = python::start("produce.py", &[&url, topic]);
     for (payload, region) in messages {
         producer.send(&json!({ "payload": payload, "properties": { "region": region } }).to_string());
     }
@@ -60,14 +60,13 @@ fn check_json(weir: &Weir, topic: &str) -> Option<()> {
     let logs = run(weir, &["extension", "logs", CEL]);
     assert!(has_reasons(&logs), "{logs}");
     assert!(!weir.log().concat().contains("confidential"));
-    Some(())
 }
 
 /// Checks a filter that is equivalent to [`LARGE_ORDERS`]. The second schema version adds a leading optional field,
 /// so decoding a message with the wrong version gives a wrong amount.
-fn check_avro(weir: &Weir, topic: &str, class: &str, config: &Value) -> Option<()> {
+fn check_avro(weir: &Weir, topic: &str, class: &str, config: &Value) {
     weir.bind(topic, "any", class, config, "withhold");
-    let mut client = stock::schemas(&weir.service_url())?;
+    let mut client = stock::schemas(&weir.service_url());
     let (old, new) = ("avro", "avro-account");
     for (schema, amount) in
         [(old, 1), (old, 8), (new, 3), (new, 9), (new, 10), (new, 11), (old, 2), (old, 12)]
@@ -83,7 +82,6 @@ fn check_avro(weir: &Weir, topic: &str, class: &str, config: &Value) -> Option<(
     ];
     assert_eq!(read["said"], expected.join(" "));
     assert_eq!(weir.extension(class).unwrap()["counts"]["broke"], 0);
-    Some(())
 }
 
 #[test]
@@ -92,7 +90,7 @@ fn embedded_broker_filters_json_and_avro() {
     check_avro(&weir, "avro", CEL, &json!({ "expression": LARGE_ORDERS }));
     check_json(&weir, "json");
 
-    let Some(mut client) = stock::schemas(&weir.service_url()) else { return };
+    let mut client = stock::schemas(&weir.service_url());
     for (schema, expression, expected) in
         [("number", LARGE_ORDERS, r#":{"amount":8}"#), ("string", "payload > 7", ":8")]
     {
@@ -107,7 +105,7 @@ fn embedded_broker_filters_json_and_avro() {
 
 #[test]
 fn gateway_filters_json_and_avro() {
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let cluster = PulsarCluster::shared();
     let (weir, namespace) = (start(cluster.gateway()), cluster.create_namespace("cel"));
     check_avro(&weir, &format!("persistent://{namespace}/avro"), CEL, &json!({ "expression": LARGE_ORDERS }));
     check_json(&weir, &format!("persistent://{namespace}/json"));
@@ -132,12 +130,12 @@ fn rocketmq_group_keeps_its_expression_when_an_invalid_one_is_refused() {
         );
     }
     let lines: Vec<_> = (0..10).map(|n| format!("Tag\t{}\tn={n}", json!({ "id": n }))).collect();
-    let Some(_) = java::produce(&weir, "5.4.0", "T", "one", &lines) else { return };
+    java::produce(&weir, "5.4.0", "T", "one", &lines);
     // The client requires a source file, but this version does not upload it.
     let path = weir.home().directory().join("Unused.java");
     std::fs::write(&path, "class Unused { }").unwrap();
     let source = format!("source={}", path.display());
-    let consumer = java::consume(&weir, "5.4.0", &["T", "G", "CLASS", "demo.Unused", &source]).unwrap();
+    let consumer = java::consume(&weir, "5.4.0", &["T", "G", "CLASS", "demo.Unused", &source]);
     let bodies: Vec<_> = java::receive_all(&consumer, 3).into_iter().map(|message| message.body).collect();
     assert_eq!(bodies, [3, 6, 9].map(|n| json!({ "id": n }).to_string()));
 }
@@ -157,10 +155,10 @@ fn rust_component_decodes_avro_across_a_schema_change() {
     let _ = weir
         .register(CLASS, &std::fs::read(target.join("wasm32-wasip2/debug/guest_avro.wasm")).unwrap())
         .ok();
-    let Some(()) = check_avro(&weir, "avro", CLASS, &Value::Null) else { return };
+    check_avro(&weir, "avro", CLASS, &Value::Null);
 
     weir.bind("json", "any", CLASS, &Value::Null, "deliver");
-    let mut client = stock::schemas(&weir.service_url()).unwrap();
+    let mut client = stock::schemas(&weir.service_url());
     for line in ["send\tjson\tnumber\t1", "read\tjson\t1"] {
         client.request(line).unwrap();
     }

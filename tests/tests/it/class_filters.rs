@@ -11,11 +11,11 @@ use weir_tests::rocketmq::{Remoting, bodies, send_header};
 use weir_tests::weir::{Home, Weir};
 
 /// Writes a component as a base64 file for a client to upload, and returns the driver argument.
-fn source(weir: &Weir, name: &str) -> Option<String> {
-    let component = artifacts::read(name, Form::Component)?;
+fn source(weir: &Weir, name: &str) -> String {
+    let component = artifacts::read(name, Form::Component);
     let path = weir.home().directory().join(format!("{name}.base64"));
     std::fs::write(&path, base64::prelude::BASE64_STANDARD.encode(component)).unwrap();
-    Some(format!("source={}", path.display()))
+    format!("source={}", path.display())
 }
 
 /// Returns the scope, form and checksum of each extension that a consumer group has registered.
@@ -29,22 +29,20 @@ fn group_extensions(weir: &Weir) -> Vec<[String; 3]> {
 #[track_caller]
 fn check_version(version: &str) {
     let weir = Home::new().start();
-    let (Some(odd), Some(even)) = (source(&weir, "odd"), source(&weir, "even")) else { return };
-    if produce(&weir, version, "T", "one", &lines(0..20)).is_none() {
-        return;
-    }
+    let (odd, even) = (source(&weir, "odd"), source(&weir, "even"));
+    produce(&weir, version, "T", "one", &lines(0..20));
     let class = ["CLASS", "demo.Swap"];
-    let mut first = consume(&weir, version, &[&["T", "odd"][..], &class, &[&odd]].concat()).unwrap();
-    let second = consume(&weir, version, &[&["T", "even"][..], &class, &[&even]].concat()).unwrap();
+    let mut first = consume(&weir, version, &[&["T", "odd"][..], &class, &[&odd]].concat());
+    let second = consume(&weir, version, &[&["T", "even"][..], &class, &[&even]].concat());
     check_bodies(&receive_all(&first, 10), (0..20).filter(|n| n % 2 == 1));
     check_bodies(&receive_all(&second, 10), (0..20).filter(|n| n % 2 == 0));
-    let crc32 = |name| artifacts::crc32(&artifacts::read(name, Form::Component).unwrap());
+    let crc32 = |name| artifacts::crc32(&artifacts::read(name, Form::Component));
     let registered = [("T@even", "even"), ("T@odd", "odd")]
         .map(|(scope, name)| [scope.to_owned(), "component".to_owned(), crc32(name)]);
     assert_eq!(group_extensions(&weir), registered);
 
     // Both consumers are long-polling by now, so new messages are evaluated on arrival.
-    produce(&weir, version, "T", "one", &lines(20..30)).unwrap();
+    produce(&weir, version, "T", "one", &lines(20..30));
     check_bodies(&receive_all(&first, 5), (20..30).filter(|n| n % 2 == 1));
     check_bodies(&receive_all(&second, 5), (20..30).filter(|n| n % 2 == 0));
 
@@ -56,8 +54,8 @@ fn check_version(version: &str) {
     drop(second);
     let weir = weir.stop().0.start();
     assert_eq!(group_extensions(&weir), registered);
-    produce(&weir, version, "T", "one", &lines(30..40)).unwrap();
-    let newer = consume(&weir, "5.4.0", &[&["T", "odd"][..], &class, &[&even]].concat()).unwrap();
+    produce(&weir, version, "T", "one", &lines(30..40));
+    let newer = consume(&weir, "5.4.0", &[&["T", "odd"][..], &class, &[&even]].concat());
     check_bodies(&receive_all(&newer, 5), (30..40).filter(|n| n % 2 == 1));
 }
 
@@ -80,14 +78,12 @@ fn client_5_1_uses_uploaded_filter() {
 fn client_without_upload_uses_installed_class() {
     let version = "5.4.0";
     let weir = Home::new().start();
-    let Some(odd) = artifacts::read("odd", Form::Component) else { return };
-    if produce(&weir, version, "T", "one", &lines(0..10)).is_none() {
-        return;
-    }
+    let odd = artifacts::read("odd", Form::Component);
+    produce(&weir, version, "T", "one", &lines(0..10));
     let path = weir.home().directory().join("Source.java");
     std::fs::write(&path, "package demo; public class Swap { }").unwrap();
     let source = format!("source={}", path.display());
-    let consumer = consume(&weir, version, &["T", "G", "CLASS", "demo.Swap", &source]).unwrap();
+    let consumer = consume(&weir, version, &["T", "G", "CLASS", "demo.Swap", &source]);
     // Pulls wait until the class is registered.
     weir_tests::wait::until("the consumer to wait for its filter", || {
         match weir.metric("weir_rocketmq_unfiltered_pulls") {
@@ -101,7 +97,7 @@ fn client_without_upload_uses_installed_class() {
 
 #[test]
 fn pull_waits_for_group_upload_despite_installed_class() {
-    let Some(odd) = artifacts::read("odd", Form::Component) else { return };
+    let odd = artifacts::read("odd", Form::Component);
     let weir = Home::new().start();
     let _ = weir.register("demo.Swap", &odd).ok();
     let connect = || Remoting::connect(weir.rocketmq.unwrap());

@@ -147,7 +147,7 @@ async fn check_topic_list(client: &Client) {
 #[test]
 fn client_works_with_real_pulsar() {
     // The client acknowledges by batch index, which must be enabled on the broker.
-    let Some(pulsar) = Standalone::start(&["acknowledgmentAtBatchIndexLevelEnabled=true"]) else { return };
+    let pulsar = Standalone::start(&["acknowledgmentAtBatchIndexLevelEnabled=true"]);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
         let admin = Admin::new(&format!("http://{}", pulsar.admin), None).unwrap();

@@ -12,7 +12,7 @@ const LATE: &str = "demo.LateFlights";
 
 /// Publishes numbered messages. The even ones have a delay that the filter considers late.
 fn publish(weir: &Weir, topic: &str, numbers: u64, batch: &str) {
-    let mut script = python::start("produce.py", &[&weir.service_url(), topic, "--batch", batch]).unwrap();
+    let mut script = python::start("produce.py", &[&weir.service_url(), topic, "--batch", batch]);
     for n in 0..numbers {
         let delay = if n % 2 == 0 { "100" } else { "0" };
         script.send(&json!({ "payload": n.to_string(), "properties": { "delay": delay } }).to_string());
@@ -31,7 +31,7 @@ fn check_negative_acknowledgement(batch: &str, filtered: bool) {
     let weir = Home::new().start();
     let mut expected: Vec<u64> = (0..10).collect();
     if filtered {
-        let Some(component) = artifacts::read("late-flights", Form::Component) else { return };
+        let component = artifacts::read("late-flights", Form::Component);
         let _ = weir.register(LATE, &component).ok();
         weir.bind(topic, "again", LATE, &json!({ "minutes": 60 }), "withhold");
         expected.retain(|n| n % 2 == 0);
@@ -39,7 +39,7 @@ fn check_negative_acknowledgement(batch: &str, filtered: bool) {
     publish(&weir, topic, 10, batch);
     let count = (2 * expected.len()).to_string();
     let arguments = [&weir.service_url(), topic, "again", "--shared", "--nack-first", "--count", &count];
-    let consumer = python::start("consume.py", &arguments).unwrap();
+    let consumer = python::start("consume.py", &arguments);
     let messages = consumer.rest().split_off(1);
     for redelivered in [0, 1] {
         let mut once: Vec<u64> =
@@ -52,31 +52,27 @@ fn check_negative_acknowledgement(batch: &str, filtered: bool) {
 
 #[test]
 fn nacked_messages_are_redelivered() {
-    let Some(_) = python::interpreter() else { return };
     check_negative_acknowledgement("1", false);
 }
 
 #[test]
 fn nacked_batch_is_redelivered() {
-    let Some(_) = python::interpreter() else { return };
     check_negative_acknowledgement("10", false);
 }
 
 #[test]
 fn nacked_filtered_batch_is_redelivered_unchanged() {
-    let Some(_) = python::interpreter() else { return };
     check_negative_acknowledgement("10", true);
 }
 
 #[test]
 fn partitioned_topic_delivers_all_messages() {
-    let Some(_) = python::interpreter() else { return };
     let topic = "persistent://public/default/parts";
     let weir = Home::new().start();
     let response = weir.call("PUT", "/admin/v2/persistent/public/default/parts/partitions", b"3");
     assert_eq!(response.status, 204, "{response}");
     let url = weir.service_url();
-    let consumer = python::start("consume.py", &[&url, topic, "sub", "--count", "60"]).unwrap();
+    let consumer = python::start("consume.py", &[&url, topic, "sub", "--count", "60"]);
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
     publish(&weir, topic, 60, "5");
     let messages = consumer.rest();
@@ -102,8 +98,7 @@ fn partitioned_topic_delivers_all_messages() {
 fn message_skipped_by_client_goes_to_next_consumer() {
     const CLASS: &str = "demo.Misbehaving";
     const TOPIC: &str = "persistent://public/default/cumulative";
-    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
-    let Some(_) = python::interpreter() else { return };
+    let filter = artifacts::read("misbehaving", Form::Component);
     let weir = Home::new()
         .set("broker.withhold-first-pause=20ms")
         .set("broker.withhold-longest-pause=80ms")
@@ -113,12 +108,12 @@ fn message_skipped_by_client_goes_to_next_consumer() {
     weir.bind(TOPIC, "s", CLASS, &Value::Null, "withhold");
     let url = weir.service_url();
     let subscribe = || {
-        let consumer = python::start("consume.py", &[&url, TOPIC, "s", "--cumulative"]).unwrap();
+        let consumer = python::start("consume.py", &[&url, TOPIC, "s", "--cumulative"]);
         assert_eq!(consumer.json(), json!({ "subscribed": true }));
         consumer
     };
     let publish = |payload: &str, action: &str| {
-        let mut producer = python::start("produce.py", &[&url, TOPIC, "--batch", "1"]).unwrap();
+        let mut producer = python::start("produce.py", &[&url, TOPIC, "--batch", "1"]);
         producer.send(&json!({ "payload": payload, "properties": { "do": action } }).to_string());
         assert_eq!(producer.rest().len(), 1);
     };

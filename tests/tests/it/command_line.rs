@@ -137,11 +137,11 @@ fn commands_support_json_output() {
         serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
     };
     assert_eq!(json_of(&["topic", "list"]), json!(["persistent://public/default/orders"]));
-    assert!(json_of(&["topic", "stats", "orders"]).is_object());
+    assert_eq!(json_of(&["topic", "stats", "orders"])["msgInCounter"], 0);
     let stats = text(&run(&weir, &["topic", "stats", "orders"], 0).stdout);
     assert!(has_row(&stats, &["env", "prod"]), "{stats}");
     assert_eq!(json_of(&["filter", "list"]), json!([]));
-    assert!(json_of(&["extension", "list"]).is_array() || json_of(&["extension", "list"]).is_object());
+    assert_eq!(json_of(&["extension", "list"])["extensions"][0]["class"], "weir.Cel");
     assert_eq!(json_of(&["config", "print"])["listing"]["class"], "weir.PropertyEquality");
 }
 
@@ -194,7 +194,7 @@ fn config_check_reports_the_same_errors_as_serve() {
 
 #[test]
 fn register_with_config_is_atomic() {
-    let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
+    let late = artifacts::read("late-flights", Form::Component);
     let path = artifacts::path("late-flights", Form::Component).display().to_string();
     let weir = Home::new().start();
     let class = "demo.LateFlights";
@@ -253,7 +253,7 @@ fn has_row(table: &str, row: &[&str]) -> bool {
 /// The artifact requires a configuration, and this one is too large for a header.
 #[test]
 fn register_accepts_large_config() {
-    let Some(lister) = artifacts::read("tenant-lister", Form::Component) else { return };
+    let lister = artifacts::read("tenant-lister", Form::Component);
     let path = artifacts::path("tenant-lister", Form::Component).display().to_string();
     let weir = Home::new().start();
     let class = "demo.TenantLister";
@@ -295,7 +295,7 @@ fn register_accepts_large_config() {
 
 #[test]
 fn filter_list_shows_binding_config() {
-    let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
+    let late = artifacts::read("late-flights", Form::Component);
     let weir = Home::new().start();
     let _ = weir.register("demo.LateFlights", &late).ok();
     weir.bind(TOPIC, "s", "demo.LateFlights", &json!({ "minutes": 7 }), "withhold");

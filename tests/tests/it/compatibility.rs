@@ -56,9 +56,9 @@ fn fails_with_pulsar(client: Client, feature: &str) -> bool {
 }
 
 /// Tests the features with one client. Returns `None` if the client is missing and skipping is allowed.
-fn column(client: Client, server: Server) -> Option<Column> {
+fn column(client: Client, server: Server) -> Column {
     let url = format!("pulsar://{}", server.addresses.pulsar);
-    let session = client.start(&url)?;
+    let session = client.start(&url);
     let name: String = client.title().chars().filter(char::is_ascii_alphanumeric).collect();
     // A cluster that is kept running serves several test processes.
     let namespace = format!("public/{}-{}", name.to_lowercase(), std::process::id());
@@ -68,15 +68,15 @@ fn column(client: Client, server: Server) -> Option<Column> {
         test.topic = format!("persistent://{}/ability-{n}", test.namespace);
         let outcome = server.runs(client, name).then(|| feature(&mut test));
         if matches!(outcome, Some(Err(Unresponsive))) {
-            test.client = client.start(&url).expect("the client started before");
+            test.client = client.start(&url);
         }
         outcome
     });
-    Some(outcomes.collect())
+    outcomes.collect()
 }
 
 /// Tests all clients concurrently and returns one column per client.
-fn columns(server: Server) -> Option<Vec<Column>> {
+fn columns(server: Server) -> Vec<Column> {
     let columns = thread::scope(|scope| {
         let running = CLIENTS.map(|client| scope.spawn(move || column(client, server)));
         running.map(|column| column.join().expect("the client thread succeeds"))
@@ -98,35 +98,33 @@ fn exceptions(columns: &[Column]) -> Vec<(String, &FeatureFailure)> {
 }
 
 /// Starts weir with the filters that the features use.
-fn start(home: Home) -> Option<Weir> {
-    let late = artifacts::read("late-flights", Form::Component)?;
-    let region = artifacts::read("region", Form::Component)?;
+fn start(home: Home) -> Weir {
+    let late = artifacts::read("late-flights", Form::Component);
+    let region = artifacts::read("region", Form::Component);
     let weir = home.with_long_deadline(LATE).with_long_deadline(REGION).start();
     let _ = weir.register(LATE, &late).ok();
     let _ = weir.register(REGION, &region).ok();
-    Some(weir)
+    weir
 }
 
 #[test]
 fn compatibility_page_matches_stock_clients() {
     if let Some(addresses) = reference::broker() {
-        let columns = columns(Server { addresses, cluster: None }).expect("all clients are installed");
+        let columns = columns(Server { addresses, cluster: None });
         let lines = exceptions(&columns).into_iter().filter(|(_, failure)| !matches!(failure, Unsupported));
         let recorded = workspace().join("tests/pulsar/broker/clients.txt");
         fs::write(recorded, lines.map(|(line, _)| line + "\n").collect::<String>()).unwrap();
         return;
     }
-    let Some(weir) = start(Home::new().set(&format!("limits.max-message-size={MAX_MESSAGE_SIZE}"))) else {
-        return;
-    };
-    let Some(columns) = columns(Server::of(&weir, None)) else { return };
+    let weir = start(Home::new().set(&format!("limits.max-message-size={MAX_MESSAGE_SIZE}")));
+    let columns = columns(Server::of(&weir, None));
     page::check(&Section::Embedded, &columns);
 }
 
 #[test]
 fn compatibility_page_matches_stock_clients_through_gateway() {
-    let Some(cluster) = PulsarCluster::shared() else { return };
-    let Some(weir) = start(cluster.gateway()) else { return };
-    let Some(columns) = columns(Server::of(&weir, Some(cluster))) else { return };
+    let cluster = PulsarCluster::shared();
+    let weir = start(cluster.gateway());
+    let columns = columns(Server::of(&weir, Some(cluster)));
     page::check(&Section::Gateway, &columns);
 }

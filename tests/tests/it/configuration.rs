@@ -38,7 +38,7 @@ fn binding_section(config: &str) -> String {
 
 #[test]
 fn invalid_extension_config_fails_startup_in_any_section() {
-    let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
+    let late = artifacts::read("late-flights", Form::Component);
     let other = Home::new().start();
     let extension =
         ("line 2: extensions.\"demo.LateFlights\".config is invalid: ", extension_section(INVALID_CONFIG));
@@ -89,7 +89,7 @@ fn invalid_extension_config_fails_startup_in_any_section() {
 
 #[test]
 fn damaged_artifact_does_not_fail_startup() {
-    let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
+    let late = artifacts::read("late-flights", Form::Component);
     let weir = Home::new().config(&binding_section("{ minutes = 5 }")).start();
     assert_eq!(weir.register(CLASS, &late).status, 201);
     let (home, _) = weir.stop();
@@ -105,7 +105,7 @@ fn damaged_artifact_does_not_fail_startup() {
 
 #[test]
 fn extension_show_lists_grants() {
-    let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
+    let late = artifacts::read("late-flights", Form::Component);
     for (grants, is_granted) in [("[]", false), ("[\"clock\"]", true)] {
         let weir = Home::new().config(&format!("[extensions.\"{CLASS}\"]\ngrants = {grants}\n")).start();
         assert_eq!(weir.register(CLASS, &late).status, 201);
@@ -131,7 +131,7 @@ fn contents(directory: &Path) -> BTreeMap<String, Vec<u8>> {
 
 #[test]
 fn config_check_reports_its_sources_and_changes_nothing() {
-    let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
+    let late = artifacts::read("late-flights", Form::Component);
     let weir = Home::new().start();
     assert_eq!(weir.register(CLASS, &late).status, 201);
     let home = weir.home();

@@ -8,18 +8,15 @@ use weir_tests::artifacts::{self, Form};
 use weir_tests::pulsar_cluster::PulsarCluster;
 use weir_tests::security::{SUPERUSER, Secrets};
 use weir_tests::weir::Home;
-use weir_tests::{is_available, python, target, workspace};
+use weir_tests::{python, require, target, workspace};
 
 /// A browser keeps several processors busy, so only one runs at a time.
 static BROWSER: Mutex<()> = Mutex::new(());
 
 fn run(scenario: &str, home: Home, mut setup: Value) {
-    let Some(python) = python::interpreter() else { return };
-    if !is_available(&target().join("tools/console/.ready"), "browser")
-        || !is_available(&artifacts::path("even", Form::Component), "guests")
-    {
-        return;
-    }
+    let python = python::interpreter();
+    require(&target().join("tools/console/.ready"), "browser");
+    require(&artifacts::path("even", Form::Component), "guests");
     let _turn = BROWSER.lock();
     let classes = ["demo.Swap", "demo.Swap@acme", "demo.Misbehaving", "demo.TenantLister"];
     let home = classes.into_iter().fold(home, Home::with_long_deadline);
@@ -43,9 +40,7 @@ fn run(scenario: &str, home: Home, mut setup: Value) {
 #[test]
 fn an_operator_runs_the_embedded_broker() {
     const TOKEN: &str = "the-admin-token-of-the-console-test";
-    if !is_available(&target().join("java/5.1.0/.ready"), "java") {
-        return;
-    }
+    require(&target().join("java/5.1.0/.ready"), "java");
     let home = Home::new().set(&format!("listen.token={TOKEN}")).acting_with(TOKEN);
     run("embedded", home, json!({ "token": TOKEN }));
 }
@@ -63,7 +58,7 @@ fn a_tenant_admin_sees_and_changes_only_its_tenant() {
 
 #[test]
 fn an_operator_runs_a_gateway() {
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let cluster = PulsarCluster::shared();
     let state = tempfile::tempdir().unwrap();
     let vanished = crate::instances::add_vanished(state.path());
     let home = cluster.gateway().set(&format!("gateway.state={}", state.path().display()));

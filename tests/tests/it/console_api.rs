@@ -48,9 +48,9 @@ fn eventually(expected: &Value, actual: impl Fn() -> Value) {
 
 /// `create` sends a PUT to Pulsar's admin API.
 fn check_views(home: Home, namespace: &str, is_embedded: bool, create: impl Fn(&Weir, &str, &Value)) {
-    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
+    let filter = artifacts::read("misbehaving", Form::Component);
     let weir = home.with_long_deadline(CLASS).set("broker.quarantine-after=1").start();
-    let Some(mut client) = Driver::start(Client::Python, &weir.service_url()) else { return };
+    let mut client = Driver::start(Client::Python, &weir.service_url());
     let get = |path: &str| weir.get(&format!("/weir/v1/{path}"));
     assert_eq!(get("session")["mode"], if is_embedded { "embedded" } else { "gateway" });
     assert!(each(&get("tenants"), "namespaces").to_string().contains(namespace));
@@ -115,7 +115,7 @@ fn embedded_views_follow_a_stock_client() {
 
 #[test]
 fn gateway_views_follow_a_stock_client() {
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let cluster = PulsarCluster::shared();
     let namespace = cluster.create_namespace("console-api");
     check_views(cluster.gateway(), &namespace, false, |_, path, body| {
         drop(cluster.call("PUT", path, body).ok());
@@ -154,9 +154,7 @@ fn tenant_admin_sees_only_its_own() {
     home.install_plugin("broken.wasm", b"not a component");
     let weir = home.start();
     let login = secrets.token_login("acme");
-    let Some(mut client) = Driver::start_as(Client::Python, &weir.tls_url("pulsar+ssl"), &login) else {
-        return;
-    };
+    let mut client = Driver::start_as(Client::Python, &weir.tls_url("pulsar+ssl"), &login);
     for tenant in ["acme", "rival"] {
         let info = json!({ "adminRoles": [tenant], "allowedClusters": ["standalone"] });
         let _ = weir.put(&format!("/admin/v2/tenants/{tenant}"), &info).ok();

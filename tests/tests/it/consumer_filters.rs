@@ -32,22 +32,22 @@ impl Server {
     }
 
     /// Starts an embedded broker and a gateway.
-    fn both(namespace: &str, setting: &str) -> Option<[Self; 2]> {
-        let cluster = PulsarCluster::shared()?;
+    fn both(namespace: &str, setting: &str) -> [Self; 2] {
+        let cluster = PulsarCluster::shared();
         let setting = format!("broker.consumer-filters={setting}");
         let gateway = Self {
             weir: cluster.gateway().set(&setting).with_long_deadline(LATE).start(),
             cluster: Some(cluster),
             namespace: cluster.create_namespace(namespace),
         };
-        Some([Self::embedded(Home::new().set(&setting)), gateway])
+        [Self::embedded(Home::new().set(&setting)), gateway]
     }
 
     fn topic(&self, name: &str) -> String {
         format!("persistent://{}/{name}", self.namespace)
     }
 
-    fn client(&self, client: Client) -> Option<Driver> {
+    fn client(&self, client: Client) -> Driver {
         Driver::start(client, &self.weir.service_url())
     }
 
@@ -93,11 +93,11 @@ fn assert_refused(client: &mut Driver, topic: &str, options: &str, reason: &str)
 
 #[test]
 fn every_client_narrows_the_binding_with_each_form() {
-    let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
-    for server in Server::both("own-filter", "all").into_iter().flatten() {
+    let late = artifacts::read("late-flights", Form::Component);
+    for server in Server::both("own-filter", "all") {
         let _ = server.weir.register(LATE, &late).ok();
         for kind in CLIENTS {
-            let Some(mut client) = server.client(kind) else { return };
+            let mut client = server.client(kind);
             let topic = server.topic(&client.name);
             let binding = json!({ "topic": topic, "subscription": "bound", "filters": [LATE] });
             let _ = server.weir.put("/weir/v1/bindings", &binding).ok();
@@ -122,8 +122,8 @@ fn filter_selects_by_the_payload_of_batched_and_chunked_messages() {
     let order = |priority: u8, padding: usize| {
         format!(r#"{{"note":"{}","priority":{priority}}}"#, "x".repeat(padding))
     };
-    for server in Server::both("payload-filter", "all").into_iter().flatten() {
-        let (Some(mut client), topic) = (server.client(Client::Python), server.topic("t")) else { return };
+    for server in Server::both("payload-filter", "all") {
+        let (mut client, topic) = (server.client(Client::Python), server.topic("t"));
         client.subscribe(&topic, "s", "\t.weir.filter=cel:payload.priority > 7");
         client.publish(&topic, "\tbatch=3", &[order(2, 0), order(9, 0), order(7, 0)]);
         client.publish(&topic, "\tchunked=yes", &[order(3, 200_000), order(8, 200_000)]);
@@ -134,7 +134,7 @@ fn filter_selects_by_the_payload_of_batched_and_chunked_messages() {
 #[test]
 fn stored_filter_covers_added_partitions() {
     let server = Server::embedded(Home::new());
-    let (Some(mut client), topic) = (server.client(JAVA), server.topic("t")) else { return };
+    let (mut client, topic) = (server.client(JAVA), server.topic("t"));
     let _ = server.admin("PUT", &topic, "partitions", &json!(1)).ok();
     client.subscribe(&topic, "s", &format!("\tfilter={EU}"));
     client.run("close\tas=s");
@@ -148,7 +148,7 @@ fn stored_filter_covers_added_partitions() {
 
 #[test]
 fn gateway_quarantines_with_the_rights_of_a_consumer_that_has_a_filter() {
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let cluster = PulsarCluster::shared();
     let weir = cluster.gateway().set("broker.quarantine-after=1").start();
     let server = Server { weir, cluster: Some(cluster), namespace: cluster.create_namespace("own-letters") };
     let grant = |actions: Value| {
@@ -159,8 +159,8 @@ fn gateway_quarantines_with_the_rights_of_a_consumer_that_has_a_filter() {
     let token = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&token, sign(&json!({ "sub": "alice" }))).unwrap();
     let login = Login { token_file: Some(token.path().to_owned()), ..Login::default() };
-    let Some(mut alice) = Driver::start_as(Client::Go, &server.weir.service_url(), &login) else { return };
-    let (Some(mut producer), topic) = (server.client(Client::Go), server.topic("t")) else { return };
+    let mut alice = Driver::start_as(Client::Go, &server.weir.service_url(), &login);
+    let (mut producer, topic) = (server.client(Client::Go), server.topic("t"));
     producer.publish(&topic, "", &[r#"{"ok":true}"#, "not JSON"]);
     alice.subscribe(&topic, "s", "\t.weir.filter=cel:payload.ok");
     alice.consume("s", &[r#"{"ok":true}"#]);
@@ -177,8 +177,8 @@ fn gateway_quarantines_with_the_rights_of_a_consumer_that_has_a_filter() {
 
 #[test]
 fn bad_filter_is_refused_with_the_reason_and_creates_no_subscription() {
-    for server in Server::both("bad-filter", "all").into_iter().flatten() {
-        let (Some(mut client), topic) = (server.client(JAVA), server.topic("t")) else { return };
+    for server in Server::both("bad-filter", "all") {
+        let (mut client, topic) = (server.client(JAVA), server.topic("t"));
         client.publish(&topic, "", &flights("eu1"));
         for (options, reason) in [
             ("filter=sql92:region = ", "expected a name"),
@@ -195,8 +195,8 @@ fn bad_filter_is_refused_with_the_reason_and_creates_no_subscription() {
 
 #[test]
 fn consumers_cannot_disagree_and_a_new_one_can_change_the_filter() {
-    for server in Server::both("disagree", "all").into_iter().flatten() {
-        let (Some(mut client), topic) = (server.client(JAVA), server.topic("t")) else { return };
+    for server in Server::both("disagree", "all") {
+        let (mut client, topic) = (server.client(JAVA), server.topic("t"));
         client.subscribe(&topic, "s", "");
         client.publish(&topic, "\tbatch=4", &flights("us1 eu2 us3 eu4"));
         client.expect("s", &["us1"]);
@@ -237,8 +237,8 @@ fn consumers_cannot_disagree_and_a_new_one_can_change_the_filter() {
 
 #[test]
 fn stored_filter_covers_all_consumers_and_changes_with_the_subscription() {
-    for mut server in Server::both("stored-filter", "all").into_iter().flatten() {
-        let (Some(mut client), topic) = (server.client(JAVA), server.topic("t")) else { return };
+    for mut server in Server::both("stored-filter", "all") {
+        let (mut client, topic) = (server.client(JAVA), server.topic("t"));
         client.subscribe(&topic, "s", &format!("\ttype=shared\tfilter={EU}"));
         client.run("close\tas=s");
         assert_refused(
@@ -249,7 +249,7 @@ fn stored_filter_covers_all_consumers_and_changes_with_the_subscription() {
         );
 
         server.weir = server.weir.kill().start();
-        let Some(mut client) = server.client(Client::Python) else { return };
+        let mut client = server.client(Client::Python);
         client.subscribe(&topic, "s", "\ttype=shared");
         client.publish(&topic, "", &flights("us1 eu2"));
         client.consume("s", &["eu2"]);
@@ -272,8 +272,8 @@ fn stored_filter_covers_all_consumers_and_changes_with_the_subscription() {
 
 #[test]
 fn configuration_turns_consumer_filters_off() {
-    for server in Server::both("no-filter", "off").into_iter().flatten() {
-        let Some(mut client) = server.client(Client::Go) else { return };
+    for server in Server::both("no-filter", "off") {
+        let mut client = server.client(Client::Go);
         assert_refused(
             &mut client,
             &server.topic("t"),
@@ -286,7 +286,7 @@ fn configuration_turns_consumer_filters_off() {
 #[test]
 fn reading_an_encrypted_payload_does_not_evade_a_binding_that_delivers_on_failure() {
     let server = Server::embedded(Home::new());
-    let (Some(mut client), topic) = (server.client(JAVA), server.topic("t")) else { return };
+    let (mut client, topic) = (server.client(JAVA), server.topic("t"));
     server.weir.bind("t", "s", "weir.Sql92", &json!({ "expression": "region = 'eu'" }), "deliver");
     client.subscribe(&topic, "s", "\tencrypted=1\t.weir.filter=cel:true || has(payload.x)");
     client.publish(&topic, "\tencrypted=1", &flights("us1"));
@@ -296,10 +296,10 @@ fn reading_an_encrypted_payload_does_not_evade_a_binding_that_delivers_on_failur
 
 #[test]
 fn gateway_without_the_admin_api_uses_the_last_known_filter_or_pauses() {
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let cluster = PulsarCluster::shared();
     let namespace = cluster.create_namespace("no-admin");
     let server = Server { weir: cluster.gateway().start(), cluster: Some(cluster), namespace };
-    let (Some(mut client), topic) = (server.client(Client::Python), server.topic("t")) else { return };
+    let (mut client, topic) = (server.client(Client::Python), server.topic("t"));
     client.subscribe(&topic, "s", "");
     client.run("close\tas=s");
     let _ = server.store_filter(&topic, EU).ok();

@@ -117,7 +117,7 @@ fn check_statistics(weir: &Weir, client: &mut Session) {
 #[test]
 fn subscriptions_behave_as_the_java_client_expects() {
     let weir = Home::new().start();
-    let Some(mut client) = Client::Java("4.2.4").start(&weir.service_url()) else { return };
+    let mut client = Client::Java("4.2.4").start(&weir.service_url());
     check_reset_within_batch(&weir, &mut client);
     check_encrypted_message_properties(&weir, &mut client);
     check_binary_property(&weir, &mut client);

@@ -55,7 +55,7 @@ fn demo_fills_every_view_serves_a_stock_client_and_cleans_up() {
         });
     }
 
-    let Some(mut client) = Driver::start(Client::Python, urls["pulsar"].as_str().unwrap()) else { return };
+    let mut client = Driver::start(Client::Python, urls["pulsar"].as_str().unwrap());
     client.subscribe("orders", "visitor", "");
     assert!(client.receive("visitor")["payload"].contains("customer"));
     let config = json!({ "min-risk": 37, "min-amount": 105, "log-matches": true });

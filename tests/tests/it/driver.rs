@@ -14,13 +14,13 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    pub(super) fn start(client: Client, service_url: &str) -> Option<Self> {
+    pub(super) fn start(client: Client, service_url: &str) -> Self {
         Self::start_as(client, service_url, &Login::default())
     }
 
-    pub(super) fn start_as(client: Client, service_url: &str, login: &Login) -> Option<Self> {
+    pub(super) fn start_as(client: Client, service_url: &str, login: &Login) -> Self {
         let name = client.title().chars().filter(char::is_ascii_alphanumeric).collect();
-        Some(Self { session: client.start_as(service_url, login)?, name })
+        Self { session: client.start_as(service_url, login), name }
     }
 
     #[track_caller]

@@ -13,7 +13,7 @@ fn counts(result: &Value) -> [u64; 4] {
 }
 
 fn check(site: &Site) {
-    let Some(mut client) = Driver::start(Client::Python, &site.weir.service_url()) else { return };
+    let mut client = Driver::start(Client::Python, &site.weir.service_url());
     let topic = site.create_partitioned("orders");
     let order = |n: usize| format!("{{\"priority\":{n}}}\t.region={}", ["us", "eu"][n % 2]);
     client.publish(&format!("{topic}-partition-1"), "", &["{}\t.region=eu", "{}\t.region=us"]);
@@ -79,12 +79,12 @@ fn embedded_binding_is_previewed_and_checked() {
 
 #[test]
 fn gateway_binding_is_previewed_and_checked() {
-    Site::gateway("dry-run", |home| home).iter().for_each(check);
+    check(&Site::gateway("dry-run", |home| home));
 }
 
 #[test]
 fn bind_succeeds_if_its_check_gets_no_answer() {
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let cluster = PulsarCluster::shared();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let weir = cluster
         .gateway()

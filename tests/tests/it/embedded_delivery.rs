@@ -79,7 +79,7 @@ fn wait_for_log(weir: &Weir, text: &str) {
 fn late_message_is_reported_with_a_remedy_that_works() {
     const REMEDY: &str = "close the consumer and subscribe again";
     let weir = Home::new().start();
-    let Some(mut client) = Driver::start(Client::Python, &weir.service_url()) else { return };
+    let mut client = Driver::start(Client::Python, &weir.service_url());
     bind(&weir, "t", POSITIVE, "withhold");
     client.subscribe("t", "s", "");
     publish(&weir, "t", &[BAD, "1"].map(single));

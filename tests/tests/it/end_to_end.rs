@@ -17,16 +17,16 @@ const ROWS: usize = 12_000;
 const LATE: &str = "demo.LateFlights";
 const SWAP: &str = "demo.Swap";
 
-fn subscribe(weir: &Weir, subscription: &str, options: &[&str]) -> Option<Script> {
+fn subscribe(weir: &Weir, subscription: &str, options: &[&str]) -> Script {
     let url = weir.service_url();
     let mut arguments = vec![url.as_str(), TOPIC, subscription];
     arguments.extend_from_slice(options);
-    let script = python::start("consume.py", &arguments)?;
+    let script = python::start("consume.py", &arguments);
     assert_eq!(script.json(), json!({ "subscribed": true }));
-    Some(script)
+    script
 }
 
-fn publish(weir: &Weir, options: &[&str]) -> Option<Script> {
+fn publish(weir: &Weir, options: &[&str]) -> Script {
     let (url, rows) = (weir.service_url(), ROWS.to_string());
     let mut arguments = vec!["publish", url.as_str(), TOPIC, "--count", &rows];
     arguments.extend_from_slice(options);
@@ -45,31 +45,30 @@ fn later_than(minutes: i64, flights: &[Flight]) -> Vec<u64> {
 }
 
 /// Copies an artifact to the plugin directory and waits until it is active.
-fn install(weir: &Weir, class: &str, name: &str, form: Form) -> Option<()> {
-    let artifact = artifacts::read(name, form)?;
+fn install(weir: &Weir, class: &str, name: &str, form: Form) {
+    let artifact = artifacts::read(name, form);
     weir.home().install_plugin(&format!("{name}.{}", form.file_extension()), &artifact);
     weir.wait_until_active(class, &artifact);
-    Some(())
 }
 
 /// Checks that exactly the late flights arrive, once and in order, even if weir is killed halfway.
-fn check_late_flights(form: Form) -> Option<()> {
-    let flights = flights::read(ROWS)?;
+fn check_late_flights(form: Form) {
+    let flights = flights::read(ROWS);
     let late = later_than(60, &flights);
     assert!(late.len() > 200, "the data set should have more late flights: {}", late.len());
     let weir = Home::new().set("plugins.poll=100ms").with_long_deadline(LATE).start();
-    install(&weir, LATE, "late-flights", form)?;
+    install(&weir, LATE, "late-flights", form);
     weir.bind(TOPIC, "late", LATE, &json!({ "minutes": 60 }), "withhold");
     for subscription in ["late", "all"] {
-        assert_eq!(subscribe(&weir, subscription, &["--count", "0"])?.rest(), Vec::<Value>::new());
+        assert_eq!(subscribe(&weir, subscription, &["--count", "0"]).rest(), Vec::<Value>::new());
     }
-    let published = publish(&weir, &["--compression", "lz4"])?.rest();
+    let published = publish(&weir, &["--compression", "lz4"]).rest();
     assert_eq!(published.len(), ROWS);
 
     // Consume half of them, kill weir, then consume the rest.
     let half = late.len() / 2;
     // Acknowledge by batch index; otherwise the client acknowledges a batch only with its last message.
-    let first = subscribe(&weir, "late", &["--count", &half.to_string(), "--batch-index-ack"])?.rest();
+    let first = subscribe(&weir, "late", &["--count", &half.to_string(), "--batch-index-ack"]).rest();
     assert_eq!(first.iter().map(row).collect::<Vec<_>>(), late[..half]);
     let backlog_before = settled_backlog(&weir, "late");
     let weir = weir.kill().start();
@@ -78,7 +77,7 @@ fn check_late_flights(form: Form) -> Option<()> {
         backlog <= backlog_before,
         "acknowledgements should survive: the backlog was {backlog_before} and is now {backlog}"
     );
-    let rest = subscribe(&weir, "late", &[])?;
+    let rest = subscribe(&weir, "late", &[]);
     weir.wait_for_backlog(SHORT_TOPIC, "late", 0);
     let rest = rest.rest();
     assert_eq!(
@@ -88,9 +87,8 @@ fn check_late_flights(form: Form) -> Option<()> {
     );
 
     // A subscription without a binding receives all rows.
-    let all = subscribe(&weir, "all", &["--count", &ROWS.to_string()])?.rest();
+    let all = subscribe(&weir, "all", &["--count", &ROWS.to_string()]).rest();
     assert_eq!(all.iter().map(row).collect::<Vec<_>>(), (0..ROWS as u64).collect::<Vec<_>>());
-    Some(())
 }
 
 /// Returns the backlog once it is stable over several polls. The client requests no acknowledgement receipts,
@@ -107,14 +105,14 @@ fn settled_backlog(weir: &Weir, subscription: &str) -> u64 {
 
 /// Checks that exactly one version evaluates each row. `odd` passes odd numbers and `even` even ones, so the
 /// deliveries reveal the version. A lost or twice-evaluated row appears as an extra version change.
-fn check_swaps_under_traffic(form: Form) -> Option<()> {
+fn check_swaps_under_traffic(form: Form) {
     const STEP: usize = 1_000;
     let swaps = [("even", false), ("odd", true), ("even", true), ("odd", false), ("even", false)];
     let weir = Home::new().set("plugins.poll=100ms").with_long_deadline(SWAP).start();
-    install(&weir, SWAP, "odd", form)?;
+    install(&weir, SWAP, "odd", form);
     weir.bind(TOPIC, "swap", SWAP, &Value::Null, "withhold");
-    let consumer = subscribe(&weir, "swap", &[])?;
-    let mut producer = publish(&weir, &["--step", &STEP.to_string()])?;
+    let consumer = subscribe(&weir, "swap", &[]);
+    let mut producer = publish(&weir, &["--step", &STEP.to_string()]);
     let file = format!("odd.{}", form.file_extension());
     // The driver publishes one step immediately and another for each line that it receives.
     let mut published = 0;
@@ -129,7 +127,7 @@ fn check_swaps_under_traffic(form: Form) -> Option<()> {
     for (i, (name, by_put)) in swaps.into_iter().enumerate() {
         // Publish rows both during and after the version change.
         producer.send("go on");
-        let artifact = artifacts::read(name, form)?;
+        let artifact = artifacts::read(name, form);
         if by_put && form == Form::Component {
             let _ = weir.register(SWAP, &artifact).ok();
         } else {
@@ -152,7 +150,6 @@ fn check_swaps_under_traffic(form: Form) -> Option<()> {
     let changes = versions.windows(2).filter(|pair| pair[0] != pair[1]).count();
     assert_eq!(versions[0], 1, "the first version should pass odd numbers");
     assert_eq!(changes, swaps.len(), "there should be one version change per swap");
-    Some(())
 }
 
 #[test]
@@ -177,12 +174,11 @@ fn library_swap_under_traffic_evaluates_each_row_once() {
 
 #[test]
 fn pattern_consumer_discovers_new_topics() {
-    let Some(_) = python::interpreter() else { return };
     let weir = Home::new().start();
     let publish = |topic: &str, payload: &str| {
         let url = weir.service_url();
         let name = format!("persistent://public/default/{topic}");
-        let mut script = python::start("produce.py", &[&url, &name, "--batch", "1"]).unwrap();
+        let mut script = python::start("produce.py", &[&url, &name, "--batch", "1"]);
         script.send(&json!({ "payload": payload }).to_string());
         assert_eq!(script.rest().len(), 1);
     };
@@ -191,7 +187,7 @@ fn pattern_consumer_discovers_new_topics() {
     let url = weir.service_url();
     let pattern = "persistent://public/default/found-.*";
     let arguments = [&*url, pattern, "pattern", "--pattern", "--period", "1", "--count", "2"];
-    let consumer = python::start("consume.py", &arguments).unwrap();
+    let consumer = python::start("consume.py", &arguments);
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
     assert_eq!(consumer.json()["payload"], "a");
     publish("found-b", "b");

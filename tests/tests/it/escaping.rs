@@ -19,15 +19,15 @@ fn produce(weir: &Weir) {
 }
 
 /// Subscribes with the stock client and receives one filtered message.
-fn subscribe(weir: &Weir) -> Option<Script> {
+fn subscribe(weir: &Weir) -> Script {
     weir.bind(TOPIC, SUBSCRIPTION, "weir.Sql92", &json!({ "expression": "a > 1" }), "withhold");
     let property = format!("{SUBSCRIPTION}={SUBSCRIPTION}");
     assert!(weir.command(&["topic", "create", TOPIC, "-p", &property]).status.success());
-    let consumer = python::start("consume.py", &[&weir.service_url(), TOPIC, SUBSCRIPTION])?;
+    let consumer = python::start("consume.py", &[&weir.service_url(), TOPIC, SUBSCRIPTION]);
     assert_eq!(consumer.json()["subscribed"], true);
     produce(weir);
     assert_eq!(consumer.json()["payload"], "one");
-    Some(consumer)
+    consumer
 }
 
 #[track_caller]
@@ -39,11 +39,9 @@ fn assert_escaped(text: &str) {
 #[test]
 fn metrics_pass_promtool_and_preserve_names() {
     let promtool = weir_tests::target().join("tools/bin/promtool");
-    if !weir_tests::is_available(&promtool, "promtool") {
-        return;
-    }
+    weir_tests::require(&promtool, "promtool");
     let weir = Home::new().start();
-    let Some(_consumer) = subscribe(&weir) else { return };
+    let _consumer = subscribe(&weir);
     let classic = weir.call("GET", "/metrics", b"").ok().body;
     let mut check = Command::new(promtool);
     let mut check =
@@ -56,7 +54,7 @@ fn metrics_pass_promtool_and_preserve_names() {
     assert!(
         classic.contains("\n# TYPE weir_published_messages_total counter\nweir_published_messages_total 1\n")
     );
-    let scraped = python::start("metrics.py", &[&format!("http://{}/metrics", weir.admin)]).unwrap().rest();
+    let scraped = python::start("metrics.py", &[&format!("http://{}/metrics", weir.admin)]).rest();
     for name in scraped.iter().filter_map(|line| line["sample"].as_str()) {
         assert!(
             name != "forged" && classic.contains(&format!("\n{name}")),
@@ -73,7 +71,7 @@ fn metrics_pass_promtool_and_preserve_names() {
 fn commands_and_logs_escape_names() {
     for format in ["text", "json"] {
         let weir = Home::new().set(&format!("log.format={format}")).set("log.filter=warn,weir=debug").start();
-        let Some(_consumer) = subscribe(&weir) else { return };
+        let _consumer = subscribe(&weir);
         let output = if format == "json" { "json" } else { "table" };
         for (arguments, shown) in [
             (&["topic", "list", "public/default"][..], r#"say"hi\u{202e}"#),

@@ -46,7 +46,7 @@ fn check(weir: &Weir, subscription: &str, wanted: impl Fn(u64) -> bool) {
     let arguments =
         [&weir.service_url(), TOPIC, subscription, "--count", &expected.len().to_string()].map(str::to_owned);
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let consumer = python::start("consume.py", &arguments).unwrap();
+    let consumer = python::start("consume.py", &arguments);
     let received = consumer.rest().split_off(1);
     let numbers: Vec<u64> =
         received.iter().map(|message| message["payload"].as_str().unwrap().parse().unwrap()).collect();
@@ -56,8 +56,7 @@ fn check(weir: &Weir, subscription: &str, wanted: impl Fn(u64) -> bool) {
 
 #[test]
 fn tag_and_sql92_filters_select_messages() {
-    let Some(_) = python::interpreter() else { return };
-    let Some(component) = artifacts::read("late-flights", Form::Component) else { return };
+    let component = artifacts::read("late-flights", Form::Component);
     let weir = Home::new().start();
     let _ = weir.register("demo.LateFlights", &component).ok();
     bind(&weir, "tag", &json!([tag("Aa || 中文")]));
@@ -67,8 +66,7 @@ fn tag_and_sql92_filters_select_messages() {
     let late = json!({ "class": "demo.LateFlights", "config": { "minutes": 60 } });
     bind(&weir, "chain", &json!([tag("Aa"), late, sql92("amount < 1e2")]));
     for (batch, numbers) in [("1", 0..50), ("50", 50..200)] {
-        let mut producer =
-            python::start("produce.py", &[&weir.service_url(), TOPIC, "--batch", batch]).unwrap();
+        let mut producer = python::start("produce.py", &[&weir.service_url(), TOPIC, "--batch", batch]);
         for n in numbers {
             producer.send(&json!({ "payload": n.to_string(), "properties": properties(n) }).to_string());
         }

@@ -17,7 +17,7 @@ fn run(weir: &Weir, command: &str, code: i32) -> String {
 
 #[test]
 fn builds_of_one_version_are_compiled_once_and_told_apart() {
-    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
+    let filter = artifacts::read("misbehaving", Form::Component);
     let weir = Home::new().set("plugins.tiered-compilation=false").with_long_deadline(CLASS).start();
     let [old_file, new_file, input] = [
         ("old.wasm", artifacts::salted(&filter, 1)),

@@ -63,18 +63,18 @@ impl Client {
     }
 }
 
-fn start() -> Option<Weir> {
-    let filter = artifacts::read("misbehaving", Form::Component)?;
+fn start() -> Weir {
+    let filter = artifacts::read("misbehaving", Form::Component);
     // Several of the failing messages use up the whole deadline, one after another.
     let weir = Home::new().set(&format!("extensions.\"{CLASS}\".deadline=250ms")).start();
     let _ = weir.register(CLASS, &filter).ok();
-    Some(weir)
+    weir
 }
 
 /// Publishes a mix of failing and normal messages, then checks the deliveries, the backlog, the counter and
 /// the log.
-fn check_policy(policy: &str, offenders_arrive: bool, backlog: u64, counter: &str) -> Option<()> {
-    let weir = start()?;
+fn check_policy(policy: &str, offenders_arrive: bool, backlog: u64, counter: &str) {
+    let weir = start();
     weir.bind(TOPIC, "s", CLASS, &json!({}), policy);
     let mut client = Client::new(&weir);
     for number in 0..MESSAGES {
@@ -110,7 +110,6 @@ fn check_policy(policy: &str, offenders_arrive: bool, backlog: u64, counter: &st
     // The failures have no lasting effect: the next message is evaluated normally.
     client.publish("accept");
     assert_eq!(client.receive(1), [MESSAGES]);
-    Some(())
 }
 
 #[test]
@@ -131,7 +130,7 @@ fn discard_policy_acknowledges_failed_messages() {
 
 #[test]
 fn withheld_message_counts_once_and_reports_reason() {
-    let Some(weir) = start() else { return };
+    let weir = start();
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let mut client = Client::new(&weir);
     client.publish("error");
@@ -157,7 +156,7 @@ fn withheld_message_counts_once_and_reports_reason() {
 #[test]
 fn failure_policies_are_isolated_per_subscription() {
     const OTHER: &str = "persistent://public/default/other";
-    let Some(weir) = start() else { return };
+    let weir = start();
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     weir.bind(TOPIC, "all", CLASS, &json!({}), "deliver");
     weir.bind(OTHER, "s", CLASS, &json!({}), "withhold");
@@ -183,7 +182,7 @@ fn failure_policies_are_isolated_per_subscription() {
 /// Each loop occupies one of the two filter workers until its deadline.
 #[test]
 fn concurrent_endless_loops_are_interrupted_while_others_continue() {
-    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
+    let filter = artifacts::read("misbehaving", Form::Component);
     let weir = Home::new().set("limits.judging-threads=2").start();
     let _ = weir.register(CLASS, &filter).ok();
     let topic = |n: usize| format!("persistent://public/default/loop-{n}");
@@ -210,7 +209,7 @@ fn concurrent_endless_loops_are_interrupted_while_others_continue() {
 /// unbound.
 #[test]
 fn withheld_message_is_retried_when_filter_changes() {
-    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
+    let filter = artifacts::read("misbehaving", Form::Component);
     let weir =
         Home::new().set("broker.withhold-first-pause=1h").set("broker.withhold-longest-pause=1h").start();
     let _ = weir.register(CLASS, &filter).ok();
@@ -232,7 +231,7 @@ fn withheld_message_is_retried_when_filter_changes() {
 
 #[test]
 fn encrypted_messages_are_not_discarded() {
-    let Some(weir) = start() else { return };
+    let weir = start();
     weir.bind(TOPIC, "s", CLASS, &json!({}), "discard");
     let mut client = Client::new(&weir);
     client.publish("accept");
@@ -257,8 +256,8 @@ fn encrypted_messages_are_not_discarded() {
 
 #[test]
 fn messages_encrypted_by_stock_client_follow_failure_policy() {
-    let Some(weir) = start() else { return };
-    let Some(mut client) = stock::Client::Java("4.2.4").start(&weir.service_url()) else { return };
+    let weir = start();
+    let mut client = stock::Client::Java("4.2.4").start(&weir.service_url());
     let mut request = |line: &str| client.request(line).unwrap().unwrap();
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     request(&format!("consume\tas=consumer\ttopic={TOPIC}\tsubscription=s\tencrypted=yes"));
@@ -281,8 +280,8 @@ fn messages_encrypted_by_stock_client_follow_failure_policy() {
 
 #[test]
 fn missing_filter_pauses_subscription_without_loss() {
-    let Some(weir) = start() else { return };
-    let filter = artifacts::read("misbehaving", Form::Component).unwrap();
+    let weir = start();
+    let filter = artifacts::read("misbehaving", Form::Component);
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let path = format!("/weir/v1/extensions/{CLASS}");
     assert_eq!(weir.call("DELETE", &path, b"").status, 409, "a bound class should not be removable");
@@ -304,7 +303,7 @@ fn missing_filter_pauses_subscription_without_loss() {
 /// The pause is reported even with no consumer connected and no message published.
 #[test]
 fn pause_is_reported_and_cleared_without_consumer() {
-    let Some(artifact) = artifacts::read("odd", Form::Component) else { return };
+    let artifact = artifacts::read("odd", Form::Component);
     let weir = Home::new().start();
     let _ = weir.register("demo.Swap", &artifact).ok();
     weir.bind(TOPIC, "s", "demo.Swap", &Value::Null, "withhold");

@@ -212,8 +212,8 @@ impl<'w> Cell<'w> {
     }
 }
 
-fn check(form: Form) -> Option<()> {
-    let artifact = artifacts::read("misbehaving", form)?;
+fn check(form: Form) {
+    let artifact = artifacts::read("misbehaving", form);
     let home = Home::new()
         .set("plugins.poll=100ms")
         .set("plugins.trial-messages=0")
@@ -269,7 +269,7 @@ fn check(form: Form) -> Option<()> {
             }
         }
     });
-    let counts = weir.extension(CLASS)?["counts"].clone();
+    let counts = weir.extension(CLASS).unwrap()["counts"].clone();
     let (failed, rejected) = (counts["broke"].as_u64(), counts["rejected"].as_u64());
     assert!(
         failed >= Some(6) && rejected >= Some(9),
@@ -286,7 +286,7 @@ fn check(form: Form) -> Option<()> {
     );
     let logged = weir.log().iter().any(|line| line.contains("native filter exceeded its deadline"));
     assert_eq!(logged, is_late);
-    let kinds: Vec<&str> = counts["broken-calls"].as_object()?.keys().map(String::as_str).collect();
+    let kinds: Vec<&str> = counts["broken-calls"].as_object().unwrap().keys().map(String::as_str).collect();
     for (n, (mode, ..)) in TABLE.into_iter().enumerate() {
         let kind = row(n).1;
         let is_call = matches!(mode, OnMessage(action, _) if action != "error") && !kind.is_empty();
@@ -294,7 +294,7 @@ fn check(form: Form) -> Option<()> {
     }
 
     // Bind the class while it is usable, then make it unloadable.
-    let n = TABLE.iter().position(|(mode, ..)| *mode == CannotLoad)?;
+    let n = TABLE.iter().position(|(mode, ..)| *mode == CannotLoad).unwrap();
     for policy in POLICIES {
         weir.bind(&topic_of(n, policy), "s", CLASS, &Value::Null, policy);
     }
@@ -316,7 +316,6 @@ fn check(form: Form) -> Option<()> {
         let label = format!("{form:?}, CannotLoad, {policy}, {outcome:?}");
         Cell::open(&weir, n, policy, label).check_all(&["accept", "reject"], &[CLASS], outcome);
     }
-    Some(())
 }
 
 /// Returns the name, a SHA-256 digest, of the stored file with this content.

@@ -27,9 +27,9 @@ fn source(directory: &Path, name: &str, text: &str) -> String {
 }
 
 /// Like `source`, for a base64-encoded component.
-fn component(directory: &Path, name: &str) -> Option<String> {
-    let component = artifacts::read(name, Form::Component)?;
-    Some(source(directory, name, &base64::prelude::BASE64_STANDARD.encode(component)))
+fn component(directory: &Path, name: &str) -> String {
+    let component = artifacts::read(name, Form::Component);
+    source(directory, name, &base64::prelude::BASE64_STANDARD.encode(component))
 }
 
 fn gateway_to(cluster: &Cluster) -> Home {
@@ -54,7 +54,7 @@ fn start_filter_server(cluster: &Cluster, shared: &Path) -> Weir {
 /// Starts a consumer of topic `T` with a class filter.
 #[track_caller]
 fn consumer(server: &impl NameServer, version: &str, group: &str, source: &str) -> Script {
-    consume(server, version, &["T", group, "CLASS", "demo.Swap", source, "quick"]).unwrap()
+    consume(server, version, &["T", group, "CLASS", "demo.Swap", source, "quick"])
 }
 
 #[track_caller]
@@ -86,16 +86,12 @@ fn messages(cluster: &Cluster, topic: &str) -> i64 {
 
 #[test]
 fn weir_serves_as_filter_server_for_real_broker() {
-    let Some(mut cluster) = Cluster::start("4.2.0") else { return };
+    let mut cluster = Cluster::start("4.2.0");
     let shared = tempfile::tempdir().unwrap();
     let weir = start_filter_server(&cluster, shared.path());
     let directory = weir.home().directory().to_owned();
-    let (Some(odd), Some(even)) = (component(&directory, "odd"), component(&directory, "even")) else {
-        return;
-    };
-    if produce(&cluster, "4.2.0", "T", "one", &lines(0..20)).is_none() {
-        return;
-    }
+    let (odd, even) = (component(&directory, "odd"), component(&directory, "even"));
+    produce(&cluster, "4.2.0", "T", "one", &lines(0..20));
     wait_for_broker_registrations(&weir, 1);
     // A group's first heartbeat makes the broker report weir to the name server.
     let mut first = consumer(&cluster, "4.2.0", "first", &odd);
@@ -159,9 +155,9 @@ fn check_new(consumer: &Script, expected: impl Iterator<Item = u32>) {
 /// In each queue, the old version evaluates all messages up to some point, and the new version all later
 /// ones.
 fn check_filter_swap_under_traffic(cluster: &Cluster, weir: &Weir, consumer: &mut Script, even: &str) {
-    let new = artifacts::crc32(&artifacts::read("even", Form::Component).unwrap());
+    let new = artifacts::crc32(&artifacts::read("even", Form::Component));
     let mut sent = thread::scope(|scope| {
-        let sending = scope.spawn(|| produce(cluster, "4.2.0", "T", "one", &lines(100..400)).unwrap());
+        let sending = scope.spawn(|| produce(cluster, "4.2.0", "T", "one", &lines(100..400)));
         until("messages to flow", || if messages(cluster, "T") > 20 { Ok(()) } else { Err("none") });
         consumer.send(even);
         until("the new version to become active", || {
@@ -170,7 +166,7 @@ fn check_filter_swap_under_traffic(cluster: &Cluster, weir: &Weir, consumer: &mu
         });
         sending.join().unwrap()
     });
-    sent.extend(produce(cluster, "4.2.0", "T", "one", &lines(400..408)).unwrap());
+    sent.extend(produce(cluster, "4.2.0", "T", "one", &lines(400..408)));
     let mut queues: BTreeMap<u32, Vec<(u64, u32)>> = BTreeMap::new();
     for (line, n) in sent.iter().zip(100..) {
         // The line format is `sent SEND_OK queue offset`.
@@ -199,11 +195,11 @@ fn check_filter_swap_under_traffic(cluster: &Cluster, weir: &Weir, consumer: &mu
 /// Failed and rescheduled messages wait at the broker while the queue continues. A message that keeps failing
 /// is dead-lettered, and a rescheduled one waits until its verdict changes.
 fn check_failed_and_rescheduled_messages(cluster: &Cluster, directory: &Path) {
-    let Some(misbehaving) = component(directory, "misbehaving") else { return };
+    let misbehaving = component(directory, "misbehaving");
     let lines = ["error", "accept", "reschedule"].map(|action| format!("TagA\t{action}\tdo={action}\tms=10"));
-    produce(cluster, "4.2.0", "L", "batch", &lines).unwrap();
+    produce(cluster, "4.2.0", "L", "batch", &lines);
     let arguments = ["L", "later", "CLASS", "demo.Misbehaving", &misbehaving, "quick"];
-    let mut consumer = consume(cluster, "4.2.0", &arguments).unwrap();
+    let mut consumer = consume(cluster, "4.2.0", &arguments);
     assert_eq!(receive(&consumer).body, "accept");
     until("the dead letter", || match messages(cluster, "%DLQ%later") {
         1 => Ok(()),
@@ -218,7 +214,7 @@ fn check_failed_and_rescheduled_messages(cluster: &Cluster, directory: &Path) {
 #[test]
 fn weir_filters_for_two_brokers() {
     for version in ["4.2.0", "5.4.0"] {
-        let Some(mut cluster) = Cluster::start(version) else { return };
+        let mut cluster = Cluster::start(version);
         let second = cluster.start_second_broker();
         let shared = tempfile::tempdir().unwrap();
         let is_filter_server = version == "4.2.0";
@@ -227,7 +223,7 @@ fn weir_filters_for_two_brokers() {
         } else {
             gateway_to(&cluster).start()
         };
-        let Some(odd) = component(weir.home().directory(), "odd") else { return };
+        let odd = component(weir.home().directory(), "odd");
         send(&cluster, 0..10);
         send_to(second, 10..20);
         let consumer = match is_filter_server {
@@ -274,28 +270,24 @@ fn check_changes_of_the_shared_state(cluster: &Cluster, weir: &Weir, newest: &Sc
 
 #[test]
 fn weir_proxies_newest_broker() {
-    let Some(mut cluster) = Cluster::start("5.4.0") else { return };
+    let mut cluster = Cluster::start("5.4.0");
     let state = tempfile::tempdir().unwrap();
     let weir = gateway_to(&cluster)
         .set(&format!("gateway.state={}", state.path().display()))
         .set("gateway.state-max-outage=3s")
         .start();
     let directory = weir.home().directory().to_owned();
-    let (Some(odd), Some(even)) = (component(&directory, "odd"), component(&directory, "even")) else {
-        return;
-    };
-    if produce(&weir, "5.4.0", "T", "one", &lines(0..10)).is_none() {
-        return;
-    }
+    let (odd, even) = (component(&directory, "odd"), component(&directory, "even"));
+    produce(&weir, "5.4.0", "T", "one", &lines(0..10));
     // This client sends to the VIP channel, which is the broker's port minus two.
-    produce(&weir, "4.2.0", "T", "batch", &lines(10..20)).unwrap();
+    produce(&weir, "4.2.0", "T", "batch", &lines(10..20));
 
     let old = consumer(&weir, "4.2.0", "old", &odd);
     let newer = consumer(&weir, "5.1.0", "newer", &even);
     check_bodies(&receive_all(&old, 10), (0..20).filter(|n| n % 2 == 1));
     check_bodies(&receive_all(&newer, 10), (0..20).filter(|n| n % 2 == 0));
     // This client names its class only in its heartbeat.
-    let _ = weir.register("demo.Swap", &artifacts::read("odd", Form::Component).unwrap()).ok();
+    let _ = weir.register("demo.Swap", &artifacts::read("odd", Form::Component)).ok();
     let newest = consumer(&weir, "5.4.0", "newest", &even);
     check_bodies(&receive_all(&newest, 10), (0..20).filter(|n| n % 2 == 1));
     assert_eq!(weir.metric("weir_rocketmq_registrations"), 0, "a proxy should not register as filter server");

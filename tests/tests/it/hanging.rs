@@ -57,12 +57,12 @@ impl Client {
 }
 
 /// Starts weir with the native library active.
-fn with_library() -> Option<Weir> {
-    let library = artifacts::read("misbehaving", Form::Native)?;
+fn with_library() -> Weir {
+    let library = artifacts::read("misbehaving", Form::Native);
     let weir = Home::new().set("plugins.poll=100ms").start();
     weir.home().install_plugin("misbehaving.so", &library);
     weir.wait_until_active(CLASS, &library);
-    Some(weir)
+    weir
 }
 
 fn until_logged(weir: &Weir, text: &str) {
@@ -74,7 +74,7 @@ fn until_logged(weir: &Weir, text: &str) {
 
 #[test]
 fn hung_library_is_reported_and_replacement_resumes_delivery() {
-    let Some(weir) = with_library() else { return };
+    let weir = with_library();
     weir.bind(&name("held"), "s", CLASS, &Value::Null, "withhold");
     weir.bind(&name("other"), "s", CLASS, &Value::Null, "withhold");
     let (mut blocked, mut other) = (Client::new(&weir, "held"), Client::new(&weir, "other"));
@@ -117,7 +117,7 @@ fn hung_library_is_reported_and_replacement_resumes_delivery() {
 /// A call finishes with the configuration that it started with, and the next message uses the new one.
 #[test]
 fn config_change_during_slow_call_applies_to_next_call() {
-    let Some(weir) = with_library() else { return };
+    let weir = with_library();
     let configure = |wanted: &str| {
         let response = weir.put(&format!("/weir/v1/extensions/{CLASS}/config"), &json!({ "wanted": wanted }));
         assert_eq!(response.status, 204, "{response}");
@@ -140,7 +140,7 @@ fn config_change_during_slow_call_applies_to_next_call() {
 /// A call finishes on the version that it started with, and the next message uses the new one.
 #[test]
 fn version_change_during_slow_call_applies_to_next_call() {
-    let Some(weir) = with_library() else { return };
+    let weir = with_library();
     weir.bind(&name("slow"), "s", CLASS, &Value::Null, "withhold");
     let mut client = Client::new(&weir, "slow");
     for round in 0..3 {
@@ -158,7 +158,7 @@ fn version_change_during_slow_call_applies_to_next_call() {
 /// The library panics in its constructor, during evaluation, on its own thread, and on drop.
 #[test]
 fn library_panics_are_contained() {
-    let Some(weir) = with_library() else { return };
+    let weir = with_library();
     let rejected = weir.put(&format!("/weir/v1/extensions/{CLASS}/config"), &json!({ "new": "panic" }));
     assert_eq!(rejected.status, 422, "{rejected}");
     assert!(rejected.reason().contains("told to panic in new"), "{rejected}");
@@ -189,7 +189,7 @@ fn library_panics_are_contained() {
 
 #[test]
 fn library_with_panicking_constructor_is_rejected() {
-    let Some(library) = artifacts::read("misbehaving", Form::Native) else { return };
+    let library = artifacts::read("misbehaving", Form::Native);
     let config = format!("[extensions.\"{CLASS}\"]\nconfig = {{ new = \"panic\" }}");
     let weir = Home::new().set("plugins.poll=100ms").config(&config).start();
     weir.home().install_plugin("misbehaving.so", &library);
@@ -225,7 +225,7 @@ fn compiler_has_one_thread_and_resource_limits() {
 #[test]
 fn looping_components_do_not_starve_other_subscriptions() {
     const OFFENDERS: usize = 20;
-    let Some(component) = artifacts::read("misbehaving", Form::Component) else { return };
+    let component = artifacts::read("misbehaving", Form::Component);
     let weir = Home::new().set("limits.judging-threads=2").set("plugins.trial-messages=0").start();
     let _ = weir.register(CLASS, &component).ok();
     let topics: Vec<String> = (0..OFFENDERS).map(|n| format!("offender-{n}")).collect();
@@ -257,7 +257,7 @@ fn looping_components_do_not_starve_other_subscriptions() {
 /// The client gets an error before its own timeout, and the next listing succeeds.
 #[test]
 fn looping_or_hoarding_lister_is_interrupted() {
-    let Some(lister) = artifacts::read("any-lister", Form::Component) else { return };
+    let lister = artifacts::read("any-lister", Form::Component);
     let home = Home::new().set(&format!("listing.class={LISTER}"));
     home.install_plugin("lister.wasm", &lister);
     let weir = home.start();
@@ -290,7 +290,7 @@ fn looping_or_hoarding_lister_is_interrupted() {
 /// version restores listings.
 #[test]
 fn hung_native_lister_blocks_listings_until_replaced() {
-    let Some(mut library) = artifacts::read("any-lister", Form::Native) else { return };
+    let mut library = artifacts::read("any-lister", Form::Native);
     let home = Home::new()
         .set("plugins.poll=100ms")
         .set("listing.call-timeout=1s")

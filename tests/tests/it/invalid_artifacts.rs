@@ -15,8 +15,8 @@ use crate::plugin_directory::Probe;
 const CLASS: &str = "demo.Swap";
 
 /// Returns a valid component and a valid native library.
-fn valid_artifacts() -> Option<(Vec<u8>, Vec<u8>)> {
-    Some((artifacts::read("odd", Form::Component)?, artifacts::read("odd", Form::Native)?))
+fn valid_artifacts() -> (Vec<u8>, Vec<u8>) {
+    (artifacts::read("odd", Form::Component), artifacts::read("odd", Form::Native))
 }
 
 fn start(component: &[u8]) -> Weir {
@@ -46,7 +46,7 @@ fn check_messages(messages: &BTreeMap<&str, String>) {
 
 #[test]
 fn each_invalid_upload_has_its_own_error() {
-    let Some((component, library)) = valid_artifacts() else { return };
+    let (component, library) = valid_artifacts();
     let weir = start(&component);
     let mut messages = BTreeMap::new();
     for (fault, artifact) in artifacts::invalid(CLASS, &component, &library) {
@@ -80,11 +80,7 @@ fn each_invalid_upload_has_its_own_error() {
 fn incompatible_artifact_is_rejected_at_registration() {
     const LISTER: &str = "demo.AnyLister";
     const NEXT: &str = "demo.NextMinor";
-    let (Some((component, _)), Some(lister)) =
-        (valid_artifacts(), artifacts::read("any-lister", Form::Component))
-    else {
-        return;
-    };
+    let ((component, _), lister) = (valid_artifacts(), artifacts::read("any-lister", Form::Component));
     let weir = start(&component);
     // Bind the class as a filter before it is registered.
     weir.bind("persistent://public/default/t", "s", LISTER, &Value::Null, "withhold");
@@ -103,7 +99,7 @@ fn incompatible_artifact_is_rejected_at_registration() {
     assert_eq!(weir.active_checksum(CLASS), Some(artifacts::crc32(&component)));
     // An artifact of the next minor contract version is compatible.
     for form in [Form::Native, Form::Component] {
-        let Some(next) = artifacts::read("next-minor", form) else { return };
+        let next = artifacts::read("next-minor", form);
         match form {
             Form::Native => weir.home().install_plugin("next.so", &next),
             Form::Component => assert_eq!(weir.register(NEXT, &next).status, 200),
@@ -114,7 +110,7 @@ fn incompatible_artifact_is_rejected_at_registration() {
 
 #[test]
 fn oversized_upload_is_rejected_by_content_length() {
-    let Some((component, _)) = valid_artifacts() else { return };
+    let (component, _) = valid_artifacts();
     let weir = start(&component);
     let path = format!("/weir/v1/extensions/{CLASS}");
     // The announced body is never sent, and the server must not wait for it.
@@ -143,7 +139,7 @@ fn rejection_reaches_client_that_is_still_sending() {
 
 #[test]
 fn each_invalid_file_has_its_own_error() {
-    let Some((component, library)) = valid_artifacts() else { return };
+    let (component, library) = valid_artifacts();
     let weir = start(&component);
     let mut faults = artifacts::invalid(CLASS, &component, &library);
     faults.push(("too large", vec![0; 9 << 20]));
@@ -175,7 +171,7 @@ fn file_name(fault: &str) -> String {
 
 #[test]
 fn valid_file_replacing_invalid_one_is_loaded() {
-    let Some((component, _)) = valid_artifacts() else { return };
+    let (component, _) = valid_artifacts();
     let weir = Home::new().set("plugins.poll=100ms").start();
     weir.home().install_plugin("swap.wasm", &component[..component.len() / 2]);
     wait::until("the truncated file to be rejected", || match weir.get("/weir/v1/refused").as_array() {
@@ -190,7 +186,7 @@ fn valid_file_replacing_invalid_one_is_loaded() {
 
 #[test]
 fn checksum_mismatch_is_rejected() {
-    let Some((component, _)) = valid_artifacts() else { return };
+    let (component, _) = valid_artifacts();
     let weir = Home::new().start();
     let put = |crc32: &str| {
         let headers = [("X-Weir-Crc32", crc32)];
@@ -206,7 +202,7 @@ fn checksum_mismatch_is_rejected() {
 
 #[test]
 fn class_name_mismatch_is_rejected() {
-    let Some((component, _)) = valid_artifacts() else { return };
+    let (component, _) = valid_artifacts();
     let weir = Home::new().start();
     let rejected = weir.register("demo.Other", &component);
     assert_eq!(rejected.status, 409, "{rejected}");

@@ -224,7 +224,7 @@ fn group_uploads_share_one_metric_series() {
 /// Suspends weir during a call for longer than the hang threshold.
 #[test]
 fn suspended_time_does_not_count_against_component() {
-    let Some(component) = artifacts::read("misbehaving", Form::Component) else { return };
+    let component = artifacts::read("misbehaving", Form::Component);
     let weir = Home::new().set("rocketmq.delay-levels=1h").start();
     let _ = weir.register("demo.Misbehaving", &component).ok();
     let mut member = Remoting::connect(weir.rocketmq.unwrap());

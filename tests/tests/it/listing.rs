@@ -150,7 +150,7 @@ fn missing_lister_fails_startup_and_is_named() {
 
 /// Checks that REST and the binary protocol agree when an extension replaces the built-in lister.
 fn check_custom_lister(form: Form) {
-    let Some(lister) = artifacts::read("tenant-lister", form) else { return };
+    let lister = artifacts::read("tenant-lister", form);
     let home = Home::new().config(
         "[listing]\nclass = \"demo.TenantLister\"\nconfig = { rules = [{ property = \"team\", topic_property = \"region\" }] }\n",
     );
@@ -182,7 +182,7 @@ fn library_can_be_lister() {
 #[test]
 fn lister_results_are_validated_and_failures_reported() {
     const LISTER: &str = "demo.AnyLister";
-    let Some(lister) = artifacts::read("any-lister", Form::Component) else { return };
+    let lister = artifacts::read("any-lister", Form::Component);
     let home = Home::new().set(&format!("listing.class={LISTER}")).with_long_deadline(LISTER);
     home.install_plugin("any-lister.wasm", &lister);
     let weir = home.start();
@@ -219,7 +219,6 @@ fn lister_results_are_validated_and_failures_reported() {
 
 #[test]
 fn listing_rule_applies_to_client_without_properties() {
-    let Some(_) = python::interpreter() else { return };
     let weir = Home::new()
         .config("[listing]\nrules = [{ namespace = \"public/default\", properties = { env = \"prod\" } }]\n")
         .start();
@@ -236,7 +235,7 @@ fn listing_rule_applies_to_client_without_properties() {
     }
     let publish = |topic: &str| {
         let arguments = [&weir.service_url(), &name(topic), "--batch", "1"];
-        let mut script = python::start("produce.py", &arguments).unwrap();
+        let mut script = python::start("produce.py", &arguments);
         script.send(&json!({ "payload": topic }).to_string());
         assert_eq!(script.rest().len(), 1);
     };
@@ -244,7 +243,7 @@ fn listing_rule_applies_to_client_without_properties() {
     publish("orders-eu");
     let (url, pattern) = (weir.service_url(), name("orders-.*"));
     let arguments = [&*url, &pattern, "ruled", "--pattern", "--period", "1"];
-    let consumer = python::start("consume.py", &arguments).unwrap();
+    let consumer = python::start("consume.py", &arguments);
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
     assert_eq!(consumer.json()["payload"], "orders-eu");
 

@@ -49,8 +49,8 @@ impl Follower {
     }
 }
 
-fn start(form: Form) -> Option<Weir> {
-    let artifact = artifacts::read("misbehaving", form)?;
+fn start(form: Form) -> Weir {
+    let artifact = artifacts::read("misbehaving", form);
     let weir = Home::new().set("plugins.poll=100ms").with_long_deadline(CLASS).start();
     match form {
         Form::Component => drop(weir.register(CLASS, &artifact).ok()),
@@ -60,7 +60,7 @@ fn start(form: Form) -> Option<Weir> {
         }
     }
     weir.bind(TOPIC, "s", CLASS, &json!({}), "deliver");
-    Some(weir)
+    weir
 }
 
 struct Publisher {
@@ -96,15 +96,15 @@ fn lines(weir: &Weir, outcome: &str) -> u64 {
     weir.metric(&format!("weir_extension_log_lines_total{{class=\"{CLASS}\",outcome=\"{outcome}\"}}"))
 }
 
-fn check(form: Form) -> Option<()> {
-    let weir = start(form)?;
+fn check(form: Form) {
+    let weir = start(form);
     let mut follower = Follower::new(&weir, "follow=true&lines=0");
     let mut publisher = Publisher::new(&weir);
     publisher.log(1, UNSAFE_TEXT);
-    let record = follower.next()?;
+    let record = follower.next().unwrap();
     assert_eq!(record["text"], ESCAPED_TEXT, "{record}");
     assert_eq!((record["class"].as_str(), record["level"].as_str()), (Some(CLASS), Some("info")), "{record}");
-    assert_eq!(record["version"], weir.extension(CLASS)?["version"], "{record}");
+    assert_eq!(record["version"], weir.extension(CLASS).unwrap()["version"], "{record}");
     let shown = weir.command(&["extension", "logs", CLASS, "-n", "1"]);
     let shown = String::from_utf8(shown.stdout).unwrap();
     assert!(shown.contains("INFO") && shown.trim_end().ends_with(ESCAPED_TEXT), "{shown:?}");
@@ -130,7 +130,7 @@ fn check(form: Form) -> Option<()> {
             other => break other.to_owned(),
         }
     };
-    let missing: u64 = note.split(' ').next()?.parse().expect("the notice starts with a number");
+    let missing: u64 = note.split(' ').next().unwrap().parse().expect("the notice starts with a number");
     assert!(note.contains("were not logged") && missing > 0, "{note}");
     wait::until("all lines to be counted", || {
         let (logged, dropped) = (lines(&weir, "logged"), lines(&weir, "dropped"));
@@ -138,7 +138,6 @@ fn check(form: Form) -> Option<()> {
         if logged + dropped > 3001 && notes < 60 { Ok(()) } else { Err(format!("{logged}, {dropped}")) }
     });
     assert!(lines(&weir, "dropped") >= missing);
-    Some(())
 }
 
 #[test]
@@ -153,7 +152,7 @@ fn library_logs_are_streamed_and_rate_limited() {
 
 #[test]
 fn followers_are_limited_and_do_not_block_shutdown() {
-    let Some(weir) = start(Form::Component) else { return };
+    let weir = start(Form::Component);
     let unknown = weir.call("GET", "/weir/v1/extensions/demo.Unknown/logs", b"");
     assert_eq!(unknown.status, 404, "{unknown}");
     assert!(unknown.reason().contains("demo.Unknown"), "{unknown}");
@@ -207,7 +206,7 @@ fn followers_are_limited_and_do_not_block_shutdown() {
 
 #[test]
 fn component_stdout_is_logged_and_rate_limited() {
-    let Some(artifact) = artifacts::read("misbehaving", Form::Component) else { return };
+    let artifact = artifacts::read("misbehaving", Form::Component);
     let weir = Home::new().set(&format!("extensions.\"{CLASS}\".deadline=500ms")).start();
     let _ = weir.register(CLASS, &artifact).ok();
     weir.bind(TOPIC, "s", CLASS, &json!({}), "deliver");

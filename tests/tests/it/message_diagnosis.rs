@@ -26,10 +26,7 @@ fn diagnosis(weir: &Weir, id: &str, options: &[&str]) -> Value {
 
 #[test]
 fn each_undelivered_message_has_a_diagnosis() {
-    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
-    if python::interpreter().is_none() {
-        return;
-    }
+    let filter = artifacts::read("misbehaving", Form::Component);
     let weir = Home::new()
         .set("broker.withhold-first-pause=20ms")
         .set("broker.quarantine-after=2")
@@ -38,9 +35,9 @@ fn each_undelivered_message_has_a_diagnosis() {
     let _ = weir.register(CLASS, &filter).ok();
     weir.bind("t", "s", CLASS, &json!({}), "withhold");
     let url = weir.service_url();
-    let consumer = python::start("consume.py", &[&url, "t", "s", "--no-ack"]).unwrap();
+    let consumer = python::start("consume.py", &[&url, "t", "s", "--no-ack"]);
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
-    let mut producer = python::start("produce.py", &[&url, "t", "--batch", "1"]).unwrap();
+    let mut producer = python::start("produce.py", &[&url, "t", "--batch", "1"]);
     for action in ["reject", "error", "reschedule", "accept"] {
         let properties = json!({ "do": action, "ms": "3600000" });
         producer.send(&json!({ "payload": action, "properties": properties }).to_string());
@@ -101,15 +98,12 @@ fn each_undelivered_message_has_a_diagnosis() {
 
 #[test]
 fn trace_streams_decisions() {
-    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
-    if python::interpreter().is_none() {
-        return;
-    }
+    let filter = artifacts::read("misbehaving", Form::Component);
     let weir = Home::new().set(&format!("extensions.\"{CLASS}\".deadline=10s")).start();
     let _ = weir.register(CLASS, &filter).ok();
     weir.bind("t", "s", CLASS, &json!({}), "withhold");
     let url = weir.service_url();
-    let consumer = python::start("consume.py", &[&url, "t", "s"]).unwrap();
+    let consumer = python::start("consume.py", &[&url, "t", "s"]);
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
 
     // The stream starts with a line of spaces once the trace is attached.
@@ -119,7 +113,7 @@ fn trace_streams_decisions() {
         |begin: &str| lines.by_ref().map(Result::unwrap).find(|line| line.starts_with(begin)).unwrap();
     assert!(next("HTTP/1.1").contains("200"));
     next("    ");
-    let mut producer = python::start("produce.py", &[&url, "t", "--batch", "2"]).unwrap();
+    let mut producer = python::start("produce.py", &[&url, "t", "--batch", "2"]);
     for action in ["reject", "accept"] {
         producer.send(&json!({ "payload": action, "properties": { "do": action } }).to_string());
     }
@@ -136,7 +130,7 @@ fn trace_streams_decisions() {
 
     // With `-n`, the command exits after that many decisions.
     let trace = weir.start_command(&["filter", "trace", "--topic", "t", "-n", "1"]);
-    let mut producer = python::start("produce.py", &[&url, "t", "--batch", "1"]).unwrap();
+    let mut producer = python::start("produce.py", &[&url, "t", "--batch", "1"]);
     let mut trace = Some(trace);
     let output = wait::until("a decision to be printed", || {
         // Keep publishing, since the command sees no decision made before it attaches.

@@ -14,8 +14,8 @@ const CLASS: &str = "demo.Swap";
 const TOPIC: &str = "persistent://public/default/figures";
 
 /// Scrapes and parses the metrics. Returns `None` if there is no Python interpreter.
-fn scrape(weir: &Weir) -> Option<Vec<Value>> {
-    Some(python::start("metrics.py", &[&format!("http://{}/metrics", weir.admin)])?.rest())
+fn scrape(weir: &Weir) -> Vec<Value> {
+    python::start("metrics.py", &[&format!("http://{}/metrics", weir.admin)]).rest()
 }
 
 /// Returns the sum of the samples with this name and these labels.
@@ -66,7 +66,7 @@ fn check_conventions(scraped: &[Value]) {
 /// is active.
 #[test]
 fn counters_continue_across_swap_with_same_version() {
-    let Some(odd) = artifacts::read("odd", Form::Component) else { return };
+    let odd = artifacts::read("odd", Form::Component);
     let weir = Home::new().start();
     let _ = weir.register(CLASS, &odd).ok();
     weir.bind(TOPIC, "s", CLASS, &Value::Null, "withhold");
@@ -108,13 +108,10 @@ fn counters_continue_across_swap_with_same_version() {
 
 #[test]
 fn metrics_parse_with_prometheus_and_are_correct() {
-    let (Some(odd), Some(native)) =
-        (artifacts::read("odd", Form::Component), artifacts::read("urgent-west", Form::Native))
-    else {
-        return;
-    };
+    let (odd, native) =
+        (artifacts::read("odd", Form::Component), artifacts::read("urgent-west", Form::Native));
     let weir = Home::new().set("plugins.poll=100ms").set("plugins.max-native-libraries=7").start();
-    let Some(scraped) = scrape(&weir) else { return };
+    let scraped = scrape(&weir);
     check_conventions(&scraped);
     assert_eq!(value(&scraped, "weir_topics", &[]), 0.0);
     assert_eq!(value(&scraped, "weir_extension_native_libraries", &[]), 0.0);
@@ -146,7 +143,7 @@ fn metrics_parse_with_prometheus_and_are_correct() {
     }
 
     let scraped = wait::until("the last message to be withheld", || {
-        let scraped = scrape(&weir).expect("the interpreter was available before");
+        let scraped = scrape(&weir);
         match value(&scraped, "weir_withheld_messages", &[]) {
             1.0 => Ok(scraped),
             other => Err(other),

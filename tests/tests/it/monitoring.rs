@@ -63,14 +63,13 @@ fn create_subscription(weir: &Weir, topic: &str, name: &str) {
 }
 
 /// Publishes `{"n": 0}` and so on in batches of five. The last payload is not JSON.
-fn produce(weir: &Weir, topic: &str, count: usize) -> Option<()> {
-    let mut producer = python::start("produce.py", &[&weir.service_url(), topic, "--batch", "5"])?;
+fn produce(weir: &Weir, topic: &str, count: usize) {
+    let mut producer = python::start("produce.py", &[&weir.service_url(), topic, "--batch", "5"]);
     for n in 0..count - 1 {
         producer.send(&json!({ "payload": json!({ "n": n }).to_string() }).to_string());
     }
     producer.send(r#"{"payload": "text"}"#);
     assert_eq!(producer.rest().len(), count);
-    Some(())
 }
 
 fn quarantining(home: Home) -> Weir {
@@ -79,13 +78,13 @@ fn quarantining(home: Home) -> Weir {
 
 /// Publishes 20 messages. The subscription `filtered` receives 4, rejects 15 and quarantines one, and `paused`
 /// has a filter that is missing. Returns their consumers.
-fn filter_messages(weir: &Weir, topic: &str) -> Option<[Script; 2]> {
+fn filter_messages(weir: &Weir, topic: &str) -> [Script; 2] {
     weir.bind(topic, "filtered", "weir.Cel", &json!({ "expression": "payload.n < 4" }), "withhold");
     weir.bind(topic, "paused", "demo.Missing", &Value::Null, "withhold");
     let consume = |name| python::start("consume.py", &[&weir.service_url(), topic, name]);
-    let consumers = [consume("filtered")?, consume("paused")?];
+    let consumers = [consume("filtered"), consume("paused")];
     consumers.iter().for_each(|consumer| assert_eq!(consumer.json()["subscribed"], true));
-    produce(weir, topic, 20)?;
+    produce(weir, topic, 20);
     let filtered = labels(topic, Some("filtered"));
     wait_for(
         weir,
@@ -97,17 +96,17 @@ fn filter_messages(weir: &Weir, topic: &str) -> Option<[Script; 2]> {
             ("weir_ready", "", 1.0),
         ],
     );
-    Some(consumers)
+    consumers
 }
 
 /// Starts an embedded broker that has series for topics, subscriptions and RocketMQ groups.
-pub(super) fn busy_broker() -> Option<(Weir, [Script; 2])> {
+pub(super) fn busy_broker() -> (Weir, [Script; 2]) {
     let weir = quarantining(Home::new());
-    java::produce(&weir, java::PYTHON, "T", "one", &java::lines(0..7))?;
+    java::produce(&weir, java::PYTHON, "T", "one", &java::lines(0..7));
     let commit = json!({ "topic": "T", "consumerGroup": "G", "queueId": "0", "commitOffset": "1" });
     let mut connection = weir_tests::rocketmq::Remoting::connect(weir.rocketmq.unwrap());
     assert_eq!(connection.request(15, &commit, b"").code, 0);
-    let consumers = filter_messages(&weir, TOPIC)?;
+    let consumers = filter_messages(&weir, TOPIC);
     wait_for(
         &weir,
         &[
@@ -116,17 +115,17 @@ pub(super) fn busy_broker() -> Option<(Weir, [Script; 2])> {
             ("weir_subscription_quarantined_messages", &labels(TOPIC, Some("filtered")), 1.0),
         ],
     );
-    Some((weir, consumers))
+    (weir, consumers)
 }
 
 #[test]
 fn backlog_and_storage_are_reported_whether_or_not_the_topic_is_loaded() {
     let started = std::time::Instant::now();
-    let Some((weir, consumers)) = busy_broker() else { return };
+    let (weir, consumers) = busy_broker();
     let [topic, filtered, partial] =
         [None, Some("filtered"), Some("partial")].map(|name| labels(TOPIC, name));
     let arguments = [&weir.service_url(), TOPIC, "partial", "--count", "7", "--batch-index-ack"];
-    assert_eq!(python::start("consume.py", &arguments).unwrap().rest().len(), 8);
+    assert_eq!(python::start("consume.py", &arguments).rest().len(), 8);
     let size = weir.stats("public/default/orders")["storageSize"].as_f64().unwrap();
     let stored = [
         ("pulsar_subscription_back_log", &*partial, 13.0),
@@ -179,7 +178,7 @@ fn series_limit_retains_the_largest_backlog_and_the_totals() {
     let last = "persistent://public/default/z";
     let _ = weir.put(&format!("{}/partitions", topic_path(TOPIC)), &json!(1000)).ok();
     create_subscription(&weir, TOPIC, "s");
-    let Some(()) = produce(&weir, last, 3) else { return };
+    produce(&weir, last, 3);
     create_subscription(&weir, last, "s");
     let first = format!("{TOPIC}-partition-0");
     produce(&weir, &first, 1);
@@ -203,8 +202,8 @@ fn series_limit_retains_the_largest_backlog_and_the_totals() {
 #[test]
 fn offloaded_backlog_is_reported_without_the_objects() {
     let weir = crate::offload::home().set("offload.deletion-lag=0s").start();
-    let Some(()) = produce(&weir, TOPIC, 60) else { return };
-    python::start("consume.py", &[&weir.service_url(), TOPIC, "s", "--count", "15"]).unwrap().rest();
+    produce(&weir, TOPIC, 60);
+    python::start("consume.py", &[&weir.service_url(), TOPIC, "s", "--count", "15"]).rest();
     assert!(weir.command(&["topic", "offload", TOPIC, "-s", "0", "-w"]).status.success());
     wait::until("the local copy to be deleted", || {
         weir.log().concat().contains("deleted the local copy").then_some(()).ok_or("not logged")
@@ -232,14 +231,14 @@ fn pulsar_names(samples: &Samples) -> BTreeSet<String> {
 
 #[test]
 fn names_match_pulsar_and_a_gateway_reports_only_what_it_knows() {
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let cluster = PulsarCluster::shared();
     let topic = format!("persistent://{}/orders", cluster.create_namespace("monitoring"));
     let gateway = quarantining(cluster.gateway());
-    let Some(_consumers) = filter_messages(&gateway, &topic) else { return };
+    let _consumers = filter_messages(&gateway, &topic);
     let names = pulsar_names(&wait_for(&gateway, &[("weir_gateway_quarantined_messages_total", "", 1.0)]));
     assert!(names.iter().all(|name| name.starts_with("pulsar_subscription_filter_")), "{names:?}");
 
-    let Some((embedded, _consumers)) = busy_broker() else { return };
+    let (embedded, _consumers) = busy_broker();
     let names = pulsar_names(&scrape(&embedded));
     wait::until("Pulsar to report the same names and labels", || {
         let admin = cluster.brokers[cluster.owner(&topic)].admin;
@@ -252,11 +251,10 @@ fn names_match_pulsar_and_a_gateway_reports_only_what_it_knows() {
 #[track_caller]
 fn promtool(command: &str, file: &Path) {
     let promtool = weir_tests::target().join("tools/bin/promtool");
-    if weir_tests::is_available(&promtool, "promtool") {
-        let output = Command::new(promtool).args([command, "rules"]).arg(file).output().unwrap();
-        let text = [output.stdout, output.stderr].concat();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&text));
-    }
+    weir_tests::require(&promtool, "promtool");
+    let output = Command::new(promtool).args([command, "rules"]).arg(file).output().unwrap();
+    let text = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&text));
 }
 
 fn read(path: &str) -> String {
@@ -279,7 +277,7 @@ fn every_alert_fires_and_is_documented() {
 
 #[test]
 fn dashboard_and_rules_use_series_that_exist() {
-    let Some((weir, _consumers)) = busy_broker() else { return };
+    let (weir, _consumers) = busy_broker();
     let (samples, dashboard) = (scrape(&weir), read("conf/grafana/weir.json"));
     let names: BTreeSet<_> = samples.keys().filter_map(|series| series.split('{').next()).collect();
     for word in (read(RULES) + &dashboard).split(|c: char| !c.is_alphanumeric() && c != '_') {

@@ -105,8 +105,8 @@ fn check_case(weir: &Weir, case: u64) {
     assert_eq!(stats["filterRejectedMsgCount"], rejected, "case {case}, {policy}: {stats}");
 }
 
-fn check(form: Form) -> Option<()> {
-    let artifact = artifacts::read("misbehaving", form)?;
+fn check(form: Form) {
+    let artifact = artifacts::read("misbehaving", form);
     let weir =
         Home::new().set("plugins.poll=100ms").set(&format!("extensions.\"{CLASS}\".deadline=60s")).start();
     match form {
@@ -117,11 +117,14 @@ fn check(form: Form) -> Option<()> {
         }
     }
     (0..CASES).for_each(|case| check_case(&weir, case));
-    let kinds: BTreeSet<String> =
-        weir.extension(CLASS)?["counts"]["broken-calls"].as_object()?.keys().cloned().collect();
+    let kinds: BTreeSet<String> = weir.extension(CLASS).unwrap()["counts"]["broken-calls"]
+        .as_object()
+        .unwrap()
+        .keys()
+        .cloned()
+        .collect();
     let kind = if form == Form::Native { "panic" } else { "trap" };
     assert!(kinds.contains(kind), "some calls should have failed as a whole: {kinds:?}");
-    Some(())
 }
 
 #[test]

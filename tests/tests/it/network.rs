@@ -15,7 +15,7 @@ const TOPIC: &str = "persistent://public/default/network";
 
 #[test]
 fn changes_on_public_address_require_token() {
-    let Some(component) = artifacts::read("odd", Form::Component) else { return };
+    let component = artifacts::read("odd", Form::Component);
     let weir = Home::new().set("listen.admin=0.0.0.0:0").start();
     let token = std::fs::read_to_string(weir.home().data().join("token")).unwrap();
     let token = token.trim();

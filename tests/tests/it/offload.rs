@@ -207,7 +207,7 @@ fn size_is_parsed_like_pulsar_admin() {
 fn stock_consumer_reads_across_object_store_and_disk() {
     let weir = home().set("offload.deletion-lag=0s").start();
     let url = weir.service_url();
-    let Some(mut producer) = python::start("produce.py", &[&url, TOPIC, "--batch", "10"]) else { return };
+    let mut producer = python::start("produce.py", &[&url, TOPIC, "--batch", "10"]);
     for n in 0..950 {
         producer.send(&json!({ "payload": n.to_string() }).to_string());
     }
@@ -223,7 +223,7 @@ fn stock_consumer_reads_across_object_store_and_disk() {
     let consume = |weir: &Weir, subscription: &str| {
         let consumer =
             python::start("consume.py", &[&weir.service_url(), TOPIC, subscription, "--count", "950"]);
-        let lines = consumer.unwrap().rest();
+        let lines = consumer.rest();
         let payloads = lines[1..].iter().map(|message| message["payload"].as_str().unwrap().parse().unwrap());
         payloads.collect::<Vec<u64>>()
     };
@@ -248,7 +248,7 @@ fn stock_consumer_reads_across_object_store_and_disk() {
 fn filter_evaluates_across_object_store_and_disk() {
     let weir = home().set("offload.threshold-size=0B").set("offload.deletion-lag=0s").start();
     let url = weir.service_url();
-    let Some(mut producer) = python::start("produce.py", &[&url, TOPIC, "--batch", "10"]) else { return };
+    let mut producer = python::start("produce.py", &[&url, TOPIC, "--batch", "10"]);
     for n in 0..250 {
         producer.send(&json!({ "payload": n.to_string(), "properties": { "n": n.to_string() } }).to_string());
     }
@@ -259,7 +259,7 @@ fn filter_evaluates_across_object_store_and_disk() {
     // all.
     let wanted = json!({ "expression": "n BETWEEN 185 AND 214 OR n < 5 OR n > 248" });
     weir.bind(TOPIC, "s", "weir.Sql92", &wanted, "withhold");
-    let lines = python::start("consume.py", &[&url, TOPIC, "s", "--count", "36"]).unwrap().rest();
+    let lines = python::start("consume.py", &[&url, TOPIC, "s", "--count", "36"]).rest();
     let payloads = lines[1..].iter().map(|message| message["payload"].as_str().unwrap().parse().unwrap());
     assert_eq!(payloads.collect::<Vec<u64>>(), (0..5).chain(185..215).chain([249]).collect::<Vec<u64>>());
     weir.wait_for_backlog("public/default/old", "s", 0);

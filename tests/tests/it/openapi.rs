@@ -281,11 +281,11 @@ fn with_quarantine(home: Home) -> Home {
 
 #[test]
 fn responses_of_the_embedded_broker_match() {
-    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
+    let filter = artifacts::read("misbehaving", Form::Component);
     let home = with_quarantine(Home::new());
     home.install_plugin("broken.wasm", b"not a component");
     let api = &mut Checker::new(home.start());
-    let Some(mut client) = Driver::start(Client::Python, &api.weir.service_url()) else { return };
+    let mut client = Driver::start(Client::Python, &api.weir.service_url());
     api.get_all("/weir/");
     install(api, &filter);
     publish(api, &mut client, "t");
@@ -343,12 +343,12 @@ const GATEWAY_ONLY: [&str; 3] =
 
 #[test]
 fn responses_of_a_gateway_match() {
-    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let filter = artifacts::read("misbehaving", Form::Component);
+    let cluster = PulsarCluster::shared();
     let state = tempfile::tempdir().unwrap();
     let home = with_quarantine(cluster.gateway()).set(&format!("gateway.state={}", state.path().display()));
     let api = &mut Checker::new(home.start());
-    let Some(mut client) = Driver::start(Client::Python, &api.weir.service_url()) else { return };
+    let mut client = Driver::start(Client::Python, &api.weir.service_url());
     let namespace = cluster.create_namespace("openapi");
     api.values.extend(["tenant", "namespace"].into_iter().zip(namespace.split('/').map(str::to_owned)));
     install(api, &filter);

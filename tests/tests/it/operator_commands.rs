@@ -30,10 +30,10 @@ impl Site {
         }
     }
 
-    pub(super) fn gateway(name: &str, configure: impl Fn(Home) -> Home) -> Option<Self> {
-        let cluster = PulsarCluster::shared()?;
+    pub(super) fn gateway(name: &str, configure: impl Fn(Home) -> Home) -> Self {
+        let cluster = PulsarCluster::shared();
         let weir = configure(cluster.gateway()).start();
-        Some(Self { weir, cluster: Some(cluster), namespace: cluster.create_namespace(name) })
+        Self { weir, cluster: Some(cluster), namespace: cluster.create_namespace(name) }
     }
 
     pub(super) fn topic(&self, local: &str) -> String {
@@ -79,7 +79,7 @@ fn each(items: &Value, field: &str) -> Value {
 }
 
 fn check_messages(site: &Site) {
-    let Some(mut client) = Driver::start(Client::Python, &site.weir.service_url()) else { return };
+    let mut client = Driver::start(Client::Python, &site.weir.service_url());
     let topic = site.create_partitioned("orders");
     let search = |verb: &str, options: &str| site.json(&format!("message {verb} {topic} {options}"));
     let payloads = |verb, options| each(&search(verb, options)["messages"], "payload");
@@ -111,7 +111,7 @@ fn check_messages(site: &Site) {
     client.publish(&topic, "\tchunked=true", &[&large]);
     assert!(payloads("peek", "-n 2") == json!(["m25", large]));
 
-    let Some(mut java) = stock::schemas(&site.weir.service_url()) else { return };
+    let mut java = stock::schemas(&site.weir.service_url());
     let typed = site.create_partitioned("typed");
     java.request(&format!("send\t{typed}\tavro\t7")).unwrap();
     let found = site.json(&format!("message peek {typed}"));
@@ -124,7 +124,7 @@ fn check_messages(site: &Site) {
 }
 
 fn check_subscriptions(site: &Site) {
-    let Some(mut client) = Driver::start(Client::Python, &site.weir.service_url()) else { return };
+    let mut client = Driver::start(Client::Python, &site.weir.service_url());
     let topic = site.create_partitioned("events");
     let list = || site.json(&format!("subscription list {topic}"));
     let expect = |field, expected: Value| {
@@ -187,16 +187,16 @@ fn embedded_messages_are_found_and_subscriptions_rewound() {
 
 #[test]
 fn gateway_messages_are_found_and_subscriptions_rewound() {
-    let Some(site) = Site::gateway("operator", |home| home) else { return };
+    let site = Site::gateway("operator", |home| home);
     check_messages(&site);
     check_subscriptions(&site);
 }
 
 /// Switches the lister of `site` while a pattern consumer uses `other`, or else the same instance.
 fn check_lister(mut site: Site, other: Option<&Weir>, consumer_options: &str) {
-    let Some(artifact) = artifacts::read("tenant-lister", Form::Component) else { return };
+    let artifact = artifacts::read("tenant-lister", Form::Component);
     let url = other.unwrap_or(&site.weir).service_url();
-    let Some(mut client) = Driver::start(Client::Java("4.2.4"), &url) else { return };
+    let mut client = Driver::start(Client::Java("4.2.4"), &url);
     let [by_team, by_owner] = ["team", "owner"].map(|name| {
         site.put(name, &json!({ name: "red" }));
         client.publish(&site.topic(name), "", &[name]);
@@ -251,7 +251,7 @@ fn gateways_share_the_chosen_lister() {
     let shared = |home: Home| {
         home.set(&format!("gateway.state={}", state.path().display())).with_long_deadline(LISTER)
     };
-    let Some(site) = Site::gateway("chosen-lister", shared) else { return };
+    let site = Site::gateway("chosen-lister", shared);
     let other = shared(site.cluster.unwrap().gateway()).start();
     check_lister(site, Some(&other), "");
 }

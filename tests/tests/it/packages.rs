@@ -9,7 +9,7 @@ use weir_tests::artifacts::{self, Form};
 use weir_tests::pulsar_cluster::{self, PulsarCluster};
 use weir_tests::security::Secrets;
 use weir_tests::weir::{binary, isolated};
-use weir_tests::{is_available, python, target, workspace};
+use weir_tests::{python, require, target, workspace};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -49,8 +49,8 @@ fn relocate(config: &str) -> String {
 
 #[test]
 fn archive_and_debian_package_run_the_main_job() {
-    let Some(python) = python::interpreter() else { return };
-    let Some(native) = artifacts::read("late-flights", Form::Native) else { return };
+    let python = python::interpreter();
+    let native = artifacts::read("late-flights", Form::Native);
     let directory = tempfile::Builder::new().prefix("weir packages").tempdir().unwrap();
     let out = directory.path();
     run(Command::new(workspace().join("packaging/dist"))
@@ -121,17 +121,15 @@ struct Chart {
 }
 
 impl Chart {
-    fn new() -> Option<Self> {
+    fn new() -> Self {
         let [helm, validator] = ["tools/bin/helm", "tools/kubernetes/bin"].map(|path| target().join(path));
         let directory = tempfile::tempdir().unwrap();
         let page = fs::read_to_string(workspace().join("docs/deployment.md")).unwrap();
         let example = page.split("```").find_map(|block| block.strip_prefix("yaml")).unwrap();
         fs::write(directory.path().join("example.yaml"), example).unwrap();
-        (is_available(&helm, "helm") && is_available(&validator, "helm")).then_some(Self {
-            directory,
-            helm,
-            validator,
-        })
+        require(&helm, "helm");
+        require(&validator, "helm");
+        Self { directory, helm, validator }
     }
 
     fn helm(&self, action: &str, overrides: &Value) -> Command {
@@ -176,8 +174,8 @@ fn mount_volumes(objects: &Value, secrets: &Secrets, root: &Path) {
 
 #[test]
 fn chart_configures_a_working_gateway() {
-    let (Some(chart), Some(python)) = (Chart::new(), python::interpreter()) else { return };
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let (chart, python) = (Chart::new(), python::interpreter());
+    let cluster = PulsarCluster::shared();
     let (secrets, token) = (Secrets::new(), pulsar_cluster::sign(&json!({ "sub": "admin" })));
     fs::rename(secrets.issue("tls").0, secrets.path("tls.crt")).unwrap();
     secrets.write("secret.key", pulsar_cluster::TOKEN_KEY);
@@ -249,7 +247,7 @@ fn requires_state(objects: &Value) -> bool {
 
 #[test]
 fn chart_requires_and_creates_the_state_only_for_a_new_installation() {
-    let Some(chart) = Chart::new() else { return };
+    let chart = Chart::new();
     let required = |value: bool| json!({ "config": { "gateway": { "state-required": value } } });
     for (is_upgrade, overrides, expected) in [
         (true, json!({}), [false, false]),
@@ -285,7 +283,7 @@ fn assert_ports(objects: &Value, suffix: &str, scheme: &str) {
 
 #[test]
 fn chart_renders_without_tls_and_explains_bad_values() {
-    let Some(chart) = Chart::new() else { return };
+    let chart = Chart::new();
     let objects = chart.render(&json!({
         "tls": { "secretName": "" },
         "secrets": { "tokenPublicKey": { "secretName": "" }, "adminToken": { "secretName": "admin" } },

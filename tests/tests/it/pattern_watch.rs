@@ -87,7 +87,7 @@ fn hidden_topics_stay_hidden_across_restart() {
     // Connect with a host name other than the advertised one, so that the client lists topics on one
     // connection and watches on another.
     let url = format!("pulsar://localhost:{}", proxy.address.port());
-    let Some(mut client) = JAVA.start(&url) else { return };
+    let mut client = JAVA.start(&url);
     // It never polls during the test, so only its watch finds new topics.
     consume(&mut client, "c", &full_name("x-.*"), "\t.env=prod\tperiod=3600");
     consume(&mut client, "plain", &full_name("y-.*"), "\tperiod=3600");
@@ -114,12 +114,12 @@ fn hidden_topics_stay_hidden_across_restart() {
 
 #[test]
 fn partitioned_topics_are_found_with_custom_lister_and_long_names() {
-    let Some(lister) = artifacts::read("tenant-lister", Form::Component) else { return };
+    let lister = artifacts::read("tenant-lister", Form::Component);
     let home = Home::new()
         .config("[listing]\nclass = \"demo.TenantLister\"\nconfig = { rules = [{ property = \"team\" }] }\n");
     home.install_plugin("tenant-lister.wasm", &lister);
     let weir = home.with_long_deadline("demo.TenantLister").start();
-    let Some(mut client) = JAVA.start(&weir.service_url()) else { return };
+    let mut client = JAVA.start(&weir.service_url());
     let mut connection = Connection::open(weir.pulsar);
     let long = format!("x{}", "-and-on".repeat(10));
     for topic in ["x", &long] {
@@ -139,7 +139,7 @@ fn java_client_matches_whole_base_name() {
     // Patterns match the whole base name of a topic. weir leaves two of the cases to the client: an overlong
     // pattern and a look-ahead.
     let weir = Home::new().start();
-    let Some(mut client) = JAVA.start(&weir.service_url()) else { return };
+    let mut client = JAVA.start(&weir.service_url());
     create(&weir, "tp", Some(3));
     let partitions = ["tp-partition-0", "tp-partition-1", "tp-partition-2"];
     let mut connection = Connection::open(weir.pulsar);
@@ -179,7 +179,7 @@ fn java_client_consumes_recreated_topic_from_start() {
     let weir = Home::new().start();
     create(&weir, "x1", Some(2));
     create(&weir, "x2", None);
-    let Some(mut client) = JAVA.start(&weir.service_url()) else { return };
+    let mut client = JAVA.start(&weir.service_url());
     consume(&mut client, "s", &full_name("x.*"), "");
     check_recreated_topic(&weir, |timeout| next(&mut client, "s", timeout));
 }
@@ -187,7 +187,7 @@ fn java_client_consumes_recreated_topic_from_start() {
 #[test]
 fn java_client_follows_topics_in_each_domain() {
     let weir = Home::new().start();
-    let Some(mut client) = JAVA.start(&weir.service_url()) else { return };
+    let mut client = JAVA.start(&weir.service_url());
     let non_persistent = "non-persistent://public/default/x-passing";
     let topics = [full_name("x-stored"), non_persistent.to_owned()];
     for topic in &topics {

@@ -65,12 +65,11 @@ pub(super) fn publish(connection: &mut Connection, topic: &str, producer: u64, p
 }
 
 /// Starts a stock pattern consumer that discovers topics every second and reads from the earliest position.
-fn follow(weir: &Weir, pattern: &str, subscription: &str) -> Option<Script> {
+fn follow(weir: &Weir, pattern: &str, subscription: &str) -> Script {
     let (url, pattern) = (weir.service_url(), full_name(pattern));
-    let consumer =
-        python::start("consume.py", &[&url, &pattern, subscription, "--pattern", "--period", "1"])?;
+    let consumer = python::start("consume.py", &[&url, &pattern, subscription, "--pattern", "--period", "1"]);
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
-    Some(consumer)
+    consumer
 }
 
 fn payload(message: &Value) -> String {
@@ -96,13 +95,12 @@ fn topic_names_are_preserved_everywhere() {
     let mut by_binary = list(&mut connection, 1, None).body.texts(2);
     by_binary.sort();
     assert_eq!(by_binary, expected);
-    if let Some(consumer) = &consumer {
-        let mut received: Vec<String> = names.iter().map(|_| payload(&consumer.json())).collect();
-        received.sort();
-        let mut names = names.map(str::to_owned);
-        names.sort();
-        assert_eq!(received, names);
-    }
+
+    let mut received: Vec<String> = names.iter().map(|_| payload(&consumer.json())).collect();
+    received.sort();
+    let mut names = names.map(str::to_owned);
+    names.sort();
+    assert_eq!(received, names);
     drop(consumer);
     for name in names {
         let stats = weir.stats(&format!("public/default/{}", encoded(name)));
@@ -176,7 +174,6 @@ fn pattern_matches_whole_base_name() {
             assert_eq!((names, response.body.int(3)), (expected, Some(1)), "{start}{pattern}");
         }
         // Each message arrives exactly once.
-        let Some(consumer) = consumer else { continue };
         let mut received: Vec<String> = consumer.rest().iter().map(payload).collect();
         received.sort();
         assert_eq!(received, expected, "{pattern}");
@@ -267,7 +264,7 @@ fn deleted_topic_stays_deleted_and_recreated_one_is_consumed_from_start() {
     let weir = Home::new().start();
     create(&weir, "x1", Some(2));
     create(&weir, "x2", None);
-    let Some(consumer) = follow(&weir, "x.*", "s") else { return };
+    let consumer = follow(&weir, "x.*", "s");
     check_recreated_topic(&weir, |time| {
         consumer.line_within(time).map(|line| payload(&serde_json::from_str(&line).unwrap()))
     });
@@ -277,7 +274,7 @@ fn deleted_topic_stays_deleted_and_recreated_one_is_consumed_from_start() {
 fn failed_listing_does_not_make_client_unsubscribe() {
     let weir = Home::new().set("listing.max-topics=3").start();
     create(&weir, "x", Some(1));
-    let Some(consumer) = follow(&weir, "x.*", "s") else { return };
+    let consumer = follow(&weir, "x.*", "s");
     let mut connection = Connection::open(weir.pulsar);
     publish(&mut connection, &full_name("x-partition-0"), 1, "before");
     assert_eq!(payload(&consumer.json()), "before");
@@ -301,9 +298,9 @@ fn failed_listing_does_not_make_client_unsubscribe() {
 fn non_persistent_topic_delivers_to_connected_consumers() {
     let weir = Home::new().start();
     let (url, topic) = (weir.service_url(), "non-persistent://public/default/now");
-    let Some(consumer) = python::start("consume.py", &[&*url, topic, "s"]) else { return };
+    let consumer = python::start("consume.py", &[&*url, topic, "s"]);
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
-    let mut producing = python::start("produce.py", &[&*url, topic, "--batch", "2"]).unwrap();
+    let mut producing = python::start("produce.py", &[&*url, topic, "--batch", "2"]);
     for n in 0..4 {
         producing.send(&json!({ "payload": n.to_string() }).to_string());
     }

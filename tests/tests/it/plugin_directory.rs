@@ -60,9 +60,7 @@ enum ReplaceMethod {
 }
 
 fn check_replacing(form: Form) {
-    let (Some(odd), Some(even)) = (artifacts::read("odd", form), artifacts::read("even", form)) else {
-        return;
-    };
+    let (odd, even) = (artifacts::read("odd", form), artifacts::read("even", form));
     let weir = home().start();
     let name = format!("swap.{}", form.file_extension());
     let path = weir.home().plugins().join(&name);
@@ -111,11 +109,7 @@ fn library_reloads_when_file_changes() {
 
 #[test]
 fn change_is_detected_despite_equal_size_and_mtime() {
-    let (Some(mut odd), Some(mut even)) =
-        (artifacts::read("odd", Form::Native), artifacts::read("even", Form::Native))
-    else {
-        return;
-    };
+    let (mut odd, mut even) = (artifacts::read("odd", Form::Native), artifacts::read("even", Form::Native));
     // A library tolerates trailing bytes.
     let size = odd.len().max(even.len());
     odd.resize(size, 0);
@@ -148,9 +142,7 @@ fn change_is_detected_despite_equal_size_and_mtime() {
 
 /// Slowly copies a new version over the active one. The old version stays active until the copy is complete.
 fn check_slow_copy(form: Form) {
-    let (Some(odd), Some(even)) = (artifacts::read("odd", form), artifacts::read("even", form)) else {
-        return;
-    };
+    let (odd, even) = (artifacts::read("odd", form), artifacts::read("even", form));
     let weir = home().start();
     let name = format!("swap.{}", form.file_extension());
     let path = weir.home().plugins().join(&name);
@@ -207,11 +199,8 @@ fn slowly_copied_library_loads_when_complete() {
 /// A file provides one class. Changing its class unregisters the previous one, unless that is bound.
 #[test]
 fn file_with_new_class_unregisters_previous_class() {
-    let (Some(odd), Some(late)) =
-        (artifacts::read("odd", Form::Component), artifacts::read("late-flights", Form::Component))
-    else {
-        return;
-    };
+    let (odd, late) =
+        (artifacts::read("odd", Form::Component), artifacts::read("late-flights", Form::Component));
     let weir = home().start();
     weir.home().install_plugin("one.wasm", &odd);
     weir.wait_until_active(CLASS, &odd);
@@ -235,13 +224,13 @@ fn file_with_new_class_unregisters_previous_class() {
 
 #[test]
 fn temporary_and_hidden_files_are_ignored() {
-    let Some(odd) = artifacts::read("odd", Form::Component) else { return };
+    let odd = artifacts::read("odd", Form::Component);
     let weir = home().start();
     for name in ["swap.wasm~", ".swap.wasm.swp", "swap.wasm.tmp", ".swap.wasm", "#swap.wasm#", "swap.txt"] {
         weir.home().install_plugin(name, &odd);
     }
     // Once a later valid file has been loaded, the others have been scanned too.
-    let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
+    let late = artifacts::read("late-flights", Form::Component);
     weir.home().install_plugin("late.wasm", &late);
     weir.wait_until_active("demo.LateFlights", &late);
     assert_eq!(weir.active_checksum(CLASS), None);
@@ -250,11 +239,7 @@ fn temporary_and_hidden_files_are_ignored() {
 
 #[test]
 fn restart_does_not_revert_upload() {
-    let (Some(odd), Some(even)) =
-        (artifacts::read("odd", Form::Component), artifacts::read("even", Form::Component))
-    else {
-        return;
-    };
+    let (odd, even) = (artifacts::read("odd", Form::Component), artifacts::read("even", Form::Component));
     let weir = home().start();
     weir.home().install_plugin("swap.wasm", &odd);
     weir.wait_until_active(CLASS, &odd);
@@ -268,7 +253,7 @@ fn restart_does_not_revert_upload() {
 
 #[test]
 fn removed_class_reloads_when_file_is_rewritten() {
-    let Some(odd) = artifacts::read("odd", Form::Component) else { return };
+    let odd = artifacts::read("odd", Form::Component);
     let weir = home().start();
     weir.home().install_plugin("swap.wasm", &odd);
     weir.wait_until_active(CLASS, &odd);
@@ -315,11 +300,7 @@ fn extension_awaiting_config_is_not_logged_as_error() {
 
 #[test]
 fn second_file_for_active_class_is_rejected() {
-    let (Some(odd), Some(even)) =
-        (artifacts::read("odd", Form::Component), artifacts::read("even", Form::Component))
-    else {
-        return;
-    };
+    let (odd, even) = (artifacts::read("odd", Form::Component), artifacts::read("even", Form::Component));
     let weir = home().start();
     weir.home().install_plugin("first.wasm", &odd);
     weir.wait_until_active(CLASS, &odd);

@@ -21,7 +21,7 @@ fn send(client: &mut Session, name: &str, payload: &str) -> Result<Option<Fields
 #[test]
 fn waiting_producer_gets_exclusive_access_and_is_fenced() {
     let weir = Home::new().start();
-    let Some(mut client) = JAVA.start(&weir.service_url()) else { return };
+    let mut client = JAVA.start(&weir.service_url());
     let produce = |name: &str, access: &str| format!("produce\tas={name}\ttopic={TOPIC}\taccess={access}");
     request(&mut client, &produce("first", "Exclusive"));
     request(&mut client, &produce("second", "WaitForExclusive"));
@@ -36,7 +36,7 @@ fn waiting_producer_gets_exclusive_access_and_is_fenced() {
     assert!(request(&mut client, "turn\tas=second\twithin=150000").is_some());
     send(&mut client, "second", "a").unwrap();
 
-    let mut other = JAVA.start(&weir.service_url()).expect("the client started before");
+    let mut other = JAVA.start(&weir.service_url());
     request(&mut other, &produce("third", "ExclusiveWithFencing"));
     send(&mut other, "third", "b").unwrap();
     let error = send(&mut client, "second", "c").unwrap_err();
@@ -49,7 +49,7 @@ fn waiting_producer_gets_exclusive_access_and_is_fenced() {
 
 /// Sends these sequence numbers with a fixed producer name. Some may have been sent before.
 fn send_numbers(weir: &Weir, options: &str, numbers: std::ops::Range<u64>) {
-    let mut client = JAVA.start(&weir.service_url()).expect("the client started before");
+    let mut client = JAVA.start(&weir.service_url());
     request(&mut client, &format!("produce\tas=p\ttopic={TOPIC}\tname=one{options}"));
     for n in numbers {
         let payload = format!("{n}-").repeat(if options.contains("chunked") { 40_000 } else { 1 });
@@ -61,11 +61,10 @@ fn send_numbers(weir: &Weir, options: &str, numbers: std::ops::Range<u64>) {
 #[track_caller]
 fn check_deduplication(options: &str) {
     let weir = Home::new().set("broker.deduplication=true").set("limits.max-message-size=64KiB").start();
-    let Some(_) = JAVA.start(&weir.service_url()) else { return };
     send_numbers(&weir, options, 0..5);
     let weir = weir.kill().start();
     send_numbers(&weir, options, 2..8);
-    let mut client = JAVA.start(&weir.service_url()).expect("the client started before");
+    let mut client = JAVA.start(&weir.service_url());
     request(&mut client, &format!("consume\tas=c\ttopic={TOPIC}\tsubscription=s"));
     for n in 0..8 {
         let message = request(&mut client, "receive\tas=c\twithin=150000").expect("a message arrives");
@@ -86,14 +85,13 @@ fn resent_chunked_messages_are_deduplicated() {
 #[test]
 fn unconsumed_messages_expire() {
     let weir = Home::new().set("storage.retention-check=100ms").start();
-    let Some(mut client) = JAVA.start(&weir.service_url()) else { return };
+    let mut client = JAVA.start(&weir.service_url());
     request(&mut client, &format!("consume\tas=c\ttopic={TOPIC}\tsubscription=s"));
     request(&mut client, "close\tas=c");
     request(&mut client, &format!("produce\tas=p\ttopic={TOPIC}"));
     send(&mut client, "p", "a").unwrap();
     assert_eq!(weir.backlog("public/default/t", "s"), 1);
-    let mut admin =
-        weir_tests::stock::admin(&format!("http://{}", weir.admin)).expect("the admin client is installed");
+    let mut admin = weir_tests::stock::admin(&format!("http://{}", weir.admin));
     request(&mut admin, "namespaces.setNamespaceMessageTTL\tpublic/default\t1");
     weir.wait_for_backlog("public/default/t", "s", 0);
     let ttl = request(&mut admin, "namespaces.getNamespaceMessageTTL\tpublic/default").expect("a result");

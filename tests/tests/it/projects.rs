@@ -34,9 +34,9 @@ fn build_from_clone(name: &str, language: &str, kind: &str) -> Project {
     project
 }
 
-fn check_filter(language: &str) -> Option<Project> {
+fn check_filter(language: &str) -> Project {
     const CLASS: &str = "my.UrgentOrders";
-    python::interpreter()?;
+    python::interpreter();
     let project = build_from_clone("urgent-orders", language, "filter");
     let tried = project.try_artifact("wasm", &json!({}));
     assert_eq!(column(&tried, "verdict"), ["reject", "accept", "reject", "reject", "accept"]);
@@ -44,16 +44,16 @@ fn check_filter(language: &str) -> Option<Project> {
     let weir = Home::new().with_long_deadline(CLASS).start();
     succeeded(&weir.command(&["extension", "register", &project.artifact("wasm")]));
     weir.bind("orders", "s", CLASS, &json!({"above": 4}), "withhold");
-    let consumer = python::start("consume.py", &[&weir.service_url(), "orders", "s", "--count", "3"])?;
+    let consumer = python::start("consume.py", &[&weir.service_url(), "orders", "s", "--count", "3"]);
     assert_eq!(consumer.json()["subscribed"], true);
-    let mut producer = python::start("produce.py", &[&weir.service_url(), "orders"])?;
+    let mut producer = python::start("produce.py", &[&weir.service_url(), "orders"]);
     producer.send(fs::read_to_string(project.path("messages.jsonl")).unwrap().trim_end());
     assert_eq!(producer.rest().len(), 5);
     let received = [consumer.json(), consumer.json(), consumer.json()];
     assert_eq!(column(&received, "payload"), ["a pump", "a rope", "a boat"]);
 
     check_syntax_error(&project);
-    Some(project)
+    project
 }
 
 /// A syntax error fails the build, and the previous component stays.
@@ -78,7 +78,7 @@ fn check_lister(language: &str) {
         succeeded(&weir.command(&["topic", "create", team, "-p", &format!("team={team}")]));
     }
     let arguments = [&weir.service_url(), "persistent://public/default/.*", "s", "--pattern"];
-    let Some(consumer) = python::start("consume.py", &arguments) else { return };
+    let consumer = python::start("consume.py", &arguments);
     assert_eq!(consumer.json()["subscribed"], true);
     let is_subscribed = |topic| weir.stats(topic)["subscriptions"].get("s").is_some();
     assert!(is_subscribed("public/default/all") && !is_subscribed("public/default/red"));
@@ -86,7 +86,7 @@ fn check_lister(language: &str) {
 
 #[test]
 fn rust_filter_works_in_both_forms() {
-    let Some(project) = check_filter("rust") else { return };
+    let project = check_filter("rust");
     let built: Value = succeeded(&project.weir(&["build", "--native", "-o", "json"])).parse().unwrap();
     assert_eq!(built, json!({"component": "./dist/urgent-orders.wasm", "native": "./dist/urgent-orders.so"}));
     assert_eq!(column(&project.try_artifact("so", &json!({})), "matches"), [true; 5]);

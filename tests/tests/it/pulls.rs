@@ -204,7 +204,7 @@ fn proxied_filter_upload_may_exceed_message_size_limit() {
 
 #[test]
 fn pull_reports_progress_of_slow_filter() {
-    let Some(library) = artifacts::read("misbehaving", Form::Native) else { return };
+    let library = artifacts::read("misbehaving", Form::Native);
     let weir = Home::new().set("plugins.poll=100ms").start();
     weir.home().install_plugin("misbehaving.so", &library);
     weir.wait_until_active("demo.Misbehaving", &library);
@@ -230,7 +230,7 @@ fn pull_reports_progress_of_slow_filter() {
 #[test]
 fn run_of_failing_messages_does_not_block_queue() {
     const CLASS: &str = "demo.Misbehaving";
-    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
+    let filter = artifacts::read("misbehaving", Form::Component);
     for (setup, mut next) in [(Setup::embedded(), 0), (Setup::proxied(), 1)] {
         send(&setup.broker, &["error"; 80]);
         send(&setup.broker, &["accept"]);

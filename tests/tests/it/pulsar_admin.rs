@@ -21,9 +21,9 @@ fn check(tool: &mut Session, line: &str) {
 }
 
 fn run_all(version: &str) {
-    let Some(filter) = artifacts::read("late-flights", Form::Component) else { return };
+    let filter = artifacts::read("late-flights", Form::Component);
     let weir = offload::home().with_long_deadline(CLASS).start();
-    let Some(mut tool) = stock::pulsar_admin(version, &format!("http://{}", weir.admin)) else { return };
+    let mut tool = stock::pulsar_admin(version, &format!("http://{}", weir.admin));
     let _ = weir.register(CLASS, &filter).ok();
     let mut client = Connection::open(weir.pulsar);
     assert_eq!(client.producer("persistent://public/default/old", 1, 1).kind, kind::PRODUCER_SUCCESS);

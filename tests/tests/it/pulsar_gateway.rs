@@ -62,13 +62,13 @@ struct Gateway {
 
 impl Gateway {
     /// Returns `None` if a prerequisite is missing and skipping is allowed.
-    fn start(namespace: &str, (class, artifact): Filter, settings: &[&str]) -> Option<Self> {
-        let artifact = artifacts::read(artifact, Form::Component)?;
-        let cluster = PulsarCluster::shared()?;
+    fn start(namespace: &str, (class, artifact): Filter, settings: &[&str]) -> Self {
+        let artifact = artifacts::read(artifact, Form::Component);
+        let cluster = PulsarCluster::shared();
         let home = settings.iter().fold(cluster.gateway(), |home, setting| home.set(setting));
         let weir = home.with_long_deadline(class).start();
         let _ = weir.register(class, &artifact).ok();
-        Some(Self { weir, cluster, namespace: cluster.create_namespace(namespace), class })
+        Self { weir, cluster, namespace: cluster.create_namespace(namespace), class }
     }
 
     fn topic(&self, name: &str) -> String {
@@ -104,9 +104,8 @@ impl Gateway {
     }
 
     /// Starts stock clients that connect to the gateway.
-    fn clients<const N: usize>(&self, clients: [Client; N]) -> Option<[Driver; N]> {
-        let started = clients.iter().map(|client| Driver::start(*client, &self.weir.service_url()));
-        started.collect::<Option<Vec<_>>>()?.try_into().ok()
+    fn clients<const N: usize>(&self, clients: [Client; N]) -> [Driver; N] {
+        clients.map(|client| Driver::start(client, &self.weir.service_url()))
     }
 
     /// Returns a subscription's entry in the gateway's status, or `null`.

@@ -26,8 +26,8 @@ struct Namespace {
 
 impl Namespace {
     /// Creates a namespace with [`TOPICS`]. Returns `None` if Pulsar is missing and skipping is allowed.
-    fn create(name: &str) -> Option<Self> {
-        let cluster = PulsarCluster::shared()?;
+    fn create(name: &str) -> Self {
+        let cluster = PulsarCluster::shared();
         let namespace = Self { cluster, name: cluster.create_namespace(name) };
         namespace.call("PUT", "orders", &json!({ "env": "prod" }));
         namespace.call("PUT", "tests", &json!({ "env": "test" }));
@@ -36,7 +36,7 @@ impl Namespace {
         let body = json!({ "partitions": 2, "properties": { "env": "prod" } }).to_string();
         let headers = [("Content-Type", "application/vnd.partitioned-topic-metadata+json")];
         let _ = http::call(cluster.brokers[0].admin, "PUT", &path, &headers, body.as_bytes()).unwrap().ok();
-        Some(namespace)
+        namespace
     }
 
     fn topic(&self, local: &str) -> String {
@@ -118,9 +118,9 @@ fn prod() -> Fields {
 
 #[test]
 fn java_consumer_follows_the_topics_with_its_properties() {
-    let Some(namespace) = Namespace::create("list-java") else { return };
+    let namespace = Namespace::create("list-java");
     let weir = namespace.cluster.gateway().start();
-    let Some(mut java) = Client::Java("4.2.4").start(&weir.service_url()) else { return };
+    let mut java = Client::Java("4.2.4").start(&weir.service_url());
     assert_eq!(namespace.subscribe(&mut java, "\t.env=prod"), PROD);
     // A watch on the broker would add both.
     namespace.call("PUT", "new-test", &json!({ "env": "test" }));
@@ -132,10 +132,10 @@ fn java_consumer_follows_the_topics_with_its_properties() {
 
 #[test]
 fn rule_applies_to_python_consumer() {
-    let Some(namespace) = Namespace::create("list-python") else { return };
+    let namespace = Namespace::create("list-python");
     let rules = "[listing]\nrules = [{ client-version = \"Pulsar-CPP\", properties = { env = \"prod\" } }]\n";
     let weir = namespace.cluster.gateway().config(rules).start();
-    let Some(mut python) = Client::Python.start(&weir.service_url()) else { return };
+    let mut python = Client::Python.start(&weir.service_url());
     assert_eq!(namespace.subscribe(&mut python, ""), PROD);
     namespace.expect_delivery(&mut python, "orders");
     namespace.expect(&weir, PERSISTENT, Fields::new, &namespace.topics(&TOPICS));
@@ -143,7 +143,7 @@ fn rule_applies_to_python_consumer() {
 
 #[test]
 fn rule_matches_the_properties_of_a_relayed_subscription() {
-    let Some(namespace) = Namespace::create("list-subscribed") else { return };
+    let namespace = Namespace::create("list-subscribed");
     let rule = "{ subscription-properties = { team = \"qa\" }, properties = { env = \"test\" } }";
     let weir = namespace.cluster.gateway().config(&format!("[listing]\nrules = [{rule}]\n")).start();
     let topic = namespace.topic("tests");
@@ -161,8 +161,8 @@ fn rule_matches_the_properties_of_a_relayed_subscription() {
 
 #[test]
 fn sample_lister_answers_the_command_line() {
-    let Some(lister) = artifacts::read("tenant-lister", Form::Component) else { return };
-    let Some(namespace) = Namespace::create("list-tenants") else { return };
+    let lister = artifacts::read("tenant-lister", Form::Component);
+    let namespace = Namespace::create("list-tenants");
     let home = namespace.cluster.gateway().with_long_deadline("demo.TenantLister").config(
         "[listing]\nclass = \"demo.TenantLister\"\nconfig = { rules = [{ property = \"team\", topic_property = \"env\" }] }\n",
     );
@@ -189,7 +189,7 @@ fn sample_lister_answers_the_command_line() {
 
 #[test]
 fn listing_follows_names_partitions_and_properties() {
-    let Some(namespace) = Namespace::create("list-changes") else { return };
+    let namespace = Namespace::create("list-changes");
     let weir = namespace.cluster.gateway().set("gateway.pulsar-properties-refresh=1s").start();
     let hash = namespace.expect(&weir, PERSISTENT, prod, &namespace.topics(&PROD)).body.text(4);
     let same = namespace.expect(&weir, PERSISTENT, || Fields::new().bytes(5, &hash).and(prod()), &[]);
@@ -214,7 +214,7 @@ fn listing_follows_names_partitions_and_properties() {
 
 #[test]
 fn unknown_properties_are_an_error_and_names_need_no_admin_api() {
-    let Some(namespace) = Namespace::create("list-unknown") else { return };
+    let namespace = Namespace::create("list-unknown");
     let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     for (url, cause) in
         [(format!("http://{closed}"), closed.to_string()), (String::new(), "is not set".to_owned())]

@@ -24,12 +24,12 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn start(name: &str, configure: impl FnOnce(Home) -> Home) -> Option<Self> {
-        let cluster = PulsarCluster::shared()?;
+    fn start(name: &str, configure: impl FnOnce(Home) -> Home) -> Self {
+        let cluster = PulsarCluster::shared();
         let weir = configure(cluster.gateway()).start();
         let fixture = Self { cluster, weir, namespace: cluster.create_namespace(name) };
         fixture.call("PUT", "t/subscription/s", &Value::Null);
-        Some(fixture)
+        fixture
     }
 
     fn topic(&self, name: &str) -> String {
@@ -62,7 +62,7 @@ impl Fixture {
         });
     }
 
-    fn client(&self, client: Client) -> Option<Driver> {
+    fn client(&self, client: Client) -> Driver {
         Driver::start(client, &self.weir.service_url())
     }
 
@@ -105,8 +105,8 @@ fn without_retries(home: Home) -> Home {
 
 #[test]
 fn quarantine_works_in_a_strict_namespace_and_does_not_expire() {
-    let Some(fixture) = Fixture::start("letters-strict", |home| home) else { return };
-    let Some(mut client) = fixture.client(Client::Python) else { return };
+    let fixture = Fixture::start("letters-strict", |home| home);
+    let mut client = fixture.client(Client::Python);
     fixture.call("PUT", "out/subscription/out", &Value::Null);
     // With transactions on, a broker loads no topic unless it may read this one exclusively.
     let snapshots = "__transaction_buffer_snapshot";
@@ -147,10 +147,8 @@ fn quarantine_works_in_a_strict_namespace_and_does_not_expire() {
 
 #[test]
 fn release_publishes_one_copy_with_its_key_properties_and_chunks() {
-    let Some(fixture) = Fixture::start("letters-release", without_retries) else { return };
-    let (Some(mut client), topic) = (fixture.client(Client::Java("4.2.4")), fixture.topic("t")) else {
-        return;
-    };
+    let fixture = Fixture::start("letters-release", without_retries);
+    let (mut client, topic) = (fixture.client(Client::Java("4.2.4")), fixture.topic("t"));
     fixture.set_policies(&json!({ "deduplication": true }));
     fixture.call("PUT", &format!("{LETTERS}/partitions"), &json!(2));
     fixture.call("PUT", "out/partitions", &json!(3));
@@ -193,9 +191,9 @@ fn release_publishes_one_copy_with_its_key_properties_and_chunks() {
 
 #[test]
 fn release_registers_schemas_and_keeps_what_the_target_refuses() {
-    let Some(fixture) = Fixture::start("letters-schemas", without_retries) else { return };
-    let Some(mut typed) = stock::schemas(&fixture.weir.service_url()) else { return };
-    let Some(mut client) = fixture.client(Client::Python) else { return };
+    let fixture = Fixture::start("letters-schemas", without_retries);
+    let mut typed = stock::schemas(&fixture.weir.service_url());
+    let mut client = fixture.client(Client::Python);
     let mut run = |verb: &str, topic: &str, rest: &str| {
         typed.request(&format!("{verb}\t{}\t{rest}", fixture.topic(topic))).unwrap().unwrap()["said"].clone()
     };
@@ -219,7 +217,7 @@ fn release_needs_the_right_to_produce_and_keeps_incomplete_messages() {
     let (secrets, token) = (Secrets::new(), |role: &str| sign(&json!({ "sub": role })));
     secrets.write("secret.key", TOKEN_KEY);
     let secure = |home| secrets.secure(home).acting_with(&token(SUPERUSER));
-    let Some(fixture) = Fixture::start("letters-rights", secure) else { return };
+    let fixture = Fixture::start("letters-rights", secure);
     let (cluster, tenant) = (fixture.cluster, format!("letters-{}", std::process::id()));
     let info = json!({ "adminRoles": ["owner"], "allowedClusters": ["test"] });
     let _ = cluster.call("PUT", &format!("/admin/v2/tenants/{tenant}"), &info).ok();
@@ -272,8 +270,8 @@ fn gateway_without_admin_rights_warns_and_uses_automatic_creation() {
     let secrets = Secrets::new();
     let token =
         setting("gateway.pulsar-token-file", &secrets.write("token", sign(&json!({ "sub": "plain" }))));
-    let Some(fixture) = Fixture::start("letters-plain", |home| home.set(&token)) else { return };
-    let Some(mut client) = fixture.client(Client::Python) else { return };
+    let fixture = Fixture::start("letters-plain", |home| home.set(&token));
+    let mut client = fixture.client(Client::Python);
     fixture.set_policies(&json!({
         "permissions/plain": ["produce", "consume"],
         "autoTopicCreation": { "allowAutoTopicCreation": true, "topicType": "partitioned", "defaultNumPartitions": 2 },
@@ -287,8 +285,8 @@ fn gateway_without_admin_rights_warns_and_uses_automatic_creation() {
 
 #[test]
 fn binding_warns_of_routing_and_of_a_full_namespace_only_in_a_gateway() {
-    let Some(region) = artifacts::read("region", Form::Component) else { return };
-    let Some(fixture) = Fixture::start("letters-warnings", |home| home) else { return };
+    let region = artifacts::read("region", Form::Component);
+    let fixture = Fixture::start("letters-warnings", |home| home);
     let embedded = Home::new().start();
     for (weir, warns) in [(&fixture.weir, true), (&embedded, false)] {
         let _ = weir.register("demo.Region", &region).ok();
@@ -310,10 +308,8 @@ fn encrypted_batch_is_quarantined_and_released_where_encryption_is_required() {
     if !projects::is_full_run() {
         return;
     }
-    let Some(fixture) = Fixture::start("letters-encrypted", without_retries) else { return };
-    let (Some(mut client), topic) = (fixture.client(Client::Java("4.2.4")), fixture.topic("t")) else {
-        return;
-    };
+    let fixture = Fixture::start("letters-encrypted", without_retries);
+    let (mut client, topic) = (fixture.client(Client::Java("4.2.4")), fixture.topic("t"));
     fixture.set_policies(&json!({ "encryptionRequired": true }));
     assert!(fixture.bind("properties.ok == '1'").contains("takes only encrypted messages"));
     client.subscribe(&topic, "s", "\tencrypted=true");
@@ -330,7 +326,7 @@ fn quarantine_of_a_consumers_own_filter_is_created_only_with_its_rights() {
     if !projects::is_full_run() {
         return;
     }
-    let Some(fixture) = Fixture::start("letters-own", |home| home) else { return };
+    let fixture = Fixture::start("letters-own", |home| home);
     fixture.set_policies(&json!({
         "permissions/alice": ["produce", "consume"],
         "autoTopicCreation": { "allowAutoTopicCreation": false },
@@ -342,15 +338,15 @@ fn quarantine_of_a_consumers_own_filter_is_created_only_with_its_rights() {
             token_file: Some(secrets.write(role, sign(&json!({ "sub": role })))),
             ..Login::default()
         };
-        let mut client = Driver::start_as(Client::Python, &fixture.weir.service_url(), &login)?;
+        let mut client = Driver::start_as(Client::Python, &fixture.weir.service_url(), &login);
         client.subscribe(&topic, "s", &format!("\t.weir.filter=cel:{FILTER}"));
-        Some(client)
+        client
     };
-    let Some(mut alice) = subscribe("alice") else { return };
+    let mut alice = subscribe("alice");
     alice.publish(&topic, "", &[GOOD, "bad", GOOD]);
     fixture.weir.wait_for_log("or make the role an admin of the tenant");
     alice.run("close\tas=s");
-    let Some(mut admin) = subscribe("admin") else { return };
+    let mut admin = subscribe("admin");
     admin.consume("s", &[GOOD; 2]);
     fixture.expect_policy("messageTTL", "", 0);
 }

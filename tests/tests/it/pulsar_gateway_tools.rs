@@ -26,11 +26,11 @@ struct Setup {
 
 impl Setup {
     /// Returns `None` if a prerequisite is missing and skipping is allowed.
-    fn start(namespace: &str, class: &str, artifact: &str) -> Option<Self> {
-        let (artifact, cluster) = (artifacts::read(artifact, Form::Component)?, PulsarCluster::shared()?);
+    fn start(namespace: &str, class: &str, artifact: &str) -> Self {
+        let (artifact, cluster) = (artifacts::read(artifact, Form::Component), PulsarCluster::shared());
         let weir = start_gateway(cluster, class, &artifact);
-        let python = Client::Python.start(&weir.service_url())?;
-        Some(Self { weir, cluster, namespace: cluster.create_namespace(namespace), python })
+        let python = Client::Python.start(&weir.service_url());
+        Self { weir, cluster, namespace: cluster.create_namespace(namespace), python }
     }
 
     fn topic(&self, name: &str) -> String {
@@ -60,7 +60,7 @@ impl Setup {
     /// Publishes a message for each value of a property, with that value as its payload. Returns their ids.
     fn publish(&self, topic: &str, batch: &str, property: &str, values: &[&str]) -> Vec<String> {
         let producer = python::start("produce.py", &[&self.weir.service_url(), topic, "--batch", batch]);
-        let mut producer = producer.expect("the interpreter was checked earlier");
+        let mut producer = producer;
         for value in values {
             producer.send(
                 &json!({ "payload": value, "key": "k", "properties": { property: value } }).to_string(),
@@ -126,7 +126,7 @@ fn quarantined_ids(weir: &Weir, arguments: &[&str]) -> Vec<String> {
 
 #[test]
 fn quarantine_collapses_duplicates_and_drops_them_together() {
-    let Some(mut setup) = Setup::start("tools-quarantine", MISBEHAVING, "misbehaving") else { return };
+    let mut setup = Setup::start("tools-quarantine", MISBEHAVING, "misbehaving");
     let (topic, letters) = (setup.topic("t"), setup.topic("t-s-WEIR-DLQ"));
     setup.weir.bind(&topic, "s", MISBEHAVING, &Value::Null, "withhold");
     setup.subscribe(&topic, "s");
@@ -190,7 +190,7 @@ fn quarantine_collapses_duplicates_and_drops_them_together() {
 /// Both subscriptions have the dead-letter topic `a-b-c-WEIR-DLQ`.
 #[test]
 fn quarantine_separates_subscriptions_and_joins_chunks_and_partitions() {
-    let Some(mut setup) = Setup::start("tools-letters", MISBEHAVING, "misbehaving") else { return };
+    let mut setup = Setup::start("tools-letters", MISBEHAVING, "misbehaving");
     let (chunked, partitioned, letters) =
         (setup.topic("a"), setup.topic("a-b"), setup.topic("a-b-c-WEIR-DLQ"));
     let _ = setup.cluster.call("PUT", &format!("{}/partitions", topic_path(&partitioned)), &json!(2)).ok();
@@ -227,7 +227,7 @@ fn quarantine_separates_subscriptions_and_joins_chunks_and_partitions() {
 
 #[test]
 fn replay_reads_the_cluster_from_the_start_an_id_or_a_time() {
-    let Some(mut setup) = Setup::start("tools-replay", MISBEHAVING, "misbehaving") else { return };
+    let mut setup = Setup::start("tools-replay", MISBEHAVING, "misbehaving");
     let topic = setup.topic("t");
     setup.subscribe(&topic, "keep");
     setup.client("close\tas=c");
@@ -278,11 +278,10 @@ fn replay_reads_the_cluster_from_the_start_an_id_or_a_time() {
 
 #[test]
 fn why_combines_this_instance_with_the_cluster() {
-    let Some(mut setup) = Setup::start("tools-why", MISBEHAVING, "misbehaving") else { return };
+    let mut setup = Setup::start("tools-why", MISBEHAVING, "misbehaving");
     // Pulsar encodes this name in its URLs and statistics.
     let (topic, subscription) = (setup.topic("t"), "a b/c*");
-    let other =
-        start_gateway(setup.cluster, MISBEHAVING, &artifacts::read("misbehaving", Form::Component).unwrap());
+    let other = start_gateway(setup.cluster, MISBEHAVING, &artifacts::read("misbehaving", Form::Component));
     for weir in [&setup.weir, &other] {
         weir.bind(&topic, subscription, MISBEHAVING, &Value::Null, "withhold");
     }
@@ -337,8 +336,8 @@ fn why_combines_this_instance_with_the_cluster() {
 
 #[test]
 fn trace_shadow_mode_and_rollback_see_the_gateways_traffic() {
-    let Some(mut setup) = Setup::start("tools-rollout", SWAP, "odd") else { return };
-    let Some(even) = artifacts::read("even", Form::Component) else { return };
+    let mut setup = Setup::start("tools-rollout", SWAP, "odd");
+    let even = artifacts::read("even", Form::Component);
     let (topic, odd) = (setup.topic("t"), setup.weir.active_checksum(SWAP));
     command(&setup.weir, &["filter", "bind", "--topic", &topic, "-s", "s", SWAP], 0);
     setup.subscribe(&topic, "s");
@@ -387,7 +386,7 @@ fn trace_shadow_mode_and_rollback_see_the_gateways_traffic() {
 
 #[test]
 fn client_commands_work_and_broker_commands_say_why_they_do_not() {
-    let Some(setup) = Setup::start("tools-commands", SWAP, "odd") else { return };
+    let setup = Setup::start("tools-commands", SWAP, "odd");
     let (weir, topic) = (&setup.weir, setup.topic("t"));
     command(weir, &["filter", "bind", "--topic", &topic, SWAP], 0);
     assert!(command(weir, &["filter", "list"], 0).contains(&topic));

@@ -57,11 +57,11 @@ fn watch(connection: &mut Connection, namespace: &str, hash: &str) -> Received {
 
 #[test]
 fn java_consumers_that_list_and_watch_on_different_instances_get_only_their_new_topics() {
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let cluster = PulsarCluster::shared();
     let namespace = cluster.create_namespace("watch-java");
     let instances = [(); 2].map(|()| cluster.gateway().set("listing.watch-renewal=1h").start());
     let url = format!("pulsar://{}", balance(instances[0].pulsar, instances[1].pulsar));
-    let Some(mut java) = Driver::start(Client::Java("4.2.4"), &url) else { return };
+    let mut java = Driver::start(Client::Java("4.2.4"), &url);
     for env in ["prod", "test"] {
         let pattern = format!("pattern=persistent://{namespace}/.*\tperiod=3600");
         java.run(&format!("consume\tas={env}\tsubscription={env}\t{pattern}\t.env={env}"));
@@ -79,10 +79,10 @@ fn java_consumers_that_list_and_watch_on_different_instances_get_only_their_new_
 
 #[test]
 fn java_consumer_without_listing_properties_follows_its_rule() {
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let cluster = PulsarCluster::shared();
     let namespace = cluster.create_namespace("watch-old-java");
     let weir = cluster.gateway().config(ONLY_PROD).start();
-    let Some(mut java) = Driver::start(Client::Java("4.1.1"), &weir.service_url()) else { return };
+    let mut java = Driver::start(Client::Java("4.1.1"), &weir.service_url());
     java.run(&format!("consume\tas=s\tsubscription=s\tpattern=persistent://{namespace}/.*\tperiod=3600"));
     let hidden = create(cluster, &namespace, "hidden", "test");
     for name in ["a", "b"] {
@@ -94,7 +94,7 @@ fn java_consumer_without_listing_properties_follows_its_rule() {
 
 #[test]
 fn updates_name_only_the_topics_that_the_lister_shows() {
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let cluster = PulsarCluster::shared();
     let namespace = cluster.create_namespace("watch-rule");
     let weir = cluster.gateway().config(ONLY_PROD).start();
     create(cluster, &namespace, "a-hidden", "test");
@@ -131,7 +131,7 @@ fn updates_name_only_the_topics_that_the_lister_shows() {
 
 #[test]
 fn watches_are_offered_unless_they_are_turned_off() {
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let cluster = PulsarCluster::shared();
     for is_on in [true, false] {
         let weir = cluster.gateway().set(&format!("listing.watchers={is_on}")).start();
         assert_eq!(connect(weir.pulsar, "weir-tests", "admin").1, [is_on; 2]);

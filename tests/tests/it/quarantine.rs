@@ -25,12 +25,12 @@ fn home() -> Home {
 }
 
 /// Starts weir with the filter registered. Returns `None` if a prerequisite is missing.
-fn start(home: Home) -> Option<Weir> {
-    let filter = artifacts::read("misbehaving", Form::Component)?;
-    python::interpreter()?;
+fn start(home: Home) -> Weir {
+    let filter = artifacts::read("misbehaving", Form::Component);
+    python::interpreter();
     let weir = home.start();
     let _ = weir.register(CLASS, &filter).ok();
-    Some(weir)
+    weir
 }
 
 #[track_caller]
@@ -50,7 +50,7 @@ fn json_of(weir: &Weir, arguments: &[&str]) -> Value {
 fn subscribe(weir: &Weir, topic: &str, subscription: &str, options: &[&str]) -> Script {
     let url = weir.service_url();
     let consumer = python::start("consume.py", &[&[url.as_str(), topic, subscription], options].concat());
-    let consumer = consumer.expect("the interpreter was checked at startup");
+    let consumer = consumer;
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
     consumer
 }
@@ -58,7 +58,7 @@ fn subscribe(weir: &Weir, topic: &str, subscription: &str, options: &[&str]) -> 
 /// Publishes, in batches, messages that instruct the filter. Returns their IDs in the CLI's format.
 fn publish(weir: &Weir, topic: &str, batch: usize, actions: &[&str]) -> Vec<String> {
     let url = weir.service_url();
-    let mut producer = python::start("produce.py", &[&url, topic, "--batch", &batch.to_string()]).unwrap();
+    let mut producer = python::start("produce.py", &[&url, topic, "--batch", &batch.to_string()]);
     for (n, action) in actions.iter().enumerate() {
         let properties = json!({ "do": action, "n": n.to_string() });
         producer.send(&json!({ "payload": format!("m{n}"), "properties": properties }).to_string());
@@ -95,7 +95,7 @@ fn payloads(received: &[Value]) -> Vec<String> {
 #[test]
 fn poison_messages_are_quarantined_shown_released_and_dropped() {
     const POISON: [usize; 3] = [10, 500, 999];
-    let Some(weir) = start(home()) else { return };
+    let weir = start(home());
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let consumer = subscribe(&weir, TOPIC, "s", &["--batch-index-ack"]);
     let other = subscribe(&weir, TOPIC, "other", &["--count", "1000"]);
@@ -169,7 +169,7 @@ fn poison_messages_are_quarantined_shown_released_and_dropped() {
 
 #[test]
 fn invalid_requests_are_rejected_without_changes() {
-    let Some(weir) = start(home()) else { return };
+    let weir = start(home());
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let consumer = subscribe(&weir, TOPIC, "s", &[]);
     let sent = publish(&weir, TOPIC, 3, &["error", "panic", "accept"]);
@@ -227,7 +227,7 @@ fn invalid_requests_are_rejected_without_changes() {
 
 #[test]
 fn partitioned_topic_quarantine_is_listed_in_pages() {
-    let Some(weir) = start(home()) else { return };
+    let weir = start(home());
     run(&weir, &["topic", "create", "poison", "--partitions", "3"], 0);
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let consumer = subscribe(&weir, TOPIC, "s", &[]);
@@ -270,7 +270,7 @@ fn kill_at_any_time_neither_loses_nor_duplicates() {
     /// Number of quarantined messages to wait for before the kill in each round.
     const QUARANTINED_BEFORE_KILL: [u64; 6] = [0, 1, 3, 5, 2, 6];
     const MESSAGES_PER_ROUND: usize = 12;
-    let Some(mut weir) = start(home()) else { return };
+    let mut weir = start(home());
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let mut acknowledged: Vec<String> = Vec::new();
     let mut poison = BTreeSet::new();
@@ -333,7 +333,7 @@ fn kill_at_any_time_neither_loses_nor_duplicates() {
 #[test]
 fn full_disk_changes_and_loses_nothing() {
     let home = home().set("broker.withhold-first-pause=700ms").set("broker.withhold-longest-pause=700ms");
-    let Some(weir) = start(home) else { return };
+    let weir = start(home);
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let consumer = subscribe(&weir, TOPIC, "s", &[]);
     let mut sent = publish(&weir, TOPIC, 1, &["error", "accept"]);
@@ -377,7 +377,7 @@ fn full_disk_changes_and_loses_nothing() {
 
 #[test]
 fn full_quarantine_pauses_delivery_until_space_is_freed() {
-    let Some(weir) = start(home().set("broker.max-quarantined=2")) else { return };
+    let weir = start(home().set("broker.max-quarantined=2"));
     weir.bind(TOPIC, "s", CLASS, &json!({}), "withhold");
     let consumer = subscribe(&weir, TOPIC, "s", &[]);
     publish(&weir, TOPIC, 1, &["error", "panic", "grow", "accept"]);

@@ -34,11 +34,7 @@ fn which_passes(weir: &Weir, topic: &str) -> String {
 fn concurrent_changes_to_one_class_leave_one_winner() {
     const CONNECTIONS: usize = 64;
     const ROUNDS: usize = 4;
-    let (Some(even), Some(odd)) =
-        (artifacts::read("even", Form::Component), artifacts::read("odd", Form::Component))
-    else {
-        return;
-    };
+    let (even, odd) = (artifacts::read("even", Form::Component), artifacts::read("odd", Form::Component));
     let weir = Home::new().start();
     let path = format!("/weir/v1/extensions/{CLASS}");
     let start = Barrier::new(CONNECTIONS);
@@ -104,7 +100,7 @@ fn concurrent_changes_to_one_class_leave_one_winner() {
 fn shared_artifact_is_compiled_once_and_instantiated_per_thread() {
     const TOPICS: u64 = 1000;
     const THREADS: u64 = 2;
-    let Some(odd) = artifacts::read("odd", Form::Component) else { return };
+    let odd = artifacts::read("odd", Form::Component);
     let weir = Home::new().set(&format!("limits.judging-threads={THREADS}")).start();
     let registered = weir.register(CLASS, &odd).ok().json();
     // Separate connections keep receipts and messages from interleaving.
@@ -173,11 +169,7 @@ fn receive_numbers(consumer: &mut Connection) -> Vec<u64> {
 fn each_message_is_evaluated_once_during_swaps() {
     const SWAPS: usize = 10;
     const TOPIC: &str = "persistent://public/default/turns";
-    let (Some(even), Some(odd)) =
-        (artifacts::read("even", Form::Component), artifacts::read("odd", Form::Component))
-    else {
-        return;
-    };
+    let (even, odd) = (artifacts::read("even", Form::Component), artifacts::read("odd", Form::Component));
     let weir = Home::new().set("plugins.poll=100ms").start();
     weir.home().install_plugin("swap.wasm", &even);
     weir.wait_until_active(CLASS, &even);

@@ -15,13 +15,13 @@ struct ReaderDriver {
 
 impl ReaderDriver {
     /// Publishes `m0` to `m19` in batches of the given size.
-    fn new(weir: &Weir, batch: usize) -> Option<Self> {
-        let script = python::start("read.py", &[&weir.service_url(), TOPIC])?;
+    fn new(weir: &Weir, batch: usize) -> Self {
+        let script = python::start("read.py", &[&weir.service_url(), TOPIC]);
         let mut driver = Self { script, ids: Vec::new() };
         let texts: Vec<String> = (0..20).map(|n| format!("m{n}")).collect();
         let reply = driver.command(&json!({ "publish": texts, "batch": batch }));
         driver.ids = reply["published"].as_array().expect("the reply lists the message IDs").clone();
-        Some(driver)
+        driver
     }
 
     #[track_caller]
@@ -103,7 +103,7 @@ fn check_fifty_seeks(driver: &mut ReaderDriver, times: &[u64], options: SeekOpti
 #[track_caller]
 fn check_reader(batch: usize, inclusive: bool) {
     let weir = Home::new().start();
-    let Some(mut driver) = ReaderDriver::new(&weir, batch) else { return };
+    let mut driver = ReaderDriver::new(&weir, batch);
     let times = driver.times();
     for traffic in [false, true] {
         if traffic {
@@ -131,7 +131,7 @@ fn inclusive_batch_reader_resumes_at_seek_position() {
 #[track_caller]
 fn check_consumer(shared: bool) {
     let weir = Home::new().start();
-    let Some(mut driver) = ReaderDriver::new(&weir, 1) else { return };
+    let mut driver = ReaderDriver::new(&weir, 1);
     let times = driver.times();
     // Background traffic ensures that messages are in flight at every seek.
     let _ = driver.command(&json!({ "traffic": true }));
@@ -155,7 +155,7 @@ fn shared_consumer_seeks_with_messages_in_flight() {
 fn reader_starts_at_or_after_start_message() {
     for batch in [1, 5] {
         let weir = Home::new().start();
-        let Some(mut driver) = ReaderDriver::new(&weir, batch) else { return };
+        let mut driver = ReaderDriver::new(&weir, batch);
         for at in [0, 4, 5, 7, 19] {
             for inclusive in [true, false] {
                 let position = driver.ids[at].clone();
@@ -179,7 +179,7 @@ fn reader_starts_at_or_after_start_message() {
 #[test]
 fn inclusive_latest_reader_starts_at_last_accepted_message() {
     let weir = Home::new().start();
-    let Some(mut driver) = ReaderDriver::new(&weir, 5) else { return };
+    let mut driver = ReaderDriver::new(&weir, 5);
     let config = json!({ "expression": "pass = 'yes'" }).to_string();
     let command = |arguments: &[&str], line: &str| {
         let mut running = weir.start_command(arguments);
@@ -205,7 +205,7 @@ fn inclusive_latest_reader_starts_at_last_accepted_message() {
 #[test]
 fn empty_topic_has_no_last_message() {
     let weir = Home::new().start();
-    let Some(script) = python::start("read.py", &[&weir.service_url(), TOPIC]) else { return };
+    let script = python::start("read.py", &[&weir.service_url(), TOPIC]);
     let mut driver = ReaderDriver { script, ids: Vec::new() };
     for position in ["earliest", "latest"] {
         let _ = driver.command(&json!({ "open": position }));
@@ -222,11 +222,10 @@ fn empty_topic_has_no_last_message() {
 #[test]
 fn cumulative_ack_within_first_batch_loses_nothing() {
     let weir = Home::new().start();
-    let Some(_published) = ReaderDriver::new(&weir, 10) else { return };
+    let _published = ReaderDriver::new(&weir, 10);
     let url = weir.service_url();
     let consume = |extra_arguments: &[&str]| -> Vec<String> {
-        let script =
-            python::start("consume.py", &[&[url.as_str(), TOPIC, "s"], extra_arguments].concat()).unwrap();
+        let script = python::start("consume.py", &[&[url.as_str(), TOPIC, "s"], extra_arguments].concat());
         assert_eq!(script.json()["subscribed"], true);
         let received = script.rest();
         received.iter().map(|message| message["payload"].as_str().expect("a payload").to_owned()).collect()
@@ -240,7 +239,7 @@ fn cumulative_ack_within_first_batch_loses_nothing() {
 #[test]
 fn read_compacted_returns_all_messages() {
     let weir = Home::new().start();
-    let Some(mut driver) = ReaderDriver::new(&weir, 1) else { return };
+    let mut driver = ReaderDriver::new(&weir, 1);
     let _ = driver.command(&json!({ "open": "earliest", "compacted": true }));
     assert_eq!(driver.read(20), payload_range(0, 20));
     let _ = driver.command(&json!({ "close": null }));

@@ -60,7 +60,7 @@ fn script(blocks: &[Block<'_>]) -> (String, Vec<String>) {
 
 #[test]
 fn readme_tutorial_works_as_written() {
-    let Some(python) = python::interpreter() else { return };
+    let python = python::interpreter();
     let readme = fs::read_to_string(workspace().join("README.md")).unwrap();
     let section = readme.split(SECTION).nth(1).expect("the README has the section");
     let section = section.split("\n## ").next().expect("split yields at least one part");

@@ -76,7 +76,7 @@ fn hung_startup_can_be_stopped() {
 
 #[test]
 fn not_ready_while_lister_is_inactive() {
-    let Some(lister) = artifacts::read("any-lister", Form::Component) else { return };
+    let lister = artifacts::read("any-lister", Form::Component);
     let home = Home::new().set(&format!("listing.class={LISTER}"));
     home.install_plugin("lister.wasm", &lister);
     let weir = home.start();
@@ -101,7 +101,7 @@ fn not_ready_while_lister_is_inactive() {
 
 #[test]
 fn class_kind_is_known_before_plugin_directory_scan() {
-    let Some(filter) = artifacts::read("odd", Form::Component) else { return };
+    let filter = artifacts::read("odd", Form::Component);
     let home = Home::new().set("listing.class=demo.Swap");
     home.install_plugin("swap.wasm", &filter);
     let failure = home.try_start().err().expect("startup should fail without a lister");

@@ -83,10 +83,8 @@ fn base64(component: &[u8]) -> Vec<u8> {
 fn each_upload_form_applies_only_to_its_group() {
     let home = Home::new();
     let read = |name, form| artifacts::read(name, form);
-    let (Some(odd), Some(even)) = (read("odd", Form::Component), read("even", Form::Component)) else {
-        return;
-    };
-    let Some(native) = read("odd", Form::Native) else { return };
+    let (odd, even) = (read("odd", Form::Component), read("even", Form::Component));
+    let native = read("odd", Form::Native);
     home.install_plugin("odd.so", &native);
     let weir = with_messages(home, 10);
     let [broker, filter_server] = route(&weir);
@@ -136,8 +134,8 @@ fn each_upload_form_applies_only_to_its_group() {
 
 #[test]
 fn rejected_upload_is_explained_and_pulls_wait() {
-    let Some(odd) = artifacts::read("odd", Form::Component) else { return };
-    let Some(native) = artifacts::read("odd", Form::Native) else { return };
+    let odd = artifacts::read("odd", Form::Component);
+    let native = artifacts::read("odd", Form::Native);
     let weir = with_messages(Home::new(), 4);
     let mut connection = connect(&weir);
     let java = b"package p;\npublic class F implements MessageFilter { }";
@@ -207,11 +205,7 @@ fn group_without_upload_uses_its_binding() {
 
 #[test]
 fn incorrect_checksums_are_tolerated() {
-    let (Some(odd), Some(even)) =
-        (artifacts::read("odd", Form::Component), artifacts::read("even", Form::Component))
-    else {
-        return;
-    };
+    let (odd, even) = (artifacts::read("odd", Form::Component), artifacts::read("even", Form::Component));
     let weir = with_messages(Home::new(), 4);
     let mut connection = connect(&weir);
     for (crc, component, expected) in [
@@ -231,11 +225,7 @@ fn incorrect_checksums_are_tolerated() {
 
 #[test]
 fn superseded_version_is_ignored_while_successor_is_uploaded() {
-    let (Some(odd), Some(even)) =
-        (artifacts::read("odd", Form::Component), artifacts::read("even", Form::Component))
-    else {
-        return;
-    };
+    let (odd, even) = (artifacts::read("odd", Form::Component), artifacts::read("even", Form::Component));
     let weir = with_messages(Home::new(), 4);
     let (mut old, mut new) = (connect(&weir), connect(&weir));
     check_registered(&mut old, "G", "demo.Swap", &base64(&odd));
@@ -261,7 +251,7 @@ fn superseded_version_is_ignored_while_successor_is_uploaded() {
 #[test]
 fn disabled_uploads_allow_only_installed_classes() {
     let home = Home::new().set("rocketmq.upload=false");
-    let Some(odd) = artifacts::read("odd", Form::Component) else { return };
+    let odd = artifacts::read("odd", Form::Component);
     home.install_plugin("odd.wasm", &odd);
     let weir = with_messages(home, 4);
     let mut connection = connect(&weir);
@@ -275,7 +265,7 @@ fn disabled_uploads_allow_only_installed_classes() {
 
 #[test]
 fn repeated_uploads_are_not_recompiled_or_duplicated() {
-    let Some(odd) = artifacts::read("odd", Form::Component) else { return };
+    let odd = artifacts::read("odd", Form::Component);
     let weir = with_messages(Home::new(), 4);
     let mut connection = connect(&weir);
     let body = base64(&odd);

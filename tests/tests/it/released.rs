@@ -36,10 +36,10 @@ fn number(payload: &str) -> u32 {
 
 /// Consumes and acknowledges with the stock Python client, and checks that nothing else is left.
 #[track_caller]
-fn check_subscription(weir: &Weir, topic: &str, subscription: &str, expected: &[u32]) -> Option<()> {
+fn check_subscription(weir: &Weir, topic: &str, subscription: &str, expected: &[u32]) {
     let count = expected.len().to_string();
     let consumer =
-        python::start("consume.py", &[&weir.service_url(), topic, subscription, "--count", &count])?;
+        python::start("consume.py", &[&weir.service_url(), topic, subscription, "--count", &count]);
     assert_eq!(consumer.json()["subscribed"], true);
     let mut numbers: Vec<u32> =
         expected.iter().map(|_| number(consumer.json()["payload"].as_str().unwrap())).collect();
@@ -53,7 +53,6 @@ fn check_subscription(weir: &Weir, topic: &str, subscription: &str, expected: &[
     for partition in partitions {
         weir.wait_for_backlog(&format!("public/default/{partition}"), subscription, 0);
     }
-    Some(())
 }
 
 #[test]
@@ -70,7 +69,7 @@ fn released_pulsar_topics_and_subscriptions_are_intact() {
         ("orders", "large", (200..300).collect()),
         ("parts", "new", (0..3000).collect()),
     ] {
-        let Some(()) = check_subscription(&weir, topic, subscription, &expected) else { return };
+        check_subscription(&weir, topic, subscription, &expected);
     }
     let accepted = &weir.extension("demo.AcceptsEverything").unwrap()["counts"]["accepted"];
     assert!(accepted.as_u64().unwrap() >= 3000, "the uploaded component should still be bound: {accepted}");
@@ -81,14 +80,14 @@ fn released_rocketmq_group_keeps_offset_and_class() {
     let weir = released_home().start();
     let numbers =
         |received: Vec<Received>| Vec::from_iter(received.iter().map(|message| number(&message.body)));
-    let Some(by_tag) = java::consume(&weir, "5.4.0", &["T", "g", "TAG", "*"]) else { return };
+    let by_tag = java::consume(&weir, "5.4.0", &["T", "g", "TAG", "*"]);
     assert_eq!(numbers(java::receive_all(&by_tag, 60)), Vec::from_iter(40..100));
     drop(by_tag);
 
     // This version uploads no class, and a broadcasting consumer starts at the first message.
-    let by_class = java::consume(&weir, "5.4.0", &["T", "g", "CLASS", "my.Class", "broadcast"]).unwrap();
+    let by_class = java::consume(&weir, "5.4.0", &["T", "g", "CLASS", "my.Class", "broadcast"]);
     assert_eq!(numbers(java::receive_all(&by_class, 10)), Vec::from_iter(0..10));
-    java::produce(&weir, "5.4.0", "T", "one", &["Tag\t000100\tn=0".to_owned()]).unwrap();
+    java::produce(&weir, "5.4.0", "T", "one", &["Tag\t000100\tn=0".to_owned()]);
     assert_eq!(numbers(java::receive_all(&by_class, 1)), [100], "no message in between should have passed");
 }
 

@@ -39,14 +39,14 @@ fn expected_verdict(n: usize) -> &'static str {
 
 /// Starts weir with a stored topic that one subscription has partly consumed, and returns the message IDs.
 /// The active version accepts everything.
-fn start_with_messages(home: Home) -> Option<(Weir, Vec<String>)> {
-    python::interpreter()?;
+fn start_with_messages(home: Home) -> (Weir, Vec<String>) {
+    python::interpreter();
     let weir = home.start();
     let _ = weir.register(CLASS, &artifacts::accepting(CLASS)).ok();
     weir.bind(TOPIC, "s", CLASS, &Value::Null, "withhold");
     let url = weir.service_url();
     let arguments = [&url, TOPIC, "--batch", "25", "--compression", "zlib"];
-    let mut producer = python::start("produce.py", &arguments)?;
+    let mut producer = python::start("produce.py", &arguments);
     for n in 0..MESSAGES {
         let line = json!({ "payload": n.to_string(), "properties": { "do": action(n), "ms": "7" } });
         producer.send(&line.to_string());
@@ -56,9 +56,9 @@ fn start_with_messages(home: Home) -> Option<(Weir, Vec<String>)> {
     for one in &output {
         ids[usize::try_from(one["acknowledged"].as_u64().unwrap()).unwrap()] = id(&one["id"]);
     }
-    let read = python::start("consume.py", &[&url, TOPIC, "s", "--count", "300"])?.rest();
+    let read = python::start("consume.py", &[&url, TOPIC, "s", "--count", "300"]).rest();
     assert_eq!(read.len(), 301, "part of the topic should be consumed");
-    Some((weir, ids))
+    (weir, ids)
 }
 
 /// Runs a replay and returns the verdict differences and the final summary.
@@ -93,9 +93,9 @@ fn observable_state(weir: &Weir) -> (Value, Value, u64) {
 
 #[test]
 fn replay_matches_reference_and_has_no_side_effects() {
-    let Some(misbehaving) = artifacts::read("misbehaving", Form::Component) else { return };
+    let misbehaving = artifacts::read("misbehaving", Form::Component);
     let home = Home::new().set("plugins.replay-share=100%");
-    let Some((weir, ids)) = start_with_messages(home) else { return };
+    let (weir, ids) = start_with_messages(home);
     let path = artifacts::path("misbehaving", Form::Component);
     let file = ["--file", path.to_str().unwrap()];
     let before = wait::until("the statistics to settle", || {
@@ -141,7 +141,7 @@ fn replay_matches_reference_and_has_no_side_effects() {
 
 #[test]
 fn invalid_replay_requests_are_explained() {
-    let Some((weir, _)) = start_with_messages(Home::new()) else { return };
+    let (weir, _) = start_with_messages(Home::new());
     let native = artifacts::path("misbehaving", Form::Native);
     let path = artifacts::path("misbehaving", Form::Component);
     let component = ["--file", path.to_str().unwrap()];
@@ -169,11 +169,11 @@ fn invalid_replay_requests_are_explained() {
 #[test]
 fn replay_stops_on_disconnect_and_on_failing_candidate() {
     let slow = Home::new().set("plugins.replay-share=0.001%");
-    let Some((weir, _)) = start_with_messages(slow) else { return };
+    let (weir, _) = start_with_messages(slow);
     let trapping = artifacts::trapping(CLASS);
     let file = weir.home().directory().join("trapping.wasm");
     std::fs::write(&file, &trapping).unwrap();
-    let component = artifacts::read("misbehaving", Form::Component).unwrap();
+    let component = artifacts::read("misbehaving", Form::Component);
     let path = |count: u32| format!("/weir/v1/extensions/{CLASS}/replay?topic=stored&count={count}");
     let client = || {
         let length = component.len().to_string();

@@ -62,16 +62,13 @@ fn payload(entry: &[u8]) -> u64 {
 #[test]
 fn acknowledgements_survive_kill_9() {
     let weir = Home::new().start();
-    let Some(mut producer) = python::start("produce.py", &[&weir.service_url(), TOPIC, "--batch", "10"])
-    else {
-        return;
-    };
+    let mut producer = python::start("produce.py", &[&weir.service_url(), TOPIC, "--batch", "10"]);
     for i in 0..100 {
         producer.send(&json!({ "payload": i.to_string() }).to_string());
     }
     assert_eq!(producer.rest().len(), 100);
     let consume = |weir: &Weir, count: &str| {
-        python::start("consume.py", &[&weir.service_url(), TOPIC, "sub", "--count", count]).unwrap().rest()
+        python::start("consume.py", &[&weir.service_url(), TOPIC, "sub", "--count", count]).rest()
     };
     assert_eq!(consume(&weir, "40").len(), 41);
     weir.wait_for_backlog("public/default/restart", "sub", 60);

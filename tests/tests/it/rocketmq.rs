@@ -15,14 +15,14 @@ use weir_tests::weir::Home;
 #[track_caller]
 fn check_version(version: &str) {
     let weir = Home::new().start();
-    let Some(output) = produce(&weir, version, "T", "one", &lines(0..40)) else { return };
+    let output = produce(&weir, version, "T", "one", &lines(0..40));
     assert_eq!(output.len(), 40);
     assert!(output.iter().all(|line| line.starts_with("sent SEND_OK ")), "{output:?}");
-    let batch = produce(&weir, version, "T", "batch", &lines(40..50)).unwrap();
+    let batch = produce(&weir, version, "T", "batch", &lines(40..50));
     assert_eq!(batch.len(), 1, "{batch:?}");
     assert!(batch[0].starts_with("sent SEND_OK "), "{batch:?}");
 
-    let all = consume(&weir, version, &["T", "everybody", "TAG", "*"]).unwrap();
+    let all = consume(&weir, version, &["T", "everybody", "TAG", "*"]);
     let received = receive_all(&all, 50);
     check_bodies(&received, 0..50);
     // The offsets of each queue have no gaps, and the batch is stored in a single queue.
@@ -36,17 +36,17 @@ fn check_version(version: &str) {
     let batch: Vec<u32> = received[40..].iter().map(|message| message.queue).collect();
     assert!(batch.iter().all(|queue| *queue == batch[0]), "{batch:?}");
 
-    let tag = consume(&weir, version, &["T", "tagged", "TAG", "TagB || TagC"]).unwrap();
+    let tag = consume(&weir, version, &["T", "tagged", "TAG", "TagB || TagC"]);
     check_bodies(&receive_all(&tag, 25), (0..50).filter(|n| n % 2 == 1));
     let sql = "n BETWEEN 10 AND 29 AND TAGS = 'TagA'";
-    let sql = consume(&weir, version, &["T", "chosen", "SQL92", sql]).unwrap();
+    let sql = consume(&weir, version, &["T", "chosen", "SQL92", sql]);
     check_bodies(&receive_all(&sql, 10), (10..30).filter(|n| n % 2 == 0));
 
     // All three consumers are long-polling. New messages wake those whose filter matches.
-    produce(&weir, version, "T", "oneway", &lines(50..60)).unwrap();
+    produce(&weir, version, "T", "oneway", &lines(50..60));
     check_bodies(&receive_all(&all, 10), 50..60);
     check_bodies(&receive_all(&tag, 5), (50..60).filter(|n| n % 2 == 1));
-    produce(&weir, version, "T", "one", &["TagA\tlast\tn=20".to_owned()]).unwrap();
+    produce(&weir, version, "T", "one", &["TagA\tlast\tn=20".to_owned()]);
     assert_eq!(receive(&sql).body, "last", "no other message should arrive first");
     assert_eq!(receive(&all).body, "last");
 }
@@ -54,25 +54,25 @@ fn check_version(version: &str) {
 #[test]
 fn admin_tool_shows_and_resets_group_progress() {
     let weir = Home::new().start();
-    let Some(_) = produce(&weir, GO, "T", "one", &lines(0..6)) else { return };
-    let mut consumer = consume(&weir, "5.4.0", &["T", "G", "TAG", "*"]).unwrap();
+    let _ = produce(&weir, GO, "T", "one", &lines(0..6));
+    let mut consumer = consume(&weir, "5.4.0", &["T", "G", "TAG", "*"]);
     check_bodies(&receive_all(&consumer, 6), 0..6);
-    let Some(connected) = admin_tool(&weir, &["consumerConnection", "-g", "G"]) else { return };
+    let connected = admin_tool(&weir, &["consumerConnection", "-g", "G"]);
     assert!(connected.contains("V5_4_0") && connected.contains("CLUSTERING"), "{connected}");
     wait_until_committed(&weir, "G", "T");
-    let broker = admin_tool(&weir, &["clusterList"]).unwrap();
+    let broker = admin_tool(&weir, &["clusterList"]);
     assert!(broker.contains("weir") && !broker.contains("Exception"), "{broker}");
     consumer.end_input();
     assert_eq!(consumer.line(), None);
-    produce(&weir, GO, "T", "one", &lines(6..9)).unwrap();
+    produce(&weir, GO, "T", "one", &lines(6..9));
     let assert_lag = |n: u32| {
-        let output = admin_tool(&weir, &["consumerProgress", "-g", "G"]).unwrap();
+        let output = admin_tool(&weir, &["consumerProgress", "-g", "G"]);
         assert!(output.contains(&format!("Consume Diff Total: {n}\n")), "{output}");
     };
     assert_lag(3);
-    admin_tool(&weir, &["resetOffsetByTime", "-g", "G", "-t", "T", "-s", "0", "-f", "true"]).unwrap();
+    admin_tool(&weir, &["resetOffsetByTime", "-g", "G", "-t", "T", "-s", "0", "-f", "true"]);
     assert_lag(9);
-    let again = consume(&weir, "5.4.0", &["T", "G", "TAG", "*"]).unwrap();
+    let again = consume(&weir, "5.4.0", &["T", "G", "TAG", "*"]);
     check_bodies(&receive_all(&again, 9), 0..9);
 }
 
@@ -84,9 +84,9 @@ fn unsupported_topic_settings_are_rejected() {
         let arguments = ["updateTopic", "-c", "standalone", "-t", "T", "-r", "3", "-w", "3", "-p", perm];
         admin_tool(&weir, &arguments)
     };
-    let Some(created) = update("6") else { return };
+    let created = update("6");
     assert!(created.contains("success"), "{created}");
-    let read_only = update("4").unwrap();
+    let read_only = update("4");
     assert!(read_only.contains("perm is 4, expected 6") && !read_only.contains("success"), "{read_only}");
 }
 
@@ -94,15 +94,15 @@ fn unsupported_topic_settings_are_rejected() {
 #[test]
 fn recreated_topic_is_consumed_from_start() {
     let weir = Home::new().start();
-    let Some(_) = produce(&weir, GO, "T", "one", &lines(0..12)) else { return };
-    let consumer = consume(&weir, "5.4.0", &["T", "G", "TAG", "*", "quick"]).unwrap();
+    let _ = produce(&weir, GO, "T", "one", &lines(0..12));
+    let consumer = consume(&weir, "5.4.0", &["T", "G", "TAG", "*", "quick"]);
     check_bodies(&receive_all(&consumer, 12), 0..12);
-    let Some(deleted) = admin_tool(&weir, &["deleteTopic", "-c", "standalone", "-t", "T"]) else { return };
+    let deleted = admin_tool(&weir, &["deleteTopic", "-c", "standalone", "-t", "T"]);
     assert!(deleted.contains("success"), "{deleted}");
-    produce(&weir, GO, "T", "one", &lines(12..24)).unwrap();
+    produce(&weir, GO, "T", "one", &lines(12..24));
     check_bodies(&receive_all(&consumer, 12), 12..24);
     // A new group also receives all messages.
-    let another = consume(&weir, "4.2.0", &["T", "H", "TAG", "*"]).unwrap();
+    let another = consume(&weir, "4.2.0", &["T", "H", "TAG", "*"]);
     check_bodies(&receive_all(&another, 12), 12..24);
 }
 
@@ -110,10 +110,10 @@ fn recreated_topic_is_consumed_from_start() {
 #[test]
 fn admin_tool_finds_broadcasting_group() {
     let weir = Home::new().start();
-    let Some(_) = produce(&weir, GO, "T", "one", &lines(0..1)) else { return };
-    let consumer = consume(&weir, "5.4.0", &["T", "G", "TAG", "*", "broadcast"]).unwrap();
+    let _ = produce(&weir, GO, "T", "one", &lines(0..1));
+    let consumer = consume(&weir, "5.4.0", &["T", "G", "TAG", "*", "broadcast"]);
     check_bodies(&receive_all(&consumer, 1), 0..1);
-    let Some(connected) = admin_tool(&weir, &["consumerConnection", "-g", "G"]) else { return };
+    let connected = admin_tool(&weir, &["consumerConnection", "-g", "G"]);
     assert!(connected.contains("BROADCASTING"), "{connected}");
 }
 
@@ -122,23 +122,23 @@ fn admin_tool_finds_broadcasting_group() {
 fn admin_tool_finds_message_and_its_consumers() {
     let weir = Home::new().start();
     let send = |body: &str, key: &str| {
-        let output = admin_tool(&weir, &["sendMessage", "-t", "T", "-p", body, "-k", key])?;
-        Some(output.split_whitespace().last().expect("an id").to_owned())
+        let output = admin_tool(&weir, &["sendMessage", "-t", "T", "-p", body, "-k", key]);
+        output.split_whitespace().last().expect("an id").to_owned()
     };
-    let Some(first) = send("one", "order-7 paid") else { return };
-    let second = send("two", "order-70").unwrap();
-    let by_key = |key: &str| admin_tool(&weir, &["queryMsgByKey", "-t", "T", "-k", key]).unwrap();
+    let first = send("one", "order-7 paid");
+    let second = send("two", "order-70");
+    let by_key = |key: &str| admin_tool(&weir, &["queryMsgByKey", "-t", "T", "-k", key]);
     let found = by_key("order-7");
     assert!(found.contains(&first) && !found.contains(&second), "{found}");
     assert!(by_key("paid").contains(&first));
     assert!(!by_key("order").contains(&first));
 
-    let consumer = consume(&weir, "5.4.0", &["T", "G", "TAG", "*"]).unwrap();
+    let consumer = consume(&weir, "5.4.0", &["T", "G", "TAG", "*"]);
     let mut received = [receive(&consumer).body, receive(&consumer).body];
     received.sort();
     assert_eq!(received, ["one", "two"]);
     wait_until_committed(&weir, "G", "T");
-    let output = admin_tool(&weir, &["queryMsgById", "-t", "T", "-i", &second]).unwrap();
+    let output = admin_tool(&weir, &["queryMsgById", "-t", "T", "-i", &second]);
     assert!(
         output.contains("KEYS=order-70")
             && output.contains("MessageTrack [consumerGroup=G, trackType=CONSUMED"),
@@ -164,14 +164,14 @@ fn client_5_sends_and_receives_with_filters() {
 #[test]
 fn go_client_sends_and_receives_with_filters() {
     let weir = Home::new().start();
-    let Some(output) = produce(&weir, GO, "T", "one", &lines(0..40)) else { return };
+    let output = produce(&weir, GO, "T", "one", &lines(0..40));
     assert_eq!(output, vec!["sent"; 40]);
-    let tag = consume(&weir, GO, &["T", "tagged", "TAG", "TagB || TagC"]).unwrap();
+    let tag = consume(&weir, GO, &["T", "tagged", "TAG", "TagB || TagC"]);
     check_bodies(&receive_all(&tag, 20), (0..40).filter(|n| n % 2 == 1));
     let sql = "n BETWEEN 10 AND 29 AND TAGS = 'TagA'";
-    let sql = consume(&weir, GO, &["T", "chosen", "SQL92", sql]).unwrap();
+    let sql = consume(&weir, GO, &["T", "chosen", "SQL92", sql]);
     check_bodies(&receive_all(&sql, 10), (10..30).filter(|n| n % 2 == 0));
-    produce(&weir, GO, "T", "one", &lines(20..22)).unwrap();
+    produce(&weir, GO, "T", "one", &lines(20..22));
     assert_eq!((receive(&tag).body, receive(&sql).body), ("message 021".into(), "message 020".into()));
 }
 
@@ -179,10 +179,8 @@ fn go_client_sends_and_receives_with_filters() {
 fn group_resumes_at_its_offset_after_restart() {
     let version = "4.9.8";
     let weir = Home::new().start();
-    if produce(&weir, version, "T", "one", &lines(0..20)).is_none() {
-        return;
-    }
-    let mut consumer = consume(&weir, version, &["T", "G", "TAG", "*"]).unwrap();
+    produce(&weir, version, "T", "one", &lines(0..20));
+    let mut consumer = consume(&weir, version, &["T", "G", "TAG", "*"]);
     check_bodies(&receive_all(&consumer, 20), 0..20);
     // On exit, the client commits what its listener has acknowledged, which happens after the last line is
     // printed.
@@ -190,8 +188,8 @@ fn group_resumes_at_its_offset_after_restart() {
     consumer.end_input();
     assert_eq!(consumer.line(), None);
     let weir = weir.stop().0.start();
-    produce(&weir, version, "T", "one", &lines(20..30)).unwrap();
-    let consumer = consume(&weir, version, &["T", "G", "TAG", "*"]).unwrap();
+    produce(&weir, version, "T", "one", &lines(20..30));
+    let consumer = consume(&weir, version, &["T", "G", "TAG", "*"]);
     check_bodies(&receive_all(&consumer, 10), 20..30);
 }
 
@@ -199,17 +197,15 @@ fn group_resumes_at_its_offset_after_restart() {
 fn group_members_share_queues_and_take_over() {
     let version = "5.4.0";
     let weir = Home::new().start();
-    if produce(&weir, version, "T", "one", &lines(0..1)).is_none() {
-        return;
-    }
-    let first = consume(&weir, version, &["T", "G", "TAG", "*"]).unwrap();
+    produce(&weir, version, "T", "one", &lines(0..1));
+    let first = consume(&weir, version, &["T", "G", "TAG", "*"]);
     assert_eq!(receive(&first).body, "message 000");
-    let second = consume(&weir, version, &["T", "G", "TAG", "*"]).unwrap();
-    let broadcasting = consume(&weir, version, &["T", "B", "TAG", "*", "broadcast"]).unwrap();
+    let second = consume(&weir, version, &["T", "G", "TAG", "*"]);
+    let broadcasting = consume(&weir, version, &["T", "B", "TAG", "*", "broadcast"]);
     // The rebalance is complete once both members receive messages.
     let mut sent = 1;
     wait::until("both members to get messages", || {
-        produce(&weir, version, "T", "one", &lines(sent..sent + 8)).unwrap();
+        produce(&weir, version, "T", "one", &lines(sent..sent + 8));
         sent += 8;
         let mut shares = Vec::new();
         for member in [&first, &second] {
@@ -224,7 +220,7 @@ fn group_members_share_queues_and_take_over() {
     });
     drop(first);
     let from = sent;
-    produce(&weir, version, "T", "one", &lines(from..from + 8)).unwrap();
+    produce(&weir, version, "T", "one", &lines(from..from + 8));
     let mut remaining = 8;
     while remaining > 0 {
         let body = receive(&second).body;
@@ -239,12 +235,9 @@ fn old_client_reads_messages_compressed_by_new_client() {
     let weir = Home::new().start();
     for (topic, codec) in [("L", "LZ4"), ("Z", "ZSTD")] {
         let padded = ["TagA\tlarge\tPAD=9000".to_owned()];
-        if produce(&weir, "5.4.0", topic, codec, &padded).is_none() {
-            return;
-        }
+        produce(&weir, "5.4.0", topic, codec, &padded);
         for version in ["4.2.0", "5.4.0"] {
-            let consumer =
-                consume(&weir, version, &[topic, version.replace('.', "-").as_str(), "TAG", "*"]).unwrap();
+            let consumer = consume(&weir, version, &[topic, version.replace('.', "-").as_str(), "TAG", "*"]);
             let received = receive(&consumer);
             assert_eq!(received.body, format!("large{}", ".".repeat(9000)), "{codec} {version}");
         }
@@ -282,18 +275,16 @@ fn colliding_tags_are_distinguished_and_skipped_once() {
     let tagged = |tag: &str, n: usize| vec![format!("{tag}\t{tag}"); n];
     for (tag, colliding_tag) in [("Aa", "BB"), ("中文", "丮敨"), ("polygenelubricants", "none")] {
         let topic = format!("T{}", tag.len());
-        if produce(&weir, version, &topic, "batch", &tagged(colliding_tag, 1000)).is_none() {
-            return;
-        }
-        let consumer = consume(&weir, version, &[&topic, "G", "TAG", tag]).unwrap();
+        produce(&weir, version, &topic, "batch", &tagged(colliding_tag, 1000));
+        let consumer = consume(&weir, version, &[&topic, "G", "TAG", tag]);
         wait_until_committed(&weir, "G", &topic);
         let sent = weir.metric("weir_delivered_messages_total");
-        produce(&weir, version, &topic, "one", &tagged(tag, 1)).unwrap();
+        produce(&weir, version, &topic, "one", &tagged(tag, 1));
         assert_eq!(receive(&consumer).body, tag);
         // A new member starts at the group's offset.
         drop(consumer);
-        let consumer = consume(&weir, version, &[&topic, "G", "TAG", tag]).unwrap();
-        produce(&weir, version, &topic, "one", &tagged(tag, 1)).unwrap();
+        let consumer = consume(&weir, version, &[&topic, "G", "TAG", tag]);
+        produce(&weir, version, &topic, "one", &tagged(tag, 1));
         assert_eq!(receive(&consumer).body, tag);
         let sent = weir.metric("weir_delivered_messages_total") - sent;
         assert!((2..=3).contains(&sent), "only matching messages should be delivered: {sent}");
@@ -306,10 +297,8 @@ fn colliding_tags_are_distinguished_and_skipped_once() {
 fn rebalance_without_heartbeat_does_not_stop_pulls() {
     for version in ["4.2.0", "4.9.8", "5.4.0"] {
         let weir = Home::new().start();
-        if produce(&weir, version, "T", "one", &["rare\t0".to_owned()]).is_none() {
-            return;
-        }
-        let mut consumer = consume(&weir, version, &["T", "G", "SQL92", "TAGS = 'rare'", "silent"]).unwrap();
+        produce(&weir, version, "T", "one", &["rare\t0".to_owned()]);
+        let mut consumer = consume(&weir, version, &["T", "G", "SQL92", "TAGS = 'rare'", "silent"]);
         assert_eq!(receive(&consumer).body, "0");
         // Use several rounds: pulls that are already suspended carry the previous version, and a heartbeat
         // arrives one second after startup.
@@ -317,7 +306,7 @@ fn rebalance_without_heartbeat_does_not_stop_pulls() {
             consumer.send("again");
             assert_eq!(consumer.line().as_deref(), Some("told nobody"));
             let lines: Vec<_> = (0..8).map(|_| format!("rare\t{round}")).collect();
-            produce(&weir, version, "T", "one", &lines).unwrap();
+            produce(&weir, version, "T", "one", &lines);
             for received in receive_all(&consumer, lines.len()) {
                 assert_eq!(received.body, round.to_string(), "{version}");
             }
@@ -360,7 +349,7 @@ fn rare_match_is_delivered_immediately() {
     fields["m"] = json!("true");
     let others = batch(&vec!["other"; 1000]);
     assert_eq!(connection.request(320, &fields, &others).code, 0);
-    let Some(consumer) = consume(&weir, "5.4.0", &["T", "G", "SQL92", "TAGS = 'rare'"]) else { return };
+    let consumer = consume(&weir, "5.4.0", &["T", "G", "SQL92", "TAGS = 'rare'"]);
     for round in 0..4 {
         for _ in 0..NON_MATCHING_PER_ROUND / 1000 {
             assert_eq!(connection.request(320, &fields, &others).code, 0);
@@ -378,10 +367,8 @@ fn rare_match_is_delivered_immediately() {
 fn orderly_consumer_receives_each_queue_in_order() {
     let version = "4.9.8";
     let weir = Home::new().start();
-    if produce(&weir, version, "T", "one", &lines(0..40)).is_none() {
-        return;
-    }
-    let consumer = consume(&weir, version, &["T", "G", "TAG", "*", "orderly"]).unwrap();
+    produce(&weir, version, "T", "one", &lines(0..40));
+    let consumer = consume(&weir, version, &["T", "G", "TAG", "*", "orderly"]);
     let received: Vec<_> = (0..40).map(|_| receive(&consumer)).collect();
     for queue in 0..4 {
         let offsets = received.iter().filter(|message| message.queue == queue).map(|message| message.offset);

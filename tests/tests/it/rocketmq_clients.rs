@@ -12,10 +12,10 @@ use weir_tests::weir::Home;
 #[test]
 fn python_client_sends_and_receives() {
     let weir = Home::new().start();
-    let Some(_) = produce(&weir, PYTHON, "T", "one", &lines(0..12)) else { return };
-    produce(&weir, PYTHON, "T", "batch", &lines(12..20)).unwrap();
-    let tagged = consume(&weir, PYTHON, &["T", "tagged", "TagB || TagC"]).unwrap();
-    let orderly = consume(&weir, PYTHON, &["T", "orderly", "*", "orderly"]).unwrap();
+    let _ = produce(&weir, PYTHON, "T", "one", &lines(0..12));
+    produce(&weir, PYTHON, "T", "batch", &lines(12..20));
+    let tagged = consume(&weir, PYTHON, &["T", "tagged", "TagB || TagC"]);
+    let orderly = consume(&weir, PYTHON, &["T", "orderly", "*", "orderly"]);
     check_bodies(&receive_all(&tagged, 10), (0..20).filter(|n| n % 2 == 1));
     check_bodies(&receive_all(&orderly, 20), 0..20);
 
@@ -40,13 +40,13 @@ fn consumers_continue_after_restart_without_heartbeat() {
         consume(&weir, "4.9.8", &["T", "sql", "SQL92", "n = 2 OR n = 4", "silent"]),
         consume(&weir, GO, &["T", "go", "TAG", "wanted"]),
     ];
-    consumers.iter().flatten().for_each(|consumer| assert_eq!(receive(consumer).body, "2"));
+    consumers.iter().for_each(|consumer| assert_eq!(receive(consumer).body, "2"));
     let name_server = weir.rocketmq.unwrap();
     let broker = broker_of(name_server, "T");
     let home = weir.stop().0.set(&format!("listen.rocketmq-name-server={name_server}"));
     let weir = home.set(&format!("listen.rocketmq-broker={broker}")).start();
     send(&weir, ["3", "4"]);
-    consumers.iter().flatten().for_each(|consumer| assert_eq!(receive(consumer).body, "4"));
+    consumers.iter().for_each(|consumer| assert_eq!(receive(consumer).body, "4"));
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn java_consumer_publishes_message_traces() {
     assert_eq!(connection.request(310, &send_header("T", "a", "1"), b"1").code, 0);
     let source = weir_tests::workspace().join("tests/java/Traced.java");
     let arguments = [&weir.rocketmq.unwrap().to_string(), "T", "G"];
-    let Some(_consumer) = start_java("5.4.0", source.to_str().unwrap(), &arguments) else { return };
+    let _consumer = start_java("5.4.0", source.to_str().unwrap(), &arguments);
     until("the trace", || {
         let traces =
             String::from_utf8_lossy(&connection.request(11, &pull_header(TRACES, 0), b"").body).into_owned();
@@ -74,11 +74,11 @@ fn admin_tool_lists_and_deletes_groups() {
     // A batch of the size that RocketMQ's example produces when it splits at 1 MB.
     let batch: Vec<String> =
         (0..10_000).map(|n| format!("{}\tx", if n == 0 { "first" } else { "other" })).collect();
-    let Some(_) = produce(&weir, "5.4.0", "T", "batch", &batch) else { return };
-    let mut consumer = consume(&weir, "5.4.0", &["T", "G", "TAG", "first"]).unwrap();
+    let _ = produce(&weir, "5.4.0", "T", "batch", &batch);
+    let mut consumer = consume(&weir, "5.4.0", &["T", "G", "TAG", "first"]);
     assert_eq!(receive(&consumer).tag, "first");
     wait_until_committed(&weir, "G", "T");
-    let mut producer = start("5.4.0", &["produce", &name_server, "T", "one"]).unwrap();
+    let mut producer = start("5.4.0", &["produce", &name_server, "T", "one"]);
     producer.send("other\tx");
     assert!(producer.line().unwrap().starts_with("sent SEND_OK"));
     let mut connection = Remoting::connect(weir.rocketmq.unwrap());
@@ -98,7 +98,7 @@ fn admin_tool_lists_and_deletes_groups() {
         (&["getConsumerConfig", "-g", "G"], &["retryMaxTimes", "16"]),
         (&["exportMetadata", "-c", "standalone", "-f", directory], &["success"]),
     ] {
-        let Some(output) = admin_tool(&weir, arguments) else { return };
+        let output = admin_tool(&weir, arguments);
         let is_expected = expected.iter().all(|text| output.contains(text)) && !output.contains("Exception");
         assert!(is_expected, "{arguments:?}: {output}");
     }
@@ -109,7 +109,7 @@ fn admin_tool_lists_and_deletes_groups() {
 
     consumer.end_input();
     assert_eq!(consumer.line(), None);
-    let output = admin_tool(&weir, &["deleteSubGroup", "-c", "standalone", "-g", "G", "-r", "true"]).unwrap();
+    let output = admin_tool(&weir, &["deleteSubGroup", "-c", "standalone", "-g", "G", "-r", "true"]);
     assert!(output.contains("success") && !output.contains("Exception"), "{output}");
     let topics = weir.get("/weir/v1/rocketmq/topics");
     assert_eq!((topics.as_array().unwrap().len(), &topics[0]["groups"]), (1, &json!([])), "{topics}");

@@ -45,7 +45,7 @@ fn register(connection: &mut Remoting, source: &str) {
 
 #[test]
 fn class_filter_verdicts_are_traced_and_explained() {
-    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
+    let filter = artifacts::read("misbehaving", Form::Component);
     let home = Home::new().with_long_deadline(CLASS).set("broker.quarantine-after=2");
     let weir = home.set("rocketmq.delay-levels=10ms 1h").start();
     let _ = weir.register(CLASS, &filter).ok();
@@ -101,8 +101,8 @@ fn class_filter_verdicts_are_traced_and_explained() {
 #[test]
 fn message_is_explained_by_producer_assigned_id() {
     let weir = Home::new().start();
-    let Some(sent) = admin_tool(&weir, &["sendMessage", "-t", "T", "-p", "x", "-c", "other"]) else { return };
-    let Some(_consumer) = consume(&weir, "5.4.0", &["T", "G", "TAG", "wanted"]) else { return };
+    let sent = admin_tool(&weir, &["sendMessage", "-t", "T", "-p", "x", "-c", "other"]);
+    let _consumer = consume(&weir, "5.4.0", &["T", "G", "TAG", "wanted"]);
     wait_until_committed(&weir, "G", "T");
     let diagnosis = diagnosis(&weir, "T", sent.split_whitespace().last().unwrap(), "G");
     assert_eq!(diagnosis["state"], "rejected", "{diagnosis}");

@@ -42,7 +42,7 @@ fn check_growth(weir: &Weir, mebibytes: usize, work: impl FnOnce()) {
 #[test]
 fn pull_limits_decompressed_bytes() {
     const MESSAGES: i64 = 100;
-    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
+    let filter = artifacts::read("misbehaving", Form::Component);
     let fill = |connection: &mut Remoting| {
         // The last one is too large for a filter.
         for (n, mebibytes) in (0..MESSAGES).map(|n| (n, if n + 1 == MESSAGES { 41 } else { 4 })) {

@@ -22,7 +22,7 @@ fn check_pause(weir: &Weir, group: &str) {
         });
     };
     bind("payload > 0");
-    let consumer = consume(weir, "5.4.0", &["T", group, "CLASS", "my.Bound", "quick"]).unwrap();
+    let consumer = consume(weir, "5.4.0", &["T", group, "CLASS", "my.Bound", "quick"]);
     assert_eq!(receive(&consumer).body, "1");
     wait_for_status(true);
     bind("true");
@@ -39,11 +39,7 @@ fn check_pause(weir: &Weir, group: &str) {
 #[test]
 fn queue_stops_at_the_failing_message_until_the_filter_is_fixed() {
     let broker = Home::new().start();
-    if produce(&broker, "5.4.0", "T", "batch", &["1", "bad", "0"].map(|body| format!("TagA\t{body}")))
-        .is_none()
-    {
-        return;
-    }
+    produce(&broker, "5.4.0", "T", "batch", &["1", "bad", "0"].map(|body| format!("TagA\t{body}")));
     check_pause(&broker, "direct");
     let name_servers = format!("gateway.rocketmq-name-servers=['{}']", broker.name_server());
     check_pause(&Home::new().set(&name_servers).start(), "relayed");

@@ -36,9 +36,7 @@ fn pull(topic: &str, offset: i64, flags: &str) -> Value {
 #[track_caller]
 fn check_version(version: &str) {
     let weir = Home::new().set(DELAY_LEVELS).start();
-    if produce(&weir, version, "T", "one", &lines(0..3)).is_none() {
-        return;
-    }
+    produce(&weir, version, "T", "one", &lines(0..3));
     let mut connection = connect(&weir);
     for topic in ["%RETRY%patient", "%RETRY%never"] {
         // Create the retry topics first, or consumers would discover them only 30 seconds later.
@@ -47,8 +45,8 @@ fn check_version(version: &str) {
     }
     // One group sends each message back twice and then accepts it. The other sends it back until the retry
     // limit is exceeded.
-    let retrying = consume(&weir, version, &["T", "patient", "TAG", "*", "refuse=2"]).unwrap();
-    let never = consume(&weir, version, &["T", "never", "TAG", "*", "refuse=9", "most=1"]).unwrap();
+    let retrying = consume(&weir, version, &["T", "patient", "TAG", "*", "refuse=2"]);
+    let never = consume(&weir, version, &["T", "never", "TAG", "*", "refuse=9", "most=1"]);
     let mut received: Vec<_> = (0..3).map(|_| receive(&retrying)).collect();
     received.sort();
     check_bodies(&received, 0..3);
@@ -59,18 +57,18 @@ fn check_version(version: &str) {
             other => Err(other),
         }
     });
-    let dead = consume(&weir, version, &["%DLQ%never", "undertaker", "TAG", "*"]).unwrap();
+    let dead = consume(&weir, version, &["%DLQ%never", "undertaker", "TAG", "*"]);
     let mut received: Vec<_> = (0..3).map(|_| receive(&dead)).collect();
     received.sort();
     check_bodies(&received, 0..3);
     assert_eq!(never.line_within(Duration::from_millis(100)), None);
 
     // Messages with a delay level reach a waiting consumer in the order of their due time.
-    produce(&weir, version, "D", "one", &["TagA\tfirst".to_owned()]).unwrap();
+    produce(&weir, version, "D", "one", &["TagA\tfirst".to_owned()]);
     let lines = ["TagA\tlate\tDELAY=6", "TagA\tsoon\tDELAY=1", "TagA\tnow"].map(str::to_owned);
-    let prompt = consume(&weir, version, &["D", "G", "TAG", "*"]).unwrap();
+    let prompt = consume(&weir, version, &["D", "G", "TAG", "*"]);
     assert_eq!(receive(&prompt).body, "first");
-    produce(&weir, version, "D", "one", &lines).unwrap();
+    produce(&weir, version, "D", "one", &lines);
     let order: Vec<String> = (0..3).map(|_| receive(&prompt).body).collect();
     let position = |body: &str| order.iter().position(|other| other == body).unwrap();
     assert!(position("soon") < position("late"), "{order:?}");
@@ -147,7 +145,7 @@ fn filter_failures_are_eventually_dead_lettered() {
 
 #[test]
 fn installed_class_failure_is_dead_lettered_after_group_disconnects() {
-    let Some(misbehaving) = artifacts::read("misbehaving", Form::Component) else { return };
+    let misbehaving = artifacts::read("misbehaving", Form::Component);
     let weir = Home::new().set(DELAY_LEVELS).set("broker.quarantine-after=3").start();
     let _ = weir.register("demo.Misbehaving", &misbehaving).ok();
     let mut connection = connect(&weir);

@@ -10,8 +10,8 @@ use weir_tests::weir::{Home, Weir};
 const CLASS: &str = "demo.Swap";
 
 /// Returns the two versions of the class that the tests switch between.
-fn versions() -> Option<(Vec<u8>, Vec<u8>)> {
-    Some((artifacts::read("odd", Form::Component)?, artifacts::read("even", Form::Component)?))
+fn versions() -> (Vec<u8>, Vec<u8>) {
+    (artifacts::read("odd", Form::Component), artifacts::read("even", Form::Component))
 }
 
 #[track_caller]
@@ -27,8 +27,7 @@ fn delivered_numbers(weir: &Weir, topic: &str, numbers: u32) -> Vec<u32> {
     let topic = format!("persistent://public/default/{topic}");
     weir.bind(&topic, "s", CLASS, &Value::Null, "withhold");
     let url = weir.service_url();
-    let consumer =
-        python::start("consume.py", &[&url, &topic, "s"]).expect("the interpreter was checked earlier");
+    let consumer = python::start("consume.py", &[&url, &topic, "s"]);
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
     publish(weir, &topic, 1..=numbers);
     let received = consumer.rest();
@@ -36,8 +35,7 @@ fn delivered_numbers(weir: &Weir, topic: &str, numbers: u32) -> Vec<u32> {
 }
 
 fn publish(weir: &Weir, topic: &str, numbers: impl Iterator<Item = u32>) {
-    let mut producer = python::start("produce.py", &[&weir.service_url(), topic, "--batch", "1"])
-        .expect("the interpreter was checked earlier");
+    let mut producer = python::start("produce.py", &[&weir.service_url(), topic, "--batch", "1"]);
     for n in numbers {
         let line = json!({ "payload": n.to_string(), "properties": { "n": n.to_string() } });
         producer.send(&line.to_string());
@@ -47,10 +45,7 @@ fn publish(weir: &Weir, topic: &str, numbers: impl Iterator<Item = u32>) {
 
 #[test]
 fn rollback_survives_kill_and_reactivation_needs_force() {
-    let Some((odd, even)) = versions() else { return };
-    if python::interpreter().is_none() {
-        return;
-    }
+    let (odd, even) = versions();
     let weir = Home::new().set("plugins.poll=100ms").start();
     let _ = weir.register(CLASS, &odd).ok();
     assert!(command(&weir, &["extension", "rollback", CLASS], 1).contains("no version before"));
@@ -115,11 +110,10 @@ impl Traffic {
         let topic = format!("persistent://public/default/{topic}");
         weir.bind(&topic, "s", CLASS, &Value::Null, "withhold");
         let url = weir.service_url();
-        let consumer =
-            python::start("consume.py", &[&url, &topic, "s"]).expect("the interpreter was checked earlier");
+        let consumer = python::start("consume.py", &[&url, &topic, "s"]);
         assert_eq!(consumer.json(), json!({ "subscribed": true }));
         let producer = python::start("produce.py", &[&url, &topic, "--batch", "1"]);
-        Self { producer: producer.expect("the interpreter was checked earlier"), consumer, sent: 0 }
+        Self { producer: producer, consumer, sent: 0 }
     }
 
     /// Publishes the next numbers and waits for their acknowledgements.
@@ -154,10 +148,7 @@ fn failure_policy_count(weir: &Weir, topic: &str) -> u64 {
 
 #[test]
 fn failing_version_rolls_back_automatically_without_loss() {
-    let Some((odd, _)) = versions() else { return };
-    if python::interpreter().is_none() {
-        return;
-    }
+    let (odd, _) = versions();
     let trapping = artifacts::trapping(CLASS);
     let weir = Home::new().with_long_deadline(CLASS).start();
     let _ = weir.register(CLASS, &odd).ok();
@@ -210,10 +201,7 @@ fn failing_version_rolls_back_automatically_without_loss() {
 
 #[test]
 fn trial_and_last_good_version_survive_kill() {
-    let Some((odd, _)) = versions() else { return };
-    if python::interpreter().is_none() {
-        return;
-    }
+    let (odd, _) = versions();
     let trapping = artifacts::trapping(CLASS);
     let mut weir = Home::new().with_long_deadline(CLASS).start();
     let _ = weir.register(CLASS, &odd).ok();

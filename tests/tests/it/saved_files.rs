@@ -60,7 +60,7 @@ fn config_files_are_read_in_every_encoding() {
 #[test]
 fn produce_preserves_payloads_from_file() {
     let weir = Home::new().start();
-    let Some(consumer) = python::start("consume.py", &[&weir.service_url(), "lines", "s"]) else { return };
+    let consumer = python::start("consume.py", &[&weir.service_url(), "lines", "s"]);
     assert_eq!(consumer.json()["subscribed"], true);
     for (line, cause) in [
         (r#"{"key": "payload-7"}"#, "line 1: the message has no payload"),

@@ -13,7 +13,7 @@ const MAX_MEMORY_MIB: u64 = 1024;
 
 #[test]
 fn serves_ten_thousand_topics_and_a_thousand_clients() {
-    let Some(late) = artifacts::read("late-flights", Form::Component) else { return };
+    let late = artifacts::read("late-flights", Form::Component);
     // 1024 is a common default limit, and each connection needs a file descriptor.
     let weir = Home::new().open_files(1024).with_long_deadline(LATE).start();
     let _ = weir.register(LATE, &late).ok();

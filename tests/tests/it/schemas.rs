@@ -23,7 +23,7 @@ fn assert_incompatible(client: &mut Session, line: &str) {
 #[test]
 fn consumer_decodes_each_message_with_its_schema_version() {
     let weir = Home::new().start();
-    let Some(mut client) = stock::schemas(&weir.service_url()) else { return };
+    let mut client = stock::schemas(&weir.service_url());
     request(&mut client, &format!("send\t{TOPIC}\tnumber\t1"));
     request(&mut client, &format!("mixed\t{TOPIC}\t2"));
     assert_incompatible(&mut client, &format!("send\t{TOPIC}\ttext\t3"));
@@ -33,7 +33,7 @@ fn consumer_decodes_each_message_with_its_schema_version() {
     drop(client);
 
     let weir = weir.kill().start();
-    let mut client = stock::schemas(&weir.service_url()).expect("the client started before");
+    let mut client = stock::schemas(&weir.service_url());
     // This producer fetches the topic's schema and writes with it.
     request(&mut client, &format!("bytes\t{TOPIC}\t4"));
     assert_incompatible(&mut client, &format!("send\t{TOPIC}\ttext\t5"));
@@ -49,7 +49,7 @@ fn consumer_decodes_each_message_with_its_schema_version() {
 #[test]
 fn schemaless_cli_consumer_does_not_block_schema_registration() {
     let weir = Home::new().start();
-    let Some(mut client) = stock::schemas(&weir.service_url()) else { return };
+    let mut client = stock::schemas(&weir.service_url());
     let cli_consumer = weir.start_command(&["consume", TOPIC, "-s", "s"]);
     wait::until("a consumer", || {
         let stats = weir.call("GET", &format!("/admin/v2/{}/stats", TOPIC.replace("://", "/")), b"");
@@ -63,7 +63,7 @@ fn schemaless_cli_consumer_does_not_block_schema_registration() {
 #[test]
 fn each_schema_type_round_trips() {
     let weir = Home::new().start();
-    let Some(mut client) = stock::schemas(&weir.service_url()) else { return };
+    let mut client = stock::schemas(&weir.service_url());
     let version = "0000000000000000";
     for (kind, value) in [("avro", "{\"amount\":7}"), ("key-value", "key={\"amount\":7}"), ("string", "7")] {
         let topic = format!("{TOPIC}-{kind}");
@@ -75,7 +75,7 @@ fn each_schema_type_round_trips() {
 #[test]
 fn admin_client_uploads_compares_and_deletes_schemas() {
     let weir = Home::new().start();
-    let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
+    let mut admin = stock::admin(&format!("http://{}", weir.admin));
     let mut call = |line: &str| {
         let reply = admin.request(line).map(|reply| reply.expect("a call has a result")["result"].clone());
         reply.map(|result| serde_json::from_str::<Value>(&result).expect("the result is JSON"))
@@ -109,7 +109,7 @@ fn admin_client_uploads_compares_and_deletes_schemas() {
 #[test]
 fn go_consumer_decodes_bytes_schema_messages() {
     let weir = Home::new().start();
-    let Some(mut go) = stock::Client::Go.start(&weir.service_url()) else { return };
+    let mut go = stock::Client::Go.start(&weir.service_url());
     for line in [
         "produce\tas=p\ttopic=blobs\tschema=bytes\tbatch=10",
         "send\tas=p\tpayload=blob",

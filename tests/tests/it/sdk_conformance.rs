@@ -161,7 +161,7 @@ fn check_interpreter(project: &Project) {
 }
 
 /// Checks configuration errors and defaults, and a stock client's batch in which one message throws.
-fn check_filter_in_server(project: &Project) -> Option<()> {
+fn check_filter_in_server(project: &Project) {
     let weir = Home::new().with_long_deadline(FILTER).start();
     succeeded(&weir.command(&["extension", "register", &project.artifact("wasm")]));
     for (config, expected) in [
@@ -186,9 +186,9 @@ fn check_filter_in_server(project: &Project) -> Option<()> {
         reads("subscription", json!({"payload": ""}), "s"),
         action("print", 0, "accept"),
     ];
-    let consumer = python::start("consume.py", &[&weir.service_url(), "t", "s", "--shared"])?;
+    let consumer = python::start("consume.py", &[&weir.service_url(), "t", "s", "--shared"]);
     assert_eq!(consumer.json()["subscribed"], true);
-    let mut producer = python::start("produce.py", &[&weir.service_url(), "t"])?;
+    let mut producer = python::start("produce.py", &[&weir.service_url(), "t"]);
     producer.send(&messages.map(|message| message.to_string()).join("\n"));
     producer.rest();
     for expected in ["label", "limit", "payload", "subscription", "print"] {
@@ -199,7 +199,6 @@ fn check_filter_in_server(project: &Project) -> Option<()> {
         if log.contains("printed: Zürich") && log.contains("thrown on purpose") { Ok(()) } else { Err(log) }
     });
     assert_eq!(weir.extension(FILTER).unwrap()["counts"]["broken-calls"], json!({}));
-    Some(())
 }
 
 fn check_lister(language: &str) {

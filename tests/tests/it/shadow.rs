@@ -14,9 +14,9 @@ const SWAP: &str = "demo.Swap";
 const MISBEHAVING: &str = "demo.Misbehaving";
 
 /// Returns the two versions of the class, or `None` if they or the stock client are missing.
-fn versions() -> Option<(Vec<u8>, Vec<u8>)> {
-    python::interpreter()?;
-    Some((artifacts::read("odd", Form::Component)?, artifacts::read("even", Form::Component)?))
+fn versions() -> (Vec<u8>, Vec<u8>) {
+    python::interpreter();
+    (artifacts::read("odd", Form::Component), artifacts::read("even", Form::Component))
 }
 
 /// Starts weir with no CPU throttling of candidates.
@@ -78,11 +78,10 @@ impl Traffic {
         let topic = format!("persistent://public/default/{topic}");
         weir.bind(&topic, "s", class, &Value::Null, "withhold");
         let url = weir.service_url();
-        let consumer =
-            python::start("consume.py", &[&url, &topic, "s"]).expect("the interpreter was checked earlier");
+        let consumer = python::start("consume.py", &[&url, &topic, "s"]);
         assert_eq!(consumer.json(), json!({ "subscribed": true }));
         let producer = python::start("produce.py", &[&url, &topic, "--batch", batch]);
-        Self { producer: producer.expect("the interpreter was checked earlier"), consumer, sent: 0 }
+        Self { producer: producer, consumer, sent: 0 }
     }
 
     /// Publishes messages and returns their IDs in order.
@@ -134,7 +133,7 @@ fn counters(weir: &Weir, topic: &str) -> Value {
 #[test]
 fn candidate_has_no_effect_and_differences_are_reported() {
     const MESSAGES: usize = 60;
-    let Some((odd, even)) = versions() else { return };
+    let (odd, even) = versions();
     let weir = start();
     let _ = weir.register(SWAP, &odd).ok();
     // The baseline is the same traffic without a candidate.
@@ -201,10 +200,7 @@ fn candidate_has_no_effect_and_differences_are_reported() {
 
 #[test]
 fn candidate_failures_are_reported_and_harmless() {
-    let Some(misbehaving) = artifacts::read("misbehaving", Form::Component) else { return };
-    if python::interpreter().is_none() {
-        return;
-    }
+    let misbehaving = artifacts::read("misbehaving", Form::Component);
     let actions = [
         ("accept", None),
         ("reject", Some("reject")),
@@ -258,7 +254,7 @@ fn candidate_failures_are_reported_and_harmless() {
 
 #[test]
 fn always_failing_candidate_is_stopped() {
-    let Some((odd, _)) = versions() else { return };
+    let (odd, _) = versions();
     let weir = start();
     let _ = weir.register(SWAP, &odd).ok();
     let mut traffic = Traffic::start(&weir, "stops", SWAP, "1");
@@ -304,7 +300,7 @@ fn always_failing_candidate_is_stopped() {
 
 #[test]
 fn candidate_stays_candidate_after_restart() {
-    let Some((odd, even)) = versions() else { return };
+    let (odd, even) = versions();
     let weir = start();
     let _ = weir.register(SWAP, &odd).ok();
     let path = artifacts::path("even", Form::Component);
@@ -336,7 +332,7 @@ fn candidate_stays_candidate_after_restart() {
 
 #[test]
 fn promotion_under_traffic_evaluates_each_message_once() {
-    let Some((odd, even)) = versions() else { return };
+    let (odd, even) = versions();
     let weir = start();
     let _ = weir.register(SWAP, &odd).ok();
     let _ = put_candidate(&weir, SWAP, &even).ok();
@@ -378,8 +374,8 @@ fn promotion_under_traffic_evaluates_each_message_once() {
 
 #[test]
 fn invalid_candidates_are_rejected() {
-    let Some((odd, even)) = versions() else { return };
-    let Some(native) = artifacts::read("even", Form::Native) else { return };
+    let (odd, even) = versions();
+    let native = artifacts::read("even", Form::Native);
     let weir = start();
     let without_active = put_candidate(&weir, SWAP, &even);
     assert_eq!(without_active.status, 409);
@@ -391,7 +387,7 @@ fn invalid_candidates_are_rejected() {
     let native = put_candidate(&weir, SWAP, &native);
     assert_eq!(native.status, 415, "{native}");
     assert!(native.reason().contains("the artifact is a native library"), "{native}");
-    let lister = artifacts::read("any-lister", Form::Component).unwrap();
+    let lister = artifacts::read("any-lister", Form::Component);
     assert_eq!(put_candidate(&weir, SWAP, &lister).status, 409);
     for (method, path) in [("GET", "diff"), ("POST", "promote"), ("POST", "replay?topic=t")] {
         let response = weir.call(method, &format!("/weir/v1/extensions/{SWAP}/{path}"), b"");

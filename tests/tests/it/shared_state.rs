@@ -47,9 +47,7 @@ fn delivered(weir: &Weir, name: &str) -> Vec<u64> {
 
 /// `set_available` makes the store fail or work again.
 fn check_shared_state(configure: impl Fn(Home) -> Home, set_available: impl Fn(bool)) {
-    let [Some(odd), Some(even)] = ["odd", "even"].map(|name| artifacts::read(name, Form::Component)) else {
-        return;
-    };
+    let [odd, even] = ["odd", "even"].map(|name| artifacts::read(name, Form::Component));
     let (a, b) = (configure(home()).start(), configure(home()).start());
     let _ = a.register(CLASS, &odd).ok();
     let everything = json!({ "pattern": "public/default/.*", "filters": [CLASS] });
@@ -136,7 +134,7 @@ fn instances_share_state_in_a_directory() {
 #[test]
 fn instances_share_state_on_s3() {
     let root = tempfile::tempdir().unwrap();
-    let Some(server) = S3::start(&root.path().join("s3")) else { return };
+    let server = S3::start(&root.path().join("s3"));
     let (proxy, credentials) = (FaultProxy::to(server.address), root.path().join("credentials"));
     fs::write(&credentials, format!("AWS_ACCESS_KEY_ID={}\nAWS_SECRET_ACCESS_KEY={}\n", s3::KEY, s3::SECRET))
         .unwrap();

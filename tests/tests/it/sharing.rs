@@ -14,7 +14,7 @@ use weir_tests::weir::{Home, Weir};
 /// late.
 fn publish(weir: &Weir, numbers: std::ops::Range<u64>, arguments: &[&str]) {
     let url = weir.service_url();
-    let mut script = python::start("produce.py", &[&[&url[..], "t"], arguments].concat()).unwrap();
+    let mut script = python::start("produce.py", &[&[&url[..], "t"], arguments].concat());
     for n in numbers {
         let delay = if n % 2 == 1 { "100" } else { "0" };
         let line = json!({
@@ -28,8 +28,7 @@ fn publish(weir: &Weir, numbers: std::ops::Range<u64>, arguments: &[&str]) {
 /// Starts a consumer and waits until it has subscribed.
 fn consumer(weir: &Weir, kind: &str, arguments: &[&str]) -> Script {
     let url = weir.service_url();
-    let script =
-        python::start("consume.py", &[&[&url[..], "t", "s", "--type", kind], arguments].concat()).unwrap();
+    let script = python::start("consume.py", &[&[&url[..], "t", "s", "--type", kind], arguments].concat());
     assert_eq!(script.json()["subscribed"], true);
     script
 }
@@ -40,9 +39,6 @@ fn number(message: &Value) -> u64 {
 
 #[test]
 fn failover_consumer_takes_over_unacked_messages() {
-    if python::interpreter().is_none() {
-        return;
-    }
     let weir = Home::new().start();
     let first = consumer(&weir, "Failover", &["--no-ack"]);
     let second = consumer(&weir, "Failover", &["--count", "20"]);
@@ -59,12 +55,9 @@ fn failover_consumer_takes_over_unacked_messages() {
 
 #[test]
 fn delayed_message_is_delivered_when_due() {
-    if python::interpreter().is_none() {
-        return;
-    }
     let weir = Home::new().start();
     let consumer = consumer(&weir, "Shared", &["--count", "2"]);
-    let mut script = python::start("produce.py", &[&weir.service_url(), "t"]).unwrap();
+    let mut script = python::start("produce.py", &[&weir.service_url(), "t"]);
     let sent = Instant::now();
     script.send(&json!({ "payload": "1", "after": 2_000 }).to_string());
     script.send(&json!({ "payload": "0" }).to_string());
@@ -77,10 +70,7 @@ fn delayed_message_is_delivered_when_due() {
 /// time, in order.
 #[track_caller]
 fn check_keys(arguments: &[&str]) {
-    let Some(component) = artifacts::read("late-flights", Form::Component) else { return };
-    if python::interpreter().is_none() {
-        return;
-    }
+    let component = artifacts::read("late-flights", Form::Component);
     let weir = Home::new().start();
     let _ = weir.register("demo.LateFlights", &component).ok();
     weir.bind(
@@ -132,9 +122,9 @@ fn check_keys(arguments: &[&str]) {
 fn chunked_message_is_filtered_and_delivered_as_one() {
     const MESSAGES: usize = 20;
     const TOPIC: &str = "persistent://public/default/t";
-    let Some(component) = artifacts::read("late-flights", Form::Component) else { return };
+    let component = artifacts::read("late-flights", Form::Component);
     let weir = Home::new().set("limits.max-message-size=64KiB").start();
-    let Some(mut client) = Client::Java("4.2.4").start(&weir.service_url()) else { return };
+    let mut client = Client::Java("4.2.4").start(&weir.service_url());
     let mut request = |line: &str| client.request(line).unwrap();
     let _ = weir.register("demo.LateFlights", &component).ok();
     weir.bind(TOPIC, "s", "demo.LateFlights", &json!({ "minutes": 60 }), "withhold");

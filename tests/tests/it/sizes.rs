@@ -29,7 +29,7 @@ fn every_size_the_stock_client_allows_is_accepted() {
     arguments.extend(["--chunked".to_owned(), (12 << 20).to_string(), "--sizes".to_owned()]);
     arguments.extend(sizes);
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let Some(script) = python::start("sizes.py", &arguments) else { return };
+    let script = python::start("sizes.py", &arguments);
     let report = script.rest();
     let sizes_of =
         |field: &str| -> Vec<i64> { report.iter().filter_map(|line| line[field].as_i64()).collect() };
@@ -73,7 +73,7 @@ fn largest_stored_entry_reaches_stock_consumer() {
         assert_eq!(response.kind, expected, "{} bytes: {response:?}", entry.len());
         assert!(is_stored || response.body.int(3) == Some(error::NOT_ALLOWED), "{response:?}");
     }
-    let Some(mut java) = Client::Java("4.2.4").start(&weir.service_url()) else { return };
+    let mut java = Client::Java("4.2.4").start(&weir.service_url());
     java.request(&format!("consume\tas=c\ttopic={TOPIC}\tsubscription=s")).unwrap();
     let received =
         java.request(&format!("receive\tas=c\twithin={}", (TEST_TIMEOUT / 2).as_millis())).unwrap();

@@ -44,8 +44,8 @@ fn subscribed(admin: &mut Session, all: &BTreeSet<String>) -> BTreeSet<String> {
 #[test]
 fn properties_select_listed_and_subscribed_topics() {
     let weir = Home::new().start();
-    let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
-    let mut client = Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
+    let mut admin = stock::admin(&format!("http://{}", weir.admin));
+    let mut client = Client::Java("4.2.4").start(&weir.service_url());
     let properties = json!({ "env": "prod", "region": "us-west" });
 
     for topic in ["test-topic", "test-topic2", "test-topic4"] {
@@ -92,9 +92,9 @@ fn properties_select_listed_and_subscribed_topics() {
 #[test]
 fn admin_client_sets_counts_and_analyzes_entry_filters() {
     const CLASS: &str = "demo.Misbehaving";
-    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
+    let filter = artifacts::read("misbehaving", Form::Component);
     let weir = Home::new().set(&format!("extensions.\"{CLASS}\".deadline=10s")).start();
-    let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
+    let mut admin = stock::admin(&format!("http://{}", weir.admin));
     let _ = weir.register(CLASS, &filter).ok();
     let (t, u) = (name("t"), name("u"));
     for topic in [&t, &u] {
@@ -126,7 +126,7 @@ fn admin_client_sets_counts_and_analyzes_entry_filters() {
     assert_eq!(result(&mut admin, &of_topic(false)), named(CLASS));
 
     // Both topics get the same messages, but only one is filtered.
-    let mut client = Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
+    let mut client = Client::Java("4.2.4").start(&weir.service_url());
     for topic in [&t, &u] {
         client.request(&format!("produce\tas=p-{topic}\ttopic={topic}\tbatch=1")).expect("a producer");
         for action in ["accept", "reject", "reject", "reschedule"] {
@@ -179,8 +179,8 @@ fn admin_client_inspects_messages_and_moves_cursors() {
     // Without retention, acknowledged messages would be deleted before a cursor is reset to them.
     let keep = ["storage.retention-size=unlimited", "storage.retention-time=unlimited"];
     let weir = keep.into_iter().fold(Home::new(), Home::set).start();
-    let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
-    let mut client = Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
+    let mut admin = stock::admin(&format!("http://{}", weir.admin));
+    let mut client = Client::Java("4.2.4").start(&weir.service_url());
     let t = name("t");
     result(&mut admin, &format!("topics.createNonPartitionedTopic\t{t}"));
     result(&mut admin, &format!("topics.createSubscription\t{t}\ts\tearliest"));
@@ -282,8 +282,8 @@ fn retention_policies_trim_and_truncate_work() {
         .set("storage.min-ledger-age=0s")
         .set("storage.retention-check=100ms")
         .start();
-    let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
-    let mut client = Client::Java("4.2.4").start(&weir.service_url()).expect("the Java client is installed");
+    let mut admin = stock::admin(&format!("http://{}", weir.admin));
+    let mut client = Client::Java("4.2.4").start(&weir.service_url());
     let t = name("t");
     let retention = |minutes: i32, megabytes: i64| json!({ "retentionTimeInMinutes": minutes, "retentionSizeInMB": megabytes });
     let (get, remove) =

@@ -237,8 +237,8 @@ fn failed_seek_does_not_move_cursor() {
 fn stock_client_waits_for_disk_space_without_loss() {
     let weir = Home::new().start();
     let url = weir.service_url();
-    let Some(mut producer) = python::start("produce.py", &[&url, TOPIC, "--batch", "1"]) else { return };
-    let consumer = python::start("consume.py", &[&url, TOPIC, "s", "--idle", "5"]).unwrap();
+    let mut producer = python::start("produce.py", &[&url, TOPIC, "--batch", "1"]);
+    let consumer = python::start("consume.py", &[&url, TOPIC, "s", "--idle", "5"]);
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
     let send = |producer: &mut python::Script, n: u64| {
         producer.send(&json!({ "payload": n.to_string() }).to_string());

@@ -12,7 +12,7 @@ const TOPIC: &str = "persistent://public/default/code";
 
 #[test]
 fn optimized_code_activates_under_traffic_and_is_cached() {
-    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
+    let filter = artifacts::read("misbehaving", Form::Component);
     let weir = Home::new().with_long_deadline(CLASS).start();
     let _ = weir.register(CLASS, &filter).ok();
     let code = |weir: &weir_tests::weir::Weir| weir.extension(CLASS).unwrap()["code"].clone();
@@ -65,7 +65,7 @@ fn optimized_code_activates_under_traffic_and_is_cached() {
 
 #[test]
 fn without_tiered_compilation_a_large_component_starts_on_optimized_code() {
-    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
+    let filter = artifacts::read("misbehaving", Form::Component);
     let weir = Home::new().set("plugins.tiered-compilation=false").start();
     let _ = weir.register(CLASS, &filter).ok();
     assert_eq!(weir.extension(CLASS).unwrap()["code"], "cranelift");

@@ -9,8 +9,10 @@ use weir_tests::weir::{Home, binary, isolated};
 
 use crate::driver::Driver;
 
-fn artifact(name: &str, form: Form) -> Option<String> {
-    artifacts::read(name, form).map(|_| artifacts::path(name, form).display().to_string())
+fn artifact(name: &str, form: Form) -> String {
+    let path = artifacts::path(name, form);
+    weir_tests::require(&path, "guests");
+    path.display().to_string()
 }
 
 /// Runs the command without a server, and checks its exit code.
@@ -46,7 +48,7 @@ fn told(action: &str) -> Value {
 #[test]
 fn each_message_has_its_own_verdict_logs_and_failure() {
     for (form, panic_kind) in [(Form::Component, "trap"), (Form::Native, "panic")] {
-        let Some(filter) = artifact("misbehaving", form) else { return };
+        let filter = artifact("misbehaving", form);
         let mut lines = ["reject", "reschedule", "error", "panic", "print"].map(told).to_vec();
         lines.extend(
             [9000, 9001]
@@ -78,7 +80,7 @@ fn each_message_has_its_own_verdict_logs_and_failure() {
 
 #[test]
 fn limits_and_grants_apply_and_unmet_expectations_fail_the_command() {
-    let Some(filter) = artifact("misbehaving", Form::Component) else { return };
+    let filter = artifact("misbehaving", Form::Component);
     let expecting = |(action, verdict)| json!({ "properties": { "do": action }, "expect": verdict });
     // After a trap, `first` is the first message of its instance, but not of its batch.
     let lines = [
@@ -134,11 +136,10 @@ fn listers_answer_from_the_topics_of_the_input() {
     ];
     let rules = r#"{"rules": [{"property": "team"}]}"#;
     for (lister, config) in [
-        (Some("weir.PropertyEquality".to_owned()), "{}"),
+        ("weir.PropertyEquality".to_owned(), "{}"),
         (artifact("tenant-lister", Form::Component), rules),
         (artifact("tenant-lister", Form::Native), rules),
     ] {
-        let Some(lister) = lister else { return };
         let results = results(&run(&[&lister, "--config", config, "-o", "json"], &lines, 1));
         assert_eq!(column(&results, "matches"), [true, true, false, false], "{lister}");
         let partitions = [0, 1].map(|index| format!("persistent://public/default/red-partition-{index}"));
@@ -168,10 +169,10 @@ fn mistakes_are_refused_with_their_cause() {
 
 #[test]
 fn stored_messages_predict_what_a_first_version_delivers() {
-    let Some(filter) = artifact("late-flights", Form::Component) else { return };
+    let filter = artifact("late-flights", Form::Component);
     let (weir, topic, config) =
         (Home::new().start(), "persistent://public/default/flights", r#"{"minutes": 30}"#);
-    let Some(mut driver) = Driver::start(Client::Python, &weir.service_url()) else { return };
+    let mut driver = Driver::start(Client::Python, &weir.service_url());
     let _ = weir.call("PUT", "/admin/v2/persistent/public/default/flights", b"").ok();
     let _ = weir.call("PUT", "/admin/v2/persistent/public/default/flights/subscription/s", b"").ok();
     let arguments = ["try", &filter, "--topic", "flights", "-n", "3", "--config", config, "-o", "json"];

@@ -418,24 +418,23 @@ fn main() -> Result<ExitCode, Failure> {
     let to = dir.path().join("objects").display().to_string();
     measure(&mut table, "a directory", &to, &[], &Directory(dir.path().to_owned()), dir.path())?;
     let memory = tempfile::tempdir_in("/dev/shm")?;
-    if let Some(s3) = S3::start(memory.path()) {
-        s3.lower_priority();
-        let endpoint = format!("http://{}", s3.address);
-        let variables = [
-            ("AWS_ACCESS_KEY_ID", KEY),
-            ("AWS_SECRET_ACCESS_KEY", SECRET),
-            ("AWS_ENDPOINT_URL_S3", &endpoint),
-            ("AWS_ALLOW_HTTP", "true"),
-        ];
-        let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        measure(
-            &mut table,
-            "an S3 server",
-            &format!("s3://{BUCKET}/weir"),
-            &variables,
-            &S3Client::new(&s3)?,
-            memory.path(),
-        )?;
-    }
+    let s3 = S3::start(memory.path());
+    s3.lower_priority();
+    let endpoint = format!("http://{}", s3.address);
+    let variables = [
+        ("AWS_ACCESS_KEY_ID", KEY),
+        ("AWS_SECRET_ACCESS_KEY", SECRET),
+        ("AWS_ENDPOINT_URL_S3", &endpoint),
+        ("AWS_ALLOW_HTTP", "true"),
+    ];
+    let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    measure(
+        &mut table,
+        "an S3 server",
+        &format!("s3://{BUCKET}/weir"),
+        &variables,
+        &S3Client::new(&s3)?,
+        memory.path(),
+    )?;
     Ok(if table.0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

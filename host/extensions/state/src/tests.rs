@@ -50,9 +50,9 @@ impl Store {
         Self { address: root.path().join("up").display().to_string(), root, variables: Vec::new() }
     }
 
-    fn on_s3() -> Option<(Self, S3, FaultProxy)> {
+    fn on_s3() -> (Self, S3, FaultProxy) {
         let root = TempDir::new().unwrap();
-        let server = S3::start(root.path())?;
+        let server = S3::start(root.path());
         let proxy = FaultProxy::to(server.address);
         let endpoint = format!("http://{}", proxy.address);
         let variables = [
@@ -61,7 +61,7 @@ impl Store {
             ("AWS_ENDPOINT_URL_S3", &endpoint),
         ];
         let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
-        Some((Self { root, address: format!("s3://{}/a/b", s3::BUCKET), variables }, server, proxy))
+        (Self { root, address: format!("s3://{}/a/b", s3::BUCKET), variables }, server, proxy)
     }
 
     fn bucket(&self) -> Bucket {
@@ -338,7 +338,7 @@ fn concurrent_changes_are_all_kept() {
 
 #[test]
 fn s3_keeps_concurrent_changes_and_reports_outages() {
-    let Some((store, _server, proxy)) = Store::on_s3() else { return };
+    let (store, _server, proxy) = Store::on_s3();
     check_concurrent_changes(&store);
     let (a, b) = (store.instance(), store.instance());
     a.bind("u").unwrap();

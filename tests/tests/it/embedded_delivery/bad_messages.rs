@@ -10,7 +10,7 @@ use crate::driver::Driver;
 #[test]
 fn bad_messages_neither_block_their_key_nor_keep_a_reader_waiting() {
     let weir = Home::new().start();
-    let Some(mut client) = Driver::start(Client::Python, &weir.service_url()) else { return };
+    let mut client = Driver::start(Client::Python, &weir.service_url());
     bind(&weir, "t", POSITIVE, "withhold");
     client.subscribe("t", "s", "\ttype=key-shared");
     // No verdict shows yet that the filter works.
@@ -35,7 +35,7 @@ fn bad_messages_neither_block_their_key_nor_keep_a_reader_waiting() {
 #[test]
 fn run_of_bad_payloads_is_kept_until_a_later_message_gets_a_verdict() {
     let weir = Home::new().start();
-    let Some(mut client) = Driver::start(Client::Python, &weir.service_url()) else { return };
+    let mut client = Driver::start(Client::Python, &weir.service_url());
     bind(&weir, "t", POSITIVE, "withhold");
     publish(&weir, "t", &vec![batch(&[BAD; 100]); 50]);
     let kinds = ["exclusive", "shared", "key-shared"];
@@ -50,7 +50,7 @@ fn run_of_bad_payloads_is_kept_until_a_later_message_gets_a_verdict() {
 #[test]
 fn limit_of_withheld_messages_gives_way_to_a_good_message() {
     let weir = Home::new().set("broker.max-withheld=4").start();
-    let Some(mut client) = Driver::start(Client::Python, &weir.service_url()) else { return };
+    let mut client = Driver::start(Client::Python, &weir.service_url());
     bind(&weir, "t", POSITIVE, "withhold");
     client.subscribe("t", "s", "\ttype=shared");
     publish(&weir, "t", &vec![encrypted_entry("p", 0, b"secret"); 4]);
@@ -64,7 +64,7 @@ fn limit_of_withheld_messages_gives_way_to_a_good_message() {
 #[test]
 fn chosen_retry_schedule_applies_to_final_failures() {
     let weir = Home::new().set("broker.withhold-initial-backoff=1ms").start();
-    let Some(mut client) = Driver::start(Client::Python, &weir.service_url()) else { return };
+    let mut client = Driver::start(Client::Python, &weir.service_url());
     bind(&weir, "t", POSITIVE, "withhold");
     client.subscribe("t", "s", "\ttype=key-shared");
     publish(&weir, "t", &["1", BAD, "2"].map(single));

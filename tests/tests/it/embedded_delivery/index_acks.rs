@@ -16,7 +16,7 @@ fn partly_acknowledged_batch_comes_back_as_it_would_from_pulsar() {
         ("widened", Some("payload >= 12"), 12, "true", 15),
     ];
     let weir = Home::new().start();
-    let Some(mut client) = Driver::start(Client::Java("4.1.1"), &weir.service_url()) else { return };
+    let mut client = Driver::start(Client::Java("4.1.1"), &weir.service_url());
 
     // Of two messages that come back, only the one that fails again is dead-lettered.
     for (topic, expression, first) in [("all", "true", 1), ("some", "payload >= 3", 3)] {

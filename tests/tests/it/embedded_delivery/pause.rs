@@ -18,7 +18,7 @@ fn is_stopped(stats: &serde_json::Value) -> bool {
 fn every_subscription_type_stops_at_the_failing_entry_and_resumes_in_order() {
     let weir =
         Home::new().set("broker.withhold-initial-backoff=10ms").set("broker.quarantine-after=1").start();
-    let Some(mut client) = Driver::start(Client::Python, &weir.service_url()) else { return };
+    let mut client = Driver::start(Client::Python, &weir.service_url());
     bind(&weir, "t", POSITIVE, "pause");
     publish(&weir, "t", &[single("1"), batch(&["2", BAD, "3"]), single("4")]);
     client.run("read\tas=reader\ttopic=t");
@@ -40,7 +40,7 @@ fn every_subscription_type_stops_at_the_failing_entry_and_resumes_in_order() {
 fn paused_consumers_leave_the_memory_to_others_and_continue_after_a_skip() {
     let home = Home::new().set("limits.max-message-size=1MiB").set("limits.pending-deliveries=8MiB");
     let weir = home.set("limits.total-pending-deliveries=8MiB").start();
-    let Some(mut client) = Driver::start(Client::Python, &weir.service_url()) else { return };
+    let mut client = Driver::start(Client::Python, &weir.service_url());
     bind(&weir, "t", POSITIVE, "pause");
     publish(&weir, "t", &[BAD, "1"].map(single));
     publish(&weir, "t", &vec![single(&format!("2{}", " ".repeat(500_000))); 8]);

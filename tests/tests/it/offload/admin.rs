@@ -9,7 +9,7 @@ use super::*;
 #[test]
 fn stock_admin_client_offloads_above_size_threshold() {
     let weir = home().start();
-    let Some(mut admin) = stock::admin(&format!("http://{}", weir.admin)) else { return };
+    let mut admin = stock::admin(&format!("http://{}", weir.admin));
     let mut call = |line: &str| -> Value {
         let reply = admin.request(line).unwrap_or_else(|error| panic!("{line}: {error:?}"));
         serde_json::from_str(&reply.expect("a call has a result")["result"]).expect("the result is JSON")

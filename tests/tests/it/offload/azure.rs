@@ -7,7 +7,7 @@ use super::*;
 #[test]
 fn azure_objects_are_readable_after_crash() {
     let directory = tempfile::tempdir().unwrap();
-    let Some(azure) = Azure::start(directory.path()) else { return };
+    let azure = Azure::start(directory.path());
     let home =
         with_unlimited_retention(Home::new()).set("offload.threshold-size=0B").set("offload.deletion-lag=0s");
     let weir = azure.offload_to(home).start();
@@ -22,7 +22,7 @@ fn azure_objects_are_readable_after_crash() {
 #[test]
 fn missing_container_is_named_in_error() {
     let directory = tempfile::tempdir().unwrap();
-    let Some(azure) = Azure::start(directory.path()) else { return };
+    let azure = Azure::start(directory.path());
     let weir = azure
         .offload_to(with_unlimited_retention(Home::new()))
         .set("offload.to=azure://missing/weir")

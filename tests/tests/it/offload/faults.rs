@@ -92,7 +92,7 @@ fn offload_one(weir: &Weir) -> Value {
 #[test]
 fn offload_survives_timeout_disconnect_and_throttling() {
     let directory = tempfile::tempdir().unwrap();
-    let Some(s3) = S3::start(directory.path()) else { return };
+    let s3 = S3::start(directory.path());
     let proxy = HttpProxy::new(s3.address, |earlier| match earlier {
         0 => ProxyAction::Ignore,
         1 => ProxyAction::Disconnect,
@@ -110,7 +110,7 @@ fn offload_survives_timeout_disconnect_and_throttling() {
 #[test]
 fn credentials_file_and_its_client_options_are_applied() {
     let directory = tempfile::tempdir().unwrap();
-    let Some(s3) = S3::start(directory.path()) else { return };
+    let s3 = S3::start(directory.path());
     let proxy = HttpProxy::new(s3.address, |_| ProxyAction::Forward);
     let home = offload_to(with_unlimited_retention(Home::new()), s3.address);
     let file = home.directory().join("credentials");
@@ -135,7 +135,7 @@ fn credentials_file_and_its_client_options_are_applied() {
 #[test]
 fn missing_bucket_is_named_in_error() {
     let directory = tempfile::tempdir().unwrap();
-    let Some(s3) = S3::start(directory.path()) else { return };
+    let s3 = S3::start(directory.path());
     let weir = offload_to(with_unlimited_retention(Home::new()), s3.address)
         .set("offload.to=s3://missing/weir")
         .start();

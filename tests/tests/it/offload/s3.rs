@@ -8,7 +8,7 @@ use super::*;
 #[test]
 fn concurrent_trigger_conflicts_and_retry_after_failure_succeeds() {
     let directory = tempfile::tempdir().unwrap();
-    let Some(s3) = S3::start(directory.path()) else { return };
+    let s3 = S3::start(directory.path());
     let proxy = FaultProxy::to(s3.address);
     let weir = offload_to(with_unlimited_retention(Home::new()), proxy.address).start();
     publish(&weir, TOPIC, 0..45);
@@ -64,7 +64,7 @@ fn concurrent_trigger_conflicts_and_retry_after_failure_succeeds() {
 #[test]
 fn objects_are_readable_after_s3_restart() {
     let directory = tempfile::tempdir().unwrap();
-    let Some(s3) = S3::start(directory.path()) else { return };
+    let s3 = S3::start(directory.path());
     let home =
         with_unlimited_retention(Home::new()).set("offload.threshold-size=0B").set("offload.deletion-lag=0s");
     let weir = offload_to(home, s3.address).start();
@@ -129,7 +129,7 @@ fn unrecorded_multipart_upload_is_garbage_collected() {
 
 fn check_crash_in_parts(step: &str, expected_log: &str) {
     let directory = tempfile::tempdir().unwrap();
-    let Some(s3) = S3::start(directory.path()) else { return };
+    let s3 = S3::start(directory.path());
     let home = with_unlimited_retention(Home::new())
         .set("storage.max-ledger-size=10MiB")
         .set("offload.deletion-lag=0s");

@@ -10,8 +10,8 @@ use super::{Driver, Gateway, LATE, connect_through};
 
 /// Returns a gateway, a Python client, and a topic whose filter accepts payloads that are positive numbers.
 fn start(namespace: &str, on_failure: &str, settings: &[&str]) -> (Gateway, Driver, String) {
-    let gateway = Gateway::start(namespace, LATE, settings).unwrap();
-    let ([python], topic) = (gateway.clients([Client::Python]).unwrap(), gateway.topic("t"));
+    let gateway = Gateway::start(namespace, LATE, settings);
+    let ([python], topic) = (gateway.clients([Client::Python]), gateway.topic("t"));
     gateway.bind_expression(&topic, "payload > 0", on_failure);
     (gateway, python, topic)
 }
@@ -191,8 +191,8 @@ fn stray_chunk_blocks_nothing() {
 #[test]
 fn batch_for_two_consumers_stays_in_the_backlog() {
     let settings = ["broker.quarantine-after=1", "broker.withhold-initial-backoff=20ms"];
-    let gateway = Gateway::start("audiences", ("demo.Region", "region"), &settings).unwrap();
-    let ([mut python], topic) = (gateway.clients([Client::Python]).unwrap(), gateway.filtered_topic("t"));
+    let gateway = Gateway::start("audiences", ("demo.Region", "region"), &settings);
+    let ([mut python], topic) = (gateway.clients([Client::Python]), gateway.filtered_topic("t"));
     python.subscribe(&topic, "s", "\ttype=shared\t.region=eu");
     python.publish(&topic, "\tbatch=2", &["a\t.region=eu", "b\t.region=us", "c\t.region=eu"]);
     python.consume("s", &["c"]);

@@ -16,11 +16,11 @@ fn grant(gateway: &Gateway, role: &str) {
 
 #[test]
 fn cluster_decides_what_a_token_may_do() {
-    let Some(gateway) = Gateway::start("grants", LATE, &[]) else { return };
+    let gateway = Gateway::start("grants", LATE, &[]);
     grant(&gateway, "alice");
     let (url, topic) = (gateway.weir.service_url(), gateway.filtered_topic("t"));
     for (role, outcome) in [("alice", "ok"), ("bob", "AuthorizationError")] {
-        let Some(script) = python::start(SCRIPT, &["attempt", &url, &topic, role]) else { return };
+        let script = python::start(SCRIPT, &["attempt", &url, &topic, role]);
         assert_eq!(script.rest(), [json!({ "produce": outcome, "consume": outcome })], "{role}");
     }
 
@@ -35,10 +35,10 @@ fn cluster_decides_what_a_token_may_do() {
 
 #[test]
 fn expired_token_is_refreshed_on_the_same_connection() {
-    let Some(gateway) = Gateway::start("refresh", LATE, &[]) else { return };
+    let gateway = Gateway::start("refresh", LATE, &[]);
     grant(&gateway, "alice");
     let (url, topic) = (gateway.weir.service_url(), gateway.filtered_topic("t"));
-    let Some(mut script) = python::start(SCRIPT, &["refresh", &url, &topic, "alice"]) else { return };
+    let mut script = python::start(SCRIPT, &["refresh", &url, &topic, "alice"]);
     let connection = || {
         let stats = gateway.cluster.stats(&topic);
         stats["subscriptions"]["s"]["consumers"][0]["address"].as_str().unwrap().to_owned()
@@ -54,12 +54,12 @@ fn expired_token_is_refreshed_on_the_same_connection() {
 fn gateway_presents_the_current_content_of_its_token_file() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let write_token = |role: &str| {
-        let token = python::start(SCRIPT, &["token", role])?.json();
-        std::fs::write(file.path(), format!("{}\n", token["token"].as_str()?)).ok()
+        let token = python::start(SCRIPT, &["token", role]).json();
+        std::fs::write(file.path(), format!("{}\n", token["token"].as_str().unwrap())).unwrap();
     };
-    let Some(()) = write_token("bob") else { return };
+    write_token("bob");
     let setting = format!("gateway.pulsar-token-file={}", file.path().display());
-    let Some(gateway) = Gateway::start("own-token", LATE, &[&setting]) else { return };
+    let gateway = Gateway::start("own-token", LATE, &[&setting]);
     let topic = gateway.topic("t");
     let _ = gateway.cluster.call("PUT", &topic_path(&topic), &Value::Null).ok();
     // The first listing uses Pulsar's binary protocol, and the second its admin API.
@@ -71,7 +71,7 @@ fn gateway_presents_the_current_content_of_its_token_file() {
         let refusal = gateway.weir.call("GET", path, b"").to_string();
         assert!(refusal.to_lowercase().contains("authoriz") && !refusal.contains(&topic), "{refusal}");
     }
-    write_token("admin").unwrap();
+    write_token("admin");
     for path in &paths {
         assert!(gateway.weir.get(path).to_string().contains(&topic), "{path}");
     }

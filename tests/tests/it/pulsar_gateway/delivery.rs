@@ -5,11 +5,11 @@ use std::process::Command;
 use weir_tests::projects::is_full_run;
 use weir_tests::pulsar_cluster::PulsarCluster;
 use weir_tests::weir::binary;
-use weir_tests::{is_available, python, target, workspace};
+use weir_tests::{python, require, target, workspace};
 
 fn run(script: &str, arguments: &[&str]) {
-    let Some(python) = python::interpreter() else { return };
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let python = python::interpreter();
+    let cluster = PulsarCluster::shared();
     let addresses = cluster.brokers.map(|broker| format!("{} {}", broker.pulsar, broker.admin));
     let mut command = Command::new(python);
     command.arg(workspace().join("tests/python").join(script)).args(arguments);
@@ -22,9 +22,10 @@ fn run(script: &str, arguments: &[&str]) {
 #[test]
 fn consumers_observe_what_they_would_on_pulsar() {
     let clients = ["java-4.0.9", "java-4.1.1", "java-4.2.4", "go"];
-    if clients.iter().all(|client| is_available(&target().join("pulsar").join(client), "pulsar-clients")) {
-        run("gateway_differential.py", if is_full_run() { &["--full"] } else { &[] });
+    for client in clients {
+        require(&target().join("pulsar").join(client), "pulsar-clients");
     }
+    run("gateway_differential.py", if is_full_run() { &["--full"] } else { &[] });
 }
 
 #[test]

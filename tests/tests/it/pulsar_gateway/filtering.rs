@@ -63,8 +63,8 @@ fn drain_every_subscription_type(gateway: &Gateway, client: &mut Driver, options
 
 #[test]
 fn backlog_reaches_zero_with_masked_batches() {
-    let Some(gateway) = Gateway::start("masked", LATE, &[]) else { return };
-    let Some([mut java, mut python]) = gateway.clients([JAVA, Client::Python]) else { return };
+    let gateway = Gateway::start("masked", LATE, &[]);
+    let [mut java, mut python] = gateway.clients([JAVA, Client::Python]);
     drain_every_subscription_type(&gateway, &mut java, "", BatchForm::Masked);
     let by_index = "\tbatch-index=yes\t.weir.batch-index-ack=true";
     drain_every_subscription_type(&gateway, &mut python, by_index, BatchForm::Masked);
@@ -72,17 +72,17 @@ fn backlog_reaches_zero_with_masked_batches() {
 
 #[test]
 fn backlog_reaches_zero_with_rewritten_batches() {
-    let Some(gateway) = Gateway::start("rewritten", LATE, &[]) else { return };
-    let Some([mut java, mut python]) = gateway.clients([OLD_JAVA, Client::Python]) else { return };
+    let gateway = Gateway::start("rewritten", LATE, &[]);
+    let [mut java, mut python] = gateway.clients([OLD_JAVA, Client::Python]);
     drain_every_subscription_type(&gateway, &mut java, "\tbatch-index=yes", BatchForm::Rewritten);
     drain_every_subscription_type(&gateway, &mut python, "", BatchForm::Rewritten);
 }
 
 #[test]
 fn binding_swapping_and_unbinding_apply_to_connected_consumers() {
-    let Some(odd) = artifacts::read("odd", Form::Component) else { return };
-    let Some(gateway) = Gateway::start("rebinding", ("demo.Swap", "even"), &[]) else { return };
-    let Some(mut clients) = gateway.clients([JAVA, Client::Python]) else { return };
+    let odd = artifacts::read("odd", Form::Component);
+    let gateway = Gateway::start("rebinding", ("demo.Swap", "even"), &[]);
+    let mut clients = gateway.clients([JAVA, Client::Python]);
     let topic = gateway.topic("t");
     for client in &mut clients {
         client.subscribe(&topic, &client.name.clone(), "");
@@ -108,8 +108,8 @@ fn binding_swapping_and_unbinding_apply_to_connected_consumers() {
 
 #[test]
 fn transactional_acknowledgements_complete_filtered_batches() {
-    let Some(gateway) = Gateway::start("transactions", LATE, &[]) else { return };
-    let Some(clients) = gateway.clients([JAVA, OLD_JAVA, Client::Go]) else { return };
+    let gateway = Gateway::start("transactions", LATE, &[]);
+    let clients = gateway.clients([JAVA, OLD_JAVA, Client::Go]);
     // With index acknowledgements, the Go client's last one conflicts with its earlier ones, also without weir.
     for (mut client, options) in clients.into_iter().zip(["\tbatch-index=yes", "\tbatch-index=yes", ""]) {
         let topic = gateway.filtered_topic(&client.name);
@@ -131,8 +131,8 @@ fn transactional_acknowledgements_complete_filtered_batches() {
 
 #[test]
 fn chunked_message_is_filtered_by_its_whole_payload() {
-    let Some(gateway) = Gateway::start("chunks", ("demo.Region", "region"), &[]) else { return };
-    let Some(clients) = gateway.clients([JAVA, Client::Python]) else { return };
+    let gateway = Gateway::start("chunks", ("demo.Region", "region"), &[]);
+    let clients = gateway.clients([JAVA, Client::Python]);
     // Four chunks each. The filter rejects by the last byte, and every chunk of `passing` but its last ends
     // with that byte.
     let passing = format!("{}.", "!".repeat(200_000));
@@ -152,8 +152,8 @@ fn chunked_message_is_filtered_by_its_whole_payload() {
 
 #[test]
 fn status_counts_the_consumers_of_a_filtered_subscription() {
-    let Some(gateway) = Gateway::start("status", LATE, &[]) else { return };
-    let Some([mut python]) = gateway.clients([Client::Python]) else { return };
+    let gateway = Gateway::start("status", LATE, &[]);
+    let [mut python] = gateway.clients([Client::Python]);
     let topic = gateway.filtered_topic("t");
     let wait_for_consumers = |expected: Value| {
         wait::until(&format!("{expected} consumers"), || match gateway.subscription_status(&topic, "s") {
@@ -173,8 +173,8 @@ fn status_counts_the_consumers_of_a_filtered_subscription() {
 
 #[test]
 fn second_pattern_for_a_filtered_topic_is_refused() {
-    let Some(gateway) = Gateway::start("overlap", LATE, &[]) else { return };
-    let Some([mut python]) = gateway.clients([Client::Python]) else { return };
+    let gateway = Gateway::start("overlap", LATE, &[]);
+    let [mut python] = gateway.clients([Client::Python]);
     let bind = |pattern: &str| {
         let binding = json!({ "pattern": gateway.topic(pattern), "filters": [gateway.class] });
         gateway.weir.put("/weir/v1/bindings", &binding)

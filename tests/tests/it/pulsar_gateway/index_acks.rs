@@ -12,8 +12,8 @@ const JAVA_4_1: Client = Client::Java("4.1.1");
 
 #[test]
 fn java_without_index_acknowledgements_gets_rewritten_batches_after_one_silent_consumer() {
-    let gateway = Gateway::start("no-index-acks", LATE, &[]).unwrap();
-    let ([mut java], topic) = (gateway.clients([JAVA_4_1]).unwrap(), gateway.filtered_topic("t"));
+    let gateway = Gateway::start("no-index-acks", LATE, &[]);
+    let ([mut java], topic) = (gateway.clients([JAVA_4_1]), gateway.filtered_topic("t"));
     java.subscribe(&topic, "default", "");
     java.subscribe(&topic, "declared", "\tbatch-index=no\t.weir.batch-index-ack=false");
     java.subscribe(&topic, "silent", "\tbatch-index=no");
@@ -36,8 +36,8 @@ fn java_without_index_acknowledgements_gets_rewritten_batches_after_one_silent_c
 
 #[test]
 fn late_acknowledgement_of_a_rewritten_batch_loses_nothing_after_its_binding_is_gone() {
-    let gateway = Gateway::start("late-index-ack", LATE, &[]).unwrap();
-    let ([mut python], topic) = (gateway.clients([Client::Python]).unwrap(), gateway.filtered_topic("t"));
+    let gateway = Gateway::start("late-index-ack", LATE, &[]);
+    let ([mut python], topic) = (gateway.clients([Client::Python]), gateway.filtered_topic("t"));
     python.subscribe(&topic, "s", "\ttype=shared\tbatch-index=yes");
     python.publish(&topic, "\tbatch=6", &letters("aBcDeF"));
     python.expect("s", &["B", "D", "F"]);
@@ -52,10 +52,10 @@ fn late_acknowledgement_of_a_rewritten_batch_loses_nothing_after_its_binding_is_
 
 #[test]
 fn rejected_messages_do_not_use_up_the_limit_of_unacknowledged_ones() {
-    let gateway = Gateway::start("hidden", LATE, &[]).unwrap();
+    let gateway = Gateway::start("hidden", LATE, &[]);
     let limit = format!("/admin/v2/namespaces/{}/maxUnackedMessagesPerConsumer", gateway.namespace);
     let _ = gateway.cluster.call("POST", &limit, &json!(7000)).ok();
-    let ([mut python], topic) = (gateway.clients([Client::Python]).unwrap(), gateway.filtered_topic("t"));
+    let ([mut python], topic) = (gateway.clients([Client::Python]), gateway.filtered_topic("t"));
     python.subscribe(&topic, "s", "\ttype=shared");
     for n in 0..9 {
         let mut batch = vec![rejected("x"); 999];
@@ -72,8 +72,8 @@ fn rejected_messages_do_not_use_up_the_limit_of_unacknowledged_ones() {
 
 #[test]
 fn only_accepted_message_of_a_batch_reaches_older_java_unbatched() {
-    let gateway = Gateway::start("unbatched", LATE, &[]).unwrap();
-    let ([mut java], topic) = (gateway.clients([OLD_JAVA]).unwrap(), gateway.filtered_topic("t"));
+    let gateway = Gateway::start("unbatched", LATE, &[]);
+    let ([mut java], topic) = (gateway.clients([OLD_JAVA]), gateway.filtered_topic("t"));
     java.subscribe(&topic, "s", "");
     java.publish(
         &topic,
@@ -90,9 +90,9 @@ fn only_accepted_message_of_a_batch_reaches_older_java_unbatched() {
 
 #[test]
 fn status_names_the_remedy_for_faults_of_clients() {
-    let gateway = Gateway::start("advice", LATE, &[]).unwrap();
+    let gateway = Gateway::start("advice", LATE, &[]);
     let ([mut python, mut go, mut java], topic) =
-        (gateway.clients([Client::Python, Client::Go, JAVA_4_1]).unwrap(), gateway.filtered_topic("t"));
+        (gateway.clients([Client::Python, Client::Go, JAVA_4_1]), gateway.filtered_topic("t"));
     python.subscribe(&topic, "python", "\ttype=shared\tbatch-index=yes\t.weir.batch-index-ack=true");
     go.subscribe(&topic, "go", "");
     python.publish(&topic, "\tbatch=2", &letters("aB"));
@@ -111,8 +111,8 @@ fn status_names_the_remedy_for_faults_of_clients() {
 #[test]
 fn log_names_the_binding_that_lets_a_bounded_flink_job_end() {
     const STOP: &str = "LatestMessageStopCursor";
-    let gateway = Gateway::start("flink", LATE, &[]).unwrap();
-    let ([mut java], topic) = (gateway.clients([OLD_JAVA]).unwrap(), gateway.topic("t"));
+    let gateway = Gateway::start("flink", LATE, &[]);
+    let ([mut java], topic) = (gateway.clients([OLD_JAVA]), gateway.topic("t"));
     let bind = |subscription| gateway.weir.bind(&topic, subscription, LATE.0, &json!(null), "withhold");
     let last_entry = |java: &mut Driver| {
         let id = java.run(&format!("last\tas={STOP}"))["id"].clone();
@@ -132,8 +132,8 @@ fn log_names_the_binding_that_lets_a_bounded_flink_job_end() {
 /// On Pulsar, these would be batches of one and of two messages, in which the second acknowledgement conflicts.
 #[test]
 fn second_transaction_conflicts_wherever_the_accepted_messages_are_in_their_batch() {
-    let gateway = Gateway::start("conflicts", LATE, &[]).unwrap();
-    for mut java in gateway.clients([JAVA, OLD_JAVA]).unwrap() {
+    let gateway = Gateway::start("conflicts", LATE, &[]);
+    for mut java in gateway.clients([JAVA, OLD_JAVA]) {
         let topic = gateway.filtered_topic(&java.name);
         java.subscribe(&topic, "s", "\ttype=shared\ttransactional=yes\tbatch-index=yes");
         java.publish(&topic, "\tbatch=100", &letters(&format!("A{}B xCx", "x".repeat(98))));

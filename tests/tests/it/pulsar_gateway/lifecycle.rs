@@ -36,8 +36,8 @@ fn unreachable_cluster_gives_a_retriable_error_and_is_named_by_readiness() {
 
 #[test]
 fn consumer_resumes_after_sigterm_without_loss() {
-    let Some(gateway) = Gateway::start("sigterm-consumer", LATE, &[]) else { return };
-    let Some([mut python]) = gateway.clients([Client::Python]) else { return };
+    let gateway = Gateway::start("sigterm-consumer", LATE, &[]);
+    let [mut python] = gateway.clients([Client::Python]);
     let topic = gateway.filtered_topic("t");
     let Gateway { weir, cluster, .. } = gateway;
     python.subscribe(&topic, "s", "\ttype=shared");
@@ -61,7 +61,7 @@ fn consumer_resumes_after_sigterm_without_loss() {
 /// A stock client would hide a missing receipt by sending the message again.
 #[test]
 fn sigterm_relays_the_receipt_of_every_stored_message() {
-    let Some(gateway) = Gateway::start("sigterm-producer", LATE, &[]) else { return };
+    let gateway = Gateway::start("sigterm-producer", LATE, &[]);
     let topic = gateway.topic("t");
     let Gateway { weir, cluster, .. } = gateway;
     let (mut producer, connected) = connect_through(&weir, cluster.brokers[cluster.owner(&topic)].pulsar);

@@ -19,8 +19,8 @@ fn read_to_end(client: &mut Driver) -> String {
 
 #[test]
 fn reader_finds_the_end_before_a_rejected_tail() {
-    let Some(gateway) = Gateway::start("tail", LATE, &[]) else { return };
-    let Some(clients) = gateway.clients([JAVA, Client::Python, Client::Go]) else { return };
+    let gateway = Gateway::start("tail", LATE, &[]);
+    let clients = gateway.clients([JAVA, Client::Python, Client::Go]);
     for mut client in clients {
         let topic = gateway.filtered_topic(&client.name);
         // Without a subscription that has a backlog, the cluster deletes a closed ledger.
@@ -47,8 +47,8 @@ fn reader_finds_the_end_before_a_rejected_tail() {
 
 #[test]
 fn seek_delivers_every_later_accepted_message_and_no_rejected_one() {
-    let Some(gateway) = Gateway::start("seek", LATE, &[]) else { return };
-    let Some(clients) = gateway.clients([JAVA, OLD_JAVA, Client::Python]) else { return };
+    let gateway = Gateway::start("seek", LATE, &[]);
+    let clients = gateway.clients([JAVA, OLD_JAVA, Client::Python]);
     for mut client in clients {
         let topic = gateway.filtered_topic(&client.name);
         client.subscribe(&topic, "s", "");
@@ -73,8 +73,8 @@ fn seek_delivers_every_later_accepted_message_and_no_rejected_one() {
 
 #[test]
 fn compacted_read_filters_the_latest_message_of_each_key() {
-    let Some(gateway) = Gateway::start("compaction", LATE, &[]) else { return };
-    let Some([mut java]) = gateway.clients([JAVA]) else { return };
+    let gateway = Gateway::start("compaction", LATE, &[]);
+    let [mut java] = gateway.clients([JAVA]);
     let topic = gateway.topic("t");
     let messages = [
         accepted("A\tkey=1"),
@@ -107,15 +107,15 @@ fn compacted_read_filters_the_latest_message_of_each_key() {
 
 #[test]
 fn table_view_has_the_latest_accepted_value_of_each_key() {
-    let Some(gateway) = Gateway::start("table-view", LATE, &[]) else { return };
-    let Some([mut java]) = gateway.clients([JAVA]) else { return };
+    let gateway = Gateway::start("table-view", LATE, &[]);
+    let [mut java] = gateway.clients([JAVA]);
     let (url, topic) = (gateway.weir.service_url(), gateway.topic("t"));
     java.subscribe(&topic, "retain", "");
     let messages = [accepted("A\tkey=1"), accepted("B\tkey=2"), accepted("C\tkey=2"), rejected("d\tkey=1")];
     java.publish(&topic, "", &messages);
-    let view = || python::start("gateway_table_view.py", &[&url, &topic]).map(|script| script.json());
-    let Some(unfiltered) = view() else { return };
+    let view = || python::start("gateway_table_view.py", &[&url, &topic]).json();
+    let unfiltered = view();
     assert_eq!(unfiltered, json!({ "1": "d", "2": "C" }));
     gateway.filtered_topic("t");
-    assert_eq!(view(), Some(json!({ "1": "A", "2": "C" })));
+    assert_eq!(view(), json!({ "1": "A", "2": "C" }));
 }

@@ -34,8 +34,8 @@ fn connections_to(status: &Value, cluster: &PulsarCluster, broker: usize) -> u64
 
 #[test]
 fn clients_follow_topics_to_both_brokers_and_never_bypass_the_gateway() {
-    let Some(mut gateway) = Gateway::start("routing-first", LATE, &[]) else { return };
-    let Some(mut clients) = gateway.clients([JAVA, Client::Python, Client::Go]) else { return };
+    let mut gateway = Gateway::start("routing-first", LATE, &[]);
+    let mut clients = gateway.clients([JAVA, Client::Python, Client::Go]);
     let cluster = gateway.cluster;
     // Topics of different namespaces are in different bundles, so they can move separately.
     let first = gateway.filtered_topic("t");
@@ -78,10 +78,10 @@ fn clients_follow_topics_to_both_brokers_and_never_bypass_the_gateway() {
 
 #[test]
 fn broker_outside_the_allow_list_is_refused() {
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let cluster = PulsarCluster::shared();
     let [allowed, disallowed] = cluster.brokers;
     let weir = pulsar_cluster::gateway(allowed, &[allowed]).start();
-    let Some(mut java) = Driver::start(JAVA, &weir.service_url()) else { return };
+    let mut java = Driver::start(JAVA, &weir.service_url());
     let [reachable, unreachable] = [0, 1].map(|broker| {
         let topic = format!("persistent://{}/t", cluster.create_namespace(&format!("allow-list-{broker}")));
         cluster.move_topic(&topic, broker);

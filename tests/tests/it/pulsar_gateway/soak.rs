@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use weir_tests::artifacts::{self, Form};
 use weir_tests::pulsar_cluster::PulsarCluster;
-use weir_tests::{is_available, python, target, wait};
+use weir_tests::{python, require, target, wait};
 
 use super::LATE;
 
@@ -44,11 +44,9 @@ fn faults_under_load_lose_nothing_and_deliver_nothing_rejected() {
     let (rounds, unloads, broker_kills) =
         if std::env::var_os("WEIR_SOAK").is_some() { (200, 20, 3) } else { (4, 1, 0) };
     let (class, artifact) = LATE;
-    let Some(artifact) = artifacts::read(artifact, Form::Component) else { return };
-    if !is_available(&target().join("pulsar/java-4.1.1"), "pulsar-clients") {
-        return;
-    }
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let artifact = artifacts::read(artifact, Form::Component);
+    require(&target().join("pulsar/java-4.1.1"), "pulsar-clients");
+    let cluster = PulsarCluster::shared();
     let topic = format!("persistent://{}/traffic", cluster.create_namespace("soak"));
     let state = tempfile::tempdir().unwrap();
     let home = || {
@@ -63,7 +61,7 @@ fn faults_under_load_lose_nothing_and_deliver_nothing_rejected() {
     let backends = Arc::new(Mutex::new([instances[0].pulsar, instances[1].pulsar]));
     let url = format!("pulsar://{}", balance(Arc::clone(&backends)));
     let target = target().display().to_string();
-    let Some(mut traffic) = python::start("gateway_soak.py", &[&url, &topic, &target]) else { return };
+    let mut traffic = python::start("gateway_soak.py", &[&url, &topic, &target]);
     let mut await_progress = |after: &str| {
         traffic.send("");
         assert_eq!(traffic.json()["stalled"], json!([]), "after {after}");

@@ -18,8 +18,8 @@ fn no_message_is_rejected_under_a_filter_that_another_instance_has_removed() {
     let [state, mount] = ["state", "mount"].map(|name| root.path().join(name));
     fs::create_dir(&state).and_then(|()| symlink(&state, &mount)).unwrap();
     let settings = [&format!("gateway.state={}", mount.display()), "gateway.state-max-outage=3s"];
-    let Some(gateway) = Gateway::start("cut-off", LATE, &settings) else { return };
-    let Some([mut python]) = gateway.clients([Client::Python]) else { return };
+    let gateway = Gateway::start("cut-off", LATE, &settings);
+    let [mut python] = gateway.clients([Client::Python]);
     let other = gateway.cluster.gateway().set(&format!("gateway.state={}", state.display())).start();
     let topic = gateway.filtered_topic("t");
     let unbind = || run(&other, &format!("filter unbind --topic {topic}")).unwrap();
@@ -52,7 +52,7 @@ fn no_message_is_rejected_under_a_filter_that_another_instance_has_removed() {
 
 #[test]
 fn readiness_needs_an_answer_from_one_broker() {
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let cluster = PulsarCluster::shared();
     // The kernel completes the handshakes, as it does for a stopped process.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let frozen = format!("gateway.pulsar-service-url=pulsar://{}", listener.local_addr().unwrap());

@@ -12,7 +12,7 @@ const MESSAGES: [&str; 3] = ["a", "poison\tkey=k\t.do=error", "c"];
 const FAILURE: &str = "told to return an error";
 
 /// Starts a gateway that retries quickly. Zero attempts disable quarantine.
-fn start(namespace: &str, attempts: u32) -> Option<Gateway> {
+fn start(namespace: &str, attempts: u32) -> Gateway {
     let quarantine = format!("broker.quarantine-after={attempts}");
     let settings = ["broker.withhold-initial-backoff=20ms", "broker.withhold-max-backoff=80ms", &quarantine];
     Gateway::start(namespace, ("demo.Misbehaving", "misbehaving"), &settings)
@@ -25,8 +25,8 @@ fn bind(gateway: &Gateway, topic: &str, on_failure: &str) {
 /// If `c` overtook the withheld message, its cumulative acknowledgement would remove both from the backlog.
 #[test]
 fn withheld_message_blocks_an_exclusive_subscription() {
-    let Some(gateway) = start("withheld-exclusive", 0) else { return };
-    let Some(clients) = gateway.clients([JAVA, Client::Python]) else { return };
+    let gateway = start("withheld-exclusive", 0);
+    let clients = gateway.clients([JAVA, Client::Python]);
     for mut client in clients {
         let topic = gateway.topic(&client.name);
         bind(&gateway, &topic, "withhold");
@@ -52,8 +52,8 @@ fn withheld_message_blocks_an_exclusive_subscription() {
 
 #[test]
 fn withheld_message_does_not_block_a_shared_subscription() {
-    let Some(gateway) = start("withheld-shared", 0) else { return };
-    let Some([mut python]) = gateway.clients([Client::Python]) else { return };
+    let gateway = start("withheld-shared", 0);
+    let [mut python] = gateway.clients([Client::Python]);
     let topic = gateway.topic("t");
     bind(&gateway, &topic, "withhold");
     // With a queue of one, the withheld message would use up the only permit.
@@ -74,8 +74,8 @@ fn withheld_message_does_not_block_a_shared_subscription() {
 
 #[test]
 fn quarantine_publishes_the_failing_message_and_delivers_the_rest_of_its_batch() {
-    let Some(gateway) = start("quarantine", 3) else { return };
-    let Some(clients) = gateway.clients([JAVA, Client::Python]) else { return };
+    let gateway = start("quarantine", 3);
+    let clients = gateway.clients([JAVA, Client::Python]);
     for (mut client, kind) in clients.into_iter().zip(["exclusive", "shared"]) {
         let topic = gateway.topic(&client.name);
         let dead_letters = format!("{topic}-s-WEIR-DLQ");
@@ -102,8 +102,8 @@ fn quarantine_publishes_the_failing_message_and_delivers_the_rest_of_its_batch()
 
 #[test]
 fn patterns_do_not_match_dead_letter_topics() {
-    let Some(gateway) = start("dead-letter-patterns", 1) else { return };
-    let Some([mut python]) = gateway.clients([Client::Python]) else { return };
+    let gateway = start("dead-letter-patterns", 1);
+    let [mut python] = gateway.clients([Client::Python]);
     let binding = json!({ "pattern": gateway.topic(".*"), "filters": [gateway.class] });
     let _ = gateway.weir.put("/weir/v1/bindings", &binding).ok();
     let topic = gateway.topic("t");

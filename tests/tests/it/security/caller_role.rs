@@ -27,7 +27,7 @@ fn start(secrets: &Secrets, home: Home) -> Weir {
     weir
 }
 
-fn client(client: Client, weir: &Weir, secrets: &Secrets, role: &str) -> Option<Driver> {
+fn client(client: Client, weir: &Weir, secrets: &Secrets, role: &str) -> Driver {
     Driver::start_as(client, &weir.tls_url("pulsar+ssl"), &secrets.token_login(role))
 }
 
@@ -35,7 +35,7 @@ fn client(client: Client, weir: &Weir, secrets: &Secrets, role: &str) -> Option<
 fn check_listings(weir: &Weir, secrets: &Secrets, stock: Client) {
     let mut drivers = Vec::new();
     for role in ROLES {
-        let Some(mut driver) = client(stock, weir, secrets, role) else { return };
+        let mut driver = client(stock, weir, secrets, role);
         driver.run(&format!("consume\tas=all\tpattern={}\tsubscription={role}", topic("of-.*")));
         drivers.push(driver);
     }
@@ -58,7 +58,7 @@ fn lister_shows_each_role_its_own_topics() {
     let secrets = Secrets::new();
     // The Java client also watches the list.
     for (form, stock) in [(Form::Component, Client::Java("4.2.4")), (Form::Native, Client::Python)] {
-        let Some(lister) = artifacts::read("tenant-lister", form) else { return };
+        let lister = artifacts::read("tenant-lister", form);
         let config = "[listing]\nclass = 'demo.TenantLister'\nconfig = { role_property = 'owner' }\n";
         let home = Home::new().config(config).with_long_deadline("demo.TenantLister");
         home.install_plugin(&format!("tenant-lister.{}", form.file_extension()), &lister);
@@ -82,17 +82,14 @@ fn listing_rule_for_a_role_overrides_the_client() {
 
 #[test]
 fn filter_routes_by_role_whatever_a_consumer_claims() {
-    let Some(filter) = artifacts::read("region", Form::Component) else { return };
+    let filter = artifacts::read("region", Form::Component);
     let secrets = Secrets::new();
     let weir = start(&secrets, Home::new().with_long_deadline(REGION));
     let _ = weir.register(REGION, &filter).ok();
     let routed = topic("routed");
     weir.bind(&routed, "s", REGION, &json!({ "by_role": true }), "withhold");
-    let [Some(mut producer), Some(mut red), Some(mut blue)] =
-        [SUPERUSER, "red", "blue"].map(|role| client(Client::Python, &weir, &secrets, role))
-    else {
-        return;
-    };
+    let [mut producer, mut red, mut blue] =
+        [SUPERUSER, "red", "blue"].map(|role| client(Client::Python, &weir, &secrets, role));
 
     red.subscribe(&routed, "s", "\ttype=shared\t.role=blue\t.region=blue");
     producer.publish(&routed, "", &["b1\t.region=blue", "r1\t.region=red", "r2\t.region=red"]);

@@ -73,7 +73,7 @@ fn stock_clients_use_tokens_and_certificates_over_tls() {
         .flat_map(|it| [(it, "pulsar+ssl", &token), (it, "pulsar+ssl", &certificate)]);
     let http = [(java, "https", &token), (python, "https", &certificate), (go, "https", &token)];
     for (index, (client, scheme, login)) in binary.chain(http).enumerate() {
-        let Some(mut driver) = Driver::start_as(client, &weir.tls_url(scheme), login) else { return };
+        let mut driver = Driver::start_as(client, &weir.tls_url(scheme), login);
         let topic = format!("{}-{index}", driver.name);
         driver.subscribe(&topic, "s", "");
         driver.publish(&topic, "", &["a", "b"]);

@@ -209,7 +209,7 @@ fn roles_may_do_what_the_table_says_also_after_a_restart() {
 
 #[test]
 fn real_pulsar_agrees_with_the_table() {
-    let Some(cluster) = PulsarCluster::shared() else { return };
+    let cluster = PulsarCluster::shared();
     let token = |role: &str| sign(&json!({ "sub": role }));
     let tenant = format!("roles-{}", std::process::id());
     let server = Server { addresses: cluster.brokers[0], token: &token, tenant };
@@ -286,7 +286,7 @@ fn pulsar_admin_manages_grants_that_a_stock_client_uses() {
     let tenant = json!({ "adminRoles": ["owner"], "allowedClusters": ["standalone"] });
     let _ = weir.put("/admin/v2/tenants/acme", &tenant).ok();
     let login = secrets.certificate_login("owner");
-    let Some(mut tool) = stock::pulsar_admin_as("4.0.8", &weir.tls_url("https"), &login) else { return };
+    let mut tool = stock::pulsar_admin_as("4.0.8", &weir.tls_url("https"), &login);
     let mut run = |command: &str| tool.request(command).map(|reply| reply.unwrap()["printed"].clone());
     for (command, printed) in [
         ("namespaces create acme/shop", ""),
@@ -313,7 +313,7 @@ fn pulsar_admin_manages_grants_that_a_stock_client_uses() {
     );
 
     let (topic, login) = ("persistent://acme/shop/t", secrets.token_login("app@example.com"));
-    let Some(mut app) = Driver::start_as(Client::Python, &weir.tls_url("pulsar+ssl"), &login) else { return };
+    let mut app = Driver::start_as(Client::Python, &weir.tls_url("pulsar+ssl"), &login);
     let refused = app.session.request(&format!("consume\tas=other\ttopic={topic}\tsubscription=other"));
     assert!(
         matches!(&refused, Err(DriverError::Error(text)) if text.contains("Authorization")),

@@ -31,12 +31,12 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn create(name: &str) -> Option<Self> {
-        let cluster = PulsarCluster::shared()?;
+    fn create(name: &str) -> Self {
+        let cluster = PulsarCluster::shared();
         let fixture = Self { cluster, namespace: cluster.create_namespace(name), secrets: Secrets::new() };
         fixture.secrets.write("secret.key", TOKEN_KEY);
         fixture.grant(&fixture.namespace, "alice");
-        Some(fixture)
+        fixture
     }
 
     fn grant(&self, namespace: &str, role: &str) {
@@ -152,18 +152,18 @@ fn assert_not_authorized(client: &mut Driver, topic: &str) {
 
 #[test]
 fn stock_clients_pass_their_tokens_through_tls_on_both_sides() {
-    let Some(fixture) = Fixture::create("tls-tokens") else { return };
+    let fixture = Fixture::create("tls-tokens");
     let weir = fixture.secure(fixture.cluster.tls_gateway()).start();
     let (url, topic) = (weir.tls_url("pulsar+ssl"), fixture.filtered_topic(&weir));
     for client in CLIENTS {
-        let Some(mut alice) = Driver::start_as(client, &url, &fixture.token_login("alice")) else { return };
+        let mut alice = Driver::start_as(client, &url, &fixture.token_login("alice"));
         fixture.exchange(&weir, &mut alice, &topic, fixture.cluster.tls_brokers[1].pulsar.port());
     }
-    let Some(mut bob) = Driver::start_as(Client::Python, &url, &fixture.token_login("bob")) else { return };
+    let mut bob = Driver::start_as(Client::Python, &url, &fixture.token_login("bob"));
     assert_not_authorized(&mut bob, &topic);
 
     let login = fixture.secrets.certificate_login("alice");
-    let Some(mut certified) = Driver::start_as(CLIENTS[0], &url, &login) else { return };
+    let mut certified = Driver::start_as(CLIENTS[0], &url, &login);
     let reply = certified.session.request(&format!("produce\tas=p\ttopic={topic}"));
     let names_the_key = |message: &str| message.contains("gateway.pulsar-proxy-role");
     assert!(matches!(&reply, Err(DriverError::Error(message)) if names_the_key(message)), "{reply:?}");
@@ -171,19 +171,19 @@ fn stock_clients_pass_their_tokens_through_tls_on_both_sides() {
 
 #[test]
 fn stock_clients_with_certificates_use_the_proxy_role() {
-    let Some(fixture) = Fixture::create("tls-certificates") else { return };
+    let fixture = Fixture::create("tls-certificates");
     let weir = fixture.proxy().start();
     let (url, topic) = (weir.tls_url("pulsar+ssl"), fixture.filtered_topic(&weir));
     let [alice, bob] = ["alice", "bob"].map(|role| fixture.secrets.certificate_login(role));
     for client in CLIENTS {
-        let Some(mut alice) = Driver::start_as(client, &url, &alice) else { return };
+        let mut alice = Driver::start_as(client, &url, &alice);
         fixture.exchange(&weir, &mut alice, &topic, fixture.cluster.tls_brokers[1].pulsar.port());
     }
-    let Some(mut bob) = Driver::start_as(Client::Python, &url, &bob) else { return };
+    let mut bob = Driver::start_as(Client::Python, &url, &bob);
     assert_not_authorized(&mut bob, &topic);
 
     // The search for the last accepted message uses a side connection on behalf of the client.
-    let Some(mut go) = Driver::start_as(Client::Go, &url, &alice) else { return };
+    let mut go = Driver::start_as(Client::Go, &url, &alice);
     go.publish(&topic, "", &["first\t.delay=90"]);
     go.publish(&topic, "", &["last\t.delay=0"]);
     go.run(&format!("read\tas=reader\ttopic={topic}"));
@@ -198,7 +198,7 @@ fn stock_clients_with_certificates_use_the_proxy_role() {
 
 #[test]
 fn tls_on_one_side_only_still_leads_clients_back_to_the_gateway() {
-    let Some(fixture) = Fixture::create("tls-one-side") else { return };
+    let fixture = Fixture::create("tls-one-side");
     let cluster = fixture.cluster;
     for (home, scheme, brokers) in [
         (cluster.gateway(), "pulsar+ssl", cluster.brokers),
@@ -211,7 +211,7 @@ fn tls_on_one_side_only_still_leads_clients_back_to_the_gateway() {
             _ => (weir.tls_url(scheme), fixture.secrets.anonymous()),
         };
         for client in [Client::Python, Client::Go] {
-            let Some(mut client) = Driver::start_as(client, &url, &login) else { return };
+            let mut client = Driver::start_as(client, &url, &login);
             fixture.exchange(&weir, &mut client, &topic, brokers[1].pulsar.port());
         }
     }
@@ -219,7 +219,7 @@ fn tls_on_one_side_only_still_leads_clients_back_to_the_gateway() {
 
 #[test]
 fn untrusted_or_misnamed_broker_certificate_is_refused() {
-    let Some(fixture) = Fixture::create("tls-untrusted") else { return };
+    let fixture = Fixture::create("tls-untrusted");
     let (cluster, seed) = (fixture.cluster, fixture.cluster.tls_brokers[0]);
     let untrusted =
         cluster.tls_gateway().set(&setting("gateway.tls-ca-file", &fixture.secrets.path("ca.pem")));
@@ -247,7 +247,7 @@ fn untrusted_or_misnamed_broker_certificate_is_refused() {
 
 #[test]
 fn bad_credentials_are_refused_before_a_broker_is_contacted_and_are_rate_limited() {
-    let Some(fixture) = Fixture::create("auth-refusals") else { return };
+    let fixture = Fixture::create("auth-refusals");
     let weir = fixture.secure(fixture.cluster.gateway()).set("auth.failures-per-minute=2").start();
     // The second broker is contacted only for a client that names it.
     let target = fixture.cluster.brokers[1].pulsar.to_string();
@@ -271,7 +271,7 @@ fn bad_credentials_are_refused_before_a_broker_is_contacted_and_are_rate_limited
 
 #[test]
 fn client_cannot_use_the_certificate_of_a_gateway_without_a_proxy_role() {
-    let Some(fixture) = Fixture::create("auth-inherit") else { return };
+    let fixture = Fixture::create("auth-inherit");
     let weir = fixture.cluster.certified_gateway("admin").start();
     // This leaves TLS sessions with the certificate that a later connection could resume.
     assert_eq!(weir.get(&format!("/admin/v2/persistent/{}", fixture.namespace)), json!([]));
@@ -281,7 +281,7 @@ fn client_cannot_use_the_certificate_of_a_gateway_without_a_proxy_role() {
 
 #[test]
 fn proxy_role_names_only_the_authenticated_role() {
-    let Some(fixture) = Fixture::create("auth-principal") else { return };
+    let fixture = Fixture::create("auth-principal");
     let own_token = fixture.secrets.write("gateway.token", token("proxy"));
     // The token decides the gateway's role, although the certificate has another.
     let home = fixture.secure(fixture.cluster.certified_gateway("admin")).set(PROXY_ROLE);
@@ -306,7 +306,7 @@ fn proxy_role_names_only_the_authenticated_role() {
 
 #[test]
 fn unverified_token_gives_a_role_only_if_the_brokers_verify_it() {
-    let Some(fixture) = Fixture::create("auth-claimed") else { return };
+    let fixture = Fixture::create("auth-claimed");
     let [trusting, default] = [true, false].map(|is_set| {
         fixture.cluster.gateway().set(&format!("gateway.pulsar-verifies-tokens={is_set}")).start()
     });
@@ -330,7 +330,7 @@ fn unverified_token_gives_a_role_only_if_the_brokers_verify_it() {
 
 #[test]
 fn admin_token_never_reaches_a_broker() {
-    let Some(fixture) = Fixture::create("auth-admin-token") else { return };
+    let fixture = Fixture::create("auth-admin-token");
     // The brokers would accept this one.
     let (cluster, admin_token) = (fixture.cluster, token("alice"));
     for (home, reason) in [
@@ -347,7 +347,7 @@ fn admin_token_never_reaches_a_broker() {
 
 #[test]
 fn gateway_with_a_proxy_role_enforces_the_expiry_of_tokens() {
-    let Some(fixture) = Fixture::create("auth-expiry") else { return };
+    let fixture = Fixture::create("auth-expiry");
     let weir = fixture.proxy().set("limits.handshake-timeout=5s").start();
     let expiring = |can_refresh: u64| {
         let flags = Fields::new().int(1, can_refresh).done();
@@ -380,12 +380,12 @@ fn gateway_with_a_proxy_role_enforces_the_expiry_of_tokens() {
 
 #[test]
 fn stock_client_refreshes_its_token_while_the_gateway_verifies_it() {
-    let Some(fixture) = Fixture::create("auth-refresh") else { return };
+    let fixture = Fixture::create("auth-refresh");
     let check = |name: &str, home: Home| {
         let (weir, topic) = (home.start(), fixture.topic(name));
         let _ = weir.put("/weir/v1/bindings", &binding(&topic)).ok();
         let arguments = ["refresh", &weir.service_url(), &topic, "alice"];
-        let Some(mut script) = python::start("gateway_credentials.py", &arguments) else { return };
+        let mut script = python::start("gateway_credentials.py", &arguments);
         let connection =
             || fixture.cluster.stats(&topic)["subscriptions"]["s"]["consumers"][0]["address"].clone();
         assert_eq!(script.json(), json!({ "received": "accepted" }));
@@ -402,7 +402,7 @@ fn stock_client_refreshes_its_token_while_the_gateway_verifies_it() {
 
 #[test]
 fn cached_topics_are_not_listed_for_a_role_that_the_cluster_refuses() {
-    let Some(fixture) = Fixture::create("auth-listing") else { return };
+    let fixture = Fixture::create("auth-listing");
     let weir = fixture.proxy().start();
     let bobs = fixture.cluster.create_namespace("auth-listing-bob");
     fixture.grant(&bobs, "bob");
@@ -429,7 +429,7 @@ fn cached_topics_are_not_listed_for_a_role_that_the_cluster_refuses() {
 
 #[test]
 fn admin_api_follows_the_tenant_admins_and_grants_of_the_cluster() {
-    let Some(fixture) = Fixture::create("auth-admins") else { return };
+    let fixture = Fixture::create("auth-admins");
     let (weir, cluster) = (fixture.proxy().start(), fixture.cluster);
     let tenant = format!("acme-{}", std::process::id());
     let set_admin = |method: &str, role: &str| {
@@ -465,8 +465,8 @@ fn admin_api_follows_the_tenant_admins_and_grants_of_the_cluster() {
 
 #[test]
 fn filter_and_listing_rule_see_the_role() {
-    let Some(filter) = artifacts::read("region", Form::Component) else { return };
-    let Some(fixture) = Fixture::create("caller-role") else { return };
+    let filter = artifacts::read("region", Form::Component);
+    let fixture = Fixture::create("caller-role");
     let rule = "[[listing.rules]]\nrole = 'alice'\nproperties = { owner = 'alice' }\n";
     let weir = fixture.proxy().config(rule).with_long_deadline("demo.Region").start();
     let _ = weir.register("demo.Region", &filter).ok();
@@ -476,9 +476,7 @@ fn filter_and_listing_rule_see_the_role() {
     }
     let (topic, login) = (fixture.topic("alice"), fixture.secrets.certificate_login("alice"));
     weir.bind(&topic, "s", "demo.Region", &json!({ "by_role": true }), "withhold");
-    let Some(mut alice) = Driver::start_as(Client::Python, &weir.tls_url("pulsar+ssl"), &login) else {
-        return;
-    };
+    let mut alice = Driver::start_as(Client::Python, &weir.tls_url("pulsar+ssl"), &login);
     let pattern = fixture.topic(".*");
     alice.run(&format!("consume\tas=s\tpattern={pattern}\tsubscription=s\ttype=shared\t.region=bob"));
     alice.publish(&topic, "", &["theirs\t.region=bob", "hers\t.region=alice"]);

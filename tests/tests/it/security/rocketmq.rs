@@ -286,7 +286,7 @@ fn check_stock_clients(weir: &Weir, secrets: &Secrets) {
     let (name_server, authority) = (weir.name_server().to_string(), secrets.path("ca.pem"));
     let arguments = [&*name_server, authority.to_str().unwrap(), "shop", "shop-secret"];
     let start = |version| start_java(version, driver.to_str().unwrap(), &arguments);
-    let (Some(mut newest), Some(mut uploading)) = (start("5.4.0"), start("4.9.8")) else { return };
+    let (mut newest, mut uploading) = (start("5.4.0"), start("4.9.8"));
     let check_send = |client: &mut Script, command: &str, expected: &str| {
         client.send(command);
         assert_eq!(client.line().as_deref(), Some(expected), "{command}");
@@ -318,7 +318,7 @@ fn stock_clients_use_acl_and_tls_with_the_embedded_broker() {
 #[test]
 fn stock_clients_use_acl_and_tls_through_the_gateway() {
     let secrets = Secrets::new();
-    let Some(cluster) = Cluster::start_secured(&secrets) else { return };
+    let cluster = Cluster::start_secured(&secrets);
     cluster.create_user(
         "shop",
         "shop-secret",

@@ -66,11 +66,7 @@ fn wait_for(weir: &Weir, path: &str, text: &str) {
 
 #[test]
 fn only_images_that_a_trusted_key_signed_are_registered() {
-    let (Some(cosign), Some(stranger), Some(registry)) =
-        (Cosign::new(), Cosign::new(), Registry::start("", ""))
-    else {
-        return;
-    };
+    let (cosign, stranger, registry) = (Cosign::new(), Cosign::new(), Registry::start("", ""));
     let weir = cosign.trusted_by(Home::new()).start();
     let [one, two, three] = ["1", "2", "3"].map(|tag| registry.reference(tag));
     assert_refused(extension(&weir, &["register", &one]), "the registry does not have");
@@ -130,7 +126,7 @@ fn registries_over_tls_take_passwords_and_tokens() {
         format!("auth: {{htpasswd: {{realm: tests, path: {:?}}}}}", secrets.write("htpasswd", HTPASSWD));
     let (weir, directory) = (Home::new().start(), secrets.path("").display().to_string());
     for (number, auth, is_public) in [(1, basic, false), (2, start_token_service(&secrets), true)] {
-        let Some(registry) = Registry::start(&tls, &auth) else { return };
+        let registry = Registry::start(&tls, &auth);
         let (file, reference) = (secrets.write("f.wasm", version(number)), registry.reference("1"));
         let with = |login: Option<&str>, arguments: &[&str]| {
             let auths = login
@@ -157,7 +153,7 @@ fn registries_over_tls_take_passwords_and_tokens() {
 
 #[test]
 fn files_and_uploads_need_a_bundle() {
-    let (Some(cosign), Some(library)) = (Cosign::new(), artifacts::read("odd", Form::Native)) else { return };
+    let (cosign, library) = (Cosign::new(), artifacts::read("odd", Form::Native));
     let weir = cosign.trusted_by(Home::new()).set("plugins.poll=100ms").start();
     let (_, bundle) = cosign.sign_blob("swap.so", &library, &[]);
     weir.home().install_plugin("swap.so", &library);
@@ -208,7 +204,7 @@ fn files_and_uploads_need_a_bundle() {
 
 #[test]
 fn unsigned_stored_version_pauses_delivery_until_another_instance_signs_it() {
-    let (Some(cosign), Some(odd)) = (Cosign::new(), artifacts::read("odd", Form::Component)) else { return };
+    let (cosign, odd) = (Cosign::new(), artifacts::read("odd", Form::Component));
     let store = TempDir::new().unwrap();
     let home = || Home::new().with_long_deadline(CLASS).set(&setting("gateway.state", store.path()));
     let (open, strict) = (home().start(), home().start());

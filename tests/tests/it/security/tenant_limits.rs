@@ -20,14 +20,12 @@ fn topic(tenant: &str) -> String {
 
 #[test]
 fn tenant_at_its_memory_limit_does_not_affect_another() {
-    let Some(filter) = artifacts::read("misbehaving", Form::Component) else { return };
+    let filter = artifacts::read("misbehaving", Form::Component);
     let home = Home::new().set("plugins.max-tenant-memory=16MiB").set("limits.filter-threads=2");
     // A retry of the failing message would use up the tenant's memory again.
     let home = home.set("broker.withhold-initial-backoff=1m");
     let weir = TENANTS.iter().fold(home, |home, tenant| home.with_long_deadline(&class(tenant))).start();
-    let Some(mut driver) = Driver::start(Client::Python, &format!("pulsar://{}", weir.pulsar)) else {
-        return;
-    };
+    let mut driver = Driver::start(Client::Python, &format!("pulsar://{}", weir.pulsar));
     for tenant in TENANTS {
         let _ = weir.call("PUT", &format!("/admin/v2/tenants/{tenant}"), b"").ok();
         let _ = weir.call("PUT", &format!("/admin/v2/namespaces/{tenant}/default"), b"").ok();

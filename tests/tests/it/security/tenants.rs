@@ -40,9 +40,7 @@ impl Tenants {
 
 #[test]
 fn tenants_run_their_own_versions_of_one_class() {
-    let [Some(even), Some(odd)] = ["even", "odd"].map(|name| artifacts::read(name, Form::Component)) else {
-        return;
-    };
+    let [even, odd] = ["even", "odd"].map(|name| artifacts::read(name, Form::Component));
     let home = Home::new().with_long_deadline("demo.Swap@acme").with_long_deadline("demo.Swap@rival");
     let tenants = Tenants::start(home);
     for (tenant, artifact) in [("acme", &even), ("rival", &odd)] {
@@ -53,9 +51,7 @@ fn tenants_run_their_own_versions_of_one_class() {
     let (weir, secrets) = (tenants.weir.kill().start(), tenants.secrets);
     for (tenant, expected) in [("acme", ["0", "2"]), ("rival", ["1", "3"])] {
         let login = secrets.token_login(tenant);
-        let Some(mut client) = Driver::start_as(Client::Python, &weir.tls_url("pulsar+ssl"), &login) else {
-            return;
-        };
+        let mut client = Driver::start_as(Client::Python, &weir.tls_url("pulsar+ssl"), &login);
         let topic = format!("persistent://{tenant}/shop/t");
         client.subscribe(&topic, "s", "");
         client.publish(&topic, "", &[0, 1, 2, 3].map(|n| format!("{n}\t.n={n}")));

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use weir_tests::pulsar::{Connection, Fields, Received, error, kind};
 use weir_tests::security::{Login, SUPERUSER, Secrets, jwt, setting};
 use weir_tests::weir::{Home, Weir, binary, isolated};
-use weir_tests::{http, is_available, target, wait};
+use weir_tests::{http, require, target, wait};
 
 use super::clients::{STOCK_CLIENTS, assert_fails, grant, printed, text};
 use crate::driver::Driver;
@@ -115,9 +115,7 @@ fn with_keys(secrets: &Secrets, settings: &[&str]) -> Weir {
 #[test]
 fn keys_and_tokens_of_pulsar_and_weir_are_interchangeable() {
     let class_path = target().join("pulsar/broker/classpath");
-    if !is_available(&class_path, "pulsar-broker") {
-        return;
-    }
+    require(&class_path, "pulsar-broker");
     let (secrets, class_path) = (Secrets::new(), fs::read_to_string(class_path).unwrap());
     let pulsar_tokens = |line: &str| {
         let mut java = Command::new("java");
@@ -255,7 +253,7 @@ fn clients_refresh_their_tokens_without_reconnecting() {
         });
         let mut drivers: Vec<Driver> = STOCK_CLIENTS
             .iter()
-            .filter_map(|it| Driver::start_as(*it, &weir.tls_url("pulsar+ssl"), &login))
+            .map(|it| Driver::start_as(*it, &weir.tls_url("pulsar+ssl"), &login))
             .collect();
         for driver in &mut drivers {
             driver.run("produce\tas=producer\ttopic=t");

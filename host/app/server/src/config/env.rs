@@ -222,7 +222,7 @@ mod tests {
             "WEIR_URL2",
             "WEIR_OTHER_THING",
             "WEIR_BIN",
-            "WEIR_TESTS_SKIP",
+            "WEIR_TESTS_FULL",
         ] {
             assert_eq!(classify(name), VariableKind::Unrelated, "{name}");
         }

@@ -66,7 +66,7 @@ async fn records_in_a_directory_are_shared_and_survive_an_outage() {
 
 #[tokio::test]
 async fn records_on_s3_are_shared_and_survive_an_outage() {
-    let Some((store, _server, proxy)) = Store::on_s3() else { return };
+    let (store, _server, proxy) = Store::on_s3();
     check_records(&store, |is_available| if is_available { proxy.open() } else { proxy.cut() }).await;
 }
 

@@ -29,9 +29,10 @@ pub(super) const HTPASSWD: &str = "me:$2b$04$weirweirweirweirweirweR1aEULR.9Lfkg
 const OFFLINE: [&str; 5] =
     ["--key", "cosign.key", "--use-signing-config=false", "--tlog-upload=false", "--yes"];
 
-fn tool(name: &str) -> Option<PathBuf> {
-    Some(weir_tests::target().join("tools/bin").join(name))
-        .filter(|path| weir_tests::is_available(path, "oci"))
+fn tool(name: &str) -> PathBuf {
+    let path = weir_tests::target().join("tools/bin").join(name);
+    weir_tests::require(&path, "oci");
+    path
 }
 
 /// cosign with a key pair of its own.
@@ -41,10 +42,10 @@ pub(super) struct Cosign {
 }
 
 impl Cosign {
-    pub(super) fn new() -> Option<Self> {
-        let cosign = Self { binary: tool("cosign")?, directory: TempDir::new().unwrap() };
+    pub(super) fn new() -> Self {
+        let cosign = Self { binary: tool("cosign"), directory: TempDir::new().unwrap() };
         cosign.run(&["generate-key-pair"]);
-        Some(cosign)
+        cosign
     }
 
     /// Returns the path of a file in its directory, such as `cosign.pub`.
@@ -87,8 +88,8 @@ pub(super) struct Registry {
 
 impl Registry {
     /// Starts a registry. `http` has further keys of that section, and `rest` further sections, as YAML.
-    pub(super) fn start(http: &str, rest: &str) -> Option<Self> {
-        let (binary, directory) = (tool("docker-registry")?, TempDir::new().unwrap());
+    pub(super) fn start(http: &str, rest: &str) -> Self {
+        let (binary, directory) = (tool("docker-registry"), TempDir::new().unwrap());
         let [config, log, data] = ["config.yml", "log", "data"].map(|name| directory.path().join(name));
         let storage = format!("storage: {{filesystem: {{rootdirectory: {data:?}}}}}");
         fs::write(
@@ -105,7 +106,7 @@ impl Registry {
             let address = log.split_once("listening on ").and_then(|(_, rest)| rest.split_once(['"', ',']));
             address.and_then(|(address, _)| address.parse().ok()).ok_or(log)
         });
-        Some(registry)
+        registry
     }
 
     pub(super) fn reference(&self, tag: &str) -> String {
