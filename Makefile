@@ -78,7 +78,11 @@ test-crate: guests ## run the unit tests of one crate (CRATE=broker [FILTER=curs
 downloads: python java rocketmq azure promtool oci helm browser compilers pulsar-broker $(TOOLS)/linters/.ready
 
 .PHONY: test
-test: fmt lint deny clippy doc guests downloads go s3 pulsar-clients build-for-tests ## install the test dependencies, then run all checks and tests
+test: ## install the test dependencies, then run all checks and tests, and print the time of each step
+	+@tests/steps fmt lint deny clippy doc guests downloads go s3 pulsar-clients build-for-tests run-tests
+
+.PHONY: run-tests
+run-tests:
 	cargo test --locked --workspace --no-fail-fast $(WITHOUT_GUESTS) $(FOR_TESTS)
 
 .PHONY: test-full
@@ -104,7 +108,7 @@ SDK_LINTS := $(wildcard tests/sdk/*/lint)
 SDK_INSTALLS := $(wildcard tests/sdk/*/install)
 LINTED_SHELL := $(SDK_LINTS) $(SDK_INSTALLS) tests/console/install tests/console/lint \
 	$(addprefix packaging/,common.sh dist image debian/postinst debian/postrm debian/prerm) \
-	tests/install-tool tests/pulsar/proxy/start $(addprefix tests/pulsar/broker/,common.sh start start-cluster)
+	tests/install-tool tests/steps tests/pulsar/proxy/start $(addprefix tests/pulsar/broker/,common.sh start start-cluster)
 
 .PHONY: lint
 lint: lint-sdks lint-console $(TOOLS)/linters/.ready $(TARGET)/java/5.4.0/.ready pulsar-broker ## lint the non-Rust code
