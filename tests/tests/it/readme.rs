@@ -1,12 +1,14 @@
-//! Runs the README's five-minute tutorial verbatim. It writes the files, runs the commands in one shell, and
+//! Runs the README's tutorial verbatim. It writes the files, runs the commands in one shell, and
 //! compares each `text` block with the output of the preceding commands, and each excerpt with its file.
+//! The harness starts the server, in place of the `console` blocks.
 
 use std::fs;
 
+use weir_tests::artifacts::Form;
 use weir_tests::weir::{Home, binary, isolated};
-use weir_tests::{projects, python, workspace};
+use weir_tests::{artifacts, projects, python, workspace};
 
-const SECTION: &str = "## A filter in five minutes";
+const SECTION: &str = "## Tutorial";
 
 /// A fenced code block with its language and text.
 struct Block<'a> {
@@ -15,6 +17,8 @@ struct Block<'a> {
     title: Option<&'a str>,
     /// The generated file that the text is quoted from.
     excerpt: Option<&'a str>,
+    /// Whether the command shows a change that takes a moment.
+    is_eventual: bool,
     text: String,
 }
 
@@ -29,6 +33,7 @@ fn blocks(section: &str) -> Vec<Block<'_>> {
             language,
             title: rest.strip_prefix("title="),
             excerpt: rest.strip_prefix("excerpt="),
+            is_eventual: rest == "eventually",
             text,
         });
     }
@@ -39,9 +44,15 @@ fn blocks(section: &str) -> Vec<Block<'_>> {
 /// output of each block.
 fn script(blocks: &[Block<'_>]) -> (String, Vec<String>) {
     let (mut script, mut expected) = (String::from("set -euxo pipefail\n"), vec![String::new()]);
-    for block in blocks {
+    for (index, block) in blocks.iter().enumerate() {
         match block.language {
             "sh" => {
+                if block.is_eventual {
+                    let (command, lines) = (block.text.trim(), blocks[index + 1].text.lines().count());
+                    let is_done = format!("[ $({command} | wc -l) = {lines} ]");
+                    script
+                        .push_str(&format!("for _ in $(seq 600); do {is_done} && break; sleep 0.1; done\n"));
+                }
                 script.push_str(&block.text);
                 script.push_str("echo '--'\n");
                 expected.push(String::new());
@@ -58,6 +69,15 @@ fn script(blocks: &[Block<'_>]) -> (String, Vec<String>) {
     (script, expected[1..].to_vec())
 }
 
+/// Replaces checksums, which differ between toolchains.
+fn without_checksums(text: &str) -> String {
+    let words = text.split_inclusive(|c: char| !c.is_ascii_alphanumeric()).map(|word| {
+        let rest = word.trim_start_matches(|c: char| c.is_ascii_hexdigit());
+        if word.len() - rest.len() == 8 { format!("CHECKSUM{rest}") } else { word.to_owned() }
+    });
+    words.collect()
+}
+
 #[test]
 fn readme_tutorial_works_as_written() {
     let python = python::interpreter();
@@ -66,11 +86,17 @@ fn readme_tutorial_works_as_written() {
     let section = section.split("\n## ").next().expect("split yields at least one part");
     let blocks = blocks(section);
 
-    let weir = Home::new().start();
-    let directory = tempfile::tempdir().unwrap();
+    let config = blocks.iter().find(|block| block.title == Some("weir.toml")).expect("a configuration");
+    let weir = Home::new().config(&config.text).start();
+    let (directory, checkout) = (weir.home().directory(), tempfile::tempdir().unwrap());
+    fs::create_dir(checkout.path().join("plugins")).unwrap();
+    for (name, form) in [("late-flights", Form::Component), ("tenant-lister", Form::Native)] {
+        let sample = artifacts::path(name, form);
+        fs::copy(&sample, checkout.path().join("plugins").join(sample.file_name().unwrap())).unwrap();
+    }
     for block in &blocks {
         let Some(title) = block.title else { continue };
-        let file = directory.path().join(title);
+        let file = directory.join(title);
         fs::create_dir_all(file.parent().unwrap()).unwrap();
         fs::write(file, &block.text).unwrap();
     }
@@ -83,17 +109,24 @@ fn readme_tutorial_works_as_written() {
     let path = [binary(), python].map(|program| format!("{}:", program.parent().unwrap().display())).concat();
     let output = isolated("bash")
         .args(["-c", &script])
-        .current_dir(directory.path())
+        .current_dir(directory)
         .envs(projects::environment())
         .env("PATH", path + &std::env::var("PATH").unwrap())
+        .env("CHECKOUT", checkout.path())
         .env("WEIR_URL", format!("http://{}", weir.admin))
         .env("WEIR_SERVICE_URL", weir.service_url())
         .output()
         .unwrap();
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "a step failed\n--- stdout\n{out}\n--- stderr\n{err}");
+    assert!(!err.contains("weir: warning"), "{err}");
     let printed: Vec<&str> = out.split("--\n").collect();
     for (step, expected) in expected.iter().enumerate().filter(|(_, expected)| !expected.is_empty()) {
-        assert_eq!(printed[step], expected, "output of step {}", step + 1);
+        assert_eq!(
+            without_checksums(printed[step]),
+            without_checksums(expected),
+            "output of step {}",
+            step + 1
+        );
     }
 }

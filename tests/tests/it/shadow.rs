@@ -183,14 +183,14 @@ fn candidate_has_no_effect_and_differences_are_reported() {
 
     let table = command(&weir, &["extension", "diff", SWAP], 0);
     for expected in
-        ["evaluated by both", "accept -> reject", "ns per message, p99", "state: judging; compared since"]
+        ["evaluated by both", "accept -> reject", "ns per message, p99", "state: running; compared since"]
     {
         assert!(table.contains(expected), "{table}");
     }
     let list = command(&weir, &["extension", "list"], 0);
-    assert!(list.contains("in shadow mode, state judging (weir extension diff demo.Swap)"), "{list}");
+    assert!(list.contains("in shadow mode, state running (weir extension diff demo.Swap)"), "{list}");
     let shown = command(&weir, &["extension", "show", SWAP], 0);
-    assert!(shown.lines().any(|line| line.starts_with("candidate ") && line.ends_with("judging")), "{shown}");
+    assert!(shown.lines().any(|line| line.starts_with("candidate ") && line.ends_with("running")), "{shown}");
     let metrics = weir.call("GET", "/metrics", b"").ok().to_string();
     let differed = metrics.lines().find(|line| {
         line.starts_with("weir_extension_candidate_messages_total{") && line.contains("differed")

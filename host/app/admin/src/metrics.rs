@@ -308,10 +308,10 @@ struct VersionMetrics {
 
 impl VersionMetrics {
     fn add_active(&self, extension: &Extension) {
-        let Extension { class, version, form, state, .. } = extension;
+        let Extension { class, version, form, .. } = extension;
         let labels =
             FormLabels { class: Label::new(class), version: Label::new(version), form: Label::new(form) };
-        self.active.get_or_create(&labels).set(i64::from(state.starts_with("in-force")));
+        self.active.get_or_create(&labels).set(i64::from(extension.is_active()));
     }
 
     fn add(&self, VersionTotals { class, version, counts }: VersionTotals) {

@@ -84,7 +84,11 @@ pub(super) async fn diff(global: &GlobalOptions, class: &str) -> anyhow::Result<
         return output::json(&diff);
     }
     print(&diff);
-    output::paragraph(&format!("state: {}; compared since {}", diff.state, output::format_time(diff.since)));
+    output::paragraph(&format!(
+        "state: {}; compared since {}",
+        term(&diff.state),
+        output::format_time(diff.since)
+    ));
     if !diff.last.is_empty() {
         output::paragraph("most recent differences:");
         diff.last.iter().for_each(print_difference);
@@ -196,7 +200,16 @@ fn print_difference(difference: &Difference) {
 }
 
 fn arrow(active: &str, candidate: &str) -> String {
-    format!("{active} -> {candidate}")
+    format!("{} -> {}", term(active), term(candidate))
+}
+
+/// Returns the word for people for a candidate's state or a verdict, whose values in JSON cannot change.
+pub(crate) fn term(value: &str) -> &str {
+    match value {
+        "judging" => "running",
+        "broke" => "failed",
+        other => other,
+    }
 }
 
 #[cfg(test)]

@@ -208,8 +208,8 @@ async fn list(global: &GlobalOptions) -> anyhow::Result<()> {
             or_dash(&build_label(&extension.version, &extension.sha256)),
             or_dash(&extension.crc32),
             match extension.other.get("trial") {
-                Some(Value::Object(_)) => format!("{}, on trial", extension.state),
-                _ => extension.state.clone(),
+                Some(Value::Object(_)) => format!("{}, on trial", extension.state_text()),
+                _ => extension.state_text(),
             },
             extension.source.clone(),
         ]);

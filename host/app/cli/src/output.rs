@@ -396,9 +396,9 @@ mod tests {
     #[test]
     fn columns_fit_their_content() {
         let mut table = Table::new(&["name", "state"]);
-        table.row(["grüße".into(), "in-force".into()]);
+        table.row(["grüße".into(), "active".into()]);
         table.row(["a".into(), String::new()]);
-        assert_eq!(table.render(), "NAME   STATE\ngrüße  in-force\na\n");
+        assert_eq!(table.render(), "NAME   STATE\ngrüße  active\na\n");
         let mut table = Table::new(&["backlog", "paused"]);
         table.row(["7".into(), "because\n  of this".into()]);
         assert_eq!(table.render(), "BACKLOG  PAUSED\n      7  because\\n of this\n");

@@ -3,6 +3,9 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+/// The start of the state of an active extension.
+const ACTIVE: &str = "in-force";
+
 /// Names one build of an extension by its declared version and the first eight digits of its SHA-256:
 /// `1.2.0+3fa9c1d2`. A part that is empty, such as the digest of a built-in, is left out.
 pub fn build_label(version: &str, sha256: &str) -> String {
@@ -46,6 +49,16 @@ pub struct Extension {
 }
 
 impl Extension {
+    /// Returns whether the extension can be called.
+    pub fn is_active(&self) -> bool {
+        self.state.starts_with(ACTIVE)
+    }
+
+    /// Returns the state for people, with "active" in place of the value in JSON.
+    pub fn state_text(&self) -> String {
+        self.state.strip_prefix(ACTIVE).map_or_else(|| self.state.clone(), |rest| format!("active{rest}"))
+    }
+
     /// Returns whether the extension is registered but requires a configuration that has not been set.
     pub fn is_unconfigured(&self) -> bool {
         self.state.starts_with("waits for a configuration")

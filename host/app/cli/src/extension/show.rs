@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 use weir_client::admin::model::{Extension, build_label};
 
+use crate::candidate::term;
 use crate::output::{self, Table, format_duration, format_size, format_time, pluralize};
 
 /// Number of previous and of rolled-back versions shown.
@@ -27,7 +28,7 @@ pub(super) fn print(extension: &Extension) {
 }
 
 fn identity(extension: &Extension, details: &Value) -> Vec<Row> {
-    let Extension { class, kinds, form, version, state, since, source, crc32, sha256, .. } = extension;
+    let Extension { class, kinds, form, version, since, source, crc32, sha256, .. } = extension;
     let artifact = join([
         Some(form.clone()),
         positive(&details["size"]).map(format_size),
@@ -46,7 +47,7 @@ fn identity(extension: &Extension, details: &Value) -> Vec<Row> {
         ("class", class.clone()),
         ("kind", kinds.join(", ")),
         ("version", build_label(version, sha256)),
-        ("state", state.clone()),
+        ("state", extension.state_text()),
         ("source", join([Some(source.clone()), Some(format!("since {}", format_time(*since)))])),
         ("form", artifact),
         ("refers to", text(&details["refers-to"]).to_owned()),
@@ -130,7 +131,7 @@ fn versions(details: &Value) -> Vec<Row> {
         ));
     }
     if let candidate @ Value::Object(_) = &details["candidate"] {
-        rows.push(("candidate", format!("{}, {}", label(candidate), text(&candidate["state"]))));
+        rows.push(("candidate", format!("{}, {}", label(candidate), term(text(&candidate["state"])))));
     }
     let time = |millis: &Value| millis.as_u64().map_or_else(|| "-".to_owned(), format_time);
     let mut list = |name, versions: &[Value], describe: &dyn Fn(&Value) -> String| {

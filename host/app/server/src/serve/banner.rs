@@ -96,7 +96,7 @@ fn rows(extensions: &[ExtensionInfo]) -> Vec<String> {
     let shown = extensions.iter().take(MAX_LISTED).map(|extension| &extension.summary);
     let width = shown.clone().map(|e| e.class.len()).max().unwrap_or(0);
     let build = |e: &weir_model::Extension| weir_model::build_label(&e.version, &e.sha256);
-    shown.map(|e| format!("{:width$}  {:9}  {:14}  {}", e.class, e.form, build(e), e.state)).collect()
+    shown.map(|e| format!("{:width$}  {:9}  {:14}  {}", e.class, e.form, build(e), e.state_text())).collect()
 }
 
 /// Returns three example commands that can be pasted into another terminal.
