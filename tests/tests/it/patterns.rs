@@ -98,9 +98,9 @@ fn topic_names_are_preserved_everywhere() {
 
     let mut received: Vec<String> = names.iter().map(|_| payload(&consumer.json())).collect();
     received.sort();
-    let mut names = names.map(str::to_owned);
-    names.sort();
-    assert_eq!(received, names);
+    let mut sorted = names;
+    sorted.sort_unstable();
+    assert_eq!(received, sorted);
     drop(consumer);
     for name in names {
         let stats = weir.stats(&format!("public/default/{}", encoded(name)));

@@ -60,7 +60,7 @@ pub(super) fn list_note(extension: &Extension) -> Option<String> {
     let candidate = extension.other.get("candidate")?;
     let text = |key: &str| candidate.get(key).and_then(Value::as_str).unwrap_or("?");
     let (class, version, state) =
-        (&extension.class, build_label(text("version"), text("sha256")), text("state"));
+        (&extension.class, build_label(text("version"), text("sha256")), term(text("state")));
     candidate.is_object().then(|| {
         format!("{class}: candidate {version} in shadow mode, state {state} (weir extension diff {class})")
     })
