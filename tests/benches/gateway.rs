@@ -33,7 +33,11 @@ impl Proxy {
         let mut command = Command::new(workspace().join("tests/pulsar/proxy/start"));
         command.arg(directory).args([broker.pulsar.to_string(), broker.admin.to_string()]);
         let mut proxy = Self(command.stdout(Stdio::piped()).spawn().expect("the script starts"));
-        let line = BufReader::new(proxy.0.stdout.take().unwrap()).lines().next().unwrap().ok().unwrap();
+        let line = BufReader::new(proxy.0.stdout.take().expect("piped"))
+            .lines()
+            .next()
+            .and_then(Result::ok)
+            .expect("the proxy prints its address");
         let address = line.parse().expect("the script prints an address");
         wait::until("Pulsar Proxy to listen", || TcpStream::connect(address));
         (proxy, address)

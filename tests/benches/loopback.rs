@@ -67,7 +67,7 @@ impl Instance {
         let published = script(&self.weir, "publish", &topic, &options);
         let delivered = if self.filtered { published["passing"].clone() } else { json!(MESSAGES) };
         let consumed = script(&self.weir, "consume", &topic, &["--count", &delivered.to_string()]);
-        (rate(&published).unwrap(), rate(&consumed).unwrap())
+        (rate(&published).expect("a rate"), rate(&consumed).expect("a rate"))
     }
 
     fn round(&mut self, round: usize) {

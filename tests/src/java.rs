@@ -92,7 +92,6 @@ impl NameServer for Weir {
 /// # Panics
 /// Panics if the producer fails.
 #[track_caller]
-#[must_use]
 pub fn produce(
     server: &impl NameServer,
     version: &str,
@@ -131,7 +130,6 @@ pub fn consume(server: &impl NameServer, version: &str, arguments: &[&str]) -> S
 ///
 /// # Panics
 /// Panics if it cannot be run.
-#[must_use]
 pub fn admin_tool(server: &impl NameServer, arguments: &[&str]) -> String {
     let jars = crate::target().join("rocketmq/5.4.0");
     crate::require(&jars.join(".ready"), "rocketmq");

@@ -11,7 +11,6 @@ const COMPRESSIONS: [&str; 5] = ["none", "lz4", "zlib", "zstd", "snappy"];
 
 fn start() -> Weir {
     let filter = artifacts::read("late-flights", Form::Component);
-    python::interpreter();
     let weir = Home::new().start();
     let _ = weir.register(CLASS, &filter).ok();
     weir

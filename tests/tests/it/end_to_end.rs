@@ -154,22 +154,22 @@ fn check_swaps_under_traffic(form: Form) {
 
 #[test]
 fn component_delivers_exactly_the_late_flights() {
-    let _skipped = check_late_flights(Form::Component);
+    check_late_flights(Form::Component);
 }
 
 #[test]
 fn library_delivers_exactly_the_late_flights() {
-    let _skipped = check_late_flights(Form::Native);
+    check_late_flights(Form::Native);
 }
 
 #[test]
 fn component_swap_under_traffic_evaluates_each_row_once() {
-    let _skipped = check_swaps_under_traffic(Form::Component);
+    check_swaps_under_traffic(Form::Component);
 }
 
 #[test]
 fn library_swap_under_traffic_evaluates_each_row_once() {
-    let _skipped = check_swaps_under_traffic(Form::Native);
+    check_swaps_under_traffic(Form::Native);
 }
 
 #[test]

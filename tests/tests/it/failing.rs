@@ -114,18 +114,17 @@ fn check_policy(policy: &str, offenders_arrive: bool, backlog: u64, counter: &st
 
 #[test]
 fn deliver_policy_delivers_failed_messages() {
-    let _skipped = check_policy("deliver", true, 0, "filterBrokeDeliveredMsgCount");
+    check_policy("deliver", true, 0, "filterBrokeDeliveredMsgCount");
 }
 
 #[test]
 fn withhold_policy_retains_failed_messages() {
-    let _skipped =
-        check_policy("withhold", false, FAILING_MESSAGES.len() as u64, "filterBrokeWithheldMsgCount");
+    check_policy("withhold", false, FAILING_MESSAGES.len() as u64, "filterBrokeWithheldMsgCount");
 }
 
 #[test]
 fn discard_policy_acknowledges_failed_messages() {
-    let _skipped = check_policy("discard", false, 0, "filterBrokeDiscardedMsgCount");
+    check_policy("discard", false, 0, "filterBrokeDiscardedMsgCount");
 }
 
 #[test]

@@ -327,10 +327,10 @@ fn sha256_of(directory: &std::path::Path, artifact: &[u8]) -> String {
 
 #[test]
 fn component_failures_follow_each_policy() {
-    let _skipped = check(Form::Component);
+    check(Form::Component);
 }
 
 #[test]
 fn library_failures_follow_each_policy() {
-    let _skipped = check(Form::Native);
+    check(Form::Native);
 }

@@ -142,12 +142,12 @@ fn check(form: Form) {
 
 #[test]
 fn component_logs_are_streamed_and_rate_limited() {
-    let _skipped = check(Form::Component);
+    check(Form::Component);
 }
 
 #[test]
 fn library_logs_are_streamed_and_rate_limited() {
-    let _skipped = check(Form::Native);
+    check(Form::Native);
 }
 
 #[test]

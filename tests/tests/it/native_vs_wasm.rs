@@ -129,10 +129,10 @@ fn check(form: Form) {
 
 #[test]
 fn component_matches_reference_for_random_batches() {
-    let _skipped = check(Form::Component);
+    check(Form::Component);
 }
 
 #[test]
 fn library_matches_reference_for_random_batches() {
-    let _skipped = check(Form::Native);
+    check(Form::Native);
 }

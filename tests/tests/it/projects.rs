@@ -36,7 +36,6 @@ fn build_from_clone(name: &str, language: &str, kind: &str) -> Project {
 
 fn check_filter(language: &str) -> Project {
     const CLASS: &str = "my.UrgentOrders";
-    python::interpreter();
     let project = build_from_clone("urgent-orders", language, "filter");
     let tried = project.try_artifact("wasm", &json!({}));
     assert_eq!(column(&tried, "verdict"), ["reject", "accept", "reject", "reject", "accept"]);

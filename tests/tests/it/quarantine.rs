@@ -27,7 +27,6 @@ fn home() -> Home {
 /// Starts weir with the filter registered. Returns `None` if a prerequisite is missing.
 fn start(home: Home) -> Weir {
     let filter = artifacts::read("misbehaving", Form::Component);
-    python::interpreter();
     let weir = home.start();
     let _ = weir.register(CLASS, &filter).ok();
     weir

@@ -40,7 +40,6 @@ fn expected_verdict(n: usize) -> &'static str {
 /// Starts weir with a stored topic that one subscription has partly consumed, and returns the message IDs.
 /// The active version accepts everything.
 fn start_with_messages(home: Home) -> (Weir, Vec<String>) {
-    python::interpreter();
     let weir = home.start();
     let _ = weir.register(CLASS, &artifacts::accepting(CLASS)).ok();
     weir.bind(TOPIC, "s", CLASS, &Value::Null, "withhold");

@@ -113,7 +113,7 @@ impl Traffic {
         let consumer = python::start("consume.py", &[&url, &topic, "s"]);
         assert_eq!(consumer.json(), json!({ "subscribed": true }));
         let producer = python::start("produce.py", &[&url, &topic, "--batch", "1"]);
-        Self { producer: producer, consumer, sent: 0 }
+        Self { producer, consumer, sent: 0 }
     }
 
     /// Publishes the next numbers and waits for their acknowledgements.

@@ -15,7 +15,6 @@ const MISBEHAVING: &str = "demo.Misbehaving";
 
 /// Returns the two versions of the class, or `None` if they or the stock client are missing.
 fn versions() -> (Vec<u8>, Vec<u8>) {
-    python::interpreter();
     (artifacts::read("odd", Form::Component), artifacts::read("even", Form::Component))
 }
 
@@ -81,7 +80,7 @@ impl Traffic {
         let consumer = python::start("consume.py", &[&url, &topic, "s"]);
         assert_eq!(consumer.json(), json!({ "subscribed": true }));
         let producer = python::start("produce.py", &[&url, &topic, "--batch", batch]);
-        Self { producer: producer, consumer, sent: 0 }
+        Self { producer, consumer, sent: 0 }
     }
 
     /// Publishes messages and returns their IDs in order.

@@ -237,7 +237,7 @@ async fn read_many(admin: &Embedded, body: &[u8]) -> ApiResult<Vec<TopicGrant>> 
     let items: Vec<TopicGrant> = from_json(body, TOPIC_GRANTS)?;
     for TopicGrant { topic, .. } in &items {
         admin.access.require_owner(Some(topic.namespace().tenant())).await?;
-        info(&admin, &topic.base())?;
+        info(admin, &topic.base())?;
     }
     Ok(items)
 }
