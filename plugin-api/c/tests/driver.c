@@ -1,4 +1,4 @@
-// Driver for the fuzz tests in host/extensions/project/src/languages/c/tests.rs. Requests and answers end with a null byte.
+// Driver for the fuzz tests of the C SDK in weir-project. Requests and answers end with a null byte.
 //
 // For "u" and a text, it prints the repaired text. For "c" and a configuration, it prints the error, or the
 // description with the new values as defaults.
