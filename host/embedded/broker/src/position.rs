@@ -26,7 +26,7 @@ pub enum SubscriptionStart {
     /// At this entry, or the next existing one. A position after the last entry is treated as
     /// [`Latest`](Self::Latest).
     At(Position),
-    /// At the first entry published at or after this time. See [`SeekTo::PublishTime`].
+    /// At the first entry published at or after this time. See [`weir_types::SeekTo::PublishTime`].
     Since(u64),
 }
 

@@ -78,7 +78,7 @@ impl ClientKind {
     /// Returns how a consumer of this client receives filtered batches from the embedded broker.
     ///
     /// # Errors
-    /// When its property [`INDEX_ACK_PROPERTY`] is not a boolean.
+    /// When its property `weir.batch-index-ack` is not a boolean.
     pub fn partial_batches(
         self,
         properties: &BTreeMap<String, String>,
