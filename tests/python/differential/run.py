@@ -111,6 +111,11 @@ class Run:
         return self.broker.call_topic(method, self.topic, path, body)
 
     def unload(self):
+        def states():
+            return [cursor.get("state") for cursor in self.administer("GET", "internalStats")["cursors"].values()]
+
+        # Pulsar forgets the acknowledgements that wait for a cursor's new ledger.
+        until("the cursors to have ledgers", states, lambda found: "SwitchingLedger" not in found)
         self.administer("PUT", "unload")
 
     def restart(self):

@@ -109,7 +109,7 @@ fn pull_waits_for_group_upload_despite_installed_class() {
         { "topic": "T", "subString": "demo.Swap", "classFilterMode": true },
     ] }] });
     assert_eq!(member.request(34, &json!({}), heartbeat.to_string().as_bytes()).code, 0);
-    let pull = json!({
+    let mut pull = json!({
         "consumerGroup": "G", "topic": "T", "queueId": "0", "queueOffset": "0", "maxMsgNums": "32", "sysFlag": "10",
         "commitOffset": "0", "suspendTimeoutMillis": "60000", "subVersion": "0",
     });
@@ -123,7 +123,6 @@ fn pull_waits_for_group_upload_despite_installed_class() {
     // A client version that never uploads a filter does not have to wait.
     let mut newer = connect();
     newer.version = 435;
-    let mut pull = pull;
     pull["consumerGroup"] = json!("H");
     let heartbeat = heartbeat.to_string().replace("\"G\"", "\"H\"");
     assert_eq!(newer.request(34, &json!({}), heartbeat.as_bytes()).code, 0);

@@ -55,7 +55,7 @@ fn fails_with_pulsar(client: Client, feature: &str) -> bool {
     include_str!("../../pulsar/broker/clients.txt").lines().any(|line| line == label(client, feature))
 }
 
-/// Tests the features with one client. Returns `None` if the client is missing and skipping is allowed.
+/// Tests the features with one client.
 fn column(client: Client, server: Server) -> Column {
     let url = format!("pulsar://{}", server.addresses.pulsar);
     let session = client.start(&url);

@@ -13,7 +13,7 @@ use weir_tests::weir::{Home, Weir};
 const CLASS: &str = "demo.Swap";
 const TOPIC: &str = "persistent://public/default/figures";
 
-/// Scrapes and parses the metrics. Returns `None` if there is no Python interpreter.
+/// Scrapes and parses the metrics.
 fn scrape(weir: &Weir) -> Vec<Value> {
     python::start("metrics.py", &[&format!("http://{}/metrics", weir.admin)]).rest()
 }

@@ -61,7 +61,6 @@ struct Gateway {
 }
 
 impl Gateway {
-    /// Returns `None` if a prerequisite is missing and skipping is allowed.
     fn start(namespace: &str, (class, artifact): Filter, settings: &[&str]) -> Self {
         let artifact = artifacts::read(artifact, Form::Component);
         let cluster = PulsarCluster::shared();

@@ -25,7 +25,7 @@ struct Namespace {
 }
 
 impl Namespace {
-    /// Creates a namespace with [`TOPICS`]. Returns `None` if Pulsar is missing and skipping is allowed.
+    /// Creates a namespace with [`TOPICS`].
     fn create(name: &str) -> Self {
         let cluster = PulsarCluster::shared();
         let namespace = Self { cluster, name: cluster.create_namespace(name) };

@@ -25,7 +25,6 @@ struct Setup {
 }
 
 impl Setup {
-    /// Returns `None` if a prerequisite is missing and skipping is allowed.
     fn start(namespace: &str, class: &str, artifact: &str) -> Self {
         let (artifact, cluster) = (artifacts::read(artifact, Form::Component), PulsarCluster::shared());
         let weir = start_gateway(cluster, class, &artifact);
@@ -59,8 +58,7 @@ impl Setup {
 
     /// Publishes a message for each value of a property, with that value as its payload. Returns their ids.
     fn publish(&self, topic: &str, batch: &str, property: &str, values: &[&str]) -> Vec<String> {
-        let producer = python::start("produce.py", &[&self.weir.service_url(), topic, "--batch", batch]);
-        let mut producer = producer;
+        let mut producer = python::start("produce.py", &[&self.weir.service_url(), topic, "--batch", batch]);
         for value in values {
             producer.send(
                 &json!({ "payload": value, "key": "k", "properties": { property: value } }).to_string(),

@@ -24,7 +24,7 @@ fn home() -> Home {
         .set(&format!("extensions.\"{CLASS}\".deadline=10s"))
 }
 
-/// Starts weir with the filter registered. Returns `None` if a prerequisite is missing.
+/// Starts weir with the filter registered.
 fn start(home: Home) -> Weir {
     let filter = artifacts::read("misbehaving", Form::Component);
     let weir = home.start();
@@ -49,7 +49,6 @@ fn json_of(weir: &Weir, arguments: &[&str]) -> Value {
 fn subscribe(weir: &Weir, topic: &str, subscription: &str, options: &[&str]) -> Script {
     let url = weir.service_url();
     let consumer = python::start("consume.py", &[&[url.as_str(), topic, subscription], options].concat());
-    let consumer = consumer;
     assert_eq!(consumer.json(), json!({ "subscribed": true }));
     consumer
 }

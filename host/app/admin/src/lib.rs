@@ -1,8 +1,8 @@
 //! Admin HTTP server. It serves the parts of Pulsar's REST API that the CLI, topic listing and `pulsar-admin`
 //! need, weir's own API under `/weir/v1`, `/metrics` and the web console.
 //!
-//! weir's own routes work over the `backend` trait, so no handler knows the mode. Those of Pulsar's API take the
-//! broker from `embedded`.
+//! weir's own routes work over the `backend` trait, which has all that differs between the modes. Those of Pulsar's
+//! API take the broker from `embedded`.
 //!
 //! Each group of routes has its own file. As in Pulsar, every error body is `{"reason": "…"}`. The `errors`
 //! module maps errors to status codes, and `permissions` says who may call each route.

@@ -1,9 +1,9 @@
 //! The batches that a filtered consumer has received, and the translation of its acknowledgements.
 //!
 //! An entry is delivered only when all its messages have a final outcome, so the acknowledgement of a whole
-//! entry is valid, unless the client has merged it from two numberings (see [`grouping`]). A batch index acknowledgement is applied if its numbering is provable, and dropped
-//! otherwise. A client whose acknowledgements would be dropped is sent all accepted messages of the batch, so
-//! that it acknowledges the whole entry in the end.
+//! entry is valid, unless the client has merged it from two numberings (see [`grouping`]). A batch index
+//! acknowledgement is applied if its numbering is provable, and dropped otherwise. A client whose acknowledgements
+//! would be dropped is sent all accepted messages of the batch, so that it acknowledges the whole entry in the end.
 
 mod batch;
 mod grouping;

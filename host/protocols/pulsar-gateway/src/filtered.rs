@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tracing::{info, warn};
 use weir_filter::Chain;
 use weir_pipeline::EntryDecoder as _;
-use weir_pulsar_common::{ClientKind, RequestError};
+use weir_pulsar_common::ClientKind;
 use weir_state::Mark;
 use weir_types::Position;
 use weir_wire::pulsar::command::{
@@ -24,6 +24,7 @@ use super::queue::{DeadLetters, Evaluated, Layout, Queue, Received, Rules};
 use super::stream::Outbound;
 use super::subscriptions::ConsumerStatus;
 use super::tail::{Search, Tail};
+use super::witness::SearchError;
 use super::{advice, dead_letter, witness};
 
 /// Interval at which a consumer that waits for a timer checks whether its filters have changed.
@@ -78,7 +79,7 @@ pub(super) enum ConsumerEvent {
     Recorded(Mark),
     Timer,
     Tail(Tail, (u64, u64)),
-    Witness(Result<Box<witness::Found>, RequestError>, (u64, u64)),
+    Witness(Result<Box<witness::Found>, SearchError>, (u64, u64)),
 }
 
 impl Filtered {
@@ -148,6 +149,7 @@ impl Filtered {
     pub(super) fn wants_positions(&mut self) -> bool {
         if !self.queue.is_waiting() || !self.rules.is_persistent {
             (self.positions_due, self.searched) = (None, None);
+            self.queue.read_ahead(false);
             return false;
         }
         let now = Instant::now();
@@ -191,12 +193,17 @@ impl Filtered {
                         }
                     }
                     Ok(_) => {}
-                    Err(error) => {
-                        self.queue.read_ahead();
+                    Err(SearchError::Other(error)) => {
+                        let warning =
+                            format!("cannot test the failing filter on newer messages: {}", error.text);
+                        self.evaluator.subscription.warn(&warning);
+                    }
+                    Err(SearchError::NoReader(error)) => {
+                        self.queue.read_ahead(true);
                         let warning = format!(
                             "cannot open a reader to test the failing filter on newer messages: {}; the consumer reads \
-                             ahead instead, up to limits.pending-deliveries. For longer runs of bad messages, let the \
-                             topic have one more consumer and subscription",
+                             ahead instead, up to half of limits.pending-deliveries. For longer runs of bad messages, \
+                             let the topic have one more consumer and subscription",
                             error.text
                         );
                         self.evaluator.subscription.warn(&warning);

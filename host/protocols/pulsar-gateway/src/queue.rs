@@ -279,12 +279,13 @@ impl Queue {
         let mut ids = if self.was_retry && !self.fresh.is_empty() { Vec::new() } else { self.take_due(now) };
         self.was_retry = !ids.is_empty();
         if ids.is_empty() {
-            let stop = self.stop().unwrap_or(u64::MAX);
-            let (before, behind): (Vec<_>, Vec<_>) =
-                self.fresh.drain(..self.fresh.len().min(MAX_TASKS)).partition(|id| *id < stop);
-            behind.into_iter().rev().for_each(|id| self.fresh.push_front(id));
-            ids = before;
+            ids.extend(self.fresh.drain(..self.fresh.len().min(MAX_TASKS)));
             ids.retain(|id| self.held.contains_key(id));
+        }
+        // Whoever corrects the filter expects it to decide everything behind the stop.
+        if let Some(stop) = self.stop() {
+            let behind: Vec<_> = ids.extract_if(.., |id| *id > stop).collect();
+            behind.into_iter().rev().for_each(|id| self.fresh.push_front(id));
         }
         if ids.is_empty() {
             self.pause = None;
@@ -311,13 +312,10 @@ impl Queue {
             evaluated.results.sort_by_key(|result| result.tag.id);
         }
         for result in evaluated.results {
-            // Whoever corrects the filter expects it to decide everything behind the stop.
-            let id = result.tag.id;
-            if self.traits.pauses && self.stop().is_some_and(|stop| stop < id) && !self.waiting.contains(&id)
-            {
-                continue;
+            if self.traits.pauses && self.stop().is_some_and(|stop| stop < result.tag.id) {
+                break;
             }
-            unfinished.remove(&id);
+            unfinished.remove(&result.tag.id);
             self.apply(result, now);
         }
         for id in unfinished.into_iter().rev() {
@@ -364,7 +362,8 @@ impl Queue {
             // The remaining chunks may be behind more entries than the client has permits for.
             _ if self.is_assembling() && (!is_stalled || active < window) => (i64::MIN, window),
             _ if self.failures.reads_ahead && self.needs_witness().is_some() => {
-                (i64::MIN, self.max_stalled_bytes().saturating_sub(self.bytes).min(window))
+                // The other half is left to the connection's other consumers.
+                (i64::MIN, (self.max_stalled_bytes() / 2).saturating_sub(self.bytes).min(window))
             }
             _ if self.is_full() => (0, 0),
             Shortage::Connection => (self.queued, usize::from(active == 0)),
@@ -453,9 +452,8 @@ impl Queue {
     }
 
     fn task(&self, id: u64) -> EntryTask<RemoteTag> {
-        let Held { entry, form, chunks, accepted, waiting, is_stop, follows_quarantined, .. } =
-            &self.held[&id];
-        let action = match (waiting.is_empty() || *is_stop, accepted.is_empty()) {
+        let Held { entry, form, chunks, accepted, waiting, follows_quarantined, .. } = &self.held[&id];
+        let action = match (waiting.is_empty(), accepted.is_empty()) {
             (false, _) => TaskAction::Evaluate(Indexes::Only(waiting.keys().copied().collect())),
             (true, false) => TaskAction::Deliver(Indexes::Only(accepted.as_slice().into())),
             (true, true) => TaskAction::Evaluate(self.undecided(entry)),
@@ -508,7 +506,18 @@ impl Queue {
             result.waits.retain(|(index, _)| unacked.contains(*index));
         }
         let waits = &result.waits;
-        held.is_stop = false;
+        let stops = self.traits.pauses && !self.failures.is_prediction;
+        if held.is_stop {
+            let delay = held.wait(waits, &self.rules.retry);
+            held.is_stop = stops && held.waiting.values().any(Waiting::has_failed);
+            if held.is_stop {
+                return self.schedule(id, now + delay);
+            }
+            // The whole entry starts again.
+            held.waiting.clear();
+            self.waiting.remove(&id);
+            return self.fresh.push_front(id);
+        }
         if waits.is_empty() && (held.accepted.is_empty() || matches!(result.action, TaskAction::Deliver(_))) {
             held.accepted.clear();
             return self.finish(id, result.outbound.as_ref());
@@ -523,7 +532,7 @@ impl Queue {
         if waits.is_empty() {
             return self.finish(id, None);
         }
-        if self.traits.pauses && held.waiting.values().any(Waiting::has_failed) {
+        if stops && held.waiting.values().any(Waiting::has_failed) {
             (held.is_stop, held.accepted) = (true, Vec::new());
         }
         if self.waiting.insert(id) {

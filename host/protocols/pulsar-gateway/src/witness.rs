@@ -32,6 +32,19 @@ pub(super) struct Found {
     pub(super) next: Position,
 }
 
+/// The reason why a search failed.
+pub(super) enum SearchError {
+    /// The broker did not let the reader subscribe.
+    NoReader(RequestError),
+    Other(RequestError),
+}
+
+impl From<RequestError> for SearchError {
+    fn from(error: RequestError) -> Self {
+        Self::Other(error)
+    }
+}
+
 /// Tries the entries from `start` to `last`: the `held` ones, or if there are none, those that it reads with the
 /// client's credentials.
 pub(super) async fn find(
@@ -40,7 +53,7 @@ pub(super) async fn find(
     credentials: Credentials,
     (start, last): (Position, Position),
     held: Vec<Received>,
-) -> Result<Box<Found>, RequestError> {
+) -> Result<Box<Found>, SearchError> {
     let search = async {
         let Evaluator { gateway, subscription, reads_compacted, .. } = &*evaluator;
         let (topic, name) = (&subscription.topic, &subscription.name);
@@ -48,7 +61,7 @@ pub(super) async fn find(
         if held.as_slice().is_empty() {
             let connected =
                 Reader::connect(&gateway.cluster, &credentials, topic, name, *reads_compacted).await?;
-            reader.insert(connected).start(start, None).await?;
+            reader.insert(connected).start(start, None).await.map_err(SearchError::NoReader)?;
         }
         let (mut witness, mut incomplete, mut next, mut deadline) = (None, HashMap::new(), start, None);
         while next <= last && deadline.is_none_or(|deadline| Instant::now() < deadline) {
@@ -77,7 +90,7 @@ pub(super) async fn find(
             let work =
                 Work { purpose: EvaluationPurpose::DryRun, tasks: Vec::new(), probe: Some(candidate.task()) };
             match Arc::clone(&evaluator).run(Some(Arc::clone(&chain)), work).await {
-                Evaluated { pause: Some(pause), .. } => return Err(unavailable(pause.reason)),
+                Evaluated { pause: Some(pause), .. } => return Err(unavailable(pause.reason).into()),
                 Evaluated { probe_has_verdict: true, .. } => witness = Some(candidate),
                 _ => {}
             }

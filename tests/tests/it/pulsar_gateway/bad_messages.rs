@@ -123,11 +123,16 @@ fn corrected_filter_decides_everything_from_the_paused_batch_on() {
 
 #[test]
 fn run_of_bad_payloads_ends_under_policies_that_hinder_a_reader() {
-    let policies = [("maxConsumersPerTopic", json!(1)), ("subscriptionTypesEnabled", json!(["Failover"]))];
+    let policies = [("maxConsumers", json!(1)), ("subscriptionTypesEnabled", json!(["Failover"]))];
     for (policy, value) in policies {
         let (gateway, mut python, topic) = start(&format!("bad-run-{policy}"), "withhold", &[]);
-        let path = format!("/admin/v2/namespaces/{}/{policy}", gateway.namespace);
+        let path = format!("{}/{policy}", topic_path(&topic));
+        let _ = gateway.cluster.call("PUT", &topic_path(&topic), &Value::Null).ok();
         let _ = gateway.cluster.call("POST", &path, &value).ok();
+        wait::until("the policy", || {
+            let found = gateway.cluster.call("GET", &path, &Value::Null).text();
+            (found == value.to_string()).then_some(()).ok_or(found)
+        });
         python.subscribe(&topic, "s", "\ttype=failover\tqueue=10");
         python.publish(&topic, "\tbatch=2", &["bad"; 300]);
         gateway.wait_for_status(&topic, "s", "paused", "fails on every message");

@@ -49,8 +49,5 @@ pub(super) fn open(
         },
     };
     let decoder = Arc::new(PulsarEntryDecoder::new(max_entry));
-    let broker =
-        Broker::open(store, index, bindings, workers, decoder, options).context("cannot open the broker")?;
-    tracing::info!(topics = broker.metrics().topics, "broker opened");
-    Ok(broker)
+    Broker::open(store, index, bindings, workers, decoder, options).context("cannot open the broker")
 }

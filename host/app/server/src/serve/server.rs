@@ -213,7 +213,11 @@ impl Server {
         let queues = Queues::open(store, queues).context("cannot read the queues of RocketMQ topics")?;
         startup.succeed();
         opened.store(true, Ordering::Release);
-        info!(directory = %config.storage.data.display(), "store opened");
+        let topics = match &pulsar {
+            PulsarMode::Embedded(broker) => broker.metrics().topics,
+            PulsarMode::Gateway(_) => 0,
+        };
+        info!(directory = %config.storage.data.display(), topics, "store opened");
         Ok(Self {
             pulsar,
             records: store.records(),

@@ -55,6 +55,8 @@ pub(super) struct Failures {
     pub(super) latest_verdict: Option<u64>,
     /// An entry further on in the topic for which they gave one.
     pub(super) witness: Option<Witness>,
+    /// Whether the queue only predicts deliveries, and so must look past a failure under any policy.
+    pub(super) is_prediction: bool,
     /// Whether the broker has refused a reader, so that the consumer itself must read ahead for a witness.
     pub(super) reads_ahead: bool,
     /// The entry that was received beyond the usual limits, to test the filters.
@@ -141,9 +143,9 @@ impl Queue {
             .map(|held| held.entry.position())
     }
 
-    /// Asks for entries beyond the client's permits whenever a witness is needed, as far as memory allows.
-    pub(crate) fn read_ahead(&mut self) {
-        self.failures.reads_ahead = true;
+    /// Sets whether to ask for entries beyond the client's permits while a witness is needed, as far as memory allows.
+    pub(crate) fn read_ahead(&mut self, is_on: bool) {
+        self.failures.reads_ahead = is_on;
     }
 
     /// Returns the entries from `start` on that have been [read ahead](Self::read_ahead).
@@ -220,6 +222,7 @@ impl Queue {
 
     /// Makes failures final without evidence, for a queue that only predicts deliveries.
     pub(crate) fn assume_filters_work(&mut self) {
+        self.failures.is_prediction = true;
         self.failures.latest_verdict = Some(u64::MAX - MAX_ENTRIES_SINCE_VERDICT);
     }
 
