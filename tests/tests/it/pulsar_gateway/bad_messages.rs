@@ -130,8 +130,8 @@ fn run_of_bad_payloads_ends_under_policies_that_hinder_a_reader() {
         let _ = gateway.cluster.call("PUT", &topic_path(&topic), &Value::Null).ok();
         let _ = gateway.cluster.call("POST", &path, &value).ok();
         wait::until("the policy", || {
-            let found = gateway.cluster.call("GET", &path, &Value::Null).text();
-            (found == value.to_string()).then_some(()).ok_or(found)
+            let found = gateway.cluster.call("GET", &path, &Value::Null).body;
+            (found == value.to_string().as_bytes()).then_some(()).ok_or("it is not set")
         });
         python.subscribe(&topic, "s", "\ttype=failover\tqueue=10");
         python.publish(&topic, "\tbatch=2", &["bad"; 300]);

@@ -21,12 +21,13 @@ fn java_without_index_acknowledgements_gets_rewritten_batches_after_one_silent_c
     for (name, index, backlog) in [("default", 3, 0), ("declared", 1, 0), ("silent", 3, 1)] {
         java.consume(name, &["B", "D"]);
         assert_eq!(java.id("D").1, index, "{name}");
-        java.run(&format!("close\tas={name}"));
+        // Java's close can overtake a group of acknowledgements that another thread is sending.
         gateway.cluster.wait_for_backlog(&topic, name, backlog);
+        java.run(&format!("close\tas={name}"));
     }
     gateway.wait_for_status(&topic, "silent", "warning", "weir.batch-index-ack=false");
     wait::until("a rewritten batch", || {
-        java.subscribe(&topic, "silent", "\tbatch-index=no");
+        java.subscribe(&topic, "silent", "\tbatch-index=no\tungrouped=yes");
         java.consume("silent", &["B", "D"]);
         java.run("close\tas=silent");
         (java.id("D").1 == 1).then_some(()).ok_or("it is masked")
