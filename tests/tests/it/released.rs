@@ -1,26 +1,35 @@
-//! Compatibility with release 2254e70: its data directory, configuration, flags, routes and metric names.
+//! Compatibility with the releases: their data directories, shared state, configuration, flags, routes and metric names.
 //!
-//! The files in `tests/released` were written by that release and must not change.
+//! The files in `tests/released` were written by those releases and must not change.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::{Value, json};
 use weir_tests::java::{self, Received};
+use weir_tests::pulsar_cluster::PulsarCluster;
 use weir_tests::python;
+use weir_tests::stock::Client;
 use weir_tests::weir::{Home, Weir};
 
-fn released(name: &str) -> PathBuf {
-    weir_tests::workspace().join(format!("tests/released/2254e70-{name}"))
+use crate::driver::Driver;
+
+const RELEASES: [&str; 2] = ["2254e70", "33351de"];
+
+fn released(release: &str, name: &str) -> PathBuf {
+    weir_tests::workspace().join(format!("tests/released/{release}-{name}"))
+}
+
+fn unpack(archive: &Path, home: &Home) {
+    let mut tar = Command::new("tar");
+    tar.args(["--no-same-owner", "-xf"]).arg(archive).arg("-C").arg(home.directory());
+    assert!(tar.status().unwrap().success(), "failed to unpack {} with tar and xz", archive.display());
 }
 
 /// Unpacks `data/` and `objects/`, and disables retention so that they are not deleted.
-fn released_home() -> Home {
-    let home = Home::new();
-    let mut tar = Command::new("tar");
-    tar.args(["--no-same-owner", "-xf"]).arg(released("data.tar.xz")).arg("-C").arg(home.directory());
-    assert!(tar.status().unwrap().success(), "failed to unpack the data directory with tar and xz");
+fn released_home(release: &str, home: Home) -> Home {
+    unpack(&released(release, "data.tar.xz"), &home);
     let objects = format!("offload.to={}", home.directory().join("objects").display());
     home.set(&objects)
         .set("storage.retention-size=unlimited")
@@ -57,8 +66,12 @@ fn check_subscription(weir: &Weir, topic: &str, subscription: &str, expected: &[
 
 #[test]
 fn released_pulsar_topics_and_subscriptions_are_intact() {
+    RELEASES.into_iter().for_each(check_pulsar_topics);
+}
+
+fn check_pulsar_topics(release: &str) {
     // The first start may convert the store; the second reads what it wrote.
-    let weir = released_home().start().kill().start();
+    let weir = released_home(release, Home::new()).start().kill().start();
     let topics = "/admin/v2/persistent/public/default";
     assert_eq!(weir.get(&format!("{topics}/orders/properties")), json!({ "env": "prod" }));
     assert_eq!(weir.get(&format!("{topics}/orders/internalStats"))["ledgers"][0]["offloaded"], true);
@@ -77,7 +90,11 @@ fn released_pulsar_topics_and_subscriptions_are_intact() {
 
 #[test]
 fn released_rocketmq_group_keeps_offset_and_class() {
-    let weir = released_home().start();
+    RELEASES.into_iter().for_each(check_rocketmq_group);
+}
+
+fn check_rocketmq_group(release: &str) {
+    let weir = released_home(release, Home::new()).start();
     let numbers =
         |received: Vec<Received>| Vec::from_iter(received.iter().map(|message| number(&message.body)));
     let by_tag = java::consume(&weir, "5.4.0", &["T", "g", "TAG", "*"]);
@@ -89,6 +106,36 @@ fn released_rocketmq_group_keeps_offset_and_class() {
     assert_eq!(numbers(java::receive_all(&by_class, 10)), Vec::from_iter(0..10));
     java::produce(&weir, "5.4.0", "T", "one", &["Tag\t000100\tn=0".to_owned()]);
     assert_eq!(numbers(java::receive_all(&by_class, 1)), [100], "no message in between should have passed");
+}
+
+#[test]
+fn gateway_keeps_the_bindings_in_a_released_data_directory() {
+    for release in RELEASES {
+        let [embedded, gateway] = [Home::new(), PulsarCluster::shared().gateway()]
+            .map(|home| released_home(release, home).start().kill().start().get("/weir/v1/bindings"));
+        assert!(embedded.as_array().unwrap().len() >= 2, "{release}: {embedded}");
+        assert_eq!(gateway, embedded, "{release}");
+    }
+}
+
+#[test]
+fn gateway_filters_and_rolls_back_with_the_released_shared_state() {
+    let home = PulsarCluster::shared().gateway().with_long_deadline("demo.Swap");
+    unpack(&released("33351de", "state.tar.xz"), &home);
+    let state = format!("gateway.state={}", home.directory().join("state").display());
+    let weir = home.set(&state).set("gateway.state-required=true").start();
+    let mut python = Driver::start(Client::Python, &weir.service_url());
+    let mut check = |name: &str, expected: [u32; 2]| {
+        let topic = format!("{name}-{}", std::process::id());
+        python.subscribe(&topic, name, "");
+        python.publish(&topic, "", &[6, 7, 8, 9].map(|n| format!("{{\"n\": {n}}}\t.n={n}")));
+        python.consume(name, &expected.map(|n| format!("{{\"n\": {n}}}")));
+        python.expect_nothing(name);
+    };
+    check("large", [8, 9]);
+    check("even-before", [6, 8]);
+    assert!(weir.command(&["extension", "rollback", "demo.Swap"]).status.success());
+    check("even-after", [7, 9]);
 }
 
 /// Asserts that `now` contains every value of `released`.
@@ -103,18 +150,23 @@ fn check_contains(now: &toml::Value, released: &toml::Value, key: &str) {
 
 #[test]
 fn released_config_flags_routes_and_metrics_still_exist() {
-    let weir = Home::new().start();
+    // Some metrics exist only for topics, subscriptions and groups.
+    let (weir, _consumers) = crate::monitoring::busy_broker();
+    RELEASES.into_iter().for_each(|release| check_names(&weir, release));
+}
+
+fn check_names(weir: &Weir, release: &str) {
     let print = |arguments: &[&str]| {
         let output = weir.command(arguments);
         assert!(output.status.success(), "weir {arguments:?}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     };
-    let file = released("config.toml");
+    let file = released(release, "config.toml");
     let now = toml::from_str(&print(&["config", "print", "--config", file.to_str().unwrap()])).unwrap();
     check_contains(&now, &toml::from_str(&std::fs::read_to_string(file).unwrap()).unwrap(), "");
 
     let surface: BTreeMap<String, Vec<String>> =
-        serde_json::from_slice(&std::fs::read(released("surface.json")).unwrap()).unwrap();
+        serde_json::from_slice(&std::fs::read(released(release, "surface.json")).unwrap()).unwrap();
     let mut helps = BTreeMap::new();
     for flag in &surface["flags"] {
         let (command, name) = flag.rsplit_once(' ').unwrap_or(("", flag));
