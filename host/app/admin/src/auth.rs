@@ -18,11 +18,11 @@ use super::errors::{ApiError, ApiResult};
 use super::extractors::{PathNames, QueryParams};
 use super::listener::Peer;
 use super::permissions::{self, Need};
-use super::{Shared, status};
+use super::{Shared, paths};
 
 /// Adds the [`Caller`] to a request, unless authentication is off or the request is a readiness check.
 pub(super) async fn authenticate(admin: &Shared, request: &mut Request) -> ApiResult<()> {
-    if !admin.authenticator.is_enabled() || status::is_readiness_check(request.uri().path()) {
+    if !admin.authenticator.is_enabled() || paths::is_readiness_check(request.uri().path()) {
         return Ok(());
     }
     let (ConnectInfo::<Peer>(peer), headers) =

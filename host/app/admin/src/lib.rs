@@ -268,7 +268,7 @@ pub fn open(start: &StartupGate, admin: Arc<Admin>) {
 fn router(admin: Shared, budget: Pool) -> Router {
     let body_limit = admin.options.limits.admin_body.bytes();
     let api = all_routes();
-    let operations: Arc<[route_builder::Operation]> = api.operations.as_slice().into();
+    let operations: Arc<[signature::Operation]> = api.operations.as_slice().into();
     let response_limits = Arc::new(responses::ResponseLimits::new(&operations, budget));
     api.with_openapi()
         .fallback(unsupported::handle)

@@ -6,9 +6,8 @@ use schemars::{Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
 use super::errors::Refusal;
-use super::route_builder::Operation;
-use super::signature::{Body, Content, Parameter, Signature, request_generator};
-use super::status::is_readiness_check;
+use super::paths::is_readiness_check;
+use super::signature::{Body, Content, Operation, Parameter, Signature, request_generator};
 
 /// An error response that operations share: its status, name and description, and which operations list it.
 type SharedError = (&'static str, &'static str, &'static str, fn(&Operation) -> bool);

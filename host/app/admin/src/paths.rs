@@ -41,6 +41,11 @@ pub(super) async fn normalize(request: &mut Request, broker: Option<&Arc<Broker>
     Ok(())
 }
 
+/// Returns whether a path is that of the readiness endpoint.
+pub(super) fn is_readiness_check(path: &str) -> bool {
+    matches!(path, "/weir/v1/ready" | "/weir/v1/ready/")
+}
+
 /// The topic and subscription that a path names when it is percent-decoded once.
 #[derive(PartialEq)]
 struct Target {

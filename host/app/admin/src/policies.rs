@@ -15,6 +15,7 @@ use super::embedded::Embedded;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{QueryParams, RequestBody, from_json};
 use super::route_builder::{Api, get};
+use super::signature::{Describe, Signature};
 
 const DEDUPLICATION_BODY: &str = "true or false";
 
@@ -136,4 +137,11 @@ pub(super) fn check_ttl(seconds: i64) -> ApiResult<u32> {
     // Pulsar also limits the TTL to 31 bits.
     let seconds = i32::try_from(seconds).ok().and_then(|seconds| u32::try_from(seconds).ok());
     seconds.ok_or_else(|| ApiError::new(StatusCode::PRECONDITION_FAILED, "Invalid value for message TTL"))
+}
+
+impl<T: JsonSchema> Describe for OptionalJson<T> {
+    fn describe(signature: &mut Signature) {
+        Json::<T>::describe(signature);
+        StatusCode::describe(signature);
+    }
 }

@@ -11,7 +11,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
 use super::errors::{ApiError, ApiResult};
-use super::route_builder::Operation;
+use super::signature::Operation;
 use super::{paths, properties};
 use weir_text::nearest;
 

@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use weir_net::memory::{Pool, SMALL_BUFFER_BYTES, with_guard};
 
 use super::errors::ApiError;
-use super::route_builder::Operation;
+use super::signature::Operation;
 
 /// Maximum concurrent handlers of one GET route. Further requests wait.
 const MAX_HANDLERS_PER_ROUTE: usize = 8;

@@ -13,26 +13,8 @@ use axum::routing::MethodRouter;
 use schemars::JsonSchema;
 use serde_json::{Map, Value};
 
-use super::signature::{Body, Content, HasSignature, Signature};
+use super::signature::{Body, Content, HasSignature, Operation, Signature};
 use super::{Shared, openapi};
-
-/// An API operation as described in the OpenAPI document.
-#[derive(Clone, Debug)]
-pub(super) struct Operation {
-    pub(super) method: &'static str,
-    /// Path template, such as `/clusters/{cluster}`.
-    pub(super) path: String,
-    pub(super) summary: &'static str,
-    pub(super) signature: Signature,
-    /// Whether `listing.memory` bounds its response.
-    pub(super) is_listing: bool,
-}
-
-impl Operation {
-    pub(super) fn query_names(&self) -> impl Iterator<Item = &str> {
-        self.signature.query.iter().map(|parameter| parameter.name.as_str())
-    }
-}
 
 /// The operations of one path, one for each HTTP method.
 pub(super) struct PathOperations {

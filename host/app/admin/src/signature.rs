@@ -17,8 +17,24 @@ use super::access::Access;
 use super::embedded::Embedded;
 use super::errors::ApiResult;
 use super::extractors::{NoBody, PathNames, PathParams, QueryParams, RequestBody};
-use super::policies::OptionalJson;
-use super::topic_lists::TopicListResponse;
+
+/// An API operation as described in the OpenAPI document.
+#[derive(Clone, Debug)]
+pub(super) struct Operation {
+    pub(super) method: &'static str,
+    /// Path template, such as `/clusters/{cluster}`.
+    pub(super) path: String,
+    pub(super) summary: &'static str,
+    pub(super) signature: Signature,
+    /// Whether `listing.memory` bounds its response.
+    pub(super) is_listing: bool,
+}
+
+impl Operation {
+    pub(super) fn query_names(&self) -> impl Iterator<Item = &str> {
+        self.signature.query.iter().map(|parameter| parameter.name.as_str())
+    }
+}
 
 /// What an operation accepts and returns.
 #[derive(Clone, Debug, Default)]
@@ -189,18 +205,5 @@ impl Describe for &'static str {
 impl<T: JsonSchema> Describe for Json<T> {
     fn describe(signature: &mut Signature) {
         signature.responses.push((StatusCode::OK, Content::json::<T>()));
-    }
-}
-
-impl<T: JsonSchema> Describe for OptionalJson<T> {
-    fn describe(signature: &mut Signature) {
-        Json::<T>::describe(signature);
-        StatusCode::describe(signature);
-    }
-}
-
-impl Describe for TopicListResponse {
-    fn describe(signature: &mut Signature) {
-        Json::<Vec<TopicName>>::describe(signature);
     }
 }

@@ -70,7 +70,7 @@ pub(super) async fn handle(State(start): State<Arc<StartupGate>>, mut request: R
     let routes = start.routes.borrow().clone();
     let routes = match routes {
         Some(routes) => Some(routes),
-        None if status::is_readiness_check(request.uri().path()) => {
+        None if paths::is_readiness_check(request.uri().path()) => {
             return status::not_ready(&start.reason()).into_response();
         }
         None => {

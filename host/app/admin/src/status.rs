@@ -11,11 +11,6 @@ use weir_state::SharedState;
 use super::route_builder::{Api, get};
 use super::{Admin, Shared};
 
-/// Returns whether a path is that of the readiness endpoint.
-pub(super) fn is_readiness_check(path: &str) -> bool {
-    matches!(path, "/weir/v1/ready" | "/weir/v1/ready/")
-}
-
 pub(super) fn routes() -> Api {
     let ready = get(ready, "Check readiness; returns the reason if not ready");
     Api::new().route("/ready", ready.statuses(&[StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE]))

@@ -2,20 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use axum::Extension;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_listing::{Client, ListResponse, Names, Query};
 use weir_net::memory::with_guard;
-use weir_types::{Domain, ListRequest, Mode, NamespaceName};
+use weir_types::{Domain, ListRequest, Mode, NamespaceName, TopicName};
 
 use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::QueryParams;
 use super::lookup::require_namespace;
 use super::route_builder::{Api, get};
+use super::signature::{Describe, Signature};
 use super::{Admin, Shared, properties};
 
 /// Returns weir's own route for unfiltered topic listings.
@@ -147,4 +148,10 @@ fn listing_response(admin: &Admin, result: ApiResult<ListResponse>) -> ApiResult
     let counter = if result.is_ok() { &admin.metrics.listings } else { &admin.metrics.listings_failed };
     counter.inc();
     Ok(TopicListResponse(result?.topics))
+}
+
+impl Describe for TopicListResponse {
+    fn describe(signature: &mut Signature) {
+        Json::<Vec<TopicName>>::describe(signature);
+    }
 }

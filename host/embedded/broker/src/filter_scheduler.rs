@@ -25,7 +25,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
-use weir_filter::workers::{RecentTenants, tenant_of};
+use weir_filter::tenant_of;
+use weir_filter::workers::RecentTenants;
 use weir_store::{RecentTopics, TopicId};
 use weir_types::TopicName;
 

@@ -259,7 +259,7 @@ impl Bindings {
         let mut chain =
             Chain::new((binding, entry), &self.shadows, Scope::Installed, subscription, &log_context);
         chain.waivable_from = is_retry_topic(topic, subscription).then_some(named_filters);
-        chain.tenant = Some(crate::workers::tenant_of(topic));
+        chain.tenant = Some(crate::tenant::tenant_of(topic));
         (chain.blocked, chain.consumer_filter) = (blocked, consumer_filter);
         Some(self.live.add((Target::Topic(topic.base()), subscription.to_owned()), chain))
     }

@@ -13,7 +13,7 @@ use weir_registry::{Registry, Unavailable, check_config_limits};
 use weir_types::{ClassName, Kind, TopicName};
 
 use crate::binding::FilterRef;
-use crate::workers::tenant_of;
+use crate::tenant::tenant_of;
 
 /// The name of the subscription or consumer property.
 pub const PROPERTY: &str = "weir.filter";

@@ -19,10 +19,11 @@
 
 // The modules are listed bottom-up: each group uses only the groups before it.
 
-// Bindings as data, the circuit breaker and the retry policy.
+// Bindings as data, the circuit breaker, the retry policy and tenants.
 pub mod binding;
 mod breaker;
 pub mod retry;
+mod tenant;
 
 // Topic patterns, retry topics, the built-in filter languages, and calls to a single filter.
 mod call;
@@ -55,4 +56,5 @@ pub use group_filters::GroupFilters;
 pub use pattern::literal;
 pub use retry::RetryPolicy;
 pub use shadow::{MessageLocation, ShadowBatch, ShadowReplay, Shadows, Viewable};
+pub use tenant::tenant_of;
 pub use workers::{EvaluationHandle, HungCall, Panicked, Workers};

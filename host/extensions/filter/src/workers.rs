@@ -31,7 +31,7 @@ use crate::call::{TIME_SLICE, panic_text};
 use crate::chain::{FilterHealth, Pinned};
 use crate::evaluate::Worker;
 use queue::Queue;
-pub use shares::{RecentTenants, tenant_of};
+pub use shares::RecentTenants;
 use shares::{Share, Shares, Standing};
 pub use watchdog_slot::{EvaluationHandle, HungCall};
 use watchdog_slot::{WatchdogSlot, WatchedJob};

@@ -9,7 +9,7 @@ use serde_json::Value;
 use weir_types::{ClassName, NamespaceName};
 use weir_units::{ByteSize, duration};
 
-use crate::listing::Client;
+use crate::client::Client;
 
 /// Maximum number of custom names, which need not be in the index, that a lister may return in one result.
 ///

@@ -14,6 +14,7 @@
 //! modules each implement one rule for responses. This crate does no network or disk I/O.
 
 // The modules are listed bottom-up: each group uses only the groups before it.
+mod client;
 mod hash;
 mod names;
 mod pattern;
@@ -26,10 +27,11 @@ mod index;
 
 mod listing;
 
+pub use client::Client;
 pub use config::{Config, Rule};
 pub use index::Index;
 pub use listing::{
-    AcceptedQuery, ChangeSignal, Choice, Client, ListChange, ListError, ListResponse, ListUpdate, Listing,
+    AcceptedQuery, ChangeSignal, Choice, ListChange, ListError, ListResponse, ListUpdate, Listing,
     PreparedListing, Query, Watch, WatchRequest,
 };
 pub use names::Names;

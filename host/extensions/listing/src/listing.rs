@@ -17,6 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use weir_registry::Registry;
 use weir_types::{ClassName, ListRequest, Mode, NamespaceName, TopicName};
 
+use crate::client::Client;
 use crate::config::Config;
 use crate::index::Index;
 use crate::index::view::PatternTimeout;
@@ -31,7 +32,6 @@ use selection::Selection;
 use watching::{WatchKey, WatchState};
 
 pub use choice::Choice;
-pub use client_properties::Client;
 pub use error::ListError;
 pub use watching::{ChangeSignal, ListChange, ListUpdate, Watch, WatchRequest};
 

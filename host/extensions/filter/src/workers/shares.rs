@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-use weir_types::TopicName;
 
 /// Time in which usage decays to half. A tenant that was idle takes precedence for about this long.
 const HALF_LIFE: Duration = Duration::from_millis(500);
@@ -24,11 +23,6 @@ const ACTIVITY_WINDOW: Duration = Duration::from_secs(1);
 
 /// Number of shares beyond which those of light tenants without jobs are dropped.
 const MAX_IDLE_SHARES: usize = 1024;
-
-/// Returns the tenant whose share a topic's filters use.
-pub fn tenant_of(topic: &TopicName) -> Arc<str> {
-    topic.namespace().tenant().into()
-}
 
 /// The two most recently active tenants, which suffice to tell whether any other than a given one was active.
 #[derive(Default)]

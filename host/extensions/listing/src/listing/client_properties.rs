@@ -18,36 +18,11 @@ use weir_types::{ListRequest, Mode, NamespaceName, TopicName};
 use super::Query;
 use super::error::{ListError, truncate};
 use super::watching::WatchRequest;
+use crate::client::Client;
 use crate::config::Rule;
 use crate::pattern::quoted_name;
 
 type Properties = BTreeMap<String, String>;
-
-/// The client that makes a request.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Client {
-    /// The connection ID, unique among open connections.
-    pub connection: u64,
-    /// The client's host. A client may list on one connection and watch on another.
-    pub peer: String,
-    /// The version string that the client reports.
-    pub version: String,
-    /// The authenticated role, if any.
-    pub role: Option<std::sync::Arc<str>>,
-}
-
-impl Client {
-    /// Returns whether the client library sends properties with listings: Java from 4.2.0 (PIP-452), and
-    /// weir's own client.
-    pub fn can_send_properties(&self) -> bool {
-        if let Some(version) = self.version.strip_prefix("weir-") {
-            return version.starts_with(|first: char| first.is_ascii_digit());
-        }
-        let Some(version) = self.version.strip_prefix("Pulsar-Java-v") else { return false };
-        let mut numbers = version.split('.').map(|number| number.parse::<u32>().unwrap_or(0));
-        (numbers.next(), numbers.next()) >= (Some(4), Some(2))
-    }
-}
 
 /// Maximum number of lists recorded per connection, and maximum total bytes of their properties and patterns.
 const MAX_LISTS: usize = 64;
