@@ -189,7 +189,9 @@ fn check_names(weir: &Weir, release: &str) {
         assert!(routes.contains(route), "{route}");
     }
 
-    let metrics = weir.try_call("GET", "/metrics", &[("Accept", "application/openmetrics-text")], b"");
+    // The formats name counters differently, and each release was recorded in its default one.
+    let format = if release == "2254e70" { "application/openmetrics-text" } else { "text/plain" };
+    let metrics = weir.try_call("GET", "/metrics", &[("Accept", format)], b"");
     let metrics = metrics.unwrap().ok().to_string();
     for name in &surface["metrics"] {
         assert!(metrics.contains(&format!("# TYPE {name} ")), "{name}");
