@@ -282,7 +282,7 @@ impl Queue {
             ids.extend(self.fresh.drain(..self.fresh.len().min(MAX_TASKS)));
             ids.retain(|id| self.held.contains_key(id));
         }
-        // Whoever corrects the filter expects it to decide everything behind the stop.
+        // Entries behind the stop stay undecided, so that a corrected filter evaluates them.
         if let Some(stop) = self.stop() {
             let behind: Vec<_> = ids.extract_if(.., |id| *id > stop).collect();
             behind.into_iter().rev().for_each(|id| self.fresh.push_front(id));
