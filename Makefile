@@ -55,7 +55,7 @@ dist: release samples ## write the archive, the Debian package and checksums to 
 image: release samples ## write the OCI image to target/dist; needs buildah
 	packaging/image $(TARGET)/release/weir plugins $(TARGET)/dist
 
-PUBLIC_CRATES := plugin-api plugin-derive client json model threshold units wire
+PUBLIC_CRATES := plugin-api plugin-derive client model threshold units wire
 
 .PHONY: crates
 crates: ## package and verify the plugin API, the client and their dependencies in target/package

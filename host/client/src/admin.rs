@@ -234,7 +234,7 @@ impl Admin {
         let body = self.send(call).await?;
         // Treat an empty body as `null`.
         let json = if body.is_empty() { &b"null"[..] } else { &body };
-        weir_json::from_slice(json).map_err(|error| AdminError::Answer {
+        weir_model::json::from_slice(json).map_err(|error| AdminError::Answer {
             method,
             path,
             reason: error.to_string(),

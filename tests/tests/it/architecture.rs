@@ -18,7 +18,6 @@ const CONFINED: &[(&str, &[&str])] = &[
 
 /// Crates that are synchronous, so that a caller can run them on any thread.
 const WITHOUT_TOKIO: &[&str] = &[
-    "weir-json",
     "weir-model",
     "weir-pipeline",
     "weir-plugin-api",

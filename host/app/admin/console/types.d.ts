@@ -83,6 +83,7 @@ interface Extension extends Build {
   kinds: string[];
   form: string;
   source: string;
+  status: "active" | "unconfigured" | "misconfigured" | "not-loaded" | "waiting";
   state: string;
   since: number;
   "last-error": string | null;

@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tracing::warn;
-use weir_model::{AuditRecord, Extension, MissingClass, Registered, RolledBack};
+use weir_model::{AuditRecord, Extension, ExtensionStatus, MissingClass, Registered, RolledBack};
 use weir_registry::{ExtensionInfo, Registry, RejectedFile};
 use weir_types::{ClassName, Scope};
 
@@ -68,21 +68,23 @@ pub(super) fn is_for_everyone(info: &ExtensionInfo) -> bool {
 #[serde(untagged)]
 enum ExtensionView {
     Full(Box<ExtensionInfo>),
-    Summary(Box<Extension>),
+    Summary {
+        #[serde(flatten)]
+        summary: Box<Extension>,
+        status: ExtensionStatus,
+    },
 }
 
 /// Returns what the caller may see of an extension. The errors and statistics of an installed class can quote any
 /// tenant's messages.
 fn view(access: &Access, mut info: ExtensionInfo) -> ExtensionView {
     if !access.caller.is_superuser && is_for_everyone(&info) {
-        let state = info.summary.state.split(':').next().unwrap_or_default().to_owned();
-        return ExtensionView::Summary(Box::new(Extension {
-            state,
-            source: String::new(),
-            last_error: None,
-            last_error_at: None,
-            ..info.summary
-        }));
+        let (status, mut summary) = (info.status, Box::new(info.summary));
+        (summary.source, summary.last_error, summary.last_error_at) = Default::default();
+        if status != ExtensionStatus::Active {
+            summary.state = status.words().to_owned();
+        }
+        return ExtensionView::Summary { summary, status };
     }
     if !access.sees_configs {
         info.config = None;

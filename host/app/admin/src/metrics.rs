@@ -27,8 +27,8 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::{Metric, Registry, Unit};
 use weir_broker::BrokerMetrics;
-use weir_model::Extension;
-use weir_registry::{CallStats, VersionTotals};
+use weir_model::{Extension, ExtensionStatus};
+use weir_registry::{CallStats, ExtensionInfo, VersionTotals};
 use weir_runtime::{LoaderMetrics, LogMetrics, log_metrics};
 use weir_state::SharedState;
 use weir_types::LatencyHistogram;
@@ -241,7 +241,7 @@ fn extensions(extensions: &weir_registry::Registry, registry: &mut Registry) {
     let versions = VersionMetrics::default();
     // Skip group registrations: clients choose their class names, so cardinality would be unbounded.
     let installed = extensions.list().into_iter().filter(|extension| extension.key.is_installed());
-    installed.for_each(|extension| versions.add_active(&extension.summary));
+    installed.for_each(|extension| versions.add_active(&extension));
     extensions.totals().into_iter().for_each(|totals| versions.add(totals));
     let sub_registry = registry.sub_registry_with_prefix("weir_extension");
     let help = "1 if the version is active and can be called, 0 otherwise";
@@ -307,11 +307,11 @@ struct VersionMetrics {
 }
 
 impl VersionMetrics {
-    fn add_active(&self, extension: &Extension) {
-        let Extension { class, version, form, .. } = extension;
+    fn add_active(&self, extension: &ExtensionInfo) {
+        let Extension { class, version, form, .. } = &extension.summary;
         let labels =
             FormLabels { class: Label::new(class), version: Label::new(version), form: Label::new(form) };
-        self.active.get_or_create(&labels).set(i64::from(extension.is_active()));
+        self.active.get_or_create(&labels).set(i64::from(extension.status == ExtensionStatus::Active));
     }
 
     fn add(&self, VersionTotals { class, version, counts }: VersionTotals) {

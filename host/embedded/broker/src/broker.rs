@@ -38,7 +38,6 @@ use crate::decoded_cache::DecodedCache;
 use crate::delivery_budget::{ConnectionBudget, DeliveryBudget, cost};
 use crate::error::BrokerError;
 use crate::fault_points::FaultHook;
-use crate::filter_scheduler::FilterScheduler;
 use crate::grants::GrantTable;
 use crate::limits::{MAX_READ_BYTES, MAX_READ_ENTRIES};
 use crate::measurement::Measurement;
@@ -143,7 +142,6 @@ impl Broker {
             write_budget: store.write_budget(),
             records,
             bindings,
-            scheduler: FilterScheduler::new(workers.n_threads()),
             workers,
             decoder,
             options,

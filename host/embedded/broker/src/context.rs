@@ -15,7 +15,6 @@ use crate::decoded_cache::DecodedCache;
 use crate::delivery_budget::DeliveryBudget;
 use crate::failure_log::RecurringFailure;
 use crate::fault_points::FaultHook;
-use crate::filter_scheduler::FilterScheduler;
 use crate::non_persistent::InboxMemory;
 use crate::offload::OffloadManager;
 use crate::options::BrokerOptions;
@@ -29,7 +28,6 @@ pub(crate) struct BrokerContext {
     pub(crate) bindings: Arc<Bindings>,
     pub(crate) consumer_filters: ConsumerFilters,
     pub(crate) workers: Arc<Workers>,
-    pub(crate) scheduler: FilterScheduler,
     pub(crate) decoder: Arc<dyn EntryDecoder>,
     pub(crate) options: BrokerOptions,
     pub(crate) offloads: Arc<OffloadManager>,

@@ -18,7 +18,7 @@
 //! | --- | --- |
 //! | Basic types | `error`, `clock`, `position`, `limits`, `stats`, `internal_stats`, `metrics`, `usage` |
 //! | Utilities | `tasks`, `rate_meter`, `measurement`, `ref_counter`, `failure_log`, `fault_points` |
-//! | Memory and CPU | `delivery_budget`, `non_persistent`, `decoded_cache`, `filter_scheduler` |
+//! | Memory and CPU | `delivery_budget`, `non_persistent`, `decoded_cache` |
 //! | Shared services | `retention`, `policies`, `schemas`, `offload`, `catalogue` |
 //! | Context | `options`, `context`, `topic_core` |
 //! | Subscriptions | `subscription`: dispatch, cursor persistence, and `cursor_recovery` |
@@ -34,7 +34,6 @@ mod delivery_budget;
 pub mod error;
 mod failure_log;
 mod fault_points;
-mod filter_scheduler;
 pub mod grants;
 mod internal_stats;
 pub mod limits;
@@ -47,7 +46,6 @@ pub mod policies;
 mod position;
 pub mod queues;
 mod rate_meter;
-mod ref_counter;
 mod removal;
 pub mod retention;
 pub mod schemas;

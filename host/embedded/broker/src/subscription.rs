@@ -19,7 +19,6 @@ mod pause_status;
 pub(crate) mod properties;
 pub(crate) mod quarantine_admin;
 pub(crate) mod quarantine_state;
-mod same_numbering;
 mod snapshot;
 mod stats;
 pub(crate) mod task;

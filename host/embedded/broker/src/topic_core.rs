@@ -4,23 +4,22 @@ pub(crate) mod deduplication;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use tokio::sync::watch;
+use weir_filter::TopicSchedule;
 use weir_pipeline::{DecodeError, EntryHandle};
 use weir_store::{CursorState, EntryLog, TopicId};
 use weir_types::position::next;
-use weir_types::{Domain, Position, SeekTo, StoredEntry, TopicName};
+use weir_types::{Domain, Position, RefCounter, SeekTo, StoredEntry, TopicName};
 
 use self::deduplication::{Deduplicator, delete_snapshot};
 use crate::context::BrokerContext;
 use crate::error::BrokerError;
-use crate::filter_scheduler::{SchedulingContext, TopicSchedule};
 use crate::non_persistent::NonPersistentLog;
 use crate::position::{LastEntry, SubscriptionStart, TopicBounds, before};
 use crate::rate_meter::IncomingCounters;
-use crate::ref_counter::RefCounter;
 use crate::tasks::blocking;
 
 pub(crate) struct TopicCore {
@@ -36,7 +35,7 @@ pub(crate) struct TopicCore {
     pub(crate) lifecycle: watch::Sender<TopicLifecycle>,
     /// The users of the topic's cached entries: its filtered subscriptions that have consumers.
     pub(crate) cache_users: RefCounter,
-    pub(crate) schedule: TopicSchedule,
+    pub(crate) schedule: Arc<TopicSchedule>,
     pub(crate) deduplicator: Deduplicator,
     pub(crate) entries_in: AtomicU64,
     pub(crate) incoming: IncomingCounters,
@@ -82,7 +81,7 @@ impl TopicCore {
             last: watch::Sender::new(last),
             lifecycle: watch::Sender::new(TopicLifecycle::Open),
             cache_users: RefCounter::default(),
-            schedule: TopicSchedule::new(name),
+            schedule: context.workers.schedule_of(name),
             deduplicator: Deduplicator::default(),
             entries_in: AtomicU64::new(0),
             incoming: IncomingCounters::default(),
@@ -94,16 +93,6 @@ impl TopicCore {
             delete_snapshot(&context.records, id)?;
         }
         Ok(core)
-    }
-
-    pub(crate) fn scheduling_context(&self) -> SchedulingContext<'_> {
-        let appended = self.entries_in.load(Ordering::Relaxed);
-        SchedulingContext {
-            scheduler: &self.context.scheduler,
-            id: self.id,
-            topic_schedule: &self.schedule,
-            appended,
-        }
     }
 
     /// Returns an entry's publish time for statistics, or 0 if it cannot be read.

@@ -32,6 +32,7 @@ use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use weir_bucket::read_at;
+use weir_files::{if_found, sync_directory};
 
 use crate::cache;
 use crate::entries::{LedgerId, TopicId};
@@ -134,7 +135,7 @@ impl LedgerFiles {
         // List the directory instead of the ledger rows: a crash can leave a file whose ledger row was never
         // persisted.
         let dir = self.topic_dir(topic);
-        for file in ignore_not_found(fs::read_dir(&dir))?.into_iter().flatten() {
+        for file in if_found(fs::read_dir(&dir))?.into_iter().flatten() {
             if let Ok(ledger) = file?.file_name().to_string_lossy().parse()
                 && ledger < floor
             {
@@ -154,7 +155,7 @@ impl LedgerFiles {
         should_continue: &dyn Fn() -> bool,
     ) -> io::Result<bool> {
         let is_empty = self.remove_below(topic, u64::MAX, should_continue)?;
-        if is_empty && ignore_not_found(fs::remove_dir_all(self.topic_dir(topic)))?.is_some() {
+        if is_empty && if_found(fs::remove_dir_all(self.topic_dir(topic)))?.is_some() {
             sync_dir(&self.dir)?;
         }
         Ok(is_empty)
@@ -162,7 +163,7 @@ impl LedgerFiles {
 
     fn unlink(&self, id: LedgerId) -> io::Result<()> {
         self.removal_count.fetch_add(1, Ordering::SeqCst);
-        ignore_not_found(fs::remove_file(self.path(id)))?;
+        if_found(fs::remove_file(self.path(id)))?;
         // An open file keeps its disk space. The second increment stops readers that already opened it from
         // caching the handle.
         self.removal_count.fetch_add(1, Ordering::SeqCst);
@@ -207,7 +208,7 @@ impl BodyReader<'_> {
         let current = self.open.take().filter(|(last, _)| *last == id).map(|(_, file)| file);
         let file = match current.or_else(|| files.take_open(id)) {
             Some(file) => file,
-            None => ignore_not_found(File::open(files.path(id)))?.ok_or_else(|| damaged("is missing"))?,
+            None => if_found(File::open(files.path(id)))?.ok_or_else(|| damaged("is missing"))?,
         };
         let (_, file) = self.open.insert((id, file));
         read_body(file, extent)?
@@ -235,12 +236,5 @@ fn read_body(file: &File, extent: Extent) -> io::Result<Option<Bytes>> {
 
 /// Ignores a missing directory: a topic has none before its first file or after its deletion.
 fn sync_dir(dir: &Path) -> io::Result<()> {
-    ignore_not_found(File::open(dir))?.map_or(Ok(()), |dir| dir.sync_all())
-}
-
-fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        other => other.map(Some),
-    }
+    if_found(sync_directory(dir)).map(drop)
 }

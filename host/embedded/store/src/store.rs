@@ -9,6 +9,8 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
 
+use weir_files::{Staged, sync_directory};
+
 use crate::disk::Disk;
 use crate::engine::Engine;
 use crate::entry_log::EntryLog;
@@ -91,7 +93,7 @@ impl Store {
             }
             Engine::create(&new)?;
             fs::rename(&new, &engine)?;
-            File::open(dir)?.sync_all()?;
+            sync_directory(dir)?;
         }
         if format < FORMAT {
             // Upgrade the format file before writing any new-format data, so that an older weir cannot
@@ -168,13 +170,9 @@ fn check_format(dir: &Path) -> Result<u32, StoreError> {
 
 fn write_format(dir: &Path) -> Result<(), StoreError> {
     let path = dir.join(FORMAT_FILE);
-    let new = path.with_extension("new");
-    let mut file = File::create(&new)?;
+    let mut file = Staged::at(&path.with_extension("new"))?;
     writeln!(file, "{FORMAT_PREFIX}{FORMAT}")?;
-    file.sync_all()?;
-    fs::rename(&new, path)?;
-    File::open(dir)?.sync_all()?;
-    Ok(())
+    Ok(file.commit(&path).map(drop)?)
 }
 
 #[cfg(test)]

@@ -250,6 +250,17 @@ impl Chain {
         resolved.callable().any(|filter| filter.id() == *filter_id).then(|| reason.clone())
     }
 
+    /// Like [`pin`](Self::pin), on a blocking thread if a new version has to be configured, which can be slow.
+    ///
+    /// # Errors
+    /// If that thread panics.
+    pub async fn pin_async(self: Arc<Self>) -> Result<Pinned, tokio::task::JoinError> {
+        match self.try_pin() {
+            Some(pinned) => Ok(pinned),
+            None => tokio::task::spawn_blocking(move || self.pin()).await,
+        }
+    }
+
     pub(crate) fn pin_at(self: &Arc<Self>, now: Instant) -> Pinned {
         Pinned::new(self, self.resolve(now), now)
     }

@@ -57,4 +57,4 @@ pub use pattern::literal;
 pub use retry::RetryPolicy;
 pub use shadow::{MessageLocation, ShadowBatch, ShadowReplay, Shadows, Viewable};
 pub use tenant::tenant_of;
-pub use workers::{EvaluationHandle, HungCall, Panicked, Workers};
+pub use workers::{EvaluationHandle, HungCall, Panicked, SubscriptionSchedule, TopicSchedule, Workers};

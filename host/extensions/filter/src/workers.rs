@@ -7,13 +7,16 @@
 //! Filters that may not work run on separate threads: one for new filters and one for filters that failed
 //! recently. A filter that worked before and now loops takes one regular thread per subscription.
 //!
-//! There is also one spare thread. While [scans](Workers::scan) occupy all regular threads, other jobs are
+//! There is also one spare thread. While [scans](Workers::submit) occupy all regular threads, other jobs are
 //! also offered to the spare one, so that a message of a quiet topic does not wait for a time slice to end.
 //!
 //! Tenants get equal time on the threads (see `shares`). While several tenants are active, time slices are
 //! short, and the spare thread serves those that use little time, whatever occupies the regular threads.
+//!
+//! Before a Pulsar subscription submits a job, in either mode, `scheduler` decides whether it is its turn.
 
 mod queue;
+mod scheduler;
 mod shares;
 mod watchdog_slot;
 
@@ -26,12 +29,14 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use weir_types::TopicName;
 
 use crate::call::{TIME_SLICE, panic_text};
 use crate::chain::{FilterHealth, Pinned};
 use crate::evaluate::Worker;
 use queue::Queue;
-pub use shares::RecentTenants;
+use scheduler::Scheduler;
+pub use scheduler::{SubscriptionSchedule, TopicSchedule};
 use shares::{Share, Shares, Standing};
 pub use watchdog_slot::{EvaluationHandle, HungCall};
 use watchdog_slot::{WatchdogSlot, WatchedJob};
@@ -119,6 +124,7 @@ enum QueueItem {
 pub struct Workers {
     n_threads: usize,
     shares: Shares,
+    scheduler: Arc<Scheduler>,
     /// Each queued or running job with a ticket holds a clone.
     jobs: Arc<()>,
     /// Each queued or running scan holds a clone.
@@ -223,6 +229,7 @@ impl Workers {
         Self {
             n_threads: n,
             shares,
+            scheduler: Scheduler::new(n),
             jobs: Arc::default(),
             scans: Arc::default(),
             threads,
@@ -234,6 +241,11 @@ impl Workers {
     /// Returns the number of regular threads, which run healthy filters.
     pub fn n_threads(&self) -> usize {
         self.n_threads
+    }
+
+    /// Returns the scheduling state of a topic, which lives for as long as someone holds it.
+    pub fn schedule_of(&self, topic: &TopicName) -> Arc<TopicSchedule> {
+        self.scheduler.topic(topic)
     }
 
     /// Returns the number of threads that extensions currently block, including replaced ones.
@@ -264,27 +276,19 @@ impl Workers {
         chain: &Pinned,
         work: impl FnOnce(&mut Worker) -> T + Send + 'static,
     ) -> EvaluationHandle<T> {
-        self.queue_watched(chain, work, None).await
+        self.submit(false, chain, work).await
     }
 
-    /// Like [`evaluate`](Self::evaluate), for bulk work. A scan never uses the spare thread.
-    pub async fn scan<T: Send + 'static>(
+    /// Like [`evaluate`](Self::evaluate). A scan is the job of a busy subscription, and never uses the spare thread.
+    pub async fn submit<T: Send + 'static>(
         &self,
+        is_scan: bool,
         chain: &Pinned,
         work: impl FnOnce(&mut Worker) -> T + Send + 'static,
-    ) -> EvaluationHandle<T> {
-        self.queue_watched(chain, work, Some(Arc::clone(&self.scans))).await
-    }
-
-    async fn queue_watched<T: Send + 'static>(
-        &self,
-        chain: &Pinned,
-        work: impl FnOnce(&mut Worker) -> T + Send + 'static,
-        scan: Option<Arc<()>>,
     ) -> EvaluationHandle<T> {
         let (sender, receiver) = oneshot::channel();
         let (watched, handle) = WatchedJob::new(chain, receiver);
-        self.queue(work, sender, Some(watched), scan).await;
+        self.queue(work, sender, Some(watched), is_scan.then(|| Arc::clone(&self.scans))).await;
         handle
     }
 

@@ -12,6 +12,7 @@ mod watching;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
 
+use choice::ActiveLister;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use weir_registry::Registry;
@@ -25,7 +26,7 @@ use crate::names::{BufferPool, Names};
 use crate::pattern::{Pattern, PatternError};
 use client_properties::ClientRegistry;
 use error::truncate;
-use lister::{ActiveLister, Lister};
+use lister::Lister;
 use lister_result::ListerResult;
 use memory_limiter::MemoryLimiter;
 use selection::Selection;

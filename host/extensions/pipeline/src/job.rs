@@ -7,7 +7,7 @@
 //! entry is resumed, in the next job.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use weir_filter::{Evaluation, Failure, OnFailure, Outcome, PauseReason, Paused, Pinned, Worker};
 use weir_types::{CpuYielder, Field};
@@ -51,6 +51,8 @@ pub struct BatchResult<T> {
     pub stats: FilterStats,
     /// Set if the chain cannot be called.
     pub paused: Option<Paused>,
+    /// The time that the filters' batches have occupied a worker.
+    pub elapsed: Duration,
     /// A partly evaluated entry, to be continued with [`Job::resume`].
     partial: Option<(Selection<T>, Verdicts)>,
 }
@@ -58,7 +60,13 @@ pub struct BatchResult<T> {
 impl<T> BatchResult<T> {
     /// Creates a result from entries that needed no evaluation.
     pub fn of(evaluated: Vec<TaskResult<T>>) -> Self {
-        Self { evaluated, stats: FilterStats::default(), paused: None, partial: None }
+        Self {
+            evaluated,
+            stats: FilterStats::default(),
+            paused: None,
+            elapsed: Duration::ZERO,
+            partial: None,
+        }
     }
 
     /// Returns whether an entry is only partly evaluated, and needs [`Job::resume`].
@@ -102,7 +110,11 @@ impl<'a, H: Hooks> Job<'a, H> {
     pub fn run(mut self, chain: Option<&Pinned>, tasks: Vec<EntryTask<H::Tag>>) -> BatchResult<H::Tag> {
         self.batch.evaluated.reserve_exact(tasks.len());
         match chain {
-            Some(chain) => self.evaluate(chain, tasks),
+            Some(chain) => {
+                let started = Instant::now();
+                self.evaluate(chain, tasks, started);
+                self.batch.elapsed = started.elapsed();
+            }
             None => tasks.into_iter().for_each(|task| self.deliver(task)),
         }
         self.batch
@@ -112,7 +124,9 @@ impl<'a, H: Hooks> Job<'a, H> {
     pub fn resume(mut self, chain: &Pinned, batch: BatchResult<H::Tag>) -> BatchResult<H::Tag> {
         self.batch = batch;
         if let Some((selection, verdicts)) = self.batch.partial.take() {
+            let started = Instant::now();
             self.evaluate_group(chain, vec![selection], verdicts);
+            self.batch.elapsed += started.elapsed();
         }
         self.batch
     }
@@ -135,8 +149,8 @@ impl<'a, H: Hooks> Job<'a, H> {
     }
 
     /// Decodes entries and evaluates them in groups.
-    fn evaluate(&mut self, chain: &Pinned, tasks: Vec<EntryTask<H::Tag>>) {
-        let (started, yielder) = (Instant::now(), CpuYielder::default());
+    fn evaluate(&mut self, chain: &Pinned, tasks: Vec<EntryTask<H::Tag>>, started: Instant) {
+        let yielder = CpuYielder::default();
         // Sized for the worst case of one message per entry.
         let capacity = tasks.len().min(MAX_GROUP_MESSAGES);
         let (mut group, mut rows, mut bytes) = (Vec::with_capacity(capacity), 0, 0);
@@ -199,20 +213,30 @@ impl<'a, H: Hooks> Job<'a, H> {
     /// Prepares messages that need no evaluation. An entry that cannot be reduced is sent whole: that
     /// duplicates some messages, whereas skipping it would lose some.
     fn deliver(&mut self, task: EntryTask<H::Tag>) {
-        let accepted = task.action.indexes();
+        let accepted = || task.action.indexes().clone();
         let outbound = match task.is_sendable_as_stored() {
-            true => OutboundEntry::stored(self.hooks.detach(&task.bytes), task.messages, accepted.clone()),
+            true => self.unchanged(&task, accepted(), true),
             false => self
                 .hooks
                 .decode(self.decoder, &task)
-                .and_then(|decoded| OutboundEntry::reduced(&*decoded, &task, accepted.clone()))
-                .unwrap_or_else(|_unreadable| self.whole(&task)),
+                .and_then(|decoded| OutboundEntry::reduced(&*decoded, &task, accepted()))
+                .unwrap_or_else(|_unreadable| self.unchanged(&task, accepted(), false)),
         };
-        self.batch.evaluated.push(task.finish(Some(outbound), Vec::new()));
+        self.finish(task, Some(outbound), Vec::new());
     }
 
-    fn whole(&self, task: &EntryTask<H::Tag>) -> OutboundEntry {
-        OutboundEntry::whole(self.hooks.detach(&task.bytes), task.messages, task.action.indexes().clone())
+    fn unchanged(&self, task: &EntryTask<H::Tag>, accepted: Indexes, is_readable: bool) -> OutboundEntry {
+        OutboundEntry::unchanged(task, self.hooks.detach(&task.bytes), accepted, is_readable)
+    }
+
+    fn finish(
+        &mut self,
+        task: EntryTask<H::Tag>,
+        mut outbound: Option<OutboundEntry>,
+        waits: Vec<(u32, WaitReason)>,
+    ) {
+        outbound.iter_mut().for_each(|outbound| outbound.repeat_numbering(self.decoder, &task));
+        self.batch.evaluated.push(task.finish(outbound, waits));
     }
 
     /// Evaluates a group of entries. `verdicts` holds the outcomes already known for the first entry. Returns
@@ -356,10 +380,10 @@ impl<'a, H: Hooks> Job<'a, H> {
         let Selection { task, messages } = selection;
         let prepare = |accepted| match task.needs_reducing(&accepted) {
             true => OutboundEntry::reduced(messages.whole(), &task, accepted),
-            false => Ok(OutboundEntry::stored(self.hooks.detach(&task.bytes), task.messages, accepted)),
+            false => Ok(self.unchanged(&task, accepted, true)),
         };
         match accepted.map(prepare).transpose() {
-            Ok(outbound) => self.batch.evaluated.push(task.finish(outbound, waits)),
+            Ok(outbound) => self.finish(task, outbound, waits),
             Err(error) => self.handle_unreadable(chain, task, &error),
         }
     }
@@ -380,17 +404,16 @@ impl<'a, H: Hooks> Job<'a, H> {
             (&mut self.batch.stats, u64::from(task.action.indexes().count(task.messages)));
         stats.processed += messages;
         stats.last_failure = Some(reason.to_string());
-        let result = if is_delivered {
+        if is_delivered {
             stats.failed_delivered += messages;
-            let outbound = self.whole(&task);
-            task.finish(Some(outbound), Vec::new())
+            let outbound = self.unchanged(&task, task.action.indexes().clone(), false);
+            self.finish(task, Some(outbound), Vec::new());
         } else {
             stats.withheld_attempts += messages;
             if self.purpose != EvaluationPurpose::DryRun {
                 chain.record_unreadable();
             }
-            task.wait(&WaitReason::Withhold(WithholdCause::Unreadable(reason)))
-        };
-        self.batch.evaluated.push(result);
+            self.batch.evaluated.push(task.wait(&WaitReason::Withhold(WithholdCause::Unreadable(reason))));
+        }
     }
 }

@@ -18,7 +18,7 @@
 //! | `decoder`, `decoded` | The interface to an entry format, and decoded entries |
 //! | `indexes` | Sets of messages within a batch |
 //! | `schemas`, `context` | The schemas, subscription and consumer that filters can read |
-//! | `outbound` | Masking and rewriting |
+//! | `outbound` | Masking and rewriting, and the release of an entry to a consumer |
 //! | `stats` | Counts of outcomes |
 //! | `task` | Input and output for one entry |
 //! | `selection`, `hooks` | The messages under evaluation, and the caller's access to them |
@@ -44,7 +44,9 @@ pub use decoder::{
 pub use hooks::Hooks;
 pub use indexes::Indexes;
 pub use job::{BatchResult, EvaluationPurpose, Job};
-pub use outbound::{BatchExtent, BatchForms, OutboundEntry, PartialBatches, RenderedEntry};
+pub use outbound::{
+    BatchExtent, BatchForms, ConsumerEntry, OutboundEntry, PartialBatches, Recipient, RenderedEntry,
+};
 pub use schemas::{MessageSchema, SchemaSource, Schemas};
 pub use selection::Selection;
 pub use stats::{FilterStats, SubscriptionFilterStats};

@@ -1,11 +1,15 @@
-//! Outbound entries: the bytes that consumers receive, which are the stored entry, a masked
-//! batch or a rewritten batch.
+//! Outbound entries: the bytes that consumers receive, which are the stored entry, a masked batch or a rewritten
+//! batch.
+//!
+//! This is the one exit for the entries of a filtered subscription. Sockets take only a [`ConsumerEntry`], and only
+//! [`OutboundEntry::render`] creates one.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use weir_types::position::detached;
 
-use crate::decoder::{DecodeError, DecodedMessages};
+use crate::decoder::{DecodeError, DecodedMessages, EntryDecoder};
 use crate::indexes::Indexes;
 use crate::task::EntryTask;
 
@@ -42,7 +46,11 @@ pub struct OutboundEntry {
     pub accepted: Indexes,
     /// The number of messages in the stored entry.
     messages: u32,
+    /// Set if the verdicts apply only to the consumer with this id.
+    pub only_for_consumer: Option<u64>,
     body: OutboundBody,
+    /// The batch in the numbering of an [earlier delivery](EntryTask::sent_before), and that numbering.
+    repeated: Option<Box<(Bytes, Indexes)>>,
 }
 
 #[derive(Clone, Debug)]
@@ -56,10 +64,33 @@ enum OutboundBody {
     Reduced { masked: Option<(Bytes, u32)>, rewritten: Option<Bytes> },
 }
 
+/// The consumer for which an entry is rendered.
+#[derive(Clone, Copy, Debug)]
+pub struct Recipient {
+    /// Its id, as in [`DeliveryTarget`](crate::DeliveryTarget).
+    pub id: u64,
+    /// The form in which it receives this batch.
+    pub batches: PartialBatches,
+    /// Whether it relies on the producer's indexes, even if an earlier delivery had others.
+    pub needs_producers_indexes: bool,
+}
+
+/// The bytes of an entry, released to one consumer.
+#[derive(Clone, Debug)]
+pub struct ConsumerEntry(Bytes);
+
+impl std::ops::Deref for ConsumerEntry {
+    type Target = Bytes;
+
+    fn deref(&self) -> &Bytes {
+        &self.0
+    }
+}
+
 /// The form of an outbound entry that one consumer receives.
 pub struct RenderedEntry {
     /// The entry to send.
-    pub bytes: Bytes,
+    pub bytes: ConsumerEntry,
     /// The stored messages to which the client's batch indexes refer.
     pub numbering: Indexes,
     /// The indexes for the `ack_set`, if the client has to skip others.
@@ -71,16 +102,23 @@ pub struct RenderedEntry {
 }
 
 impl OutboundEntry {
-    /// Uses the stored entry unchanged. Messages outside `accepted` reach the client as duplicates.
-    pub(crate) fn whole(bytes: Bytes, messages: u32, accepted: Indexes) -> Self {
-        Self { accepted, messages, body: OutboundBody::Whole(bytes) }
+    fn new<T>(task: &EntryTask<T>, accepted: Indexes, body: OutboundBody) -> Self {
+        let only_for_consumer = task.target.consumer.as_ref().map(|(id, _)| *id);
+        Self { accepted, messages: task.messages, only_for_consumer, body, repeated: None }
     }
 
-    /// Uses the stored entry, with an `ack_set` if needed.
-    pub(crate) fn stored(bytes: Bytes, messages: u32, accepted: Indexes) -> Self {
-        match accepted.count(messages) < messages {
-            true => Self { accepted, messages, body: OutboundBody::Stored(bytes) },
-            false => Self::whole(bytes, messages, Indexes::All),
+    /// Uses a task's stored `bytes`. Messages outside `accepted` are hidden by an `ack_set` if the entry
+    /// `is_readable`, and otherwise reach the client as duplicates.
+    pub(crate) fn unchanged<T>(
+        task: &EntryTask<T>,
+        bytes: Bytes,
+        accepted: Indexes,
+        is_readable: bool,
+    ) -> Self {
+        match (is_readable, accepted.count(task.messages) < task.messages) {
+            (true, true) => Self::new(task, accepted, OutboundBody::Stored(bytes)),
+            (true, false) => Self::new(task, Indexes::All, OutboundBody::Whole(bytes)),
+            (false, _) => Self::new(task, accepted, OutboundBody::Whole(bytes)),
         }
     }
 
@@ -103,17 +141,42 @@ impl OutboundEntry {
             _ => decoded.retain(&keep),
         };
         let rewritten = forms.rewritten.then(rewrite).transpose()?;
-        Ok(Self { accepted, messages, body: OutboundBody::Reduced { masked, rewritten } })
+        Ok(Self::new(task, accepted, OutboundBody::Reduced { masked, rewritten }))
+    }
+
+    /// Adds the batch as it was [sent before](EntryTask::sent_before), unless a filter has accepted fewer messages
+    /// this time or the batch cannot be built.
+    ///
+    /// Acknowledged messages keep their content, which the C++ client copies to its dead-letter topic, unless
+    /// verdicts are per consumer and this consumer may not be meant to have it.
+    pub(crate) fn repeat_numbering<T>(&mut self, decoder: &dyn EntryDecoder, task: &EntryTask<T>) {
+        let Some(sent) = task.sent_before.as_ref().filter(|_| self.accepted == *task.action.indexes()) else {
+            return;
+        };
+        let batch = match sent {
+            Indexes::All => Ok(detached(&task.bytes)),
+            Indexes::Only(_) => {
+                decoder.decode(&task.bytes).and_then(|all| all.retain(&sent.flags(all.len())))
+            }
+        };
+        let mask = |bytes: Bytes| {
+            let batch = decoder.decode(&bytes)?;
+            let indexes = (0..).take(batch.len()).filter_map(|slot| sent.stored_index(slot));
+            batch.mask(&indexes.map(|index| self.accepted.contains(index)).collect::<Vec<_>>(), 0)
+        };
+        let batch = if self.only_for_consumer.is_some() { batch.and_then(mask) } else { batch };
+        self.repeated = batch.ok().map(|bytes| Box::new((bytes, sent.clone())));
     }
 
     /// Returns the size of all forms in bytes.
     pub fn size(&self) -> usize {
-        match &self.body {
+        let body = match &self.body {
             OutboundBody::Stored(bytes) | OutboundBody::Whole(bytes) => bytes.len(),
             OutboundBody::Reduced { masked, rewritten } => {
                 masked.iter().map(|(bytes, _)| bytes).chain(rewritten).map(Bytes::len).sum()
             }
-        }
+        };
+        body + self.repeated.as_ref().map_or(0, |repeated| repeated.0.len())
     }
 
     /// Returns whether a consumer may receive the rewritten form.
@@ -129,15 +192,27 @@ impl OutboundEntry {
         }
     }
 
-    /// Returns the form for one consumer, or `None` if the consumer connected later and needs a form that was
-    /// not prepared.
-    pub fn render(&self, batches: PartialBatches) -> Option<RenderedEntry> {
+    /// Releases the entry to a consumer. Returns `None` if the verdicts are for another consumer, or if this one
+    /// connected later and needs a form that was not prepared.
+    pub fn render(&self, to: Recipient) -> Option<RenderedEntry> {
+        if self.only_for_consumer.is_some_and(|id| id != to.id) {
+            return None;
+        }
         let messages = self.accepted.count(self.messages);
         let ack_set = || Some(self.accepted.iter(self.messages).collect());
         let rendering = |bytes: &Bytes, numbering, ack_set, messages, permits| {
-            Some(RenderedEntry { bytes: bytes.clone(), numbering, ack_set, messages, permits })
+            Some(RenderedEntry { bytes: ConsumerEntry(bytes.clone()), numbering, ack_set, messages, permits })
         };
-        match (&self.body, batches) {
+        if let (Some((bytes, sent)), PartialBatches::Masked { counts_empty_slots }) =
+            (self.repeated.as_deref(), to.batches)
+            && (*sent == Indexes::All || !to.needs_producers_indexes)
+        {
+            let slots = (0..).zip(sent.iter(self.messages));
+            let unacked = slots.filter_map(|(slot, index)| self.accepted.contains(index).then_some(slot));
+            let permits = if counts_empty_slots { sent.count(self.messages) } else { messages };
+            return rendering(bytes, sent.clone(), Some(unacked.collect()), messages, permits);
+        }
+        match (&self.body, to.batches) {
             (OutboundBody::Whole(bytes), _) => {
                 rendering(bytes, Indexes::All, None, self.messages, self.messages)
             }

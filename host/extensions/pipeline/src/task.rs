@@ -34,6 +34,10 @@ pub struct EntryTask<T> {
     /// Whether a rewritten batch of one message becomes an unbatched entry, as a Java producer would have sent it.
     /// That client takes a last message id with index 0 for an unbatched one, so Flink would stop before it.
     pub unbatches: bool,
+    /// The numbering of an earlier delivery that a client has partly acknowledged by index. Rewriting the rest would
+    /// lower its indexes: the client would drop it as a duplicate after a cumulative acknowledgement, and further
+    /// index acknowledgements would be ambiguous. So an `ack_set` hides the acknowledged messages, as in Pulsar.
+    pub sent_before: Option<Indexes>,
     /// Whether no message may overtake a waiting one, as on Key_Shared subscriptions.
     pub preserves_order: bool,
 }
@@ -112,6 +116,7 @@ impl<T> EntryTask<T> {
             forms: BatchForms::default(),
             pads_whole_batch: false,
             unbatches: false,
+            sent_before: None,
             preserves_order: false,
         }
     }
@@ -131,7 +136,7 @@ impl<T> EntryTask<T> {
     /// Accepts the task's messages without decoding them, which needs no filter worker.
     pub fn accept(self) -> TaskResult<T> {
         let outbound =
-            OutboundEntry::stored(self.bytes.clone(), self.messages, self.action.indexes().clone());
+            OutboundEntry::unchanged(&self, self.bytes.clone(), self.action.indexes().clone(), true);
         self.finish(Some(outbound), Vec::new())
     }
 

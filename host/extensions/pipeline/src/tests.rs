@@ -186,12 +186,15 @@ fn tasks(entries: &[&str]) -> Vec<EntryTask<usize>> {
     entries.iter().enumerate().map(task).collect()
 }
 
+fn to(batches: PartialBatches) -> Recipient {
+    Recipient { id: 1, batches, needs_producers_indexes: false }
+}
+
 /// Returns the entry that a consumer of rewritten batches receives, or `-`, and the waiting indexes.
 fn summary(result: &TaskResult<usize>) -> String {
-    let sent = result
-        .outbound
-        .as_ref()
-        .map_or(Bytes::from("-"), |outbound| outbound.render(PartialBatches::Rewritten).unwrap().bytes);
+    let sent = result.outbound.as_ref().map_or(Bytes::from("-"), |outbound| {
+        Bytes::clone(&outbound.render(to(PartialBatches::Rewritten)).unwrap().bytes)
+    });
     let waiting: Vec<u32> = result.waits.iter().map(|(index, _)| *index).collect();
     format!("{} {waiting:?}", std::str::from_utf8(&sent).unwrap())
 }
@@ -221,9 +224,9 @@ fn masking_retains_indexes_and_rewriting_renumbers() {
         (PartialBatches::Masked { counts_empty_slots: false }, "a,,b,", Indexes::All, Some(&*accepted), 2),
         (PartialBatches::Masked { counts_empty_slots: true }, "a,,b,", Indexes::All, Some(&*accepted), 4),
     ] {
-        let sent = outbound.render(form).unwrap();
+        let sent = outbound.render(to(form)).unwrap();
         assert_eq!(
-            (sent.bytes, sent.numbering, sent.ack_set.as_deref(), sent.permits),
+            (Bytes::clone(&sent.bytes), sent.numbering, sent.ack_set.as_deref(), sent.permits),
             (bytes.into(), numbering, ack_set, permits)
         );
     }
@@ -288,4 +291,32 @@ fn slow_entry_is_resumed_and_later_entries_are_left_to_the_caller() {
     assert!(run.jobs > 1);
     assert_eq!(run.summaries(), [format!("{slow} []")]);
     assert_eq!((run.recorder.groups.concat(), run.batch.stats.accepted), (vec![0], 100));
+}
+
+#[test]
+fn verdicts_for_one_consumer_release_nothing_to_another() {
+    for (policy, entry) in
+        [(OnFailure::Withhold, "a"), (OnFailure::Withhold, "a,no"), (OnFailure::Deliver, "bad")]
+    {
+        let mut tasks = tasks(&[entry]);
+        let identity = ConsumerIdentity { role: None, name: "c".into(), metadata: [].into() };
+        tasks[0].target.consumer = Some((1, Arc::new(identity)));
+        let outbound = run(Some(policy), tasks).batch.evaluated.remove(0).outbound.unwrap();
+        let released =
+            [1, 2].map(|id| outbound.render(Recipient { id, ..to(PartialBatches::Rewritten) }).is_some());
+        assert_eq!(released, [true, false], "{entry}");
+    }
+}
+
+#[test]
+fn partly_acknowledged_batch_keeps_the_numbering_of_its_first_delivery() {
+    let mut tasks = tasks(&["a,no,b,c"]);
+    tasks[0].action = TaskAction::Deliver(Indexes::Only([2, 3].into()));
+    tasks[0].sent_before = Some(Indexes::Only([0, 2, 3].into()));
+    let outbound = run(None, tasks).batch.evaluated.remove(0).outbound.unwrap();
+    for (needs_producers_indexes, bytes, ack_set) in [(false, "a,b,c", [1, 2]), (true, ",,b,c", [2, 3])] {
+        let masked = to(PartialBatches::Masked { counts_empty_slots: false });
+        let sent = outbound.render(Recipient { needs_producers_indexes, ..masked }).unwrap();
+        assert_eq!((&sent.bytes[..], sent.ack_set.as_deref()), (bytes.as_bytes(), Some(&ack_set[..])));
+    }
 }

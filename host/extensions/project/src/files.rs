@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use weir_files::{Readers, Staged};
+
 use crate::Error;
 
 /// The contents of files, by relative path.
@@ -25,9 +27,9 @@ pub(crate) fn write(path: &Path, content: &[u8]) -> Result<(), Error> {
 
 /// Replaces a file atomically, so that a server that watches it never reads a part.
 pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<(), Error> {
-    let temporary = path.with_extension("tmp");
-    write(&temporary, content)?;
-    fs::rename(temporary, path).map_err(Error::io("replace", path))
+    create_parent(path)?;
+    let replaced = Staged::beside(path, content, Readers::Umask).and_then(|staged| staged.rename(path));
+    replaced.map(drop).map_err(Error::io("write", path))
 }
 
 pub(crate) fn create_dir(path: &Path) -> Result<(), Error> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use serde_json::Value;
+use weir_model::ExtensionStatus;
 use weir_types::{ClassName, Form, Kind};
 
 use crate::candidate::Candidate;
@@ -188,14 +189,25 @@ impl Entry {
     }
 }
 
+impl EntryState<'_> {
+    pub(crate) fn status(&self) -> ExtensionStatus {
+        match self {
+            Self::Active | Self::PerBinding(_) => ExtensionStatus::Active,
+            Self::Unconfigured(_) => ExtensionStatus::Unconfigured,
+            Self::Misconfigured(_) => ExtensionStatus::Misconfigured,
+            Self::NotLoaded(_) => ExtensionStatus::NotLoaded,
+        }
+    }
+}
+
 impl std::fmt::Display for EntryState<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.status().words())?;
         match self {
-            Self::Active => f.write_str("in-force"),
-            Self::Unconfigured(rejection) => write!(f, "waits for a configuration: {rejection}"),
-            Self::PerBinding(_) => f.write_str("in-force, configured by each binding"),
-            Self::Misconfigured(rejection) => write!(f, "rejects its configuration: {rejection}"),
-            Self::NotLoaded(reason) => write!(f, "not loaded: {reason}"),
+            Self::Active => Ok(()),
+            Self::PerBinding(_) => f.write_str(", configured by each binding"),
+            Self::Unconfigured(rejection) | Self::Misconfigured(rejection) => write!(f, ": {rejection}"),
+            Self::NotLoaded(reason) => write!(f, ": {reason}"),
         }
     }
 }

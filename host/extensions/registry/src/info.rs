@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
-use weir_model::{Extension, RefusedFile, timestamp};
+use weir_model::{Extension, ExtensionStatus, RefusedFile, timestamp};
 use weir_runtime::Grant;
 use weir_types::{ClassName, Form, Key, Kind, millis};
 
@@ -23,6 +23,8 @@ pub struct ExtensionInfo {
     /// The class, artifact and state.
     #[serde(flatten)]
     pub summary: Extension,
+    /// Whether it can be called.
+    pub status: ExtensionStatus,
     /// For a reference, the installed extension that evaluates the messages.
     pub refers_to: Option<ClassName>,
     /// Size of the artifact in bytes. Zero for a built-in.

@@ -8,12 +8,11 @@
 //! files.json                 for each file in the plugin directory, the digest last loaded from it
 //! ```
 //!
-//! Each file is written to a temporary file, synced and renamed into place, and then the directory is synced.
-//! A crash therefore leaves either the old or the new file. A change writes one registration, however many
+//! Each file is replaced atomically, so a crash leaves either the old or the new one. A change writes one registration, however many
 //! exist. `files.json` grows with the plugin directory, which operators fill manually.
 
 use std::collections::{BTreeMap, HashSet};
-use std::fs::{self, File};
+use std::fs::{self};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,8 +21,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
-use tempfile::NamedTempFile;
 use tracing::{error, warn};
+use weir_files::{Readers, Staged, if_found, sync_directory};
 use weir_types::{ClassName, Key, yielding_chunks};
 
 use crate::checksums::Checksums;
@@ -91,7 +90,7 @@ pub(crate) struct StoredFiles {
 
 /// An artifact in a temporary file, which is deleted on drop.
 pub(crate) struct StagedArtifact {
-    file: NamedTempFile,
+    file: Staged,
     destination: PathBuf,
 }
 
@@ -116,7 +115,7 @@ impl RegistryStore {
             read_all(&store.registrations)?.into_iter().map(|stored| store.extract_config(stored));
         let registrations = registrations.collect::<io::Result<Vec<_>>>()?;
         let configs: Vec<StoredConfig> = read_all(&store.configs)?;
-        let files = default_if_missing(read(&directory.join(FILES_JSON)))?;
+        let files = if_found(read(&directory.join(FILES_JSON)))?.unwrap_or_default();
         let records = registrations.iter().flat_map(Registration::records);
         let referenced: HashSet<&str> = records.map(|record| record.checksums.sha256.as_str()).collect();
         for entry in fs::read_dir(&store.artifacts)? {
@@ -138,18 +137,18 @@ impl RegistryStore {
     /// error: it means that nothing was registered yet.
     pub(crate) fn copy(original: &Path, directory: &Path) -> io::Result<()> {
         let list = |name: &str| -> io::Result<Vec<_>> {
-            default_if_missing(fs::read_dir(original.join(name)).and_then(Iterator::collect))
+            if_found(fs::read_dir(original.join(name)))?.into_iter().flatten().collect()
         };
         for name in ["registrations", "configs"] {
             fs::create_dir_all(directory.join(name))?;
             for entry in list(name)? {
                 if entry.path().extension().is_some_and(|extension| extension == "json") {
                     let to = directory.join(name).join(entry.file_name());
-                    default_if_missing(fs::copy(entry.path(), to))?;
+                    if_found(fs::copy(entry.path(), to))?;
                 }
             }
         }
-        default_if_missing(fs::copy(original.join(FILES_JSON), directory.join(FILES_JSON)))?;
+        if_found(fs::copy(original.join(FILES_JSON), directory.join(FILES_JSON)))?;
         fs::create_dir_all(directory.join("artifacts"))?;
         for entry in list("artifacts")? {
             let to = directory.join("artifacts").join(entry.file_name());
@@ -161,16 +160,15 @@ impl RegistryStore {
     /// Writes an artifact to a temporary file. This is the slow step, so it runs before the writer lock is
     /// taken.
     pub(crate) fn stage(&self, sha256: &str, bytes: &[u8]) -> io::Result<StagedArtifact> {
-        let mut file = NamedTempFile::new_in(&self.artifacts)?;
+        let mut file = Staged::new(&self.artifacts, Readers::Owner)?;
         yielding_chunks(bytes).try_for_each(|chunk| file.write_all(chunk))?;
-        file.as_file().sync_all()?;
+        file.file().sync_all()?;
         Ok(StagedArtifact { file, destination: self.artifacts.join(sha256) })
     }
 
     /// Renames a staged artifact into place, replacing an identical file if there is one.
     pub(crate) fn commit_artifact(&self, staged: StagedArtifact) -> io::Result<()> {
-        staged.file.persist(&staged.destination)?;
-        sync_directory(&self.artifacts)
+        staged.file.commit(&staged.destination).map(drop)
     }
 
     pub(crate) fn has_artifact(&self, checksums: &Checksums) -> bool {
@@ -244,12 +242,8 @@ impl RegistryStore {
     }
 
     fn write<T: Serialize>(&self, path: &Path, value: &T) -> io::Result<()> {
-        let directory = path.parent().unwrap_or(&self.directory);
-        let mut file = NamedTempFile::with_suffix_in(".tmp", directory)?;
-        file.write_all(&serde_json::to_vec_pretty(&Versioned { format: FORMAT_VERSION, value })?)?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        sync_directory(directory)
+        let json = serde_json::to_vec_pretty(&Versioned { format: FORMAT_VERSION, value })?;
+        weir_files::replace(path, &json, Readers::Owner)
     }
 
     fn registration_path(&self, key: &Key) -> PathBuf {
@@ -270,7 +264,7 @@ fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
         |reason: String| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {reason}", path.display()));
     let bytes = fs::read(path)?;
     let Versioned { format, value } =
-        weir_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?;
+        weir_model::json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?;
     if format != FORMAT_VERSION {
         return Err(unreadable(format!(
             "unsupported format version {format}; this weir reads version {FORMAT_VERSION}"
@@ -294,21 +288,6 @@ fn read_all<T: DeserializeOwned>(directory: &Path) -> io::Result<Vec<T>> {
     paths.iter().map(|path| read(path)).collect()
 }
 
-fn default_if_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
-        other => other,
-    }
-}
-
 fn remove(directory: &Path, path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other.and_then(|()| sync_directory(directory)),
-    }
-}
-
-/// Makes a rename or removal in `directory` durable.
-fn sync_directory(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all()
+    if_found(fs::remove_file(path))?.map_or(Ok(()), |()| sync_directory(directory))
 }

@@ -14,6 +14,7 @@ use std::time::{Duration, SystemTime};
 
 use tracing::warn;
 use weir_bucket::Bucket;
+use weir_files::{Staged, TEMPORARY, if_found};
 
 use crate::facts;
 use crate::manifest::Manifest;
@@ -87,18 +88,13 @@ impl Disk {
     }
 
     fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        match fs::read(self.0.join(name)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            read => read.map(Some),
-        }
+        if_found(fs::read(self.0.join(name)))
     }
 
     fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let temporary = self.0.join(format!("{name}.tmp"));
-        let mut file = File::create(&temporary)?;
+        // A fixed name, so that the next write removes what a crash has left.
+        let mut file = Staged::at(&self.0.join(format!("{name}{TEMPORARY}")))?;
         file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(temporary, self.0.join(name))?;
-        File::open(&self.0)?.sync_all()
+        file.commit(&self.0.join(name)).map(drop)
     }
 }

@@ -82,11 +82,13 @@ impl Manifest {
             format: u64,
         }
         let corrupt = |reason: String| StateError::Corrupt { name: name.to_owned(), reason };
-        let Header { format } = weir_json::from_slice(bytes).map_err(|error| corrupt(error.to_string()))?;
+        let Header { format } =
+            weir_model::json::from_slice(bytes).map_err(|error| corrupt(error.to_string()))?;
         if format > FORMAT {
             return Err(StateError::NewerFormat { name: name.to_owned(), format });
         }
-        let manifest: Self = weir_json::from_slice(bytes).map_err(|error| corrupt(error.to_string()))?;
+        let manifest: Self =
+            weir_model::json::from_slice(bytes).map_err(|error| corrupt(error.to_string()))?;
         if manifest.generation == u64::MAX || manifest.history.is_empty() != (manifest.generation == 0) {
             return Err(corrupt("its number or its history is invalid".to_owned()));
         }

@@ -3,7 +3,7 @@
 //!
 //! Reading order, bottom-up:
 //!
-//! 1. Utilities: [`millis`], [`clock`], `cpu_yield` and `histogram`.
+//! 1. Utilities: [`millis`], [`clock`], `cpu_yield`, `histogram`, `recent` and `ref_counter`.
 //! 2. Names: [`names`] for topics and namespaces, `class` for extensions, [`position`] for stored entries.
 //! 3. [`message`]: the columnar view of a batch, and the fields that a filter can read.
 //! 4. The two traits: [`filter`] and [`lister`].
@@ -20,6 +20,8 @@ pub mod millis;
 pub mod names;
 pub mod position;
 mod quarantine;
+mod recent;
+mod ref_counter;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
@@ -32,3 +34,5 @@ pub use message::{Cell, DeliveryContext, Field, Messages, Properties, Row, Rows,
 pub use names::{Domain, NameError, NamespaceName, TopicName};
 pub use position::{MessagePosition, Position, SeekTo, StoredEntry};
 pub use quarantine::QuarantineRow;
+pub use recent::{ACTIVITY_WINDOW, Recent};
+pub use ref_counter::RefCounter;

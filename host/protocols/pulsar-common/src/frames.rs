@@ -6,7 +6,9 @@ use bytes::{Bytes, BytesMut};
 use weir_net::Limits;
 use weir_net::memory::with_guard;
 use weir_net::outbox::OutboundFrame;
+use weir_pipeline::ConsumerEntry;
 use weir_wire::pulsar::command::{Command, CommandError, CommandMessage, CommandSuccess, KeyValue};
+use weir_wire::pulsar::entry::deliverable;
 use weir_wire::pulsar::{FRAME_PADDING, ServerError, frame};
 
 /// Returns the maximum frame size that clients accept, including the length field. They close the connection
@@ -41,7 +43,9 @@ pub fn with_names<'n>(
 }
 
 /// Encodes a delivery. The entry is shared, not copied.
-pub fn message(command: CommandMessage, entry: Bytes) -> OutboundFrame {
+pub fn message(command: CommandMessage, entry: &ConsumerEntry) -> OutboundFrame {
+    // Some clients interpret the first bytes of every entry as a checksum.
+    let entry = deliverable(entry).unwrap_or_else(|_truncated| Bytes::clone(entry));
     let mut head = BytesMut::new();
     frame::encode_header(&command.into(), entry.len(), &mut head);
     OutboundFrame { head: head.freeze(), body: entry }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tracing::warn;
 use weir_filter::consumer_filter::{Allowed, Refusal, check_stored, stated, text_in};
 use weir_pulsar_common::RequestError;
+use weir_pulsar_common::frames::properties;
 use weir_state::Record;
 use weir_types::{Domain, TopicName};
 use weir_wire::pulsar::command::{CommandSubscribe, SubType};
@@ -19,7 +20,6 @@ use super::cluster::unavailable;
 use super::credentials::Credentials;
 use super::side_connection::SideConnection;
 use super::stored_filter::{SubscriptionFilter, admit, fetch_properties, is_denied};
-use weir_pulsar_common::frames::properties;
 
 /// Maximum number of concurrent requests for stored filters.
 pub(super) const MAX_LOOKUPS: usize = 32;

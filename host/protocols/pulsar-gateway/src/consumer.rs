@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use weir_filter::TopicSchedule;
 use weir_pipeline::ConsumerIdentity;
+use weir_pulsar_common::frames::properties;
 use weir_pulsar_common::{BatchSupport, ClientKind, Masking, RequestError};
 use weir_state::{Mark, Record, SharedState};
 use weir_types::{Domain, Position, TopicName};
@@ -27,7 +29,6 @@ use super::numbering::EarlierDeliveries;
 use super::queue::{Dispatch, Rules};
 use super::schemas::SchemaCache;
 use super::stored_filter::{StoredProperties, SubscriptionFilter};
-use weir_pulsar_common::frames::properties;
 
 static NEXT_SERIAL: AtomicU64 = AtomicU64::new(0);
 
@@ -37,6 +38,7 @@ pub(super) struct Consumer {
     /// Distinguishes it from earlier consumers with the same id.
     pub(super) serial: u64,
     pub(super) topic: TopicName,
+    schedule: Arc<TopicSchedule>,
     pub(super) admission: Admission,
     pub(super) filter: Option<Arc<SubscriptionFilter>>,
     client: ClientKind,
@@ -73,6 +75,7 @@ impl Consumer {
             serial,
             admission: Admission::new(gateway, &topic, &request)?,
             filter: None,
+            schedule: gateway.workers.schedule_of(&topic),
             topic,
             client,
             batches,
@@ -120,6 +123,12 @@ impl Consumer {
     pub(super) fn relayed(&mut self, position: Position, permits: u32) {
         self.relayed_permits -= i64::from(permits);
         self.earlier.add_stored(position);
+    }
+
+    /// Tells the scheduler that the consumer receives entries unfiltered.
+    pub(super) fn record_traffic(&self) {
+        self.schedule.record_traffic();
+        self.schedule.record_sibling();
     }
 
     /// Removes the filter of a deleted subscription from its record, because the name may be used again.
@@ -195,6 +204,7 @@ impl Consumer {
     fn start_filtering(&self, gateway: &Arc<Gateway>, memory: &Arc<Memory>) -> Filtered {
         let (request, options) = (&self.request, &gateway.failures);
         let rules = Rules {
+            consumer_id: self.id,
             dispatch: match request.sub_type() {
                 SubType::Exclusive | SubType::Failover => Dispatch::Single,
                 SubType::KeyShared => Dispatch::ByKey,
@@ -217,6 +227,7 @@ impl Consumer {
         let evaluator = Evaluator {
             gateway: Arc::clone(gateway),
             subscription,
+            topic: Arc::clone(&self.schedule),
             consumer: (self.id, Arc::new(identity)),
             own_properties: (!self.admission.has_record)
                 .then(|| Arc::new(properties(request.subscription_properties.clone()))),

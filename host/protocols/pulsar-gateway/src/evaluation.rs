@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use weir_filter::{Chain, OnFailure, Panicked, PauseReason, Paused, Pinned, Worker};
+use weir_filter::{
+    Chain, OnFailure, Panicked, PauseReason, Paused, Pinned, SubscriptionSchedule, TopicSchedule, Worker,
+};
 use weir_inspect::RemoteTag;
 use weir_pipeline::{
     BatchResult, ConsumerIdentity, EntryTask, EvaluationPurpose, FollowingChunks, Indexes,
@@ -40,6 +42,7 @@ type Properties = Arc<BTreeMap<String, String>>;
 pub(super) struct Evaluator {
     pub(super) gateway: Arc<Gateway>,
     pub(super) subscription: Arc<Subscription>,
+    pub(super) topic: Arc<TopicSchedule>,
     pub(super) consumer: (u64, Arc<ConsumerIdentity>),
     /// The properties of a non-durable subscription. Those of a durable one come from the cluster.
     pub(super) own_properties: Option<Properties>,
@@ -80,13 +83,33 @@ impl Evaluator {
         self.stored_properties.get(&self.gateway, &self.subscription.topic, &self.subscription.name).await
     }
 
-    /// Carries out the work with a chain. Without one, all messages are accepted.
-    pub(super) async fn run(self: Arc<Self>, chain: Option<Arc<Chain>>, work: Work) -> Evaluated {
+    /// Like [`run`](Self::run), for a search, which is not part of the consumer's deliveries.
+    pub(super) async fn search(self: &Arc<Self>, chain: &Arc<Chain>, work: Work) -> Evaluated {
+        Arc::clone(self).run(Some(Arc::clone(chain)), work, &mut SubscriptionSchedule::new(&self.topic)).await
+    }
+
+    /// Carries out the work with a chain, when it is the consumer's turn. Without one, all messages are accepted.
+    pub(super) async fn run(
+        self: Arc<Self>,
+        chain: Option<Arc<Chain>>,
+        work: Work,
+        schedule: &mut SubscriptionSchedule,
+    ) -> Evaluated {
+        if let Some(last) = work.tasks.last().filter(|_| work.purpose == EvaluationPurpose::Delivery) {
+            schedule.record_read(self.topic.continues_after(last.tag.position));
+        }
+        let topic = Arc::clone(&self.topic);
         let evaluated = match (self.check_current(chain.as_deref()).await, chain) {
             (Err(pause), _) => Err(pause),
-            (Ok(()), Some(chain)) => self.filter(chain, work).await,
-            (Ok(()), None) => self.accept(work).await,
+            (Ok(()), Some(chain)) => self.filter(chain, work, schedule).await,
+            (Ok(()), None) => {
+                schedule.before_evaluation(None).await;
+                self.accept(work).await
+            }
         };
+        // Publishes are not decoded, so a topic's traffic is what its consumers get.
+        topic.record_traffic();
+        schedule.end_time_slice();
         evaluated.unwrap_or_else(|pause| Evaluated { pause: Some(pause), ..Evaluated::default() })
     }
 
@@ -117,13 +140,13 @@ impl Evaluator {
         })
     }
 
-    async fn filter(self: Arc<Self>, chain: Arc<Chain>, work: Work) -> Result<Evaluated, Pause> {
-        // Pinning a new version configures it, which can be slow.
-        let chain = match chain.try_pin() {
-            Some(pinned) => pinned,
-            None => tokio::task::spawn_blocking(move || chain.pin()).await.map_err(Panicked::from)?,
-        };
-        let chain = chain.check_abandoned()?;
+    async fn filter(
+        self: Arc<Self>,
+        chain: Arc<Chain>,
+        work: Work,
+        schedule: &mut SubscriptionSchedule,
+    ) -> Result<Evaluated, Pause> {
+        let chain = chain.pin_async().await.map_err(Panicked::from)?.check_abandoned()?;
         // A probe without tasks is meant to close an open circuit breaker.
         if let Some(pause) = chain.paused().cloned().map(Pause::from)
             && !(pause.is_failing && work.tasks.is_empty())
@@ -149,14 +172,19 @@ impl Evaluator {
             let (this, context, chain) = (Arc::clone(&self), context.clone(), chain.clone());
             move |worker: &mut Worker| this.begin(worker, &context, &chain, work)
         };
-        let (mut batch, probe_has_verdict) = self.on_worker(&chain, begin).await?;
+        // Only now, so that no slot is held while the cluster is asked.
+        schedule.before_evaluation(Some(&chain)).await;
+        let (workers, is_scan) = (&self.gateway.workers, schedule.is_busy());
+        let job = workers.submit(is_scan, &chain, begin).await;
+        let (mut batch, probe_has_verdict) = job.wait_or_abandon(&chain).await??;
         while batch.has_partial_entry() {
             let (this, context, pinned) = (Arc::clone(&self), context.clone(), chain.clone());
             let resume = move |worker: &mut Worker| {
                 this.subscription.evaluator.resume(worker, &context, purpose, &pinned, batch)
             };
-            batch = self.on_worker(&chain, resume).await?;
+            batch = workers.submit(is_scan, &chain, resume).await.wait_or_abandon(&chain).await??;
         }
+        schedule.record_evaluation(batch.evaluated.len(), batch.elapsed);
         if purpose != EvaluationPurpose::DryRun {
             self.subscription.stats.lock().add(&batch.stats);
         }
@@ -182,25 +210,6 @@ impl Evaluator {
             properties,
             schemas,
         }
-    }
-
-    /// Runs a job on a worker. If a filter hangs, the job is abandoned and its late result is discarded.
-    async fn on_worker<T: Send + 'static>(
-        &self,
-        chain: &Pinned,
-        work: impl FnOnce(&mut Worker) -> T + Send + 'static,
-    ) -> Result<T, Pause> {
-        let mut job = self.gateway.workers.evaluate(chain, work).await;
-        let hung = match job.wait().await {
-            Ok(result) => return Ok(result?),
-            Err(hung) => hung,
-        };
-        let (paused, chain) = (chain.abandon(hung.filter()), chain.clone());
-        tokio::spawn(async move {
-            drop(job.wait().await);
-            chain.release_abandoned(hung.filter());
-        });
-        Err(paused.into())
     }
 
     /// Runs the first time slice. Also returns whether the probe got a verdict.

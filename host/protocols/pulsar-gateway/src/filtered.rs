@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
-use weir_filter::Chain;
+use weir_filter::{Chain, SubscriptionSchedule};
 use weir_pipeline::EntryDecoder as _;
 use weir_pulsar_common::ClientKind;
 use weir_state::Mark;
@@ -30,7 +30,7 @@ use super::{advice, dead_letter, witness};
 /// Interval at which a consumer that waits for a timer checks whether its filters have changed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Interval at which a consumer with waiting entries asks the broker for the cursor and the topic's end.
+/// Interval at which a consumer that is busy or has waiting entries asks the broker for the cursor and the topic's end.
 const POSITIONS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Maximum number of ids in one acknowledgement or redelivery request.
@@ -48,6 +48,10 @@ pub(super) struct Filtered {
     /// The generations of the bindings and the extensions when `chain` was last used.
     generations: (u64, u64),
     tail: Option<Tail>,
+    /// Absent while an evaluation has it.
+    schedule: Option<Box<SubscriptionSchedule>>,
+    /// Whether the schedule was busy after the last evaluation.
+    is_busy: bool,
     /// When to ask the broker for its positions next.
     positions_due: Option<Instant>,
     /// The topic's last entry, until it is used to search for a witness.
@@ -74,7 +78,7 @@ struct RunningJobs {
 
 /// The result of a job for one consumer. Searches return the generations that they hold for.
 pub(super) enum ConsumerEvent {
-    Evaluated(Evaluated),
+    Evaluated(Evaluated, Box<SubscriptionSchedule>),
     Published(Result<(), String>),
     Recorded(Mark),
     Timer,
@@ -97,6 +101,8 @@ impl Filtered {
             queue: Queue::new(rules, permits),
             acks,
             generations: evaluator.gateway.bindings.generations(),
+            schedule: Some(Box::new(SubscriptionSchedule::new(&evaluator.topic))),
+            is_busy: false,
             evaluator: Arc::new(evaluator),
             chain: None,
             serial,
@@ -147,9 +153,14 @@ impl Filtered {
 
     /// Returns whether to ask the broker for its [positions](Self::positions) now.
     pub(super) fn wants_positions(&mut self) -> bool {
-        if !self.queue.is_waiting() || !self.rules.is_persistent {
-            (self.positions_due, self.searched) = (None, None);
+        let is_waiting = self.queue.is_waiting() && self.rules.is_persistent;
+        if !is_waiting {
+            self.searched = None;
             self.queue.read_ahead(false);
+        }
+        // The scheduler needs the publish rate of a busy consumer's topic.
+        if !(is_waiting || (self.is_busy && self.rules.is_persistent)) {
+            self.positions_due = None;
             return false;
         }
         let now = Instant::now();
@@ -162,6 +173,7 @@ impl Filtered {
     pub(super) fn positions(&mut self, response: &CommandGetLastMessageIdResponse) {
         // A compacted read can be behind its cursor.
         if let Some(mark) = &response.consumer_mark_delete_position
+            && self.queue.is_waiting()
             && self.rules.has_quarantine
             && !self.evaluator.reads_compacted
         {
@@ -169,11 +181,15 @@ impl Filtered {
         }
         self.last_entry =
             Some(position(&response.last_message_id)).filter(|last| last.entry.cast_signed() >= 0);
+        self.last_entry.inspect(|last| self.evaluator.topic.record_end(*last));
     }
 
     pub(super) fn handle(&mut self, event: ConsumerEvent) {
         match event {
-            ConsumerEvent::Evaluated(evaluated) => self.queue.evaluated(evaluated, Instant::now()),
+            ConsumerEvent::Evaluated(evaluated, schedule) => {
+                (self.is_busy, self.schedule) = (schedule.is_busy(), Some(schedule));
+                self.queue.evaluated(evaluated, Instant::now());
+            }
             ConsumerEvent::Published(result) => self.queue.published(result, Instant::now()),
             ConsumerEvent::Recorded(mark) => {
                 self.running.mark = false;
@@ -254,8 +270,13 @@ impl Filtered {
         self.account();
         self.request_redeliveries(to_broker, now);
         if let Some(work) = self.queue.work(now) {
-            let run = Arc::clone(&self.evaluator).run(self.chain.clone(), work);
-            jobs.spawn(async move { event(ConsumerEvent::Evaluated(run.await)) });
+            let (evaluator, chain) = (Arc::clone(&self.evaluator), self.chain.clone());
+            let mut schedule = self.schedule.take().expect("the queue has one evaluation at a time");
+            jobs.spawn(async move {
+                event(ConsumerEvent::Evaluated(evaluator.run(chain, work, &mut schedule).await, schedule))
+            });
+        } else if let Some(schedule) = &mut self.schedule {
+            schedule.idle();
         }
         if let Some(letters) = self.queue.dead_letters() {
             let job = self.give_up(letters, credentials);
@@ -395,7 +416,7 @@ impl Filtered {
             }
             metrics.delivered_messages.inc_by(delivery.shown().count(delivery.entry.messages).into());
             metrics.delivered_bytes.inc_by(delivery.bytes.len() as u64);
-            to_client.send_with(command, &delivery.bytes);
+            to_client.deliver(command, &delivery.bytes);
             Some(permits)
         });
     }

@@ -67,6 +67,7 @@ pub(super) enum Dispatch {
 /// The settings of a queue.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules {
+    pub(super) consumer_id: u64,
     pub(super) dispatch: Dispatch,
     pub(super) is_persistent: bool,
     /// Without a quarantine, the queue gives up only on failures of filters that work.
@@ -520,7 +521,7 @@ impl Queue {
         }
         if waits.is_empty() && (held.accepted.is_empty() || matches!(result.action, TaskAction::Deliver(_))) {
             held.accepted.clear();
-            return self.finish(id, result.outbound.as_ref());
+            return self.finish(id, result.outbound);
         }
         held.accepted
             .extend(result.outbound.iter().flat_map(|outbound| outbound.accepted.iter(result.messages)));
@@ -555,7 +556,7 @@ impl Queue {
 
     /// Completes an entry that has no waiting messages. If earlier evaluations accepted some of its messages,
     /// one more task has to assemble the batch.
-    fn finish(&mut self, id: u64, outbound: Option<&OutboundEntry>) {
+    fn finish(&mut self, id: u64, outbound: Option<OutboundEntry>) {
         self.waiting.remove(&id);
         let held = &self.held[&id];
         match outbound.filter(|outbound| !held.entry.unacked_among(&outbound.accepted).is_empty()) {
@@ -565,14 +566,16 @@ impl Queue {
         }
     }
 
-    fn accept(&mut self, first: u64, outbound: Option<&OutboundEntry>) {
+    fn accept(&mut self, first: u64, mut outbound: Option<OutboundEntry>) {
         self.open_messages.decide(first, Some(Follow::Accept));
         let form = self.held[&first].form;
         for (id, entry) in self.remove(first) {
-            let delivery = match outbound.filter(|_| id == first) {
-                Some(outbound) => Delivery::reduced(entry, outbound, form),
-                None => Delivery::unchanged(entry),
-            };
+            // Further chunks share the verdict on the first.
+            let chunk =
+                || EntryTask::new((), entry.bytes.clone(), entry.messages, TaskAction::Deliver(Indexes::All));
+            let outbound =
+                outbound.take().or_else(|| chunk().accept().outbound).expect("it has been accepted");
+            let delivery = Delivery::new(entry, &outbound, self.rules.consumer_id, form);
             (self.queued, self.bytes) = (self.queued + delivery.permits(), self.bytes + delivery.memory());
             self.ready.insert(id, delivery);
         }

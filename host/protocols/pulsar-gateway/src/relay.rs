@@ -276,6 +276,10 @@ impl Relay {
                     }
                     let charged = charged(&command, messages);
                     consumer.relayed(position(&command.message_id), charged);
+                    // Once for each read is often enough.
+                    if delivered.0 == 0 {
+                        consumer.record_traffic();
+                    }
                     delivered = (delivered.0 + u64::from(charged), delivered.1 + header.entry_len as u64);
                     Route::Relay
                 }

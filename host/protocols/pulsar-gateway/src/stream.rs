@@ -11,6 +11,8 @@ use std::task::Poll;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use weir_pipeline::ConsumerEntry;
+use weir_wire::pulsar::command::CommandMessage;
 use weir_wire::pulsar::frame::{self, Header};
 use weir_wire::pulsar::{Command, DecodeError, Decoder, Frame, Limits};
 
@@ -132,8 +134,8 @@ impl Outbound {
         frame::encode(&command.into(), &mut self.own);
     }
 
-    /// Appends a command with its entry.
-    pub(super) fn send_with(&mut self, command: impl Into<Command>, entry: &[u8]) {
+    /// Appends a MESSAGE for a filtered consumer.
+    pub(super) fn deliver(&mut self, command: CommandMessage, entry: &ConsumerEntry) {
         frame::encode_with_payload(&command.into(), entry, &mut self.own);
     }
 

@@ -146,7 +146,7 @@ impl Search {
         let now = Instant::now();
         while let Some(work) = queue.work(now) {
             let work = Work { purpose: EvaluationPurpose::DryRun, ..work };
-            let mut evaluated = Arc::clone(&self.evaluator).run(Some(Arc::clone(&self.chain)), work).await;
+            let mut evaluated = self.evaluator.search(&self.chain, work).await;
             if let Some(pause) = evaluated.pause {
                 return Err(unavailable(pause.reason));
             }

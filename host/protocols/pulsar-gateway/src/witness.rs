@@ -89,7 +89,7 @@ pub(super) async fn find(
             };
             let work =
                 Work { purpose: EvaluationPurpose::DryRun, tasks: Vec::new(), probe: Some(candidate.task()) };
-            match Arc::clone(&evaluator).run(Some(Arc::clone(&chain)), work).await {
+            match evaluator.search(&chain, work).await {
                 Evaluated { pause: Some(pause), .. } => return Err(unavailable(pause.reason).into()),
                 Evaluated { probe_has_verdict: true, .. } => witness = Some(candidate),
                 _ => {}

@@ -111,12 +111,7 @@ impl Evaluator {
         topic: &str,
         messages: Vec<M>,
     ) -> Result<Result<EvaluatedBatch<M>, Paused>, Panicked> {
-        // Pinning a new version configures it, which can be slow.
-        let pinned = match chain.try_pin() {
-            Some(pinned) => pinned,
-            None => tokio::task::spawn_blocking(move || chain.pin()).await?,
-        };
-        let pinned = match pinned.check_abandoned() {
+        let pinned = match chain.pin_async().await?.check_abandoned() {
             Ok(pinned) => pinned,
             Err(paused) => return Ok(Err(paused)),
         };
@@ -126,18 +121,8 @@ impl Evaluator {
             let (dispositions, verdicts) = evaluate(worker, evaluate_fn, &chain, &topic, &stored, limit)?;
             Ok(EvaluatedBatch { messages, dispositions, verdicts })
         };
-        let mut job = self.workers.evaluate(&pinned, work).await;
-        let hung = match job.wait().await {
-            Ok(result) => return result,
-            Err(hung) => hung,
-        };
-        let paused = pinned.abandon(hung.filter());
-        tokio::spawn(async move {
-            // The messages will be evaluated again, so discard the late result.
-            drop(job.wait().await);
-            pinned.release_abandoned(hung.filter());
-        });
-        Ok(Err(paused))
+        let job = self.workers.evaluate(&pinned, work).await;
+        job.wait_or_abandon(&pinned).await.unwrap_or_else(|paused| Ok(Err(paused)))
     }
 
     /// Like [`evaluate`](Self::evaluate), for the next messages of a queue. Under the failure policy `pause`, the

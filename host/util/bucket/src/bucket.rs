@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use weir_files::{Readers, Staged, sync_directory};
 
 use super::cloud::CloudBucket;
 use crate::address::{AddressKind, OffloadAddress};
@@ -147,19 +148,9 @@ impl Directory {
         let (folder, temporary_folder) = (path.parent().unwrap_or(&self.0), self.0.join(Bucket::TEMPORARY));
         self.create_folder(folder)?;
         self.create_folder(&temporary_folder)?;
-        let temporary = temporary_folder.join(format!("{:016x}", getrandom::u64()?));
-        let mut file = File::create_new(&temporary)?;
-        let written = file.write_all(bytes).and_then(|()| file.sync_all()).and_then(|()| match may_replace {
-            true => fs::rename(&temporary, &path),
-            // Unlike a rename, a link fails if the name is taken, on network file systems too.
-            false => fs::hard_link(&temporary, &path),
-        });
-        // It is gone after a rename. Otherwise the owner of the bucket removes what is left.
-        let _ignored = fs::remove_file(&temporary);
-        match written {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
-            written => written.and_then(|()| File::open(folder)?.sync_all()).map(|()| true),
-        }
+        let mut file = Staged::new(&temporary_folder, Readers::Umask)?;
+        file.write_all(bytes)?;
+        if may_replace { file.commit(&path).map(|_| true) } else { file.commit_new(&path) }
     }
 
     fn create_folder(&self, folder: &Path) -> io::Result<()> {
@@ -169,7 +160,7 @@ impl Directory {
         }
         match fs::create_dir(folder) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            created => self.if_found(created).and_then(|_| File::open(parent)?.sync_all()),
+            created => self.if_found(created).and_then(|_| sync_directory(parent)),
         }
     }
 

@@ -7,11 +7,12 @@
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rustix::fs::{Advice, fadvise};
+use weir_files::{Staged, if_found};
 
 use super::backend::{ObjectUpload, OffloadBackend, UploadIdCallback};
 use crate::error::{ObjectStoreError, VisitError};
@@ -69,10 +70,8 @@ impl OffloadBackend for FileSystemBackend {
 
     fn delete(&self, name: &str) -> Result<(), ObjectStoreError> {
         ["", PARTIAL_SUFFIX].iter().try_for_each(|end| {
-            match fs::remove_file(self.path.join(format!("{name}{end}"))) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(backend_error(name, &error)),
-                _ => Ok(()),
-            }
+            let removed = if_found(fs::remove_file(self.path.join(format!("{name}{end}"))));
+            removed.map(drop).map_err(|error| backend_error(name, &error))
         })
     }
 
@@ -94,28 +93,23 @@ impl OffloadBackend for FileSystemBackend {
         _on_upload_id: UploadIdCallback<'a>,
     ) -> Result<Box<dyn ObjectUpload + 'a>, ObjectStoreError> {
         let (path, partial_path) = (self.path.join(name), self.path.join(format!("{name}{PARTIAL_SUFFIX}")));
-        let file = File::create(&partial_path).map_err(|error| backend_error(name, &error))?;
+        // If a partial file cannot be removed, that happens when its object is deleted.
+        let file = Staged::at(&partial_path).map_err(|error| backend_error(name, &error))?;
         Ok(Box::new(FileUpload {
             file: BufWriter::new(file),
-            partial_path,
             path,
-            dir: &self.path,
             throttle: &self.throttle,
             dirty_bytes: 0,
-            finished: false,
         }))
     }
 }
 
 struct FileUpload<'a> {
-    file: BufWriter<File>,
-    partial_path: PathBuf,
+    file: BufWriter<Staged>,
     path: PathBuf,
-    dir: &'a Path,
     throttle: &'a IoThrottle,
     /// Bytes written since writeback was last requested.
     dirty_bytes: usize,
-    finished: bool,
 }
 
 impl Write for FileUpload<'_> {
@@ -126,7 +120,7 @@ impl Write for FileUpload<'_> {
             self.file.flush()?;
             // This starts writeback, so that little is left for the final sync. If it has no effect, that
             // sync only takes longer.
-            let _ = fadvise(self.file.get_ref(), 0, None, Advice::DontNeed);
+            let _ = fadvise(self.file.get_ref().file(), 0, None, Advice::DontNeed);
             self.dirty_bytes = 0;
         }
         Ok(written)
@@ -138,22 +132,10 @@ impl Write for FileUpload<'_> {
 }
 
 impl ObjectUpload for FileUpload<'_> {
-    fn finish(mut self: Box<Self>) -> Result<(), ObjectStoreError> {
-        let written = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
-        let renamed = written.and_then(|()| fs::rename(&self.partial_path, &self.path));
-        let synced = renamed.and_then(|()| File::open(self.dir)?.sync_all());
-        synced.map_err(|error| ObjectStoreError::Failed(error.to_string()))?;
-        self.finished = true;
-        Ok(())
-    }
-}
-
-impl Drop for FileUpload<'_> {
-    fn drop(&mut self) {
-        if !self.finished {
-            // If this fails, the file is removed when its object is deleted.
-            let _ignored = fs::remove_file(&self.partial_path);
-        }
+    fn finish(self: Box<Self>) -> Result<(), ObjectStoreError> {
+        let committed =
+            self.file.into_inner().map_err(io::Error::from).and_then(|file| file.commit(&self.path));
+        committed.map(drop).map_err(|error| ObjectStoreError::Failed(error.to_string()))
     }
 }
 

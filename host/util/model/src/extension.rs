@@ -3,8 +3,36 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// The start of the state of an active extension.
-const ACTIVE: &str = "in-force";
+/// Whether an extension can be called: the field `status` of an extension.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum ExtensionStatus {
+    /// It can be called.
+    Active,
+    /// It requires a configuration, and its class has none.
+    Unconfigured,
+    /// It rejects the configuration of its class.
+    Misconfigured,
+    /// Its artifact could not be loaded.
+    NotLoaded,
+    /// It refers to an extension that cannot be called.
+    Waiting,
+}
+
+impl ExtensionStatus {
+    /// Returns the words with which [`Extension::state`] begins.
+    pub fn words(self) -> &'static str {
+        match self {
+            Self::Active => "in-force",
+            Self::Unconfigured => "waits for a configuration",
+            Self::Misconfigured => "rejects its configuration",
+            Self::NotLoaded => "not loaded",
+            Self::Waiting => "waits",
+        }
+    }
+}
 
 /// Names one build of an extension by its declared version and the first eight digits of its SHA-256:
 /// `1.2.0+3fa9c1d2`. A part that is empty, such as the digest of a built-in, is left out.
@@ -35,7 +63,7 @@ pub struct Extension {
     pub version: String,
     /// The file or address that the artifact came from.
     pub source: String,
-    /// Starts with `in-force` if the extension is active. Otherwise, the reason why it cannot be called.
+    /// The status as a sentence: `in-force`, or the reason why the extension cannot be called.
     pub state: String,
     /// The activation time, in milliseconds since the Unix epoch.
     pub since: u64,
@@ -49,19 +77,31 @@ pub struct Extension {
 }
 
 impl Extension {
+    /// Returns the status, or `None` if it is newer than this crate. Older servers send only `state`.
+    pub fn status(&self) -> Option<ExtensionStatus> {
+        use ExtensionStatus::{Active, Misconfigured, NotLoaded, Unconfigured, Waiting};
+        match self.other.get("status") {
+            Some(status) => ExtensionStatus::deserialize(status).ok(),
+            None => [Active, Unconfigured, Misconfigured, NotLoaded, Waiting]
+                .into_iter()
+                .find(|status| self.state.starts_with(status.words())),
+        }
+    }
+
     /// Returns whether the extension can be called.
     pub fn is_active(&self) -> bool {
-        self.state.starts_with(ACTIVE)
+        self.status() == Some(ExtensionStatus::Active)
     }
 
     /// Returns the state for people, with "active" in place of the value in JSON.
     pub fn state_text(&self) -> String {
-        self.state.strip_prefix(ACTIVE).map_or_else(|| self.state.clone(), |rest| format!("active{rest}"))
+        let rest = self.state.strip_prefix(ExtensionStatus::Active.words());
+        rest.map_or_else(|| self.state.clone(), |rest| format!("active{rest}"))
     }
 
     /// Returns whether the extension is registered but requires a configuration that has not been set.
     pub fn is_unconfigured(&self) -> bool {
-        self.state.starts_with("waits for a configuration")
+        self.status() == Some(ExtensionStatus::Unconfigured)
     }
 }
 
@@ -175,4 +215,24 @@ pub struct MissingClass {
     /// Any other fields in the response.
     #[serde(flatten)]
     pub other: Map<String, Value>,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn status_comes_from_its_field_or_from_the_sentence_of_an_older_server() {
+        for (extension, expected) in [
+            (json!({"status": "not-loaded", "state": "in-force"}), Some(ExtensionStatus::NotLoaded)),
+            (json!({"status": "from-the-future", "state": "in-force"}), None),
+            (json!({"state": "in-force, configured by each binding"}), Some(ExtensionStatus::Active)),
+            (json!({"state": "waits for a configuration: x"}), Some(ExtensionStatus::Unconfigured)),
+            (json!({"state": "waits: x"}), Some(ExtensionStatus::Waiting)),
+        ] {
+            assert_eq!(Extension::deserialize(&extension).unwrap().status(), expected, "{extension}");
+        }
+    }
 }

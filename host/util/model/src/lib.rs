@@ -11,6 +11,8 @@ mod candidate;
 mod diagnosis;
 mod extension;
 mod gateway;
+#[doc(hidden)]
+pub mod json;
 mod listing;
 mod message;
 mod preview;
@@ -25,7 +27,8 @@ pub use binding::{Binding, Filter};
 pub use candidate::{ComparedVersion, Cost, Diff, Difference, FailureKind, ReplayEvent, VerdictDifference};
 pub use diagnosis::{Decision, FilterVerdict, MessageDiagnosis, Reevaluation, TraceLine, TraceRecord};
 pub use extension::{
-    Extension, LogEntry, LogLine, MissingClass, RefusedFile, Registered, RolledBack, build_label,
+    Extension, ExtensionStatus, LogEntry, LogLine, MissingClass, RefusedFile, Registered, RolledBack,
+    build_label,
 };
 pub use gateway::{
     GatewayBroker, GatewayDetails, GatewayInit, GatewayInstance, GatewayStatus, GatewayStatusOf,

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
-use weir_filter::FilterVersion;
+use weir_filter::{FilterVersion, SubscriptionSchedule};
 use weir_pipeline::DecodedMessages;
 use weir_store::StoreError;
 use weir_types::{Position, StoredEntry};
@@ -25,7 +25,6 @@ use super::Subscription;
 use super::dispatch_state::NextAction;
 use crate::delivery_budget::BudgetTickets;
 use crate::error::BrokerError;
-use crate::filter_scheduler::SubscriptionSchedule;
 use crate::non_persistent::Inbox;
 
 /// Interval at which bindings and extensions are checked while delivery is paused or messages are
@@ -39,7 +38,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// then wait for a cursor write.
 const IDLE_CHECKPOINT_DELAY: Duration = Duration::from_secs(1);
 
-#[derive(Default)]
 struct DispatcherState {
     abandoned: AbandonedJob,
     read_ahead: Option<ReadAhead>,
@@ -65,7 +63,15 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
     let mut last = subscription.topic.last.subscribe();
     let mut filters = None;
     let mut tickets = BudgetTickets::default();
-    let mut dispatcher = DispatcherState::default();
+    let mut dispatcher = DispatcherState {
+        abandoned: AbandonedJob::default(),
+        read_ahead: None,
+        schedule: SubscriptionSchedule::new(&subscription.topic.schedule),
+        entries: Vec::new(),
+        decoded: Vec::new(),
+        last_versions: None,
+        cache_user: None,
+    };
     while !subscription.stop.is_cancelled() {
         let stored = *last.borrow_and_update();
         let newest = subscription.inbox().map_or(stored, Inbox::last);
@@ -132,7 +138,7 @@ pub(crate) async fn dispatch(subscription: Arc<Subscription>) {
                     tickets.leave_queues();
                 }
                 if !tickets.is_queued() {
-                    let acquire = dispatcher.schedule.before_read(subscription.topic.scheduling_context());
+                    let acquire = dispatcher.schedule.before_read();
                     subscription.stop.run_until_cancelled(acquire).await;
                 }
                 let read_ahead = dispatcher.read_ahead.take().filter(|read| read.matches(&work, &budgets));

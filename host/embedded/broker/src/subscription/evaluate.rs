@@ -2,7 +2,7 @@
 //! log and shadow mode. It runs on a filter worker thread, and has no access to cursors or consumers.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use weir_filter::{Pinned, Worker};
@@ -28,15 +28,13 @@ pub(crate) struct EvaluatedBatch {
     pub result: BatchResult<TaskTag>,
     pub records: Vec<BatchRecord>,
     pub shadow_batches: Vec<ShadowSubmission>,
-    /// Time spent on a filter worker with a chain.
-    pub elapsed: Duration,
     pub probe: Probed,
 }
 
 impl EvaluatedBatch {
-    fn recorded(hooks: RecordingHooks<'_, TaskTag>, result: BatchResult<TaskTag>, elapsed: Duration) -> Self {
+    fn recorded(hooks: RecordingHooks<'_, TaskTag>, result: BatchResult<TaskTag>) -> Self {
         let RecordingHooks { records, shadow_batches, .. } = hooks;
-        Self { result, records, shadow_batches, elapsed, probe: Probed::default() }
+        Self { result, records, shadow_batches, probe: Probed::default() }
     }
 
     /// Creates a batch from entries that needed no evaluation.
@@ -45,7 +43,6 @@ impl EvaluatedBatch {
             result: BatchResult::of(evaluated),
             records: Vec::new(),
             shadow_batches: Vec::new(),
-            elapsed: Duration::ZERO,
             probe: Probed::default(),
         }
     }
@@ -57,16 +54,11 @@ impl Evaluator {
         &self,
         worker: &mut Worker,
         chain: Option<&Pinned>,
-        mut tasks: Vec<EntryTask>,
+        tasks: Vec<EntryTask>,
     ) -> EvaluatedBatch {
-        let (started, mut hooks) = (Instant::now(), self.hooks());
-        for task in &mut tasks {
-            if let Some(form) = &mut task.tag.same_numbering {
-                form.encode(&*self.topic.context.decoder, &task.bytes, task.target.consumer.is_some());
-            }
-        }
+        let mut hooks = self.hooks();
         let result = self.job(worker, &mut hooks).run(chain, tasks);
-        EvaluatedBatch::recorded(hooks, result, chain.map_or(Duration::ZERO, |_| started.elapsed()))
+        EvaluatedBatch::recorded(hooks, result)
     }
 
     /// See [`Job::resume`].
@@ -76,11 +68,11 @@ impl Evaluator {
         chain: &Pinned,
         batch: EvaluatedBatch,
     ) -> EvaluatedBatch {
-        let EvaluatedBatch { result, records, shadow_batches, elapsed, probe } = batch;
-        let (started, mut hooks) = (Instant::now(), self.hooks());
+        let EvaluatedBatch { result, records, shadow_batches, probe } = batch;
+        let mut hooks = self.hooks();
         (hooks.records, hooks.shadow_batches) = (records, shadow_batches);
         let result = self.job(worker, &mut hooks).resume(chain, result);
-        EvaluatedBatch { probe, ..EvaluatedBatch::recorded(hooks, result, elapsed + started.elapsed()) }
+        EvaluatedBatch { probe, ..EvaluatedBatch::recorded(hooks, result) }
     }
 
     /// Tries `entries` as [probes](Job::probe) until one gets a verdict or the time slice ends. Returns that entry,

@@ -5,7 +5,6 @@ use weir_pipeline::{FollowingChunks, Indexes, TaskAction};
 use weir_types::{Position, StoredEntry};
 
 use super::part::Part;
-use super::same_numbering::SameNumbering;
 
 pub(crate) type EntryTask = weir_pipeline::EntryTask<TaskTag>;
 
@@ -24,7 +23,6 @@ pub(crate) struct TaskTag {
     pub was_evaluated: bool,
     /// Whether the entry is waiting for its delivery time.
     pub is_delayed: bool,
-    pub same_numbering: Option<Box<SameNumbering>>,
 }
 
 /// The result of trying entries as probes.
@@ -52,7 +50,6 @@ pub(crate) fn new_task(entry: StoredEntry, indexes: Indexes) -> EntryTask {
         failed_before: Vec::new(),
         was_evaluated: false,
         is_delayed: false,
-        same_numbering: None,
     };
     EntryTask::new(tag, entry.bytes, entry.messages, TaskAction::Evaluate(indexes))
 }

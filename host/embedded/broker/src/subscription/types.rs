@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use weir_pipeline::{Indexes, KeyHash, PartialBatches};
+use weir_pipeline::{ConsumerEntry, Indexes, KeyHash, PartialBatches};
 use weir_types::Position;
 
 use super::part::Part;
@@ -114,7 +113,7 @@ pub struct Delivery {
     pub consumer_epoch: Option<u64>,
     /// The producer's bytes, or the [masked or rewritten](PartialBatches) batch if a filter has removed
     /// messages.
-    pub entry: Bytes,
+    pub entry: ConsumerEntry,
     /// The number of messages that the client passes to the application.
     pub messages: u32,
     /// The batch indexes of those messages, if `entry` also contains others.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use weir_types::{Position, SeekTo};
 
 use super::harness::*;
@@ -11,7 +12,7 @@ fn numbered(range: std::ops::Range<usize>) -> Vec<String> {
     range.map(|i| format!("m{i}")).collect()
 }
 
-fn singles(texts: &[String]) -> Vec<bytes::Bytes> {
+fn singles(texts: &[String]) -> Vec<Bytes> {
     texts.iter().map(|text| single(text)).collect()
 }
 
@@ -23,7 +24,7 @@ async fn entries_are_delivered_in_order_and_unchanged_across_restart() {
     publish(&topic, singles(&sent)).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 1000).await;
     let first = client.next().await;
-    assert_eq!((first.entry, first.messages, first.redelivery_count), (single("m0"), 1, 0));
+    assert_eq!((Bytes::clone(&first.entry), first.messages, first.redelivery_count), (single("m0"), 1, 0));
     client.ack(first.position, None).await;
     assert_eq!(client.read(299).await, sent[1..300]);
     drop((client, topic));
@@ -342,7 +343,7 @@ async fn partly_acked_batch_is_redelivered_without_acked_messages() {
     let other = ConsumerOptions { consumer_name: "other".to_owned(), ..options(SubscriptionType::Shared) };
     let mut other = Client::with(&topic, other, 100).await;
     let again = other.next().await;
-    assert_eq!((visible(&again), again.entry), (rest.clone(), batch(&["a", "b", "c", "d"])));
+    assert_eq!((visible(&again), Bytes::clone(&again.entry)), (rest.clone(), batch(&["a", "b", "c", "d"])));
     drop((other, topic));
 
     // The same holds after a restart.

@@ -1,6 +1,7 @@
 //! Delivery tests with a filter: messages that are filtered out, rescheduled or make the filter fail, both
 //! unbatched and in batches.
 
+use bytes::Bytes;
 use weir_filter::OnFailure;
 use weir_store::RolloverCondition;
 use weir_types::{ClassName, Position, SeekTo};
@@ -20,10 +21,10 @@ async fn partly_accepted_batch_is_rewritten_and_acked() {
     publish(&topic, [mixed, batch(&["no7", "no8"]), all.clone(), single("no9"), single("f")]).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 100).await;
     let first = client.next().await;
-    assert_eq!((first.entry, first.messages), (batch(&["a", "b", "c"]), 3));
+    assert_eq!((Bytes::clone(&first.entry), first.messages), (batch(&["a", "b", "c"]), 3));
     client.ack(first.position, None).await;
     let second = client.next().await;
-    assert_eq!(second.entry, all, "a fully accepted batch must be delivered byte for byte");
+    assert_eq!(*second.entry, all, "a fully accepted batch must be delivered byte for byte");
     client.ack(second.position, None).await;
     assert_eq!(client.read(1).await, ["f"]);
     let stats = until(&topic, |stats| stats.msg_backlog == 0).await;
@@ -125,7 +126,7 @@ async fn filtered_out_messages_block_no_subscription_type_or_sibling() {
 #[tokio::test(flavor = "multi_thread")]
 async fn subscription_counts_as_a_scan_until_it_catches_up() {
     let (harness, topic) = filtered(OnFailure::Withhold).await;
-    let n_scans = || topic.core().scheduling_context().topic_schedule.busy.get();
+    let n_scans = || topic.core().schedule.n_busy();
     let backlog = || (0..3000).map(|_| single("no"));
     publish(&topic, backlog().chain([single("hang")]).chain(backlog())).await;
     let mut client = Client::new(&topic, SubscriptionType::Exclusive, 1000).await;
@@ -640,7 +641,7 @@ async fn long_scan_does_not_starve_a_sibling_subscription() {
     let latest = ConsumerOptions { subscription, start, ..options(SubscriptionType::Exclusive) };
     let mut sibling = Client::with(&topic, latest, 10_000).await;
     // Retry, because on a busy machine the record of the sibling's activity can expire before it is checked.
-    while !topic.core().scheduling_context().has_competing_traffic() {
+    while !topic.core().schedule.has_competing_traffic() {
         publish(&topic, [single("a")]).await;
         assert_eq!(sibling.read(1).await, ["a"]);
         assert_eq!(

@@ -1,6 +1,7 @@
 //! Tests for the effect of a rescheduled message on the rest of its batch, on its key and on the last message
 //! id.
 
+use bytes::Bytes;
 use weir_filter::OnFailure;
 use weir_types::Position;
 
@@ -42,7 +43,8 @@ async fn later_part_does_not_inherit_the_redelivery_count() {
     client.next().await;
     client.consumer.redeliver(None);
     client.consumer.flow(2);
-    let mut again = [client.next().await, client.next().await].map(|one| (one.redelivery_count, one.entry));
+    let mut again = [client.next().await, client.next().await]
+        .map(|one| (one.redelivery_count, Bytes::clone(&one.entry)));
     again.sort();
     assert_eq!(again, [(0, batch(&["later"])), (1, batch(&["a"]))]);
 }

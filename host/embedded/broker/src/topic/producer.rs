@@ -286,7 +286,8 @@ impl TopicCore {
             if let Ok(position) = result {
                 core.entries_in.fetch_add(1, Ordering::Relaxed);
                 core.incoming.record_entry(messages, size);
-                core.scheduling_context().record_message();
+                core.schedule.record_traffic();
+                core.schedule.record_end(position);
                 let before = core.last.send_replace(Some(position));
                 if before.is_some_and(|before| before.ledger != position.ledger) {
                     core.context.offloads.ledger_closed(&core.name);

@@ -18,9 +18,10 @@ use std::path::PathBuf;
 use fjall::OwnedWriteBatch;
 use rustix::fs::{Advice, fadvise};
 use weir_bucket::read_at;
+use weir_files::if_found;
 use weir_types::Position;
 
-use super::{LedgerFiles, ignore_not_found, read_body, sync_dir};
+use super::{LedgerFiles, read_body, sync_dir};
 use crate::engine::Engine;
 use crate::entries::LedgerId;
 use crate::error::StoreError;
@@ -71,7 +72,7 @@ impl LedgerFiles {
         written: WriteMark,
     ) -> Result<Option<Truncation>, StoreError> {
         let path = self.path(id);
-        let file = ignore_not_found(File::options().read(true).write(true).open(&path))?;
+        let file = if_found(File::options().read(true).write(true).open(&path))?;
         let length = file.as_ref().map(File::metadata).transpose()?.map_or(0, |file| file.len());
         let unsynced = Marks::synced(&engine.marks, id)?.unwrap_or(written.entry)..written.entry;
         if unsynced.is_empty() && length <= written.position {

@@ -15,19 +15,20 @@ use std::sync::mpsc::{self, Sender};
 use std::thread::{Builder, JoinHandle};
 use std::time::Instant;
 
+use weir_types::Recent;
+
 use super::{Append, BulkResult, CommitResult, PositionAssigner, Tails, WriteQueue};
 use crate::disk::Disk;
 use crate::engine::Durability;
 use crate::entries::TopicId;
 use crate::ledger_files::MIN_FILE_WRITE_BYTES;
-use crate::recent_topics::RecentTopics;
 
 /// The main writer's handle to the bulk thread. Dropping it waits for the write in progress.
 pub(crate) struct BulkWriter {
     queue: Arc<WriteQueue>,
     thread: Option<(Sender<BulkJob>, JoinHandle<()>)>,
     /// Topics with recent non-bulk appends. If there are none, handing off to another thread has no benefit.
-    others: RecentTopics,
+    others: Recent<TopicId>,
 }
 
 /// Appends of one topic, and that topic's tail.
@@ -47,7 +48,7 @@ impl BulkWriter {
             }
         };
         let thread = Builder::new().name("weir-store-bulk".to_owned()).spawn(work)?;
-        Ok(Self { queue, thread: Some((sender, thread)), others: RecentTopics::default() })
+        Ok(Self { queue, thread: Some((sender, thread)), others: Recent::default() })
     }
 
     /// Moves one topic's bulk appends out of a synced group and to the bulk thread, if other active topics
@@ -55,10 +56,10 @@ impl BulkWriter {
     pub(super) fn take_from(&mut self, group: &mut Vec<Append>, tails: &Tails) {
         let (bulk, now) = (bulk_topic(group), Instant::now());
         for other in group.iter().filter(|append| Some(append.topic) != bulk) {
-            self.others.record(other.topic, now);
+            self.others.record(&other.topic, now);
         }
         if let Some((topic, tail)) = bulk.and_then(|topic| tails.get_key_value(&topic))
-            && self.others.has_other_than(*topic, now)
+            && self.others.has_other_than(Some(topic), now)
             && let Some((sender, _)) = &self.thread
             && self.queue.hold(*topic)
         {

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use weir_types::Recent;
 
 /// Time in which usage decays to half. A tenant that was idle takes precedence for about this long.
 const HALF_LIFE: Duration = Duration::from_millis(500);
@@ -18,30 +19,8 @@ const HALF_LIFE: Duration = Duration::from_millis(500);
 /// A tenant is heavy if it has recently used more than this fraction of one thread.
 const HEAVY_LOAD: f64 = 0.25;
 
-/// A tenant that was active within this window is expected to be active again soon.
-const ACTIVITY_WINDOW: Duration = Duration::from_secs(1);
-
 /// Number of shares beyond which those of light tenants without jobs are dropped.
 const MAX_IDLE_SHARES: usize = 1024;
-
-/// The two most recently active tenants, which suffice to tell whether any other than a given one was active.
-#[derive(Default)]
-pub struct RecentTenants([Option<(Arc<str>, Instant)>; 2]);
-
-impl RecentTenants {
-    /// Records activity of a tenant.
-    pub fn record(&mut self, tenant: &Arc<str>, now: Instant) {
-        match &mut self.0 {
-            [Some((last, at)), _] if last == tenant => *at = now,
-            [last, previous] => *previous = last.replace((Arc::clone(tenant), now)),
-        }
-    }
-
-    /// Returns whether a tenant other than `tenant` was active within the last second.
-    pub fn has_other_than(&self, tenant: Option<&str>, now: Instant) -> bool {
-        self.0.iter().flatten().any(|(other, at)| Some(&**other) != tenant && now < *at + ACTIVITY_WINDOW)
-    }
-}
 
 /// A tenant's position among the users of the workers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +43,7 @@ pub(super) struct Shares {
 #[derive(Default)]
 struct Tenants {
     shares: HashMap<Option<Arc<str>>, Arc<Share>>,
-    recent: RecentTenants,
+    recent: Recent<Arc<str>>,
 }
 
 /// One tenant's recent usage and queue permits.
@@ -88,7 +67,7 @@ impl Shares {
         if let Some(tenant) = tenant {
             recent.record(tenant, now);
         }
-        let is_alone = !recent.has_other_than(key.as_deref(), now);
+        let is_alone = !recent.has_other_than(tenant, now);
         if shares.len() > MAX_IDLE_SHARES && !shares.contains_key(&key) {
             shares.retain(|_, share| Arc::strong_count(share) > 1 || share.is_heavy(now));
         }
@@ -134,6 +113,8 @@ impl Share {
 
 #[cfg(test)]
 mod tests {
+    use weir_types::ACTIVITY_WINDOW;
+
     use super::*;
 
     #[test]

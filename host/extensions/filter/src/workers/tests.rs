@@ -80,7 +80,9 @@ async fn spare_thread_runs_jobs_while_scans_occupy_pool() {
     let thread = |_: &mut Worker| std::thread::current().id();
     for _ in 0..3 {
         let wait = wait.clone();
-        scans.push(workers.scan(&chain, move |worker| wait.recv().map_err(|_gone| thread(worker))).await);
+        scans.push(
+            workers.submit(true, &chain, move |worker| wait.recv().map_err(|_gone| thread(worker))).await,
+        );
     }
     let spare = tokio::time::timeout(Duration::from_secs(60), workers.run(thread)).await.unwrap().unwrap();
     drop(release);
@@ -121,7 +123,7 @@ async fn scan_of_another_tenant_overtakes_those_of_a_tenant_that_has_had_its_tur
     let mut scans = Vec::new();
     for (chain, name) in [(&red, "red 1"), (&red, "red 2"), (&red, "red 3"), (&blue, "blue")] {
         let (ran, wait) = (ran.clone(), wait.clone());
-        scans.push(workers.scan(chain, move |_| (ran.send(name), wait.recv())).await);
+        scans.push(workers.submit(true, chain, move |_| (ran.send(name), wait.recv())).await);
     }
     drop(release);
     assert_eq!(order.iter().take(4).collect::<Vec<_>>(), ["red 1", "blue", "red 2", "red 3"]);
@@ -133,7 +135,7 @@ async fn jobs_do_not_wait_for_blocked_spare_thread() {
     let (_, chain) = blocking_chain();
     evaluate_one(&mut Worker::default(), &chain);
     let [(end_scan, scan), (_end_hold, block)] = [bounded::<()>(0), bounded(0)];
-    let _scan = workers.scan(&chain, move |_| scan.recv()).await;
+    let _scan = workers.submit(true, &chain, move |_| scan.recv()).await;
     let (begins, begun) = bounded(0);
     let _blocked = workers.evaluate(&chain, move |_| (begins.send(()), block.recv())).await;
     begun.recv().unwrap();

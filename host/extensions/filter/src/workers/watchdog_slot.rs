@@ -12,7 +12,7 @@ use weir_types::clock::{Monitor, MonitorTarget};
 
 use super::Panicked;
 use crate::call::CallActivity;
-use crate::chain::Pinned;
+use crate::chain::{Paused, Pinned};
 
 /// A filter call that has exceeded the hang timeout. It cannot be interrupted, because a native library runs
 /// in weir's process.
@@ -215,5 +215,23 @@ impl WatchdogSlot {
         // The caller may no longer be waiting.
         drop(hang_sender.send(HungCall { filter: Arc::clone(filter), since }));
         true
+    }
+}
+
+impl<T: Send + 'static> EvaluationHandle<T> {
+    /// Waits for the job. If a filter hangs, the job is abandoned: its late result is discarded, and until then the
+    /// filter gets no further batch from `chain`.
+    ///
+    /// # Errors
+    /// The pause to report, if a filter hangs.
+    pub async fn wait_or_abandon(mut self, chain: &Pinned) -> Result<Result<T, Panicked>, Paused> {
+        self.wait().await.map_err(|hung| {
+            let (paused, chain) = (chain.abandon(hung.filter()), chain.clone());
+            tokio::spawn(async move {
+                drop(self.wait().await);
+                chain.release_abandoned(hung.filter());
+            });
+            paused
+        })
     }
 }

@@ -7,11 +7,10 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use serde_json::Value;
-use weir_registry::ClassUsage;
+use weir_registry::{ClassUsage, ConfiguredExtension, Trial};
 use weir_types::{ClassName, Kind, ListRequest};
 
 use super::Listing;
-use super::lister::ActiveLister;
 use crate::config::Config;
 use crate::property_equality;
 
@@ -28,6 +27,13 @@ pub struct Choice {
     /// Whether the class is [`property_equality`](crate::property_equality).
     pub(super) is_builtin: bool,
     pub(super) resolved: ArcSwapOption<ActiveLister>,
+}
+
+pub(super) struct ActiveLister {
+    /// The registry generation that it was resolved in.
+    pub(super) generation: u64,
+    pub(super) lister: Arc<ConfiguredExtension>,
+    pub(super) trial: Option<Trial>,
 }
 
 impl Choice {

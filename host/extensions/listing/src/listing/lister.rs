@@ -13,12 +13,12 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::{JoinError, JoinHandle};
-use weir_registry::{BatchStats, ConfiguredExtension, Registry, Trial, Unavailable};
+use weir_registry::{BatchStats, ConfiguredExtension, Registry, Unavailable};
 use weir_types::clock::{Monitor, MonitorTarget};
 use weir_types::{CallFailure, CallFailureKind, ClassName, Kind, ListRequest, TopicLister, Topics};
 
 use super::CallResult;
-use super::choice::Choice;
+use super::choice::{ActiveLister, Choice};
 use super::error::ListError;
 use super::lister_result::ListerResult;
 use crate::config::{Config, MAX_CUSTOM_NAMES};
@@ -54,13 +54,6 @@ pub(super) struct Lister {
     /// Idle instances, each with the ID of its version and configuration. No more than the number of
     /// concurrent calls.
     idle: Mutex<Vec<(u64, Box<dyn TopicLister>)>>,
-}
-
-pub(super) struct ActiveLister {
-    /// The registry generation that it was resolved in.
-    generation: u64,
-    pub(super) lister: Arc<ConfiguredExtension>,
-    trial: Option<Trial>,
 }
 
 /// Set when a call returns or times out. Whichever happens first determines its result.

@@ -1,7 +1,7 @@
 //! Status of registered extensions, for the CLI and the REST API.
 
 use serde_json::Map;
-use weir_model::{Extension, timestamp};
+use weir_model::{Extension, ExtensionStatus, timestamp};
 use weir_types::{Field, Form, Key, Kind};
 
 use crate::candidate::Candidate;
@@ -33,11 +33,20 @@ pub(crate) fn info_of(state: &State, entry: &Entry) -> ExtensionInfo {
         Some(reference) => (reference.config.clone(), None),
         None => (entry.config.as_deref().cloned(), entry.config.is_some().then(|| set_by.to_owned())),
     };
+    let target_error = entry.refers_to().and_then(|reference| {
+        let target = state.table.require(&Key::installed(reference.class.clone()));
+        target.and_then(|target| target.check_available(Kind::Filter, reference.config.as_ref())).err()
+    });
+    let (status, sentence) = match target_error {
+        Some(error) => (ExtensionStatus::Waiting, format!("{}: {error}", ExtensionStatus::Waiting.words())),
+        None => (entry.state().status(), entry.state().to_string()),
+    };
     ExtensionInfo {
+        status,
         code: code.to_owned(),
         code_note: compiled.and_then(|compiled| compiled.note),
         key: key.clone(),
-        summary: summary_of(state, entry),
+        summary: summary_of(entry, sentence),
         refers_to: entry.refers_to().map(|reference| reference.class.clone()),
         size: active.checksums.size,
         contract: active.contract.clone(),
@@ -56,12 +65,8 @@ pub(crate) fn info_of(state: &State, entry: &Entry) -> ExtensionInfo {
     }
 }
 
-fn summary_of(state: &State, entry: &Entry) -> Extension {
+fn summary_of(entry: &Entry, state: String) -> Extension {
     let Registration { key, active, .. } = &entry.registration;
-    let target_error = entry.refers_to().and_then(|reference| {
-        let target = state.table.require(&Key::installed(reference.class.clone()));
-        target.and_then(|target| target.check_available(Kind::Filter, reference.config.as_ref())).err()
-    });
     Extension {
         class: key.class.to_string(),
         scope: key.scope.group().map(str::to_owned),
@@ -71,7 +76,7 @@ fn summary_of(state: &State, entry: &Entry) -> Extension {
         sha256: active.checksums.sha256.clone(),
         version: active.version.clone(),
         source: active.origin.to_string(),
-        state: target_error.map_or_else(|| entry.state().to_string(), |error| format!("waits: {error}")),
+        state,
         since: timestamp(active.since),
         last_error: entry.last_error.as_ref().map(|last| last.reason.clone()),
         last_error_at: entry.last_error.as_ref().map(|last| timestamp(last.at)),

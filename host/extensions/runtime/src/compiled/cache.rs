@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::OFlags;
 use tracing::{debug, warn};
+use weir_files::{Readers, Staged, TEMPORARY, if_found};
 
 use super::MAX_FILE_BYTES;
 use crate::checksummed_frame;
@@ -15,9 +16,6 @@ use crate::subprocess::memory_file;
 /// Maximum number of cached components. The oldest files are evicted first. A host with more extensions
 /// recompiles some of them at each startup.
 const MAX_CACHED: usize = 512;
-
-/// File name prefix used while a cache file is being written.
-const TEMP_PREFIX: &str = ".tmp";
 
 /// The cache directory. It holds one file per artifact and engine, up to [`MAX_CACHED`].
 pub(crate) struct CodeCache {
@@ -58,7 +56,7 @@ impl CodeCache {
         ensure_private_directory(directory)?;
         // A child can be killed at any time and leave a partial file.
         for entry in fs::read_dir(directory)?.flatten() {
-            if entry.file_name().to_string_lossy().starts_with(TEMP_PREFIX)
+            if entry.file_name().to_string_lossy().starts_with(TEMPORARY)
                 && let Err(error) = fs::remove_file(entry.path())
             {
                 debug!(%error, "failed to remove a partial cache file");
@@ -93,7 +91,7 @@ impl CodeCache {
     }
 
     pub(super) fn remove(&self, name: &CacheKey) {
-        if let Err(error) = remove_if_present(&self.path(name)) {
+        if let Err(error) = if_found(fs::remove_file(self.path(name))) {
             debug!(%error, "failed to remove obsolete cached code");
         }
     }
@@ -108,22 +106,21 @@ impl CodeCache {
             }
         }
         files.sort();
-        files.iter().take(files.len().saturating_sub(limit)).try_for_each(|(_, path)| remove_if_present(path))
+        files
+            .iter()
+            .take(files.len().saturating_sub(limit))
+            .try_for_each(|(_, path)| if_found(fs::remove_file(path)).map(drop))
     }
-}
-
-fn remove_if_present(path: &Path) -> io::Result<()> {
-    fs::remove_file(path)
-        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 /// Writes code to a path returned by [`CodeCache::path`].
 pub(super) fn put(path: &Path, code: &[u8]) -> io::Result<()> {
     let (directory, name) = path.parent().zip(path.file_stem()).ok_or(io::ErrorKind::InvalidFilename)?;
-    let mut file = tempfile::NamedTempFile::with_prefix_in(TEMP_PREFIX, directory)?;
+    let mut file = Staged::new(directory, Readers::Owner)?;
     file.write_all(&checksummed_frame::header(&name.to_string_lossy(), code))?;
     file.write_all(code)?;
-    file.persist(path).map(drop).map_err(|error| error.error)
+    // The checksum reveals an incomplete file.
+    file.rename(path).map(drop)
 }
 
 /// Opens a file of executable code. It must be a regular file that this user owns and no other user can
@@ -239,7 +236,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let before = cache(&directory);
         put(&before.path(&name("00")), b"code").unwrap();
-        fs::write(before.directory.join(format!("{TEMP_PREFIX}x")), b"co").unwrap();
+        fs::write(before.directory.join(format!("{TEMPORARY}x")), b"co").unwrap();
         assert!(read_cached(&cache(&directory), "00").is_some());
         assert_eq!(fs::read_dir(&before.directory).unwrap().count(), 1);
     }

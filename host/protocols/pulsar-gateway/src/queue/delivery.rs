@@ -1,8 +1,8 @@
 //! An entry whose messages all have a final outcome, prepared for the client.
 
-use bytes::Bytes;
-use weir_pipeline::{BatchForms, EntryTask, Indexes, OutboundEntry, PartialBatches};
-use weir_wire::pulsar::entry;
+use weir_pipeline::{
+    BatchForms, ConsumerEntry, EntryTask, Indexes, OutboundEntry, PartialBatches, Recipient,
+};
 
 use super::held::Received;
 
@@ -34,7 +34,7 @@ pub(crate) enum Layout {
 #[derive(Clone, Debug)]
 pub(crate) struct Delivery {
     pub(crate) entry: Received,
-    pub(crate) bytes: Bytes,
+    pub(crate) bytes: ConsumerEntry,
     pub(crate) layout: Layout,
     /// The stored messages that `bytes` contains.
     pub(crate) accepted: Indexes,
@@ -58,27 +58,20 @@ impl Form {
 }
 
 impl Delivery {
-    /// Prepares the delivery of the entry as the broker sent it.
-    pub(super) fn unchanged(entry: Received) -> Self {
-        Self { bytes: entry.bytes.clone(), entry, layout: Layout::Stored, accepted: Indexes::All }
-    }
-
-    /// Prepares the delivery of the accepted messages.
-    pub(super) fn reduced(entry: Received, outbound: &OutboundEntry, form: Form) -> Self {
+    /// Prepares the delivery of the accepted messages to the consumer with this id.
+    pub(super) fn new(entry: Received, outbound: &OutboundEntry, id: u64, form: Form) -> Self {
         let masked = PartialBatches::Masked { counts_empty_slots: true };
-        let rendered = outbound.render(if form.is_rewritten() { PartialBatches::Rewritten } else { masked });
-        let rendered = rendered.expect("the task asked for this form");
-        let (bytes, layout) = match (&rendered.numbering, &rendered.ack_set) {
-            (Indexes::All, None) => return Self::unchanged(entry),
-            // Clients derive a message's index in the topic from the broker's metadata and the batch size, so
-            // only a batch with the stored numbering can keep it.
+        let batches = if form.is_rewritten() { PartialBatches::Rewritten } else { masked };
+        let rendered = outbound.render(Recipient { id, batches, needs_producers_indexes: true });
+        let rendered = rendered.expect("the task asked for this form, for this consumer");
+        let (layout, accepted) = match (&rendered.numbering, &rendered.ack_set) {
+            (Indexes::All, None) => (Layout::Stored, Indexes::All),
             (Indexes::All, Some(_)) => {
-                let (slots, padding) = (rendered.permits, rendered.permits.saturating_sub(entry.messages));
-                (entry::with_broker_metadata(&entry.bytes, rendered.bytes, padding), Layout::Masked { slots })
+                (Layout::Masked { slots: rendered.permits }, outbound.accepted.clone())
             }
-            (Indexes::Only(_), _) => (rendered.bytes, Layout::Rewritten),
+            (Indexes::Only(_), _) => (Layout::Rewritten, outbound.accepted.clone()),
         };
-        Self { entry, bytes, layout, accepted: outbound.accepted.clone() }
+        Self { entry, bytes: rendered.bytes, layout, accepted }
     }
 
     /// Returns the stored messages that the client's indexes refer to.

@@ -130,6 +130,7 @@ fn received(entry: usize, bytes: Bytes, ack_set: Vec<i64>) -> Received {
 fn rules(dispatch: Dispatch) -> Rules {
     let backoff = Backoff::Exponential { initial: Duration::from_secs(1), max: Duration::from_secs(1) };
     Rules {
+        consumer_id: 0,
         dispatch,
         is_persistent: true,
         has_quarantine: true,

@@ -20,7 +20,6 @@ use weir_wire::pulsar::command::{
     CommandActiveConsumerChange, CommandCloseConsumer, CommandFlow, CommandMessage, CommandSubscribe,
     CommandUnsubscribe, InitialPosition, IntRange, KeySharedMeta, KeySharedMode, MessageIdData, SubType,
 };
-use weir_wire::pulsar::entry::deliverable;
 use weir_wire::pulsar::{NO_REQUEST, ServerError, ack_set};
 
 use super::Connection;
@@ -374,9 +373,7 @@ impl DeliveryTask {
         };
         self.metrics.delivered_messages.inc_by(u64::from(delivery.messages));
         self.metrics.delivered_bytes.inc_by(delivery.entry.len() as u64);
-        // Some clients interpret the first bytes of every entry as a checksum.
-        let entry = deliverable(&delivery.entry).unwrap_or(delivery.entry);
-        self.outbox.deliver(frames::message(command, entry), delivery.reservation).await
+        self.outbox.deliver(frames::message(command, &delivery.entry), delivery.reservation).await
     }
 
     /// Notifies the client that the broker has closed the consumer.

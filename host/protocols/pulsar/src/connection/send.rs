@@ -198,7 +198,7 @@ mod tests {
                 consumer_epoch: Some(u64::MAX),
             };
             let allowed = MESSAGE_OVERHEAD_BYTES + command.ack_set.len() * ACK_SET_WORD_BYTES;
-            let actual = frames::message(command, Bytes::new()).head.len() + CHECKSUM_BYTES;
+            let actual = frames::simple(command).head.len() + CHECKSUM_BYTES;
             assert!(actual <= allowed, "{messages} messages: {actual} bytes");
         }
     }

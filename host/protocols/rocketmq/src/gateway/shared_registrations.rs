@@ -20,8 +20,8 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tempfile::NamedTempFile;
 use tracing::{info, warn};
+use weir_files::{Readers, Staged, if_found};
 use weir_filter::GroupFilters;
 use weir_filter::group_filters::Upload;
 use weir_registry::digest_of;
@@ -118,9 +118,8 @@ impl SharedRegistrations {
             return Ok(None);
         }
         // Work on the open file, so that a concurrent replacement is not touched.
-        let file = match fs::File::options().write(true).open(self.directory.join(name)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            opened => opened?,
+        let Some(file) = if_found(fs::File::options().write(true).open(self.directory.join(name)))? else {
+            return Ok(None);
         };
         if stamp_of(&file.metadata()?)? != known {
             return Ok(None);
@@ -130,11 +129,8 @@ impl SharedRegistrations {
     }
 
     fn write(&self, name: &str, stored: &StoredRegistration) -> io::Result<FileStamp> {
-        let mut file = NamedTempFile::new_in(&self.directory)?;
-        serde_json::to_writer(&mut file, stored)?;
-        file.flush()?;
-        file.as_file().sync_all()?;
-        let written = file.persist(self.directory.join(name))?;
+        let path = self.directory.join(name);
+        let written = Staged::beside(&path, &serde_json::to_vec(stored)?, Readers::Owner)?.commit(&path)?;
         stamp_of(&written.metadata()?)
     }
 
@@ -197,11 +193,9 @@ impl SharedRegistrations {
             if !name.ends_with(SUFFIX) {
                 continue;
             }
-            match entry.metadata().and_then(|metadata| stamp_of(&metadata)) {
-                Ok(stamp) => drop(on_disk.insert(name, stamp)),
-                // The file was just removed.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(error),
+            // The file may just have been removed.
+            if let Some(metadata) = if_found(entry.metadata())? {
+                on_disk.insert(name, stamp_of(&metadata)?);
             }
         }
         Ok(on_disk)

@@ -25,7 +25,6 @@ use prost::Message as _;
 
 pub use build::{BatchBuilder, single, write};
 pub use message::Message;
-pub use rewrite::with_broker_metadata;
 
 use super::codec::{CodecError, MAX_UNCOMPRESSED_SIZE, decompress};
 use super::command::{CompressionType, validate};

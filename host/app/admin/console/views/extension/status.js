@@ -14,14 +14,12 @@ export const describeKind = ({ kinds, form, scope }) =>
   [kinds.join(" and "), form, scope].filter(Boolean).join(" · ");
 
 /** @param {Extension} extension */
-export function stateBadges({ state, trial, candidate }) {
-  const inactive = state.startsWith("waits for a configuration")
-    ? badge("unconfigured")
-    : badge("inactive", "bad");
+export function stateBadges({ status, trial, candidate }) {
+  const inactive = status === "unconfigured" ? badge("unconfigured") : badge("inactive", "bad");
   return h(
     "span",
     "chips",
-    state.startsWith("in-force") ? badge("active", "good") : inactive,
+    status === "active" ? badge("active", "good") : inactive,
     trial && badge(`trial ${percent(trial.judged, trial.messages)}`, "warn"),
     candidate && badge("candidate", "info"),
   );

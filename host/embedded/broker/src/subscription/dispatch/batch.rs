@@ -18,7 +18,6 @@ use super::read::{BatchMetadata, ReadResult, read_batch, read_probes};
 use super::read_ahead::{ReadAhead, cost_of};
 use crate::delivery_budget::Reservation;
 use crate::error::BrokerError;
-use crate::filter_scheduler::SubscriptionSchedule;
 use crate::subscription::chunk_assembly::ChunkLookup;
 use crate::subscription::dispatch_state::NextAction;
 use crate::subscription::evaluate::EvaluatedBatch;
@@ -103,18 +102,10 @@ pub(super) async fn dispatch_batch(
     };
     dispatcher.last_versions = chain.as_ref().map(|chain| Arc::clone(chain.versions()));
     dispatcher.cache_user = chain.is_some().then(|| subscription.topic.cache_users.token());
-    let topic = subscription.topic.scheduling_context();
-    match &chain {
-        None => dispatcher.schedule.record_unfiltered(topic),
-        // Filters that may be failing or hung run on separate threads.
-        Some(chain) if chain.is_suspect() => dispatcher.schedule = SubscriptionSchedule::default(),
-        Some(_) => {
-            if !replay {
-                dispatcher.schedule.record_read(topic, read_to.is_some() && read_to < newest);
-            }
-            subscription.stop.run_until_cancelled(dispatcher.schedule.before_evaluation(topic)).await;
-        }
+    if !replay {
+        dispatcher.schedule.record_read(read_to.is_some() && read_to < newest);
     }
+    subscription.stop.run_until_cancelled(dispatcher.schedule.before_evaluation(chain.as_ref())).await;
     precomputed.extend(attach_read_data(&mut tasks, decoded, following_chunks, &delays));
     let nothing_to_decode = chain.is_none() && tasks.iter().all(EntryTask::is_sendable_as_stored);
     let batch = if tasks.is_empty() || nothing_to_decode {
@@ -125,8 +116,7 @@ pub(super) async fn dispatch_batch(
         } else {
             EvaluationPurpose::Delivery
         };
-        let read_ahead_after =
-            read_to.filter(|_| dispatcher.schedule.may_read_ahead(&subscription.topic.context.scheduler));
+        let read_ahead_after = read_to.filter(|_| dispatcher.schedule.may_read_ahead());
         dispatcher.read_ahead = read_ahead_after
             .filter(|_| chain.is_some())
             .and_then(|last| ReadAhead::begin(subscription, last, max_entries, reservation.connection()));
@@ -144,8 +134,8 @@ pub(super) async fn dispatch_batch(
             }
         }
     };
-    let EvaluatedBatch { mut result, records, shadow_batches, elapsed, probe } = batch;
-    dispatcher.schedule.record_evaluation(result.evaluated.len(), elapsed);
+    let EvaluatedBatch { mut result, records, shadow_batches, probe } = batch;
+    dispatcher.schedule.record_evaluation(result.evaluated.len(), result.elapsed);
     result.evaluated.extend(precomputed);
     // Record decisions before delivery, so that a consumer which sees a gap can already diagnose it.
     subscription.record_decisions(records);
@@ -235,11 +225,7 @@ async fn run_job(
     work: impl FnOnce(&mut Worker) -> EvaluatedBatch + Send + 'static,
     dispatcher: &mut DispatcherState,
 ) -> Option<Result<EvaluatedBatch, Panicked>> {
-    let workers = &subscription.topic.context.workers;
-    let job = match dispatcher.schedule.is_busy() {
-        true => workers.scan(chain, work).await,
-        false => workers.evaluate(chain, work).await,
-    };
+    let job = subscription.topic.context.workers.submit(dispatcher.schedule.is_busy(), chain, work).await;
     wait_for_job(subscription, chain, job, dispatcher).await
 }
 

@@ -74,7 +74,5 @@ async fn must_wait_for(subscription: &Arc<Subscription>, filter: u64) -> bool {
     let Some(chain) = subscription.chain().filter(|chain| chain.on_failure() != OnFailure::Deliver) else {
         return false;
     };
-    // Pinning configures a replacement filter, which can be slow.
-    let pinned = tokio::task::spawn_blocking(move || chain.pin()).await;
-    pinned.is_ok_and(|pinned| pinned.uses_filter(filter))
+    chain.pin_async().await.is_ok_and(|pinned| pinned.uses_filter(filter))
 }

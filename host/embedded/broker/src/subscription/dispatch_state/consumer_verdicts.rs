@@ -99,7 +99,7 @@ impl DispatchState {
     /// Schedules parts that were prepared for an unavailable consumer for another evaluation, if a different
     /// consumer is available.
     pub(super) fn reassign_prepared(&mut self) {
-        if self.parts.prepared().values().all(|prepared| prepared.only_for_consumer.is_none()) {
+        if self.parts.prepared().values().all(|prepared| prepared.outbound.only_for_consumer.is_none()) {
             return;
         }
         let available: Vec<(u64, &ConsumerState, bool)> = self
@@ -118,7 +118,7 @@ impl DispatchState {
                     *available_id == id && (*fits || is_charged(consumer))
                 })
             };
-            prepared.only_for_consumer.is_some_and(|id| !accepts(id))
+            prepared.outbound.only_for_consumer.is_some_and(|id| !accepts(id))
         });
         let others: Vec<Part> = others.map(|(part, _)| *part).collect();
         others.into_iter().for_each(|part| self.set_state(part, PartState::Ready));

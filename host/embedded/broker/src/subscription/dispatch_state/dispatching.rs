@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use weir_pipeline::{PartialBatches, RenderedEntry};
+use weir_pipeline::{PartialBatches, Recipient, RenderedEntry};
 
 use super::DispatchState;
 use super::chunks::ChunkAffinity;
@@ -28,7 +28,7 @@ impl DispatchState {
             // Earlier parts go first, which preserves the order for a single active consumer.
             let has_earlier_ready = self.first_ready().is_some_and(|ready| ready < part);
             let affinity = self.chunks.affinity(&self.parts, part);
-            let candidate = match (affinity, prepared.only_for_consumer) {
+            let candidate = match (affinity, prepared.outbound.only_for_consumer) {
                 _ if has_earlier_ready => None,
                 (ChunkAffinity::Any, None) => self.consumers.select(&mut prepared.reservation),
                 (ChunkAffinity::Any, Some(id)) | (ChunkAffinity::Consumer(id), _) => self
@@ -78,7 +78,7 @@ impl DispatchState {
                     }
                     break;
                 };
-                if prepared.only_for_consumer.is_some_and(|other| other != id) {
+                if prepared.outbound.only_for_consumer.is_some_and(|other| other != id) {
                     self.set_state(part, PartState::Ready);
                     continue;
                 }
@@ -97,14 +97,13 @@ impl DispatchState {
         let (Some(open), Some(consumer)) = (self.parts.get_mut(part), self.consumers.get(id)) else {
             return;
         };
-        let form = consumer.form(self.history.kept_indexes(part.id()));
-        // A consumer of masked batches relies on the producer's indexes.
-        let same = prepared
-            .same_numbering
-            .filter(|same| same.has_producers_indexes() || consumer.batches == PartialBatches::Rewritten);
-        let same = same.and_then(|same| same.render(&prepared.outbound.accepted, open.messages, form));
+        let recipient = Recipient {
+            id,
+            batches: consumer.form(self.history.kept_indexes(part.id())),
+            needs_producers_indexes: consumer.batches != PartialBatches::Rewritten,
+        };
         let Some(RenderedEntry { bytes, numbering, ack_set, messages, permits }) =
-            same.or_else(|| prepared.outbound.render(form))
+            prepared.outbound.render(recipient)
         else {
             return self.set_state(part, PartState::Ready);
         };

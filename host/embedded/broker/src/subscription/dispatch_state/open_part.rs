@@ -9,16 +9,12 @@ use weir_types::Position;
 
 use super::batch_index::Numbering;
 use crate::delivery_budget::Reservation;
-use crate::subscription::same_numbering::SameNumbering;
 
 /// An outbound entry that is waiting for a consumer, with its budget reservation.
 #[derive(Debug)]
 pub(super) struct PreparedPart {
     pub outbound: OutboundEntry,
-    pub same_numbering: Option<Box<SameNumbering>>,
     pub reservation: Reservation,
-    /// Set if the verdict applies only to this consumer. For another one, the part is evaluated again.
-    pub only_for_consumer: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

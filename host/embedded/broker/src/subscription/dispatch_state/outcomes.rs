@@ -87,18 +87,8 @@ impl DispatchState {
                     self.read.record_accepted(part.position, &outbound);
                 }
                 self.set_state(part, PartState::Prepared);
-                let same_numbering = result.tag.same_numbering;
-                let size = outbound.size() + same_numbering.as_ref().map_or(0, |form| form.size());
-                let reservation = reservation.split(cost(size));
-                self.parts.put_prepared(
-                    part,
-                    PreparedPart {
-                        outbound,
-                        same_numbering,
-                        reservation,
-                        only_for_consumer: result.only_for_consumer,
-                    },
-                );
+                let reservation = reservation.split(cost(outbound.size()));
+                self.parts.put_prepared(part, PreparedPart { outbound, reservation });
             }
             (None, Some(until)) => {
                 if part.alias.is_none() && !self.consumers.is_shared() {

@@ -12,7 +12,6 @@ use super::open_part::{OpenPart, PartState, PreparedPart};
 use super::{DispatchLimits, DispatchState, NextAction};
 use crate::subscription::consumer_state::KeptIndexes;
 use crate::subscription::part::Part;
-use crate::subscription::same_numbering::SameNumbering;
 use crate::subscription::task::{EntryTask, TaskResult, TaskTag, new_task};
 
 /// Number of open entries at which no new entries are read. Pulsar: `maxUnackedMessagesPerSubscription`,
@@ -191,20 +190,17 @@ impl DispatchState {
                     }
                     _ => None,
                 };
-                let same_numbering = sent
-                    .filter(|_| needed.masked)
-                    .map(|sent| Box::new(SameNumbering::new(sent.clone(), action.indexes().clone())));
                 let tag = TaskTag {
                     part,
                     previous: open.previous,
                     failed_before,
                     was_evaluated,
                     is_delayed: false,
-                    same_numbering,
                 };
                 tasks.push(EntryTask {
                     target: DeliveryTarget { consumer: None, redelivery_count: open.redeliveries },
                     forms: forms(needed, has_chain || open.is_reduced, &open.numbering),
+                    sent_before: sent.filter(|_| needed.masked).cloned(),
                     preserves_order: self.is_key_shared(),
                     ..EntryTask::new(tag, entry.bytes.clone(), entry.messages, action)
                 });

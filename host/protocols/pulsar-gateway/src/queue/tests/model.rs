@@ -227,7 +227,7 @@ impl World {
         let mut sent = Vec::new();
         self.queue.deliver(|delivery| {
             let (command, permits) = self.acks.deliver(delivery, self.now)?;
-            sent.push(Received::new(command, delivery.bytes.clone()));
+            sent.push(Received::new(command, Bytes::clone(&delivery.bytes)));
             Some(permits)
         });
         let output = self.queue.output(self.now);

@@ -27,9 +27,8 @@ const MESSAGE_FIELDS: [(u32, u32, bool); 8] = [
 const BROKER_INDEX_TAG: u32 = 2;
 
 /// Returns a masked batch with the broker metadata of the `stored` entry, adjusted for its `padding`.
-pub fn with_broker_metadata(stored: &[u8], masked: Bytes, padding: u32) -> Bytes {
-    let Some(original) = broker_metadata(stored).get(6..).filter(|_| broker_metadata(&masked).is_empty())
-    else {
+fn with_broker_metadata(stored: &[u8], masked: Bytes, padding: u32) -> Bytes {
+    let Some(original) = broker_metadata(stored).get(6..) else {
         return masked;
     };
     let mut metadata = BytesMut::new();
@@ -71,6 +70,9 @@ impl OpenEntry {
     /// more empty slots at the end. The remaining messages keep their indexes. Send it with an `ack_set` of
     /// those messages, because some clients would otherwise deliver the empty slots.
     ///
+    /// Clients derive a message's index in the topic from the broker's metadata and the batch size, so only this
+    /// form keeps that metadata.
+    ///
     /// # Errors
     /// As for [`keep`](Self::keep).
     pub fn mask(&self, keep: &[bool], padding: usize) -> Result<Bytes, EntryError> {
@@ -79,7 +81,8 @@ impl OpenEntry {
         }
         let slots = self.records().zip(keep).map(|(record, keep)| if *keep { record } else { &EMPTY_SLOT });
         let slots: Vec<&[u8]> = slots.chain(std::iter::repeat_n(&EMPTY_SLOT[..], padding)).collect();
-        self.with_records(&slots, &vec![true; keep.len()])
+        let masked = self.with_records(&slots, &vec![true; keep.len()])?;
+        Ok(with_broker_metadata(&self.entry.stored, masked, padding as u32))
     }
 
     /// Returns one message of the batch as an unbatched entry, with its original compression and a checksum.

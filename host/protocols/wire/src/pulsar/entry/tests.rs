@@ -236,7 +236,7 @@ fn broker_metadata_is_skipped() {
     assert!(verify_checksum(&stored).unwrap().is_some());
     assert_eq!(payloads(&open(&stored)), ["a", "bc"]);
     assert_eq!(deliverable(&stored).unwrap(), BATCH);
-    let padded = with_broker_metadata(&stored, open(&stored).mask(&[true, true], 1).unwrap(), 1);
+    let padded = open(&stored).mask(&[true, true], 1).unwrap();
     assert_eq!((&broker_metadata(&padded)[6..], open(&padded).len()), (&[1 << 3, 1, 2 << 3, 43][..], 3));
 }
 
@@ -634,8 +634,12 @@ fn masked_batch_keeps_indexes_and_drops_hidden_content() {
 fn fuzz_unbatching_keeps_the_payload() {
     let with_index = [&[0x0e, 0x02, 0, 0, 0, 2, 2 << 3, 42], BATCH].concat();
     weir_fuzz::fuzz(&[with_index, batch_of_ten(CompressionType::None).to_vec()], |bytes, _| {
-        assert!(with_broker_metadata(bytes, Bytes::from_static(SINGLE), 1).ends_with(SINGLE));
         let open = |stored: Bytes| Entry::parse(&stored).and_then(|entry| entry.open(1 << 16));
+        if let Ok(batch) = open(Bytes::copy_from_slice(bytes))
+            && let Ok(padded) = batch.mask(&vec![true; batch.len()], 1)
+        {
+            assert!(verify_checksum(&padded).unwrap().is_some());
+        }
         if let Ok(batch) = open(Bytes::copy_from_slice(bytes))
             && let Ok(single) = batch.unbatch(0).and_then(open)
         {

@@ -2,16 +2,18 @@
 
 use std::sync::Arc;
 
+/// Counts the tokens that exist.
 #[derive(Default)]
-pub(crate) struct RefCounter(Arc<()>);
+pub struct RefCounter(Arc<()>);
 
 impl RefCounter {
     /// Returns a token that is counted until it is dropped.
-    pub(crate) fn token(&self) -> Arc<()> {
+    pub fn token(&self) -> Arc<()> {
         Arc::clone(&self.0)
     }
 
-    pub(crate) fn get(&self) -> usize {
+    /// Returns the number of tokens.
+    pub fn get(&self) -> usize {
         Arc::strong_count(&self.0) - 1
     }
 }
