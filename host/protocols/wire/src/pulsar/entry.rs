@@ -30,6 +30,7 @@ use super::codec::{CodecError, MAX_UNCOMPRESSED_SIZE, decompress};
 use super::command::{CompressionType, validate};
 use super::metadata::MessageMetadata;
 use super::protobuf_reader::{Value, fields};
+use crate::be_u32;
 use message::{BATCHED_FIELDS, ParsedMessage, Span, StringTable, parse};
 use metadata_view::{MetadataView, tag};
 
@@ -566,10 +567,6 @@ impl Layout {
 
 fn be_u16(bytes: &[u8], at: usize) -> Option<u16> {
     bytes.get(at..)?.first_chunk().map(|chunk| u16::from_be_bytes(*chunk))
-}
-
-fn be_u32(bytes: &[u8], at: usize) -> Option<u32> {
-    bytes.get(at..)?.first_chunk().map(|chunk| u32::from_be_bytes(*chunk))
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::command::{Command, CommandMessage, name_of};
 use super::protobuf_reader::{FieldError, Value, fields, put_bytes_key, varint_len};
 use super::{DEFAULT_MAX_MESSAGE_SIZE, FRAME_PADDING};
+use crate::{be_u32, other_protocol};
 
 /// A decoded frame.
 #[derive(Clone, Debug, PartialEq)]
@@ -273,18 +274,7 @@ fn base_command(command: &[u8]) -> Result<(i32, Option<&[u8]>), DecodeError> {
 }
 
 fn length_at(buffer: &[u8], at: usize) -> Option<usize> {
-    let bytes = buffer.get(at..at + LENGTH_BYTES)?;
-    Some(u32::from_be_bytes(bytes.try_into().expect("a length field is the size of a u32")) as usize)
-}
-
-/// Returns the name of the protocol if the stream starts like HTTP or TLS.
-fn other_protocol(start: &[u8]) -> Option<&'static str> {
-    const HTTP: [&[u8]; 6] = [b"GET ", b"PUT ", b"POST", b"HEAD", b"DELE", b"OPTI"];
-    if HTTP.iter().any(|method| start.starts_with(method)) {
-        return Some("HTTP");
-    }
-    // A handshake record of any TLS version.
-    start.starts_with(&[0x16, 0x03]).then_some("TLS")
+    be_u32(buffer, at).map(|length| length as usize)
 }
 
 /// Encodes the frame of a command without a payload.

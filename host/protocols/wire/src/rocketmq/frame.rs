@@ -19,6 +19,7 @@ use super::code::{RequestCode, ResponseCode};
 use super::fields::Fields;
 use super::json::JsonError;
 use super::{MAX_FIELDS, MAX_FRAME, MAX_HEADER, PROTOCOL_VERSION};
+use crate::{be_u32, other_protocol};
 
 /// A request or a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -236,7 +237,7 @@ impl Decoder {
     /// When a length is invalid or exceeds a limit. The contents of `buffer` are then unusable, except after
     /// a frame that is too large: see [`peek_head`](Self::peek_head).
     pub fn split_frame(&self, buffer: &mut BytesMut) -> Result<Option<Bytes>, DecodeError> {
-        let Some(total) = word_at(buffer, 0) else { return Ok(None) };
+        let Some(total) = be_u32(buffer, 0) else { return Ok(None) };
         let total = total as usize;
         if total < LENGTH_BYTES {
             return Err(DecodeError::FrameTooSmall { declared: total });
@@ -255,7 +256,7 @@ impl Decoder {
 
     /// Returns the header length of a frame that declares `total` bytes, or `None` if it has not arrived yet.
     fn header_length(&self, buffer: &[u8], total: usize) -> Result<Option<usize>, DecodeError> {
-        let Some(word) = word_at(buffer, LENGTH_BYTES) else { return Ok(None) };
+        let Some(word) = be_u32(buffer, LENGTH_BYTES) else { return Ok(None) };
         encoding_of(word)?;
         let (header, available) = ((word & 0x00ff_ffff) as usize, total.saturating_sub(LENGTH_BYTES));
         if header > available {
@@ -273,7 +274,7 @@ impl Decoder {
     /// # Errors
     /// When the header is too large or invalid.
     pub fn peek_head(&self, buffer: &[u8]) -> Result<Option<(Frame, usize)>, DecodeError> {
-        let Some(total) = word_at(buffer, 0).map(|total| total as usize) else { return Ok(None) };
+        let Some(total) = be_u32(buffer, 0).map(|total| total as usize) else { return Ok(None) };
         let header = self.header_length(buffer, total)?;
         let Some(bytes) = header.and_then(|header| buffer.get(..2 * LENGTH_BYTES + header)) else {
             return Ok(None);
@@ -287,7 +288,7 @@ impl Decoder {
     /// When the header is invalid.
     pub fn read(frame: Bytes) -> Result<Frame, DecodeError> {
         let mut body = frame;
-        let word = word_at(&body, LENGTH_BYTES).ok_or(DecodeError::Truncated("length"))?;
+        let word = be_u32(&body, LENGTH_BYTES).ok_or(DecodeError::Truncated("length"))?;
         body.advance(2 * LENGTH_BYTES);
         let length = (word & 0x00ff_ffff) as usize;
         if length > body.len() {
@@ -354,20 +355,6 @@ pub fn encode_head(frame: &Frame, body: usize, out: &mut BytesMut) -> Result<(),
 fn lossy(bytes: &[u8]) -> Cow<'_, str> {
     // Strict validation is faster, so try it first.
     std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
-}
-
-fn word_at(buffer: &[u8], at: usize) -> Option<u32> {
-    buffer.get(at..)?.first_chunk().map(|bytes| u32::from_be_bytes(*bytes))
-}
-
-/// Returns the name of the protocol if the stream starts like HTTP or TLS.
-fn other_protocol(start: &[u8]) -> Option<&'static str> {
-    const HTTP: [&[u8]; 6] = [b"GET ", b"PUT ", b"POST", b"HEAD", b"DELE", b"OPTI"];
-    if HTTP.iter().any(|method| start.starts_with(method)) {
-        return Some("HTTP");
-    }
-    // A handshake record of any TLS version.
-    start.starts_with(&[0x16, 0x03]).then_some("TLS")
 }
 
 #[cfg(test)]

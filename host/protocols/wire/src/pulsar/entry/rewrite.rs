@@ -3,7 +3,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::metadata_view::tag;
-use super::{BROKER_MAGIC, EntryError, OpenEntry, be_u32, broker_metadata, build};
+use super::{BROKER_MAGIC, EntryError, OpenEntry, broker_metadata, build};
+use crate::be_u32;
 use crate::pulsar::codec::compress_as;
 use crate::pulsar::protobuf_reader::{Value, fields, put_varint_field};
 
