@@ -1,7 +1,8 @@
 //! Name server requests: topic routes, cluster info, topic lists and topic creation.
 
+use serde_json::json;
 use weir_wire::rocketmq::Frame;
-use weir_wire::rocketmq::body::{BrokerData, ClusterInfo, KeyFormat, QueueData, RouteData, TopicList};
+use weir_wire::rocketmq::body::{BrokerData, ClusterInfo, KeyFormat, QueueData, RouteData};
 use weir_wire::rocketmq::header::{CreateTopic, Header, RouteRequest};
 
 use super::delay;
@@ -85,7 +86,7 @@ impl Peer {
     }
 
     pub(super) fn topics(&self) -> Response {
-        Response::json(&TopicList { topic_list: self.service.queues.names() })
+        Response::json(&json!({ "topicList": self.service.queues.names() }))
     }
 
     /// Creates a topic or adds queues to it. Unsupported settings are rejected, because the tools report

@@ -35,13 +35,6 @@ pub struct ConsumerConnection {
     pub message_model: MessageModel,
 }
 
-/// The list of all topics (request 206).
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct TopicList {
-    pub topic_list: Vec<String>,
-}
-
 /// A queue of a topic on a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -3,14 +3,15 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::{AuthMethod, Schema, ServerError};
+use super::{Schema, ServerError};
 
 /// The first command of a connection, from client to server.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct CommandConnect {
     #[prost(string, required, tag = "1")]
     pub client_version: String,
-    #[prost(enumeration = "AuthMethod", optional, tag = "2")]
+    /// The legacy authentication method ID. Current clients send the method's name instead.
+    #[prost(int32, optional, tag = "2")]
     pub auth_method: Option<i32>,
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub auth_data: Option<Bytes>,

@@ -4,7 +4,7 @@ use prost::Message;
 
 use super::{
     AckType, InitialPosition, KeyLongValue, KeySharedMode, KeyValue, MessageIdData, Schema, ServerError,
-    SubType, ValidationError,
+    SubType,
 };
 
 /// A request to create a consumer.
@@ -108,7 +108,8 @@ pub struct CommandAck {
     pub ack_type: i32,
     #[prost(message, repeated, tag = "3")]
     pub message_id: Vec<MessageIdData>,
-    #[prost(enumeration = "ValidationError", optional, tag = "4")]
+    /// Why the client could not read the message: a `ValidationError` of `PulsarApi.proto`.
+    #[prost(int32, optional, tag = "4")]
     pub validation_error: Option<i32>,
     #[prost(message, repeated, tag = "5")]
     pub properties: Vec<KeyLongValue>,

@@ -86,17 +86,6 @@ pub enum AckType {
     Cumulative = 1,
 }
 
-/// The reason why a client acknowledges a message that it could not read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
-#[repr(i32)]
-pub enum ValidationError {
-    UncompressedSizeCorruption = 0,
-    DecompressionError = 1,
-    ChecksumMismatch = 2,
-    BatchDeSerializeError = 3,
-    DecryptionError = 4,
-}
-
 /// The compression codec of a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
 #[repr(i32)]
@@ -161,13 +150,4 @@ pub enum SchemaType {
 pub enum ResourceType {
     Producer = 0,
     Consumer = 1,
-}
-
-/// The legacy authentication method ID. Current clients send the method's name instead.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Enumeration)]
-#[repr(i32)]
-pub enum AuthMethod {
-    None = 0,
-    YcaV1 = 1,
-    Athens = 2,
 }
