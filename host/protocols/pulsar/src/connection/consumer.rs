@@ -270,34 +270,23 @@ fn start(request: &CommandSubscribe) -> SubscriptionStart {
         _ if request.start_message_rollback_duration_sec() > 0 => {
             SubscriptionStart::Since(seconds_ago(request.start_message_rollback_duration_sec()))
         }
-        Some(id) => match target_position(id) {
-            TargetPosition::Earliest => SubscriptionStart::Earliest,
-            TargetPosition::Latest => SubscriptionStart::Latest,
-            TargetPosition::At(position) => SubscriptionStart::At(position),
-        },
+        Some(id) => target_position(id),
         None if request.initial_position() == InitialPosition::Earliest => SubscriptionStart::Earliest,
         None => SubscriptionStart::Latest,
     }
 }
 
-/// The position that a message ID denotes in SUBSCRIBE or SEEK.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TargetPosition {
-    Earliest,
-    Latest,
-    At(Position),
-}
-
-pub(super) fn target_position(id: &MessageIdData) -> TargetPosition {
+/// Returns the position that a message ID denotes in SUBSCRIBE or SEEK.
+pub(super) fn target_position(id: &MessageIdData) -> SubscriptionStart {
     // On the wire, earliest is -1:-1, and latest has `i64::MAX` in both fields. Entry -1 precedes the first
     // entry of its ledger, and so do the other negative entry IDs, which are aliases.
     const LATEST: u64 = i64::MAX as u64;
     let id = id.first_chunk_message_id.as_deref().unwrap_or(id);
     match (id.ledger_id, id.entry_id) {
-        (u64::MAX, _) => TargetPosition::Earliest,
-        (LATEST, _) => TargetPosition::Latest,
-        (ledger, entry) if entry > LATEST => TargetPosition::At(Position { ledger, entry: 0 }),
-        (ledger, entry) => TargetPosition::At(Position { ledger, entry }),
+        (u64::MAX, _) => SubscriptionStart::Earliest,
+        (LATEST, _) => SubscriptionStart::Latest,
+        (ledger, entry) if entry > LATEST => SubscriptionStart::At(Position { ledger, entry: 0 }),
+        (ledger, entry) => SubscriptionStart::At(Position { ledger, entry }),
     }
 }
 
@@ -408,9 +397,12 @@ mod tests {
     #[test]
     fn message_id_maps_to_start_position() {
         let id = |ledger_id, entry_id| MessageIdData { ledger_id, entry_id, ..MessageIdData::default() };
-        assert_eq!(target_position(&id(u64::MAX, u64::MAX)), TargetPosition::Earliest);
-        assert_eq!(target_position(&id(i64::MAX as u64, i64::MAX as u64)), TargetPosition::Latest);
-        assert_eq!(target_position(&id(3, 7)), TargetPosition::At(Position { ledger: 3, entry: 7 }));
-        assert_eq!(target_position(&id(3, u64::MAX)), TargetPosition::At(Position { ledger: 3, entry: 0 }));
+        assert_eq!(target_position(&id(u64::MAX, u64::MAX)), SubscriptionStart::Earliest);
+        assert_eq!(target_position(&id(i64::MAX as u64, i64::MAX as u64)), SubscriptionStart::Latest);
+        assert_eq!(target_position(&id(3, 7)), SubscriptionStart::At(Position { ledger: 3, entry: 7 }));
+        assert_eq!(
+            target_position(&id(3, u64::MAX)),
+            SubscriptionStart::At(Position { ledger: 3, entry: 0 })
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Handlers for SEEK, GET_LAST_MESSAGE_ID and CONSUMER_STATS.
 
 use bytes::Bytes;
-use weir_broker::{LastEntry, TopicBounds};
+use weir_broker::{LastEntry, SubscriptionStart, TopicBounds};
 use weir_pulsar_common::{ClientKind, ConnectionError, RequestError, frames};
 use weir_types::{MessagePosition, SeekTo};
 use weir_wire::pulsar::command::{
@@ -12,7 +12,7 @@ use weir_wire::pulsar::entry::Entry;
 use weir_wire::pulsar::{ServerError, ack_set};
 
 use super::Connection;
-use super::consumer::{TargetPosition, target_position};
+use super::consumer::target_position;
 use crate::errors::refusal;
 
 impl Connection<'_> {
@@ -42,11 +42,12 @@ impl Connection<'_> {
         let handle = self.consumers.get_mut(&request.consumer_id).ok_or_else(RequestError::no_consumer)?;
         let target = match (&request.message_id, request.message_publish_time) {
             (Some(id), _) => match target_position(id) {
-                TargetPosition::Earliest => SeekTo::Earliest,
-                TargetPosition::Latest => SeekTo::Latest,
+                SubscriptionStart::Earliest => SeekTo::Earliest,
+                SubscriptionStart::Latest => SeekTo::Latest,
+                SubscriptionStart::Since(time) => SeekTo::PublishTime(time),
                 // The Java client lists the target message and those after it in an `ack_set`. Other clients
                 // skip earlier messages themselves.
-                TargetPosition::At(position) => match ack_set::first_unacked(&id.ack_set) {
+                SubscriptionStart::At(position) => match ack_set::first_unacked(&id.ack_set) {
                     Some(index) if position.entry == id.entry_id => {
                         SeekTo::Message(MessagePosition { position, index })
                     }
@@ -62,7 +63,7 @@ impl Connection<'_> {
         handle.consumer.seek(target).await.map_err(refusal)?;
         if let (ClientKind::Go(_), Some(id)) = (self.kind, &request.message_id) {
             handle.discards_below =
-                if let TargetPosition::At(position) = target_position(id) { Some(position) } else { None };
+                if let SubscriptionStart::At(position) = target_position(id) { Some(position) } else { None };
             if handle.discards_below.is_some() {
                 tracing::warn!(
                     topic = %handle.topic, subscription = handle.subscription,
