@@ -252,7 +252,7 @@ impl Connection<'_> {
             Command::Pong(_) => Ok(()),
             Command::AuthResponse(response) => self.refresh(response).await,
             Command::PartitionedTopicMetadata(request) => self.partitions(request).await,
-            Command::LookupTopic(request) => self.lookup(&request).await,
+            Command::LookupTopic(request) => self.lookup(request).await,
             Command::GetTopicsOfNamespace(request) => self.list_topics(request).await,
             Command::Producer(request) => self.add_producer(request, lease).await,
             Command::CloseProducer(request) => self.close_producer(request).await,

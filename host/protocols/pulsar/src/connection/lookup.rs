@@ -10,6 +10,7 @@ use weir_wire::pulsar::command::{
 
 use super::Connection;
 use crate::errors::refusal;
+use crate::permissions;
 use crate::transactions::COORDINATOR_TOPIC;
 
 /// Validates the listener name in a lookup. weir has one advertised address and no named listeners.
@@ -41,21 +42,17 @@ impl Connection<'_> {
             Ok(topic) => self.service.broker.partitions(&topic, may_create).map_err(refusal),
             Err(error) => Err(RequestError::for_partition_metadata(error)),
         };
-        let mut response =
-            CommandPartitionedTopicMetadataResponse { request_id: request.request_id, ..Default::default() };
-        match found {
+        let response = match found {
             // Write both fields even when zero: clients treat a missing field as a failure.
-            Ok(partitions) => {
-                response.partitions = Some(partitions.unwrap_or(0));
-                response.response = Some(MetadataLookupType::Success as i32);
-            }
-            Err(error) => {
-                response.response = Some(MetadataLookupType::Failed as i32);
-                response.error = Some(error.code as i32);
-                response.message = Some(error.text);
-            }
-        }
-        Ok(self.responses.push_ready(frames::simple(response)).await?)
+            Ok(partitions) => frames::simple(CommandPartitionedTopicMetadataResponse {
+                request_id: request.request_id,
+                partitions: Some(partitions.unwrap_or(0)),
+                response: Some(MetadataLookupType::Success as i32),
+                ..Default::default()
+            }),
+            Err(error) => frames::simple(permissions::refusal(&request.into(), error)),
+        };
+        Ok(self.responses.push_ready(response).await?)
     }
 
     pub(super) fn require_namespace(&self, namespace: &NamespaceName) -> Result<(), BrokerError> {
@@ -67,29 +64,25 @@ impl Connection<'_> {
 
     /// Handles LOOKUP. Returns this broker if the namespace exists. As in Pulsar, PRODUCER and SUBSCRIBE
     /// check whether the topic exists.
-    pub(super) async fn lookup(&self, request: &CommandLookupTopic) -> Result<(), ConnectionError> {
-        let mut response =
-            CommandLookupTopicResponse { request_id: request.request_id, ..Default::default() };
+    pub(super) async fn lookup(&self, request: CommandLookupTopic) -> Result<(), ConnectionError> {
         let name = TopicName::new(&request.topic).map_err(RequestError::from).and_then(|name| {
             check_listener_name(request.advertised_listener_name()).map_err(RequestError::not_allowed)?;
             self.require_namespace(&name.namespace()).map_err(refusal)?;
             self.service.listing.record_lookup(&self.client, &name, &request.topic);
             Ok(())
         });
-        match name {
-            Ok(()) => {
-                response.broker_service_url = self.service.urls.plain_url(self.local);
-                response.broker_service_url_tls = self.service.urls.tls_url(self.local);
-                response.response = Some(LookupType::Connect as i32);
-                response.authoritative = Some(true);
-                response.proxy_through_service_url = Some(false);
-            }
-            Err(error) => {
-                response.response = Some(LookupType::Failed as i32);
-                response.error = Some(error.code as i32);
-                response.message = Some(error.text);
-            }
-        }
-        Ok(self.responses.push_ready(frames::simple(response)).await?)
+        let response = match name {
+            Ok(()) => frames::simple(CommandLookupTopicResponse {
+                request_id: request.request_id,
+                broker_service_url: self.service.urls.plain_url(self.local),
+                broker_service_url_tls: self.service.urls.tls_url(self.local),
+                response: Some(LookupType::Connect as i32),
+                authoritative: Some(true),
+                proxy_through_service_url: Some(false),
+                ..Default::default()
+            }),
+            Err(error) => frames::simple(permissions::refusal(&request.into(), error)),
+        };
+        Ok(self.responses.push_ready(response).await?)
     }
 }
