@@ -4,7 +4,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOwned};
@@ -291,8 +291,7 @@ pub(super) fn target_position(id: &MessageIdData) -> SubscriptionStart {
 }
 
 fn seconds_ago(seconds: u64) -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX).saturating_sub(seconds.saturating_mul(1000))
+    weir_model::timestamp(SystemTime::now()).saturating_sub(seconds.saturating_mul(1000))
 }
 
 /// The task that sends one consumer's deliveries.

@@ -51,9 +51,7 @@ pub(super) fn append_message(queue: &Queue, entry: &QueueEntry, body: &mut Bytes
 
 /// Returns the current time in milliseconds since the Unix epoch.
 pub(super) fn now() -> i64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::SystemTime::UNIX_EPOCH);
-    // A clock before 1970 is treated as 0.
-    signed(u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX))
+    signed(weir_model::timestamp(std::time::SystemTime::now()))
 }
 
 #[cfg(test)]
