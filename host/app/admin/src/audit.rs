@@ -15,7 +15,7 @@ use weir_types::ClassName;
 use weir_types::access::Permission;
 
 use super::access::Access;
-use super::errors::{ApiError, ApiResult};
+use super::errors::{ApiError, ApiResult, check_limit};
 use super::extractors::QueryParams;
 use super::route_builder::{Api, get};
 
@@ -47,10 +47,7 @@ async fn list(
     QueryParams(params): QueryParams<AuditParams>,
 ) -> ApiResult<Json<Vec<AuditRecord>>> {
     let AuditParams { since, limit, target, role } = params;
-    let limit = limit.unwrap_or(DEFAULT_LIMIT);
-    if limit > MAX_LIMIT {
-        return Err(ApiError::bad_request(format!("limit is {limit}, expected at most {MAX_LIMIT}")));
-    }
+    let limit = check_limit(limit, DEFAULT_LIMIT, MAX_LIMIT)?;
     let now = SystemTime::now();
     let since = since.map_or(now - DEFAULT_AGE, |millis| {
         SystemTime::UNIX_EPOCH + Duration::from_millis(millis.min(weir_model::timestamp(now) + 1))

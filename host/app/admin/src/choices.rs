@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use tokio::sync::Semaphore;
 use tracing::{error, info, warn};
 use weir_filter::{Binding, BindingError, Bindings, Target};
@@ -128,9 +127,7 @@ impl Choices {
             let _permit = permit;
             change(this)
         });
-        done.await.map_err(|error| {
-            ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the change was aborted: {error}"))
-        })?
+        done.await.map_err(|error| ApiError::internal(format!("the change was aborted: {error}")))?
     }
 }
 

@@ -1,5 +1,7 @@
 //! Admin API errors and the mapping from internal errors to HTTP status codes.
 
+use std::fmt::Display;
+
 use axum::Json;
 use axum::body::to_bytes;
 use axum::http::{StatusCode, header};
@@ -51,6 +53,10 @@ impl ApiError {
         Self::new(StatusCode::METHOD_NOT_ALLOWED, reason)
     }
 
+    pub(super) fn internal(reason: impl Display) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, reason.to_string())
+    }
+
     pub(super) fn unavailable() -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "weir is shutting down")
     }
@@ -58,6 +64,16 @@ impl ApiError {
     pub(super) fn too_large(subject: &str, bytes: u64, limit: u64, key: &str) -> Self {
         let reason = format!("{subject} is {bytes} bytes, the limit is {limit} ({key})");
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, reason)
+    }
+}
+
+/// Returns the `limit` parameter of a request, or `default` if there is none. Fails if it exceeds `max`.
+pub(super) fn check_limit(limit: Option<usize>, default: usize, max: usize) -> ApiResult<usize> {
+    match limit.unwrap_or(default) {
+        limit if limit > max => {
+            Err(ApiError::bad_request(format!("limit is {limit}, expected at most {max}")))
+        }
+        limit => Ok(limit),
     }
 }
 

@@ -324,7 +324,5 @@ pub(super) async fn blocking<T: Send + 'static>(
 ) -> ApiResult<T> {
     let extensions = Arc::clone(&admin.extensions);
     let done = tokio::task::spawn_blocking(move || work(&extensions)).await;
-    done.map_err(|error| {
-        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the operation was aborted: {error}"))
-    })
+    done.map_err(|error| ApiError::internal(format!("the operation was aborted: {error}")))
 }

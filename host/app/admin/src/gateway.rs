@@ -51,12 +51,8 @@ fn shared_state(admin: &Shared) -> ApiResult<&SharedState> {
     admin.shared_state.as_ref().ok_or_else(|| ApiError::not_found("this weir has no gateway.state"))
 }
 
-fn store_failure(error: &std::io::Error) -> ApiError {
-    ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
-}
-
 async fn init(access: Access, _: NoBody) -> ApiResult<Json<GatewayInit>> {
-    let outcome = shared_state(&access.admin)?.init().await.map_err(|error| store_failure(&error))?;
+    let outcome = shared_state(&access.admin)?.init().await.map_err(ApiError::internal)?;
     if outcome.created {
         access
             .audit("state.init", AuditRecord { target: "gateway.state".to_owned(), ..AuditRecord::default() })
@@ -76,7 +72,7 @@ async fn forget(
     QueryParams(InstanceName { instance: name }): QueryParams<InstanceName>,
     _: NoBody,
 ) -> ApiResult<StatusCode> {
-    if !shared_state(&access.admin)?.forget(name.clone()).await.map_err(|error| store_failure(&error))? {
+    if !shared_state(&access.admin)?.forget(name.clone()).await.map_err(ApiError::internal)? {
         return Err(ApiError::not_found("no other instance has this name; see `weir gateway status`"));
     }
     access.audit("instance.forget", AuditRecord { target: name, ..AuditRecord::default() }).await;

@@ -14,7 +14,7 @@ use weir_types::access::Permission;
 use weir_types::{Kind, ListRequest, Mode, NamespaceName};
 
 use super::access::Access;
-use super::errors::{ApiError, ApiResult};
+use super::errors::{ApiError, ApiResult, check_limit};
 use super::extensions::blocking;
 use super::extractors::{NoBody, QueryParams, RequestBody, from_json};
 use super::lookup::require_namespace;
@@ -74,15 +74,13 @@ async fn switch(admin: &Shared, chosen: Option<ChosenLister>) -> ApiResult<()> {
 
 /// Validates a lister, and writes it to the shared state if there is one. Blocks.
 fn validate_and_share(admin: &Admin, chosen: Option<&ChosenLister>) -> ApiResult<()> {
-    let unshared =
-        |error: std::io::Error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
     // Another instance may just have registered the class.
-    admin.shared_state.iter().try_for_each(|state| state.refresh().map_err(unshared))?;
+    admin.shared_state.iter().try_for_each(|state| state.refresh().map_err(ApiError::internal))?;
     let file = admin.listing.config();
     let (class, config) = chosen.map_or((&file.class, &file.config), |it| (&it.class, &it.config));
     let usable = admin.extensions.configured(class, Kind::Lister, config.as_ref());
     usable.map_err(|error| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))?;
-    admin.shared_state.iter().try_for_each(|state| state.set_lister(chosen).map_err(unshared))
+    admin.shared_state.iter().try_for_each(|state| state.set_lister(chosen).map_err(ApiError::internal))
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -103,10 +101,7 @@ async fn preview(
 ) -> ApiResult<Json<ListingPreview>> {
     /// No real connection has this id.
     const CONNECTION: u64 = u64::MAX - 1;
-    let (admin, limit) = (&access.admin, params.limit.unwrap_or(DEFAULT_LIMIT));
-    if limit > MAX_LIMIT {
-        return Err(ApiError::bad_request(format!("limit is {limit}, expected at most {MAX_LIMIT}")));
-    }
+    let (admin, limit) = (&access.admin, check_limit(params.limit, DEFAULT_LIMIT, MAX_LIMIT)?);
     let properties = properties::parse(&params.properties).map_err(ApiError::bad_request)?;
     require_namespace(admin, &namespace)?;
     let mut warnings = Vec::from_iter(role_warning(&access, params.role.as_deref(), &namespace).await?);

@@ -15,7 +15,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::future::OptionFuture;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder};
@@ -35,7 +35,7 @@ use weir_types::LatencyHistogram;
 
 use super::Admin;
 use super::backend::Totals;
-use super::errors::ApiError;
+use super::errors::{ApiError, ApiResult};
 use super::status::unready_reason;
 use super::{MAX_FOLLOWERS, Shared};
 use format::{Format, Label};
@@ -74,7 +74,7 @@ struct LogLabels {
 }
 
 /// Collects and encodes the current values of all metrics.
-pub(super) async fn scrape(admin: Shared, headers: HeaderMap) -> Response {
+pub(super) async fn scrape(admin: Shared, headers: HeaderMap) -> ApiResult<Response> {
     let format = Format::negotiate(&headers);
     let (pulsar, rocketmq, unready) = tokio::join!(
         admin.backend().usage(),
@@ -108,14 +108,10 @@ pub(super) async fn scrape(admin: Shared, headers: HeaderMap) -> Response {
         registry.register("weir_log_followers", help, gauge(followers as u64));
         format.encode(&registry)
     });
-    let failed = |reason: String| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, reason).into_response();
-    match text.await {
-        Ok(Ok(text)) => {
-            ([(header::CONTENT_TYPE, format.content_type()), (header::VARY, "Accept")], text).into_response()
-        }
-        Ok(Err(error)) => failed(format!("cannot encode metrics: {error}")),
-        Err(error) => failed(format!("metrics collection was aborted: {error}")),
-    }
+    let text =
+        text.await.map_err(|error| ApiError::internal(format!("metrics collection was aborted: {error}")))?;
+    let text = text.map_err(|error| ApiError::internal(format!("cannot encode metrics: {error}")))?;
+    Ok(([(header::CONTENT_TYPE, format.content_type()), (header::VARY, "Accept")], text).into_response())
 }
 
 fn shared_state(state: Option<&SharedState>, registry: &mut Registry) {

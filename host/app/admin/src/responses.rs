@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use axum::body::{Body, HttpBody as _, to_bytes};
 use axum::extract::{MatchedPath, Request, State};
-use axum::http::{Method, StatusCode};
+use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use tokio::sync::Semaphore;
@@ -56,6 +56,6 @@ pub(super) async fn limit(
     let (parts, body) = response.into_parts();
     match to_bytes(body, size).await {
         Ok(bytes) => Response::from_parts(parts, Body::from(with_guard(bytes, reservation))),
-        Err(error) => ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+        Err(error) => ApiError::internal(error).into_response(),
     }
 }

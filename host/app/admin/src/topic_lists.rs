@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use schemars::JsonSchema;
@@ -139,7 +139,7 @@ impl IntoResponse for TopicListResponse {
             Ok(()) => {
                 ([(header::CONTENT_TYPE, "application/json")], with_guard(json, self.0)).into_response()
             }
-            Err(error) => ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+            Err(error) => ApiError::internal(error).into_response(),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Searching and paging of long lists.
 
-use crate::errors::{ApiError, ApiResult};
+use crate::errors::{ApiResult, check_limit};
 
 const DEFAULT_LIMIT: usize = 50;
 const MAX_LIMIT: usize = 500;
@@ -19,10 +19,7 @@ impl Page {
         offset: Option<usize>,
         limit: Option<usize>,
     ) -> ApiResult<Self> {
-        let limit = limit.unwrap_or(DEFAULT_LIMIT);
-        if limit > MAX_LIMIT {
-            return Err(ApiError::bad_request(format!("limit is {limit}, expected at most {MAX_LIMIT}")));
-        }
+        let limit = check_limit(limit, DEFAULT_LIMIT, MAX_LIMIT)?;
         Ok(Self { search: search.unwrap_or_default().to_lowercase(), offset: offset.unwrap_or(0), limit })
     }
 
