@@ -18,7 +18,7 @@ use std::time::Duration;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::future::OptionFuture;
-use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder};
+use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::exemplar::Exemplar;
 use prometheus_client::metrics::family::Family;
@@ -39,39 +39,10 @@ use super::errors::{ApiError, ApiResult};
 use super::status::unready_reason;
 use super::{MAX_FOLLOWERS, Shared};
 use format::{Format, Label};
+use series::{Labels, version_labels};
 
 /// Time after which an unfinished readiness check counts as failed. It is well below the usual scrape timeout.
 const READINESS_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Labels that identify an extension version.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct VersionLabels {
-    class: Label,
-    version: Label,
-}
-
-/// Labels for an extension version and its artifact form.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct FormLabels {
-    class: Label,
-    version: Label,
-    form: Label,
-}
-
-/// Labels for a verdict or failure kind of an extension version.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OutcomeLabels {
-    class: Label,
-    version: Label,
-    outcome: Label,
-}
-
-/// Labels for the guest log lines of a class, across all its versions.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct LogLabels {
-    class: Label,
-    outcome: &'static str,
-}
 
 /// Collects and encodes the current values of all metrics.
 pub(super) async fn scrape(admin: Shared, headers: HeaderMap) -> ApiResult<Response> {
@@ -255,10 +226,11 @@ fn extensions(extensions: &weir_registry::Registry, registry: &mut Registry) {
     sub_registry.register_with_unit("memory", help, Unit::Bytes, versions.memory);
     let help = "Wall-clock time to compile a component or load it from the cache";
     sub_registry.register_with_unit("version_compile", help, Unit::Seconds, versions.compiling);
-    let lines = Family::<LogLabels, Counter>::default();
+    let lines = Family::<Labels, Counter>::default();
     for LogMetrics { class, logged, dropped } in log_metrics() {
         for (outcome, count) in [("logged", logged), ("dropped", dropped)] {
-            lines.get_or_create(&LogLabels { class: Label::new(&class), outcome }).inc_by(count);
+            let labels = vec![("class", Label::new(&class)), ("outcome", Label::new(outcome))];
+            lines.get_or_create(&labels).inc_by(count);
         }
     }
     let help = "Guest log lines; dropped lines exceeded the rate limit of the class";
@@ -279,7 +251,7 @@ impl EncodeMetric for CallHistogram {
         // The encoder represents the `+Inf` bucket as `f64::MAX`.
         let buckets = times.buckets().map(|(bound, n)| (if bound.is_finite() { bound } else { f64::MAX }, n));
         let buckets: Vec<(f64, u64)> = buckets.collect();
-        let no_exemplars: Option<&HashMap<usize, Exemplar<VersionLabels, f64>>> = None;
+        let no_exemplars: Option<&HashMap<usize, Exemplar<Labels, f64>>> = None;
         encoder.encode_histogram(sum.as_secs_f64(), times.count(), &buckets, no_exemplars)
     }
 
@@ -291,32 +263,26 @@ impl EncodeMetric for CallHistogram {
 /// Per-version metrics: which versions are active, and each version's totals since startup.
 #[derive(Default)]
 struct VersionMetrics {
-    active: Family<FormLabels, Gauge>,
-    messages: Family<OutcomeLabels, Counter>,
-    calls: Family<OutcomeLabels, Counter>,
-    late_calls: Family<VersionLabels, Counter>,
-    listings: Family<VersionLabels, Counter>,
-    times: Family<VersionLabels, CallHistogram>,
-    instances: Family<VersionLabels, Gauge>,
-    memory: Family<VersionLabels, Gauge>,
-    compiling: Family<VersionLabels, Counter<f64, AtomicU64>>,
+    active: Family<Labels, Gauge>,
+    messages: Family<Labels, Counter>,
+    calls: Family<Labels, Counter>,
+    late_calls: Family<Labels, Counter>,
+    listings: Family<Labels, Counter>,
+    times: Family<Labels, CallHistogram>,
+    instances: Family<Labels, Gauge>,
+    memory: Family<Labels, Gauge>,
+    compiling: Family<Labels, Counter<f64, AtomicU64>>,
 }
 
 impl VersionMetrics {
     fn add_active(&self, extension: &ExtensionInfo) {
         let Extension { class, version, form, .. } = &extension.summary;
-        let labels =
-            FormLabels { class: Label::new(class), version: Label::new(version), form: Label::new(form) };
+        let labels = version_labels(class, version, Some(("form", form.as_str())));
         self.active.get_or_create(&labels).set(i64::from(extension.status == ExtensionStatus::Active));
     }
 
     fn add(&self, VersionTotals { class, version, counts }: VersionTotals) {
-        let (class, version) = (Label::new(class), Label::new(version));
-        let outcome_labels = |outcome: &str| OutcomeLabels {
-            class: class.clone(),
-            version: version.clone(),
-            outcome: Label::new(outcome),
-        };
+        let outcome_labels = |outcome: &str| version_labels(&class, &version, Some(("outcome", outcome)));
         let CallStats { calls, accepted, rejected, rescheduled, failed, answered, failed_calls, .. } =
             &counts;
         for (outcome, count) in
@@ -329,7 +295,7 @@ impl VersionMetrics {
         for (kind, count) in failed_calls {
             self.calls.get_or_create(&outcome_labels(kind)).inc_by(*count);
         }
-        let labels = VersionLabels { class, version };
+        let labels = version_labels(&class, &version, None);
         self.listings.get_or_create(&labels).inc_by(*answered);
         self.late_calls.get_or_create(&labels).inc_by(counts.late_calls);
         for (family, current) in [(&self.instances, counts.instances), (&self.memory, counts.memory)] {

@@ -7,17 +7,15 @@ use prometheus_client::registry::Registry;
 use weir_filter::Shadows;
 use weir_model::Diff;
 
-use super::format::Label;
-use super::{OutcomeLabels, VersionLabels};
+use super::series::{Labels, version_labels};
 
 pub(super) fn register(shadows: &Shadows, registry: &mut Registry) {
-    let evaluating = Family::<VersionLabels, Gauge>::default();
-    let messages = Family::<OutcomeLabels, Counter>::default();
+    let evaluating = Family::<Labels, Gauge>::default();
+    let messages = Family::<Labels, Counter>::default();
     for Diff { class, candidate, state, messages: compared, agreements, skipped, unreached, .. } in
         shadows.diffs()
     {
-        let (class, version) = (Label::new(class), Label::new(candidate.version));
-        let labels = VersionLabels { class: class.clone(), version: version.clone() };
+        let labels = version_labels(&class, &candidate.version, None);
         evaluating.get_or_create(&labels).set(i64::from(state == "judging"));
         for (outcome, count) in [
             ("agreed", agreements),
@@ -25,11 +23,7 @@ pub(super) fn register(shadows: &Shadows, registry: &mut Registry) {
             ("skipped", skipped),
             ("unreached", unreached),
         ] {
-            let labels = OutcomeLabels {
-                class: class.clone(),
-                version: version.clone(),
-                outcome: Label::new(outcome),
-            };
+            let labels = version_labels(&class, &candidate.version, Some(("outcome", outcome)));
             messages.get_or_create(&labels).inc_by(count);
         }
     }

@@ -1,5 +1,6 @@
 //! Metrics that have one series for each topic, subscription or group.
 
+use std::fmt::Display;
 use std::sync::atomic::AtomicU64;
 
 use prometheus_client::metrics::counter::Counter;
@@ -10,7 +11,7 @@ use weir_types::TopicName;
 
 use super::format::Label;
 
-type Labels = Vec<(&'static str, Label)>;
+pub(super) type Labels = Vec<(&'static str, Label)>;
 
 /// Returns Pulsar's labels for a topic, or for one of its subscriptions.
 pub(super) fn pulsar_labels(cluster: &str, topic: &TopicName, subscription: Option<&str>) -> Labels {
@@ -20,6 +21,17 @@ pub(super) fn pulsar_labels(cluster: &str, topic: &TopicName, subscription: Opti
         ("topic", Label::new(topic)),
     ];
     labels.extend(subscription.map(|name| ("subscription", Label::new(name))));
+    labels
+}
+
+/// Returns the labels of an extension version, followed by `extra`, which is a name and a value.
+pub(super) fn version_labels(
+    class: impl Display,
+    version: impl Display,
+    extra: Option<(&'static str, &str)>,
+) -> Labels {
+    let mut labels = vec![("class", Label::new(class)), ("version", Label::new(version))];
+    labels.extend(extra.map(|(name, value)| (name, Label::new(value))));
     labels
 }
 
