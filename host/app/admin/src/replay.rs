@@ -20,7 +20,7 @@ use tracing::info;
 use weir_filter::ShadowReplay;
 use weir_inspect::{Replay, Start};
 use weir_model::ReplayEvent;
-use weir_registry::{Candidate, Source};
+use weir_registry::Candidate;
 use weir_types::{ClassName, Position, TopicName};
 
 use super::access::Access;
@@ -30,7 +30,7 @@ use super::extractors::QueryParams;
 use super::listener::Peer;
 use super::ndjson::{self, KEEP_ALIVE_BYTES, line};
 use super::ownership::check_use;
-use super::upload::read_artifact;
+use super::upload::read_upload;
 use super::{Admin, MAX_REPLAYS, Shared};
 
 /// Number of messages to evaluate if the request has no `count` parameter.
@@ -60,13 +60,14 @@ pub(super) struct ReplayParams {
     count: Option<u64>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
-enum StartPosition {
-    #[default]
-    Earliest,
-    At(Position),
-    Since(u64),
+struct StartPosition(Start);
+
+impl Default for StartPosition {
+    fn default() -> Self {
+        Self(Start::At(Position { ledger: 0, entry: 0 }))
+    }
 }
 
 impl TryFrom<String> for StartPosition {
@@ -80,15 +81,15 @@ impl TryFrom<String> for StartPosition {
             )
         };
         if text == "earliest" {
-            return Ok(Self::Earliest);
+            return Ok(Self::default());
         }
         let mut parts = text.split(':');
         let number = |part: Option<&str>| part.and_then(|part| part.parse::<u64>().ok());
         match (number(parts.next()), parts.next(), parts.count()) {
-            (Some(millis), None, _) => Ok(Self::Since(millis)),
+            (Some(millis), None, _) => Ok(Self(Start::Since(millis))),
             (Some(ledger), entry, 0..=2) => {
                 let entry = number(entry).ok_or_else(invalid)?;
-                Ok(Self::At(Position { ledger, entry }))
+                Ok(Self(Start::At(Position { ledger, entry })))
             }
             _ => Err(invalid()),
         }
@@ -132,12 +133,7 @@ pub(super) async fn replay(
     })?;
     let candidate = candidate(&admin, &class, access.peer, &headers, body).await?;
     let config = binding_config(&admin, &name, params.subscription.as_deref(), &class)?;
-    let start = match params.from {
-        StartPosition::Earliest => Start::At(Position { ledger: 0, entry: 0 }),
-        StartPosition::At(position) => Start::At(position),
-        StartPosition::Since(millis) => Start::Since(millis),
-    };
-    let replay = admin.backend().replay(&name, params.subscription.as_deref(), start).await?;
+    let replay = admin.backend().replay(&name, params.subscription.as_deref(), params.from.0).await?;
     let share = admin.options.replay_share.0;
     // This may configure an extension, which can block for up to its deadline.
     let evaluator =
@@ -175,8 +171,8 @@ async fn candidate(
     body: Body,
 ) -> ApiResult<Arc<Candidate>> {
     let from = format!("POST from {peer}");
-    let (source, _permit) = read_artifact(admin, class.clone(), false, from, headers, body).await?;
-    if matches!(&source, Source::Upload { bytes, .. } if bytes.is_empty()) {
+    let (upload, _permit) = read_upload(admin, false, from, headers, body).await?;
+    if upload.bytes.is_empty() {
         let none = || {
             ApiError::not_found(format!("{class} has no candidate, and the request contains no component"))
         };
@@ -186,6 +182,7 @@ async fn candidate(
             Some(reason) => Err(ApiError::conflict(format!("the candidate of {class} is stopped: {reason}"))),
         };
     }
+    let source = upload.into_source(class.clone());
     Ok(blocking(admin, move |extensions| extensions.load_for_replay(source)).await??)
 }
 
@@ -295,12 +292,12 @@ mod tests {
 
     #[test]
     fn parses_start_position() {
-        let at = StartPosition::At(Position { ledger: 7, entry: 9 });
-        check("earliest", StartPosition::Earliest);
+        let at = StartPosition(Start::At(Position { ledger: 7, entry: 9 }));
+        check("earliest", StartPosition(Start::At(Position { ledger: 0, entry: 0 })));
         check("7:9", at);
         check("7:9:-1", at);
         check("7:9:2:5", at);
-        check("1764500000000", StartPosition::Since(1_764_500_000_000));
+        check("1764500000000", StartPosition(Start::Since(1_764_500_000_000)));
         for invalid in ["", "latest", "7:", ":9", "7:x", "7:9:1:2:3", "-1:-1"] {
             let error = StartPosition::try_from(invalid.to_owned()).unwrap_err();
             assert!(

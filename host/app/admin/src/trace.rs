@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
@@ -52,13 +52,13 @@ async fn trace(
         trace,
         keep_alive_interval,
         stop: admin.stop.clone(),
-        started: false,
         shows_rocketmq: access.caller.is_superuser,
     };
     let lines = stream::unfold(follower, |mut follower| async move {
         let text = follower.next().await?;
-        Some((Ok::<_, std::convert::Infallible>(text), follower))
+        Some((text, follower))
     });
+    let lines = stream::iter([ndjson::keep_alive_line()]).chain(lines).map(Ok::<_, std::convert::Infallible>);
     Ok(ndjson::response(Body::from_stream(lines)))
 }
 
@@ -66,7 +66,6 @@ struct Follower {
     trace: Trace,
     keep_alive_interval: Duration,
     stop: CancellationToken,
-    started: bool,
     /// RocketMQ topics are named as if they were in public/default, but belong to no tenant.
     shows_rocketmq: bool,
 }
@@ -74,9 +73,6 @@ struct Follower {
 impl Follower {
     /// Returns the next line, or `None` at the end of the stream.
     async fn next(&mut self) -> Option<String> {
-        if !std::mem::replace(&mut self.started, true) {
-            return Some(ndjson::keep_alive_line());
-        }
         let lost = self.trace.dropped();
         if lost > 0 {
             return Some(ndjson::line(&TraceLine { lost: Some(lost), decision: None }, 0));

@@ -3,8 +3,7 @@
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderMap, StatusCode, header};
 use tokio::sync::SemaphorePermit;
-use weir_registry::{MAX_SIGNATURE_BYTES, Source, Upload};
-use weir_types::ClassName;
+use weir_registry::{MAX_SIGNATURE_BYTES, Upload};
 
 use super::Admin;
 use super::errors::{ApiError, ApiResult};
@@ -55,19 +54,6 @@ pub(super) async fn read_upload<'a>(
         return Err(ApiError::bad_request(reason));
     }
     Ok((Upload { bytes, crc32, sha256, signature, config, force, from }, permit))
-}
-
-/// Like [`read_upload`], for a request that names the class.
-pub(super) async fn read_artifact<'a>(
-    admin: &'a Admin,
-    class: ClassName,
-    force: bool,
-    from: String,
-    headers: &HeaderMap,
-    body: Body,
-) -> ApiResult<(Source, SemaphorePermit<'a>)> {
-    let (upload, permit) = read_upload(admin, force, from, headers, body).await?;
-    Ok((upload.into_source(class), permit))
 }
 
 /// Returns the length of the signature, which is in the body between any configuration and the artifact.
