@@ -11,8 +11,8 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use weir_model::AuditRecord;
-use weir_types::ClassName;
 use weir_types::access::Permission;
+use weir_types::{ClassName, TopicName};
 
 use super::access::Access;
 use super::errors::{ApiError, ApiResult, check_limit};
@@ -84,6 +84,12 @@ pub(super) fn of_class(class: &ClassName) -> AuditRecord {
         tenant: class.tenant().map(str::to_owned),
         ..AuditRecord::default()
     }
+}
+
+/// Returns a record about a topic.
+pub(super) fn of_topic(topic: &TopicName, detail: String) -> AuditRecord {
+    let (target, tenant) = (topic.to_string(), Some(topic.namespace().tenant().to_owned()));
+    AuditRecord { target, tenant, detail: Some(detail), ..AuditRecord::default() }
 }
 
 /// Returns the SHA-256 of a request body, in hex.

@@ -99,8 +99,8 @@ async fn rejected_files(access: Access) -> ApiResult<Json<Vec<RejectedFile>>> {
 }
 
 /// Lists the unregistered classes that `listing.class` or a binding references, with the consequence of each.
-pub(super) async fn missing(admin: Shared, access: Access) -> ApiResult<Json<Vec<MissingClass>>> {
-    let mut missing = Vec::new();
+pub(super) async fn missing(access: Access) -> ApiResult<Json<Vec<MissingClass>>> {
+    let (admin, mut missing) = (&access.admin, Vec::new());
     let choice = admin.listing.choice();
     let lister = &choice.class;
     if access.caller.is_superuser && admin.extensions.info(lister).is_none() {
@@ -115,11 +115,10 @@ pub(super) async fn missing(admin: Shared, access: Access) -> ApiResult<Json<Vec
     }
     bindings.retain(|class, _| admin.extensions.info(class).is_none());
     missing.extend(bindings.into_iter().map(|(class, n)| {
-        let name =
-            if n == 1 { "referenced by 1 binding".to_owned() } else { format!("referenced by {n} bindings") };
+        let noun = if n == 1 { "binding" } else { "bindings" };
         let reason = format!(
-            "{name}: delivery to the bound subscriptions is paused until it is registered, unless \
-                 the failure policy is deliver"
+            "referenced by {n} {noun}: delivery to the bound subscriptions is paused until it is \
+             registered, unless the failure policy is deliver"
         );
         MissingClass { class: class.to_string(), reason, other: Map::new() }
     }));
@@ -298,14 +297,13 @@ async fn config(admin: Shared, class: ClassName) -> ApiResult<Json<Value>> {
 }
 
 async fn set_config(
-    admin: Shared,
     access: Access,
     class: ClassName,
     RequestBody(body): RequestBody,
 ) -> ApiResult<StatusCode> {
     let config: Value = from_json(&body, "a JSON configuration")?;
     let record = AuditRecord { sha256: audit::digest(&body), ..audit::of_class(&class) };
-    blocking(&admin, move |extensions| extensions.set_config(&class, config)).await??;
+    blocking(&access.admin, move |extensions| extensions.set_config(&class, config)).await??;
     access.audit("config.set", record).await;
     Ok(StatusCode::NO_CONTENT)
 }

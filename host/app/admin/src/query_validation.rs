@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::extract::{MatchedPath, Query, Request, State};
 use axum::http::Method;
 use axum::middleware::Next;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 
 use super::errors::{ApiError, ApiResult};
 use super::signature::Operation;
@@ -87,11 +87,9 @@ pub(super) async fn validate_query(
     State(operations): State<Arc<[Operation]>>,
     request: Request,
     next: Next,
-) -> Response {
-    match check(&operations, &request) {
-        Ok(()) => next.run(request).await,
-        Err(error) => error.into_response(),
-    }
+) -> ApiResult<Response> {
+    check(&operations, &request)?;
+    Ok(next.run(request).await)
 }
 
 fn check(operations: &[Operation], request: &Request) -> ApiResult<()> {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use weir_broker::BrokerError;
 use weir_filter::consumer_filter::{Allowed, PROPERTY};
 use weir_inspect::Start;
-use weir_model::{AuditRecord, SubscriptionSummary};
+use weir_model::SubscriptionSummary;
 use weir_types::{MessagePosition, Position, SeekTo, TopicName};
 
 use super::access::Access;
@@ -21,7 +21,7 @@ use super::extractors::{NoBody, QueryParams};
 use super::lookup::combine_results;
 use super::quarantine::MessageId;
 use super::route_builder::{Api, get, post};
-use super::{Admin, Shared};
+use super::{Admin, audit};
 
 /// Number of partitions that one request works on at a time.
 const CONCURRENT_PARTITIONS: usize = 8;
@@ -67,12 +67,12 @@ struct SubscriptionRow {
 }
 
 async fn list(
-    admin: Shared,
     access: Access,
     QueryParams(ListParams { topic }): QueryParams<ListParams>,
 ) -> ApiResult<Json<Vec<SubscriptionRow>>> {
+    let admin = &access.admin;
     let partitions = admin.backend().partitions(&topic).await?;
-    let mut all = summaries(&admin, &partitions).await?;
+    let mut all = summaries(admin, &partitions).await?;
     for (name, row) in &mut all {
         let Some(activity) = admin.bindings.activity(&topic, name) else { continue };
         let bound = activity.binding.iter().flat_map(|binding| &binding.filters);
@@ -231,10 +231,7 @@ async fn apply(
 ) -> ApiResult<StatusCode> {
     let results: Vec<_> = stream::iter(changes).buffered(CONCURRENT_PARTITIONS).collect().await;
     if results.iter().any(Result::is_ok) {
-        let (target, tenant) = (topic.to_string(), Some(topic.namespace().tenant().to_owned()));
-        access
-            .audit(action, AuditRecord { target, tenant, detail: Some(detail), ..AuditRecord::default() })
-            .await;
+        access.audit(action, audit::of_topic(topic, detail)).await;
     }
     combine_results(results, |error| matches!(error, BrokerError::SubscriptionNotFound(_)))
 }

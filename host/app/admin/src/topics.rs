@@ -12,7 +12,6 @@ use weir_pulsar::check_listener_name;
 use weir_types::access::GrantScope;
 use weir_types::{Domain, NamespaceName, TopicName};
 
-use super::access::Access;
 use super::embedded::Embedded;
 use super::errors::{ApiError, ApiResult};
 use super::extractors::{ForceParams, PathNames, QueryParams, RequestBody, from_json};
@@ -282,7 +281,6 @@ async fn lookup(
     admin: Embedded,
     path: PathNames,
     QueryParams(params): QueryParams<LookupParams>,
-    Access { peer, .. }: Access,
     headers: HeaderMap,
 ) -> ApiResult<Json<LookupData>> {
     let name = path.topic_in(&path.domain)?;
@@ -299,8 +297,8 @@ async fn lookup(
         native_url: url,
         broker_url_ssl: tls_url.clone().unwrap_or_default(),
         broker_url_tls: tls_url,
-        http_url: (!peer.is_tls).then(|| format!("http://{host}")),
-        http_url_tls: peer.is_tls.then(|| format!("https://{host}")),
+        http_url: (!admin.access.peer.is_tls).then(|| format!("http://{host}")),
+        http_url_tls: admin.access.peer.is_tls.then(|| format!("https://{host}")),
     }))
 }
 

@@ -159,7 +159,7 @@ async fn overview(admin: Shared, access: Access) -> ApiResult<Json<Overview>> {
         items.extend_from_slice(&tenant.attention);
         left_out += tenant.left_out;
     }
-    for class in missing(access.admin.clone(), access.clone()).await?.0 {
+    for class in missing(access.clone()).await?.0 {
         items.push(Attention {
             class: Some(class.class),
             ..Attention::new(AttentionKind::MissingClass, class.reason)

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use weir_model::{AuditRecord, QuarantinePage, QuarantineReleased, QuarantinedMessage};
+use weir_model::{QuarantinePage, QuarantineReleased, QuarantinedMessage};
 use weir_pulsar_gateway::{Destination, Gateway, Origin};
 use weir_types::access::Permission;
 use weir_types::{MessagePosition, TopicName};
 
 use super::{ListParams, PageCursor, Quarantine, SelectParams, ShowParams};
-use crate::Admin;
 use crate::access::Access;
 use crate::errors::ApiResult;
+use crate::{Admin, audit};
 
 #[async_trait]
 impl Quarantine for Arc<Gateway> {
@@ -49,16 +49,9 @@ impl Quarantine for Arc<Gateway> {
         // A request that fails may still have published messages.
         let outcome =
             result.as_ref().map_or_else(ToString::to_string, |it| format!("{} messages", it.messages));
-        let record = AuditRecord {
-            target: topic.to_string(),
-            tenant: Some(topic.namespace().tenant().to_owned()),
-            detail: Some(format!(
-                "subscription {:?}, to {}: {outcome:.200}",
-                params.subscription, destination.topic
-            )),
-            ..AuditRecord::default()
-        };
-        access.audit("quarantine.release", record).await;
+        let detail =
+            format!("subscription {:?}, to {}: {outcome:.200}", params.subscription, destination.topic);
+        access.audit("quarantine.release", audit::of_topic(&topic, detail)).await;
         Ok(result?)
     }
 
