@@ -22,8 +22,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::Value;
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::{Value, json};
 use weir_auth::admin_token::TokenSource;
 use weir_broker::{BrokerOptions, Retention};
 use weir_filter::{Binding, DEFAULT_SHADOW_CPU_PPM, FilterRef, OnFailure, Origin, Target};
@@ -376,20 +376,18 @@ pub(crate) struct BindingEntry {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) subscription: Option<String>,
     /// Filters, in evaluation order.
-    pub(crate) filters: Vec<FilterEntry>,
+    #[serde(serialize_with = "serialize_filters")]
+    pub(crate) filters: Vec<FilterRef>,
     /// Policy for a message that a filter fails on.
     #[serde(default)]
     pub(crate) on_failure: OnFailure,
 }
 
-/// A filter in a binding: a class name, optionally with a configuration.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-#[serde(untagged)]
-pub(crate) enum FilterEntry {
-    /// A bare class name, such as `"demo.LateFlights"`.
-    Class(ClassName),
-    /// A class with a configuration, such as `{ class = "demo.LateFlights", config = { minutes = 5 } }`.
-    Configured(FilterRef),
+/// Writes a filter without a configuration as its bare class name, such as `"demo.LateFlights"`.
+fn serialize_filters<S: Serializer>(filters: &[FilterRef], serializer: S) -> Result<S::Ok, S::Error> {
+    let entry =
+        |filter: &FilterRef| if filter.config.is_some() { json!(filter) } else { json!(filter.class) };
+    serializer.collect_seq(filters.iter().map(entry))
 }
 
 impl Listen {
@@ -556,11 +554,6 @@ impl Config {
 }
 
 impl BindingEntry {
-    /// Returns the filters in evaluation order.
-    pub(crate) fn filters(&self) -> impl Iterator<Item = FilterRef> {
-        self.filters.iter().map(FilterEntry::to_ref)
-    }
-
     fn binding(&self) -> Result<Binding, String> {
         let target = match (&self.topic, &self.pattern, &self.group) {
             (Some(topic), None, None) => Target::Topic(topic.clone()),
@@ -577,26 +570,9 @@ impl BindingEntry {
         Ok(Binding {
             target,
             subscription: self.subscription.clone(),
-            filters: self.filters().collect(),
+            filters: self.filters.clone(),
             on_failure: self.on_failure,
             origin: Origin::File,
         })
-    }
-}
-
-impl<'de> Deserialize<'de> for FilterEntry {
-    /// Delegates to [`FilterRef`], which gives precise errors for invalid class names.
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let filter = FilterRef::deserialize(deserializer)?;
-        Ok(if filter.config.is_none() { Self::Class(filter.class) } else { Self::Configured(filter) })
-    }
-}
-
-impl FilterEntry {
-    fn to_ref(&self) -> FilterRef {
-        match self {
-            Self::Class(class) => FilterRef { class: class.clone(), config: None },
-            Self::Configured(filter) => filter.clone(),
-        }
     }
 }

@@ -534,7 +534,7 @@ fn bindings(config: &Config, findings: &mut Findings) {
     let mut seen = Vec::new();
     for (i, entry) in config.bindings.iter().enumerate() {
         let key = format!("bindings[{i}]");
-        for FilterRef { class, config } in entry.filters() {
+        for FilterRef { class, config } in &entry.filters {
             findings.config(&format!("{key}.filters.\"{class}\".config"), config.as_ref());
         }
         let binding = match entry.binding() {

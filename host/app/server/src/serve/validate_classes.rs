@@ -14,7 +14,7 @@ use weir_net::FileError;
 use weir_registry::{ConfigCheck, ExtensionInfo, Registry, RejectedFile, WatchOptions, Watcher};
 use weir_types::{ClassName, Form, Kind};
 
-use crate::config::{BindingEntry, Config, builtins, extensions_dir, registry_options};
+use crate::config::{Config, builtins, extensions_dir, registry_options};
 
 /// Result of validating the referenced classes.
 #[derive(Debug, Default)]
@@ -82,12 +82,12 @@ impl ClassReport {
         let class_errors: BTreeSet<String> =
             report.invalid.iter().map(|(_, reason)| reason.clone()).collect();
         for (i, entry) in config.bindings.iter().enumerate() {
-            for FilterRef { class, config } in entry.filters() {
+            for FilterRef { class, config } in &entry.filters {
                 let key = match config {
                     Some(_) => format!("bindings[{i}].filters.\"{class}\".config"),
                     None => format!("bindings[{i}].filters.\"{class}\""),
                 };
-                let fit = extensions.check_config(&class, Some(Kind::Filter), config.as_ref());
+                let fit = extensions.check_config(class, Some(Kind::Filter), config.as_ref());
                 // An invalid class configuration has already been reported above.
                 if !matches!(&fit, ConfigCheck::Invalid(reason) if class_errors.contains(&rejected(reason))) {
                     report.add(key, fit);
@@ -154,7 +154,7 @@ fn check_extensions(config: &Config, temp_dir: &Path, extensions: &Arc<Registry>
     }
     let lister = config.listing.class.clone();
     let bound: BTreeSet<ClassName> =
-        config.bindings.iter().flat_map(BindingEntry::filters).map(|filter| filter.class).collect();
+        config.bindings.iter().flat_map(|entry| &entry.filters).map(|filter| filter.class.clone()).collect();
     extensions.set_usage(move |class| match *class == lister {
         true => Some(Kind::Lister.into()),
         false => bound.contains(class).then(|| Kind::Filter.into()),
