@@ -135,10 +135,10 @@ pub(super) fn validate(config: &Config, findings: &mut Findings) {
     tls(config, findings);
     auth(config, findings);
     let plugins = &config.plugins;
-    findings.count("plugins.max-tenant-extensions", plugins.max_tenant_extensions, 0..=100_000);
+    findings.range("plugins.max-tenant-extensions", plugins.max_tenant_extensions, 0..=100_000);
     let sizes = || ByteSize(1 << 20)..=ByteSize(1 << 50);
-    findings.size("plugins.max-tenant-memory", plugins.max_tenant_memory, sizes());
-    findings.size("plugins.max-total-memory", plugins.max_total_memory, sizes());
+    findings.range("plugins.max-tenant-memory", plugins.max_tenant_memory, sizes());
+    findings.range("plugins.max-total-memory", plugins.max_total_memory, sizes());
 }
 
 fn tls(config: &Config, findings: &mut Findings) {
@@ -210,8 +210,8 @@ fn auth(config: &Config, findings: &mut Findings) {
                 .to_owned()
         });
     }
-    findings.number("auth.failures-per-minute", auth.failures_per_minute.into(), 0..=1_000_000);
-    findings.number("auth.uploads-per-minute", auth.uploads_per_minute.into(), 0..=1_000_000);
+    findings.range("auth.failures-per-minute", auth.failures_per_minute, 0..=1_000_000);
+    findings.range("auth.uploads-per-minute", auth.uploads_per_minute, 0..=1_000_000);
     let gateway = &config.gateway;
     let has_identity = is_set(&gateway.pulsar_token_file)
         || is_set(&gateway.tls_cert_file) && gateway.pulsar_service_url.starts_with("pulsar+ssl://");

@@ -3,6 +3,7 @@
 //! Each key either has a check here or accepts any value, which a test enforces. Upper bounds reject only
 //! implausible values, such as a backoff of a thousand years or a million threads.
 
+use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -24,7 +25,7 @@ use super::{ByteSize, Config, Limits, Listen, ObjectStoreKeys, Offload, Target};
 const MAX_DURATION: Duration = Duration::from_secs(31_557_600);
 
 /// Maximum of any thread count. A larger value is assumed to be a typo.
-const MAX_THREADS: u64 = 1024;
+const MAX_THREADS: usize = 1024;
 
 /// One WebAssembly memory page. An instance cannot be created with less.
 const MIN_INSTANCE_MEMORY: ByteSize = ByteSize(64 << 10);
@@ -42,9 +43,9 @@ pub(super) fn problems(config: &Config) -> Vec<(String, String)> {
     super::security::validate(config, &mut findings);
 
     let storage = &config.storage;
-    findings.number("storage.max-entries-per-ledger", storage.max_entries_per_ledger, 1..=u64::MAX);
+    findings.range("storage.max-entries-per-ledger", storage.max_entries_per_ledger, 1..=u64::MAX);
     // This is the minimum that a topic retains, because the open ledger is never deleted.
-    findings.size("storage.max-ledger-size", storage.max_ledger_size, ByteSize(1024)..=ByteSize(1 << 40));
+    findings.range("storage.max-ledger-size", storage.max_ledger_size, ByteSize(1024)..=ByteSize(1 << 40));
     findings.duration("storage.max-ledger-age", storage.max_ledger_age, Duration::from_millis(1));
     findings.duration("storage.min-ledger-age", storage.min_ledger_age, Duration::ZERO);
     findings.require("storage.min-ledger-age", storage.min_ledger_age <= storage.max_ledger_age, || {
@@ -72,7 +73,7 @@ pub(super) fn problems(config: &Config) -> Vec<(String, String)> {
     offload(&config.offload, &mut findings);
     let broker = &config.broker;
     findings.name("broker.cluster", &broker.cluster);
-    findings.number("broker.max-partitions", broker.max_partitions.into(), 1..=1_000_000);
+    findings.range("broker.max-partitions", broker.max_partitions, 1..=1_000_000);
     let (initial, max) = (broker.withhold_initial_backoff, broker.withhold_max_backoff);
     findings.duration("broker.withhold-initial-backoff", initial, Duration::from_millis(1));
     findings.duration("broker.withhold-max-backoff", max, Duration::from_millis(1));
@@ -80,22 +81,22 @@ pub(super) fn problems(config: &Config) -> Vec<(String, String)> {
         let [max, initial] = [max, initial].map(humantime::format_duration);
         format!("is {max}, expected at least broker.withhold-initial-backoff, which is {initial}")
     });
-    findings.count("broker.max-withheld", broker.max_withheld, 1..=1_000_000);
-    findings.number("broker.quarantine-after", broker.quarantine_after.into(), 0..=1_000_000);
-    findings.count("broker.max-quarantined", broker.max_quarantined, 1..=1_000_000);
+    findings.range("broker.max-withheld", broker.max_withheld, 1..=1_000_000);
+    findings.range("broker.quarantine-after", broker.quarantine_after, 0..=1_000_000);
+    findings.range("broker.max-quarantined", broker.max_quarantined, 1..=1_000_000);
     if let Some(ttl) = broker.message_ttl {
         findings.duration("broker.message-ttl", ttl, Duration::from_secs(1));
     }
 
     let rocketmq = &config.rocketmq;
     findings.name("rocketmq.broker-name", &rocketmq.broker_name);
-    findings.number("rocketmq.max-queues", rocketmq.max_queues.into(), 1..=65_536);
+    findings.range("rocketmq.max-queues", rocketmq.max_queues, 1..=65_536);
     let levels = &rocketmq.delay_levels.0;
-    findings.count("rocketmq.delay-levels", levels.len(), 1..=100);
+    findings.range("rocketmq.delay-levels", levels.len(), 1..=100);
     levels
         .iter()
         .for_each(|level| findings.duration("rocketmq.delay-levels", *level, Duration::from_millis(1)));
-    findings.number("rocketmq.default-queues", rocketmq.default_queues.into(), 1..=65_536);
+    findings.range("rocketmq.default-queues", rocketmq.default_queues, 1..=65_536);
     let (default, max) = (rocketmq.default_queues, rocketmq.max_queues);
     findings.require("rocketmq.default-queues", default <= max, || {
         format!("is {default}, expected at most rocketmq.max-queues, which is {max}")
@@ -121,11 +122,15 @@ pub(super) fn problems(config: &Config) -> Vec<(String, String)> {
             format!("contains {digest:?}, expected 64 hex digits")
         });
     }
-    findings.count("plugins.max-native-libraries", plugins.max_native_libraries, 0..=100_000);
-    findings.size("plugins.max-artifact-size", plugins.max_artifact_size, ByteSize(1024)..=MAX_ARTIFACT_SIZE);
-    findings.count("plugins.keep-versions", plugins.keep_versions, 0..=1000);
-    findings.number("plugins.trial-messages", plugins.trial_messages, 0..=1_000_000_000);
-    findings.number("plugins.trial-minimum", plugins.trial_minimum, 1..=1_000_000_000);
+    findings.range("plugins.max-native-libraries", plugins.max_native_libraries, 0..=100_000);
+    findings.range(
+        "plugins.max-artifact-size",
+        plugins.max_artifact_size,
+        ByteSize(1024)..=MAX_ARTIFACT_SIZE,
+    );
+    findings.range("plugins.keep-versions", plugins.keep_versions, 0..=1000);
+    findings.range("plugins.trial-messages", plugins.trial_messages, 0..=1_000_000_000);
+    findings.range("plugins.trial-minimum", plugins.trial_minimum, 1..=1_000_000_000);
     let (minimum, messages) = (plugins.trial_minimum, plugins.trial_messages);
     findings.require("plugins.trial-minimum", messages == 0 || minimum <= messages, || {
         format!("is {minimum}, expected at most plugins.trial-messages, which is {messages}")
@@ -138,19 +143,19 @@ pub(super) fn problems(config: &Config) -> Vec<(String, String)> {
 
     let listing = &config.listing;
     findings.config("listing.config", listing.config.as_ref());
-    findings.count("listing.pattern-max-length", listing.pattern_max_length, 0..=100_000);
-    findings.count("listing.concurrent-calls", listing.concurrent_calls.get(), 1..=MAX_THREADS);
+    findings.range("listing.pattern-max-length", listing.pattern_max_length, 0..=100_000);
+    findings.range("listing.concurrent-calls", listing.concurrent_calls.get(), 1..=MAX_THREADS);
     findings.duration("listing.call-timeout", listing.call_timeout, Duration::from_millis(1));
-    findings.count("listing.max-in-flight", listing.max_in_flight.get(), 1..=1_000_000);
+    findings.range("listing.max-in-flight", listing.max_in_flight.get(), 1..=1_000_000);
     findings.duration("listing.pattern-timeout", listing.pattern_timeout, Duration::from_millis(1));
-    findings.size("listing.memory", listing.memory, ByteSize(1 << 20)..=ByteSize(1 << 40));
+    findings.range("listing.memory", listing.memory, ByteSize(1 << 20)..=ByteSize(1 << 40));
     findings.duration("listing.watch-renewal", listing.watch_renewal, Duration::from_millis(10));
-    findings.size("listing.watch-memory", listing.watch_memory, ByteSize(0)..=ByteSize(1 << 40));
+    findings.range("listing.watch-memory", listing.watch_memory, ByteSize(0)..=ByteSize(1 << 40));
     findings.duration("listing.memory-timeout", listing.memory_timeout, Duration::from_millis(1));
-    findings.count("listing.memory-queue", listing.memory_queue, 0..=1_000_000);
-    findings.count("listing.max-topics", listing.max_topics, 1..=100_000_000);
-    findings.count("listing.max-properties", listing.max_properties, 0..=10_000);
-    findings.count("listing.max-property-length", listing.max_property_length, 1..=1 << 20);
+    findings.range("listing.memory-queue", listing.memory_queue, 0..=1_000_000);
+    findings.range("listing.max-topics", listing.max_topics, 1..=100_000_000);
+    findings.range("listing.max-properties", listing.max_properties, 0..=10_000);
+    findings.range("listing.max-property-length", listing.max_property_length, 1..=1 << 20);
 
     for (index, rule) in listing.rules.iter().enumerate() {
         let key = &format!("listing.rules[{index}]");
@@ -189,7 +194,7 @@ pub(super) fn problems(config: &Config) -> Vec<(String, String)> {
         let key = |name: &str| format!("extensions.\"{class}\".{name}");
         findings.duration(&key("deadline"), extension.deadline, Duration::from_micros(1));
         // A component cannot address more than 4 GiB.
-        findings.size(&key("memory"), extension.memory, MIN_INSTANCE_MEMORY..=ByteSize(4 << 30));
+        findings.range(&key("memory"), extension.memory, MIN_INSTANCE_MEMORY..=ByteSize(4 << 30));
         findings.config(&key("config"), extension.config.as_ref());
     }
     bindings(config, &mut findings);
@@ -494,24 +499,24 @@ fn offload(offload: &Offload, findings: &mut Findings) {
     for (key, time) in [("threshold-time", offload.threshold_time), ("deletion-lag", offload.deletion_lag)] {
         findings.duration(&format!("offload.{key}"), time.unwrap_or_default(), Duration::ZERO);
     }
-    findings.count("offload.concurrent-topics", offload.concurrent_topics, 1..=MAX_THREADS);
-    findings.size("offload.cache", offload.cache, ByteSize(1 << 20)..=ByteSize(1 << 40));
+    findings.range("offload.concurrent-topics", offload.concurrent_topics, 1..=MAX_THREADS);
+    findings.range("offload.cache", offload.cache, ByteSize(1 << 20)..=ByteSize(1 << 40));
     findings.duration("offload.sweep", offload.sweep, Duration::from_secs(1));
 }
 
 fn limits(limits: &Limits, findings: &mut Findings) {
     let at_least = |bytes: u64| ByteSize(bytes)..=ByteSize(1 << 40);
     // A Pulsar frame's length, including its header, must fit in 31 bits.
-    findings.size("limits.max-message-size", limits.max_message_size, ByteSize(1024)..=ByteSize(1 << 30));
-    findings.count("limits.connections", limits.connections, 1..=10_000_000);
-    findings.count("limits.handles-per-connection", limits.handles_per_connection, 1..=10_000_000);
+    findings.range("limits.max-message-size", limits.max_message_size, ByteSize(1024)..=ByteSize(1 << 30));
+    findings.range("limits.connections", limits.connections, 1..=10_000_000);
+    findings.range("limits.handles-per-connection", limits.handles_per_connection, 1..=10_000_000);
     findings.duration("limits.handshake-timeout", limits.handshake_timeout, Duration::from_millis(1));
     findings.duration("limits.keep-alive", limits.keep_alive, Duration::from_millis(1));
-    findings.count("limits.pending-requests", limits.pending_requests, 1..=1_000_000);
-    findings.size("limits.pending-publish", limits.pending_publish, at_least(1024));
-    findings.size("limits.pending-output", limits.pending_output, at_least(1024));
-    findings.size("limits.pending-deliveries", limits.pending_deliveries, at_least(1024));
-    findings.size("limits.total-pending-deliveries", limits.total_pending_deliveries, at_least(1024));
+    findings.range("limits.pending-requests", limits.pending_requests, 1..=1_000_000);
+    findings.range("limits.pending-publish", limits.pending_publish, at_least(1024));
+    findings.range("limits.pending-output", limits.pending_output, at_least(1024));
+    findings.range("limits.pending-deliveries", limits.pending_deliveries, at_least(1024));
+    findings.range("limits.total-pending-deliveries", limits.total_pending_deliveries, at_least(1024));
     // Undeliverable entries are evicted once half of the budget is in use, and a quarter is reserved for
     // connections that hold none. A read of the largest message must fit in the remaining quarter.
     let (all, message) = (limits.total_pending_deliveries, limits.max_message_size);
@@ -519,10 +524,10 @@ fn limits(limits: &Limits, findings: &mut Findings) {
         format!("is {all}, expected at least four times limits.max-message-size, which is {message}")
     });
     // A body is read into memory in full.
-    findings.size("limits.admin-body", limits.admin_body, ByteSize(1024)..=ByteSize(1 << 30));
-    findings.count("limits.admin-connections", limits.admin_connections, 1..=10_000_000);
+    findings.range("limits.admin-body", limits.admin_body, ByteSize(1024)..=ByteSize(1 << 30));
+    findings.range("limits.admin-connections", limits.admin_connections, 1..=10_000_000);
     findings.duration("limits.admin-idle", limits.admin_idle, Duration::from_millis(1));
-    findings.count("limits.filter-threads", limits.filter_threads, 0..=MAX_THREADS);
+    findings.range("limits.filter-threads", limits.filter_threads, 0..=MAX_THREADS);
     findings.duration("limits.drain-timeout", limits.drain_timeout, Duration::ZERO);
 }
 
@@ -591,15 +596,12 @@ impl Findings {
         }
     }
 
-    pub(super) fn number(&mut self, key: &str, value: u64, range: RangeInclusive<u64>) {
-        self.within(key, &value, &range, ToString::to_string);
-    }
-
-    pub(super) fn count(&mut self, key: &str, value: usize, range: RangeInclusive<u64>) {
-        self.number(key, value as u64, range);
-    }
-
-    pub(super) fn size(&mut self, key: &str, value: ByteSize, range: RangeInclusive<ByteSize>) {
+    pub(super) fn range<T: Copy + PartialOrd + Display>(
+        &mut self,
+        key: &str,
+        value: T,
+        range: RangeInclusive<T>,
+    ) {
         self.within(key, &value, &range, ToString::to_string);
     }
 
