@@ -129,7 +129,6 @@ pub async fn run(
     };
 
     let state = server.shared_state.as_ref();
-    let metrics = server.metrics.clone();
     let advertised = AdvertisedAddress::new(&config.listen.advertised, pulsar.first().port());
     let urls = ServiceUrls {
         plain: pulsar.plain.map(|_| advertised.clone()),
@@ -139,15 +138,14 @@ pub async fn run(
         }),
     };
     let gateway = gateway_listeners.map(|listeners| {
-        let serving =
-            gateway::serve(&server, &config, &advertised, &metrics, listeners, stop_clients.clone());
+        let serving = gateway::serve(&server, &config, &advertised, listeners, stop_clients.clone());
         tokio::spawn(once_loaded(state, &stop_clients, serving))
     });
     let mut rocketmq_service = None;
     let rocketmq_clients = match rocketmq_listeners {
         None => gateway,
         Some(listeners) => {
-            let service = rocketmq::service(&server, &config, &advertised, &metrics, &listeners)?;
+            let service = rocketmq::service(&server, &config, &advertised, &listeners)?;
             rocketmq_service = Some(Arc::clone(&service));
             let serving = weir_rocketmq::server::serve(listeners, service, stop_clients.clone());
             Some(tokio::spawn(once_loaded(state, &stop_clients, serving)))
@@ -166,7 +164,7 @@ pub async fn run(
                 limits: config.limits.clone(),
                 urls: urls.clone(),
                 authenticator: Arc::clone(&server.security.authenticator),
-                metrics: metrics.clone(),
+                metrics: server.metrics.clone(),
             });
             let serving = weir_pulsar::serve(pulsar_listeners, service, stop_clients.clone());
             let backend = PulsarBackend::embedded(Arc::clone(broker), Arc::clone(&server.listing));
@@ -190,14 +188,12 @@ pub async fn run(
         advertised,
         urls,
         pulsar: pulsar.first(),
-        metrics,
+        metrics: server.metrics.clone(),
         permits: weir_admin::Permits::default(),
         console: weir_admin::ConsoleCache::default(),
         stop: stop_admin.clone(),
-        ready: AtomicBool::new(false),
+        ready: AtomicBool::new(true),
     });
-
-    admin.ready.store(true, Ordering::Relaxed);
     weir_admin::open(&gate, Arc::clone(&admin));
     let banner = banner::render(&banner::BannerInfo {
         pulsar,

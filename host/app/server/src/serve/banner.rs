@@ -1,7 +1,6 @@
 //! Startup banner, printed when the server is ready. It fits on one screen, and its first lines have a fixed
 //! format so that scripts can read the addresses.
 
-use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
@@ -31,11 +30,7 @@ pub(super) struct BannerInfo<'a> {
 }
 
 pub(super) fn render(info: &BannerInfo<'_>) -> String {
-    let mut text = String::new();
-    let mut line = |line: std::fmt::Arguments<'_>| {
-        writeln!(text, "{}", weir_text::escape(&line.to_string())).expect("writing to a string cannot fail");
-    };
-    line(format_args!("weir {}", env!("CARGO_PKG_VERSION")));
+    let mut lines = vec![format!("weir {}", env!("CARGO_PKG_VERSION"))];
     for (name, scheme, address) in [
         ("pulsar", "pulsar", info.pulsar.plain),
         ("admin", "http", info.admin.plain),
@@ -43,52 +38,40 @@ pub(super) fn render(info: &BannerInfo<'_>) -> String {
         ("admin", "https", info.admin.tls),
     ] {
         if let Some(address) = address {
-            line(format_args!("{name:8} {scheme}://{address}"));
+            lines.push(format!("{name:8} {scheme}://{address}"));
         }
     }
     if let Some(name_server) = info.rocketmq {
-        line(format_args!("rocketmq {name_server}"));
+        lines.push(format!("rocketmq {name_server}"));
     }
     if !info.cluster.is_empty() {
-        line(format_args!("cluster  {}", info.cluster));
+        lines.push(format!("cluster  {}", info.cluster));
     }
-    line(format_args!("data     {}", info.data.display()));
-    line(format_args!("plugins  {}", info.plugins.display()));
+    lines.push(format!("data     {}", info.data.display()));
+    lines.push(format!("plugins  {}", info.plugins.display()));
     if info.authenticates {
-        line(format_args!("auth     clients need a token (--token, WEIR_TOKEN) or a certificate"));
+        lines.push("auth     clients need a token (--token, WEIR_TOKEN) or a certificate".to_owned());
     } else if let Some(token) = info.token {
-        match &token.generated_file {
+        lines.push(match &token.generated_file {
             Some(file) => {
-                line(format_args!(
-                    "token    {} (shown only once; stored in {})",
-                    token.reveal(),
-                    file.display()
-                ));
+                format!("token    {} (shown only once; stored in {})", token.reveal(), file.display())
             }
-            None => {
-                line(format_args!(
-                    "token    required to change extensions and bindings (--token, WEIR_TOKEN)"
-                ));
-            }
-        }
+            None => "token    required to change extensions and bindings (--token, WEIR_TOKEN)".to_owned(),
+        });
     }
-    line(format_args!(""));
-    line(format_args!("extensions"));
-    for row in rows(info.extensions) {
-        line(format_args!("  {row}"));
-    }
+    lines.push(String::new());
+    lines.push("extensions".to_owned());
+    lines.extend(rows(info.extensions).iter().map(|row| format!("  {row}")));
     if info.extensions.len() > MAX_LISTED {
-        line(format_args!("  … and {} more: weir extension list", info.extensions.len() - MAX_LISTED));
+        lines.push(format!("  … and {} more: weir extension list", info.extensions.len() - MAX_LISTED));
     }
     for file in info.rejected.iter().take(MAX_LISTED) {
-        line(format_args!("  not active: {}: {}", file.path.display(), file.reason));
+        lines.push(format!("  not active: {}: {}", file.path.display(), file.reason));
     }
-    line(format_args!(""));
-    line(format_args!("try next"));
-    for command in commands(info) {
-        line(format_args!("  {command}"));
-    }
-    text
+    lines.push(String::new());
+    lines.push("try next".to_owned());
+    lines.extend(commands(info).map(|command| format!("  {command}")));
+    lines.iter().map(|line| weir_text::escape(line).into_owned() + "\n").collect()
 }
 
 /// Formats the name, form, version and state of each extension in columns.

@@ -8,7 +8,6 @@ use weir_rocketmq::gateway::{Connector, Gateway, Limits, Listeners, Options};
 
 use super::server::Server;
 use crate::config::Config;
-use weir_net::Metrics;
 use weir_net::{AdvertisedAddress, MAX_DECOMPRESSION_RATIO};
 
 /// Bytes that a frame may have beyond the maximum message size, for its header and other messages in the same
@@ -45,7 +44,6 @@ pub(super) fn serve(
     server: &Server,
     config: &Config,
     advertised: &AdvertisedAddress,
-    metrics: &Metrics,
     listeners: Listeners,
     stop: CancellationToken,
 ) -> impl Future<Output = ()> + Send + 'static {
@@ -77,7 +75,7 @@ pub(super) fn serve(
         registrations: Some(config.gateway.registrations.clone()).filter(|dir| !dir.as_os_str().is_empty()),
         stale_reason: Box::new(move || state.as_ref()?.stale_reason()),
         on_verdicts: weir_rocketmq::server::trace_gateway(server.pulsar.inspector().group_decisions()),
-        metrics: metrics.clone(),
+        metrics: server.metrics.clone(),
     };
     Gateway::serve(filters, Arc::clone(&server.workers), options, listeners, stop)
 }

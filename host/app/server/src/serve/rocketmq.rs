@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use weir_filter::GroupFilters;
-use weir_net::{AdvertisedAddress, Metrics};
+use weir_net::AdvertisedAddress;
 use weir_rocketmq::server as rocketmq;
 
 use super::server::Server;
@@ -33,7 +33,6 @@ pub(super) fn service(
     server: &Server,
     config: &Config,
     advertised: &AdvertisedAddress,
-    metrics: &Metrics,
     listeners: &rocketmq::Listeners,
 ) -> anyhow::Result<Arc<rocketmq::Service>> {
     let port = listeners.broker()?.port();
@@ -50,7 +49,7 @@ pub(super) fn service(
         cluster: config.broker.cluster.clone(),
         advertised,
         port,
-        metrics: metrics.clone(),
+        metrics: server.metrics.clone(),
         decisions: server.pulsar.inspector().group_decisions(),
         security: server.security.for_rocketmq(config, &server.audit),
     };
