@@ -138,9 +138,15 @@ fn check(file: &Path, settings: Vec<String>, file_only: bool, format: Format) ->
     let warnings = config.exposure_warnings();
     match format {
         Format::Json => {
-            let mut json = as_json(&display_path, dry_run.as_ref());
-            json["warnings"] = json!(warnings);
-            output::json(&json)
+            let extensions = dry_run.as_ref().map(|dry_run| {
+                json!({
+                    "classes": dry_run.classes, "looked-at": dry_run.checked, "not-looked-at": dry_run.not_checked,
+                    "not-checked": dry_run.class_report.unchecked, "refused": dry_run.rejected,
+                })
+            });
+            output::json(
+                &json!({ "file": display_path, "right": true, "extensions": extensions, "warnings": warnings }),
+            )
         }
         Format::Table => {
             output::line(&format!("{display_path} is valid"));
@@ -156,23 +162,6 @@ fn locates_extensions(key: &str) -> bool {
     let is_storage_key =
         is_at_or_below(key, "storage") && !["storage.max-entries-per-ledger", "storage.sync"].contains(&key);
     is_storage_key || is_at_or_below(key, "plugins")
-}
-
-fn as_json(file: &str, dry_run: Option<&DryRunReport>) -> serde_json::Value {
-    match dry_run {
-        None => json!({ "file": file, "right": true, "extensions": null }),
-        Some(dry_run) => json!({
-            "file": file,
-            "right": true,
-            "extensions": {
-                "classes": dry_run.classes,
-                "looked-at": dry_run.checked,
-                "not-looked-at": dry_run.not_checked,
-                "not-checked": dry_run.class_report.unchecked,
-                "refused": dry_run.rejected,
-            },
-        }),
-    }
 }
 
 /// Prints what was checked and what was not.

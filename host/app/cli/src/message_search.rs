@@ -85,7 +85,5 @@ fn payload(found: &StoredMessages, message: &StoredMessage) -> String {
 }
 
 fn cell(text: &str) -> String {
-    text.char_indices()
-        .nth(MAX_CELL_CHARS)
-        .map_or_else(|| or_dash(text), |(end, _)| format!("{}…", &text[..end]))
+    or_dash(&output::shorten(text, MAX_CELL_CHARS))
 }

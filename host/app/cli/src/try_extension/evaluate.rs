@@ -94,7 +94,7 @@ impl Evaluator {
         let (batch, mut stopwatch) = (self.batch(&[index]), self.stopwatch());
         let result = self.call(&mut *instance, &batch);
         let (duration, logs) = (stopwatch.lap(), self.log.take());
-        match result {
+        let (verdict, failure, duration) = match result {
             Ok(verdicts) => {
                 *used = Some(instance);
                 let failure = (verdicts[0] == Verdict::Failed).then(|| {
@@ -104,21 +104,11 @@ impl Evaluator {
                         reason.as_deref().unwrap_or("the filter logged no reason"),
                     )
                 });
-                Ok(Outcome {
-                    verdict: verdicts[0],
-                    batch_verdict: None,
-                    failure,
-                    logs,
-                    duration: Some(duration),
-                })
+                (verdicts[0], failure, Some(duration))
             }
-            Err(failure) if is_fresh || failure.kind == CallFailureKind::Deadline => Ok(Outcome {
-                verdict: Verdict::Failed,
-                batch_verdict: None,
-                failure: Some(failure),
-                logs,
-                duration: None,
-            }),
+            Err(failure) if is_fresh || failure.kind == CallFailureKind::Deadline => {
+                (Verdict::Failed, Some(failure), None)
+            }
             Err(failure) => {
                 drop(instance);
                 let mut outcome = self.evaluate_alone(index, used)?;
@@ -127,9 +117,10 @@ impl Evaluator {
                         format!("weir repeated this call on a new instance after a failure ({failure})");
                     outcome.logs.insert(0, CapturedLine { level: "warn", text });
                 }
-                Ok(outcome)
+                return Ok(outcome);
             }
-        }
+        };
+        Ok(Outcome { verdict, batch_verdict: None, failure, logs, duration })
     }
 
     /// Records the verdicts of batched calls, and measures their cost on the messages that do not fail.
