@@ -44,7 +44,6 @@ impl std::fmt::Display for VersionIdentity {
 /// A version with one configuration applied, from which instances are created.
 pub struct ConfiguredExtension {
     id: u64,
-    class: ClassName,
     code: VersionCode,
     config: String,
     fields: Arc<[Field]>,
@@ -67,7 +66,8 @@ struct CountedInstance<T: ?Sized> {
 impl<T: ?Sized> CountedInstance<T> {
     fn new(extension: &ConfiguredExtension, instance: Box<T>) -> Box<Self> {
         extension.code.counters.instances.fetch_add(1, Ordering::Relaxed);
-        let advisory_limits = extension.code.advisory_limits.map(|limits| (extension.class.clone(), limits));
+        let advisory_limits =
+            extension.code.advisory_limits.map(|limits| (extension.class().clone(), limits));
         Box::new(Self { counters: Arc::clone(&extension.code.counters), advisory_limits, instance })
     }
 }
@@ -112,7 +112,6 @@ impl ConfiguredExtension {
     pub(crate) fn new(code: VersionCode, config: String, fields: Arc<[Field]>) -> Self {
         Self {
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
-            class: code.class.clone(),
             code,
             config,
             fields,
@@ -130,7 +129,7 @@ impl ConfiguredExtension {
 
     /// Returns the class name.
     pub fn class(&self) -> &ClassName {
-        &self.class
+        &self.code.class
     }
 
     /// Returns the version and digest.

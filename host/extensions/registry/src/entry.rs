@@ -54,6 +54,19 @@ pub(crate) enum EntryState<'a> {
 }
 
 impl Entry {
+    /// Creates an entry without a trial or candidate, and applies the class configuration to its version.
+    pub(crate) fn new(
+        registration: Registration,
+        opened: Result<Arc<Version>, String>,
+        config: Option<Arc<Value>>,
+    ) -> Self {
+        let default = match &opened {
+            Ok(version) => version.configured_or_empty(config.as_deref()),
+            Err(reason) => Err(ConfigRejection::whole(reason.clone())),
+        };
+        Self { registration, opened, default, config, last_error: None, trial: None, candidate: None }
+    }
+
     pub(crate) fn class(&self) -> &ClassName {
         &self.registration.key.class
     }

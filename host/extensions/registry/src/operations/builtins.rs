@@ -22,15 +22,7 @@ pub(crate) fn put_builtin(state: &State, builtin: Builtin) {
     let key = Key::installed(description.class.clone());
     let record = VersionRecord::built_in(description);
     let config = state.lock().configs.get(&key.class).cloned();
-    let entry = Entry {
-        registration: Registration::first(key, record),
-        default: version.configured_or_empty(config.as_deref()),
-        opened: Ok(Arc::new(version)),
-        config,
-        last_error: None,
-        trial: None,
-        candidate: None,
-    };
+    let entry = Entry::new(Registration::first(key, record), Ok(Arc::new(version)), config);
     state.lock().swap(|table| table.put(entry));
 }
 

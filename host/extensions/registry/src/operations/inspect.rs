@@ -56,15 +56,8 @@ pub(crate) fn activate_unstored(
     }
     state.totals.enroll(&version);
     let record = VersionRecord::new(version.description(), checksums, form, Origin::File(path.to_owned()));
-    let entry = Entry {
-        registration: Registration::first(Key::installed(class.clone()), record),
-        default: version.configured(config),
-        opened: Ok(Arc::new(version)),
-        config: Some(Arc::new(config.clone())),
-        last_error: None,
-        trial: None,
-        candidate: None,
-    };
+    let registration = Registration::first(Key::installed(class.clone()), record);
+    let entry = Entry::new(registration, Ok(Arc::new(version)), Some(Arc::new(config.clone())));
     state.lock().swap(|table| table.put(entry));
     Ok(class)
 }

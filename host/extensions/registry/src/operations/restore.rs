@@ -8,7 +8,6 @@ use weir_types::Key;
 
 use crate::candidate::Candidate;
 use crate::entry::{Entry, EntryState};
-use crate::errors::ConfigRejection;
 use crate::records::{Registration, StoredCandidate, VersionRecord};
 use crate::state::State;
 use crate::trial::{LastGood, RunningTrial};
@@ -58,17 +57,15 @@ pub(super) fn load_entry(
     open: Open<'_>,
 ) -> Entry {
     let opened = open(&registration.active);
-    let default = match &opened {
-        Ok(version) => version.configured_or_empty(config.as_deref()),
-        Err(reason) => Err(ConfigRejection::whole(reason.clone())),
-    };
-    let trial =
-        opened.as_ref().ok().and_then(|_| restore_version_trial(state, &registration, config.as_ref(), open));
-    let trial = trial.or_else(|| {
-        let version = opened.as_ref().ok().filter(|_| default.is_ok())?;
-        restore_config_trial(state, &registration, version, config.as_ref())
-    });
-    Entry { registration, opened, default, config, last_error: None, trial, candidate: None }
+    let mut entry = Entry::new(registration, opened, config);
+    if let Ok(version) = &entry.opened {
+        let (registration, config) = (&entry.registration, entry.config.as_ref());
+        entry.trial = restore_version_trial(state, registration, config, open);
+        if entry.trial.is_none() && entry.default.is_ok() {
+            entry.trial = restore_config_trial(state, registration, version, config);
+        }
+    }
+    entry
 }
 
 pub(super) fn restore_candidate(
