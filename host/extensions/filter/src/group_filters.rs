@@ -9,7 +9,6 @@
 //! none, nothing is delivered.
 
 mod body;
-mod locks;
 mod members;
 
 use std::collections::HashMap;
@@ -24,10 +23,10 @@ use weir_model::Registered;
 use weir_registry::{
     GroupRegistration, MAX_GROUPS, Reference, RegisterError, Registry, Source, Unavailable, digest_of,
 };
+use weir_runtime::NameLocks;
 use weir_types::{ClassName, Kind, Scope};
 
 pub use body::BodyError;
-use locks::GroupLocks;
 pub use members::MEMBER_TIMEOUT;
 use members::Members;
 
@@ -44,7 +43,10 @@ pub struct GroupFilters {
     allow_uploads: bool,
     /// The version that each member sends. Held briefly.
     members: Mutex<Members>,
-    locks: GroupLocks,
+    /// Serializes each group's registrations. Whether an upload may replace the active version depends on which
+    /// version is active. Without the lock, uploads that were admitted at the same time would replace each other in
+    /// the order in which their compilations end.
+    locks: NameLocks,
     /// Cached chains, by `topic@group`. Held briefly.
     chains: Mutex<HashMap<String, CachedChain>>,
     /// The last rejected upload, by `topic@group`. Held briefly.
@@ -190,7 +192,7 @@ impl GroupFilters {
             bindings,
             allow_uploads,
             members: Mutex::new(Members::new(Instant::now())),
-            locks: GroupLocks::default(),
+            locks: NameLocks::default(),
             chains: Mutex::default(),
             rejections: Mutex::default(),
             missing: Mutex::default(),
@@ -480,7 +482,7 @@ impl GroupFilters {
             class.tenant().is_none() && !matches!(status, Err(Unavailable::Missing { .. }))
         };
         // A tenant's class is not for RocketMQ groups.
-        if let Some(installed) = named.filter(|class| class.tenant().is_none()).filter(is_installed) {
+        if let Some(installed) = named.filter(is_installed) {
             return Ok((single_filter_binding(installed), None));
         }
         self.bindings.for_group(name).ok_or_else(|| {

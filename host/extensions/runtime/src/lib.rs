@@ -5,7 +5,7 @@
 //!
 //! Reading order, bottom-up:
 //!
-//! 1. `limits`, `artifact` and `guest_log`: what all forms of extension have in common.
+//! 1. `limits`, `name_locks`, `artifact` and `guest_log`: what all forms of extension have in common.
 //! 2. `checksummed_frame` and `subprocess`: child processes for risky work.
 //! 3. `component` runs components, and `compiled` compiles and caches them.
 //! 4. `native` loads and calls libraries.
@@ -19,6 +19,7 @@ mod component;
 mod guest_log;
 mod limits;
 mod loader;
+mod name_locks;
 mod native;
 mod subprocess;
 #[cfg(any(test, feature = "testing"))]
@@ -37,4 +38,5 @@ pub use guest_log::{
 };
 pub use limits::{Grant, Grants, Limits, SharedLimits};
 pub use loader::{Loader, LoaderMetrics, LoaderOptions};
+pub use name_locks::{NameGuard, NameLocks};
 pub use subprocess::{CHILD_TASK_ENV, ChildCommand};

@@ -1,6 +1,6 @@
 //! Native library loader. Each digest is probed in a child process, loaded once, and never unloaded.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use abi_stable::library::LibHeader;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 use tracing::{debug, info, warn};
 
 use super::LoadedLibrary;
@@ -18,6 +18,7 @@ use super::library::{Library, header};
 use super::probe::{self, ConfigProbe};
 use crate::artifact::OpenError;
 use crate::compiled::ensure_private_directory;
+use crate::name_locks::NameLocks;
 use crate::subprocess::ChildCommand;
 
 /// Time limit for loading a library or creating an instance in the child process. Both normally take
@@ -35,9 +36,7 @@ pub(crate) struct LibraryLoader {
     /// Loaded libraries by digest, at most `limit`. They are never unloaded, so they are reused.
     by_digest: Mutex<HashMap<String, LoadState>>,
     /// Digests currently being loaded. Only one thread loads each, so no library is loaded twice.
-    opening: Mutex<HashSet<String>>,
-    /// Signalled when a digest leaves `opening`.
-    load_finished: Condvar,
+    opening: NameLocks,
 }
 
 /// The load state of a digest. No lock is held while library code runs.
@@ -68,8 +67,7 @@ impl LibraryLoader {
             timeout: PROBE_TIMEOUT,
             opened: AtomicUsize::new(0),
             by_digest: Mutex::default(),
-            opening: Mutex::default(),
-            load_finished: Condvar::new(),
+            opening: NameLocks::default(),
         })
     }
 
@@ -90,7 +88,7 @@ impl LibraryLoader {
         sha256: &str,
         from: &Path,
     ) -> Result<Arc<LoadedLibrary>, OpenError> {
-        let _guard = self.lock_digest(sha256);
+        let _guard = self.opening.lock(sha256);
         let open = self.by_digest.lock().get(sha256).cloned();
         let MappedLibrary { header, file } = match open {
             Some(LoadState::Loaded(extension)) => return Ok(extension),
@@ -142,15 +140,6 @@ impl LibraryLoader {
         })
     }
 
-    /// Waits until no other thread is loading this digest.
-    fn lock_digest<'a>(&'a self, sha256: &'a str) -> DigestGuard<'a> {
-        let mut opening = self.opening.lock();
-        while !opening.insert(sha256.to_owned()) {
-            self.load_finished.wait(&mut opening);
-        }
-        DigestGuard { libraries: self, sha256 }
-    }
-
     /// Writes a private copy of a library. `dlopen` identifies a library by path and inode and keeps
     /// returning the first match, so each copy gets a path that this process has never used. The inode cannot
     /// be reused while the library is mapped, which is until the process exits.
@@ -163,19 +152,6 @@ impl LibraryLoader {
             OpenError::Rejected(format!("cannot write the private copy {}: {error}", copy.0.display()))
         })?;
         Ok(copy)
-    }
-}
-
-/// Exclusive permission to load one digest.
-struct DigestGuard<'a> {
-    libraries: &'a LibraryLoader,
-    sha256: &'a str,
-}
-
-impl Drop for DigestGuard<'_> {
-    fn drop(&mut self) {
-        self.libraries.opening.lock().remove(self.sha256);
-        self.libraries.load_finished.notify_all();
     }
 }
 
