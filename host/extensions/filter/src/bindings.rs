@@ -177,19 +177,13 @@ impl Bindings {
         }
         let _guard = self.write_lock.lock();
         let table = self.table.load();
-        let key = key(target, subscription);
-        match table.all.get(&key) {
-            None => Ok(false),
-            Some(entry) if entry.binding.origin == Origin::File => {
-                Err(BindingError::DefinedInFile { target: target.clone() })
-            }
-            Some(_) => {
-                let mut table = Table::clone(&table);
-                table.all.remove(&key);
-                self.publish(table);
-                Ok(true)
-            }
+        if !table.check_removable(target, subscription)? {
+            return Ok(false);
         }
+        let mut table = Table::clone(&table);
+        table.all.remove(&key(target, subscription));
+        self.publish(table);
+        Ok(true)
     }
 
     /// Returns all bindings, sorted by target and subscription.
@@ -309,6 +303,16 @@ fn key(target: &Target, subscription: Option<&str>) -> (Target, Option<String>) 
 }
 
 impl Table {
+    /// Returns whether a binding exists. Fails if the configuration file defines it.
+    fn check_removable(&self, target: &Target, subscription: Option<&str>) -> Result<bool, BindingError> {
+        match self.all.get(&key(target, subscription)) {
+            Some(entry) if entry.binding.origin == Origin::File => {
+                Err(BindingError::DefinedInFile { target: target.clone() })
+            }
+            found => Ok(found.is_some()),
+        }
+    }
+
     fn insert(&mut self, entry: Entry) -> Result<(), BindingError> {
         let key = key(&entry.binding.target, entry.binding.subscription.as_deref());
         match self.all.get(&key) {

@@ -213,14 +213,12 @@ impl Breaker {
     ) -> Option<Duration> {
         let is_expired =
             |first_failure_at: Instant| now.saturating_duration_since(first_failure_at) > FAILURE_WINDOW;
-        if self.filter != filter {
-            *self = Self { filter, ..Self::default() };
-        } else if self.open.is_none() && self.first_failure_at.is_some_and(is_expired) {
+        self.record_no_verdict(filter, messages);
+        if self.open.is_none() && self.first_failure_at.is_some_and(is_expired) {
             (self.failed_batches, self.messages, self.first_failure_at) = (0, 0, None);
         }
         self.first_failure_at.get_or_insert(now);
         self.missed_deadline |= failure.kind == CallFailureKind::Deadline;
-        self.failures_since_verdict = self.failures_since_verdict.saturating_add(messages);
         self.failed_batches = self.failed_batches.saturating_add(1);
         self.messages = self.messages.saturating_add(messages);
         let min_batches = if self.has_verdict { MIN_FAILED_BATCHES } else { 1 };

@@ -146,15 +146,7 @@ impl Bindings {
         target: &Target,
         subscription: Option<&str>,
     ) -> Result<bool, BindingError> {
-        if self
-            .table
-            .load()
-            .all
-            .get(&key(target, subscription))
-            .is_some_and(|entry| entry.binding.origin == Origin::File)
-        {
-            return Err(BindingError::DefinedInFile { target: target.clone() });
-        }
+        self.table.load().check_removable(target, subscription)?;
         store.refresh().map_err(|error| BindingError::Store(error.to_string()))?;
         update(store, |shared| {
             Ok(position(shared, target, subscription).map(|at| shared.remove(at)).is_some())
