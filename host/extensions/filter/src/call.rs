@@ -19,7 +19,7 @@ use batch_size::BatchSizers;
 use instances::InstanceCache;
 use isolation::CallSequence;
 pub(crate) use isolation::panic_text;
-pub(crate) use row_result::{FilterVerdict, RowResult, all_failed, last_failure};
+pub(crate) use row_result::{RowResult, all_failed, last_failure};
 
 /// Time slice of one subscription on a filter worker, per filter, unless the pool shortens it.
 pub(crate) const TIME_SLICE: Duration = Duration::from_millis(200);

@@ -23,7 +23,7 @@ use weir_model::{ComparedVersion, Diff};
 use weir_registry::{Candidate, Registry};
 use weir_runtime::in_shadow_mode;
 use weir_types::clock::thread_cpu_time;
-use weir_types::{ClassName, Field, Messages};
+use weir_types::{ClassName, Field, Messages, Verdict};
 
 mod comparison;
 mod cpu_throttle;
@@ -38,7 +38,7 @@ use comparison::Comparison;
 use cpu_throttle::CpuThrottle;
 use evaluate::CandidateEvaluator;
 
-use crate::call::{FilterVerdict, panic_text};
+use crate::call::panic_text;
 
 /// Maximum number of batches queued for one candidate.
 const MAX_QUEUED_BATCHES: usize = 64;
@@ -114,7 +114,7 @@ pub(crate) struct ShadowHandle {
 /// The active filter's verdicts for one batch, to be offered to its candidate along with the messages.
 pub struct ShadowBatch {
     handle: ShadowHandle,
-    verdicts: Vec<(u32, FilterVerdict)>,
+    verdicts: Vec<(u32, Verdict)>,
     took: Duration,
 }
 
@@ -311,7 +311,7 @@ impl ShadowHandle {
     /// Records the active filter's verdicts, if the candidate has capacity for the batch.
     pub(crate) fn record(
         &self,
-        verdicts: impl ExactSizeIterator<Item = (u32, Option<FilterVerdict>)>,
+        verdicts: impl ExactSizeIterator<Item = (u32, Option<Verdict>)>,
         took: Duration,
     ) -> Option<ShadowBatch> {
         if !self.shadow.has_capacity(verdicts.len()) {

@@ -1,26 +1,14 @@
 //! One filter's result for one message.
 
-use std::time::Duration;
-
-use weir_types::{CallFailure, CallFailureKind, Verdict};
+use weir_types::{CallFailure, CallFailureKind, Delay, Verdict};
 
 pub(crate) enum RowResult {
     Accept,
     Reject,
-    Reschedule(Duration),
+    Reschedule(Delay),
     Failed(CallFailure),
     /// Other messages of the batch failed and used up the isolation budget.
     NotEvaluated,
-}
-
-/// A result in the form in which two versions are compared.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FilterVerdict {
-    Accept,
-    Reject,
-    Reschedule(Duration),
-    /// The version failed on this message individually.
-    Failed,
 }
 
 impl RowResult {
@@ -34,7 +22,7 @@ impl RowResult {
         match verdict {
             Verdict::Accept => Self::Accept,
             Verdict::Reject => Self::Reject,
-            Verdict::Reschedule(delay) => Self::Reschedule(delay.into()),
+            Verdict::Reschedule(delay) => Self::Reschedule(delay),
             Verdict::Failed => {
                 let detail = guest_message().map_or_else(String::new, |message| format!(": {message}"));
                 let reason = format!("the filter returned an error for this message{detail}");
@@ -51,38 +39,18 @@ impl RowResult {
     }
 
     /// Returns the result in the form used for comparisons, or `None` if the row was not evaluated.
-    pub(crate) fn to_verdict(&self) -> Option<FilterVerdict> {
+    pub(crate) fn to_verdict(&self) -> Option<Verdict> {
         Some(match self {
-            Self::Accept => FilterVerdict::Accept,
-            Self::Reject => FilterVerdict::Reject,
-            Self::Reschedule(delay) => FilterVerdict::Reschedule(*delay),
-            Self::Failed(_) => FilterVerdict::Failed,
+            Self::Accept => Verdict::Accept,
+            Self::Reject => Verdict::Reject,
+            Self::Reschedule(delay) => Verdict::Reschedule(*delay),
+            Self::Failed(_) => Verdict::Failed,
             Self::NotEvaluated => return None,
         })
     }
 
     pub(crate) fn is_verdict(&self) -> bool {
         matches!(self, Self::Accept | Self::Reject | Self::Reschedule(_))
-    }
-}
-
-impl FilterVerdict {
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Accept => "accept",
-            Self::Reject => "reject",
-            Self::Reschedule(_) => "reschedule",
-            Self::Failed => "broke",
-        }
-    }
-}
-
-impl std::fmt::Display for FilterVerdict {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Reschedule(delay) => write!(f, "reschedule in {} ms", delay.as_millis()),
-            other => f.write_str(other.as_str()),
-        }
     }
 }
 

@@ -77,7 +77,7 @@ impl Batch {
                 (RowResult::Accept, _) => return true,
                 (RowResult::Reject, _) => Outcome::Reject,
                 (RowResult::Reschedule(delay), _) => {
-                    tallied(Exception::Rescheduled, Outcome::Reschedule(delay))
+                    tallied(Exception::Rescheduled, Outcome::Reschedule(delay.into()))
                 }
                 (RowResult::Failed(cause), OnFailure::Deliver) => {
                     deliver(outcome, &failure(cause));

@@ -6,10 +6,10 @@ use std::time::{Duration, SystemTime};
 
 use weir_model::{ComparedVersion, Cost, Diff, Difference, FailureKind, VerdictDifference, timestamp};
 use weir_registry::Candidate;
-use weir_types::{CallFailure, CallFailureKind, LatencyHistogram};
+use weir_types::{CallFailure, CallFailureKind, LatencyHistogram, Verdict};
 
 use super::MessageLocation;
-use crate::call::{FilterVerdict, RowResult};
+use crate::call::RowResult;
 
 /// Number of latest differences that are retained with their message IDs.
 const MAX_DIFFERENCES: usize = 100;
@@ -42,7 +42,7 @@ impl Comparison {
     /// Records both results for one message. Returns the difference, if any.
     pub(super) fn compare(
         &mut self,
-        active: FilterVerdict,
+        active: Verdict,
         candidate: &RowResult,
         location: impl FnOnce() -> MessageLocation,
     ) -> Option<&Difference> {
@@ -56,7 +56,7 @@ impl Comparison {
             self.agreements += 1;
             return None;
         }
-        *self.differences.entry((active.as_str(), verdict.as_str())).or_default() += 1;
+        *self.differences.entry((name(active), name(verdict))).or_default() += 1;
         let MessageLocation { topic, subscription, id } = location();
         if self.last.len() >= MAX_DIFFERENCES {
             self.last.pop_front();
@@ -66,8 +66,8 @@ impl Comparison {
             topic,
             subscription,
             id,
-            in_force: active.to_string(),
-            candidate: verdict.to_string(),
+            in_force: describe(active),
+            candidate: describe(verdict),
             reason,
         });
         self.last.back()
@@ -116,5 +116,21 @@ impl Comparison {
             candidate_cost: cost(&self.candidate),
             last: self.last.into(),
         }
+    }
+}
+
+fn name(verdict: Verdict) -> &'static str {
+    match verdict {
+        Verdict::Accept => "accept",
+        Verdict::Reject => "reject",
+        Verdict::Reschedule(_) => "reschedule",
+        Verdict::Failed => "broke",
+    }
+}
+
+fn describe(verdict: Verdict) -> String {
+    match verdict {
+        Verdict::Reschedule(delay) => format!("reschedule in {} ms", Duration::from(delay).as_millis()),
+        other => name(other).to_owned(),
     }
 }

@@ -328,7 +328,7 @@ fn queue_is_bounded_by_bytes() {
     let fixture = Fixture::with_candidate(vec![], vec![]);
     let shadow = fixture.bindings.shadows().handle_for(&class(), None).unwrap();
     shadow.shadow.queued_bytes.fetch_add(MAX_QUEUED_BYTES, Ordering::Relaxed);
-    let verdicts = || (0..4).map(|row| (row, Some(FilterVerdict::Accept)));
+    let verdicts = || (0..4).map(|row| (row, Some(Verdict::Accept)));
     assert!(shadow.record(verdicts(), Duration::ZERO).is_none());
     assert_eq!(fixture.diff(|_| true).skipped, 4);
     shadow.shadow.queued_bytes.fetch_sub(MAX_QUEUED_BYTES, Ordering::Relaxed);
