@@ -15,14 +15,15 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
+use futures_util::TryStreamExt as _;
+use futures_util::stream::BoxStream;
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::signer::Signer;
-use object_store::{MultipartId, ObjectStore, ObjectStoreExt as _, PutPayload, RetryConfig};
+use object_store::{MultipartId, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutPayload, RetryConfig};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
@@ -195,27 +196,16 @@ impl OffloadBackend for CloudBackend {
 
     fn delete(&self, name: &str) -> Result<(), ObjectStoreError> {
         let (store, path) = (Arc::clone(&self.store), self.path(name));
-        match self.wait_for_object(async move { store.delete(&path).await }) {
-            Err(ObjectStoreError::Missing(_)) => Ok(()),
-            other => other,
-        }
+        self.wait(async move { if_found(store.delete(&path).await).map(drop) })
     }
 
     fn list(&self, visit: &mut dyn FnMut(&str) -> Result<bool, VisitError>) -> Result<(), VisitError> {
         let mut listed = self.store.list(Some(&self.prefix));
         loop {
-            let (page, rest) = self.wait(async move {
-                let mut page = Vec::new();
-                while page.len() < LIST_PAGE_SIZE
-                    && let Some(found) = listed.next().await
-                {
-                    page.push(found?.location);
-                }
-                Ok((page, listed))
-            })?;
+            let (page, rest) = self.wait(next_page(listed))?;
             listed = rest;
             for found in &page {
-                if !visit(found.filename().unwrap_or_default())? {
+                if !visit(found.location.filename().unwrap_or_default())? {
                     return Ok(());
                 }
             }
@@ -238,11 +228,8 @@ impl OffloadBackend for CloudBackend {
 
     fn abort_upload(&self, name: &str, upload: &str) -> Result<(), ObjectStoreError> {
         let (store, path, upload) = (Arc::clone(&self.store), self.path(name), upload.to_owned());
-        match self.wait_for_object(async move { store.abort_multipart(&path, &upload).await }) {
-            // The upload has already been completed or aborted.
-            Err(ObjectStoreError::Missing(_)) => Ok(()),
-            other => other,
-        }
+        // A missing upload has already been completed or aborted.
+        self.wait(async move { if_found(store.abort_multipart(&path, &upload).await).map(drop) })
     }
 
     fn list_incomplete_uploads(
@@ -346,6 +333,28 @@ impl ObjectUpload for Upload<'_> {
             let completed = parts.completed.into_iter().map(|(_, part)| part).collect();
             store.complete_multipart(&path, &parts.upload, completed).await.map(drop)
         })
+    }
+}
+
+type ObjectStream = BoxStream<'static, object_store::Result<ObjectMeta>>;
+
+/// Reads up to [`LIST_PAGE_SIZE`] objects, and returns them with the rest of the listing.
+async fn next_page(mut objects: ObjectStream) -> object_store::Result<(Vec<ObjectMeta>, ObjectStream)> {
+    let mut page = Vec::new();
+    while page.len() < LIST_PAGE_SIZE
+        && let Some(object) = objects.try_next().await?
+    {
+        page.push(object);
+    }
+    Ok((page, objects))
+}
+
+fn if_found<T>(result: object_store::Result<T>) -> object_store::Result<Option<T>> {
+    match result {
+        Err(error @ object_store::Error::NotFound { .. }) if !is_missing_bucket(&error.to_string()) => {
+            Ok(None)
+        }
+        result => result.map(Some),
     }
 }
 

@@ -43,10 +43,6 @@ impl FileSystemBackend {
         }
         Ok(Self { path, throttle })
     }
-
-    fn file(&self, name: &str) -> Result<File, ObjectStoreError> {
-        File::open(self.path.join(name)).map_err(|error| backend_error(name, &error))
-    }
 }
 
 fn backend_error(name: &str, error: &io::Error) -> ObjectStoreError {
@@ -63,7 +59,7 @@ impl OffloadBackend for FileSystemBackend {
 
     fn read(&self, name: &str, range: Range<u64>) -> Result<Bytes, ObjectStoreError> {
         let length = usize::try_from(range.end - range.start).expect("the range fits into memory");
-        let read = read_at(&self.file(name)?, range.start, length);
+        let read = File::open(self.path.join(name)).and_then(|file| read_at(&file, range.start, length));
         read.and_then(|read| Ok(read.ok_or(io::ErrorKind::UnexpectedEof)?))
             .map_err(|error| backend_error(name, &error))
     }

@@ -6,11 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _};
 use object_store::path::Path;
 use object_store::{Error, ObjectStoreExt as _, PutMode, RetryConfig};
 
-use super::{CloudBackend, LIST_PAGE_SIZE, is_missing_bucket, retry_config, sanitize_error, split_payload};
+use super::{CloudBackend, LIST_PAGE_SIZE, if_found, next_page, retry_config, sanitize_error, split_payload};
 use crate::address::OffloadAddress;
 use crate::bucket::{ListedObject, MAX_LISTED};
 
@@ -82,36 +81,20 @@ impl CloudBucket {
     }
 
     pub(crate) fn list(&self, folder: &str) -> io::Result<Vec<ListedObject>> {
-        let objects = self.0.store.list(Some(&self.path(folder))).map_ok(|object| ListedObject {
-            name: object.location.filename().unwrap_or_default().to_owned(),
-            size: object.size,
-            modified: object.last_modified.into(),
-        });
-        let (mut objects, mut listed) = (objects.boxed(), Vec::new());
+        let (mut objects, mut listed) = (self.0.store.list(Some(&self.path(folder))), Vec::new());
         // Each page has its own timeout.
         loop {
-            let (page, rest) = self.request(0, async move {
-                let mut page = Vec::new();
-                while page.len() < LIST_PAGE_SIZE
-                    && let Some(object) = objects.try_next().await?
-                {
-                    page.push(object);
-                }
-                Ok((page, objects))
-            })?;
+            let (page, rest) = self.request(0, next_page(objects))?;
             let is_last = page.len() < LIST_PAGE_SIZE;
-            listed.extend(page);
+            listed.extend(page.into_iter().map(|object| ListedObject {
+                name: object.location.filename().unwrap_or_default().to_owned(),
+                size: object.size,
+                modified: object.last_modified.into(),
+            }));
             if is_last || listed.len() > MAX_LISTED {
                 return Ok(listed);
             }
             objects = rest;
         }
-    }
-}
-
-fn if_found<T>(result: object_store::Result<T>) -> object_store::Result<Option<T>> {
-    match result {
-        Err(error @ Error::NotFound { .. }) if !is_missing_bucket(&error.to_string()) => Ok(None),
-        result => result.map(Some),
     }
 }
