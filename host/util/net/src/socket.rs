@@ -9,6 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_rustls::TlsStream;
+use tokio_util::either::Either::{self, Left as Plain, Right as Tls};
 
 /// An established connection.
 ///
@@ -21,30 +22,25 @@ pub struct ReadHalf(Either<OwnedReadHalf, tokio::io::ReadHalf<Box<TlsStream<Tran
 /// The writing half of a [`Socket`].
 pub struct WriteHalf(Either<OwnedWriteHalf, tokio::io::WriteHalf<Box<TlsStream<Transport>>>>);
 
-enum Either<P, T> {
-    Plain(P),
-    Tls(T),
-}
-
 impl From<TcpStream> for Socket {
     fn from(tcp: TcpStream) -> Self {
-        Self(Either::Plain(tcp))
+        Self(Plain(tcp))
     }
 }
 
 impl Socket {
     pub(crate) fn encrypted(stream: impl Into<TlsStream<Transport>>) -> Self {
-        Self(Either::Tls(Box::new(stream.into())))
+        Self(Tls(Box::new(stream.into())))
     }
 
     /// Returns whether the connection uses TLS.
     pub fn is_tls(&self) -> bool {
-        matches!(self.0, Either::Tls(_))
+        matches!(self.0, Tls(_))
     }
 
     /// Returns the certificate that the peer presented and the handshake verified, in DER.
     pub fn peer_certificate(&self) -> Option<&[u8]> {
-        let Either::Tls(tls) = &self.0 else { return None };
+        let Tls(tls) = &self.0 else { return None };
         Some(tls.get_ref().1.peer_certificates()?.first()?)
     }
 
@@ -54,21 +50,21 @@ impl Socket {
     /// Fails if the connection is closed.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match &self.0 {
-            Either::Plain(tcp) => tcp.local_addr(),
-            Either::Tls(tls) => tls.get_ref().0.0.local_addr(),
+            Plain(tcp) => tcp.local_addr(),
+            Tls(tls) => tls.get_ref().0.0.local_addr(),
         }
     }
 
     /// Splits the connection for two tasks.
     pub fn into_split(self) -> (ReadHalf, WriteHalf) {
         match self.0 {
-            Either::Plain(tcp) => {
+            Plain(tcp) => {
                 let (reader, writer) = tcp.into_split();
-                (ReadHalf(Either::Plain(reader)), WriteHalf(Either::Plain(writer)))
+                (ReadHalf(Plain(reader)), WriteHalf(Plain(writer)))
             }
-            Either::Tls(tls) => {
+            Tls(tls) => {
                 let (reader, writer) = tokio::io::split(tls);
-                (ReadHalf(Either::Tls(reader)), WriteHalf(Either::Tls(writer)))
+                (ReadHalf(Tls(reader)), WriteHalf(Tls(writer)))
             }
         }
     }
@@ -76,31 +72,21 @@ impl Socket {
 
 impl crate::eviction::Tcp for Socket {
     fn plain(&self) -> Option<&TcpStream> {
-        if let Either::Plain(tcp) = &self.0 { Some(tcp) } else { None }
+        if let Plain(tcp) = &self.0 { Some(tcp) } else { None }
     }
 }
 
 impl crate::eviction::Tcp for WriteHalf {
     fn plain(&self) -> Option<&TcpStream> {
-        if let Either::Plain(half) = &self.0 { Some(half.as_ref()) } else { None }
+        if let Plain(half) = &self.0 { Some(half.as_ref()) } else { None }
     }
-}
-
-/// Calls a method on whichever stream an [`Either`] holds.
-macro_rules! forward {
-    ($self:ident.$method:ident($($argument:expr),*)) => {
-        match &mut $self.get_mut().0 {
-            Either::Plain(plain) => Pin::new(plain).$method($($argument),*),
-            Either::Tls(tls) => Pin::new(tls).$method($($argument),*),
-        }
-    };
 }
 
 macro_rules! impl_read {
     ($($type:ty),*) => {$(
         impl AsyncRead for $type {
             fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-                match forward!(self.poll_read(cx, into)) {
+                match Pin::new(&mut self.get_mut().0).poll_read(cx, into) {
                     // Many clients close without TLS's `close_notify`. Every protocol here has lengths, and so
                     // detects truncation itself.
                     Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
@@ -115,7 +101,7 @@ macro_rules! impl_write {
     ($($type:ty),*) => {$(
         impl AsyncWrite for $type {
             fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-                forward!(self.poll_write(cx, bytes))
+                Pin::new(&mut self.get_mut().0).poll_write(cx, bytes)
             }
 
             fn poll_write_vectored(
@@ -123,7 +109,7 @@ macro_rules! impl_write {
                 cx: &mut Context<'_>,
                 bytes: &[io::IoSlice<'_>],
             ) -> Poll<io::Result<usize>> {
-                forward!(self.poll_write_vectored(cx, bytes))
+                Pin::new(&mut self.get_mut().0).poll_write_vectored(cx, bytes)
             }
 
             fn is_write_vectored(&self) -> bool {
@@ -131,11 +117,11 @@ macro_rules! impl_write {
             }
 
             fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-                forward!(self.poll_flush(cx))
+                Pin::new(&mut self.get_mut().0).poll_flush(cx)
             }
 
             fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-                forward!(self.poll_shutdown(cx))
+                Pin::new(&mut self.get_mut().0).poll_shutdown(cx)
             }
         }
     )*};
