@@ -38,6 +38,7 @@ mod instances;
 mod invalid_artifacts;
 mod ledgers;
 mod limits;
+mod limits_page;
 mod listing;
 mod logs;
 mod memory;
