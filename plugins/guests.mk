@@ -15,12 +15,14 @@ guest_packages = $(addprefix -p ,$(guest_samples) $(addprefix guest-,$(guest_tes
 guest_target   = $(shell cargo metadata --no-deps --format-version 1 | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p')
 guest_library  = $(if $(filter Darwin,$(shell uname -s)),.dylib,.so)
 guest_wasm    := wasm32-wasip2
+# Link-time optimisation takes seconds for each guest. Only for components do the tests regain that, by compiling less.
+guest_native  := --config profile.guest.lto=false
 guest_copy    := copy() { cmp -s "$$1" "$$2" || { cp "$$1" "$$2.new" && mv "$$2.new" "$$2"; }; }
 
 .PHONY: guests bench-guests samples guest-target
 
 guests: guest-target
-	cargo build --locked --profile guest $(guest_packages)
+	cargo build --locked --profile guest $(guest_packages) $(guest_native)
 	cargo build --locked --profile guest $(guest_packages) --target $(guest_wasm)
 	@target="$(guest_target)"; mkdir -p "$$target/guests"; \
 	$(guest_copy); \
@@ -41,7 +43,7 @@ bench-guests: guests
 # Copies one artifact of each type into the plugin directory: the filter as a component and the lister as a
 # native library. The test guests are not built, because running weir does not need them.
 samples: guest-target
-	cargo build --locked --profile guest -p tenant-lister
+	cargo build --locked --profile guest -p tenant-lister $(guest_native)
 	cargo build --locked --profile guest -p late-flights --target $(guest_wasm)
 	@target="$(guest_target)"; $(guest_copy); \
 	copy "$$target/guest/libtenant_lister$(guest_library)" plugins/tenant-lister.so && \

@@ -22,13 +22,16 @@ pub fn is_full_run() -> bool {
 /// # Panics
 /// Panics if `PATH` is not set.
 #[must_use]
-pub fn environment() -> [(&'static str, OsString); 3] {
+pub fn environment() -> [(&'static str, OsString); 5] {
     let inherited = env::var_os("PATH").expect("PATH is set");
     let path = [target().join("tools/bin")].into_iter().chain(env::split_paths(&inherited));
     [
         ("PATH", env::join_paths(path).expect("no directory contains a colon")),
         ("WEIR_TOOLS_DIR", target().join("tools/projects").into()),
         ("CARGO_TARGET_DIR", target().join("projects").into()),
+        // Full optimisation would only make the tests slower.
+        ("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1".into()),
+        ("CARGO_PROFILE_RELEASE_LTO", "off".into()),
     ]
 }
 

@@ -55,10 +55,8 @@ pub(super) async fn guard(
         return response.await;
     }
     // In its own task, so that a client cannot keep a change out of the audit log by disconnecting.
-    tokio::spawn(response).await.unwrap_or_else(|error| {
-        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("the operation was aborted: {error}"))
-            .into_response()
-    })
+    let aborted = |error| ApiError::internal(format!("the operation was aborted: {error}")).into_response();
+    tokio::spawn(response).await.unwrap_or_else(aborted)
 }
 
 async fn authorize(admin: Shared, peer: Peer, route: Option<&str>, parts: &mut Parts) -> ApiResult<Access> {

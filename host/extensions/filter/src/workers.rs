@@ -238,11 +238,6 @@ impl Workers {
         }
     }
 
-    /// Returns the number of regular threads, which run healthy filters.
-    pub fn n_threads(&self) -> usize {
-        self.n_threads
-    }
-
     /// Returns the scheduling state of a topic, which lives for as long as someone holds it.
     pub fn schedule_of(&self, topic: &TopicName) -> Arc<TopicSchedule> {
         self.scheduler.topic(topic)

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tracing::warn;
 use weir_filter::consumer_filter::{Allowed, Refusal, check_stored, stated, text_in};
 use weir_pulsar_common::RequestError;
@@ -16,7 +17,7 @@ use weir_types::{Domain, TopicName};
 use weir_wire::pulsar::command::{CommandSubscribe, SubType};
 
 use super::Gateway;
-use super::cluster::unavailable;
+use super::cluster::{unavailable, until};
 use super::credentials::Credentials;
 use super::side_connection::SideConnection;
 use super::stored_filter::{SubscriptionFilter, admit, fetch_properties, is_denied};
@@ -85,7 +86,11 @@ impl Admission {
     pub(super) async fn before_subscribe(self, gateway: Arc<Gateway>, credentials: Credentials) -> Admitted {
         let Some(text) = &self.stated else { return Ok((None, None)) };
         // Only a client that may use the topic may learn about its tenant's classes, or count towards its limits.
-        in_time(SideConnection::to_owner(&gateway.cluster, &credentials, &self.topic)).await?;
+        until(
+            Instant::now() + TIMEOUT,
+            SideConnection::to_owner(&gateway.cluster, &credentials, &self.topic),
+        )
+        .await?;
         Ok((Some(SubscriptionFilter::stated(admit(&gateway, &self.topic, text).await?)), None))
     }
 
@@ -108,7 +113,7 @@ impl Admission {
             let _permit = gateway.filter_lookups.acquire().await;
             fetch_properties(gateway, topic, subscription).await
         };
-        let properties = match in_time(fetch).await {
+        let properties = match until(Instant::now() + TIMEOUT, fetch).await {
             Ok(properties) => properties,
             Err(error) => return self.last_known(gateway, stated, record, error).await,
         };
@@ -155,11 +160,6 @@ impl Admission {
         warn!(%topic, subscription, error = error.text, has_earlier_answer = known.is_some(), "cannot read the stored filter");
         Ok(Some(SubscriptionFilter::stored(known)))
     }
-}
-
-async fn in_time<T>(request: impl Future<Output = Result<T, RequestError>>) -> Result<T, RequestError> {
-    let result = tokio::time::timeout(TIMEOUT, request).await;
-    result.map_err(|_elapsed| unavailable("the cluster did not answer in time"))?
 }
 
 fn not_stored(problem: &str) -> Refusal {

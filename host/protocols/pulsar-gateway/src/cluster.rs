@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 use weir_model::GatewayBroker;
 use weir_net::Socket;
 use weir_net::tls::ClientTls;
@@ -210,6 +210,14 @@ async fn connect_to_first(addresses: Vec<SocketAddr>) -> io::Result<(TcpStream, 
 /// Returns an error that clients retry.
 pub(super) fn unavailable(text: impl Into<String>) -> RequestError {
     RequestError::new(ServerError::ServiceNotReady, text)
+}
+
+/// Waits for work on the cluster until a deadline.
+pub(super) async fn until<T>(
+    deadline: Instant,
+    work: impl Future<Output = Result<T, RequestError>>,
+) -> Result<T, RequestError> {
+    timeout_at(deadline, work).await.map_err(|_elapsed| unavailable("the cluster did not answer in time"))?
 }
 
 impl From<AddressError> for RequestError {

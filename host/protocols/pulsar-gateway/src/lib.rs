@@ -57,6 +57,8 @@ mod stored_filter;
 mod stream;
 mod subscriptions;
 mod tail;
+#[cfg(test)]
+mod tests;
 mod tools;
 mod topic_cache;
 mod topic_properties;
@@ -68,6 +70,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, info_span};
@@ -235,14 +238,20 @@ impl Gateway {
     }
 
     /// Accepts connections until `stop` is cancelled, then waits for the open ones to drain.
-    pub async fn serve(self: Arc<Self>, listeners: Vec<Listener>, stop: CancellationToken) {
-        let acceptor = weir_pulsar_common::acceptor(&self.limits, &self.metrics);
-        let serve = |socket, peer| {
-            connection::run(socket, peer, Arc::clone(&self), stop.clone())
-                .instrument(info_span!("pulsar", %peer))
-        };
-        acceptor.run(listeners, &stop, serve).await;
-        acceptor.drain().await;
+    pub fn serve(
+        self: Arc<Self>,
+        listeners: Vec<Listener>,
+        stop: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let acceptor = weir_pulsar_common::acceptor(&self.limits, &self.metrics);
+            let serve = |socket, peer| {
+                connection::run(socket, peer, Arc::clone(&self), stop.clone())
+                    .instrument(info_span!("pulsar", %peer))
+            };
+            acceptor.run(listeners, &stop, serve).await;
+            acceptor.drain().await;
+        })
     }
 
     /// Returns the reason why no broker answers, if none does.

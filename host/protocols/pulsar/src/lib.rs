@@ -18,6 +18,7 @@ mod tests;
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument, info_span};
 use weir_auth::Authenticator;
@@ -47,14 +48,20 @@ pub struct Service {
 
 /// Accepts connections until `stop` is cancelled, then waits for open connections to send their in-flight
 /// responses.
-pub async fn serve(listeners: Vec<Listener>, service: Arc<Service>, stop: CancellationToken) {
-    let acceptor = acceptor(&service.limits, &service.metrics);
-    let pool = Pool::default();
-    let serve = |incoming, peer| {
-        let (service, pool, stop) = (Arc::clone(&service), pool.clone(), stop.clone());
-        async move { connection::run(incoming, peer, &service, pool, stop).await }
-            .instrument(info_span!("pulsar", %peer))
-    };
-    acceptor.run(listeners, &stop, serve).await;
-    acceptor.drain().await;
+pub fn serve(
+    listeners: Vec<Listener>,
+    service: Arc<Service>,
+    stop: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let acceptor = acceptor(&service.limits, &service.metrics);
+        let pool = Pool::default();
+        let serve = |incoming, peer| {
+            let (service, pool, stop) = (Arc::clone(&service), pool.clone(), stop.clone());
+            async move { connection::run(incoming, peer, &service, pool, stop).await }
+                .instrument(info_span!("pulsar", %peer))
+        };
+        acceptor.run(listeners, &stop, serve).await;
+        acceptor.drain().await;
+    })
 }

@@ -34,6 +34,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -133,50 +134,52 @@ pub struct Gateway {
 
 impl Gateway {
     /// Serves until `stop` is cancelled, then waits for connections to send their in-flight responses.
-    pub async fn serve(
+    pub fn serve(
         filters: Arc<GroupFilters>,
         workers: Arc<Workers>,
         options: Options,
         listeners: Listeners,
         stop: CancellationToken,
-    ) {
-        let (name_server, proxies) = listeners.split();
-        let process = std::process::id();
-        // The process ID alone is not unique across containers.
-        let client_id = format!("weir@{process}@{:016x}", RandomState::new().hash_one(process));
-        let gateway = Arc::new(Self {
-            filters,
-            evaluator: Evaluator { workers, max_decompressed_size: options.limits.max_decompressed_size },
-            memory: options.limits.memory(),
-            shared: options.registrations.as_deref().map(SharedRegistrations::new),
-            acceptor: Acceptor::new(options.limits.connections, options.metrics.rocketmq.clone()),
-            options,
-            client_id,
-            proxies,
-            oversized_permits: Arc::new(Semaphore::new(frames::MAX_CONCURRENT_OVERSIZED)),
-            registration_permits: Semaphore::new(class_filter::MAX_CONCURRENT_REGISTRATIONS),
-            tasks: TaskTracker::new(),
-            stop: stop.clone(),
-        });
-        // Load shared registrations before the first pull arrives.
-        gateway.load_shared_registrations().await;
-        match name_server.map(TcpListener::from_std).transpose() {
-            Ok(None) => {}
-            Ok(Some(listener)) => {
-                gateway.tasks.spawn(Arc::clone(&gateway).accept(listener, Target::NameServer));
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (name_server, proxies) = listeners.split();
+            let process = std::process::id();
+            // The process ID alone is not unique across containers.
+            let client_id = format!("weir@{process}@{:016x}", RandomState::new().hash_one(process));
+            let gateway = Arc::new(Self {
+                filters,
+                evaluator: Evaluator { workers, max_decompressed_size: options.limits.max_decompressed_size },
+                memory: options.limits.memory(),
+                shared: options.registrations.as_deref().map(SharedRegistrations::new),
+                acceptor: Acceptor::new(options.limits.connections, options.metrics.rocketmq.clone()),
+                options,
+                client_id,
+                proxies,
+                oversized_permits: Arc::new(Semaphore::new(frames::MAX_CONCURRENT_OVERSIZED)),
+                registration_permits: Semaphore::new(class_filter::MAX_CONCURRENT_REGISTRATIONS),
+                tasks: TaskTracker::new(),
+                stop: stop.clone(),
+            });
+            // Load shared registrations before the first pull arrives.
+            gateway.load_shared_registrations().await;
+            match name_server.map(TcpListener::from_std).transpose() {
+                Ok(None) => {}
+                Ok(Some(listener)) => {
+                    gateway.tasks.spawn(Arc::clone(&gateway).accept(listener, Target::NameServer));
+                }
+                Err(error) => {
+                    error!(%error, "cannot start the name server listener; clients cannot use weir as their name server");
+                }
             }
-            Err(error) => {
-                error!(%error, "cannot start the name server listener; clients cannot use weir as their name server");
+            tokio::select! {
+                () = stop.cancelled() => {}
+                () = gateway.discover_brokers() => {}
+                () = gateway.poll_shared_registrations() => {}
             }
-        }
-        tokio::select! {
-            () = stop.cancelled() => {}
-            () = gateway.discover_brokers() => {}
-            () = gateway.poll_shared_registrations() => {}
-        }
-        gateway.tasks.close();
-        gateway.tasks.wait().await;
-        gateway.acceptor.drain().await;
+            gateway.tasks.close();
+            gateway.tasks.wait().await;
+            gateway.acceptor.drain().await;
+        })
     }
 
     async fn poll_shared_registrations(self: &Arc<Self>) {

@@ -35,6 +35,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -227,28 +228,30 @@ impl Listeners {
 
 /// Accepts connections until `stop` is cancelled, then waits for open connections to send their in-flight
 /// responses.
-pub async fn serve(listeners: Listeners, service: Arc<Service>, stop: CancellationToken) {
-    let acceptor =
-        Acceptor::new(service.options.limits.connections, service.options.metrics.rocketmq.clone());
-    service.restore_subscriptions().await;
-    service.delay.resume(&service);
-    let serve = |socket, peer| {
-        let (service, stop) = (Arc::clone(&service), stop.clone());
-        async move { connection::run(socket, peer, &service, stop).await }
-            .instrument(info_span!("rocketmq", %peer))
-    };
-    let accept = |tcp: TcpListener| {
-        let encryption = service.options.security.encryption.clone();
-        acceptor.run([Listener { tcp, encryption }], &stop, serve)
-    };
-    let [name_server, broker, vip] = [listeners.name_server, listeners.broker, listeners.vip].map(accept);
-    let filter_server = async {
-        if let Some(listener) = listeners.filter_server {
-            accept(listener).await;
-        }
-    };
-    let expiry = stop.run_until_cancelled(service.expire_subscriptions());
-    tokio::join!(name_server, broker, vip, filter_server, expiry);
-    acceptor.drain().await;
-    service.delay.shutdown().await;
+pub fn serve(listeners: Listeners, service: Arc<Service>, stop: CancellationToken) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let acceptor =
+            Acceptor::new(service.options.limits.connections, service.options.metrics.rocketmq.clone());
+        service.restore_subscriptions().await;
+        service.delay.resume(&service);
+        let serve = |socket, peer| {
+            let (service, stop) = (Arc::clone(&service), stop.clone());
+            async move { connection::run(socket, peer, &service, stop).await }
+                .instrument(info_span!("rocketmq", %peer))
+        };
+        let accept = |tcp: TcpListener| {
+            let encryption = service.options.security.encryption.clone();
+            acceptor.run([Listener { tcp, encryption }], &stop, serve)
+        };
+        let [name_server, broker, vip] = [listeners.name_server, listeners.broker, listeners.vip].map(accept);
+        let filter_server = async {
+            if let Some(listener) = listeners.filter_server {
+                accept(listener).await;
+            }
+        };
+        let expiry = stop.run_until_cancelled(service.expire_subscriptions());
+        tokio::join!(name_server, broker, vip, filter_server, expiry);
+        acceptor.drain().await;
+        service.delay.shutdown().await;
+    })
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 use weir_pulsar_common::RequestError;
 use weir_types::TopicName;
 use weir_wire::pulsar::command::CommandConnect;
@@ -16,7 +16,7 @@ use weir_wire::pulsar::command::CommandConnect;
 use super::policies::Exemptions;
 use super::setup;
 use crate::Gateway;
-use crate::cluster::{Cluster, unavailable};
+use crate::cluster::{Cluster, unavailable, until};
 use crate::credentials::Credentials;
 use crate::rest::Rest;
 use crate::side_producer::{EntryParts, SideProducer};
@@ -127,7 +127,7 @@ impl Publisher {
         {
             return Ok(());
         }
-        let producer = in_time(self.open()).await?;
+        let producer = until(Instant::now() + TIMEOUT, self.open()).await?;
         self.send(producer, group).await
     }
 
@@ -135,10 +135,10 @@ impl Publisher {
     async fn send(&mut self, mut producer: SideProducer, group: &[Request]) -> Result<(), RequestError> {
         for (entries, _) in group {
             for entry in entries {
-                in_time(producer.send(entry.clone())).await?;
+                until(Instant::now() + TIMEOUT, producer.send(entry.clone())).await?;
             }
         }
-        in_time(producer.confirm()).await?;
+        until(Instant::now() + TIMEOUT, producer.confirm()).await?;
         self.producer = Some(producer);
         Ok(())
     }
@@ -154,10 +154,4 @@ impl Publisher {
         self.exemptions.ensure(&self.rest, &self.topic, ready.is_new || producer.is_err());
         producer
     }
-}
-
-async fn in_time<T>(work: impl Future<Output = Result<T, RequestError>>) -> Result<T, RequestError> {
-    timeout(TIMEOUT, work)
-        .await
-        .unwrap_or_else(|_elapsed| Err(unavailable("the cluster did not answer in time")))
 }

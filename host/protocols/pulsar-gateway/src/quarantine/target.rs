@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use weir_inspect::ToolError;
 use weir_pulsar_common::RequestError;
 use weir_types::TopicName;
@@ -15,7 +15,7 @@ use weir_wire::pulsar::command::{Command, CommandGetSchema, Schema};
 use super::release::Destination;
 use crate::Gateway;
 use crate::backlog::{Letter, Origin};
-use crate::cluster::unavailable;
+use crate::cluster::until;
 use crate::credentials::Credentials;
 use crate::dead_letter::{property, restore_properties};
 use crate::side_connection::{SideConnection, unexpected};
@@ -195,13 +195,6 @@ impl<'a> Target<'a> {
         }
         confirmed
     }
-}
-
-async fn until(
-    deadline: Instant,
-    work: impl Future<Output = Result<(), RequestError>>,
-) -> Result<(), RequestError> {
-    timeout_at(deadline, work).await.map_err(|_elapsed| unavailable("the cluster did not answer in time"))?
 }
 
 async fn fetch_schema(

@@ -1,0 +1,10 @@
+//! Tests of a running gateway between a scripted client and a scripted broker. They cover orders of events and
+//! failures that a real cluster produces only by chance.
+
+mod admission;
+mod consumer;
+mod dead_letter;
+mod evaluation;
+mod login;
+mod relay;
+mod script;

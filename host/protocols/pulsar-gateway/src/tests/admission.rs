@@ -1,0 +1,85 @@
+use serde_json::json;
+use weir_wire::pulsar::ServerError;
+use weir_wire::pulsar::command::{CommandCloseConsumer, CommandSubscribe, KeyValue, SubType};
+
+use super::script::{Connection, Script, receive, subscribe};
+
+const WANTED: &str = "cel: key == 'wanted'";
+
+fn stating(filter: &str) -> CommandSubscribe {
+    let subscription_properties = vec![KeyValue::new("weir.filter", filter)];
+    CommandSubscribe { subscription_properties, ..subscribe(SubType::Shared) }
+}
+
+/// Returns a consumer that the broker has accepted, and for which the gateway now asks the admin API.
+async fn accepted(script: &Script) -> Connection {
+    let mut connection = script.connect().await;
+    connection.client.send(subscribe(SubType::Shared)).await;
+    connection.accept().await;
+    connection
+}
+
+#[tokio::test]
+async fn invalid_filter_creates_no_subscription() {
+    let script = Script::with(|_| {}).await;
+    let mut connection = script.connect().await;
+    connection.client.send(stating("cel: key ==")).await;
+    let _owner = script.owner().await;
+    let error = receive!(connection.client, Error);
+    assert!(
+        error.error() == ServerError::NotAllowedError && error.message.contains("weir.filter"),
+        "{error:?}"
+    );
+    receive!(connection.broker, CloseConsumer);
+    connection.assert_quiet().await;
+}
+
+#[tokio::test]
+async fn consumer_whose_filter_differs_from_the_stored_one_is_closed() {
+    let script = Script::with(|_| {}).await;
+    let mut connection = script.connect().await;
+    connection.client.send(stating("cel: true")).await;
+    let _owner = script.owner().await;
+    connection.accept().await;
+    let request = script.answer_admin(200, &json!({ "weir.filter": WANTED }).to_string()).await;
+    assert_eq!(request, "GET /admin/v2/persistent/public/default/t/subscription/s/properties HTTP/1.1");
+    assert!(receive!(connection.client, Error).message.contains(WANTED));
+    assert_eq!(receive!(connection.broker, CloseConsumer).consumer_id, 1);
+}
+
+#[tokio::test]
+async fn stored_filter_applies_and_outlasts_an_outage_of_the_admin_api() {
+    let script = Script::with(|_| {}).await;
+    for (status, body) in [(200, json!({ "weir.filter": WANTED }).to_string()), (503, String::new())] {
+        let mut connection = accepted(&script).await;
+        script.answer_admin(status, &body).await;
+        connection.start(100).await;
+        connection.deliver(0, &["other", "wanted"]).await;
+        script.answer_admin(status, &body).await;
+        assert_eq!(connection.client.keys().await, ["wanted"]);
+    }
+}
+
+#[tokio::test]
+async fn nothing_is_delivered_while_the_stored_filter_is_unknown() {
+    let script = Script::with(|_| {}).await;
+    let mut connection = accepted(&script).await;
+    script.answer_admin(503, "").await;
+    connection.start(100).await;
+    connection.deliver(0, &["other", "wanted"]).await;
+    script.answer_admin(503, "").await;
+    assert!(script.pause_reason().await.contains("properties"));
+    connection.assert_quiet().await;
+    script.answer_admin(200, &json!({ "weir.filter": WANTED }).to_string()).await;
+    assert_eq!(connection.client.keys().await, ["wanted"]);
+}
+
+#[tokio::test]
+async fn consumer_that_the_broker_closes_during_admission_is_told_to_retry() {
+    let script = Script::with(|_| {}).await;
+    let mut connection = accepted(&script).await;
+    connection.broker.send(CommandCloseConsumer { consumer_id: 1, ..Default::default() }).await;
+    assert_eq!(receive!(connection.client, Error).error(), ServerError::ServiceNotReady);
+    script.answer_admin(200, "{}").await;
+    connection.assert_quiet().await;
+}

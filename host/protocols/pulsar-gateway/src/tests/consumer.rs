@@ -1,0 +1,66 @@
+use weir_filter::OnFailure;
+use weir_types::TopicName;
+use weir_wire::pulsar::command::SubType;
+
+use super::script::{BY_KEY, Script, TOPIC, ack, batch, receive, subscribe, target};
+
+#[tokio::test]
+async fn binding_covers_a_connected_consumer_from_its_next_entry() {
+    let script = Script::new().await;
+    let mut connection = script.connect().await;
+    connection.subscribe(subscribe(SubType::Exclusive)).await;
+    assert_eq!(connection.broker.permits, 100);
+    connection.deliver(0, &["no"]).await;
+    assert_eq!(connection.client.entry().await.1, batch(&["no"]));
+    script.bind(BY_KEY, OnFailure::Withhold);
+    connection.deliver(1, &["no"]).await;
+    assert_eq!(connection.broker.acknowledged().await, [1]);
+    connection.deliver(2, &["yes"]).await;
+    assert_eq!(connection.client.entry().await.1, batch(&["yes"]));
+    connection.assert_quiet().await;
+}
+
+#[tokio::test]
+async fn rewritten_batch_keeps_its_numbering_after_the_binding_is_removed() {
+    let script = Script::new().await;
+    script.bind(BY_KEY, OnFailure::Withhold);
+    let mut connection = script.connect().await;
+    connection.subscribe(subscribe(SubType::Shared)).await;
+    connection.end_topic().await;
+    connection.deliver(0, &["no", "yes1", "yes2"]).await;
+    assert_eq!(connection.client.keys().await, ["yes1", "yes2"]);
+    assert!(script.gateway.bindings.remove(&target(), None).unwrap());
+    // The client acknowledges its first message, which is the second of the stored batch.
+    connection.client.send(ack(0, &[0b10])).await;
+    let unacked = receive!(connection.broker, Ack).message_id[0].ack_set[0];
+    assert_eq!(unacked & 0b110, 0b100);
+    connection.deliver(1, &["no"]).await;
+    assert_eq!(connection.client.keys().await, ["no"]);
+}
+
+#[tokio::test]
+async fn scheduler_sees_slow_filters_and_the_traffic_of_unfiltered_consumers() {
+    let script = Script::new().await;
+    script.bind(BY_KEY, OnFailure::Withhold);
+    let schedule = script.gateway.workers.schedule_of(&TopicName::new(TOPIC).unwrap());
+    let (mut busy, mut quiet) = (script.connect().await, script.connect().await);
+    busy.subscribe(subscribe(SubType::Exclusive)).await;
+    // The first batch proves the filter, and two more show that it is slow.
+    for entry in 0..4 {
+        busy.deliver(entry, &["slow"]).await;
+        busy.client.entry().await;
+    }
+    assert_eq!((schedule.n_busy(), schedule.has_competing_traffic()), (1, false));
+    let mut request = subscribe(SubType::Exclusive);
+    request.topic = "quiet".into();
+    quiet.subscribe(request).await;
+    // On a busy machine, the record of an entry can expire before it is checked.
+    for entry in 0.. {
+        quiet.deliver(entry, &["any"]).await;
+        quiet.client.entry().await;
+        if schedule.has_competing_traffic() {
+            break;
+        }
+        assert!(entry < 50, "unfiltered traffic is not recorded");
+    }
+}

@@ -1,0 +1,82 @@
+use weir_filter::OnFailure;
+use weir_types::Position;
+use weir_wire::pulsar::command::{
+    CommandPartitionedTopicMetadataResponse, CommandProducerSuccess, CommandSendError, CommandSendReceipt,
+    CommandSuccess, MessageIdData, MetadataLookupType, SubType,
+};
+use weir_wire::pulsar::entry::Entry;
+use weir_wire::pulsar::{Command, ServerError};
+
+use super::script::{BY_KEY, Connection, Peer, Script, TOPIC, receive, subscribe};
+use crate::acks::whole;
+
+/// Returns a consumer that holds a batch with one bad message, which is entry 0.
+async fn holding_a_bad_message() -> (Script, Connection) {
+    let script = Script::new().await;
+    script.bind(BY_KEY, OnFailure::Withhold);
+    let mut connection = script.connect().await;
+    connection.subscribe(subscribe(SubType::Shared)).await;
+    connection.deliver(0, &["no", "bad"]).await;
+    connection.deliver(1, &["yes"]).await;
+    assert_eq!(connection.client.keys().await, ["yes"]);
+    (script, connection)
+}
+
+/// Plays the broker while the gateway creates the dead-letter topic, and returns the producer's connection.
+async fn open_producer(script: &Script) -> Peer {
+    let mut seed = script.accept().await.0;
+    let topic = receive!(seed, PartitionedTopicMetadata).topic;
+    let (response, partitions) = (Some(MetadataLookupType::Success.into()), Some(0));
+    seed.send(CommandPartitionedTopicMetadataResponse { response, partitions, ..Default::default() }).await;
+    let mut owner = script.owner().await;
+    // Without this subscription, the cluster would delete the letters.
+    let request = receive!(owner, Subscribe);
+    assert_eq!((&request.topic, &*request.subscription), (&topic, "weir-quarantine"));
+    owner.send(CommandSuccess::default()).await;
+    receive!(owner, CloseConsumer);
+    owner.send(CommandSuccess::default()).await;
+    assert_eq!(receive!(owner, Producer).topic, topic);
+    owner.send(CommandProducerSuccess { producer_name: "q".into(), ..Default::default() }).await;
+    owner
+}
+
+fn receipt(id: MessageIdData) -> Command {
+    CommandSendReceipt { message_id: Some(id), ..Default::default() }.into()
+}
+
+const STORED: Position = Position { ledger: 9, entry: 0 };
+
+#[tokio::test]
+async fn bad_message_is_acknowledged_only_after_its_letter_is_stored() {
+    let (script, mut connection) = holding_a_bad_message().await;
+    let mut producer = open_producer(&script).await;
+    let letter = Entry::parse(&producer.entry().await.1).unwrap();
+    let properties = letter.metadata().unwrap().properties;
+    let property = |key: &str| properties.iter().find(|pair| pair.key == key).unwrap().value.as_str();
+    assert_eq!(["REAL_TOPIC", "ORIGIN_MESSAGE_ID", "WEIR_CLASS"].map(property), [TOPIC, "7:0:-1:1", BY_KEY]);
+    assert_eq!((letter.key(), &letter.payload()[..]), (Some("bad"), &b"bad"[..]));
+    connection.assert_quiet().await;
+    producer.send(receipt(whole(STORED))).await;
+    assert_eq!(connection.broker.acknowledged().await, [0]);
+    assert_eq!(script.gateway.quarantined_messages(), 1);
+}
+
+#[tokio::test]
+async fn letter_that_was_not_stored_is_published_again() {
+    let refused = CommandSendError { error: ServerError::PersistenceError.into(), ..Default::default() };
+    let deduplicated = receipt(whole(Position { ledger: u64::MAX, entry: u64::MAX }));
+    for answer in [Some(refused.into()), Some(deduplicated), None] {
+        let (script, mut connection) = holding_a_bad_message().await;
+        let mut producer = open_producer(&script).await;
+        producer.entry().await;
+        if let Some(answer) = answer {
+            producer.send(answer).await;
+        }
+        drop(producer);
+        let mut producer = open_producer(&script).await;
+        assert_eq!(producer.keys().await, ["bad"]);
+        connection.assert_quiet().await;
+        producer.send(receipt(whole(STORED))).await;
+        assert_eq!(connection.broker.acknowledged().await, [0]);
+    }
+}
