@@ -17,7 +17,7 @@
 //! | Layer | Modules |
 //! | --- | --- |
 //! | Basic types | `error`, `clock`, `position`, `limits`, `stats`, `internal_stats`, `metrics`, `usage` |
-//! | Utilities | `tasks`, `rate_meter`, `measurement`, `ref_counter`, `failure_log`, `fault_points` |
+//! | Utilities | `tasks`, `rate_meter`, `measurement`, `failure_log`, `fault_points` |
 //! | Memory and CPU | `delivery_budget`, `non_persistent`, `decoded_cache` |
 //! | Shared services | `retention`, `policies`, `schemas`, `offload`, `catalogue` |
 //! | Context | `options`, `context`, `topic_core` |

@@ -1,10 +1,11 @@
 //! File operations whose errors name the file.
 
 use std::collections::BTreeMap;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use weir_files::{Readers, Staged};
+use weir_files::Staged;
 
 use crate::Error;
 
@@ -28,8 +29,8 @@ pub(crate) fn write(path: &Path, content: &[u8]) -> Result<(), Error> {
 /// Replaces a file atomically, so that a server that watches it never reads a part.
 pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<(), Error> {
     create_parent(path)?;
-    let replaced = Staged::beside(path, content, Readers::Umask).and_then(|staged| staged.rename(path));
-    replaced.map(drop).map_err(Error::io("write", path))
+    let replace = |mut staged: Staged| staged.write_all(content).and_then(|()| staged.rename(path));
+    Staged::at(&path.with_extension("tmp")).and_then(replace).map(drop).map_err(Error::io("write", path))
 }
 
 pub(crate) fn create_dir(path: &Path) -> Result<(), Error> {

@@ -8,11 +8,11 @@
 //! files.json                 for each file in the plugin directory, the digest last loaded from it
 //! ```
 //!
-//! Each file is replaced atomically, so a crash leaves either the old or the new one. A change writes one registration, however many
-//! exist. `files.json` grows with the plugin directory, which operators fill manually.
+//! Each file is replaced atomically, so a crash leaves either the old or the new one. A change writes one
+//! registration, however many exist. `files.json` grows with the plugin directory, which operators fill manually.
 
 use std::collections::{BTreeMap, HashSet};
-use std::fs::{self};
+use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

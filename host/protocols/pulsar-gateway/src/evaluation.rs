@@ -83,33 +83,41 @@ impl Evaluator {
         self.stored_properties.get(&self.gateway, &self.subscription.topic, &self.subscription.name).await
     }
 
-    /// Like [`run`](Self::run), for a search, which is not part of the consumer's deliveries.
-    pub(super) async fn search(self: &Arc<Self>, chain: &Arc<Chain>, work: Work) -> Evaluated {
-        Arc::clone(self).run(Some(Arc::clone(chain)), work, &mut SubscriptionSchedule::new(&self.topic)).await
-    }
-
-    /// Carries out the work with a chain, when it is the consumer's turn. Without one, all messages are accepted.
-    pub(super) async fn run(
+    /// Carries out work for delivery, when it is the consumer's turn. Without a chain, all messages are accepted.
+    pub(super) async fn deliver(
         self: Arc<Self>,
         chain: Option<Arc<Chain>>,
         work: Work,
         schedule: &mut SubscriptionSchedule,
     ) -> Evaluated {
-        if let Some(last) = work.tasks.last().filter(|_| work.purpose == EvaluationPurpose::Delivery) {
+        if chain.is_none() {
+            schedule.before_evaluation(None).await;
+        } else if let Some(last) = work.tasks.last().filter(|_| work.purpose == EvaluationPurpose::Delivery) {
             schedule.record_read(self.topic.continues_after(last.tag.position));
         }
-        let topic = Arc::clone(&self.topic);
+        let evaluated = Arc::clone(&self).run(chain, work, Some(schedule)).await;
+        // Publishes are not decoded, so a topic's traffic is what its consumers get.
+        self.topic.record_traffic();
+        schedule.end_time_slice();
+        evaluated
+    }
+
+    /// Carries out the work of a search. It takes no turns, and never uses the spare thread.
+    pub(super) async fn search(self: &Arc<Self>, chain: &Arc<Chain>, work: Work) -> Evaluated {
+        Arc::clone(self).run(Some(Arc::clone(chain)), work, None).await
+    }
+
+    async fn run(
+        self: Arc<Self>,
+        chain: Option<Arc<Chain>>,
+        work: Work,
+        schedule: Option<&mut SubscriptionSchedule>,
+    ) -> Evaluated {
         let evaluated = match (self.check_current(chain.as_deref()).await, chain) {
             (Err(pause), _) => Err(pause),
             (Ok(()), Some(chain)) => self.filter(chain, work, schedule).await,
-            (Ok(()), None) => {
-                schedule.before_evaluation(None).await;
-                self.accept(work).await
-            }
+            (Ok(()), None) => self.accept(work).await,
         };
-        // Publishes are not decoded, so a topic's traffic is what its consumers get.
-        topic.record_traffic();
-        schedule.end_time_slice();
         evaluated.unwrap_or_else(|pause| Evaluated { pause: Some(pause), ..Evaluated::default() })
     }
 
@@ -144,7 +152,7 @@ impl Evaluator {
         self: Arc<Self>,
         chain: Arc<Chain>,
         work: Work,
-        schedule: &mut SubscriptionSchedule,
+        mut schedule: Option<&mut SubscriptionSchedule>,
     ) -> Result<Evaluated, Pause> {
         let chain = chain.pin_async().await.map_err(Panicked::from)?.check_abandoned()?;
         // A probe without tasks is meant to close an open circuit breaker.
@@ -173,8 +181,10 @@ impl Evaluator {
             move |worker: &mut Worker| this.begin(worker, &context, &chain, work)
         };
         // Only now, so that no slot is held while the cluster is asked.
-        schedule.before_evaluation(Some(&chain)).await;
-        let (workers, is_scan) = (&self.gateway.workers, schedule.is_busy());
+        if let Some(schedule) = &mut schedule {
+            schedule.before_evaluation(Some(&chain)).await;
+        }
+        let (workers, is_scan) = (&self.gateway.workers, schedule.as_ref().is_none_or(|it| it.is_busy()));
         let job = workers.submit(is_scan, &chain, begin).await;
         let (mut batch, probe_has_verdict) = job.wait_or_abandon(&chain).await??;
         while batch.has_partial_entry() {
@@ -184,7 +194,9 @@ impl Evaluator {
             };
             batch = workers.submit(is_scan, &chain, resume).await.wait_or_abandon(&chain).await??;
         }
-        schedule.record_evaluation(batch.evaluated.len(), batch.elapsed);
+        if let Some(schedule) = schedule {
+            schedule.record_evaluation(batch.evaluated.len(), batch.elapsed);
+        }
         if purpose != EvaluationPurpose::DryRun {
             self.subscription.stats.lock().add(&batch.stats);
         }

@@ -273,7 +273,7 @@ impl Filtered {
             let (evaluator, chain) = (Arc::clone(&self.evaluator), self.chain.clone());
             let mut schedule = self.schedule.take().expect("the queue has one evaluation at a time");
             jobs.spawn(async move {
-                event(ConsumerEvent::Evaluated(evaluator.run(chain, work, &mut schedule).await, schedule))
+                event(ConsumerEvent::Evaluated(evaluator.deliver(chain, work, &mut schedule).await, schedule))
             });
         } else if let Some(schedule) = &mut self.schedule {
             schedule.idle();

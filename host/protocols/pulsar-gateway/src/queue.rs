@@ -236,7 +236,9 @@ impl Queue {
             // The broker has rewound. The old chunks can neither be completed, nor dropped without letting
             // later entries overtake them.
             (Some(Follow::First(_)), true) => {
-                *self = Self { has_discarded: true, ..Self::new(self.rules, 0) }
+                // An evaluation in progress must not be taken for that of a later entry.
+                let (next_id, evaluating) = (self.next_id, std::mem::take(&mut self.evaluating));
+                *self = Self { has_discarded: true, next_id, evaluating, ..Self::new(self.rules, 0) };
             }
             (Some(Follow::Quarantine), false) => {
                 self.held.entry(id).and_modify(|held| held.follows_quarantined = true);

@@ -259,7 +259,7 @@ impl Relay {
         if self.gateway.shared_state.as_ref().is_some_and(|state| state.stale_reason().is_some()) {
             self.consumers.values_mut().for_each(|consumer| consumer.intercept(&self.gateway, &self.memory));
         }
-        let mut delivered = (0, 0);
+        let (mut delivered, mut last_consumer) = ((0, 0), None);
         loop {
             let route = |header: &Header<'_>| match header.number {
                 CommandMessage::TYPE => {
@@ -276,8 +276,7 @@ impl Relay {
                     }
                     let charged = charged(&command, messages);
                     consumer.relayed(position(&command.message_id), charged);
-                    // Once for each read is often enough.
-                    if delivered.0 == 0 {
+                    if last_consumer.replace(consumer.id) != Some(consumer.id) {
                         consumer.record_traffic();
                     }
                     delivered = (delivered.0 + u64::from(charged), delivered.1 + header.entry_len as u64);

@@ -305,3 +305,17 @@ fn attempts_survive_a_redelivery() {
         assert_eq!(queue.dead_letters().is_some(), is_exhausted);
     }
 }
+
+#[test]
+fn rewind_inside_a_chunked_message_waits_for_the_running_evaluation() {
+    let (mut queue, now) = (Queue::new(rules(Dispatch::Shared), 10), Instant::now());
+    let first = Some(Chunk { message: 1, is_first: true, is_last: false });
+    let entry = || received(0, batch(&[Fate::Reject]), Vec::new());
+    queue.receive(entry(), first, REWRITTEN, now);
+    let work = queue.work(now).unwrap();
+    queue.receive(entry(), first, REWRITTEN, now);
+    assert!(queue.is_busy() && !queue.must_reconnect());
+    let results = work.tasks.into_iter().map(EntryTask::reject).collect();
+    queue.evaluated(Evaluated { results, ..Evaluated::default() }, now);
+    assert!(queue.work(now).is_none() && queue.output(now).rejected.is_empty() && queue.must_reconnect());
+}

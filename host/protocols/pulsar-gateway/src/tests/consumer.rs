@@ -1,6 +1,6 @@
 use weir_filter::OnFailure;
-use weir_types::TopicName;
-use weir_wire::pulsar::command::SubType;
+use weir_types::{Position, TopicName};
+use weir_wire::pulsar::command::{CommandFlow, SubType};
 
 use super::script::{BY_KEY, Script, TOPIC, ack, batch, receive, subscribe, target};
 
@@ -26,7 +26,7 @@ async fn rewritten_batch_keeps_its_numbering_after_the_binding_is_removed() {
     script.bind(BY_KEY, OnFailure::Withhold);
     let mut connection = script.connect().await;
     connection.subscribe(subscribe(SubType::Shared)).await;
-    connection.end_topic().await;
+    connection.end_topic(6).await;
     connection.deliver(0, &["no", "yes1", "yes2"]).await;
     assert_eq!(connection.client.keys().await, ["yes1", "yes2"]);
     assert!(script.gateway.bindings.remove(&target(), None).unwrap());
@@ -63,4 +63,26 @@ async fn scheduler_sees_slow_filters_and_the_traffic_of_unfiltered_consumers() {
         }
         assert!(entry < 50, "unfiltered traffic is not recorded");
     }
+}
+
+#[tokio::test]
+async fn busy_consumer_learns_how_far_behind_it_is() {
+    let script = Script::new().await;
+    script.bind(BY_KEY, OnFailure::Withhold);
+    let mut connection = script.connect().await;
+    connection.subscribe(subscribe(SubType::Exclusive)).await;
+    connection.end_topic(6).await;
+    for entry in 0..10_000 {
+        connection.client.send(CommandFlow { consumer_id: 1, message_permits: 1 }).await;
+        connection.deliver(entry, &["slow"]).await;
+        connection.client.entry().await;
+        connection.assert_quiet().await;
+        if connection.broker.poll.is_some() {
+            break;
+        }
+    }
+    connection.end_topic(8).await;
+    connection.assert_quiet().await;
+    let schedule = script.gateway.workers.schedule_of(&TopicName::new(TOPIC).unwrap());
+    assert!(schedule.continues_after(Position { ledger: 7, entry: 10_000 }));
 }

@@ -60,6 +60,7 @@ impl MessageFilter for ByKey {
     ) -> Result<(), CallFailure> {
         verdicts.extend(rows.iter().map(|row| match messages.cell(*row, 0) {
             Cell::Text("bad") => Verdict::Failed,
+            #[expect(clippy::disallowed_methods, reason = "the filter is meant to be slow")]
             Cell::Text("slow") => {
                 std::thread::sleep(Duration::from_millis(5));
                 Verdict::Accept
@@ -78,7 +79,7 @@ pub(super) struct Peer {
     /// The permits that the gateway has granted.
     pub(super) permits: u32,
     /// The id of the gateway's unanswered GET_LAST_MESSAGE_ID.
-    poll: Option<u64>,
+    pub(super) poll: Option<u64>,
 }
 
 impl Peer {
@@ -182,16 +183,16 @@ impl Connection {
         self.assert_quiet().await;
     }
 
-    /// Answers a new consumer's GET_LAST_MESSAGE_ID: the topic ends in an earlier ledger.
-    pub(super) async fn end_topic(&mut self) {
+    /// Answers the gateway's GET_LAST_MESSAGE_ID with the first entry of a ledger.
+    pub(super) async fn end_topic(&mut self, ledger: u64) {
         let request_id = self.broker.poll.take().expect("the gateway has asked");
-        let last_message_id = whole(Position { ledger: 6, entry: 0 });
+        let last_message_id = whole(Position { ledger, entry: 0 });
         self.broker
             .send(CommandGetLastMessageIdResponse { request_id, last_message_id, ..Default::default() })
             .await;
     }
 
-    /// Lets the broker deliver a batch with these keys.
+    /// Lets the broker deliver a batch with these keys, in ledger 7.
     pub(super) async fn deliver(&mut self, entry: u64, keys: &[&str]) {
         self.deliver_bytes(entry, &batch(keys)).await;
     }

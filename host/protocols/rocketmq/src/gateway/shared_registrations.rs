@@ -130,8 +130,10 @@ impl SharedRegistrations {
 
     fn write(&self, name: &str, stored: &StoredRegistration) -> io::Result<FileStamp> {
         let path = self.directory.join(name);
-        let written = Staged::beside(&path, &serde_json::to_vec(stored)?, Readers::Owner)?.commit(&path)?;
-        stamp_of(&written.metadata()?)
+        let staged = Staged::beside(&path, &serde_json::to_vec(stored)?, Readers::Owner)?;
+        // Not every shared file system can sync a directory, and consumers resend a filter that is lost.
+        staged.file().sync_all()?;
+        stamp_of(&staged.rename(&path)?.metadata()?)
     }
 
     /// Synchronises with the directory: registers filters that other instances wrote, unregisters those that
