@@ -114,6 +114,7 @@ LINTED_SHELL := $(SDK_LINTS) $(SDK_INSTALLS) tests/console/install tests/console
 lint: lint-sdks lint-console $(TOOLS)/linters/.ready $(TARGET)/java/5.4.0/.ready pulsar-broker ## lint the non-Rust code
 	$(TOOLS)/linters/bin/ruff check --no-cache --quiet $(LINTED_PYTHON)
 	$(TOOLS)/linters/bin/shellcheck $(LINTED_SHELL)
+	cd tests/pulsar/go && test -z "$$(gofmt -l scan)" && CGO_ENABLED=0 go vet ./scan
 	javac -Xlint:all,-path -Werror -proc:none -cp '$(TARGET)/java/5.4.0/*' -d $(TOOLS)/linters/classes $(LINTED_JAVA)
 	javac -Xlint:all,-path,-classfile -Werror -proc:none -cp "$$(cat $(TARGET)/pulsar/broker/classpath)" \
 		-d $(TOOLS)/linters/classes $(LINTED_PULSAR_JAVA)
@@ -264,7 +265,7 @@ $(TARGET)/pulsar/tools-%/.ready: tests/pulsar/tools/pom.xml tests/pulsar/tools/T
 	javac -nowarn -proc:none -cp '$(@D)/*' -d $(@D)/classes tests/pulsar/tools/Tool.java
 	touch $@
 
-$(TARGET)/pulsar/go: $(wildcard tests/pulsar/go/*)
+$(TARGET)/pulsar/go: $(wildcard tests/pulsar/go/*.*)
 	cd tests/pulsar/go && CGO_ENABLED=0 go build -buildvcs=false -o $(abspath $@) .
 
 # The build needs protoc, which the Python packages provide.
@@ -330,6 +331,12 @@ bench: bench-guests python s3 ## run the benchmarks, which report ratios measure
 bench-pulsar: bench-guests pulsar-broker ## start a real Pulsar and compare weir with it (ten minutes)
 	cargo build --locked --release -p weir
 	cargo bench --locked --workspace $(WITHOUT_GUESTS) --bench vs_pulsar
+
+.PHONY: bench-go
+bench-go: guests pulsar-broker ## compare weir with a real Pulsar, through the stock Go client and with syncing on
+	cd tests/pulsar/go && CGO_ENABLED=0 go build -buildvcs=false -o $(abspath $(TARGET)/pulsar/go-scan) ./scan
+	cargo build --locked --release -p weir
+	cargo bench --locked --workspace $(WITHOUT_GUESTS) --bench go_client
 
 .PHONY: bench-gateway
 bench-gateway: guests python pulsar-broker pulsar-proxy ## compare the gateway with Pulsar Proxy and a broker's entry filter

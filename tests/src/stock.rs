@@ -164,7 +164,9 @@ fn java(directory: &str, class: &str) -> Command {
     let mut command = Command::new("java");
     // Use a small heap and fast startup, since a test runs several JVMs.
     command
-        .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m", "-cp"])
+        .args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m"])
+        // The JVM's own warnings would be taken for replies on standard output.
+        .args(["-Xlog:disable", "-Xlog:all=warning:stderr", "-cp"])
         .arg(class_path(&directory))
         .arg(class);
     command
@@ -209,7 +211,8 @@ impl Session {
             "ok" => Ok(Some(fields(rest))),
             "nothing" => Ok(None),
             "unable" => Err(DriverError::Unsupported),
-            _ => Err(DriverError::Error(rest.to_owned())),
+            "error" => Err(DriverError::Error(rest.to_owned())),
+            _ => Err(DriverError::Error(reply)),
         }
     }
 }

@@ -292,7 +292,8 @@ fn overlong_url_is_rejected() {
     /// Fixed by hyper. `limits_page` compares it with the documented limit.
     const MAX_URL_BYTES: usize = 65_534;
     let weir = Home::new().start();
-    for (length, status) in [(MAX_URL_BYTES, 404), (MAX_URL_BYTES + 1, 414)] {
+    // The shorter one reaches weir, which refuses its long name.
+    for (length, status) in [(MAX_URL_BYTES, 400), (MAX_URL_BYTES + 1, 414)] {
         let response = weir.call("GET", &format!("{:x<length$}", "/weir/v1/"), b"");
         assert_eq!(response.status, status, "{length}");
     }
