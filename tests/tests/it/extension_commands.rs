@@ -90,3 +90,17 @@ fn upload_without_a_class_has_the_permissions_limits_and_audit_of_one_with() {
         records.map(|record| json!([record["role"], record["target"], record["tenant"]])).collect();
     assert_eq!(records, json!([["alice", "demo.A@red", "red"]]));
 }
+
+#[test]
+fn class_is_called_active_only_once_it_has_its_configuration() {
+    let weir = Home::new().start();
+    let file = weir.home().directory().join("needy.wasm");
+    std::fs::write(&file, artifacts::requiring_minutes("demo.Needy")).unwrap();
+    for (options, status, text) in
+        [("", "unconfigured", "needs a configuration"), (r#" --config {"minutes":1}"#, "active", "active")]
+    {
+        let output = run(&weir, &format!("extension register {}{options}", file.display()), 0);
+        assert!(output.contains(text) && output.contains("active") == (status == "active"), "{output}");
+        assert_eq!(weir.extension("demo.Needy").unwrap()["status"], status);
+    }
+}

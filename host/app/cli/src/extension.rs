@@ -216,10 +216,7 @@ async fn list(global: &GlobalOptions) -> anyhow::Result<()> {
     }
     table.print();
     for model::Extension { class, .. } in extensions.iter().filter(|extension| extension.is_unconfigured()) {
-        output::paragraph(&format!(
-            "{class} needs a configuration: run weir extension configure {class} '{{…}}', or give \
-                 each binding its own"
-        ));
+        output::paragraph(&configuration_note(class));
     }
     extensions.iter().filter_map(candidate::list_note).for_each(|note| output::paragraph(&note));
     for extension in &extensions {
@@ -310,4 +307,10 @@ fn print_inspection(inspection: &Inspection) {
         ("configuration", inspection.schema.to_string()),
     ]);
     table.print();
+}
+
+fn configuration_note(class: &str) -> String {
+    format!(
+        "{class} needs a configuration: run weir extension configure {class} '{{…}}', or give each binding its own"
+    )
 }

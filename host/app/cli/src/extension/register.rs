@@ -62,6 +62,11 @@ impl Register {
             output::line(&format!("compare it with the active version: weir extension diff {class}"));
             return Ok(());
         }
+        if admin.extension(class).await.is_ok_and(|extension| extension.is_unconfigured()) {
+            output::line(&format!("{class} is registered ({build})"));
+            output::line(&super::configuration_note(class));
+            return Ok(());
+        }
         let status = match (unchanged, replaced) {
             (true, _) if *configured => "was already active; its configuration was updated",
             (true, _) => "was already active; nothing changed",
