@@ -92,15 +92,16 @@ fn upload_without_a_class_has_the_permissions_limits_and_audit_of_one_with() {
 }
 
 #[test]
-fn class_is_called_active_only_once_it_has_its_configuration() {
+fn class_that_lacks_its_configuration_is_not_called_active() {
     let weir = Home::new().start();
-    let file = weir.home().directory().join("needy.wasm");
-    std::fs::write(&file, artifacts::requiring_minutes("demo.Needy")).unwrap();
-    for (options, status, text) in
-        [("", "unconfigured", "needs a configuration"), (r#" --config {"minutes":1}"#, "active", "active")]
-    {
-        let output = run(&weir, &format!("extension register {}{options}", file.display()), 0);
+    let file = weir.home().directory().join("class.wasm");
+    for (class, artifact, status, text) in [
+        ("demo.Needy", artifacts::requiring_minutes("demo.Needy"), "unconfigured", "needs a configuration"),
+        ("demo.Plain", artifacts::accepting("demo.Plain"), "active", "is now active"),
+    ] {
+        std::fs::write(&file, artifact).unwrap();
+        let output = run(&weir, &format!("extension register {}", file.display()), 0);
         assert!(output.contains(text) && output.contains("active") == (status == "active"), "{output}");
-        assert_eq!(weir.extension("demo.Needy").unwrap()["status"], status);
+        assert_eq!(weir.extension(class).unwrap()["status"], status);
     }
 }

@@ -5,7 +5,7 @@
 //! [`THROTTLED_BYTES_PER_SECOND`]. It is not throttled when there are no appends, or when the append rate is
 //! so high that it would fall behind.
 //!
-//! The `archive` benchmark measures this. Results are in `docs/performance.md`.
+//! The `archive` benchmark measures this.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
