@@ -7,7 +7,7 @@ use std::path::Path;
 
 use tempfile::{NamedTempFile, TempPath};
 
-/// The start and the end of a temporary file's name. Whoever owns a directory removes those that a crash leaves.
+/// The start and the end of a temporary file's name. The owner of a directory removes those that a crash leaves.
 pub const TEMPORARY: &str = ".tmp";
 
 /// Who may read a new file.
@@ -15,7 +15,7 @@ pub const TEMPORARY: &str = ".tmp";
 pub enum Readers {
     /// Only this user.
     Owner = 0o600,
-    /// Whoever the umask allows.
+    /// All users that the umask allows.
     Umask = 0o666,
 }
 

@@ -97,7 +97,7 @@ pub struct TopicSchedule {
     end: Mutex<(Option<Position>, u64)>,
 }
 
-/// The state of whoever evaluates one subscription's batches, one after another.
+/// The scheduling state of one subscription, or in a gateway of one consumer.
 pub struct SubscriptionSchedule {
     topic: Arc<TopicSchedule>,
     /// Counts the subscription in [`TopicSchedule::busy`] while it is busy.
