@@ -2,6 +2,9 @@
 
 use crate::schema::SCHEMA_FIELDS;
 
+/// The names of the decoded payload and the decoded key in the contract.
+const DECODED_FIELDS: [&str; 2] = ["decoded-payload", "decoded-key"];
+
 /// A message field that a filter can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Field {
@@ -142,8 +145,10 @@ pub struct Fields {
     /// Whether the role is read, in the next slot. It is not a [`Field`], because a new variant would break
     /// extensions that match on that enum.
     role: bool,
-    /// Whether the schema is read, in the last three slots.
+    /// Whether the schema is read, in the next three slots.
     schema: bool,
+    /// Whether each of the [`DECODED_FIELDS`] is read, in the last slots.
+    decoded: [bool; 2],
 }
 
 impl Fields {
@@ -158,6 +163,7 @@ impl Fields {
         configured: Vec::new(),
         role: false,
         schema: false,
+        decoded: [false; 2],
     };
 
     /// Creates a list with one property, read as text.
@@ -220,6 +226,22 @@ impl Fields {
         self
     }
 
+    /// Adds the payload as the host decodes it, which [`Message::decoded_payload`](crate::Message::decoded_payload)
+    /// returns. A message whose payload cannot be decoded fails, and does not reach the filter.
+    #[must_use]
+    pub const fn and_decoded_payload(mut self) -> Self {
+        self.decoded[0] = true;
+        self
+    }
+
+    /// Like [`and_decoded_payload`](Self::and_decoded_payload), for
+    /// [`Message::decoded_key`](crate::Message::decoded_key).
+    #[must_use]
+    pub const fn and_decoded_key(mut self) -> Self {
+        self.decoded[1] = true;
+        self
+    }
+
     /// Adds a property whose name comes from the configuration, read as text. Use it in
     /// [`MessageFilter::reads`](crate::MessageFilter::reads).
     #[must_use]
@@ -257,15 +279,33 @@ impl Fields {
             && self.configured.starts_with(&others.configured)
             && (self.role || !others.role)
             && (self.schema || !others.schema)
+            && self.decoded.into_iter().zip(others.decoded).all(|(own, other)| own || !other)
     }
 
     /// Returns the number of fields.
     #[cfg(any(target_family = "wasm", test))]
     pub(crate) fn len(&self) -> usize {
+        self.before_decoded() + usize::from(self.decoded[0]) + usize::from(self.decoded[1])
+    }
+
+    #[inline(always)]
+    fn before_decoded(&self) -> usize {
         self.len
             + self.configured.len()
             + usize::from(self.role)
             + usize::from(self.schema) * SCHEMA_FIELDS.len()
+    }
+
+    /// Returns the slot of the decoded payload.
+    #[inline(always)]
+    pub(crate) fn slot_of_decoded_payload(&self) -> Option<usize> {
+        self.decoded[0].then_some(self.before_decoded())
+    }
+
+    /// Returns the slot of the decoded key.
+    #[inline(always)]
+    pub(crate) fn slot_of_decoded_key(&self) -> Option<usize> {
+        self.decoded[1].then_some(self.before_decoded() + usize::from(self.decoded[0]))
     }
 
     /// Returns the number of declared fields, which have the first slots.
@@ -333,6 +373,9 @@ impl Fields {
             for name in SCHEMA_FIELDS {
                 push_pair(&mut json, "field", name, "}");
             }
+        }
+        for (name, _) in DECODED_FIELDS.into_iter().zip(self.decoded).filter(|(_, is_read)| *is_read) {
+            push_pair(&mut json, "field", name, "}");
         }
         json.push(']');
         json

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::str::FromStr;
 
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::field::{Field, Fields, Named, Place};
@@ -175,6 +176,45 @@ impl<'a> Message<'a> {
         match serde_json::from_slice(&self.payload()?) {
             Ok(value) => Ok(value),
             Err(error) => Err(Error::new(format_args!("cannot decode the JSON payload: {error}"))),
+        }
+    }
+
+    /// Returns the payload as the host has decoded it, whichever its schema: JSON, Avro, Protobuf, a key/value pair or
+    /// a primitive. `T` is read from JSON, in which a time is RFC 3339 text, bytes are base64 and an enum is its
+    /// symbol. A tombstone is null, so use an `Option` if the topic has any.
+    ///
+    /// # Errors
+    /// Fails if the payload does not fit `T`. The error can quote the value that does not fit.
+    ///
+    /// # Panics
+    /// Panics if it is not declared with [`Fields::and_decoded_payload`].
+    #[track_caller]
+    pub fn decoded_payload<T: Deserialize<'a>>(&self) -> Result<T, Error> {
+        let Some(slot) = self.reads.slot_of_decoded_payload() else { undeclared("and_decoded_payload()") };
+        self.decoded(slot, "payload")
+    }
+
+    /// Like [`decoded_payload`](Self::decoded_payload), for the key of a key/value schema. Any other key is a string,
+    /// and a message without a key has null.
+    ///
+    /// # Errors
+    /// Fails if the key does not fit `T`.
+    ///
+    /// # Panics
+    /// Panics if it is not declared with [`Fields::and_decoded_key`].
+    #[track_caller]
+    pub fn decoded_key<T: Deserialize<'a>>(&self) -> Result<T, Error> {
+        let Some(slot) = self.reads.slot_of_decoded_key() else { undeclared("and_decoded_key()") };
+        self.decoded(slot, "key")
+    }
+
+    #[track_caller]
+    fn decoded<T: Deserialize<'a>>(&self, slot: usize, part: &str) -> Result<T, Error> {
+        match serde_json::from_str(self.row.text(Place::Added(slot)).unwrap_or("null")) {
+            Ok(value) => Ok(value),
+            Err(error) => {
+                Err(Error::new(format_args!("the decoded {part} does not fit the filter's type: {error}")))
+            }
         }
     }
 

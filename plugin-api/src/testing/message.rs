@@ -129,6 +129,16 @@ impl TestMessage {
             .with("field", "schema-version", Cell::Number(version))
     }
 
+    /// Sets the decoded payload, as JSON text.
+    pub fn decoded_payload(self, json: &str) -> Self {
+        self.with("field", "decoded-payload", Cell::Text(json.to_owned()))
+    }
+
+    /// Sets the decoded key, as JSON text.
+    pub fn decoded_key(self, json: &str) -> Self {
+        self.with("field", "decoded-key", Cell::Text(json.to_owned()))
+    }
+
     fn with(mut self, kind: &str, name: &str, cell: Cell) -> Self {
         self.cells.insert((kind.to_owned(), name.to_owned()), cell);
         self

@@ -17,7 +17,7 @@ use weir_filter::Binding;
 use weir_inspect::{Diagnosis, Inspector, Replay, Start};
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
 use weir_model::GatewayDetails;
-use weir_pipeline::SubscriptionFilterStats;
+use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
 use weir_pulsar_gateway::Gateway;
 use weir_types::access::Permission;
 use weir_types::{Mode, NamespaceName, Position, SeekTo, TopicName};
@@ -102,6 +102,9 @@ pub(crate) trait Backend: Send + Sync {
         subscription: Option<&str>,
         start: Start,
     ) -> Result<Replay, BrokerError>;
+
+    /// Returns the schemas of one topic, as filters see them.
+    fn schema_source(&self) -> Arc<dyn SchemaSource>;
 
     /// Returns the first stored entry that a subscription has not acknowledged, if there is one.
     async fn first_unacknowledged(

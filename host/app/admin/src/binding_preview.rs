@@ -1,9 +1,10 @@
 //! Admin routes that try a binding on recent messages without setting it.
 
 pub(crate) mod gateway;
+mod warnings;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,15 +12,17 @@ use axum::Json;
 use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use weir_broker::BrokerError;
 use weir_filter::{
     Binding, Bindings, Coverage, MessageLocation, Pinned, StepVerdict, Target, Viewable as _, Worker,
 };
 use weir_inspect::ReplayBatch;
 use weir_model::{BindingPreview, FilterPreview, PreviewFailure, VerdictCounts};
-use weir_types::{Cell, Field, Mode, TopicName};
+use weir_types::{Field, Mode, TopicName};
 
+use self::warnings::{
+    Presence, find_properties, properties_read, property_warnings, schema_warnings, verdict_warning,
+};
 use super::access::Access;
 use super::errors::{ApiError, ApiResult};
 use super::extensions::blocking;
@@ -31,7 +34,7 @@ use super::{Shared, bindings};
 
 const DEFAULT_COUNT: usize = 1000;
 
-/// Number of messages in which a check looks for properties.
+/// Number of messages that a check evaluates.
 const CHECK_COUNT: usize = 100;
 
 /// Time for which a check that already has warnings looks at messages.
@@ -45,7 +48,7 @@ const MAX_REASONS: usize = 5;
 
 pub(super) fn routes() -> Api {
     let preview = post(preview, "Evaluate recent messages with a binding, without setting it");
-    let check = post(check, "List likely mistakes in a binding, without evaluating messages");
+    let check = post(check, "List likely mistakes in a binding, without setting it");
     Api::new()
         .route("/bindings/preview", preview.body::<bindings::BindingRequest>("a binding"))
         .route("/bindings/check", check.body::<bindings::BindingRequest>("a binding"))
@@ -68,10 +71,10 @@ async fn preview(
     if let Some(paused) = chain.paused() {
         return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, paused.reason.to_string()));
     }
-    let pinned = chain.clone();
+    let (pinned, mut warnings) = (chain.clone(), schema_warnings(&access.admin, &scan.topics, &chain).await?);
     let mut recent = scan.run(&access.admin, move |worker, batch| evaluate(worker, &pinned, batch)).await?;
     let (evaluated, presence): (Vec<_>, Vec<_>) = recent.take().into_iter().unzip();
-    let mut warnings = property_warnings(&chain, &presence);
+    warnings.extend(property_warnings(&chain, &presence));
     if chain.reads().iter().any(Field::is_consumer_field) {
         warnings.push("a filter reads the consumer or its role, which a dry run does not have".to_owned());
     }
@@ -99,15 +102,21 @@ async fn preview(
 
 async fn check(access: Access, RequestBody(body): RequestBody) -> ApiResult<Json<Vec<String>>> {
     let binding = bindings::read(&access, &body).await?;
-    let check = async {
-        let (scan, chain) = prepare(&access.admin, &binding, CHECK_COUNT).await?;
-        let fields = properties_read(&chain);
-        // Without properties to look for, the scan only shows that the topic exists.
-        let scan = if fields.is_empty() { Scan { count: 1, ..scan } } else { scan };
-        let recent = scan.run(&access.admin, move |_, batch| find_properties(&fields, batch));
-        ApiResult::Ok(property_warnings(&chain, &recent.await?.take()))
-    };
     let mut warnings = access.admin.backend().binding_warnings(&access.admin, &binding).await?;
+    let prepared = prepare(&access.admin, &binding, CHECK_COUNT).await;
+    if let Ok((scan, chain)) = &prepared {
+        warnings.extend(schema_warnings(&access.admin, &scan.topics, chain).await?);
+    }
+    let check = async {
+        let (scan, chain) = prepared?;
+        let pinned = chain.clone();
+        let mut recent =
+            scan.run(&access.admin, move |worker, batch| evaluate(worker, &pinned, batch)).await?;
+        let (evaluated, presence): (Vec<_>, Vec<_>) = recent.take().into_iter().unzip();
+        let mut warnings = property_warnings(&chain, &presence);
+        warnings.extend(verdict_warning(&chain, &evaluated));
+        ApiResult::Ok(warnings)
+    };
     // A slow or failing scan must not hide those warnings.
     let limit = if warnings.is_empty() { Duration::MAX } else { SCAN_TIMEOUT };
     match tokio::time::timeout(limit, check).await {
@@ -143,7 +152,7 @@ async fn prepare(admin: &Shared, binding: &Binding, count: usize) -> ApiResult<(
     let chain = table.chain(first, subscription.as_deref().unwrap_or_default());
     let chain =
         chain.ok_or_else(|| ApiError::conflict(format!("the system topic {first} is never filtered")))?;
-    Ok((Scan { topics, subscription, count }, blocking(admin, move |_| chain.pin()).await?))
+    Ok((Scan { topics, subscription, count, entry: None }, blocking(admin, move |_| chain.pin()).await?))
 }
 
 async fn matching_topics(admin: &Shared, pattern: &Target) -> ApiResult<Vec<TopicName>> {
@@ -221,62 +230,4 @@ fn summarize(class: &str, step: usize, messages: &[Evaluated]) -> FilterPreview 
     failures.truncate(MAX_REASONS);
     let counts = tally(messages.iter().filter_map(|message| message.steps.get(step)));
     FilterPreview { class: class.to_owned(), counts, failures }
-}
-
-/// Where a message has a name that a filter reads as a property, from worst to best.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Presence {
-    Missing,
-    InPayload,
-    InProperties,
-}
-
-fn properties_read(chain: &Pinned) -> BTreeSet<Arc<str>> {
-    let name = |field: &Field| match field {
-        Field::Property(name) | Field::Number(name) => Some(Arc::clone(name)),
-        _ => None,
-    };
-    chain.reads().iter().filter_map(name).collect()
-}
-
-/// Returns the presence of each name in each message.
-fn find_properties(
-    names: &BTreeSet<Arc<str>>,
-    batch: &ReplayBatch,
-) -> Result<Vec<Item<Vec<Presence>>>, BrokerError> {
-    let fields = names.iter().cloned().map(Field::Property).chain([Field::Payload]).collect();
-    with_view(batch, &fields, |view| {
-        let item = |row| {
-            let payload = std::cell::LazyCell::new(|| {
-                serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(view.payload(row)?).ok()
-            });
-            let presence = names.iter().enumerate().map(|(column, name)| match view.cell(row, column) {
-                Cell::Missing if payload.iter().any(|json| json.contains_key(&**name)) => Presence::InPayload,
-                Cell::Missing => Presence::Missing,
-                _ => Presence::InProperties,
-            });
-            Item { row, bytes: names.len(), value: presence.collect() }
-        };
-        (0..).take(view.len()).map(item).collect()
-    })
-}
-
-fn property_warnings(chain: &Pinned, messages: &[Vec<Presence>]) -> Vec<String> {
-    let warning = |(column, name): (usize, Arc<str>)| {
-        let is_identifier = name.starts_with(|first: char| first.is_ascii_alphabetic())
-            && name.chars().all(|next| next.is_ascii_alphanumeric() || next == '_');
-        let access = if is_identifier { format!("payload.{name}") } else { format!("payload[{name:?}]") };
-        let hint = match messages.iter().map(|presence| presence[column]).max()? {
-            Presence::InProperties => return None,
-            Presence::InPayload => {
-                format!("; their JSON payloads have such a field, which weir.Cel (--cel) reads as {access}")
-            }
-            Presence::Missing => String::new(),
-        };
-        let count = messages.len();
-        Some(format!(
-            "a filter reads the property {name:?}, but none of the recent messages ({count}) has it{hint}"
-        ))
-    };
-    properties_read(chain).into_iter().enumerate().filter_map(warning).collect()
 }

@@ -4,9 +4,9 @@ use axum::Json;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_inspect::{Decision, Diagnosis, Reevaluation};
-use weir_model::{FilterVerdict, MessageDiagnosis};
+use weir_model::{ExplainedDiagnosis, FilterVerdict, MessageDiagnosis};
 use weir_rocketmq::server::is_message_id as is_rocketmq_id;
-use weir_types::TopicName;
+use weir_types::{Explanation, TopicName};
 
 use super::access::Access;
 use super::errors::{ApiError, ApiResult};
@@ -39,17 +39,39 @@ async fn diagnose(
     admin: Shared,
     access: Access,
     QueryParams(params): QueryParams<DiagnosisParams>,
-) -> ApiResult<Json<MessageDiagnosis>> {
-    let DiagnosisParams { topic, subscription, message, again } = params;
-    if is_rocketmq_id(&message) {
+) -> ApiResult<Json<ExplainedDiagnosis>> {
+    let (diagnosis, mut explanations) = find(&admin, &access, &params, params.again).await?;
+    // An explanation quotes the message and the expression, so it needs the rights for both.
+    if !access.sees_configs {
+        explanations.clear();
+    } else if !params.again && diagnosis.stored && diagnosis.filters.iter().any(|class| class == "weir.Cel") {
+        // The diagnosis is useful without them. With `again`, a failure is reported.
+        explanations = find(&admin, &access, &params, true).await.map(|(_, found)| found).unwrap_or_default();
+    }
+    let mut response = ExplainedDiagnosis::default();
+    (response.diagnosis, response.explanations) = (diagnosis, explanations);
+    Ok(Json(response))
+}
+
+type Found = (MessageDiagnosis, Vec<Explanation>);
+
+async fn find(
+    admin: &Admin,
+    access: &Access,
+    params: &DiagnosisParams,
+    reevaluate: bool,
+) -> ApiResult<Found> {
+    let DiagnosisParams { topic, subscription, message, .. } = params;
+    if is_rocketmq_id(message) {
         // RocketMQ topics are named as if they were in public/default, but belong to no tenant.
         access.require_owner(None).await?;
-        return diagnose_rocketmq(&admin, &topic, subscription, message, again).await.map(Json);
+        return diagnose_rocketmq(admin, topic, subscription.clone(), message.clone(), reevaluate).await;
     }
     let message: MessageId = message.parse().map_err(ApiError::bad_request)?;
-    let (topic, position, found) = admin.backend().diagnose(&topic, &subscription, &message, again).await?;
+    let (topic, position, found) =
+        admin.backend().diagnose(topic, subscription, &message, reevaluate).await?;
     let id = MessageId { position, partition: topic.partition(), index: found.index };
-    Ok(Json(to_model(topic.to_string(), subscription, id.to_string(), found)))
+    Ok(to_model(topic.to_string(), subscription.clone(), id.to_string(), found))
 }
 
 async fn diagnose_rocketmq(
@@ -58,7 +80,7 @@ async fn diagnose_rocketmq(
     group: String,
     id: String,
     reevaluate: bool,
-) -> ApiResult<MessageDiagnosis> {
+) -> ApiResult<Found> {
     let Some(service) = &admin.rocketmq else {
         return Err(ApiError::not_found(format!(
             "{id} is a RocketMQ message ID, but this server stores no RocketMQ messages; use `weir \
@@ -71,8 +93,12 @@ async fn diagnose_rocketmq(
     Ok(to_model(topic.to_owned(), group, id, found))
 }
 
-fn to_model(topic: String, subscription: String, id: String, diagnosis: Diagnosis) -> MessageDiagnosis {
-    MessageDiagnosis {
+fn to_model(topic: String, subscription: String, id: String, mut diagnosis: Diagnosis) -> Found {
+    let explanations = match &mut diagnosis.reevaluation {
+        Some(Reevaluation::Evaluated(_, explanations)) => std::mem::take(explanations),
+        _ => Vec::new(),
+    };
+    let model = MessageDiagnosis {
         topic,
         subscription,
         id,
@@ -83,7 +109,8 @@ fn to_model(topic: String, subscription: String, id: String, diagnosis: Diagnosi
         decisions: diagnosis.decisions.iter().map(decision_model).collect(),
         remembered_since: diagnosis.oldest_decision_at,
         again: diagnosis.reevaluation.map(reevaluation_model),
-    }
+    };
+    (model, explanations)
 }
 
 pub(super) fn decision_model(decision: &Decision) -> weir_model::Decision {
@@ -106,7 +133,7 @@ pub(super) fn decision_model(decision: &Decision) -> weir_model::Decision {
 
 fn reevaluation_model(reevaluation: Reevaluation) -> weir_model::Reevaluation {
     let (decision, reason) = match reevaluation {
-        Reevaluation::Evaluated(decision) => (Some(decision_model(&decision)), None),
+        Reevaluation::Evaluated(decision, _) => (Some(decision_model(&decision)), None),
         Reevaluation::Paused(reason) => (None, Some(reason)),
         Reevaluation::Unfiltered => {
             (None, Some("no binding applies to the subscription, so it receives all messages".to_owned()))

@@ -1,7 +1,6 @@
 //! Admin route that returns the most recent stored messages of a topic, or those that match a search.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use axum::Json;
 use memchr::memmem::Finder;
@@ -10,11 +9,14 @@ use serde::Deserialize;
 use weir_broker::BrokerError;
 use weir_filter::{MessageLocation, Viewable as _};
 use weir_inspect::ReplayBatch;
-use weir_model::{MessageSchema, StoredMessage, StoredMessages};
+use weir_model::{DecodedMessage, DecodedMessages, MessageSchema, SchemaWithProperties, StoredMessage};
+use weir_schema::Schema;
+use weir_schema::decode::{ByteOrder, FormatSpec, PayloadSettings};
 use weir_types::{Cell, Field, Messages, TopicName};
 
 use super::errors::{ApiError, ApiResult};
 use super::extractors::QueryParams;
+use super::quarantine::MessageId;
 use super::recent::{Item, MAX_BYTES, Scan, number, with_view};
 use super::route_builder::{Api, get};
 use super::{Shared, properties};
@@ -34,6 +36,9 @@ pub(super) fn routes() -> Api {
 struct SearchParams {
     topic: TopicName,
     count: Option<usize>,
+    /// The ID of one message, or of a batch.
+    #[schemars(with = "Option<String>")]
+    message: Option<MessageId>,
     key: Option<String>,
     /// In the form `key=value,key=value`.
     #[serde(default)]
@@ -46,51 +51,74 @@ struct SearchParams {
 async fn search(
     admin: Shared,
     QueryParams(params): QueryParams<SearchParams>,
-) -> ApiResult<Json<StoredMessages>> {
+) -> ApiResult<Json<DecodedMessages>> {
     let count = params.count.unwrap_or(DEFAULT_COUNT);
-    let mut search = Search {
+    let search = Search {
         key: params.key,
         properties: properties::parse(&params.properties).map_err(ApiError::bad_request)?,
         payload: Finder::new(&params.payload).into_owned(),
         count,
-        schemas: BTreeMap::new(),
+        index: params.message.as_ref().and_then(|id| id.index),
     };
-    let scan = Scan { topics: admin.backend().partitions(&params.topic).await?, subscription: None, count };
+    let topics = match &params.message {
+        Some(id) => vec![id.topic_in_cluster(&params.topic)?],
+        None => admin.backend().partitions(&params.topic).await?,
+    };
+    let scan = Scan { topics, subscription: None, count, entry: params.message.map(|id| id.position) };
     let mut recent = scan.run(&admin, move |_, batch| search.select(batch)).await?;
-    let (messages, schemas): (Vec<_>, Vec<_>) = recent.take().into_iter().unzip();
-    let schemas: BTreeMap<_, _> =
-        schemas.into_iter().flatten().map(|schema| (schema.version, schema)).collect();
-    Ok(Json(StoredMessages {
-        messages,
-        schemas: schemas.into_values().map(Arc::unwrap_or_clone).collect(),
-        scanned: recent.scanned,
-        unreadable: recent.unreadable,
-        stopped: recent.stopped,
-    }))
+    let (mut response, mut schemas, mut newest) =
+        (DecodedMessages::default(), BTreeMap::new(), FormatSpec::default());
+    for (message, spec) in recent.take() {
+        schemas.extend(message.stored.schema_version.zip(spec.writer.clone()));
+        response.messages.push(message);
+        newest = spec;
+    }
+    response.schemas = schemas.into_iter().map(|(version, schema)| schema_model(version, &schema)).collect();
+    response.latest_schema = newest.latest.map(|schema| schema_model(-1, &schema));
+    response.payload_settings = newest.settings.as_deref().map(settings_model);
+    (response.scanned, response.unreadable, response.stopped) =
+        (recent.scanned, recent.unreadable, recent.stopped);
+    Ok(Json(response))
 }
 
-type Found = (StoredMessage, Option<Arc<MessageSchema>>);
+fn schema_model(version: i64, Schema { kind, data, properties }: &Schema) -> SchemaWithProperties {
+    let mut model = SchemaWithProperties::default();
+    model.schema = MessageSchema { version, kind: kind.to_string(), definition: data.clone() };
+    model.properties.clone_from(properties);
+    model
+}
+
+fn settings_model(PayloadSettings { protobuf, byte_order }: &PayloadSettings) -> weir_model::PayloadSettings {
+    let mut model = weir_model::PayloadSettings::default();
+    (model.descriptor_set, model.message_type) = protobuf.clone().unzip();
+    model.byte_order =
+        byte_order.map(|order| if order == ByteOrder::Big { "big" } else { "little" }.to_owned());
+    model
+}
+
+type Found = (DecodedMessage, FormatSpec);
 
 struct Search {
     key: Option<String>,
     properties: BTreeMap<String, String>,
     payload: Finder<'static>,
     count: usize,
-    /// The schemas of the matches so far, by version.
-    schemas: BTreeMap<i64, Arc<MessageSchema>>,
+    /// The index within a batch.
+    index: Option<u32>,
 }
 
 impl Search {
-    fn select(&mut self, batch: &ReplayBatch) -> Result<Vec<Item<Found>>, BrokerError> {
-        with_view(batch, &Field::NAMED.map(|(_, field)| field).into(), |view| {
+    fn select(&self, batch: &ReplayBatch) -> Result<Vec<Item<Found>>, BrokerError> {
+        let fields = Field::NAMED.into_iter().map(|(_, field)| field).chain([Field::Encoding]).collect();
+        with_view(batch, &fields, |view| {
             let rows =
                 (0..).zip(batch.properties()).map(|(index, properties)| Row { view, index, properties });
             let matches: Vec<Row<'_>> = rows.filter(|row| self.matches(row)).collect();
             let (mut items, mut total) = (Vec::new(), 0);
             for row in matches.iter().rev().take(self.count) {
-                let message = row.message(batch.location(row.index));
-                let bytes = size(&message);
-                items.push(Item { row: row.index, bytes, value: (message, self.schema(row)) });
+                let value = row.decode(row.message(batch.location(row.index)));
+                let bytes = size(&value.0);
+                items.push(Item { row: row.index, bytes, value });
                 // Each copy repeats the producer's name, so the size of the batch does not bound them.
                 total += bytes;
                 if total > MAX_BYTES && items.len() > 1 {
@@ -103,18 +131,10 @@ impl Search {
 
     fn matches(&self, row: &Row<'_>) -> bool {
         let property = |name: &str| row.properties.iter().rfind(|pair| pair.0 == name).map(|pair| pair.1);
-        self.key.as_deref().is_none_or(|key| row.cell(&Field::Key) == Cell::Text(key))
+        self.index.is_none_or(|index| index == row.index)
+            && self.key.as_deref().is_none_or(|key| row.cell(&Field::Key) == Cell::Text(key))
             && self.properties.iter().all(|(name, value)| property(name) == Some(value))
             && self.payload.find(row.view.payload(row.index).map_or(&[], |payload| payload)).is_some()
-    }
-
-    fn schema(&mut self, row: &Row<'_>) -> Option<Arc<MessageSchema>> {
-        let (version, kind) = (row.number(&Field::SchemaVersion)?, row.text(&Field::SchemaType)?);
-        let new = || {
-            let definition = row.bytes(&Field::SchemaDefinition).unwrap_or_default();
-            Arc::new(MessageSchema { version, kind, definition })
-        };
-        Some(Arc::clone(self.schemas.entry(version).or_insert_with(new)))
     }
 }
 
@@ -143,6 +163,21 @@ impl Row<'_> {
         if let Cell::Bytes(bytes) = self.cell(field) { Some(bytes.to_vec()) } else { None }
     }
 
+    fn decode(&self, stored: StoredMessage) -> Found {
+        let mut message = DecodedMessage::default();
+        message.stored = stored;
+        let Ok((format, raw)) = self.view.encoded(self.index) else {
+            return (message, FormatSpec::default());
+        };
+        (message.tombstone, message.key_is_base64) = (raw.payload.is_none(), raw.key_is_base64);
+        message.decoded_key = self.view.decode_to_json(self.index, [false, true]).ok().map(|[_, key]| key);
+        match self.view.decode_to_json(self.index, [true, false]) {
+            Ok([payload, _]) => message.decoded_payload = Some(payload),
+            Err(reason) => message.undecodable = Some(reason.to_string()),
+        }
+        (message, format.spec().clone())
+    }
+
     fn message(&self, MessageLocation { topic, id, .. }: MessageLocation) -> StoredMessage {
         StoredMessage {
             id,
@@ -160,10 +195,11 @@ impl Row<'_> {
     }
 }
 
-fn size(message: &StoredMessage) -> usize {
-    let StoredMessage { topic, key, ordering_key, properties, producer, payload, .. } = message;
+fn size(message: &DecodedMessage) -> usize {
+    let StoredMessage { topic, key, ordering_key, properties, producer, payload, .. } = &message.stored;
+    let decoded = message.decoded_payload.iter().chain(&message.decoded_key).map(String::len);
     let properties =
         properties.iter().map(|(name, value)| name.len() + value.len() + PROPERTY_OVERHEAD_BYTES);
     let keys = key.as_ref().map_or(0, String::len) + ordering_key.as_ref().map_or(0, Vec::len);
-    properties.sum::<usize>() + keys + topic.len() + producer.len() + payload.len()
+    properties.chain(decoded).sum::<usize>() + keys + topic.len() + producer.len() + payload.len()
 }

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use weir_broker::BrokerError;
 use weir_filter::{Viewable as _, Worker};
 use weir_inspect::{ReplayBatch, Start};
+use weir_types::position::next;
 use weir_types::{Cell, Domain, Field, Messages, Position, TopicName};
 
 use super::Shared;
@@ -47,6 +48,8 @@ pub(super) struct Scan {
     pub(super) subscription: Option<String>,
     /// The number of items to keep.
     pub(super) count: usize,
+    /// The only entry to read, if not the most recent ones.
+    pub(super) entry: Option<Position>,
 }
 
 /// The order of messages: publish time, partition, start of the window, and number within the window.
@@ -195,7 +198,7 @@ impl Scan {
             recent.scanned += messages;
             recent.unreadable += replay.unreadable();
             unread.resize(items, bytes, self.count as u64);
-            pending.insert((oldest, index, first, 0), Some(unread));
+            pending.extend(self.entry.is_none().then_some(((oldest, index, first, 0), Some(unread))));
         }
         if is_over() {
             recent.stopped = Some(format!("reading stopped at the limit of {} s", TIME_LIMIT.as_secs()));
@@ -210,6 +213,13 @@ impl Scan {
             // Pulsar may create a partition only when it is first used.
             Err(BrokerError::TopicNotFound(_)) if self.topics.len() > 1 => Vec::new(),
             ends => ends?,
+        };
+        let ends = match self.entry {
+            Some(entry) if ends.iter().any(|end| end.ledger == entry.ledger && entry < *end) => {
+                vec![next(entry)]
+            }
+            Some(_) => Vec::new(),
+            None => ends,
         };
         Ok(Unread { ends, window: 1 })
     }

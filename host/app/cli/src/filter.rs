@@ -5,17 +5,19 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 use weir_client::admin::model::{
-    Binding, BindingPreview, Filter as FilterSpec, PreviewFailure, VerdictCounts,
+    Binding, BindingPreview, Extension, Filter as FilterSpec, PreviewFailure, VerdictCounts,
 };
-use weir_text::needs_escape;
+use weir_text::{nearest, needs_escape};
 
 use super::config_argument::read_config;
 use super::output::{self, Table, confirm};
 use super::trace::Trace;
 use super::{GlobalOptions, arguments};
 
-/// Time that `bind` waits for warnings, after the binding has been set.
+/// Time that `bind` waits for warnings, before it sets the binding.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+
+const UNCHECKED: &str = "recent messages could not be checked, nor a gateway's quarantine; --dry-run waits longer and reports errors";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Filter {
@@ -80,6 +82,9 @@ pub(super) struct Bind {
     /// Replace an existing binding even if the new classes are not registered yet.
     #[arg(long)]
     force: bool,
+    /// Set the binding only if the check against the topic's schema and recent messages has no warnings.
+    #[arg(long, conflicts_with_all = ["dry_run", "group"])]
+    strict: bool,
     /// Show what the filters would do with recent messages, and change nothing.
     #[arg(long, conflicts_with = "group")]
     dry_run: bool,
@@ -168,26 +173,45 @@ impl Bind {
                 replaced.filters.iter().map(FilterSpec::class).collect::<Vec<_>>().join(", ")
             );
         }
+        // Afterwards, the messages that it rejects may be gone.
+        let check = tokio::time::timeout(CHECK_TIMEOUT, admin.check_binding(&binding)).await;
+        let warnings = match check {
+            Ok(Ok(warnings)) => warnings,
+            // There is nothing to check, as for a RocketMQ group, or setting the binding reports the same error.
+            Ok(Err(error)) if error.status().is_some_and(|status| status.is_client_error()) => Vec::new(),
+            Ok(Err(_)) | Err(_) => vec![UNCHECKED.to_owned()],
+        };
+        if self.strict && (!warnings.is_empty() || !missing.is_empty()) {
+            warn(&warnings);
+            missing.iter().for_each(|class| {
+                warn(&[format!("{class} is not registered{}", suggestion(class, &registered))])
+            });
+            anyhow::bail!("the binding was not set, because of --strict");
+        }
         admin.put_binding(&binding).await?;
         let scope = match &binding.group {
             Some(group) => format!("class filter consumers of {group}"),
             None => describe_scope(&binding),
         };
         for filter in missing {
-            output::note(&not_registered(filter, self.on_failure, &scope));
+            output::note(
+                &(not_registered(filter, self.on_failure, &scope) + &suggestion(filter, &registered)),
+            );
         }
         confirm(global.output, &format!("{scope}: filtered by {}", classes.join(", then ")))?;
-        // The binding is set, so a check that fails or is slow only costs its advice.
-        match tokio::time::timeout(CHECK_TIMEOUT, admin.check_binding(&binding)).await {
-            Ok(Ok(warnings)) => warn(&warnings),
-            // There is nothing to check, as for a RocketMQ group or a non-persistent topic.
-            Ok(Err(error)) if error.status().is_some_and(|status| status.is_client_error()) => {}
-            Ok(Err(_)) | Err(_) => output::note(
-                "recent messages could not be checked, nor a gateway's quarantine; --dry-run waits longer and reports errors",
-            ),
-        }
+        warn(&warnings);
         Ok(())
     }
+}
+
+/// Suggests a registered class for one that is missing. A tenant's class has the suffix `@TENANT`.
+fn suggestion(class: &str, registered: &[Extension]) -> String {
+    let names: Vec<&str> = registered.iter().map(|extension| extension.class.as_str()).collect();
+    let bare = |name: &str| name.split('@').next().unwrap_or(name).to_lowercase();
+    let same = names.iter().copied().find(|name| bare(name) == bare(class));
+    same.or_else(|| nearest(class, &names).filter(|name| name.len().abs_diff(class.len()) <= 2))
+        .map(|name| format!("; did you mean {name}?"))
+        .unwrap_or_default()
 }
 
 fn warn(warnings: &[String]) {

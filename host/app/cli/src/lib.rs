@@ -7,7 +7,6 @@
 mod arguments;
 mod artifact;
 mod audit;
-mod avro_excerpt;
 mod candidate;
 mod config;
 mod config_argument;

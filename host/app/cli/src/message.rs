@@ -1,7 +1,7 @@
 //! `weir message`: stored messages, and delivery diagnosis for one of them.
 
 use clap::Subcommand;
-use weir_client::admin::model::{Decision, MessageDiagnosis, build_label};
+use weir_client::admin::model::{Decision, ExplainedDiagnosis, Explanation, MessageDiagnosis, build_label};
 
 use super::message_search::{Conditions, Peek};
 use super::output::{self, Table};
@@ -51,7 +51,7 @@ impl Message {
             Self::Find { peek, conditions } => peek.run(conditions, global).await,
             Self::Why { topic, message, subscription, reevaluate } => {
                 let diagnosis =
-                    global.admin()?.explain_message(&topic, &subscription, &message, reevaluate).await?;
+                    global.admin()?.diagnose_message(&topic, &subscription, &message, reevaluate).await?;
                 output::result(global.output, &diagnosis, print)
             }
         }
@@ -66,7 +66,7 @@ fn message_id(text: &str) -> Result<String, String> {
     }
 }
 
-fn print(diagnosis: &MessageDiagnosis) {
+fn print(ExplainedDiagnosis { diagnosis, explanations, .. }: &ExplainedDiagnosis) {
     let MessageDiagnosis { topic, subscription, id, reason, stored, decisions, again, .. } = diagnosis;
     output::line(&format!("message {id} of {topic} {reason} (subscription {subscription})"));
     if id.split(':').count() == 4 && !diagnosis.filters.is_empty() {
@@ -97,6 +97,24 @@ fn print(diagnosis: &MessageDiagnosis) {
         output::line(&format!("the subscription is filtered by {}", diagnosis.filters.join(", then ")));
         output::line(&no_decision_hint(diagnosis));
     }
+    for explanation in explanations {
+        output::line("");
+        output::line(&format!("the expression is now: {}", one_line(&explanation.expression)));
+        explanation_lines(explanation).iter().for_each(|line| output::line(&format!("    {line}")));
+    }
+}
+
+/// Returns the deciding condition, and a line for each value.
+pub(super) fn explanation_lines(Explanation { result, condition, values, .. }: &Explanation) -> Vec<String> {
+    let verdict = match condition {
+        Some(condition) => format!("{result}: {}", one_line(condition)),
+        None => format!("{result}, with"),
+    };
+    [verdict].into_iter().chain(values.iter().map(|(name, value)| format!("  {name} = {value}"))).collect()
+}
+
+fn one_line(text: &str) -> String {
+    text.lines().map(str::trim).collect::<Vec<_>>().join(" ")
 }
 
 /// Returns the hint printed when no decision is recorded for a message that filters may have evaluated.

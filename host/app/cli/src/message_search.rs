@@ -2,9 +2,8 @@
 
 use clap::Args;
 use weir_client::admin::MessageQuery;
-use weir_client::admin::model::{StoredMessage, StoredMessages};
+use weir_client::admin::model::{DecodedMessage, DecodedMessages};
 
-use super::avro_excerpt::excerpt;
 use super::output::{self, Table, or_dash, pluralize};
 use super::{GlobalOptions, arguments, key_value};
 
@@ -42,27 +41,37 @@ impl Peek {
         query.key = conditions.key.as_deref();
         query.properties = &conditions.properties;
         query.payload = conditions.payload.as_deref();
-        output::result(global.output, &global.admin()?.messages(&query).await?, print)
+        output::result(global.output, &global.admin()?.decoded_messages(&query).await?, print)
     }
 }
 
-fn print(found: &StoredMessages) {
+fn print(found: &DecodedMessages) {
     let mut table = Table::new(&["id", "published", "key", "properties", "payload"]);
-    for message in &found.messages {
+    for decoded @ DecodedMessage { stored: message, .. } in &found.messages {
         let properties: Vec<_> =
             message.properties.iter().map(|(name, value)| format!("{name}={value}")).collect();
         table.row([
             message.id.clone(),
             output::format_time(message.publish_time.cast_unsigned()),
-            cell(message.key.as_deref().unwrap_or_default()),
+            cell(key(decoded)),
             cell(&properties.join(", ")),
-            cell(&payload(found, message)),
+            cell(&payload(found, decoded)),
         ]);
     }
     match (found.messages.len(), found.scanned) {
         (0, 0) => output::note("no stored messages were found; a broker deletes what no subscription needs"),
         (0, scanned) => output::note(&format!("no match in {}", pluralize(scanned, "message", "messages"))),
         _ => table.print(),
+    }
+    // Text without a schema need not be JSON.
+    if found.latest_schema.is_some() || found.payload_settings.is_some() {
+        found
+            .messages
+            .iter()
+            .rev()
+            .find_map(|it| it.undecodable.as_deref())
+            .into_iter()
+            .for_each(output::note);
     }
     if found.unreadable > 0 {
         output::note(&format!(
@@ -73,15 +82,25 @@ fn print(found: &StoredMessages) {
     found.stopped.iter().for_each(|reason| output::note(reason));
 }
 
-fn payload(found: &StoredMessages, message: &StoredMessage) -> String {
-    let (schema, payload) = (found.schema_of(message), &message.payload);
-    let kind = schema.map(|schema| schema.kind.as_str());
-    let text = match kind {
-        None | Some("JSON" | "STRING") => String::from_utf8(payload.clone()).ok(),
-        Some("AVRO") => schema.and_then(|schema| excerpt(&schema.definition, payload)),
-        Some(_) => None,
+/// Returns a key that is text as it is, and any other as it is decoded.
+fn key(message: &DecodedMessage) -> &str {
+    let plain = message.stored.key.as_deref().filter(|_| !message.key_is_base64);
+    let decoded = message.decoded_key.as_deref().filter(|json| *json != "null");
+    plain.or(decoded).or(message.stored.key.as_deref()).unwrap_or_default()
+}
+
+/// Returns a payload that is text as it is, and any other as it is decoded.
+fn payload(found: &DecodedMessages, message: &DecodedMessage) -> String {
+    let DecodedMessage { stored, decoded_payload, tombstone, .. } = message;
+    let own = found.schemas.iter().find(|it| Some(it.schema.version) == stored.schema_version);
+    let kind = own.or(found.latest_schema.as_ref()).map(|it| it.schema.kind.as_str());
+    let is_text = matches!(kind, None | Some("JSON" | "STRING")) && !tombstone;
+    let text = || String::from_utf8(stored.payload.clone()).ok().filter(|_| is_text);
+    let shown = match found.payload_settings {
+        Some(_) => decoded_payload.clone().or_else(text),
+        None => text().or_else(|| decoded_payload.clone()),
     };
-    text.unwrap_or_else(|| format!("({} bytes, {})", payload.len(), kind.unwrap_or("binary")))
+    shown.unwrap_or_else(|| format!("({} bytes, {})", stored.payload.len(), kind.unwrap_or("binary")))
 }
 
 fn cell(text: &str) -> String {

@@ -64,7 +64,7 @@ fn command_reference_is_current() {
 fn configuration_reference_is_current() {
     let mut page = "# Configuration keys\n\n<!-- Generated from conf/host.toml by `make docs`. -->\n\n\
                     [Configuration](configuration.md) explains where keys are set. [`conf/host.toml`](../../conf/host.toml) \
-                    has the same keys,\nand examples of `listing.config`, `[[listing.rules]]`, `[extensions]` and `[[bindings]]`.\n"
+                    has the same keys,\nand examples of `listing.config`, `[[listing.rules]]`, `[extensions]`, `[[payloads]]` and `[[bindings]]`.\n"
         .to_owned();
     let mut comment = String::new();
     for line in include_str!("../../../../conf/host.toml").lines() {

@@ -1,10 +1,11 @@
 //! `weir try`: runs an extension on sample input, in this process, with the server's registry and runtime.
 //!
-//! For a filter, `sample` reads the messages, `evaluate` calls it and `filter` prints the results. `lister` does
-//! all three for a lister. `report` has the output that both kinds share.
+//! For a filter, `sample` reads the messages, `formats` says how to decode them, `evaluate` calls it and `filter`
+//! prints the results. `lister` does all that for a lister. `report` has the output that both kinds share.
 
 mod evaluate;
 mod filter;
+mod formats;
 mod lister;
 mod report;
 mod sample;
@@ -27,6 +28,7 @@ use weir_server::config::{MAX_ARTIFACT_SIZE, builtins};
 use weir_types::{ClassName, Kind};
 use weir_units::{ByteSize, duration};
 
+use self::formats::PayloadOptions;
 use super::config_argument::read_config;
 use super::{GlobalOptions, arguments};
 
@@ -38,15 +40,17 @@ const LARGE_COMPONENT_BYTES: u64 = 1 << 20;
 #[command(
     group = ArgGroup::new("source").required(true).args(["input", "topic"]),
     after_help = "Examples:\n  echo '{\"properties\": {\"delay\": \"90\"}, \"expect\": \"accept\"}' | weir try \
-         plugins/late-flights.wasm --input -\n  weir try weir.Cel --config '{\"expression\": \"payload.priority > 7\"}' \
-         --topic orders\n\nFor a filter, each input line is a message: {\"payload\": …, \"properties\": {…}, \"expect\": \
+         plugins/late-flights.wasm --input -\n  weir try --cel 'payload.priority > 7' --topic orders\n\nFor a filter, each input line is a message: {\"payload\": …, \"properties\": {…}, \"expect\": \
          \"accept\"}.\nFor a lister, it is a topic, {\"topic\": \"a\", \"properties\": {…}}, or a request,\n{\"list\": \
          {\"properties\": {…}}, \"expect\": [\"a\"]}. The command fails if an expectation is not met."
 )]
 pub(super) struct Try {
     /// Component, native library, or the name of a built-in class. A native library runs with your permissions.
-    #[arg(value_name = "ARTIFACT|CLASS")]
-    artifact: PathBuf,
+    #[arg(value_name = "ARTIFACT|CLASS", required_unless_present = "cel")]
+    artifact: Option<PathBuf>,
+    /// Try a CEL expression. Short for weir.Cel with this expression.
+    #[arg(long, value_name = "EXPRESSION", conflicts_with_all = ["artifact", "config"])]
+    cel: Option<String>,
     /// File with one JSON object on each line, or - for standard input.
     #[arg(long, value_name = "FILE")]
     input: Option<PathBuf>,
@@ -74,6 +78,8 @@ pub(super) struct Try {
     /// Wait for optimized code for a component of 1 MiB or more, to measure the cost that it has in a server.
     #[arg(long)]
     optimize: bool,
+    #[command(flatten)]
+    payloads: PayloadOptions,
 }
 
 /// The extension to try, in a temporary registry.
@@ -95,10 +101,16 @@ struct InputLine {
 
 impl Try {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
-        let config = self.config.as_deref().map_or_else(|| Ok(json!({})), read_config)?;
+        let config = match (&self.cel, &self.config) {
+            (Some(expression), _) => json!({ "expression": expression }),
+            (None, Some(config)) => read_config(config)?,
+            (None, None) => json!({}),
+        };
+        let settings = self.payloads.settings()?;
         let Some(input) = &self.input else {
             let topic = self.topic.as_deref().expect("clap requires --input or --topic");
-            let samples = sample::fetch(&global.admin()?, topic, self.last, &self.subscription).await?;
+            let samples =
+                sample::fetch(&global.admin()?, topic, self.last, &self.subscription, settings).await?;
             let extension = self.load(config)?;
             if !extension.implements(Kind::Filter) {
                 bail!(
@@ -115,7 +127,8 @@ impl Try {
         {
             return lister::run(&extension, &lines, global.output).await;
         }
-        filter::run(&extension, sample::parse(&lines, &self.subscription)?, global.output).await
+        filter::run(&extension, sample::parse(&lines, &self.subscription, settings.as_ref())?, global.output)
+            .await
     }
 
     fn load(&self, config: Value) -> anyhow::Result<LocalExtension> {
@@ -126,7 +139,8 @@ impl Try {
             grants: self.grants.iter().copied().collect(),
         };
         let directory = TempDir::new().context("cannot create a temporary directory")?;
-        let is_large = self.artifact.metadata().is_ok_and(|file| file.len() >= LARGE_COMPONENT_BYTES);
+        let artifact = self.artifact.as_deref().unwrap_or(Path::new("weir.Cel"));
+        let is_large = artifact.metadata().is_ok_and(|file| file.len() >= LARGE_COMPONENT_BYTES);
         let options = Options {
             max_artifact_size: MAX_ARTIFACT_SIZE.0,
             tiered_compilation: is_large && !self.optimize,
@@ -135,7 +149,7 @@ impl Try {
         let registry = Registry::open(options, builtins())
             .with_context(|| format!("cannot use {}", directory.path().display()))?;
         let log = LogCapture::start();
-        let class = activate(&registry, &self.artifact, &config);
+        let class = activate(&registry, artifact, &config);
         report::print_startup_log(log);
         Ok(LocalExtension { class: class?, registry, config, limits, log, _directory: directory })
     }

@@ -10,6 +10,7 @@ mod document;
 mod env;
 mod load;
 mod object_store;
+mod payloads;
 mod registry;
 mod renamed;
 mod security;
@@ -40,6 +41,7 @@ pub(crate) use weir_units::{ByteSize, Percentage};
 pub use env::{foreign as foreign_variables, misspelled_cli_variable};
 pub use load::{ConfigError, KeyOrigins, LoadedConfig, Sources, is_at_or_below, read};
 pub use object_store::ObjectStoreKeys;
+pub use payloads::read_descriptor_set;
 pub use registry::builtins;
 pub(crate) use registry::{EXTENSIONS_DIR, extensions_dir, registry_options};
 pub use renamed::{to_json, to_toml};
@@ -78,6 +80,9 @@ pub struct Config {
     pub(crate) extensions: BTreeMap<ClassName, Extension>,
     /// Bindings of filters to topics and subscriptions.
     pub(crate) bindings: Vec<BindingEntry>,
+    /// How to decode the payloads of some topics.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) payloads: Vec<payloads::PayloadEntry>,
 }
 
 /// The `[listen]` section.

@@ -3,7 +3,7 @@
 use reqwest::Method;
 
 use super::json_lines::Lines;
-use super::model::{MessageDiagnosis, TraceLine};
+use super::model::{ExplainedDiagnosis, MessageDiagnosis, TraceLine};
 use super::{Admin, AdminError};
 
 /// The decisions that a trace includes. The default includes all of them.
@@ -47,6 +47,20 @@ impl Admin {
         message: &str,
         reevaluate: bool,
     ) -> Result<MessageDiagnosis, AdminError> {
+        Ok(self.diagnose_message(topic, subscription, message, reevaluate).await?.diagnosis)
+    }
+
+    /// Like [`explain_message`](Self::explain_message), with the reasons for the verdicts of CEL filters.
+    ///
+    /// # Errors
+    /// See [`explain_message`](Self::explain_message).
+    pub async fn diagnose_message(
+        &self,
+        topic: &str,
+        subscription: &str,
+        message: &str,
+        reevaluate: bool,
+    ) -> Result<ExplainedDiagnosis, AdminError> {
         let mut query = vec![("topic", topic), ("subscription", subscription), ("message", message)];
         if reevaluate {
             query.push(("again", "true"));

@@ -1,8 +1,9 @@
 //! Admin calls that read stored messages.
 
 use reqwest::Method;
+use serde::de::DeserializeOwned;
 
-use super::model::{Binding, BindingPreview, StoredMessages};
+use super::model::{Binding, BindingPreview, DecodedMessages, StoredMessages};
 use super::pulsar::join;
 use super::{Admin, AdminError};
 
@@ -41,6 +42,18 @@ impl Admin {
     /// # Errors
     /// 404 if the topic does not exist. See [`AdminError`].
     pub async fn messages(&self, query: &MessageQuery<'_>) -> Result<StoredMessages, AdminError> {
+        self.search(query).await
+    }
+
+    /// Like [`messages`](Self::messages), with each payload and key as filters decode them.
+    ///
+    /// # Errors
+    /// See [`messages`](Self::messages).
+    pub async fn decoded_messages(&self, query: &MessageQuery<'_>) -> Result<DecodedMessages, AdminError> {
+        self.search(query).await
+    }
+
+    async fn search<T: DeserializeOwned>(&self, query: &MessageQuery<'_>) -> Result<T, AdminError> {
         let (count, properties) = (query.count.to_string(), join(query.properties));
         let mut pairs = vec![("topic", query.topic), ("count", &count), ("properties", &properties)];
         pairs.extend(query.key.map(|key| ("key", key)));
@@ -58,8 +71,8 @@ impl Admin {
         self.fetch_json(self.call(Method::POST, &path, &[("count", &count.to_string())]).json(binding)).await
     }
 
-    /// Returns warnings about a binding: its topic does not exist, or recent messages lack a property that a
-    /// filter reads. Does not set the binding or evaluate messages.
+    /// Returns warnings about a binding: its topic does not exist, an expression does not fit the topic's schema,
+    /// or recent messages lack a property or are all rejected. Does not set the binding.
     ///
     /// # Errors
     /// See [`AdminError`].

@@ -123,7 +123,7 @@ impl Broker {
         let policies = PolicyTable::open(records.clone(), options.rule, exists)?;
         let grants =
             GrantTable::open(records.clone(), |scope| grants::check_exists(&catalogue, scope).is_ok())?;
-        let schemas = Arc::new(SchemaRegistry::new(records.clone()));
+        let schemas = Arc::new(SchemaRegistry::new(records.clone(), Arc::clone(bindings.payload_rules())));
         // The process may have exited after deleting a topic but before deleting its schemas.
         for deleted in pending_deletions.iter().filter(|deletion| deletion.name.contains("://")) {
             delete_unshared_schemas(&catalogue, &schemas, &TopicName::new(&deleted.name)?)?;

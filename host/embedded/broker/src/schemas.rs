@@ -12,7 +12,9 @@ use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
-use weir_pipeline::{MessageSchema, SchemaSource};
+use weir_filter::PayloadRules;
+use weir_pipeline::SchemaSource;
+use weir_schema::decode::FormatSpec;
 use weir_schema::{Compatibility, Schema, SchemaError};
 use weir_store::Records;
 use weir_types::{NamespaceName, TopicName};
@@ -58,34 +60,43 @@ pub(crate) struct SchemaRegistry {
     records: Records,
     /// Serializes changes. Held across disk I/O.
     change_lock: Mutex<()>,
-    /// By `purges` and the key of the record.
-    cache: Cache<(u64, String), Arc<MessageSchema>, SchemaWeighter>,
+    /// Versions by `purges` and the key of their record, and the latest by `changes` and the topic's prefix.
+    cache: Cache<(u64, String), Option<Arc<Schema>>, SchemaWeighter>,
     /// The number of purges. Only a purge lets a version be used again.
     purges: AtomicU64,
+    /// The number of changes of any kind.
+    changes: AtomicU64,
+    rules: Arc<PayloadRules>,
 }
 
 #[derive(Clone)]
 struct SchemaWeighter;
 
-impl Weighter<(u64, String), Arc<MessageSchema>> for SchemaWeighter {
-    fn weight(&self, (_, key): &(u64, String), schema: &Arc<MessageSchema>) -> u64 {
+impl Weighter<(u64, String), Option<Arc<Schema>>> for SchemaWeighter {
+    fn weight(&self, (_, key): &(u64, String), schema: &Option<Arc<Schema>>) -> u64 {
         const OVERHEAD_BYTES: usize = 256;
-        (OVERHEAD_BYTES + key.len() + schema.definition.len()) as u64
+        (OVERHEAD_BYTES + key.len() + schema.as_deref().map_or(0, Schema::size)) as u64
     }
 }
 
 impl SchemaSource for SchemaRegistry {
     /// Also finds deleted versions, because their messages may still be stored.
-    fn get(&self, topic: &TopicName, version: u64) -> Result<Option<Arc<MessageSchema>>, String> {
+    fn get(&self, topic: &TopicName, version: u64) -> Result<Option<Arc<Schema>>, String> {
         let key = (self.purges.load(Ordering::Acquire), key(topic, version));
         if let Some(cached) = self.cache.get(&key) {
-            return Ok(Some(cached));
+            return Ok(cached);
         }
         let record = self.records.get::<SchemaRecord>(SCHEMAS, &key.1).map_err(|error| error.to_string())?;
-        let Some(schema) = record.and_then(|record| record.schema) else { return Ok(None) };
-        let schema = Arc::new(MessageSchema { kind: schema.kind.to_string(), definition: schema.data });
-        self.cache.insert(key, Arc::clone(&schema));
+        let Some(schema) = record.and_then(|record| record.schema).map(Arc::new) else { return Ok(None) };
+        self.cache.insert(key, Some(Arc::clone(&schema)));
         Ok(Some(schema))
+    }
+
+    fn latest(&self, topic: &TopicName) -> Result<FormatSpec, String> {
+        let key = (self.changes.load(Ordering::Acquire), prefix(topic));
+        let read = || self.read_one(topic, None).map(|found| found.map(|found| Arc::new(found.schema)));
+        let latest = self.cache.get_or_insert_with(&key, read).map_err(|error| error.to_string())?;
+        Ok(FormatSpec { writer: None, latest, settings: self.rules.of(topic) })
     }
 }
 
@@ -99,9 +110,16 @@ fn prefix(topic: &TopicName) -> String {
 }
 
 impl SchemaRegistry {
-    pub(crate) fn new(records: Records) -> Self {
+    pub(crate) fn new(records: Records, rules: Arc<PayloadRules>) -> Self {
         let cache = Cache::with_weighter(256, CACHE_BYTES, SchemaWeighter);
-        Self { records, change_lock: Mutex::new(()), cache, purges: AtomicU64::new(0) }
+        Self {
+            records,
+            change_lock: Mutex::new(()),
+            cache,
+            purges: AtomicU64::new(0),
+            changes: AtomicU64::new(0),
+            rules,
+        }
     }
 
     /// Returns a topic's schemas, oldest first, and the next free version.
@@ -142,7 +160,9 @@ impl SchemaRegistry {
     }
 
     fn write(&self, topic: &TopicName, version: u64, schema: Option<&Schema>) -> Result<(), BrokerError> {
-        Ok(self.records.put(SCHEMAS, &key(topic, version), &SchemaRecord { since: now(), schema })?)
+        let written = self.records.put(SCHEMAS, &key(topic, version), &SchemaRecord { since: now(), schema });
+        self.changes.fetch_add(1, Ordering::Release);
+        Ok(written?)
     }
 
     /// Returns the version of a schema, registering the schema if it is new.
@@ -165,7 +185,7 @@ impl SchemaRegistry {
         }
         let definitions: Vec<&Schema> = existing.iter().map(|existing| &existing.schema).collect();
         compatibility.check(&definitions, schema)?;
-        let bytes: usize = definitions.iter().copied().chain([schema]).map(size).sum();
+        let bytes: usize = definitions.iter().copied().chain([schema]).map(Schema::size).sum();
         if existing.len() >= MAX_VERSIONS || bytes > MAX_TOTAL_DEFINITION_BYTES {
             return Err(BrokerError::TooMany(format!(
                 "topic {} has reached the limit of {MAX_VERSIONS} schemas or {MAX_TOTAL_DEFINITION_BYTES} bytes \
@@ -199,6 +219,7 @@ impl SchemaRegistry {
         let _guard = self.change_lock.lock();
         let deleted = self.records.delete_all(SCHEMAS, prefix);
         self.purges.fetch_add(1, Ordering::Release);
+        self.changes.fetch_add(1, Ordering::Release);
         Ok(deleted?)
     }
 }
@@ -208,13 +229,8 @@ fn find(existing: &[TopicSchema], schema: &Schema) -> Option<u64> {
     Some(existing[index].version)
 }
 
-fn size(schema: &Schema) -> usize {
-    let property_sizes = schema.properties.iter().map(|(name, value)| name.len() + value.len());
-    schema.data.len() + property_sizes.sum::<usize>()
-}
-
 pub(crate) fn check_size(schema: &Schema) -> Result<(), BrokerError> {
-    match size(schema) {
+    match schema.size() {
         size if size > MAX_DEFINITION_BYTES => Err(BrokerError::Schema(SchemaError::Invalid {
             kind: schema.kind,
             reason: format!("its size of {size} bytes exceeds the limit of {MAX_DEFINITION_BYTES}"),

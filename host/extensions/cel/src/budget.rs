@@ -1,19 +1,17 @@
 //! The evaluation budget of the current message.
 //!
 //! A step is one operation, one value, or [`BYTES_PER_STEP`] bytes of text. Every value is paid for when it is
-//! decoded, read or computed, and operations are linear in their operands or pay extra. The budget therefore
-//! bounds both time and memory. It is thread-local, because the library's functions take no context.
+//! decoded, read or computed, and operations are linear in their operands or pay extra. The exception is a list or
+//! map in which something is looked up, which takes constant time. The budget therefore bounds both time and memory.
+//! It is thread-local, because the library's functions take no context.
 
 use std::cell::Cell;
 
 use cel::ExecutionError;
-use cel::common::types::{CelBytes, CelList, CelMap, CelString};
+use cel::common::types::{CelBytes, CelList, CelMap, CelOptional, CelString};
 use cel::common::value::Val;
-
-/// Maximum cost of one message.
-const MAX_STEPS: usize = 250_000;
-
-pub(crate) const BYTES_PER_STEP: usize = 64;
+pub(crate) use weir_schema::decode::BYTES_PER_STEP;
+use weir_schema::decode::{Budget, MAX_STEPS};
 
 /// Maximum nesting of a value, which the library copies, compares and drops recursively. It leaves room above
 /// the 128 levels of a payload.
@@ -50,6 +48,14 @@ pub(crate) fn charge(steps: usize) -> Result<(), Exhausted> {
     check()
 }
 
+/// Runs a decoder on the same budget.
+pub(crate) fn decoding<T>(decode: impl FnOnce(&mut Budget) -> T) -> T {
+    let mut budget = Budget { spent: SPENT.get() };
+    let result = decode(&mut budget);
+    SPENT.set(budget.spent);
+    result
+}
+
 /// Pays for a value with everything that it contains, and returns the cost.
 pub(crate) fn charge_value(value: &dyn Val) -> Result<usize, Exhausted> {
     let before = SPENT.get();
@@ -68,6 +74,8 @@ fn charge_nested(value: &dyn Val, depth: usize) -> Result<(), Exhausted> {
             charge(own_cost(key.inner()))?;
             charge_nested(&**item, depth + 1)?;
         }
+    } else if let Some(inner) = value.downcast_ref::<CelOptional>().and_then(CelOptional::option) {
+        charge_nested(inner, depth + 1)?;
     }
     Ok(())
 }

@@ -9,51 +9,131 @@ use weir_types::Field;
 pub(crate) enum StaticType {
     Bool,
     Number,
+    /// A timestamp, a duration, or a number that is computed from one.
+    Time,
     Text,
     Collection,
     Type,
     Unknown,
 }
 
-use StaticType::{Bool, Collection, Number, Text, Type, Unknown};
+use StaticType::{Bool, Collection, Number, Text, Time, Type, Unknown};
 
-/// The variables other than `payload` and `properties`.
-pub(crate) const VARIABLES: [(&str, Field, StaticType); 6] = [
+/// The variables that stand for one field.
+pub(crate) const VARIABLES: [(&str, Field, StaticType); 8] = [
     ("key", Field::Key, Text),
     ("topic", Field::Topic, Text),
     ("producer", Field::Producer, Text),
     ("publish_time", Field::PublishTime, Number),
     ("event_time", Field::EventTime, Number),
     ("sequence_id", Field::SequenceId, Number),
+    ("subscription", Field::Subscription, Text),
+    ("role", Field::Role, Text),
 ];
 
 /// The values that `type(...)` can be compared with.
-pub(crate) const TYPE_NAMES: [&str; 9] =
-    ["bool", "bytes", "double", "int", "list", "map", "null_type", "string", "uint"];
+pub(crate) const TYPE_NAMES: [&str; 13] = [
+    "bool",
+    "bytes",
+    "double",
+    "google.protobuf.Duration",
+    "google.protobuf.Timestamp",
+    "int",
+    "list",
+    "map",
+    "null_type",
+    "optional_type",
+    "string",
+    "type",
+    "uint",
+];
 
-/// Name, whether it is a method, number of arguments, and result. A function belongs here only if its time and
-/// memory are linear in its arguments, or if `rewrite` replaces it.
-const FUNCTIONS: [(&str, bool, usize, StaticType); 20] = [
-    ("bool", false, 1, Bool),
-    ("bytes", false, 1, Unknown),
-    ("contains", true, 1, Bool),
-    ("double", false, 1, Number),
-    ("duration", false, 1, Number),
-    ("dyn", false, 1, Unknown),
-    ("endsWith", true, 1, Bool),
-    ("int", false, 1, Number),
-    ("lowerAscii", true, 0, Text),
-    ("matches", true, 1, Bool),
-    ("matches", false, 2, Bool),
-    ("size", false, 1, Number),
-    ("size", true, 0, Number),
-    ("startsWith", true, 1, Bool),
-    ("string", false, 1, Text),
-    ("timestamp", false, 1, Number),
-    ("trim", true, 0, Text),
-    ("type", false, 1, Type),
-    ("uint", false, 1, Number),
-    ("upperAscii", true, 0, Text),
+/// The prefixes of functions that are not methods.
+pub(crate) const NAMESPACES: [&str; 5] = ["base64", "cel", "math", "optional", "strings"];
+
+/// The usage and the result of each function. A `?` marks an optional argument. A function belongs here only if its
+/// time and memory are linear in its arguments, or if `rewrite` replaces it.
+const FUNCTIONS: [(&str, StaticType); 67] = [
+    ("bool(value)", Bool),
+    ("bytes(value)", Unknown),
+    ("double(value)", Number),
+    ("duration(text)", Time),
+    ("dyn(value)", Unknown),
+    ("int(value)", Number),
+    ("matches(text, pattern)", Bool),
+    ("size(value)", Number),
+    ("string(value)", Text),
+    ("timestamp(value)", Time),
+    ("type(value)", Type),
+    ("uint(value)", Number),
+    ("text.charAt(index)", Text),
+    ("text.contains(part)", Bool),
+    ("text.endsWith(part)", Bool),
+    ("text.format(list)", Text),
+    ("text.indexOf(part, start?)", Number),
+    ("text.lastIndexOf(part, start?)", Number),
+    ("text.lowerAscii()", Text),
+    ("text.matches(pattern)", Bool),
+    ("text.replace(old, new, count?)", Text),
+    ("text.reverse()", Text),
+    ("text.size()", Number),
+    ("text.split(separator, count?)", Collection),
+    ("text.startsWith(part)", Bool),
+    ("text.substring(start, end?)", Text),
+    ("text.trim()", Text),
+    ("text.upperAscii()", Text),
+    ("list.join(separator?)", Text),
+    ("time.getDate(zone?)", Number),
+    ("time.getDayOfMonth(zone?)", Number),
+    ("time.getDayOfWeek(zone?)", Number),
+    ("time.getDayOfYear(zone?)", Number),
+    ("time.getFullYear(zone?)", Number),
+    ("time.getHours(zone?)", Number),
+    ("time.getMilliseconds(zone?)", Number),
+    ("time.getMinutes(zone?)", Number),
+    ("time.getMonth(zone?)", Number),
+    ("time.getSeconds(zone?)", Number),
+    ("value.hasValue()", Bool),
+    ("value.or(other)", Unknown),
+    ("value.orValue(default)", Unknown),
+    ("value.value()", Unknown),
+    ("optional.none()", Unknown),
+    ("optional.of(value)", Unknown),
+    ("optional.ofNonZeroValue(value)", Unknown),
+    ("base64.decode(text)", Unknown),
+    ("base64.encode(bytes)", Text),
+    ("strings.quote(text)", Text),
+    ("math.abs(number)", Unknown),
+    ("math.bitNot(number)", Number),
+    ("math.ceil(number)", Number),
+    ("math.floor(number)", Number),
+    ("math.round(number)", Number),
+    ("math.sign(number)", Number),
+    ("math.sqrt(number)", Number),
+    ("math.trunc(number)", Number),
+    ("math.bitAnd(one, other)", Number),
+    ("math.bitOr(one, other)", Number),
+    ("math.bitXor(one, other)", Number),
+    ("math.bitShiftLeft(number, bits)", Number),
+    ("math.bitShiftRight(number, bits)", Number),
+    ("math.isFinite(number)", Bool),
+    ("math.isInf(number)", Bool),
+    ("math.isNaN(number)", Bool),
+    ("math.greatest(numbers)", Number),
+    ("math.least(numbers)", Number),
+];
+
+/// The usage of the macros, which have been expanded unless their arguments are wrong.
+const MACROS: [&str; 9] = [
+    "has(payload.field)",
+    "cel.bind(name, value, result)",
+    "list.all(x, ...)",
+    "list.exists(x, ...)",
+    "list.exists_one(x, ...)",
+    "list.filter(x, ...)",
+    "list.map(x, ...)",
+    "value.optMap(x, ...)",
+    "value.optFlatMap(x, ...)",
 ];
 
 impl StaticType {
@@ -61,6 +141,7 @@ impl StaticType {
         match self {
             Bool => "a bool",
             Number => "a number",
+            Time => "a time",
             Text => "a string",
             Collection => "a list or map",
             Type => "a type",
@@ -72,7 +153,9 @@ impl StaticType {
     pub(crate) fn expect_condition(self) -> Result<Self, String> {
         match self {
             Bool | Unknown => Ok(Bool),
-            Number | Text | Collection | Type => Err(format!("expected a condition, found {}", self.name())),
+            Number | Time | Text | Collection | Type => {
+                Err(format!("expected a condition, found {}", self.name()))
+            }
         }
     }
 
@@ -81,6 +164,7 @@ impl StaticType {
     pub(crate) fn unify(self, other: Self) -> Result<Self, String> {
         match (self, other) {
             (Unknown, known) | (known, Unknown) => Ok(known),
+            (Time, Number | Text) | (Number | Text, Time) => Ok(Time),
             _ if self == other => Ok(self),
             _ => {
                 let hint = match (self, other) {
@@ -98,7 +182,8 @@ impl StaticType {
 pub(crate) fn operator(name: &str, operands: &[StaticType]) -> Option<Result<StaticType, String>> {
     use operators::{
         ADD, CONDITIONAL, DIVIDE, EQUALS, GREATER, GREATER_EQUALS, IN, INDEX, LESS, LESS_EQUALS, LOGICAL_AND,
-        LOGICAL_NOT, LOGICAL_OR, MODULO, MULTIPLY, NEGATE, NOT_EQUALS, NOT_STRICTLY_FALSE, SUBSTRACT,
+        LOGICAL_NOT, LOGICAL_OR, MODULO, MULTIPLY, NEGATE, NOT_EQUALS, NOT_STRICTLY_FALSE, OPT_INDEX,
+        OPT_SELECT, SUBSTRACT,
     };
     Some(match (name, operands) {
         (LOGICAL_AND | LOGICAL_OR | LOGICAL_NOT | NOT_STRICTLY_FALSE, _) => {
@@ -107,6 +192,8 @@ pub(crate) fn operator(name: &str, operands: &[StaticType]) -> Option<Result<Sta
         (EQUALS | NOT_EQUALS | LESS | LESS_EQUALS | GREATER | GREATER_EQUALS, &[left, right]) => {
             left.unify(right).map(|_| Bool)
         }
+        (SUBSTRACT, &[left, right]) if left == Time || right == Time => left.unify(right),
+        (SUBSTRACT, [Unknown, Unknown] | [Unknown, Text] | [Text, Unknown]) => Ok(Unknown),
         (SUBSTRACT | MULTIPLY | DIVIDE | MODULO | NEGATE, _) => {
             operands.iter().try_fold(Number, |number, operand| operand.unify(number))
         }
@@ -118,37 +205,53 @@ pub(crate) fn operator(name: &str, operands: &[StaticType]) -> Option<Result<Sta
         (IN, _) => {
             Err("`in` needs a list such as [1, 2], or a map; for a substring, use contains".to_owned())
         }
-        (INDEX, _) => Ok(Unknown),
+        (INDEX | OPT_INDEX | OPT_SELECT, _) => Ok(Unknown),
         _ => return None,
     })
 }
 
-/// Returns the result type of a call to a named function.
+/// Returns the result type of a call to a named function, whose name includes any namespace.
 pub(crate) fn function(call: &CallExpr) -> Result<StaticType, String> {
     let name = call.func_name.as_str();
-    let overloads = || FUNCTIONS.into_iter().filter(|(known, ..)| *known == name);
-    let form = (call.target.is_some(), call.args.len());
-    if let Some((.., result)) = overloads().find(|&(_, is_method, arity, _)| (is_method, arity) == form) {
+    let fits = |usage| {
+        let signature = Signature::of(usage);
+        let arities =
+            signature.parameters.iter().filter(|it| !it.ends_with('?')).count()..=signature.parameters.len();
+        (signature.name, signature.is_method) == (name, call.target.is_some())
+            && arities.contains(&call.args.len())
+    };
+    if let Some((_, result)) = FUNCTIONS.into_iter().find(|(usage, _)| fits(usage)) {
         return Ok(result);
     }
-    let usage = match (overloads().next(), name) {
-        (Some((_, true, 0, _)), _) => format!("text.{name}()"),
-        (Some((_, true, ..)), _) => format!("text.{name}(\"...\")"),
-        (Some(_), _) => format!("{name}(value)"),
-        (None, "has") => "has(payload.field)".to_owned(),
-        (None, "all" | "exists" | "exists_one" | "filter" | "map") => format!("list.{name}(x, ...)"),
-        (None, _) => {
-            let mut names = FUNCTIONS.map(|(name, ..)| name).to_vec();
-            names.dedup();
-            return Err(format!("unknown function `{name}`; the functions are {}", names.join(", ")));
-        }
-    };
-    Err(format!("wrong arguments for `{name}`; write {usage}"))
+    let usages = || FUNCTIONS.into_iter().map(|(usage, _)| usage).chain(MACROS);
+    if let Some(usage) = usages().find(|usage| Signature::of(usage).name == name) {
+        return Err(format!("wrong arguments for `{name}`; write {usage}"));
+    }
+    let names: Vec<&str> = usages().map(|usage| Signature::of(usage).name).collect();
+    let hint = weir_text::nearest(name, &names).map(|name| format!("; did you mean `{name}`?"));
+    Err(format!("unknown function `{name}`{}", hint.unwrap_or_default()))
+}
+
+struct Signature {
+    name: &'static str,
+    is_method: bool,
+    parameters: Vec<&'static str>,
+}
+
+impl Signature {
+    fn of(usage: &'static str) -> Self {
+        let (callee, parameters) = usage.trim_end_matches(')').split_once('(').unwrap_or((usage, ""));
+        let method =
+            callee.split_once('.').filter(|(prefix, _)| !NAMESPACES.contains(prefix)).map(|(_, name)| name);
+        let parameters = parameters.split(", ").filter(|parameter| !parameter.is_empty()).collect();
+        Self { name: method.unwrap_or(callee), is_method: method.is_some(), parameters }
+    }
 }
 
 pub(crate) fn unknown_variable(name: &str) -> String {
     let others = VARIABLES.map(|(name, ..)| name).join(", ");
     format!(
-        "unknown variable `{name}`; write payload.{name} or properties.{name}, or \"{name}\" for a string. The other variables are {others}"
+        "unknown variable `{name}`; write payload.{name} or properties.{name}, or \"{name}\" for a string. The other \
+         variables are payload_text, decoded_key, {others}"
     )
 }

@@ -44,8 +44,10 @@ pub(crate) fn compile(text: &str) -> Result<Program, CelError> {
     thread::scope(|scope| parser.spawn_scoped(scope, work)?.join().unwrap_or(Err(CelError::Panicked)))
 }
 
-fn parse(text: &str) -> Result<IdedExpr, ParseErrors> {
-    PrattParser::new().max_recursion_depth(MAX_DEPTH).enable_ident_escape_syntax(true).parse(text)
+/// Parses an expression. Unless it has been compiled, this needs the parser's stack.
+pub(crate) fn parse(text: &str) -> Result<IdedExpr, ParseErrors> {
+    let parser = PrattParser::new().max_recursion_depth(MAX_DEPTH);
+    parser.enable_ident_escape_syntax(true).enable_optional_syntax(true).parse(text)
 }
 
 /// Returns the byte offset of a node. The parser reveals offsets only with an error, so this provokes one.

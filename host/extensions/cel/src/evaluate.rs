@@ -1,91 +1,161 @@
 //! Evaluation of a program on one message.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::OnceLock;
 
-use cel::common::types::{CelInt, CelNull, CelString};
+use cel::ExecutionError;
+use cel::common::types::{CelBool, CelInt, CelNull, CelOptional, CelString};
 use cel::common::value::CowVal;
 use cel::context::VariableResolver;
-use cel::{ExecutionError, Value};
+use weir_schema::decode::{Budget, Format, RawMessage, Selection, Undecodable, Value};
 use weir_types::message::ColumnMapping;
 use weir_types::{Cell, Field, Messages};
 
-use crate::functions::{CONTEXT, boolean, is_null};
+use crate::functions::CONTEXT;
 use crate::payload::{Decoded, Found};
-use crate::program::{Access, Input, Program};
+use crate::program::{Access, Input, Program, Source};
+use crate::time::Moment;
+use crate::value::{boolean, is_unset};
 use crate::{budget, failure};
 
+/// One message of a batch, with the columns of a program's fields.
+#[derive(Clone, Copy)]
+pub(crate) struct Message<'a> {
+    pub(crate) messages: &'a Messages<'a>,
+    pub(crate) mapping: &'a ColumnMapping,
+    pub(crate) row: u32,
+}
+
+impl<'a> Message<'a> {
+    pub(crate) fn cell(&self, field: usize) -> Cell<'a> {
+        self.mapping.column(field).map_or(Cell::Missing, |column| self.messages.cell(self.row, column))
+    }
+
+    /// Decodes the payload, the key or the text.
+    pub(crate) fn decode(
+        &self,
+        source: &Source,
+        selection: &Selection,
+        budget: &mut Budget,
+    ) -> Result<Value<'a>, Undecodable> {
+        let (format, message): (&'a Format, RawMessage<'a>) = self.messages.encoded(self.row)?;
+        match source {
+            Source::Key(_) => format.key(&message, budget),
+            Source::PayloadText => Ok(format.text(&message)?.map_or(Value::Null, Value::Text)),
+            Source::Payload(_) | Source::Field(_) => format.payload(&message, selection, budget),
+        }
+    }
+}
+
 /// Returns whether a message matches, or the reason why it cannot be evaluated.
-pub(crate) fn evaluate(
-    program: &Program,
-    messages: &Messages<'_>,
-    mapping: &ColumnMapping,
-    row: u32,
-) -> Result<bool, String> {
+pub(crate) fn evaluate(program: &Program, message: Message<'_>) -> Result<bool, String> {
+    // Evaluation does not modify the program, so it stays usable after a panic.
+    let result = catch_unwind(AssertUnwindSafe(|| run(program, message)));
+    result.unwrap_or_else(|_| Err("the CEL evaluator panicked".to_owned()))
+}
+
+fn run(program: &Program, message: Message<'_>) -> Result<bool, String> {
     budget::reset();
-    let inputs = MessageInputs { program, messages, mapping, row, payload: OnceLock::new() };
+    let inputs = MessageInputs { program, message, parts: Default::default() };
     let mut context = CONTEXT.new_inner_scope();
     context.set_variable_resolver(&inputs);
-    let result = Value::resolve(&program.tree, &context);
+    let result = cel::Value::resolve_val(&program.tree, &context);
     // `||` and `&&` can absorb the error of an exhausted budget.
     budget::check().map_err(|exhausted| exhausted.to_string())?;
-    match (result, inputs.payload.get()) {
-        (Ok(Value::Bool(matches)), _) => Ok(matches),
-        (Ok(other), _) => Err(format!("expected the result to be a bool, found {}", other.type_of())),
-        (Err(_), Some(Err(undecodable))) => Err(undecodable.clone()),
-        (Err(ExecutionError::UndeclaredReference(variable)), _) => {
-            Err(failure::missing(&program.source_of(&variable)))
-        }
-        (Err(error), _) => Err(failure::describe(&error, program)),
+    match result {
+        Ok(value) => value
+            .downcast_ref::<CelBool>()
+            .map(|matches| *matches.inner())
+            .ok_or_else(|| format!("expected the result to be a bool, found {}", value.get_type().name())),
+        Err(ExecutionError::UndeclaredReference(variable)) => Err(inputs.why_missing(&variable)),
+        Err(error) => Err(failure::describe(&error, program)),
     }
 }
 
 /// Supplies a program's inputs. The library reports an input without a value as an undeclared variable.
 struct MessageInputs<'a> {
     program: &'a Program,
-    messages: &'a Messages<'a>,
-    mapping: &'a ColumnMapping,
-    row: u32,
-    /// Decoded on first use, because properties often decide the result.
-    payload: OnceLock<Result<Decoded<'a>, String>>,
+    message: Message<'a>,
+    /// The payload, the key and the text. Each is decoded on first use, because properties often decide the result.
+    parts: [OnceLock<Result<Decoded<'a>, Undecodable>>; 3],
 }
 
 impl VariableResolver for MessageInputs<'_> {
     fn resolve<'b>(&'b self, variable: &str) -> Option<CowVal<'b, 'b>> {
-        let value = match self.program.input(variable)? {
-            Input::Constant(value) => CowVal::Borrowed(&**value),
-            Input::Field(index, Access::Presence) => boolean(self.cell(*index) != Cell::Missing),
-            Input::Field(index, Access::Value) => match (self.cell(*index), &self.program.fields[*index]) {
-                (Cell::Text(text), _) => CowVal::owned(CelString::from(text)),
-                (Cell::Number(number), _) => CowVal::owned(CelInt::from(number)),
-                (_, Field::Property(_)) => return None,
-                _ => CowVal::owned(CelNull),
-            },
-            Input::Payload(path, access) => {
-                let payload = self.payload.get_or_init(|| self.decode()).as_ref().ok()?;
-                match (self.program.selection.find(payload, path), access) {
-                    (Found::Value(value), Access::Value) => CowVal::Borrowed(value),
-                    (_, Access::Value) => return None,
-                    (Found::Value(value), Access::Presence) => boolean(!is_null(value)),
-                    (found, Access::Presence) => boolean(matches!(found, Found::Skipped)),
-                }
+        let (source, access, is_metered) = match self.program.input(variable)? {
+            Input::Constant(value) => {
+                return budget::charge_value(&**value).ok().map(|_| CowVal::Borrowed(&**value));
             }
+            Input::Read { source, access, is_metered } => (source, *access, *is_metered),
         };
-        budget::charge_value(&*value).ok().map(|_| value)
+        let (value, is_set) = match source {
+            Source::Field(index) => self.field(*index),
+            _ => match self.find(source).ok()? {
+                Found::Value(value) => {
+                    (Some(CowVal::Borrowed(value)), access == Access::Value || !is_unset(value))
+                }
+                Found::Skipped { is_set } => (None, is_set),
+                Found::Missing => (None, false),
+                Found::NoObject(_) => return None,
+            },
+        };
+        match &value {
+            Some(value) if access == Access::Optional || (is_metered && access == Access::Value) => {
+                budget::charge_value(&**value).map(drop).ok()?;
+            }
+            _ => budget::charge(1).ok()?,
+        }
+        match access {
+            Access::Value => value,
+            Access::Presence => Some(boolean(is_set)),
+            Access::Optional => {
+                Some(CowVal::owned(CelOptional::from(value.filter(|_| is_set).map(CowVal::into_owned))))
+            }
+        }
     }
 }
 
 impl<'a> MessageInputs<'a> {
-    fn cell(&self, field: usize) -> Cell<'a> {
-        self.mapping.column(field).map_or(Cell::Missing, |column| self.messages.cell(self.row, column))
+    /// Returns the value of a field, and whether it is set.
+    fn field(&self, index: usize) -> (Option<CowVal<'a, 'a>>, bool) {
+        let value = match (self.message.cell(index), &self.program.fields[index]) {
+            (Cell::Text(text), _) => CowVal::owned(CelString::from(text)),
+            (Cell::Number(millis), Field::PublishTime | Field::EventTime) => {
+                CowVal::Owned(Moment::from_millis(millis).to_number(false))
+            }
+            (Cell::Number(number), _) => CowVal::owned(CelInt::from(number)),
+            (_, Field::Property(_)) => return (None, false),
+            _ => CowVal::owned(CelNull),
+        };
+        (Some(value), true)
     }
 
-    fn decode(&self) -> Result<Decoded<'a>, String> {
-        let cell = |field| self.program.index_of(&field).map(|index| self.cell(index));
-        let schema_type =
-            if let Some(Cell::Text(name)) = cell(Field::SchemaType) { Some(name) } else { None };
-        let definition =
-            if let Some(Cell::Bytes(bytes)) = cell(Field::SchemaDefinition) { bytes } else { &[] };
-        let payload = self.messages.payload(self.row).ok_or("the message has no payload")?;
-        self.program.selection.decode(payload, schema_type, definition)
+    fn find<'b>(&'b self, source: &'b Source) -> Result<Found<'b>, &'b Undecodable> {
+        let (part, path) = match source {
+            Source::Payload(path) => (0, path.as_slice()),
+            Source::Key(path) => (1, path.as_slice()),
+            Source::PayloadText | Source::Field(_) => (2, &[][..]),
+        };
+        let selection = &self.program.selection;
+        let decode =
+            || budget::decoding(|budget| self.message.decode(source, selection, budget)).map(Decoded::new);
+        let decoded: &Decoded<'b> = self.parts[part].get_or_init(decode).as_ref()?;
+        Ok(decoded.find(selection, path))
+    }
+
+    fn why_missing(&self, variable: &str) -> String {
+        let Some(Input::Read { source, .. }) = self.program.input(variable) else {
+            return format!("`{variable}` does not support the types of its operands");
+        };
+        let name = self.program.name_of(source);
+        let parent = match (source, (!matches!(source, Source::Field(_))).then(|| self.find(source))) {
+            (_, Some(Err(undecodable))) => return undecodable.to_string(),
+            (Source::Payload(path), Some(Ok(Found::NoObject(depth)))) => {
+                Source::Payload(path[..depth].to_vec())
+            }
+            (Source::Key(path), Some(Ok(Found::NoObject(depth)))) => Source::Key(path[..depth].to_vec()),
+            _ => return failure::missing(&name),
+        };
+        format!("{name} is missing, because {} is not an object", self.program.name_of(&parent))
     }
 }

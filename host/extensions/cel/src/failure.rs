@@ -1,9 +1,18 @@
 //! Descriptions of evaluation errors. The library's messages quote values, which must not reach the log, so these
 //! name only types and parts of the expression.
 
-use cel::{ExecutionError, Value};
+use cel::ExecutionError;
 
 use crate::program::Program;
+
+/// The function name that marks an error as one of weir's own.
+const OWN: &str = "@";
+
+/// Returns an error whose reason is shown as it is. The reason must not quote the message.
+#[cold]
+pub(crate) fn refused(reason: impl Into<String>) -> ExecutionError {
+    ExecutionError::FunctionError { function: OWN.to_owned(), message: reason.into() }
+}
 
 pub(crate) fn describe(error: &ExecutionError, program: &Program) -> String {
     match error {
@@ -14,19 +23,22 @@ pub(crate) fn describe(error: &ExecutionError, program: &Program) -> String {
         ExecutionError::NoSuchOverload(call) => {
             wrong_types(call.function(), &call.argument_types().join(" and "))
         }
-        ExecutionError::UnsupportedBinaryOperator(operator, left, right) => {
-            wrong_types(operator, &types(left, right))
-        }
-        ExecutionError::ValuesNotComparable(left, right) => format!("cannot compare {}", types(left, right)),
         ExecutionError::UnexpectedType { got, want } => format!("expected {want}, found {got}"),
-        ExecutionError::FunctionError { function, .. } => {
-            format!("{function}(...) cannot convert its argument")
-        }
+        ExecutionError::FunctionError { function, message } => match function.as_str() {
+            OWN => message.clone(),
+            "timezone" => {
+                "the time zone is neither a name such as \"Europe/Berlin\" nor an offset such as \"+02:00\""
+                    .to_owned()
+            }
+            "bool" | "double" | "int" | "string" | "uint" => {
+                format!("{function}(...) cannot convert its argument")
+            }
+            _ => format!("an argument of {function}(...) is invalid or out of range"),
+        },
         ExecutionError::DivisionByZero(_) | ExecutionError::RemainderByZero(_) => {
             "division by zero".to_owned()
         }
         ExecutionError::Overflow(..) => "integer overflow".to_owned(),
-        ExecutionError::IndexOutOfBounds(_) => "a list index is out of range".to_owned(),
         ExecutionError::DuplicateKey(_) => "a map has the same key twice".to_owned(),
         _ => "an operation does not support the types of its operands".to_owned(),
     }
@@ -34,10 +46,6 @@ pub(crate) fn describe(error: &ExecutionError, program: &Program) -> String {
 
 pub(crate) fn missing(what: &str) -> String {
     format!("{what} is missing; test for an optional field with has(...)")
-}
-
-fn types(left: &Value, right: &Value) -> String {
-    format!("{} and {}", left.type_of(), right.type_of())
 }
 
 fn wrong_types(function: &str, types: &str) -> String {

@@ -1,16 +1,19 @@
 //! The message filter, which runs a program on a batch within a time limit.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use weir_schema::decode::Format;
 use weir_types::clock::Stopwatch;
 use weir_types::message::ColumnMapping;
 use weir_types::{
-    CallFailure, CallFailureKind, Field, MessageFilter, Messages, Verdict, YIELD_INTERVAL, yield_cpu,
+    CallFailure, CallFailureKind, Explanation, Field, MessageFilter, Messages, Verdict, YIELD_INTERVAL,
+    yield_cpu,
 };
 
 use crate::compile::{CelError, compile};
-use crate::evaluate::evaluate;
+use crate::evaluate::{Message, evaluate};
+use crate::explain::Explainer;
+use crate::lint::lint;
 use crate::program::Program;
 
 /// CPU time after which a call starts no further message. The caller then continues with smaller calls.
@@ -18,7 +21,10 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Accepts the messages for which a CEL expression is true.
 pub struct CelFilter {
+    expression: String,
     program: Program,
+    /// Created on first use.
+    explainer: Option<Explainer>,
     mapping: Option<ColumnMapping>,
     report: fn(&str),
 }
@@ -30,7 +36,8 @@ impl CelFilter {
     /// # Errors
     /// Fails if the expression is invalid or exceeds a limit.
     pub fn new(expression: &str, report: fn(&str)) -> Result<Self, CelError> {
-        Ok(Self { program: compile(expression)?, mapping: None, report })
+        let program = compile(expression)?;
+        Ok(Self { expression: expression.to_owned(), program, explainer: None, mapping: None, report })
     }
 
     /// Returns the message fields that the expression needs.
@@ -64,9 +71,7 @@ impl MessageFilter for CelFilter {
                 let reason = format!("evaluating {} messages took longer than {CALL_TIMEOUT:?}", rows.len());
                 return Err(CallFailure::new(CallFailureKind::Deadline, reason));
             }
-            // Evaluation does not modify the program, so it stays usable after a panic.
-            let result = catch_unwind(AssertUnwindSafe(|| evaluate(program, messages, mapping, row)));
-            verdicts.push(match result.unwrap_or_else(|_| Err("the CEL evaluator panicked".to_owned())) {
+            verdicts.push(match evaluate(program, Message { messages, mapping, row }) {
                 Ok(true) => Verdict::Accept,
                 Ok(false) => Verdict::Reject,
                 Err(reason) => {
@@ -76,5 +81,14 @@ impl MessageFilter for CelFilter {
             });
         }
         Ok(())
+    }
+
+    fn explain(&mut self, messages: &Messages<'_>, row: u32) -> Option<Explanation> {
+        let explainer = self.explainer.get_or_insert_with(|| Explainer::new(&self.expression));
+        Some(explainer.explain(&self.expression, &self.program, messages, row))
+    }
+
+    fn warnings(&self, format: &Format) -> Vec<String> {
+        lint(&self.expression, &self.program, format)
     }
 }

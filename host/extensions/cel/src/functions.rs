@@ -1,127 +1,122 @@
 //! The functions that a rewritten expression calls. Their names start with `@`, which no expression can spell.
 
+mod arithmetic;
+mod compare;
+mod convert;
+mod lookup;
+mod strings;
+
 use std::sync::{Arc, LazyLock};
 
-use cel::common::ast::operators;
 use cel::common::functions::Function;
-use cel::common::types::{
-    CelBool, CelDouble, CelInt, CelList, CelMap, CelNull, CelString, CelUInt, DYN_TYPE,
-};
+use cel::common::types::{CelInt, DYN_TYPE};
 use cel::common::value::{CowVal, Val};
 use cel::{Context, Env, ExecutionError};
 
+pub(crate) use self::convert::{to_duration, to_timestamp};
+pub(crate) use self::lookup::{field, has_fields};
+pub(crate) use self::strings::call_method;
 use crate::budget;
-use crate::pattern::Pattern;
 
 /// `(value)`: pays for a value and returns it.
 pub(crate) const METER: &str = "@meter";
 /// `(range, steps)`: pays in advance for a loop whose body costs `steps`, and returns the range.
 pub(crate) const LOOP: &str = "@loop";
-/// `(value, name)`: whether the value has a field that is not null.
+/// `(value, name)`: the macro `has`.
 pub(crate) const HAS: &str = "@has";
-/// `(item, container)`: the operator `in`.
-pub(crate) const MEMBER: &str = "@member";
+/// `(value, key)`: selects a field or an item.
+pub(crate) const LOOKUP: &str = "@_[_]";
+/// `(value, key)`: the same, as an optional.
+pub(crate) const OPTIONAL_LOOKUP: &str = "@_[?_]";
 /// `(text, pattern)`: `matches` with a compiled pattern.
 pub(crate) const MATCHES: &str = "@matches";
-/// `(left, right, operator)`: `+`, `-`, `*` or `/`.
-pub(crate) const ARITHMETIC: &str = "@arithmetic";
+/// `(name, target, arguments...)`: a string method whose cost is not linear in its operands.
+pub(crate) const METHOD: &str = "@method";
+/// `(value)`: the timestamp or duration on which a calendar function is called.
+pub(crate) const CALENDAR: &str = "@calendar";
 
-/// The root context of every evaluation.
-pub(crate) static CONTEXT: LazyLock<Context<'static, 'static>> = LazyLock::new(|| {
-    let functions: [(&str, usize, Function); 6] = [
-        (METER, 1, meter),
-        (LOOP, 2, begin_loop),
-        (HAS, 2, has),
-        (MEMBER, 2, member),
-        (MATCHES, 2, matches),
-        (ARITHMETIC, 3, arithmetic),
-    ];
-    let mut env = Env::stdlib();
-    env.add_extension(cel::extensions::strings).expect("function names are unique");
-    for (name, arity, function) in functions {
-        let parameters = (0..arity).map(|_| DYN_TYPE).collect();
-        env.add_overload(name, name, parameters, function).expect("function names are unique");
-    }
-    Context::with_env(Arc::new(env))
-});
-
+type Args<'b, 'v> = Vec<CowVal<'b, 'v>>;
 type CallResult<'b, 'v> = Result<CowVal<'b, 'v>, ExecutionError>;
 
-pub(crate) fn boolean<'b, 'v>(value: bool) -> CowVal<'b, 'v> {
-    CowVal::owned(CelBool::from(value))
+/// Names and numbers of arguments. A name such as `@_+_` or `@int` replaces the library's operator or function.
+const OWN: [(&str, &[usize], Function); 31] = [
+    (METER, &[1], meter),
+    (LOOP, &[2], begin_loop),
+    (HAS, &[2], lookup::has),
+    (LOOKUP, &[2], lookup::lookup::<false>),
+    (OPTIONAL_LOOKUP, &[2], lookup::lookup::<true>),
+    (MATCHES, &[2], strings::matches),
+    (METHOD, &[2, 3, 4, 5], strings::metered_method),
+    (CALENDAR, &[1], convert::calendar),
+    ("@@in", &[2], lookup::member),
+    ("@size", &[1], lookup::size),
+    ("@_==_", &[2], compare::equals::<true>),
+    ("@_!=_", &[2], compare::equals::<false>),
+    ("@_<_", &[2], compare::ordered::<true, false>),
+    ("@_<=_", &[2], compare::ordered::<true, true>),
+    ("@_>_", &[2], compare::ordered::<false, false>),
+    ("@_>=_", &[2], compare::ordered::<false, true>),
+    ("@math.least", &[1], compare::extreme::<true>),
+    ("@math.greatest", &[1], compare::extreme::<false>),
+    ("@_+_", &[2], arithmetic::binary::<'+'>),
+    ("@_-_", &[2], arithmetic::binary::<'-'>),
+    ("@_*_", &[2], arithmetic::binary::<'*'>),
+    ("@_/_", &[2], arithmetic::binary::<'/'>),
+    ("@_%_", &[2], arithmetic::binary::<'%'>),
+    ("@-_", &[1], arithmetic::negate),
+    ("@math.abs", &[1], arithmetic::absolute),
+    ("@int", &[1], |args| convert::number("int", &*args[0])),
+    ("@uint", &[1], |args| convert::number("uint", &*args[0])),
+    ("@double", &[1], |args| convert::number("double", &*args[0])),
+    ("@string", &[1], convert::string),
+    ("@timestamp", &[1], |args| to_timestamp(&*args[0]).map(CowVal::Owned)),
+    ("@duration", &[1], |args| to_duration(&*args[0]).map(CowVal::Owned)),
+];
+
+static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
+    let mut env = Env::stdlib();
+    for extension in [cel::extensions::strings, cel::extensions::math, cel::extensions::encoders] {
+        env.add_extension(extension).expect("function names are unique");
+    }
+    for (name, arities, function) in OWN {
+        for &arity in arities {
+            let parameters = (0..arity).map(|_| DYN_TYPE).collect();
+            env.add_overload(name, &format!("{name}/{arity}"), parameters, function)
+                .expect("function names are unique");
+        }
+    }
+    Arc::new(env)
+});
+
+/// The root context of every evaluation.
+pub(crate) static CONTEXT: LazyLock<Context<'static, 'static>> =
+    LazyLock::new(|| Context::with_env(Arc::clone(&ENV)));
+
+/// Returns the function that replaces an operator or a function of the library, if there is one.
+pub(crate) fn replacement(name: &str) -> Option<&'static str> {
+    OWN.into_iter().map(|(own, ..)| own).find(|own| own[1..] == *name)
 }
 
-pub(crate) fn is_null(value: &dyn Val) -> bool {
-    value.downcast_ref::<CelNull>().is_some()
-}
-
-/// Returns a field of a value, or `None` if the value is not a map or lacks the field.
-pub(crate) fn field<'a>(value: &'a (dyn Val + 'a), name: &'a str) -> Option<&'a (dyn Val + 'a)> {
-    let key = cel::common::types::CelMapKey::from(name);
-    value.downcast_ref::<CelMap>()?.inner().get(&key).map(|field| &**field)
-}
-
-fn meter<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> CallResult<'b, 'v> {
+fn meter<'b, 'v>(mut args: Args<'b, 'v>) -> CallResult<'b, 'v> {
     budget::charge_value(&*args[0])?;
     Ok(args.swap_remove(0))
 }
 
-fn begin_loop<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> CallResult<'b, 'v> {
+fn begin_loop<'b, 'v>(mut args: Args<'b, 'v>) -> CallResult<'b, 'v> {
     let items = args[0].as_sizer().map_or(0, |range| *range.size().inner());
     let steps = args[1].downcast_ref::<CelInt>().map_or(i64::MAX, |steps| *steps.inner());
     budget::charge(usize::try_from(items.saturating_mul(steps)).unwrap_or(usize::MAX))?;
     Ok(args.swap_remove(0))
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "the library's signature")]
-fn has<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> CallResult<'b, 'v> {
-    let found = args[1].downcast_ref::<CelString>().and_then(|name| field(&*args[0], name.inner()));
-    Ok(boolean(found.is_some_and(|value| !is_null(value))))
+/// Calls a function of the library with one argument.
+fn library<'v>(name: &str, value: &(dyn Val + 'v)) -> Result<Box<dyn Val + 'v>, ExecutionError> {
+    let args = vec![CowVal::Borrowed(value)];
+    let function = ENV.find_overload(name, &args).ok_or_else(|| wrong_types(name, &[value]))?;
+    function(args).map(CowVal::into_owned)
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "the library's signature")]
-fn member<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> CallResult<'b, 'v> {
-    if let Some(list) = args[1].downcast_ref::<CelList>() {
-        // The library copies the item for each comparison with a number.
-        budget::charge(budget::charge_value(&*args[0])?.saturating_mul(list.len()))?;
-    }
-    args[1].as_container().ok_or_else(|| wrong_types("in", &args))?.contains(&*args[0]).map(boolean)
-}
-
-#[expect(clippy::needless_pass_by_value, reason = "the library's signature")]
-fn matches<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> CallResult<'b, 'v> {
-    match (args[0].downcast_ref::<CelString>(), args[1].downcast_ref::<Pattern>()) {
-        (Some(text), Some(pattern)) => Ok(boolean(pattern.is_match(text)?)),
-        _ => Err(wrong_types("matches", &args[..1])),
-    }
-}
-
-/// Unlike standard CEL, this converts an integer that meets a double, because JSON writers print 10.0 as 10.
-fn arithmetic<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> CallResult<'b, 'v> {
-    if args.iter().any(|operand| operand.downcast_ref::<CelDouble>().is_some()) {
-        for operand in &mut args {
-            let signed = operand.downcast_ref::<CelInt>().map(|number| *number.inner() as f64);
-            let unsigned = operand.downcast_ref::<CelUInt>().map(|number| *number.inner() as f64);
-            if let Some(number) = signed.or(unsigned) {
-                *operand = CowVal::owned(CelDouble::from(number));
-            }
-        }
-    }
-    let (left, right) = (&*args[0], &*args[1]);
-    let operator = args[2].downcast_ref::<CelString>().map_or("", CelString::inner);
-    let result = match operator {
-        _ if left.get_type().kind() != right.get_type().kind() => None,
-        operators::ADD => left.as_adder().map(|left| left.add(right)),
-        operators::SUBSTRACT => left.as_subtractor().map(|left| left.sub(right)),
-        operators::MULTIPLY => left.as_multiplier().map(|left| left.mul(right)),
-        _ => left.as_divider().map(|left| left.div(right)),
-    };
-    let result = result.ok_or_else(|| wrong_types(operator, &args[..2]))??.into_owned();
-    budget::charge_value(&*result)?;
-    Ok(CowVal::Owned(result))
-}
-
-fn wrong_types(function: &str, args: &[CowVal<'_, '_>]) -> ExecutionError {
+fn wrong_types(function: &str, args: &[&dyn Val]) -> ExecutionError {
     ExecutionError::no_such_overload(
         function,
         args.iter().map(|arg| arg.get_type().name().to_owned()).collect(),

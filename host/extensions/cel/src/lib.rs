@@ -8,26 +8,32 @@
 //! | Module | Purpose |
 //! | --- | --- |
 //! | `budget` | The steps that one message may cost |
-//! | `functions`, `pattern` | Metered operations that the rewritten tree calls |
-//! | `payload` | Decodes the selected fields of a JSON or Avro payload |
+//! | `value`, `time` | What a value means beyond its CEL type: a unit, exact digits, a second reading |
+//! | `functions`, `pattern` | The operations that the rewritten tree calls, which are metered and respect that meaning |
+//! | `payload` | The decoded parts of a payload, as CEL values |
 //! | `program` | A compiled expression and its inputs |
 //! | `check`, `rewrite`, `compile` | Turn text into a program |
 //! | `evaluate`, `failure` | Run a program on one message, and describe why it failed |
+//! | `explain`, `lint` | Find the condition that is false, and mistakes that a schema reveals |
 //! | `filter` | Runs a program on a batch |
 
 mod budget;
 mod check;
 mod compile;
 mod evaluate;
+mod explain;
 mod failure;
 mod filter;
 mod functions;
+mod lint;
 mod pattern;
 mod payload;
 mod program;
 mod rewrite;
 #[cfg(test)]
 mod tests;
+mod time;
+mod value;
 
 pub use compile::{CelError, MAX_CEL_EXPRESSION};
 pub use filter::CelFilter;

@@ -1,146 +1,139 @@
-//! Payload decoding. Only the fields that an expression selects become values; the others are skipped.
+//! The decoded parts of a payload, as CEL values.
 
-mod visitor;
+use std::collections::HashMap;
 
-use std::cell::RefCell;
-
+use cel::common::types::{
+    CelBool, CelBytes, CelDouble, CelInt, CelList, CelMap, CelMapKey, CelNull, CelString, CelUInt,
+};
 use cel::common::value::Val;
-use serde::de::DeserializeSeed;
-use weir_schema::AvroDecoder;
+use weir_schema::decode::{NANOS_PER_SECOND, Selection, Time, Value, Written};
 
-use crate::functions::field;
+use crate::functions::{field, has_fields};
+use crate::time::{LIKELY_SECONDS, Moment, Role};
+use crate::value::{self, Digits, Note, noted};
 
-/// Maximum number of parsed Avro schemas on a thread, and the total size of their definitions.
-const MAX_CACHED_SCHEMAS: usize = 256;
-const MAX_CACHED_BYTES: usize = 2 << 20;
-
-thread_local! {
-    /// Most recently used first. All filter instances of a thread share it, so that it does not grow with them.
-    static SCHEMAS: RefCell<Vec<CachedSchema>> = const { RefCell::new(Vec::new()) };
-}
-
-struct CachedSchema {
-    definition: Vec<u8>,
-    decoder: Result<AvroDecoder, String>,
-}
-
-/// The parts of a value that an expression uses.
-#[derive(Debug)]
-pub(crate) enum Selection {
-    Whole,
-    /// Sorted by name. Without fields, it only matters whether the value is present or null.
-    Fields(Vec<(String, Selection)>),
-}
+/// A double holds every decimal number with this many digits.
+const SAFE_DIGITS: usize = 15;
 
 /// The selected parts of a value.
 pub(crate) enum Decoded<'a> {
     Missing,
-    /// A value that is selected as a whole, or a null.
     Whole(Box<dyn Val + 'a>),
-    /// In the order of the selection. Empty if the value is not a map.
+    /// In the order of the selection.
     Fields(Vec<Decoded<'a>>),
+    /// A list or string.
+    Skipped,
+    /// A Protobuf field that is not set, and was not selected as a whole.
+    Unset(Box<Decoded<'a>>),
 }
 
 /// What a payload has at a path.
 pub(crate) enum Found<'a> {
     Missing,
-    /// A value other than null, which was not decoded.
-    Skipped,
+    /// The value that this many names lead to has no fields.
+    NoObject(usize),
+    /// A value that was not decoded.
+    Skipped {
+        is_set: bool,
+    },
     Value(&'a (dyn Val + 'a)),
 }
 
-impl Default for Selection {
-    fn default() -> Self {
-        Self::Fields(Vec::new())
-    }
-}
-
-impl Selection {
-    /// Selects the presence of the value at `path`, and returns the selection that covers it.
-    pub(crate) fn add(&mut self, path: &[String]) -> &mut Self {
-        match (self, path) {
-            (Self::Fields(fields), [name, rest @ ..]) => {
-                let index = position(fields, name).unwrap_or_else(|index| {
-                    fields.insert(index, (name.clone(), Self::default()));
-                    index
-                });
-                fields[index].1.add(rest)
+impl<'a> Decoded<'a> {
+    pub(crate) fn new(value: Value<'a>) -> Self {
+        match value {
+            Value::Selected(fields) => {
+                Self::Fields(fields.into_iter().map(|field| field.map_or(Self::Missing, Self::new)).collect())
             }
-            (covering, _) => covering,
+            Value::Skipped => Self::Skipped,
+            Value::Unset { default, .. } if matches!(*default, Value::Selected(_) | Value::Skipped) => {
+                Self::Unset(Box::new(Self::new(*default)))
+            }
+            whole => Self::Whole(to_cel(whole)),
         }
     }
 
-    /// Looks up a selected path in the result of [`decode`](Self::decode).
-    pub(crate) fn find<'a>(&self, decoded: &'a Decoded<'a>, path: &'a [String]) -> Found<'a> {
-        match (self, decoded, path) {
-            (_, Decoded::Whole(value), _) => path
-                .iter()
-                .try_fold(&**value, |value, name| field(value, name))
-                .map_or(Found::Missing, Found::Value),
-            (_, Decoded::Fields(_), []) => Found::Skipped,
-            (Self::Fields(fields), Decoded::Fields(values), [name, rest @ ..]) => {
-                match position(fields, name) {
-                    Ok(index) if index < values.len() => fields[index].1.find(&values[index], rest),
-                    _ => Found::Missing,
+    /// Looks up a path of `selection`, with which this was decoded.
+    pub(crate) fn find(&'a self, mut selection: &Selection, path: &'a [String]) -> Found<'a> {
+        let (mut decoded, mut depth) = (self, 0);
+        let mut value = loop {
+            match (decoded, path.get(depth)) {
+                (Self::Whole(value), _) => break &**value,
+                (Self::Missing, _) => return Found::Missing,
+                (_, None) => return Found::Skipped { is_set: !matches!(decoded, Self::Unset(_)) },
+                (Self::Skipped, _) => return Found::NoObject(depth),
+                (Self::Unset(default), _) => decoded = default,
+                (Self::Fields(fields), Some(name)) => {
+                    let Some((index, part)) = selection.field(name.as_bytes()) else { return Found::Missing };
+                    (decoded, selection, depth) = (&fields[index], part, depth + 1);
                 }
             }
-            _ => Found::Missing,
+        };
+        for (depth, name) in path.iter().enumerate().skip(depth) {
+            value = match field(value, name) {
+                Some(field) => field,
+                None if has_fields(value) => return Found::Missing,
+                None => return Found::NoObject(depth),
+            };
         }
-    }
-
-    /// Decodes a payload according to its schema. An error never quotes the payload.
-    pub(crate) fn decode<'a>(
-        &self,
-        payload: &'a [u8],
-        schema_type: Option<&str>,
-        definition: &[u8],
-    ) -> Result<Decoded<'a>, String> {
-        match schema_type {
-            None | Some("JSON" | "STRING" | "BYTES" | "NONE") => self
-                .decode_json(payload)
-                .map_err(|error| format!("cannot decode the payload as JSON: {error}")),
-            Some("AVRO") => SCHEMAS.with_borrow_mut(|schemas| {
-                let decoder = cached_decoder(schemas, definition)?;
-                decoder
-                    .decode(payload, self)
-                    .map_err(|error| format!("cannot decode the payload as Avro: {error}"))
-            }),
-            Some(other) => Err(format!(
-                "cannot decode a payload of schema type {other}; only JSON and Avro are supported"
-            )),
-        }
-    }
-
-    fn decode_json<'a>(&self, payload: &'a [u8]) -> Result<Decoded<'a>, serde_json::Error> {
-        // Validating once is faster than validating each name.
-        let text = str::from_utf8(payload).map_err(<serde_json::Error as serde::de::Error>::custom)?;
-        let mut json = serde_json::Deserializer::from_str(text.strip_prefix('\u{feff}').unwrap_or(text));
-        let decoded = self.deserialize(&mut json)?;
-        json.end().map(|()| decoded)
+        Found::Value(value)
     }
 }
 
-fn position(fields: &[(String, Selection)], name: &str) -> Result<usize, usize> {
-    fields.binary_search_by(|(field, _)| field.as_str().cmp(name))
+pub(crate) fn to_cel<'a>(value: Value<'a>) -> Box<dyn Val + 'a> {
+    match value {
+        Value::Null | Value::Selected(_) | Value::Skipped => value::unset(Box::new(CelNull)),
+        Value::Bool(flag) => Box::new(CelBool::from(flag)),
+        Value::Int(number) => Box::new(CelInt::from(number)),
+        Value::UInt(number) => Box::new(CelUInt::from(number)),
+        // The note tells such a double from one that the expression has computed.
+        Value::Double(number) if LIKELY_SECONDS.contains(&number) => exact(number, &number.to_string()),
+        Value::Double(number) => Box::new(CelDouble::from(number)),
+        Value::Decimal(digits) => match digits.parse().unwrap_or(f64::NAN) {
+            number if digits.len() > SAFE_DIGITS || digits.contains(['e', 'E']) => exact(number, &digits),
+            number => to_cel(Value::Double(number)),
+        },
+        Value::Text(text) => Box::new(CelString::from(text)),
+        Value::Bytes(bytes) => match bytes {
+            std::borrow::Cow::Borrowed(bytes) => Box::new(CelBytes::from(bytes)),
+            std::borrow::Cow::Owned(bytes) => Box::new(CelBytes::from(bytes)),
+        },
+        Value::Time(time) => to_time(*time),
+        Value::UnnamedMember(number) => noted(Box::new(CelInt::from(number)), Note::UnnamedMember),
+        Value::Both(both) => {
+            let [first, second] = *both;
+            match first {
+                // The text `null` is no tombstone, but released versions read it as null.
+                Value::Null => noted(
+                    Box::new(CelNull),
+                    Note::Unset(Some(Box::new(Note::Also(to_cel(second.into_owned()))))),
+                ),
+                first => noted(to_cel(first), Note::Also(to_cel(second.into_owned()))),
+            }
+        }
+        Value::Unset { default, .. } => value::unset(to_cel(*default)),
+        Value::List(items) => Box::new(CelList::from(items.into_iter().map(to_cel).collect::<Vec<_>>())),
+        Value::Map(entries) => {
+            let entry = |(key, value)| Some((CelMapKey::try_from(to_cel(key)).ok()?, to_cel(value)));
+            Box::new(CelMap::from(entries.into_iter().filter_map(entry).collect::<HashMap<_, _>>()))
+        }
+    }
 }
 
-fn cached_decoder<'a>(
-    schemas: &'a mut Vec<CachedSchema>,
-    definition: &[u8],
-) -> Result<&'a AvroDecoder, String> {
-    if let Some(index) = schemas.iter().position(|schema| schema.definition == definition) {
-        schemas[..=index].rotate_right(1);
-    } else {
-        let mut bytes = definition.len();
-        schemas.truncate(MAX_CACHED_SCHEMAS - 1);
-        schemas.retain(|schema| {
-            bytes += schema.definition.len();
-            bytes <= MAX_CACHED_BYTES
-        });
-        schemas.insert(
-            0,
-            CachedSchema { definition: definition.to_vec(), decoder: AvroDecoder::new(definition) },
-        );
+fn exact(number: f64, digits: &str) -> Box<dyn Val> {
+    noted(Box::new(CelDouble::from(number)), Note::Exact(Digits::new(digits)))
+}
+
+fn to_time(Time { nanos, is_span, written }: Time) -> Box<dyn Val> {
+    let moment = Moment { role: if is_span { Role::Span } else { Role::Instant }, ..Moment::instant(nanos) };
+    match written {
+        Written::Count { count, unit } => {
+            noted(Box::new(CelInt::from(count)), Note::Time(Moment { unit, ..moment }))
+        }
+        Written::Seconds(seconds) => {
+            noted(Box::new(CelDouble::from(seconds)), Note::Time(Moment { unit: NANOS_PER_SECOND, ..moment }))
+        }
+        // A time beyond CEL's range still compares as a number.
+        Written::Parts => moment.to_native().unwrap_or_else(|_range| moment.to_number(false)),
     }
-    schemas[0].decoder.as_ref().map_err(|error| format!("the message's Avro schema is invalid: {error:.200}"))
 }

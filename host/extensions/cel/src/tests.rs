@@ -1,6 +1,12 @@
+mod schemas;
+mod tools;
+
 use std::cell::RefCell;
+use std::sync::Arc;
 
 use serde_json::{Value, json};
+use weir_schema::Schema;
+use weir_schema::decode::{Format, FormatSpec};
 use weir_types::{CallFailureKind, Field, MessageFilter, Messages, Verdict};
 
 use crate::{CelError, CelFilter, MAX_CEL_EXPRESSION};
@@ -18,31 +24,30 @@ fn compile(expression: &str) -> Result<CelFilter, CelError> {
     CelFilter::new(expression, |reason| REASONS.with_borrow_mut(|reasons| reasons.push(reason.to_owned())))
 }
 
-fn batch<'a>(
-    filter: &CelFilter,
-    payload: &[u8],
-    schema: Option<(&'a str, &'a str)>,
-    n: usize,
-) -> Messages<'a> {
+fn format(kind: &str, definition: &Value) -> Format {
+    let kind = serde_json::from_value(kind.into()).unwrap();
+    let writer = Some(Arc::new(Schema { kind, data: definition.to_string().into(), ..Schema::default() }));
+    Format::new(FormatSpec { writer, ..FormatSpec::default() })
+}
+
+fn batch<'a>(filter: &CelFilter, payload: &[u8], format: Option<&'a Format>, n: usize) -> Messages<'a> {
     let (mut messages, payload) = (Messages::new(filter.fields().into()), payload.to_vec().into());
     for _ in 0..n {
         let mut row = messages.row();
         row.payload(&payload);
         row.property("region", "eu");
         row.property("app.level", "3");
+        row.property("sent", "1735689600000");
         row.text(&Field::Topic, "persistent://a/b/orders");
         row.number(&Field::PublishTime, 1_735_689_600_000);
-        if let Some((schema_type, definition)) = schema {
-            row.text(&Field::SchemaType, schema_type);
-            row.bytes(&Field::SchemaDefinition, definition.as_bytes());
-        }
     }
+    messages.encodings_mut(0).iter_mut().for_each(|encoding| encoding.format = format);
     messages
 }
 
-fn run(filter: &mut CelFilter, payload: &[u8], schema: Option<(&str, &str)>) -> Result<bool, String> {
+fn run(filter: &mut CelFilter, payload: &[u8], format: Option<&Format>) -> Result<bool, String> {
     let mut verdicts = Vec::new();
-    filter.evaluate(&batch(filter, payload, schema, 1), &[0], &mut verdicts).unwrap();
+    filter.evaluate(&batch(filter, payload, format, 1), &[0], &mut verdicts).unwrap();
     let reason = REASONS.take().concat();
     assert!(!reason.contains("panicked"));
     if verdicts == [Verdict::Failed] { Err(reason) } else { Ok(verdicts == [Verdict::Accept]) }
@@ -52,17 +57,13 @@ fn on_json(expression: &str, payload: &[u8]) -> Result<bool, String> {
     run(&mut compile(expression).unwrap_or_else(|error| panic!("{expression}: {error}")), payload, None)
 }
 
-fn on_avro(expression: &str, schema: &Value, payload: &[u8]) -> Result<bool, String> {
-    run(&mut compile(expression).unwrap(), payload, Some(("AVRO", &schema.to_string())))
-}
-
 #[track_caller]
 fn assert_fails(result: Result<bool, String>, expected: &str) {
     let reason = result.expect_err(expected);
     assert!(reason.contains(expected) && !reason.contains("Secret"), "expected {expected:?}: {reason}");
 }
 
-const TRUE_OF_ORDER: [&str; 22] = [
+const TRUE_OF_ORDER: [&str; 34] = [
     r#"payload.priority > 7 && properties.region == "eu""#,
     "payload.priority > 7.5 && payload.priority == 8.0 && payload.ratio < 1 && payload.big > 1",
     "payload.price * 1.5 == 15 && payload.ratio + 1 == 1.5 && payload.price / 4 == 2 && -payload.price % 3 == -1",
@@ -71,7 +72,7 @@ const TRUE_OF_ORDER: [&str; 22] = [
     "payload.customer.id == 1 && size(payload.customer) == 2 && has(payload.customer.tier)",
     "payload.customer == {'tier': 'gold', 'id': 1} && payload['pri' + 'ce'] == 10",
     "has(payload.tags) && has(payload.customer) && has(payload.name) && !has(payload.absent)",
-    "!has(payload.note) && !has(payload.absent.deeper) && !has(payload.price.deeper)",
+    "!has(payload.note) && !has(payload.absent.deeper) && !has(payload.note.deeper)",
     "payload.note == null && 'note' in payload && !has(payload.note)",
     "!has(payload.twice.a) && payload.twice.b == 2",
     "has(properties.region) && !has(properties.zone) && 'app.level' in properties",
@@ -85,6 +86,18 @@ const TRUE_OF_ORDER: [&str; 22] = [
     "payload.name.trim().lowerAscii() == 'secret' && type(payload.name) == string",
     "payload.absent > 1 || payload.items[1].gift",
     "(has(payload.absent) ? payload.absent : 3) == 3 // a comment",
+    "payload.?note.orValue(1) == 1 && payload.?customer.tier.value() == 'gold' && !payload.?a.?b.hasValue()",
+    "properties.?zone.orValue('z') == 'z' && payload.?price.orValue(payload.absent) == 10",
+    "payload.items.map(item, item.?gift.optMap(gift, !gift).orValue(0)) == [0, false] && has({'a': null}.a)",
+    "topic.split('/')[4].replace('r', 'R').substring(1).indexOf('R', 1) == 3 && payload.tags.join('-') == 'x-y'",
+    "'%s:%.1f'.format([payload.tags, payload.ratio]) == '[x, y]:0.5' && base64.decode('YQ==') == b'a'",
+    "math.greatest(payload.price, 2.5, 1u) == 10 && math.least([payload.ratio]) == 0.5 && math.abs(-payload.price) == 10",
+    "cel.bind(c, payload.customer, c.id == 1 && c.tier == 'gold') && role == null && subscription == null",
+    "payload_text.startsWith('{') && decoded_key == null",
+    "publish_time.getHours('Asia/Tokyo') == 9 && timestamp('2025-01-01T00:30:00+02:00').getFullYear() == 2024",
+    "duration('1d 2h') == duration('26h') && duration('500us') > duration('0s') && -duration('1s') == -1000",
+    "int(timestamp(1)) == 1000 && timestamp(1) * 1000 == 1000000 && (timestamp(0) + 3600000).getHours() == 1",
+    "properties.sent == string(timestamp(1735689600)) && properties.sent > string(timestamp(1700000000))",
 ];
 
 #[test]
@@ -108,7 +121,7 @@ fn only_used_fields_are_declared_and_decoded() {
         Ok(true)
     );
     assert_fails(on_json("size(payload.long) > 0", large.as_bytes()), "more than 250000 steps");
-    assert_fails(on_json("size(payload.deep) > 0", large.as_bytes()), "recursion limit");
+    assert_fails(on_json("size(payload.deep) > 0", large.as_bytes()), "deeper than 128 levels");
 }
 
 #[test]
@@ -118,6 +131,14 @@ fn failures_give_a_reason_without_quoting_the_message() {
         ("properties.zone == 'a'", "properties.zone is missing"),
         ("payload.items.all(item, item.m > 0)", "the field `m` is missing"),
         ("payload.customer[payload.name] == 1", "lacks the computed key"),
+        ("has(payload.name.first)", "because payload.name is not an object"),
+        ("payload.tags.?first.hasValue()", "because payload.tags is not an object"),
+        ("payload.tags.all(tag, has(tag.a))", "has(...) needs an object, found string"),
+        ("payload.tags.all(tag, tag.?a.hasValue())", "cannot select a field or item of string"),
+        ("payload.name == timestamp(0)", "not an RFC 3339 time"),
+        ("payload.price.getHours() == 0", "a plain number has no unit"),
+        ("publish_time.getHours(payload.name) == 0", "the time zone is neither"),
+        ("payload.name.substring(99) == ''", "substring(...) is invalid"),
         ("payload.name > 1", "string and int"),
         ("payload.name + 1 == 2", "cannot apply `+` to string and int"),
         ("payload.name % 2 == 0", "string and int"),
@@ -135,9 +156,6 @@ fn failures_give_a_reason_without_quoting_the_message() {
         assert_fails(on_json("has(payload.a)", payload), "cannot decode the payload as JSON");
     }
     assert_fails(on_json("payload.a", br#""Secret""#), "payload.a is missing");
-    let mut filter = compile("payload.a").unwrap();
-    assert_fails(run(&mut filter, b"{}", Some(("PROTOBUF", ""))), "schema type PROTOBUF");
-    assert_fails(run(&mut filter, b"{}", Some(("AVRO", "{"))), "Avro schema is invalid");
 }
 
 #[test]
@@ -150,7 +168,7 @@ fn invalid_expressions_are_refused_with_position_and_hint() {
         ("payload.a = 1", 11, "use == for equality"),
         ("", 1, "syntax error"),
         ("has(key)", 5, "key != null"),
-        ("key.startswith('a')", 15, "unknown function `startswith`"),
+        ("key.startswith('a')", 15, "did you mean `startsWith`"),
         ("_f(1)", 1, "unknown function"),
         (".matches(key, key)", 1, "unknown function"),
         ("contains(key, 'a')", 1, "write text.contains("),
@@ -162,7 +180,10 @@ fn invalid_expressions_are_refused_with_position_and_hint() {
         ("key.matches(payload.a)", 12, "needs a string literal"),
         ("key.matches('(')", 12, "invalid pattern"),
         ("key.matches('(a{999}){999}')", 12, "size limit"),
-        ("publish_time > timestamp('today')", 16, "expected a time in UTC"),
+        ("publish_time > timestamp('today')", 16, "expects an RFC 3339 time"),
+        ("duration('1 fortnight') > 0", 1, "expects a duration"),
+        ("publish_time.getHours('Mars') == 1", 22, "the time zone is neither"),
+        ("math.floor() == 1", 11, "write math.floor(number)"),
         ("A{b: 1} == 1", 1, "not supported"),
     ] {
         let error = compile(expression).err().expect(expression).to_string();
@@ -188,6 +209,9 @@ fn nesting_is_refused_or_fits_half_a_worker_stack() {
             ("true?1:", ""),
             ("", ".map(x,[[[[[x]]]]])"),
             ("[1].map(x,", ")"),
+            ("", ".split('')[0]"),
+            ("", ".optMap(x,x)"),
+            ("cel.bind(x,1,", ")"),
         ] {
             let nested = |n| compile(&format!("{}payload{}!=null", before.repeat(n), after.repeat(n)));
             let error = nested((MAX_CEL_EXPRESSION - 13) / (before.len() + after.len())).err().unwrap();
@@ -201,10 +225,26 @@ fn nesting_is_refused_or_fits_half_a_worker_stack() {
 
 #[test]
 fn work_and_growth_are_bounded() {
-    let payload = json!({ "list": vec![1; 5000], "text": "a".repeat(200_000) }).to_string();
+    let map: Value = (0..4000).map(|n| (format!("k{n}"), "v")).collect();
+    let payload = json!({ "list": vec![1; 5000], "text": "a".repeat(200_000), "map": map }).to_string();
     let ordinary = "payload.list.map(x, x + 1).all(x, x == 2) && payload.text.contains('aa')";
     assert_eq!(on_json(ordinary, payload.as_bytes()), Ok(true));
+    let lookups = "payload.map.all(k, payload.map[k] == 'v' && k in payload.map && size(payload.map) > 0)";
+    assert_eq!(on_json(lookups, payload.as_bytes()), Ok(true));
     for expression in [
+        "payload.text.replace('a', payload.text) == ''",
+        "payload.text.indexOf(payload.text.substring(100000) + 'b') == 0",
+        "payload.list.map(x, '').join(payload.text) == ''",
+        "payload.list.all(x, size(payload.text.split('')) > 0)",
+        "payload.list.all(x, '%s'.format([payload.list]) != '')",
+        "payload.list.all(x, size(payload.text) > 0)",
+        "payload.list.all(x, payload.?list.hasValue())",
+        "payload.list.all(x, [payload][0].list != null)",
+        &format!(
+            "{}a != ''{}",
+            "cel.bind(a, 'aaaaaaaa', ".to_owned() + &"cel.bind(a, a + a + a + a, ".repeat(20),
+            ")".repeat(21)
+        ),
         &format!("{}true{} || true", "[0,1,2,3,4,5,6,7,8,9].all(x,".repeat(15), ")".repeat(15)),
         &format!("size(['aaaaaaaa']{}) > 0", ".map(x, x + x)".repeat(40)),
         &format!("size([1]{}) > 0", ".map(x, [x, x])".repeat(40)),
@@ -228,80 +268,16 @@ fn expensive_batch_is_abandoned_without_verdicts() {
     assert_eq!(verdicts, [Verdict::Reject, Verdict::Accept]);
 }
 
-fn record(name: &str, fields: &[(&str, Value)]) -> Value {
-    let fields: Vec<_> = fields.iter().map(|(name, kind)| json!({ "name": name, "type": kind })).collect();
-    json!({ "type": "record", "name": name, "fields": fields })
-}
-
-/// Returns a record with every Avro type, its encoding, and a condition that is true of each field.
-fn avro_sample() -> (Value, Vec<u8>, Vec<String>) {
-    let fields: [(&str, Value, &[u8], &str); 14] = [
-        ("flag", json!("boolean"), b"\x01", "true"),
-        ("small", json!("int"), b"\x7f", "-64"),
-        ("large", json!("long"), b"\xfe\xff\xff\xff\xff\xff\xff\xff\xff\x01", "9223372036854775807"),
-        ("single", json!("float"), &0.1_f32.to_le_bytes(), "0.1"),
-        ("wide", json!("double"), &2_f64.to_le_bytes(), "2"),
-        ("raw", json!("bytes"), b"\x02a", "b'a'"),
-        ("text", json!(["null", "string"]), b"\x02\x04eu", "'eu'"),
-        ("unset", json!(["null", "R"]), b"\x00", "null"),
-        ("id", json!({ "type": "fixed", "name": "F", "size": 2 }), b"ab", "b'ab'"),
-        ("tier", json!({ "type": "enum", "name": "E", "symbols": ["A", "B"] }), b"\x02", "'B'"),
-        ("blocks", json!({ "type": "array", "items": "int" }), b"\x03\x04\x02\x04\x02\x06\x00", "[1, 2, 3]"),
-        ("pairs", json!({ "type": "map", "values": "E" }), b"\x02\x02k\x00\x00", "{'k': 'A'}"),
-        (
-            "price",
-            json!({ "type": "bytes", "logicalType": "decimal", "scale": 2 }),
-            b"\x04\xf8\x31",
-            "-19.99",
-        ),
-        ("inner", record("I", &[("n", json!("int"))]), b"\x80\x01", "{'n': 64}"),
-    ];
-    let schema = record("R", &fields.clone().map(|(name, kind, ..)| (name, kind)));
-    let conditions = fields.iter().map(|(name, .., value)| format!("payload.{name} == {value}")).collect();
-    (schema, fields.map(|(_, _, bytes, _)| bytes).concat(), conditions)
-}
-
-#[test]
-fn each_avro_type_is_decoded_and_skipped() {
-    let (schema, payload, mut conditions) = avro_sample();
-    conditions.push("payload.pairs.k == 'A' && has(payload.inner.n) && !has(payload.unset)".to_owned());
-    for condition in &conditions {
-        assert_eq!(on_avro(condition, &schema, &payload), Ok(true), "{condition}");
-    }
-    for length in 0..payload.len() {
-        assert_fails(on_avro("payload.flag", &schema, &payload[..length]), "past the end");
-    }
-}
-
-#[test]
-fn malformed_and_unbounded_avro_fails() {
-    let doubling = (1..30).fold(record("R0", &[]), |inner, n| {
-        record(&format!("R{n}"), &[("a", inner), ("b", json!(format!("R{}", n - 1)))])
-    });
-    for (schema, payload, reason) in [
-        (
-            json!({ "type": "array", "items": "null" }),
-            &b"\xfe\xff\xff\xff\xff\x7f\x00"[..],
-            "too many values",
-        ),
-        (doubling, b"", "too many values"),
-        (record("R", &[("a", json!("R"))]), b"", "deeper than 128 levels"),
-        (json!(["null", "int"]), b"\x04", "out of range"),
-        (json!("string"), b"\x01", "past the end"),
-        (json!("long"), &[0xff; 11], "more than 10 bytes"),
-        (json!("int"), b"\x00Secret", "after the end"),
-    ] {
-        for expression in ["has(payload.other)", "payload != null"] {
-            assert_fails(on_avro(expression, &schema, payload), reason);
-        }
-    }
-}
-
 #[test]
 fn fuzz_expressions() {
     weir_fuzz::fuzz(&TRUE_OF_ORDER.map(Vec::from), |input, _| {
         match compile(&String::from_utf8_lossy(input)) {
-            Ok(mut filter) => drop(run(&mut filter, ORDER, None)),
+            Ok(mut filter) => {
+                let result = run(&mut filter, ORDER, None);
+                let explanation = filter.explain(&batch(&filter, ORDER, None, 1), 0).unwrap();
+                assert_eq!(explanation.condition.is_none(), result == Ok(true));
+                drop(filter.warnings(&tools::order_format()));
+            }
             Err(error) => assert!(!matches!(error, CelError::Panicked)),
         }
     });
@@ -309,17 +285,14 @@ fn fuzz_expressions() {
 
 #[test]
 fn fuzz_selected_fields_agree_with_the_whole_payload() {
-    let (schema, avro, _) = avro_sample();
-    let schema = schema.to_string();
-    let condition = "has(payload.inner) ? payload.inner.n > 60 : payload.customer.id == 1";
+    let condition = "has(payload.items.n) ? payload.?items.n.value() > 60 : payload.customer.id == 1";
     let mut selective = compile(condition).unwrap();
     let mut whole = compile(&format!("[payload].all(payload, {condition})")).unwrap();
-    weir_fuzz::fuzz(&[avro, ORDER.to_vec()], |payload, _| {
-        for schema in [None, Some(("AVRO", schema.as_str()))] {
-            let selected = run(&mut selective, payload, schema);
-            if let Ok(expected) = run(&mut whole, payload, schema) {
-                assert_eq!(selected, Ok(expected));
-            }
+    let other = br#"{"items": {"n": 61}, "customer": null}"#;
+    weir_fuzz::fuzz(&[other.to_vec(), ORDER.to_vec()], |payload, _| {
+        let selected = run(&mut selective, payload, None);
+        if let Ok(expected) = run(&mut whole, payload, None) {
+            assert_eq!(selected, Ok(expected));
         }
     });
 }

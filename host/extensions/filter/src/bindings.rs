@@ -17,6 +17,7 @@ use crate::binding::{
 use crate::chain::{Chain, LinkedBinding, LiveChains, PauseReason};
 use crate::consumer_filter::ConsumerFilter;
 use crate::pattern::TopicPattern;
+use crate::payload_rules::PayloadRules;
 use crate::retry_topic::{is_named_by, is_retry_topic};
 use crate::shadow::Shadows;
 use shared::BindingStore;
@@ -37,6 +38,7 @@ pub struct Bindings {
     /// Set if the bindings are shared with other instances.
     store: OnceLock<Weak<dyn BindingStore>>,
     pub(crate) live: Arc<LiveChains>,
+    payload_rules: Arc<PayloadRules>,
 }
 
 #[derive(Clone, Default)]
@@ -61,6 +63,7 @@ impl Bindings {
     pub fn with_shadows(shadows: Arc<Shadows>) -> Self {
         Self {
             shadows,
+            payload_rules: Arc::default(),
             table: ArcSwap::default(),
             write_lock: Mutex::default(),
             store: OnceLock::new(),
@@ -201,6 +204,17 @@ impl Bindings {
     /// unchanged while both stay the same.
     pub fn generations(&self) -> (u64, u64) {
         (self.generation(), self.extensions().generation())
+    }
+
+    /// Sets how the payloads of some topics are decoded.
+    #[must_use]
+    pub fn with_payload_rules(self, rules: PayloadRules) -> Self {
+        Self { payload_rules: Arc::new(rules), ..self }
+    }
+
+    /// Returns how the payloads of some topics are decoded.
+    pub fn payload_rules(&self) -> &Arc<PayloadRules> {
+        &self.payload_rules
     }
 
     /// Returns a new chain for a topic (or partition) and subscription, or `None` if no binding covers them.

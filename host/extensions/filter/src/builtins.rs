@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use weir_cel::{CelFilter, MAX_CEL_EXPRESSION};
 use weir_registry::Builtin;
-use weir_runtime::log_builtin_failure;
+use weir_runtime::log_failure;
 use weir_types::message::ColumnMapping;
 use weir_types::{CallFailure, CallFailureKind, ClassName, Field, MessageFilter, Messages, Verdict};
 
@@ -104,7 +104,8 @@ fn cel() -> Builtin {
         "additionalProperties": false,
     });
     builtin(CLASS, schema, CelFilter::fields, |ExpressionConfig { expression }| {
-        CelFilter::new(&expression, |reason| log_builtin_failure(CLASS, reason)).map_err(error)
+        CelFilter::new(&expression, |reason| log_failure(CLASS, env!("CARGO_PKG_VERSION"), reason))
+            .map_err(error)
     })
 }
 

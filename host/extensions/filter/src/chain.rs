@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use weir_registry::{ConfiguredExtension, Registry, Trial, Unavailable, VersionIdentity};
 use weir_runtime::LogContext;
+use weir_schema::decode::Format;
 use weir_types::{ClassName, Field, Key, Kind, Scope};
 
 use crate::binding::{Binding, FilterRef, OnFailure};
@@ -67,6 +68,8 @@ pub struct Chain {
     pub(crate) consumer_filter: Option<Arc<ConsumerFilter>>,
     /// On a [retry topic](crate::retry_topic), the index of the first filter that may be waived.
     pub(crate) waivable_from: Option<usize>,
+    /// The decoder of a RocketMQ topic that has settings.
+    pub(crate) rocketmq_format: Option<Arc<Format>>,
     stopped_queues: StoppedQueues,
     resolved: ArcSwapOption<ResolvedFilters>,
     /// One per filter.
@@ -133,6 +136,7 @@ impl Chain {
             log_context: LogContext::new(log_context),
             tenant: None,
             blocked: None,
+            rocketmq_format: None,
             consumer_filter: None,
             waivable_from: None,
             stopped_queues: StoppedQueues::default(),

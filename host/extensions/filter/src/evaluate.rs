@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use weir_registry::Unavailable;
-use weir_types::Messages;
 use weir_types::clock::Stopwatch;
+use weir_types::{Explanation, Messages};
 
 use crate::call::{FilterCaller, RowResult};
 use crate::chain::{CallableFilter, Evaluation, PauseReason, Paused, Pinned};
@@ -53,6 +53,8 @@ pub struct Worker {
     spare: Option<Messages<'static>>,
     shadow_batches: Vec<ShadowBatch>,
     decided_by: Vec<u8>,
+    /// Set during [`explaining`](Self::explaining).
+    explanations: Option<Vec<Explanation>>,
 }
 
 impl Default for Worker {
@@ -64,7 +66,7 @@ impl Default for Worker {
 impl Worker {
     fn with_isolation_budget(isolation_budget: Duration) -> Self {
         let caller = FilterCaller::new(isolation_budget);
-        Self { caller, spare: None, shadow_batches: Vec::new(), decided_by: Vec::new() }
+        Self { caller, spare: None, shadow_batches: Vec::new(), decided_by: Vec::new(), explanations: None }
     }
 
     /// Returns an empty view with the fields that a chain reads. If the last [recycled](Self::recycle) view

@@ -414,8 +414,9 @@ impl GroupFilters {
             Some(cached) => Arc::clone(&cached.chain),
             None => {
                 let log_context = format!("RocketMQ topic {topic}, group {group}");
-                let chain =
+                let mut chain =
                     Chain::new((binding, entry), self.bindings.shadows(), scope.clone(), group, &log_context);
+                chain.rocketmq_format = self.bindings.payload_rules().rocketmq_format(topic);
                 self.bindings.live.add((Target::Group(name.to_owned()), String::new()), chain)
             }
         };

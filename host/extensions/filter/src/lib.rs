@@ -22,6 +22,8 @@
 // Bindings as data, the circuit breaker, the retry policy and tenants.
 pub mod binding;
 mod breaker;
+mod payload_rules;
+
 pub mod retry;
 mod tenant;
 
@@ -54,6 +56,7 @@ pub use chain::{Chain, Evaluation, Failure, FilterVersion, Outcome, PauseReason,
 pub use evaluate::{StepVerdict, Worker};
 pub use group_filters::GroupFilters;
 pub use pattern::literal;
+pub use payload_rules::{PayloadRule, PayloadRules};
 pub use retry::RetryPolicy;
 pub use shadow::{MessageLocation, ShadowBatch, ShadowReplay, Shadows, Viewable};
 pub use tenant::tenant_of;

@@ -1,7 +1,7 @@
 //! The answer to why a message was not delivered.
 
 use weir_filter::Paused;
-use weir_types::{ClassName, MessagePosition, Position, TopicName};
+use weir_types::{ClassName, Explanation, MessagePosition, Position, TopicName};
 
 use crate::decisions::{BatchRecord, Decision};
 use crate::error::ToolError;
@@ -37,17 +37,22 @@ pub enum Reevaluation {
     Unfiltered,
     /// The filters cannot be called, for the given reason.
     Paused(String),
-    /// The filters evaluated the message.
-    Evaluated(Decision),
+    /// The filters evaluated the message, and some of them explained their verdict.
+    Evaluated(Decision, Vec<Explanation>),
     /// The entry is no longer stored.
     Deleted,
 }
 
 impl Reevaluation {
     /// Returns what a dry run has recorded about a message.
-    pub fn of(records: &[BatchRecord], paused: Option<Paused>, location: MessagePosition) -> Self {
+    pub fn of(
+        records: &[BatchRecord],
+        paused: Option<Paused>,
+        location: MessagePosition,
+        explanations: Vec<Explanation>,
+    ) -> Self {
         match (records.iter().find_map(|record| record.find(location)), paused) {
-            (Some(decision), _) => Self::Evaluated(decision),
+            (Some(decision), _) => Self::Evaluated(decision, explanations),
             (None, Some(paused)) => Self::Paused(paused.reason.to_string()),
             (None, None) => Self::Deleted,
         }

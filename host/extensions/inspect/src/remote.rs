@@ -119,9 +119,11 @@ impl RemoteEvaluator {
             let action = TaskAction::Evaluate(Indexes::Only([index].into()));
             let task = EntryTask { chunks, ..EntryTask::new(tag, entry.bytes, entry.messages, action) };
             let mut hooks = RecordingHooks::new(&context.topic, None);
-            let job = Job::new(worker, &*decoder, &context, EvaluationPurpose::DryRun, &mut hooks);
-            let paused = job.run(Some(&chain), vec![task]).paused;
-            Ok(Reevaluation::of(&hooks.records, paused, location))
+            let (batch, explanations) = worker.explaining(|worker| {
+                Job::new(worker, &*decoder, &context, EvaluationPurpose::DryRun, &mut hooks)
+                    .run(Some(&chain), vec![task])
+            });
+            Ok(Reevaluation::of(&hooks.records, batch.paused, location, explanations))
         };
         self.dry_runs.run(work).await
     }

@@ -1,7 +1,6 @@
 //! Delivery context: what filters can read besides the message itself.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use weir_types::{DeliveryContext, Field, Messages, TopicName};
@@ -26,21 +25,18 @@ impl SubscriptionContext {
     /// Looks up the schemas of `entries` if `fields` needs them. May block.
     ///
     /// # Errors
-    /// See [`SchemaSource::get`].
+    /// See [`SchemaSource`].
     pub fn schemas_of<'a>(
         &self,
         fields: &[Field],
         entries: impl IntoIterator<Item = &'a dyn DecodedMessages>,
     ) -> Result<Schemas, String> {
-        let mut schemas = Schemas::default();
-        if fields.iter().any(Field::is_schema_field) {
-            for version in entries.into_iter().filter_map(DecodedMessages::schema_version) {
-                if let Entry::Vacant(slot) = schemas.0.entry(version) {
-                    slot.insert(self.schemas.get(&self.topic, version)?);
-                }
-            }
-        }
-        Ok(schemas)
+        Schemas::load(
+            &*self.schemas,
+            &self.topic,
+            fields,
+            entries.into_iter().map(DecodedMessages::schema_version),
+        )
     }
 
     /// Appends the messages of an entry to a view.

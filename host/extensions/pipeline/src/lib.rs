@@ -47,7 +47,7 @@ pub use job::{BatchResult, EvaluationPurpose, Job};
 pub use outbound::{
     BatchExtent, BatchForms, ConsumerEntry, OutboundEntry, PartialBatches, Recipient, RenderedEntry,
 };
-pub use schemas::{MessageSchema, SchemaSource, Schemas};
+pub use schemas::{SchemaSource, Schemas};
 pub use selection::Selection;
 pub use stats::{FilterStats, SubscriptionFilterStats};
 pub use task::{EntryTask, TaskAction, TaskResult, WaitReason, WithholdCause};

@@ -1,56 +1,91 @@
-//! Schemas of messages, as filters read them. An entry carries only its schema's version.
+//! Schemas of messages, as filters read them. An entry carries only its schema's version, if that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat;
 use std::sync::Arc;
 
+use weir_schema::Schema;
+use weir_schema::decode::{Format, FormatSpec, PayloadSettings};
 use weir_types::{Field, Messages, TopicName};
 
 use crate::decoder::DecodedMessages;
 
-/// One version of a topic's schema.
-#[derive(Debug, PartialEq, Eq)]
-pub struct MessageSchema {
-    /// The type as Pulsar's admin API names it, such as `AVRO`.
-    pub kind: String,
-    /// The definition as the producer sent it.
-    pub definition: Vec<u8>,
-}
-
-/// Finds schemas by version.
+/// Finds what the messages of a topic are decoded with. The methods may block, and return the reason if their answer
+/// is unknown. Delivery then pauses.
 pub trait SchemaSource: Send + Sync {
-    /// Returns a version, or `None` if the topic has no such version. May block.
-    ///
-    /// # Errors
-    /// Returns the reason if the answer is unknown. Delivery then pauses.
-    fn get(&self, topic: &TopicName, version: u64) -> Result<Option<Arc<MessageSchema>>, String>;
+    /// Returns a version, or `None` if the topic has no such version.
+    fn get(&self, topic: &TopicName, version: u64) -> Result<Option<Arc<Schema>>, String>;
+
+    /// Returns the format of a message without a version, which has the latest schema and the operator's settings.
+    fn latest(&self, topic: &TopicName) -> Result<FormatSpec, String>;
 }
 
-/// The schemas of some entries of one topic, by version. A view borrows from them.
+/// The schemas of some entries of one topic. A view borrows from them.
 #[derive(Default)]
-pub struct Schemas(pub BTreeMap<u64, Option<Arc<MessageSchema>>>);
+pub struct Schemas {
+    /// By version.
+    pub versions: BTreeMap<u64, Option<Arc<Schema>>>,
+    /// The topic's latest schema, if payloads are decoded.
+    pub latest: Option<Arc<Schema>>,
+    /// The operator's settings, likewise.
+    pub settings: Option<Arc<PayloadSettings>>,
+    /// The decoders, by the version that an entry names.
+    formats: BTreeMap<Option<u64>, Arc<Format>>,
+}
 
 impl Schemas {
-    /// Returns the schema of an entry's messages.
-    pub fn of(&self, entry: &dyn DecodedMessages) -> Option<&MessageSchema> {
-        self.0.get(&entry.schema_version()?)?.as_deref()
+    /// Looks up what a batch with these `fields` needs for entries with these `versions`.
+    pub(crate) fn load(
+        source: &dyn SchemaSource,
+        topic: &TopicName,
+        fields: &[Field],
+        versions: impl Iterator<Item = Option<u64>>,
+    ) -> Result<Self, String> {
+        let mut schemas = Self::default();
+        if !fields.iter().any(Field::is_schema_field) {
+            return Ok(schemas);
+        }
+        let versions = BTreeSet::from_iter(versions);
+        for &version in versions.iter().flatten() {
+            schemas.versions.insert(version, source.get(topic, version)?);
+        }
+        if fields.contains(&Field::Encoding) {
+            FormatSpec { latest: schemas.latest, settings: schemas.settings, .. } = source.latest(topic)?;
+            schemas.formats = versions.into_iter().map(|it| (it, Format::cached(schemas.spec(it)))).collect();
+        }
+        Ok(schemas)
+    }
+
+    fn spec(&self, version: Option<u64>) -> FormatSpec {
+        let writer = version.map(|version| self.versions[&version].clone());
+        // The latest schema cannot stand in for one that has been deleted.
+        let latest = self.latest.clone().filter(|_| writer != Some(None));
+        FormatSpec { writer: writer.flatten(), latest, settings: self.settings.clone() }
     }
 
     /// Fills in the schema of `entry`, whose rows are the last of the view and start at `first`.
     pub(crate) fn fill<'a>(&'a self, entry: &dyn DecodedMessages, first: usize, messages: &mut Messages<'a>) {
-        let Some(schema) = self.of(entry) else { return };
-        messages.fill_text(&Field::SchemaType, first, &schema.kind);
-        messages.fill_bytes(&Field::SchemaDefinition, first, repeat(Some(&*schema.definition)));
-        messages.fill_numbers(
-            &Field::SchemaVersion,
-            first,
-            repeat(entry.schema_version().map(u64::cast_signed)),
-        );
+        if self.versions.is_empty() && self.formats.is_empty() {
+            return;
+        }
+        let version = entry.schema_version();
+        let format = self.formats.get(&version).map(|format| &**format);
+        messages.encodings_mut(first).iter_mut().for_each(|encoding| encoding.format = format);
+        let Some(schema) = version.and_then(|version| self.versions.get(&version)?.as_deref()) else {
+            return;
+        };
+        messages.fill_text(&Field::SchemaType, first, schema.kind.name());
+        messages.fill_bytes(&Field::SchemaDefinition, first, repeat(Some(&*schema.data)));
+        messages.fill_numbers(&Field::SchemaVersion, first, repeat(version.map(u64::cast_signed)));
     }
 }
 
 impl SchemaSource for Schemas {
-    fn get(&self, _: &TopicName, version: u64) -> Result<Option<Arc<MessageSchema>>, String> {
-        Ok(self.0.get(&version).cloned().flatten())
+    fn get(&self, _: &TopicName, version: u64) -> Result<Option<Arc<Schema>>, String> {
+        Ok(self.versions.get(&version).cloned().flatten())
+    }
+
+    fn latest(&self, _: &TopicName) -> Result<FormatSpec, String> {
+        Ok(self.spec(None))
     }
 }

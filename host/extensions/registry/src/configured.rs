@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use weir_runtime::{Limits, LoadedArtifact};
+use weir_runtime::{Limits, LoadedArtifact, log_failure};
+use weir_schema::decode::Format;
 use weir_types::clock::Stopwatch;
+use weir_types::message::Decoding;
 use weir_types::{
-    CallFailure, ClassName, Field, ListRequest, MessageFilter, Messages, TopicLister, TopicSet, Topics,
-    Verdict,
+    CallFailure, ClassName, Explanation, Field, ListRequest, MessageFilter, Messages, TopicLister, TopicSet,
+    Topics, Verdict,
 };
 
 use crate::stats::{BatchStats, VersionCounters};
@@ -46,7 +48,10 @@ pub struct ConfiguredExtension {
     id: u64,
     code: VersionCode,
     config: String,
+    /// The fields that the extension declares.
     fields: Arc<[Field]>,
+    /// Those fields, and the ones that they are decoded from.
+    reads: Arc<[Field]>,
     hung_calls: AtomicU64,
     /// Number of running calls that are so slow that their worker threads were replaced.
     slow_calls: AtomicU64,
@@ -100,6 +105,14 @@ impl MessageFilter for CountedInstance<dyn MessageFilter> {
         }
         result
     }
+
+    fn explain(&mut self, messages: &Messages<'_>, row: u32) -> Option<Explanation> {
+        self.instance.explain(messages, row)
+    }
+
+    fn warnings(&self, format: &Format) -> Vec<String> {
+        self.instance.warnings(format)
+    }
 }
 
 impl TopicLister for CountedInstance<dyn TopicLister> {
@@ -114,6 +127,7 @@ impl ConfiguredExtension {
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             code,
             config,
+            reads: Decoding::batch_fields(&fields),
             fields,
             hung_calls: AtomicU64::new(0),
             slow_calls: AtomicU64::new(0),
@@ -137,9 +151,14 @@ impl ConfiguredExtension {
         &self.code.identity
     }
 
-    /// Returns the fields that the extension reads.
+    /// Returns the fields that a batch must have for the extension.
     pub fn reads(&self) -> &Arc<[Field]> {
-        &self.fields
+        &self.reads
+    }
+
+    /// Returns whether this is one of weir's own classes.
+    pub fn is_built_in(&self) -> bool {
+        self.identity().sha256.is_empty()
     }
 
     /// Returns whether this is a component. Use [`Messages::for_components`] for a view that only components
@@ -183,7 +202,9 @@ impl ConfiguredExtension {
     /// Creates a filter instance for the calling worker.
     pub fn filter(self: &Arc<Self>) -> Result<Box<dyn MessageFilter>, CallFailure> {
         let instance = self.code.loaded.filter(&self.config, &self.fields)?;
-        Ok(CountedInstance::new(self, instance))
+        let (class, identity) = (self.class().clone(), Arc::clone(self.identity()));
+        let report = move |reason: &str| log_failure(class.as_str(), &identity.version, reason);
+        Ok(CountedInstance::new(self, Decoding::around(instance, &self.fields, report)))
     }
 
     /// Creates a lister instance for the calling worker.

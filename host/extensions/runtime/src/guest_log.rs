@@ -158,9 +158,9 @@ pub(crate) fn log(source: &LogSource, level: u8, text: &str) {
     }
 }
 
-/// Logs why a built-in filter failed on a message, as an SDK does for an extension.
-pub fn log_builtin_failure(class: &str, reason: &str) {
-    log(&LogSource::new(class, env!("CARGO_PKG_VERSION")), 3, reason);
+/// Logs why a message failed in weir's own code for a filter, as an SDK does for an extension's code.
+pub fn log_failure(class: &str, version: &str, reason: &str) {
+    log(&LogSource::new(class, version), 3, reason);
 }
 
 /// Closes expired rate-limit windows and reports their dropped lines. Call this about once a second, because

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use weir_model::Explanation;
+use weir_schema::decode::Format;
+
 use crate::message::Messages;
 
 /// A filter's decision about one message.
@@ -51,6 +54,16 @@ pub trait MessageFilter: Send {
         rows: &[u32],
         verdicts: &mut Vec<Verdict>,
     ) -> Result<(), CallFailure>;
+
+    /// Explains the verdict on one message, if this kind of filter can.
+    fn explain(&mut self, _messages: &Messages<'_>, _row: u32) -> Option<Explanation> {
+        None
+    }
+
+    /// Returns likely mistakes in the configuration, for a topic whose latest schema has this format.
+    fn warnings(&self, _format: &Format) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// A failed call into an extension. It must never be treated as a reject or as an empty listing.

@@ -6,7 +6,8 @@
 //!
 //! `projection.rs` extracts properties, `delivery_context.rs` adds subscription and consumer fields, and
 //! `column.rs` stores cells. `mapping.rs` locates a filter's columns, and `shared.rs` shares extracted
-//! columns between subscriptions.
+//! columns between subscriptions. `encoded.rs` has what a payload's decoder needs, and `decoding.rs` passes
+//! decoded payloads to extensions.
 
 use std::iter::once;
 use std::sync::Arc;
@@ -15,7 +16,10 @@ use bytes::Bytes;
 use weir_plugin_api::native::Slot;
 
 mod column;
+mod decoding;
 mod delivery_context;
+mod encoded;
+mod field;
 mod mapping;
 mod projection;
 mod shared;
@@ -24,160 +28,13 @@ mod shared;
 mod tests;
 
 pub use column::{Column, MissingBitmap, NumberColumn, TextColumn, copy};
+pub use decoding::Decoding;
 pub use delivery_context::DeliveryContext;
+pub use encoded::Encoding;
+pub use field::{CellKind, Field};
 pub use mapping::ColumnMapping;
 use projection::Projection;
 pub use shared::{Rows, SharedView};
-
-/// A message field that a filter can read.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Field {
-    /// A message property, by name. Text.
-    Property(Arc<str>),
-    /// A message property parsed as an integer, by name. i64; missing unless the text is digits with an
-    /// optional sign.
-    Number(Arc<str>),
-    /// The partition key. Text; missing if the message has none.
-    Key,
-    /// The ordering key. Bytes.
-    OrderingKey,
-    /// The full name of the topic. Text.
-    Topic,
-    /// The producer's name. Text.
-    Producer,
-    /// The publish time, in milliseconds since the Unix epoch. i64.
-    PublishTime,
-    /// The event time, in milliseconds since the Unix epoch. i64; missing if the producer did not set it.
-    EventTime,
-    /// The producer's sequence id. i64.
-    SequenceId,
-    /// The name of the subscription for which the message is evaluated. Text.
-    Subscription,
-    /// A property of that subscription, by name. Text.
-    SubscriptionProperty(Arc<str>),
-    /// The name of the target consumer. Text; missing if there is none.
-    Consumer,
-    /// A property of that consumer, by name. Text.
-    ConsumerProperty(Arc<str>),
-    /// The authenticated role of that consumer. Text; missing if authentication is off.
-    Role,
-    /// The number of times that a consumer requested redelivery. i64.
-    RedeliveryCount,
-    /// The decompressed payload. Bytes.
-    Payload,
-    /// The type of the schema that the message was written with, such as `AVRO`. Text; missing if it has none.
-    SchemaType,
-    /// The definition of that schema. Bytes.
-    SchemaDefinition,
-    /// The version of that schema within its topic. i64.
-    SchemaVersion,
-}
-
-impl std::fmt::Display for Field {
-    /// Formats as `property delay`, `number delay`, `consumer property region`, or the field's name in the
-    /// contract.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match (self, Self::NAMED.iter().find(|(_, field)| field == self)) {
-            (Self::Property(name), _) => write!(f, "property {name}"),
-            (Self::Number(name), _) => write!(f, "number {name}"),
-            (Self::SubscriptionProperty(name), _) => write!(f, "subscription property {name}"),
-            (Self::ConsumerProperty(name), _) => write!(f, "consumer property {name}"),
-            (_, named) => f.write_str(named.map_or("?", |(name, _)| name)),
-        }
-    }
-}
-
-impl Field {
-    /// The non-property fields and their names in the contract.
-    pub const NAMED: [(&'static str, Self); 15] = [
-        ("key", Self::Key),
-        ("ordering-key", Self::OrderingKey),
-        ("topic", Self::Topic),
-        ("producer", Self::Producer),
-        ("publish-time", Self::PublishTime),
-        ("event-time", Self::EventTime),
-        ("sequence-id", Self::SequenceId),
-        ("subscription", Self::Subscription),
-        ("consumer", Self::Consumer),
-        ("role", Self::Role),
-        ("redelivery-count", Self::RedeliveryCount),
-        ("payload", Self::Payload),
-        ("schema-type", Self::SchemaType),
-        ("schema-definition", Self::SchemaDefinition),
-        ("schema-version", Self::SchemaVersion),
-    ];
-
-    /// Returns the distinct fields of several filters, in order of first use.
-    pub fn union<'a>(filters: impl Iterator<Item = &'a [Self]>) -> Arc<[Self]> {
-        let mut fields = Vec::new();
-        for field in filters.flatten() {
-            if !fields.contains(field) {
-                fields.push(field.clone());
-            }
-        }
-        fields.into()
-    }
-
-    /// Returns the display names of `fields`.
-    pub fn names(fields: &[Self]) -> Vec<String> {
-        fields.iter().map(Self::to_string).collect()
-    }
-
-    /// Returns whether the field depends on the delivery attempt. A verdict based on it is not valid for the
-    /// next attempt.
-    pub fn is_per_attempt(&self) -> bool {
-        self.is_consumer_field() || *self == Self::RedeliveryCount
-    }
-
-    /// Returns whether the field comes from the [`DeliveryContext`] and not from the message.
-    fn is_in_delivery_context(&self) -> bool {
-        self.is_per_attempt() || matches!(self, Self::Subscription | Self::SubscriptionProperty(_))
-    }
-
-    /// Returns whether the field describes the target consumer.
-    pub fn is_consumer_field(&self) -> bool {
-        matches!(self, Self::Consumer | Self::ConsumerProperty(_) | Self::Role)
-    }
-
-    /// Returns whether the field describes the message's schema.
-    pub fn is_schema_field(&self) -> bool {
-        matches!(self, Self::SchemaType | Self::SchemaDefinition | Self::SchemaVersion)
-    }
-
-    /// Returns the type of the field's cells.
-    pub fn kind(&self) -> CellKind {
-        match self {
-            Self::Property(_)
-            | Self::Key
-            | Self::Topic
-            | Self::Producer
-            | Self::Subscription
-            | Self::SubscriptionProperty(_)
-            | Self::Consumer
-            | Self::ConsumerProperty(_)
-            | Self::Role
-            | Self::SchemaType => CellKind::Text,
-            Self::Number(_)
-            | Self::PublishTime
-            | Self::EventTime
-            | Self::SequenceId
-            | Self::RedeliveryCount
-            | Self::SchemaVersion => CellKind::Number,
-            Self::OrderingKey | Self::Payload | Self::SchemaDefinition => CellKind::Bytes,
-        }
-    }
-}
-
-/// The type of a column's cells.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CellKind {
-    /// Arbitrary bytes.
-    Bytes,
-    /// UTF-8 text.
-    Text,
-    /// A 64-bit integer.
-    Number,
-}
 
 /// The value of one cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -207,6 +64,8 @@ pub struct Messages<'a> {
     columns: Vec<Column<'a>>,
     /// One payload per row if payloads are read, otherwise empty.
     payloads: Vec<Option<Bytes>>,
+    /// One per row if [`Field::Encoding`] is read, otherwise empty.
+    encodings: Vec<Encoding<'a>>,
     /// Boxed, because a batch is moved each time it is recycled.
     projection: Box<Projection>,
 }
@@ -251,7 +110,7 @@ impl<'a> Messages<'a> {
     pub fn new(fields: Arc<[Field]>) -> Self {
         let columns = fields.iter().map(|_| Column::Slots(Vec::new())).collect();
         let projection = Box::new(Projection::new(&fields));
-        Self { fields, rows: 0, columns, payloads: Vec::new(), projection }
+        Self { fields, rows: 0, columns, payloads: Vec::new(), encodings: Vec::new(), projection }
     }
 
     /// Like [`new`](Self::new), for a chain in which all filters are components. Properties are copied once
@@ -270,10 +129,13 @@ impl<'a> Messages<'a> {
 
     /// Clears the batch for reuse with the same fields. Retains its memory and the learned property order.
     pub fn recycle<'b>(self) -> Messages<'b> {
-        let Self { fields, columns, mut payloads, projection, .. } = self;
+        let Self { fields, columns, mut payloads, mut encodings, projection, .. } = self;
         payloads.clear();
+        encodings.clear();
+        // Collecting in place reuses the allocation with a different lifetime.
+        let encodings = encodings.into_iter().map(|_| Encoding::default()).collect();
         let columns = columns.into_iter().map(Column::recycle).collect();
-        Messages { fields, rows: 0, columns, payloads, projection }
+        Messages { fields, rows: 0, columns, payloads, encodings, projection }
     }
 
     /// Returns the fields in column order.
@@ -302,6 +164,9 @@ impl<'a> Messages<'a> {
         }
         if self.projection.reads_payload {
             self.payloads.resize(self.rows, None);
+        }
+        if self.projection.reads_encoding {
+            self.encodings.resize(self.rows, Encoding::default());
         }
         first
     }

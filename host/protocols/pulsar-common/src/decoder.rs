@@ -171,6 +171,9 @@ impl DecodedMessages for DecodedEntry {
         let sequence_ids = messages().map(|message| Some(signed(message.sequence_id())));
         view.fill_numbers(&Field::SequenceId, first, sequence_ids);
         view.fill_payloads(first, messages().map(|message| message.payload()));
+        for (encoding, message) in view.encodings_mut(first).iter_mut().zip(messages()) {
+            (encoding.is_null, encoding.key_is_base64) = (message.is_null(), message.key_is_base64());
+        }
     }
 
     fn retain(&self, keep: &[bool]) -> Result<Bytes, DecodeError> {

@@ -169,10 +169,12 @@ impl Evaluator {
             None => Arc::default(),
         };
         let (mut context, purpose) = (self.context(properties), work.purpose);
+        let mut lacks_version = false;
         if chain.reads().iter().any(Field::is_schema_field) {
             let version = |task: &Task| Entry::parse(&task.bytes).ok()?.schema_version();
-            let versions = work.tasks.iter().chain(&work.probe).filter_map(version).collect();
-            let schemas = self.schemas.fetch(&context.topic, versions).await;
+            let versions = work.tasks.iter().chain(&work.probe).map(version);
+            let versions = versions.inspect(|version| lacks_version |= version.is_none()).flatten().collect();
+            let schemas = self.schemas.fetch(&context.topic, versions, chain.reads()).await;
             context.schemas =
                 Arc::new(schemas.map_err(|reason| Paused::unavailable(PauseReason::NoSchema { reason }))?);
         }
@@ -196,6 +198,13 @@ impl Evaluator {
         }
         if let Some(schedule) = schedule {
             schedule.record_evaluation(batch.evaluated.len(), batch.elapsed);
+        }
+        // A message without a version does not show that the topic has a new schema, except by failing.
+        if lacks_version
+            && batch.stats.last_failure.is_some()
+            && self.schemas.was_outdated(&context.topic, chain.reads()).await
+        {
+            return Err(Pause::because("the topic's schema has changed".to_owned()));
         }
         if purpose != EvaluationPurpose::DryRun {
             self.subscription.stats.lock().add(&batch.stats);

@@ -2,16 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
-use weir_pipeline::{MessageSchema, SchemaSource, Schemas};
+use weir_filter::PayloadRules;
+use weir_pipeline::{SchemaSource, Schemas};
 use weir_pulsar_common::RequestError;
-use weir_schema::SchemaKind;
-use weir_types::TopicName;
+use weir_schema::decode::FormatSpec;
+use weir_schema::{Schema, SchemaKind};
+use weir_types::{Field, TopicName};
 use weir_wire::pulsar::ServerError;
 use weir_wire::pulsar::command::{Command, CommandGetSchema};
 
@@ -28,13 +30,28 @@ const MAX_CACHED_BYTES: usize = 1 << 20;
 /// Maximum number of concurrent fetches. Each has a connection to a broker.
 pub(super) const MAX_FETCHES: usize = 8;
 
+/// Age at which the latest schema is fetched again without any sign of a change.
+const MAX_LATEST_AGE: Duration = Duration::from_secs(60);
+
+/// Age from which a failure is such a sign. It limits the requests for a topic with many bad messages.
+const MIN_LATEST_AGE: Duration = Duration::from_secs(1);
+
 /// The schemas of one topic. As in Pulsar's clients, each consumer has its own cache, because a topic that is
 /// deleted and created again reuses versions.
 pub(super) struct SchemaCache {
     cluster: Arc<Cluster>,
     fetches: Arc<Semaphore>,
     runtime: Handle,
-    cached: Mutex<BTreeMap<u64, Arc<MessageSchema>>>,
+    rules: Arc<PayloadRules>,
+    cached: Mutex<BTreeMap<u64, Arc<Schema>>>,
+    latest: Mutex<Option<Latest>>,
+}
+
+struct Latest {
+    schema: Option<Arc<Schema>>,
+    fetched: Instant,
+    /// The fields of the filters that it was fetched for. Other filters have another list, and may read a new field.
+    reads: Arc<[Field]>,
 }
 
 impl SchemaCache {
@@ -43,32 +60,84 @@ impl SchemaCache {
             cluster: Arc::clone(&gateway.cluster),
             fetches: Arc::clone(&gateway.schema_fetches),
             runtime: Handle::current(),
+            rules: Arc::clone(gateway.bindings.payload_rules()),
             cached: Mutex::default(),
+            latest: Mutex::default(),
         })
     }
 
-    /// Returns these versions. Delivery fetches them ahead, so that no filter worker waits for the cluster.
-    pub(super) async fn fetch(&self, topic: &TopicName, versions: BTreeSet<u64>) -> Result<Schemas, String> {
+    /// Returns these versions, and the latest if `reads` needs it. Delivery fetches them ahead, so that no filter
+    /// worker waits for the cluster.
+    pub(super) async fn fetch(
+        &self,
+        topic: &TopicName,
+        versions: BTreeSet<u64>,
+        reads: &Arc<[Field]>,
+    ) -> Result<Schemas, String> {
+        let mut schemas = Schemas::default();
         let cached = |version| (version, self.cached.lock().get(&version).cloned());
-        let mut schemas = Schemas(versions.into_iter().map(cached).collect());
-        if schemas.0.values().any(Option::is_none) {
-            let fetched = tokio::time::timeout(TIMEOUT, self.fetch_missing(topic, &mut schemas)).await;
+        schemas.versions = versions.into_iter().map(cached).collect();
+        let mut wanted: Vec<_> =
+            schemas.versions.iter().filter(|(_, it)| it.is_none()).map(|(it, _)| Some(*it)).collect();
+        if reads.contains(&Field::Encoding) {
+            schemas.settings = self.rules.of(topic);
+            // A version that has not been seen may be a new one.
+            match self.current_latest(reads).filter(|_| wanted.is_empty()) {
+                Some(latest) => schemas.latest = latest,
+                None => wanted.push(None),
+            }
+        }
+        if !wanted.is_empty() {
+            let fetched =
+                tokio::time::timeout(TIMEOUT, self.fetch_wanted(topic, wanted, reads, &mut schemas)).await;
             fetched.map_err(|_elapsed| "the cluster did not answer in time")?.map_err(|error| error.text)?;
         }
         Ok(schemas)
     }
 
-    async fn fetch_missing(&self, topic: &TopicName, schemas: &mut Schemas) -> Result<(), RequestError> {
+    /// Returns whether a failure may be due to an outdated latest schema, which is then up to date.
+    pub(super) async fn was_outdated(&self, topic: &TopicName, reads: &Arc<[Field]>) -> bool {
+        let Some(old) = self.latest.lock().take_if(|latest| latest.fetched.elapsed() >= MIN_LATEST_AGE)
+        else {
+            return false;
+        };
+        self.fetch(topic, BTreeSet::new(), reads).await.is_ok_and(|schemas| schemas.latest != old.schema)
+    }
+
+    fn current_latest(&self, reads: &Arc<[Field]>) -> Option<Option<Arc<Schema>>> {
+        let is_current =
+            |latest: &&Latest| Arc::ptr_eq(&latest.reads, reads) && latest.fetched.elapsed() < MAX_LATEST_AGE;
+        self.latest.lock().as_ref().filter(is_current).map(|latest| latest.schema.clone())
+    }
+
+    /// `None` stands for the latest version.
+    async fn fetch_wanted(
+        &self,
+        topic: &TopicName,
+        wanted: Vec<Option<u64>>,
+        reads: &Arc<[Field]>,
+        schemas: &mut Schemas,
+    ) -> Result<(), RequestError> {
         let _permit = self.fetches.acquire().await;
         let credentials = self.cluster.own_credentials().await?;
         let mut connection = SideConnection::to_any(&self.cluster, &credentials).await?;
-        for (version, slot) in schemas.0.iter_mut().filter(|(_, slot)| slot.is_none()) {
-            let Some(schema) = request(&mut connection, topic, *version).await? else { continue };
-            let mut cached = self.cached.lock();
-            if cached.values().map(|schema| schema.definition.len()).sum::<usize>() >= MAX_CACHED_BYTES {
-                cached.clear();
+        for version in wanted {
+            match (version, request(&mut connection, topic, version).await?.map(Arc::new)) {
+                (None, schema) => {
+                    schemas.latest.clone_from(&schema);
+                    *self.latest.lock() =
+                        Some(Latest { schema, fetched: Instant::now(), reads: Arc::clone(reads) });
+                }
+                (Some(version), Some(schema)) => {
+                    let mut cached = self.cached.lock();
+                    if cached.values().map(|schema| schema.size()).sum::<usize>() >= MAX_CACHED_BYTES {
+                        cached.clear();
+                    }
+                    cached.insert(version, Arc::clone(&schema));
+                    schemas.versions.insert(version, Some(schema));
+                }
+                (Some(_), None) => {}
             }
-            cached.insert(*version, Arc::clone(slot.insert(Arc::new(schema))));
         }
         Ok(())
     }
@@ -76,28 +145,44 @@ impl SchemaCache {
 
 /// For replays, dry runs and shadow mode, which have threads of their own.
 impl SchemaSource for SchemaCache {
-    fn get(&self, topic: &TopicName, version: u64) -> Result<Option<Arc<MessageSchema>>, String> {
-        self.runtime.block_on(self.fetch(topic, [version].into()))?.get(topic, version)
+    fn get(&self, topic: &TopicName, version: u64) -> Result<Option<Arc<Schema>>, String> {
+        self.runtime.block_on(self.fetch(topic, [version].into(), &Arc::default()))?.get(topic, version)
+    }
+
+    fn latest(&self, topic: &TopicName) -> Result<FormatSpec, String> {
+        let used = self.latest.lock().as_ref().map(|latest| Arc::clone(&latest.reads));
+        let reads = used.unwrap_or_else(|| [Field::Encoding].into());
+        self.runtime.block_on(self.fetch(topic, BTreeSet::new(), &reads))?.latest(topic)
     }
 }
 
 async fn request(
     connection: &mut SideConnection,
     topic: &TopicName,
-    version: u64,
-) -> Result<Option<MessageSchema>, RequestError> {
-    let schema_version = Some(Bytes::copy_from_slice(&version.to_be_bytes()));
+    version: Option<u64>,
+) -> Result<Option<Schema>, RequestError> {
+    let schema_version = version.map(|version| Bytes::copy_from_slice(&version.to_be_bytes()));
     let request = CommandGetSchema { request_id: 0, topic: topic.to_string(), schema_version };
     let response = match connection.request(request).await? {
         Command::GetSchemaResponse(response) => response,
         other => return Err(unexpected(&other)),
     };
-    match response.schema {
+    match (response.error_code(), response.schema.as_ref()) {
         // A deleted version has the type `None`.
-        Some(schema) => Ok(SchemaKind::from_number(schema.schema_type)
+        (_, Some(schema)) => Ok(SchemaKind::from_number(schema.schema_type)
             .filter(|kind| *kind != SchemaKind::None)
-            .map(|kind| MessageSchema { kind: kind.to_string(), definition: schema.schema_data.to_vec() })),
-        None if response.error_code() == ServerError::TopicNotFound => Ok(None),
-        None => Err(unavailable(format!("version {version} of {topic}: {}", response.error_message()))),
+            .map(|kind| {
+                let properties =
+                    schema.properties.iter().map(|pair| (pair.key.clone(), pair.value.clone())).collect();
+                Schema { kind, data: schema.schema_data.to_vec(), properties }
+            })),
+        (ServerError::TopicNotFound, None) => Ok(None),
+        // A gateway needs no right to schemas for JSON. Without it, any other payload fails.
+        (ServerError::AuthorizationError, None) if version.is_none() => Ok(None),
+        (_, None) => {
+            let which =
+                version.map_or("the latest version".to_owned(), |version| format!("version {version}"));
+            Err(unavailable(format!("{which} of {topic}: {}", response.error_message())))
+        }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_inspect::{Replay, Start, ToolError};
-use weir_pipeline::SubscriptionContext;
+use weir_pipeline::{SchemaSource, SubscriptionContext};
 use weir_types::TopicName;
 
 use super::Gateway;
@@ -35,6 +35,11 @@ impl Gateway {
             Ok(self.evaluator().replay(context, entries, last))
         })
         .await
+    }
+
+    /// Returns the schemas of one topic, as filters see them.
+    pub fn schema_source(&self) -> Arc<dyn SchemaSource> {
+        SchemaCache::new(self)
     }
 
     /// Runs an operator's request within the limits on concurrency and time.

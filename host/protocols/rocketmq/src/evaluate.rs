@@ -241,6 +241,8 @@ pub(crate) fn evaluate(
     view.fill_texts(&Field::Key, first, texts.iter().map(|text| properties::get(text, properties::KEYS)));
     view.fill_numbers(&Field::PublishTime, first, messages().map(|bytes| Message::born_timestamp_of(bytes)));
     view.fill_payloads(first, payloads.into_iter());
+    let format = chain.rocketmq_format().map(|format| &**format);
+    view.encodings_mut(first).iter_mut().for_each(|encoding| encoding.format = format);
     let evaluation = evaluate_fn(worker, chain, &view, 0);
     worker.recycle(view);
     let outcomes = match evaluation {

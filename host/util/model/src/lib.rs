@@ -8,6 +8,7 @@
 mod audit;
 mod binding;
 mod candidate;
+mod decoded;
 mod diagnosis;
 mod extension;
 mod gateway;
@@ -25,6 +26,9 @@ use std::time::SystemTime;
 pub use audit::AuditRecord;
 pub use binding::{Binding, Filter};
 pub use candidate::{ComparedVersion, Cost, Diff, Difference, FailureKind, ReplayEvent, VerdictDifference};
+pub use decoded::{
+    DecodedMessage, DecodedMessages, ExplainedDiagnosis, Explanation, PayloadSettings, SchemaWithProperties,
+};
 pub use diagnosis::{Decision, FilterVerdict, MessageDiagnosis, Reevaluation, TraceLine, TraceRecord};
 pub use extension::{
     Extension, ExtensionStatus, LogEntry, LogLine, MissingClass, RefusedFile, Registered, RolledBack,

@@ -78,7 +78,7 @@ pub struct MessageSchema {
     pub definition: Vec<u8>,
 }
 
-mod bytes {
+pub(crate) mod bytes {
     use std::borrow::Cow;
 
     use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -87,12 +87,12 @@ mod bytes {
     #[derive(Serialize, Deserialize)]
     #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "TextOrBase64"))]
     #[serde(untagged)]
-    pub(super) enum Encoded<'a> {
+    pub(crate) enum Encoded<'a> {
         Text(Cow<'a, str>),
         Binary { base64: String },
     }
 
-    pub(super) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
         // A control character would take six bytes in JSON.
         let is_binary = bytes.iter().any(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace());
         let encoded = match str::from_utf8(bytes) {
@@ -102,7 +102,7 @@ mod bytes {
         encoded.serialize(serializer)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
         match Encoded::deserialize(deserializer)? {
             Encoded::Text(text) => Ok(text.into_owned().into_bytes()),
             Encoded::Binary { base64 } => BASE64_STANDARD.decode(base64).map_err(serde::de::Error::custom),
@@ -110,20 +110,20 @@ mod bytes {
     }
 }
 
-mod optional_bytes {
+pub(crate) mod optional_bytes {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     #[derive(Serialize, Deserialize)]
     struct Present(#[serde(with = "super::bytes")] Vec<u8>);
 
-    pub(super) fn serialize<S: Serializer>(
+    pub(crate) fn serialize<S: Serializer>(
         bytes: &Option<Vec<u8>>,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
         bytes.clone().map(Present).serialize(serializer)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<u8>>, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<u8>>, D::Error> {
         Ok(Option::deserialize(from)?.map(|Present(bytes)| bytes))
     }
 }

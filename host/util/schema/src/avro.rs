@@ -4,7 +4,6 @@
 //!
 //! Source: the Avro specification, 1.12.
 
-mod decoder;
 mod resolution;
 
 #[cfg(test)]
@@ -14,38 +13,37 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde_json::{Map, Value};
 
-pub use self::decoder::AvroDecoder;
 pub(crate) use self::resolution::{StepBudget, can_read};
 
 /// Index of a [`Node`].
-type NodeId = usize;
+pub(crate) type NodeId = usize;
 
 /// An Avro schema as a graph. Nodes are in definition order, so equal schemas have equal graphs.
 #[derive(Debug)]
 pub(crate) struct AvroSchema {
-    nodes: Vec<Node>,
-    root: NodeId,
-    aliases: Aliases,
+    pub(crate) nodes: Vec<Node>,
+    pub(crate) root: NodeId,
+    pub(crate) aliases: Aliases,
 }
 
 /// Aliases that map a writer's names to the names in this schema. They do not affect schema equality.
 #[derive(Debug, Default)]
-struct Aliases {
+pub(crate) struct Aliases {
     /// Alias → name of a record, enum or fixed type, both as full names.
-    types: HashMap<String, String>,
+    pub(crate) types: HashMap<String, String>,
     /// Record's full name → field alias → field name.
-    fields: HashMap<String, HashMap<String, String>>,
+    pub(crate) fields: HashMap<String, HashMap<String, String>>,
 }
 
 #[derive(Debug, PartialEq)]
-struct Node {
-    node_type: NodeType,
+pub(crate) struct Node {
+    pub(crate) node_type: NodeType,
     /// Additional attributes, such as logical types and language-specific class names.
-    attributes: BTreeMap<String, Value>,
+    pub(crate) attributes: BTreeMap<String, Value>,
 }
 
 #[derive(Debug, PartialEq)]
-enum NodeType {
+pub(crate) enum NodeType {
     Primitive(Primitive),
     Array(NodeId),
     Map(NodeId),
@@ -56,7 +54,7 @@ enum NodeType {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Primitive {
+pub(crate) enum Primitive {
     Null,
     Boolean,
     Int,
@@ -68,10 +66,10 @@ enum Primitive {
 }
 
 #[derive(Debug, PartialEq)]
-struct Field {
-    name: String,
-    schema: NodeId,
-    default: Option<Value>,
+pub(crate) struct Field {
+    pub(crate) name: String,
+    pub(crate) schema: NodeId,
+    pub(crate) default: Option<Value>,
     attributes: BTreeMap<String, Value>,
 }
 

@@ -29,7 +29,9 @@ pub fn split(schema: &Schema) -> Result<(Schema, Schema), SchemaError> {
             Some(name) => serde_json::from_value(Value::from(name.as_str()))
                 .map_err(|_unknown_type| invalid(&format!("unknown schema type {name:?}")))?,
         };
-        Ok(Schema { kind, data: data.to_owned(), ..Schema::default() })
+        let properties = schema.properties.get(&format!("{which}.schema.properties"));
+        let properties = properties.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
+        Ok(Schema { kind, data: data.to_owned(), properties })
     };
     Ok((part("key")?, part("value")?))
 }

@@ -1,12 +1,14 @@
 //! Pulsar schema types.
 
+use std::sync::LazyLock;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A schema type. Serialized with the names of Pulsar's admin API and numbered as in its binary protocol.
 ///
 /// Source: `SchemaType`, and `Schema.Type` of `PulsarApi.proto`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 #[expect(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum SchemaKind {
@@ -81,6 +83,13 @@ impl SchemaKind {
     #[must_use]
     pub fn number(self) -> i32 {
         self as i32
+    }
+
+    /// Returns the type's name in the admin API, such as `AVRO`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        static NAMES: LazyLock<[String; ALL.len()]> = LazyLock::new(|| ALL.map(|kind| kind.to_string()));
+        &NAMES[self as usize]
     }
 
     /// Returns whether definitions of this type are Avro schemas.

@@ -1,4 +1,4 @@
-//! Topic schemas: validation, equality and compatibility checks.
+//! Topic schemas: validation, equality and compatibility checks, and the decoding of payloads.
 //!
 //! This crate works on text and bytes only and knows nothing about topics, storage or protocols. It follows
 //! the rules of the Pulsar broker, so clients that migrate from Pulsar have the same schemas accepted and
@@ -9,11 +9,13 @@
 //! | [`kind`] | Schema types, with Pulsar's names and numbers |
 //! | [`compatibility`] | Validation and compatibility checks |
 //! | `parsed` | A schema with its lazily parsed definition |
-//! | `avro` | Avro schema parsing and resolution, and decoding of Avro data |
+//! | `avro` | Avro schema parsing and resolution |
 //! | [`key_value`] | Layout of key/value schemas |
+//! | [`decode`] | Payloads and keys as values |
 
 mod avro;
 pub mod compatibility;
+pub mod decode;
 pub mod key_value;
 pub mod kind;
 mod parsed;
@@ -22,12 +24,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use avro::AvroDecoder;
 pub use compatibility::{Compatibility, SchemaError};
 pub use kind::SchemaKind;
 
 /// The schema of a topic's messages, as declared by a client.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Schema {
     /// The schema type.
     pub kind: SchemaKind,
@@ -38,6 +39,14 @@ pub struct Schema {
     /// Properties that the client attached to the schema.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub properties: BTreeMap<String, String>,
+}
+
+impl Schema {
+    /// Returns the size of the definition and the properties, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.data.len() + self.properties.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
+    }
 }
 
 /// Serializes a definition as a string if it is valid UTF-8, which is nearly always the case, and as bytes

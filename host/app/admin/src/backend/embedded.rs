@@ -12,7 +12,7 @@ use weir_filter::Binding;
 use weir_inspect::{Diagnosis, Inspector, Replay, Start};
 use weir_listing::{AcceptedQuery, ListResponse, Listing};
 use weir_model::GatewayDetails;
-use weir_pipeline::SubscriptionFilterStats;
+use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
 use weir_types::access::Permission;
 use weir_types::{Mode, NamespaceName, Position, SeekTo, TopicName};
 
@@ -121,6 +121,10 @@ impl Backend for EmbeddedBackend {
             Start::Since(millis) => SeekTo::PublishTime(millis),
         };
         self.broker.topic(topic, false).await?.replay(subscription.map(str::to_owned), from).await
+    }
+
+    fn schema_source(&self) -> Arc<dyn SchemaSource> {
+        self.broker.schema_source()
     }
 
     async fn first_unacknowledged(

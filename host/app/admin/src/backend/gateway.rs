@@ -10,7 +10,7 @@ use weir_filter::Binding;
 use weir_inspect::{Diagnosis, Inspector, Replay, Start};
 use weir_listing::{AcceptedQuery, ListResponse};
 use weir_model::{GatewayDetails, GatewaySubscription};
-use weir_pipeline::SubscriptionFilterStats;
+use weir_pipeline::{SchemaSource, SubscriptionFilterStats};
 use weir_pulsar_gateway::Gateway;
 use weir_types::access::Permission;
 use weir_types::{Mode, NamespaceName, Position, SeekTo, TopicName};
@@ -112,6 +112,10 @@ impl Backend for GatewayBackend {
         start: Start,
     ) -> Result<Replay, BrokerError> {
         Ok(self.0.replay(topic, subscription, start).await?)
+    }
+
+    fn schema_source(&self) -> Arc<dyn SchemaSource> {
+        self.0.schema_source()
     }
 
     async fn first_unacknowledged(

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use weir_registry::ConfiguredExtension;
 use weir_runtime::{CapturedLine, LogCapture, take_last_warning};
 use weir_types::clock::Stopwatch;
-use weir_types::{CallFailure, CallFailureKind, MessageFilter, Messages, Verdict};
+use weir_types::{CallFailure, CallFailureKind, Explanation, MessageFilter, Messages, Verdict};
 
 use super::sample::Sample;
 
@@ -36,6 +36,7 @@ pub(super) struct Outcome {
     pub(super) batch_verdict: Option<Verdict>,
     pub(super) failure: Option<CallFailure>,
     pub(super) logs: Vec<CapturedLine>,
+    pub(super) explanation: Option<Explanation>,
     /// The active time of the call, or `None` if the whole call failed.
     duration: Option<Duration>,
 }
@@ -52,6 +53,8 @@ pub(super) struct Evaluation {
     pub(super) outcomes: Vec<Outcome>,
     /// `None` if no message got a verdict, and an error if a batched call failed.
     pub(super) cost: Result<Option<Cost>, CallFailure>,
+    /// What the filter finds when it compares itself with the schema of the last sample.
+    pub(super) warnings: Vec<String>,
 }
 
 pub(super) struct Evaluator {
@@ -74,9 +77,10 @@ impl Evaluator {
         let mut instance = None;
         let outcomes = (0..self.samples.len()).map(|index| self.evaluate_alone(index, &mut instance));
         let mut outcomes = outcomes.collect::<anyhow::Result<Vec<_>>>()?;
-        drop(instance);
+        let warnings =
+            instance.zip(self.samples.last()).map(|(filter, sample)| filter.warnings(&sample.format));
         let cost = self.evaluate_together(&mut outcomes);
-        Ok(Evaluation { outcomes, cost })
+        Ok(Evaluation { outcomes, cost, warnings: warnings.unwrap_or_default() })
     }
 
     /// As in the server, a failed call discards its instance. Unless it missed the deadline, a call that fails on a
@@ -94,6 +98,7 @@ impl Evaluator {
         let (batch, mut stopwatch) = (self.batch(&[index]), self.stopwatch());
         let result = self.call(&mut *instance, &batch);
         let (duration, logs) = (stopwatch.lap(), self.log.take());
+        let explanation = result.is_ok().then(|| instance.explain(&batch.messages, 0)).flatten();
         let (verdict, failure, duration) = match result {
             Ok(verdicts) => {
                 *used = Some(instance);
@@ -120,7 +125,7 @@ impl Evaluator {
                 return Ok(outcome);
             }
         };
-        Ok(Outcome { verdict, batch_verdict: None, failure, logs, duration })
+        Ok(Outcome { verdict, batch_verdict: None, failure, logs, explanation, duration })
     }
 
     /// Records the verdicts of batched calls, and measures their cost on the messages that do not fail.

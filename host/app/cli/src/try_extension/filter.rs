@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::bail;
 use serde::Serialize;
 use tokio::sync::watch;
+use weir_model::Explanation;
 use weir_registry::ConfiguredExtension;
 use weir_runtime::CapturedLine;
 use weir_types::{Field, Kind, Verdict};
@@ -14,6 +15,7 @@ use super::evaluate::{Cost, Evaluation, Evaluator, Outcome};
 use super::report::{self, Failure};
 use super::sample::{Origin, Sample, VerdictName};
 use super::{LocalExtension, divert_stdout};
+use crate::message::explanation_lines;
 use crate::{Format, output};
 
 /// A call to native code counts as hung once it has exceeded its deadline by this much.
@@ -39,6 +41,8 @@ struct MessageResult<'a> {
     matches: Option<bool>,
     logs: Vec<CapturedLine>,
     failure: Option<Failure>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    explanation: Option<Explanation>,
     nanos_per_message: Option<u64>,
 }
 
@@ -48,7 +52,7 @@ pub(super) async fn run(
     format: Format,
 ) -> anyhow::Result<()> {
     let (filter, samples) = (extension.configured(Kind::Filter)?, Arc::from(samples));
-    let Evaluation { outcomes, cost } = evaluate(extension, &filter, &samples).await?;
+    let Evaluation { outcomes, cost, warnings } = evaluate(extension, &filter, &samples).await?;
     let per_message = cost.as_ref().ok().and_then(Option::as_ref).map(|cost| cost.per_message);
     let results: Vec<_> = samples
         .iter()
@@ -80,6 +84,7 @@ pub(super) async fn run(
             output::note(&format!("the filter reads the property {name:?}, which no message has"));
         }
     }
+    warnings.iter().for_each(|warning| output::note(&format!("warning: {warning}")));
     report::check_expectations(results.iter().map(|result| (result.origin, result.matches)))
 }
 
@@ -126,6 +131,7 @@ impl<'a> MessageResult<'a> {
             matches: sample.expect.map(|expected| expected == verdict && batch_verdict.is_none()),
             logs: outcome.logs,
             failure: outcome.failure.map(Failure::from),
+            explanation: outcome.explanation,
             nanos_per_message: per_message.and_then(|time| time.as_nanos().try_into().ok()),
         }
     }
@@ -139,6 +145,14 @@ impl<'a> MessageResult<'a> {
             format!("{:width$}  {verdict:6}  {}", self.origin.to_string(), preview(sample)).trim_end(),
         );
         report::print_details(&self.logs, self.failure.as_ref());
+        // An accepted message is explained only if it is a surprise.
+        if let Some(explanation) =
+            self.explanation.as_ref().filter(|it| it.condition.is_some() || self.matches == Some(false))
+        {
+            explanation_lines(explanation)
+                .iter()
+                .for_each(|line| output::line_if_open(&format!("    {line}")));
+        }
         if let Some(verdict) = self.batch_verdict {
             report::print_detail(
                 "in a batch",
@@ -160,9 +174,9 @@ fn name(verdict: Verdict) -> VerdictName {
     }
 }
 
-fn preview(Sample { properties, payload, .. }: &Sample) -> String {
+fn preview(sample @ Sample { properties, payload, .. }: &Sample) -> String {
     let properties: String = properties.iter().map(|(name, value)| format!("{name}={value} ")).collect();
-    let text = match str::from_utf8(payload) {
+    let text = match sample.decoded_payload().as_deref().map_or_else(|| str::from_utf8(payload), Ok) {
         Ok(text) => format!("{properties}{text}"),
         Err(_binary) => format!("{properties}({}, binary)", output::format_size(payload.len() as u64)),
     };

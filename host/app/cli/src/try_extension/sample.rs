@@ -1,19 +1,23 @@
 //! Sample messages, from input lines or from a topic.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::SystemTime;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use weir_client::Admin;
 use weir_client::admin::MessageQuery;
-use weir_schema::SchemaKind;
-use weir_types::message::DeliveryContext;
+use weir_client::admin::model::DecodedMessage;
+use weir_schema::decode::{Format, FormatSpec, PayloadSettings};
+use weir_schema::{Schema, SchemaKind};
+use weir_types::message::{DeliveryContext, Encoding};
 use weir_types::{Field, Messages, TopicName};
 
 use super::InputLine;
+use super::formats::{schema_of, settings_of};
 use crate::output;
 use crate::produce::json_line::{Content, parse_message};
 
@@ -67,15 +71,12 @@ pub(super) struct Sample {
     publish_time: i64,
     event_time: Option<i64>,
     sequence_id: i64,
-    schema: Option<Schema>,
+    /// As in the server, messages share their format, which makes their schema cheaper to pass.
+    pub(super) format: Arc<Format>,
+    schema_version: i64,
+    is_null: bool,
+    key_is_base64: bool,
     delivery: Delivery,
-}
-
-#[derive(Clone, Debug)]
-struct Schema {
-    kind: String,
-    definition: Bytes,
-    version: i64,
 }
 
 #[derive(Debug, Default)]
@@ -95,7 +96,9 @@ struct SampleLine {
     payload_base64: Option<String>,
     properties: BTreeMap<String, String>,
     expect: Option<VerdictName>,
+    tombstone: bool,
     key: Option<String>,
+    key_base64: Option<String>,
     ordering_key: Option<Content>,
     ordering_key_base64: Option<String>,
     topic: Option<TopicName>,
@@ -106,7 +109,10 @@ struct SampleLine {
     schema_type: Option<SchemaKind>,
     schema_definition: Option<Content>,
     schema_definition_base64: Option<String>,
+    schema_properties: BTreeMap<String, String>,
     schema_version: Option<i64>,
+    /// The definition of the topic's latest schema, which has the same type.
+    latest_schema_definition: Content,
     subscription: Option<String>,
     subscription_properties: BTreeMap<String, String>,
     consumer: Option<String>,
@@ -119,48 +125,63 @@ struct SampleLine {
 }
 
 /// Parses the input of a filter.
-pub(super) fn parse(lines: &[InputLine], subscription: &str) -> anyhow::Result<Vec<Sample>> {
-    let (mut samples, mut definitions) = (Vec::new(), BTreeSet::new());
-    for (index, line) in (0..).zip(lines) {
-        let mut sample = parse_line(line, index, subscription).with_context(|| Origin::Line(line.number))?;
-        // As in the server, messages share their schema, which makes it cheaper to pass.
-        if let Some(Schema { definition, .. }) = &mut sample.schema {
-            match definitions.get(&*definition) {
-                Some(shared) => *definition = Bytes::clone(shared),
-                None => drop(definitions.insert(definition.clone())),
-            }
-        }
-        samples.push(sample);
-    }
-    Ok(samples)
+pub(super) fn parse(
+    lines: &[InputLine],
+    subscription: &str,
+    settings: Option<&Arc<PayloadSettings>>,
+) -> anyhow::Result<Vec<Sample>> {
+    let sample = |(index, line)| {
+        parse_line(line, index, subscription, settings).with_context(|| Origin::Line(line.number))
+    };
+    (0..).zip(lines).map(sample).collect()
 }
 
-fn parse_line(input: &InputLine, index: i64, subscription: &str) -> anyhow::Result<Sample> {
+fn parse_line(
+    input: &InputLine,
+    index: i64,
+    subscription: &str,
+    settings: Option<&Arc<PayloadSettings>>,
+) -> anyhow::Result<Sample> {
     let line: SampleLine = parse_message(&input.text)?;
     let definition = line
         .schema_definition
         .unwrap_or_default()
         .or_base64(line.schema_definition_base64, "schema-definition")?;
-    let schema = match line.schema_type {
-        None if definition.is_some() || line.schema_version.is_some() => {
+    let latest = line.latest_schema_definition.or_base64(None, "latest-schema-definition")?;
+    let has_details = definition.is_some() || latest.is_some() || !line.schema_properties.is_empty();
+    let writer = match line.schema_type {
+        None if has_details || line.schema_version.is_some() => {
             bail!("a schema needs a schema-type, such as \"AVRO\" or \"JSON\"")
         }
         None | Some(SchemaKind::None) => None,
-        Some(SchemaKind::Avro) if line.payload.is_object() => {
-            bail!("an AVRO payload is binary; give it as payload-base64")
+        Some(kind @ (SchemaKind::Avro | SchemaKind::Protobuf | SchemaKind::ProtobufNative))
+            if line.payload.is_object() =>
+        {
+            bail!("a payload of the schema type {kind} is binary; give it as payload-base64")
         }
         Some(kind) => Some(Schema {
-            kind: kind.to_string(),
-            definition: definition.unwrap_or_default(),
-            version: line.schema_version.unwrap_or(0),
+            kind,
+            data: definition.unwrap_or_default().into(),
+            properties: line.schema_properties,
         }),
     };
+    let latest =
+        writer.clone().map(|writer| Schema { data: latest.map_or(writer.data, Vec::from), ..writer });
+    let spec = FormatSpec {
+        writer: writer.map(Arc::new),
+        latest: latest.map(Arc::new),
+        settings: settings.cloned(),
+    };
+    let payload = line.payload.or_base64(line.payload_base64, "payload")?;
+    ensure!(payload.is_none() || !line.tombstone, "a tombstone has no payload");
+    ensure!(line.key.is_none() || line.key_base64.is_none(), "key and key-base64 are mutually exclusive");
     Ok(Sample {
         origin: Origin::Line(input.number),
         expect: line.expect,
-        payload: line.payload.or_base64(line.payload_base64, "payload")?.unwrap_or_default(),
+        payload: payload.unwrap_or_default(),
         properties: line.properties,
-        key: line.key,
+        key_is_base64: line.key_base64.is_some(),
+        key: line.key.or(line.key_base64),
         ordering_key: line
             .ordering_key
             .unwrap_or_default()
@@ -172,7 +193,9 @@ fn parse_line(input: &InputLine, index: i64, subscription: &str) -> anyhow::Resu
             .unwrap_or_else(|| weir_model::timestamp(SystemTime::now()).cast_signed()),
         event_time: line.event_time,
         sequence_id: line.sequence_id.unwrap_or(index),
-        schema,
+        format: Format::cached(spec),
+        schema_version: line.schema_version.unwrap_or(0),
+        is_null: line.tombstone,
         delivery: Delivery {
             subscription: line.subscription.unwrap_or_else(|| subscription.to_owned()),
             subscription_properties: line.subscription_properties,
@@ -191,8 +214,9 @@ pub(super) async fn fetch(
     topic: &str,
     count: u64,
     subscription: &str,
+    settings: Option<Arc<PayloadSettings>>,
 ) -> anyhow::Result<Vec<Sample>> {
-    let page = admin.messages(&MessageQuery::new(topic).count(count)).await?;
+    let page = admin.decoded_messages(&MessageQuery::new(topic).count(count)).await?;
     if page.unreadable > 0 {
         output::note(&format!(
             "{} not be decoded",
@@ -205,34 +229,50 @@ pub(super) async fn fetch(
     if page.messages.is_empty() {
         bail!("{topic} has no stored messages to evaluate");
     }
-    let schemas: Vec<Schema> = page
-        .schemas
-        .into_iter()
-        .map(|schema| Schema {
-            kind: schema.kind,
-            definition: schema.definition.into(),
-            version: schema.version,
-        })
-        .collect();
-    let samples = page.messages.into_iter().map(|message| Sample {
-        origin: Origin::Id(message.id),
-        expect: None,
-        payload: message.payload.into(),
-        properties: message.properties,
-        key: message.key,
-        ordering_key: message.ordering_key.map(Bytes::from),
-        topic: message.topic,
-        producer: message.producer,
-        publish_time: message.publish_time,
-        event_time: message.event_time,
-        sequence_id: message.sequence_id,
-        schema: schemas.iter().find(|schema| Some(schema.version) == message.schema_version).cloned(),
-        delivery: Delivery { subscription: subscription.to_owned(), ..Delivery::default() },
-    });
+    let schemas = page.schemas.into_iter().map(|schema| Ok((schema.schema.version, schema_of(schema)?)));
+    let schemas: BTreeMap<_, _> = schemas.collect::<anyhow::Result<_>>()?;
+    let latest = page.latest_schema.map(schema_of).transpose()?;
+    let settings = settings.map(Ok).or_else(|| page.payload_settings.map(settings_of)).transpose()?;
+    let format = |version: Option<i64>| {
+        let writer = version.and_then(|version| schemas.get(&version).cloned());
+        Format::cached(FormatSpec { writer, latest: latest.clone(), settings: settings.clone() })
+    };
+    let samples = page.messages.into_iter().map(
+        |DecodedMessage { stored: message, tombstone, key_is_base64, .. }| Sample {
+            origin: Origin::Id(message.id),
+            expect: None,
+            payload: message.payload.into(),
+            properties: message.properties,
+            key: message.key,
+            ordering_key: message.ordering_key.map(Bytes::from),
+            topic: message.topic,
+            producer: message.producer,
+            publish_time: message.publish_time,
+            event_time: message.event_time,
+            sequence_id: message.sequence_id,
+            format: format(message.schema_version),
+            schema_version: message.schema_version.unwrap_or(0),
+            is_null: tombstone,
+            key_is_base64,
+            delivery: Delivery { subscription: subscription.to_owned(), ..Delivery::default() },
+        },
+    );
     Ok(samples.collect())
 }
 
 impl Sample {
+    /// Returns the payload as JSON, if it is not plain text and can be decoded.
+    pub(super) fn decoded_payload(&self) -> Option<String> {
+        let FormatSpec { writer, latest, settings } = self.format.spec();
+        let kind = writer.as_ref().or(latest.as_ref()).map(|schema| schema.kind);
+        let is_text =
+            matches!(kind, None | Some(SchemaKind::Json | SchemaKind::String)) && settings.is_none();
+        let mut messages = Messages::new([Field::Payload, Field::Encoding].into());
+        self.append_to(&mut messages);
+        let decoded = (self.is_null || !is_text).then(|| messages.decode_to_json(0, [true, false]).ok());
+        decoded.flatten().map(|[payload, _]| payload)
+    }
+
     /// Appends this message to a batch.
     pub(super) fn append_to<'a>(&'a self, messages: &mut Messages<'a>) {
         let (index, mut row) = (messages.len(), messages.row());
@@ -245,11 +285,13 @@ impl Sample {
         self.key.iter().for_each(|key| row.text(&Field::Key, key));
         self.ordering_key.iter().for_each(|key| row.bytes(&Field::OrderingKey, key));
         self.event_time.iter().for_each(|time| row.number(&Field::EventTime, *time));
-        if let Some(Schema { kind, definition, version }) = &self.schema {
-            row.text(&Field::SchemaType, kind);
-            row.bytes(&Field::SchemaDefinition, definition);
-            row.number(&Field::SchemaVersion, *version);
+        if let Some(Schema { kind, data, .. }) = self.format.spec().writer.as_deref() {
+            row.text(&Field::SchemaType, kind.name());
+            row.bytes(&Field::SchemaDefinition, data);
+            row.number(&Field::SchemaVersion, self.schema_version);
         }
+        let Self { is_null, key_is_base64, .. } = *self;
+        messages.encodings_mut(index).fill(Encoding { format: Some(&self.format), is_null, key_is_base64 });
         let delivery = &self.delivery;
         let context = DeliveryContext {
             subscription: Some(&delivery.subscription),
@@ -274,7 +316,7 @@ mod tests {
         "redelivery-count": 4, "schema-type": "AVRO", "schema-definition": {"type": "int"}, "schema-version": 5}"#;
 
     fn sample(text: &str) -> anyhow::Result<Sample> {
-        Ok(parse(&[InputLine { number: 9, text: text.to_owned() }], "try")?.remove(0))
+        Ok(parse(&[InputLine { number: 9, text: text.to_owned() }], "try", None)?.remove(0))
     }
 
     #[test]
@@ -303,7 +345,7 @@ mod tests {
         let samples = ["{}", FULL].map(|text| sample(text).unwrap());
         let mut messages = Messages::new(expected.iter().map(|(field, _)| field.clone()).collect());
         samples.iter().for_each(|sample| sample.append_to(&mut messages));
-        for (name, field) in Field::NAMED {
+        for (name, field) in Field::NAMED.into_iter().filter(|(name, _)| !name.starts_with("decoded-")) {
             assert!(messages.fields().contains(&field), "an input line cannot set {name}");
         }
         for (column, (field, cell)) in expected.iter().enumerate() {
@@ -323,6 +365,7 @@ mod tests {
             (r#"{"schema-version": 1}"#, "needs a schema-type"),
             (r#"{"schema-type": "avro"}"#, "`AVRO`"),
             (r#"{"schema-type": "AVRO", "payload": {}}"#, "give it as payload-base64"),
+            (r#"{"tombstone": true, "payload": ""}"#, "has no payload"),
             ("[1]", "found an array"),
         ] {
             let error = format!("{:#}", sample(text).unwrap_err());

@@ -123,15 +123,15 @@ fn has_non_finite(value: &Value) -> bool {
 
 /// Removes each value that does not parse from `table`, and returns the keys and reasons in order.
 ///
-/// The list of bindings is removed as a whole, because bindings are identified by their index.
+/// A list of bindings or payloads is removed as a whole, because its entries are identified by their index.
 pub(super) fn remove_invalid(table: &mut Table) -> Vec<(String, String)> {
     let sections = defaults();
     let mut problems: Vec<(String, String)> = Vec::new();
     let mut valid = Table::new();
     for (name, value) in std::mem::take(table) {
-        if let ("bindings", Value::Array(bindings)) = (name.as_str(), &value) {
+        if let (list @ ("bindings" | "payloads"), Value::Array(entries)) = (name.as_str(), &value) {
             let before = problems.len();
-            bindings.iter().enumerate().for_each(|(i, binding)| check_binding(i, binding, &mut problems));
+            entries.iter().enumerate().for_each(|(i, entry)| check_entry(list, i, entry, &mut problems));
             if problems.len() == before {
                 valid.insert(name, value);
             }
@@ -163,15 +163,15 @@ pub(super) fn remove_invalid(table: &mut Table) -> Vec<(String, String)> {
     problems
 }
 
-/// Checks each key of a binding separately, then the whole binding, which detects missing keys.
-fn check_binding(i: usize, binding: &Value, problems: &mut Vec<(String, String)>) {
-    let path = ["bindings".to_owned(), format!("[{i}]")];
-    let read = |binding| parse(&Table::from_iter([("bindings".to_owned(), Value::Array(vec![binding]))]));
+/// Checks each key of an entry separately, then the whole entry, which detects missing keys.
+fn check_entry(list: &str, i: usize, entry: &Value, problems: &mut Vec<(String, String)>) {
+    let path = [list.to_owned(), format!("[{i}]")];
+    let read = |entry| parse(&Table::from_iter([(list.to_owned(), Value::Array(vec![entry]))]));
     let before = problems.len();
-    for (key, value) in binding.as_table().into_iter().flatten() {
+    for (key, value) in entry.as_table().into_iter().flatten() {
         let mut single = Table::new();
         // `filters` is required for any binding to parse.
-        single.insert("filters".to_owned(), Value::Array(Vec::new()));
+        single.extend((list == "bindings").then(|| ("filters".to_owned(), Value::Array(Vec::new()))));
         single.insert(key.clone(), value.clone());
         if let Err(error) = read(Value::Table(single)) {
             let path = [&path[..], std::slice::from_ref(key)].concat();
@@ -179,7 +179,7 @@ fn check_binding(i: usize, binding: &Value, problems: &mut Vec<(String, String)>
         }
     }
     if problems.len() == before
-        && let Err(error) = read(binding.clone())
+        && let Err(error) = read(entry.clone())
     {
         problems.push((dotted(&path), describe_error(&path, error.message())));
     }

@@ -51,7 +51,7 @@ pub(super) fn classify(name: &str) -> VariableKind {
         return VariableKind::Unrelated;
     }
     let section = rest.split('_').next().unwrap_or_default();
-    if matches!(section, "EXTENSIONS" | "BINDINGS") {
+    if matches!(section, "EXTENSIONS" | "BINDINGS" | "PAYLOADS") {
         let section = section.to_ascii_lowercase();
         return VariableKind::Misspelled(format!(
             "is not a known variable: {section} can only be set in the configuration file or with \

@@ -198,6 +198,9 @@ pub(super) fn problems(config: &Config) -> Vec<(String, String)> {
         findings.config(&key("config"), extension.config.as_ref());
     }
     bindings(config, &mut findings);
+    for (i, entry) in config.payloads.iter().enumerate() {
+        entry.rule().err().into_iter().for_each(|reason| findings.add(&format!("payloads[{i}]"), reason));
+    }
     findings.0
 }
 

@@ -124,7 +124,8 @@ impl Server {
             extensions.directory_was_missing(&config.plugins.directory);
         }
         let shadows = Shadows::new(Arc::clone(&extensions), config.plugins.shadow_share.0);
-        let bindings = Arc::new(Bindings::with_shadows(shadows));
+        let payload_rules = config.payload_rules().map_err(|reason| anyhow!(reason))?;
+        let bindings = Arc::new(Bindings::with_shadows(shadows).with_payload_rules(payload_rules));
         let class = config.listing.class.clone();
         let from_file = config.bindings().map_err(|reason| anyhow!(reason))?;
         let choices = Choices::new(store.records(), Arc::clone(&bindings));

@@ -71,7 +71,8 @@ fn configured(config: &Config) -> BTreeMap<String, String> {
     let classes = config.extensions.iter().filter_map(|(class, extension)| {
         Some((format!("extensions.\"{class}\".config"), canonical(extension.config.clone()?)))
     });
-    classes.chain(sections.map(|(name, value)| (name.to_owned(), canonical(value)))).collect()
+    let payloads = config.payloads_summary().map(|summary| ("[[payloads]]".to_owned(), summary));
+    classes.chain(payloads).chain(sections.map(|(name, value)| (name.to_owned(), canonical(value)))).collect()
 }
 
 /// Withdraws the instance's report if its startup fails, so that the others neither wait for it nor warn of it.

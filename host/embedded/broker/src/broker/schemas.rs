@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use weir_pipeline::SchemaSource;
 use weir_schema::Schema;
 use weir_types::TopicName;
 
@@ -11,6 +12,11 @@ use crate::schemas::{SchemaRegistry, TopicSchema};
 use crate::tasks::blocking;
 
 impl Broker {
+    /// Returns the schemas as filters see them.
+    pub fn schema_source(&self) -> Arc<dyn SchemaSource> {
+        self.context().schemas.clone()
+    }
+
     async fn with_schemas<T: Send + 'static>(
         &self,
         topic: &TopicName,

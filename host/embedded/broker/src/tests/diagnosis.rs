@@ -103,7 +103,7 @@ async fn reevaluation_is_a_dry_run() {
         (sent[2], None, OutcomeKind::Withheld, "not-asked"),
     ] {
         let again = topic.reevaluate("s", position, index).await.unwrap();
-        let Reevaluation::Evaluated(decision) = again else { panic!("{again:?}") };
+        let Reevaluation::Evaluated(decision, _) = again else { panic!("{again:?}") };
         assert_eq!(
             (decision.outcome, decision.verdicts().next().unwrap().1),
             (outcome, verdict),

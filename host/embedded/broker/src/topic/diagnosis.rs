@@ -56,9 +56,15 @@ impl Topic {
             let chain = chain.pin();
             let chunks = subscription.following_chunks(&entry)?;
             let task = dry_run_task(entry, Indexes::Only([index].into()), chunks);
-            let batch =
-                subscription.evaluator(EvaluationPurpose::DryRun).run(worker, Some(&chain), vec![task]);
-            Ok(Reevaluation::of(&batch.records, batch.result.paused, MessagePosition { position, index }))
+            let evaluator = subscription.evaluator(EvaluationPurpose::DryRun);
+            let (batch, explanations) =
+                worker.explaining(|worker| evaluator.run(worker, Some(&chain), vec![task]));
+            Ok(Reevaluation::of(
+                &batch.records,
+                batch.result.paused,
+                MessagePosition { position, index },
+                explanations,
+            ))
         };
         self.core.context.inspector.dry_runs.run(work).await
     }

@@ -42,7 +42,7 @@ impl InstanceCache {
     /// Caches an instance for the next batch, and drops the instances of unloaded versions.
     pub(super) fn put(&mut self, filter: &Arc<ConfiguredExtension>, instance: Box<dyn MessageFilter>) {
         self.uses += 1;
-        let is_built_in = filter.identity().sha256.is_empty();
+        let is_built_in = filter.is_built_in();
         // The entry persists between calls to avoid updating a reference count that all threads share.
         let new =
             || CachedInstance { instance: None, filter: Arc::downgrade(filter), is_built_in, last_use: 0 };

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::MutexGuard;
 use weir_registry::{ConfiguredExtension, Unavailable};
 use weir_runtime::LogContext;
+use weir_schema::decode::Format;
 use weir_types::{ClassName, Field, Messages};
 
 use super::outcome::{PauseReason, Paused};
@@ -78,6 +79,19 @@ impl Pinned {
     /// Returns whether a component reads this field.
     pub fn is_read_by_component(&self, field: &Field) -> bool {
         self.resolved.callable().any(|filter| filter.is_component() && filter.reads().contains(field))
+    }
+
+    /// Returns the decoder for a RocketMQ group's messages, unless they are JSON.
+    pub fn rocketmq_format(&self) -> Option<&Arc<Format>> {
+        self.chain.rocketmq_format.as_ref()
+    }
+
+    /// Returns likely mistakes in the built-in filters, for a topic whose latest schema has this format. Blocks.
+    pub fn warnings(&self, format: &Format) -> Vec<String> {
+        let filters = self.resolved.filters.iter().flatten().map(|called| &called.filter);
+        let instances =
+            filters.filter(|filter| filter.is_built_in()).filter_map(|filter| filter.filter().ok());
+        instances.flat_map(|instance| instance.warnings(format)).collect()
     }
 
     /// Returns the subscription name.

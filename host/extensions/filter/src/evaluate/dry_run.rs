@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use weir_registry::ConfiguredExtension;
 use weir_runtime::in_shadow_mode;
-use weir_types::Messages;
+use weir_types::{Explanation, Messages};
 
 use super::Worker;
 use super::batch::Batch;
@@ -129,6 +129,13 @@ impl Worker {
         steps
     }
 
+    /// Runs `work`, which is a [dry run](Self::evaluate_dry_run) of one message. Also returns the explanations of the
+    /// filters that the message reaches and that have one.
+    pub fn explaining<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> (T, Vec<Explanation>) {
+        self.explanations = Some(Vec::new());
+        (work(self), self.explanations.take().unwrap_or_default())
+    }
+
     /// Like [`evaluate`](Self::evaluate), as a dry run: returns what the chain would decide now. A version on
     /// trial is called without its fallback, and an open circuit breaker is ignored.
     pub fn evaluate_dry_run(&mut self, chain: &Pinned, messages: &Messages<'_>) -> Evaluation {
@@ -144,6 +151,11 @@ impl Worker {
                 Ok(CallableFilter { filter, .. }) if chain.is_disabled(filter) => batch.skip_hung(filter),
                 Ok(CallableFilter { filter, .. }) => {
                     let (results, _took) = self.caller.evaluate_uncounted(filter, messages, &batch.rows);
+                    if let Some(explanations) = self.explanations.as_mut().filter(|_| filter.is_built_in()) {
+                        explanations.extend(
+                            filter.filter().ok().and_then(|mut it| it.explain(messages, batch.rows[0])),
+                        );
+                    }
                     batch.apply(filter, filter_index, chain.on_failure(), results);
                     Ok(())
                 }

@@ -22,6 +22,8 @@ pub(super) struct Projection {
     pub(super) reads_more: bool,
     pub(super) reads_delivery_context: bool,
     pub(super) reads_payload: bool,
+    pub(super) reads_encoding: bool,
+    pub(super) key_column: Option<usize>,
 }
 
 pub(super) struct ProjectedProperty {
@@ -50,7 +52,17 @@ impl Projection {
         let reads_more = dense.iter().any(|(field, _)| !field.is_in_delivery_context());
         let reads_delivery_context = fields.iter().any(Field::is_in_delivery_context);
         let reads_payload = fields.contains(&Field::Payload);
-        Self { properties, dense, reads_more, reads_delivery_context, reads_payload }
+        let reads_encoding = fields.contains(&Field::Encoding);
+        let key_column = fields.iter().position(|field| *field == Field::Key);
+        Self {
+            properties,
+            dense,
+            reads_more,
+            reads_delivery_context,
+            reads_payload,
+            reads_encoding,
+            key_column,
+        }
     }
 }
 

@@ -226,7 +226,7 @@ impl Service {
         let chain = match selector {
             GroupSelector::Class(chain) => chain,
             GroupSelector::Expression(selection) => {
-                return Ok(Reevaluation::Evaluated(decision_of(&selection, &message)));
+                return Ok(Reevaluation::Evaluated(decision_of(&selection, &message), Vec::new()));
             }
             GroupSelector::Missing(reason) => return Ok(Reevaluation::Paused(reason)),
             GroupSelector::Unknown => {
@@ -239,11 +239,15 @@ impl Service {
             let dry_run = |worker: &mut Worker, chain: &_, messages: &weir_types::Messages<'_>, _first| {
                 worker.evaluate_dry_run(chain, messages)
             };
-            match evaluate(worker, dry_run, &chain.pin(), &topic, &[&message], limit) {
-                Ok((_, verdicts)) => to_batch_record(&verdicts, [0])
-                    .find(0)
-                    .map_or(Reevaluation::Deleted, Reevaluation::Evaluated),
-                Err(paused) => Reevaluation::Paused(paused.reason.to_string()),
+            match worker
+                .explaining(|worker| evaluate(worker, dry_run, &chain.pin(), &topic, &[&message], limit))
+            {
+                (Ok((_, verdicts)), explanations) => {
+                    to_batch_record(&verdicts, [0]).find(0).map_or(Reevaluation::Deleted, |decision| {
+                        Reevaluation::Evaluated(decision, explanations)
+                    })
+                }
+                (Err(paused), _) => Reevaluation::Paused(paused.reason.to_string()),
             }
         };
         Ok(self.options.decisions.dry_run(work).await?)

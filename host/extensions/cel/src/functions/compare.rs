@@ -1,0 +1,180 @@
+//! Equality and order.
+
+#![expect(clippy::needless_pass_by_value, reason = "the library's signature")]
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+
+use cel::ExecutionError;
+use cel::common::types::{CelList, CelMap, CelOptional, Kind};
+use cel::common::value::{CowVal, Val};
+
+use super::{Args, CallResult, wrong_types};
+use crate::budget::{self, BYTES_PER_STEP};
+use crate::failure::refused;
+use crate::time::{self, LIKELY_SECONDS, Moment, Role};
+use crate::value::{self, Digits, Note, alternative, boolean, class, kind, note, readings};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Relation {
+    Ordered(Ordering),
+    /// One of two numbers is NaN.
+    Unordered,
+    /// The types have no common order.
+    Unrelated,
+}
+
+pub(super) fn equals<'b, 'v, const IS_EQUAL: bool>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
+    Ok(boolean(equal(&*args[0], &*args[1])? == IS_EQUAL))
+}
+
+pub(super) fn ordered<'b, 'v, const IS_LESS: bool, const OR_EQUAL: bool>(
+    args: Args<'b, 'v>,
+) -> CallResult<'b, 'v> {
+    match relate(&*args[0], &*args[1])? {
+        Relation::Ordered(Ordering::Equal) => Ok(boolean(OR_EQUAL)),
+        Relation::Ordered(order) => Ok(boolean(order.is_lt() == IS_LESS)),
+        Relation::Unordered => Ok(boolean(false)),
+        Relation::Unrelated => {
+            let [left, right] = [0, 1].map(|index| args[index].get_type().name());
+            Err(refused(format!("cannot compare {left} and {right}")))
+        }
+    }
+}
+
+/// `math.least` and `math.greatest`, of a list or of one number.
+pub(super) fn extreme<'b, 'v, const IS_LEAST: bool>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
+    let name = if IS_LEAST { "math.least" } else { "math.greatest" };
+    let items: Vec<&(dyn Val + 'v)> = match args[0].downcast_ref::<CelList>() {
+        Some(list) => list.iter().map(|item| &**item).collect(),
+        None => vec![&*args[0]],
+    };
+    let mut best = *items.first().ok_or_else(|| refused(format!("{name} needs at least one number")))?;
+    for item in items {
+        match relate(item, best)? {
+            Relation::Ordered(order) if value::is_number(item) => {
+                best = if order.is_ne() && order.is_lt() == IS_LEAST { item } else { best };
+            }
+            _ => return Err(wrong_types(name, &[best, item])),
+        }
+    }
+    Ok(CowVal::Owned(best.clone_as_boxed()))
+}
+
+/// Takes time that is linear in the smaller operand.
+pub(super) fn equal<'v>(left: &(dyn Val + 'v), right: &(dyn Val + 'v)) -> Result<bool, ExecutionError> {
+    if let (Some(left), Some(right)) = (left.downcast_ref::<CelList>(), right.downcast_ref::<CelList>()) {
+        let pairs = left.iter().zip(right.inner()).map(|(left, right)| equal(&**left, &**right));
+        return if left.len() == right.len() { all(pairs) } else { Ok(false) };
+    }
+    if let (Some(left), Some(other)) = (left.downcast_ref::<CelMap>(), right.downcast_ref::<CelMap>()) {
+        let entries =
+            left.iter().map(|(key, left)| match right.as_indexer().map(|right| right.get(key.inner())) {
+                Some(Ok(right)) => equal(&**left, &*right),
+                _ => Ok(false),
+            });
+        return if left.len() == other.len() { all(entries) } else { Ok(false) };
+    }
+    let inner = |value: &'_ (dyn Val + 'v)| {
+        value.downcast_ref::<CelOptional>().is_some_and(|it| it.option().is_some())
+    };
+    if inner(left) && inner(right) {
+        let [left, right] =
+            [left, right].map(|it| it.downcast_ref::<CelOptional>().and_then(CelOptional::option));
+        return left.zip(right).map_or(Ok(false), |(left, right)| equal(left, right));
+    }
+    let is_equal = match relate(left, right)? {
+        Relation::Ordered(order) => order.is_eq(),
+        Relation::Unordered => false,
+        Relation::Unrelated => kind(left) == kind(right) && left.equals(right),
+    };
+    let is_second = |own: &dyn Val, other: &dyn Val| {
+        alternative(own).is_some_and(|second| kind(second) == Kind::String && second.equals(other))
+    };
+    Ok(is_equal || is_second(left, right) || is_second(right, left))
+}
+
+fn all(mut results: impl Iterator<Item = Result<bool, ExecutionError>>) -> Result<bool, ExecutionError> {
+    results.find(|result| !matches!(result, Ok(true))).unwrap_or(Ok(true))
+}
+
+fn relate<'v>(left: &(dyn Val + 'v), right: &(dyn Val + 'v)) -> Result<Relation, ExecutionError> {
+    let (left, right) = readings(left, right);
+    let by_time = match (Moment::of(left), Moment::of(right)) {
+        (Some(_), Some(_))
+            if time::is_native(left) && time::is_native(right) && kind(left) != kind(right) =>
+        {
+            None
+        }
+        (Some(left), Some(right)) => Some(Relation::Ordered(left.nanos.cmp(&right.nanos))),
+        (Some(moment), None) => relate_time(moment, time::is_native(left), right)?,
+        (None, Some(moment)) => {
+            relate_time(moment, time::is_native(right), left)?.map(|relation| match relation {
+                Relation::Ordered(order) => Relation::Ordered(order.reverse()),
+                other => other,
+            })
+        }
+        (None, None) => None,
+    };
+    if let Some(relation) = by_time {
+        return Ok(relation);
+    }
+    if class(left) != class(right) {
+        let is_unnamed =
+            |own, other| matches!(note(own), Some(Note::UnnamedMember)) && kind(other) == Kind::String;
+        if is_unnamed(left, right) || is_unnamed(right, left) {
+            return Err(refused(
+                "the producer wrote an enum as its number, and the schema has only the symbols; compare the number",
+            ));
+        }
+        return Ok(Relation::Unrelated);
+    }
+    Ok(match left.as_comparer().map(|left| left.compare(right)) {
+        Some(Ok(Ordering::Equal)) if value::is_number(left) => {
+            Relation::Ordered(compare_digits(left, right)?)
+        }
+        Some(Ok(order)) => Relation::Ordered(order),
+        Some(Err(_nan)) if value::is_number(left) => Relation::Unordered,
+        _ => Relation::Unrelated,
+    })
+}
+
+/// Relates a time to a value that is none. Returns `None` if their plain values decide.
+fn relate_time(moment: Moment, is_native: bool, other: &dyn Val) -> Result<Option<Relation>, ExecutionError> {
+    let ordered = |nanos: i128| Relation::Ordered(moment.nanos.cmp(&nanos));
+    match value::double(other) {
+        Some(number) if moment.expects_millis() && number != 0.0 && number.abs() < LIKELY_SECONDS.end => {
+            Err(time::unknown_unit())
+        }
+        _ if value::is_number(other) && !is_native => Ok(None),
+        Some(number) if moment.scale(other).is_none() => {
+            Ok(Some(0.0.partial_cmp(&number).map_or(Relation::Unordered, Relation::Ordered)))
+        }
+        _ if value::is_number(other) => Ok(moment.scale(other).map(ordered)),
+        _ if moment.role == Role::Span => Ok(None),
+        _ => match Moment::spelled(other) {
+            None if is_native && kind(other) == Kind::String => {
+                Err(refused("a string that is compared with a timestamp is not an RFC 3339 time"))
+            }
+            spelled => Ok(spelled.map(|spelled| ordered(spelled.nanos))),
+        },
+    }
+}
+
+/// Orders two numbers that are equal as doubles.
+fn compare_digits(left: &dyn Val, right: &dyn Val) -> Result<Ordering, ExecutionError> {
+    fn exact<'b>(number: &'b (dyn Val + '_)) -> Option<&'b Digits> {
+        if let Note::Exact(digits) = note(number)? { Some(digits) } else { None }
+    }
+    fn digits<'b>(number: &'b (dyn Val + '_)) -> Option<Cow<'b, Digits>> {
+        exact(number)
+            .map(Cow::Borrowed)
+            .or_else(|| Some(Cow::Owned(Digits::new(&value::integer(number)?.to_string()))))
+    }
+    if exact(left).or(exact(right)).is_none() {
+        return Ok(Ordering::Equal);
+    }
+    let Some((left, right)) = digits(left).zip(digits(right)) else { return Ok(Ordering::Equal) };
+    budget::charge(left.len().min(right.len()) / BYTES_PER_STEP)?;
+    Ok(left.compare(&right))
+}

@@ -1,0 +1,88 @@
+//! Conversions between types.
+
+#![expect(clippy::needless_pass_by_value, reason = "the library's signature")]
+
+use cel::ExecutionError;
+use cel::common::types::Kind;
+use cel::common::value::{CowVal, Val};
+use weir_schema::decode::NANOS_PER_SECOND;
+
+use super::{Args, CallResult, library, wrong_types};
+use crate::budget;
+use crate::failure::refused;
+use crate::time::{self, Moment, Role};
+use crate::value::{self, Note, alternative, kind, noted};
+
+/// `int`, `uint` or `double`. A time stays one.
+pub(super) fn number<'b, 'v>(name: &str, operand: &(dyn Val + 'v)) -> CallResult<'b, 'v> {
+    let operand = alternative(operand).filter(|second| value::is_number(*second)).unwrap_or(operand);
+    let converted = match (Moment::of(operand), exact_integer(operand)) {
+        (Some(moment), _) => {
+            let millis = time::is_native(operand).then(|| moment.to_millis());
+            let number = library(name, millis.as_deref().unwrap_or(operand))?;
+            let nanos = moment.scale(&*number).unwrap_or(moment.nanos);
+            noted(number, Note::Time(Moment { nanos, ..moment }))
+        }
+        (None, Some(integer)) => library(name, &*integer)?,
+        (None, None) => library(name, operand)?,
+    };
+    Ok(CowVal::Owned(converted))
+}
+
+pub(super) fn string<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
+    let operand = &*args[0];
+    let text =
+        alternative(operand).filter(|second| kind(*second) == Kind::String && kind(operand) != Kind::String);
+    let integer = exact_integer(operand);
+    let text = library("string", text.or(integer.as_deref()).unwrap_or(operand))?;
+    budget::charge_value(&*text)?;
+    Ok(CowVal::Owned(match Moment::of(operand).filter(|_| time::is_native(operand)) {
+        // Released versions gave the milliseconds, which an expression may compare with a property.
+        Some(moment) => noted(text, Note::Also(library("string", &*moment.to_millis())?)),
+        None => text,
+    }))
+}
+
+/// `timestamp`. As in standard CEL, a plain number is seconds.
+pub(crate) fn to_timestamp(operand: &dyn Val) -> Result<Box<dyn Val>, ExecutionError> {
+    let seconds =
+        || Moment { unit: NANOS_PER_SECOND, ..Moment::instant(0) }.scale(operand).map(Moment::instant);
+    match Moment::of(operand).or_else(|| Moment::spelled(operand)).or_else(seconds) {
+        Some(moment) if moment.role != Role::Span => Moment { role: Role::Instant, ..moment }.to_native(),
+        None if kind(operand) == Kind::String => {
+            Err(refused("timestamp(...) expects an RFC 3339 time, such as \"2025-01-31T12:00:00Z\""))
+        }
+        _ => Err(wrong_types("timestamp", &[operand])),
+    }
+}
+
+/// `duration`.
+pub(crate) fn to_duration(operand: &dyn Val) -> Result<Box<dyn Val>, ExecutionError> {
+    match (Moment::of(operand), value::text(operand).map(Moment::parse_span)) {
+        (Some(moment), _) if moment.role != Role::Instant => {
+            Moment { role: Role::Span, ..moment }.to_native()
+        }
+        (_, Some(Some(moment))) => moment.to_native(),
+        (_, Some(None)) => Err(refused("duration(...) expects a duration, such as \"1h30m\"")),
+        _ => Err(wrong_types("duration", &[operand])),
+    }
+}
+
+pub(super) fn calendar<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
+    let operand = &*args[0];
+    match Moment::of(operand).or_else(|| Moment::spelled(operand)) {
+        Some(moment) => moment.to_native().map(CowVal::Owned),
+        None if value::is_number(operand) => Err(refused(
+            "a calendar function needs a time, and a plain number has no unit; write timestamp(seconds) or \
+             (timestamp(0) + milliseconds)",
+        )),
+        None => {
+            Err(refused(format!("a calendar function needs a time, found {}", operand.get_type().name())))
+        }
+    }
+}
+
+/// Returns the integer that a double has rounded.
+fn exact_integer(operand: &dyn Val) -> Option<Box<dyn Val>> {
+    if let Note::Exact(digits) = value::note(operand)? { digits.to_integer() } else { None }
+}

@@ -1,0 +1,113 @@
+//! Lookups in lists and maps. The container is not paid for, so they take constant time, or pay for what they do.
+
+#![expect(clippy::needless_pass_by_value, reason = "the library's signature")]
+
+use std::sync::Arc;
+
+use cel::ExecutionError;
+use cel::common::types::{CelList, CelMap, CelMapKey, CelOptional, Kind};
+use cel::common::value::{CowVal, Val};
+
+use super::compare::equal;
+use super::{Args, CallResult, wrong_types};
+use crate::budget;
+use crate::failure::refused;
+use crate::value::{self, alternative, boolean, is_null, is_unset, kind};
+
+type Found<'b, 'v> = Result<Option<&'b (dyn Val + 'v)>, ExecutionError>;
+
+/// Returns a field of a value, or `None` if the value is not a map or lacks the field.
+pub(crate) fn field<'a>(value: &'a (dyn Val + 'a), name: &'a str) -> Option<&'a (dyn Val + 'a)> {
+    value.downcast_ref::<CelMap>()?.inner().get(&CelMapKey::from(name)).map(|field| &**field)
+}
+
+/// Returns whether it makes sense to ask a value for a field. A null in a message has none, and is no error.
+pub(crate) fn has_fields(value: &dyn Val) -> bool {
+    kind(value) == Kind::Map || (is_null(value) && is_unset(value))
+}
+
+pub(super) fn has<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
+    match unwrap(&*args[0]).0 {
+        Some(operand) if !has_fields(operand) => {
+            Err(refused(format!("has(...) needs an object, found {}", operand.get_type().name())))
+        }
+        operand => Ok(boolean(find_optional(operand, &*args[1])?.is_some())),
+    }
+}
+
+/// A lookup in an optional gives an optional.
+pub(super) fn lookup<'b, 'v, const IS_OPTIONAL: bool>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
+    let (container, key) = (&*args[0], &*args[1]);
+    let copy = |item: &(dyn Val + 'v)| budget::charge_value(item).map(|_| item.clone_as_boxed());
+    match (unwrap(container), &args[0]) {
+        ((container, is_optional), _) if is_optional || IS_OPTIONAL => {
+            Ok(CowVal::owned(CelOptional::from(find_optional(container, key)?.map(copy).transpose()?)))
+        }
+        (_, CowVal::Borrowed(container)) => require(*container, key).map(CowVal::Borrowed),
+        (_, CowVal::Owned(_)) => Ok(CowVal::Owned(copy(require(container, key)?)?)),
+    }
+}
+
+/// The operator `in`.
+pub(super) fn member<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
+    let (item, container) = (&*args[0], &*args[1]);
+    let Some(list) = container.downcast_ref::<CelList>() else {
+        let found = (kind(container) == Kind::Map).then(|| find(container, item));
+        return Ok(boolean(found.ok_or_else(|| wrong_types("in", &[item, container]))??.is_some()));
+    };
+    budget::charge(budget::charge_value(item)?.saturating_mul(list.len()))?;
+    // As for `||`, a match outweighs an error.
+    let mut result = Ok(false);
+    for candidate in list.inner() {
+        match equal(item, &**candidate) {
+            Ok(true) => return Ok(boolean(true)),
+            Ok(false) => {}
+            Err(error) => result = Err(error),
+        }
+    }
+    result.map(boolean)
+}
+
+pub(super) fn size<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
+    budget::charge(budget::own_cost(&*args[0]))?;
+    Ok(CowVal::owned(args[0].as_sizer().ok_or_else(|| wrong_types("size", &[&*args[0]]))?.size()))
+}
+
+/// Returns the content of an optional or else the value itself, and whether it is an optional.
+fn unwrap<'b, 'v>(value: &'b (dyn Val + 'v)) -> (Option<&'b (dyn Val + 'v)>, bool) {
+    value.downcast_ref::<CelOptional>().map_or((Some(value), false), |optional| (optional.option(), true))
+}
+
+fn require<'b, 'v>(
+    container: &'b (dyn Val + 'v),
+    key: &dyn Val,
+) -> Result<&'b (dyn Val + 'v), ExecutionError> {
+    find(container, key)?.ok_or_else(|| match kind(container) {
+        Kind::List => refused("a list index is out of range"),
+        _ => ExecutionError::NoSuchKey(Arc::new(value::text(key).unwrap_or_default().to_owned())),
+    })
+}
+
+/// Finds what `has` would find.
+fn find_optional<'b, 'v>(container: Option<&'b (dyn Val + 'v)>, key: &dyn Val) -> Found<'b, 'v> {
+    let Some(container) = container.filter(|it| !(is_null(*it) && is_unset(*it))) else { return Ok(None) };
+    Ok(find(container, key)?.filter(|item| kind(container) == Kind::List || !is_unset(*item)))
+}
+
+fn find<'b, 'v>(container: &'b (dyn Val + 'v), key: &dyn Val) -> Found<'b, 'v> {
+    if let Some(list) = container.downcast_ref::<CelList>() {
+        let whole = value::double(key).filter(|index| index.fract() == 0.0).map(|index| index as i128);
+        let index = value::integer(key).or(whole).ok_or_else(|| wrong_types("[]", &[container, key]))?;
+        return Ok(usize::try_from(index).ok().and_then(|index| list.get(index)).map(|item| &**item));
+    }
+    let map = container.as_indexer().filter(|_| kind(container) == Kind::Map);
+    let map = map.ok_or_else(|| {
+        refused(format!("cannot select a field or item of {}", container.get_type().name()))
+    })?;
+    match map.get(key).or_else(|error| alternative(key).and_then(|second| map.get(second).ok()).ok_or(error))
+    {
+        Ok(CowVal::Borrowed(item)) => Ok(Some(item)),
+        Err(ExecutionError::NoSuchKey(_)) => Ok(None),
+        _ => Err(wrong_types("[]", &[container, key])),
+    }
+}

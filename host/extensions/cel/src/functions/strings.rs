@@ -1,0 +1,60 @@
+//! The string functions that can cost more than their operands. They pay before the library runs them.
+
+#![expect(clippy::needless_pass_by_value, reason = "the library's signature")]
+
+use cel::common::ast::{CallExpr, Expr};
+use cel::common::types::CelList;
+use cel::common::value::{CowVal, Val};
+use cel::{ExecutionError, IdedExpr, Value};
+
+use super::{Args, CONTEXT, CallResult, wrong_types};
+use crate::budget::{self, BYTES_PER_STEP};
+use crate::pattern::Pattern;
+use crate::value::{self, boolean};
+
+/// The cost of formatting one value, which for a double can take 400 digits.
+const FORMAT_STEPS: usize = 16;
+
+pub(super) fn matches<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
+    match (value::text(&*args[0]), args[1].downcast_ref::<Pattern>()) {
+        (Some(text), Some(pattern)) => Ok(boolean(pattern.is_match(text)?)),
+        _ => Err(wrong_types("matches", &[&*args[0]])),
+    }
+}
+
+pub(super) fn metered_method<'b, 'v>(mut args: Args<'b, 'v>) -> CallResult<'b, 'v> {
+    let name = args.remove(0);
+    let name = value::text(&*name).unwrap_or_default();
+    let text = |index: usize| args.get(index).and_then(|arg| value::text(&**arg)).unwrap_or_default();
+    let occurrences = || text(0).matches(text(1)).count();
+    let steps = match name {
+        "replace" => occurrences().saturating_mul(text(2).len() + 8) / BYTES_PER_STEP,
+        "split" => occurrences(),
+        "join" => {
+            let items = args[0].downcast_ref::<CelList>().map_or(0, |list| list.len());
+            items.saturating_mul(text(1).len()) / BYTES_PER_STEP
+        }
+        "format" => budget::charge_value(&*args[args.len() - 1])? * FORMAT_STEPS,
+        // `indexOf` and `lastIndexOf` compare at every position, with four bytes for a character.
+        _ => text(0).len().saturating_mul(4 + text(1).len() / 4) / BYTES_PER_STEP,
+    };
+    budget::charge(steps)?;
+    let result = call_method(name, args.into_iter().map(CowVal::into_owned))?;
+    budget::charge_value(&*result)?;
+    Ok(CowVal::Owned(result))
+}
+
+/// Calls a method of the library on the first operand. The library offers that only through an expression.
+pub(crate) fn call_method<'v>(
+    name: &str,
+    operands: impl IntoIterator<Item = Box<dyn Val + 'v>>,
+) -> Result<Box<dyn Val + 'v>, ExecutionError> {
+    let (mut scope, mut args) = (CONTEXT.new_inner_scope(), Vec::new());
+    for (variable, operand) in ["a", "b", "c", "d"].into_iter().zip(operands) {
+        scope.add_variable_as_val(variable, operand);
+        args.push(IdedExpr { id: 0, expr: Expr::Ident(variable.to_owned()) });
+    }
+    let target = Some(Box::new(args.remove(0)));
+    let call = IdedExpr { id: 0, expr: Expr::Call(CallExpr { func_name: name.to_owned(), target, args }) };
+    Value::resolve_val(&call, &scope).map(CowVal::into_owned)
+}

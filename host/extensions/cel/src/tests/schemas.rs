@@ -1,0 +1,136 @@
+//! Verdicts on values whose schema gives them a unit, exact digits or a second reading.
+
+use serde_json::{Value, json};
+use weir_schema::decode::Format;
+
+use super::{assert_fails, compile, format, run};
+
+#[track_caller]
+fn assert_true(format: &Format, payload: &[u8], expressions: &[&str]) {
+    for expression in expressions {
+        for (text, expected) in [((*expression).to_owned(), true), (format!("!({expression})"), false)] {
+            assert_eq!(run(&mut compile(&text).unwrap(), payload, Some(format)), Ok(expected), "{text}");
+        }
+    }
+}
+
+fn record(fields: &[(&str, Value)]) -> Value {
+    let fields: Vec<_> = fields.iter().map(|(name, kind)| json!({ "name": name, "type": kind })).collect();
+    json!({ "type": "record", "name": "R", "fields": fields })
+}
+
+fn logical(base: &str, name: &str) -> Value {
+    json!({ "type": base, "logicalType": name })
+}
+
+fn avro_long(number: i64) -> Vec<u8> {
+    let (mut rest, mut bytes) = (((number << 1) ^ (number >> 63)).cast_unsigned(), Vec::new());
+    while rest >= 0x80 {
+        bytes.push(rest as u8 | 0x80);
+        rest >>= 7;
+    }
+    [bytes, vec![rest as u8]].concat()
+}
+
+#[test]
+fn times_compare_by_their_unit_and_stay_numbers() {
+    let fields = [
+        ("at", logical("long", "timestamp-micros")),
+        ("day", logical("int", "date")),
+        ("clock", logical("long", "time-micros")),
+        ("plain", json!("long")),
+    ];
+    // The message was published at 2025-01-01T00:00:00Z.
+    let payload = [1_735_689_540_000_500, 20_089, 3_600_000_000, 1_735_689_540_000].map(avro_long).concat();
+    assert_true(
+        &format("AVRO", &record(&fields)),
+        &payload,
+        &[
+            "payload.at == timestamp('2024-12-31T23:59:00.0005Z') && payload.at < publish_time",
+            "payload.at < int(timestamp('2025-01-01T00:00:00Z')) && double(payload.at) < publish_time",
+            "payload.day == publish_time && payload.day in [timestamp(1735689600)] && payload.day == '2025-01-01T00:00:00Z'",
+            "payload.day + payload.clock == timestamp('2025-01-01T01:00:00Z') && payload.clock == duration('1h')",
+            "publish_time - payload.at < duration('1m') && publish_time - payload.at > 59999",
+            "math.abs(payload.at - publish_time) < duration('1m') && math.greatest(payload.at, publish_time) == payload.day",
+            "payload.at + duration('1m') > publish_time && payload.at > publish_time - 60000",
+            "payload.at.getDayOfWeek('+01:00') == 3 && timestamp(payload.day).getFullYear() == 2025",
+            "[payload].all(p, p.at < publish_time) && payload.?at.value() < publish_time",
+            // These gave the right verdict before times had units.
+            "payload.at == 1735689540000500 && payload.day == 20089 && payload.at % 1000 == 500 && type(payload.at) == int",
+            "payload.at / 1000 < publish_time && payload.at < timestamp('2025-01-01T00:00:00Z') * 1000",
+            "publish_time * 1000 - payload.at == 59999500 && string(payload.day) == '20089' && {20089: true}[payload.day]",
+            "payload.plain < timestamp(1735689600) && publish_time - payload.plain == duration('1m')",
+            "payload.plain + duration('1m') == publish_time && payload.plain - timestamp(1735689600) == -60000",
+            "publish_time - 30.0 * 86400000 < payload.plain && payload.plain * 1.0 < timestamp(1735689600)",
+        ],
+    );
+}
+
+#[test]
+fn json_times_are_read_as_their_producers_write_them() {
+    let fields = [
+        ("at", logical("long", "timestamp-micros")),
+        ("wait", json!({ "type": "record", "name": "java.time.Duration", "fields": [] })),
+    ];
+    let payload = br#"{"at": 1735689540.500000000, "wait": 300.000000000, "day": [2025, 1, 1],
+        "local": [2025, 1, 1, 12, 30], "text": "2025-01-01T02:00:00+02:00", "python": 1735689540.5}"#;
+    assert_true(
+        &format("JSON", &record(&fields)),
+        payload,
+        &[
+            "payload.at == timestamp('2024-12-31T23:59:00.5Z') && payload.at == 1735689540.5 && payload.at * 1000 < publish_time",
+            "payload.wait == duration('5m') && payload.at + payload.wait > publish_time",
+            "payload.day == publish_time && payload.day[0] == 2025 && payload.local.getMinutes() == 30",
+            "payload.text == timestamp(1735689600) && publish_time - payload.text == 0 && payload.text > '2025'",
+            "timestamp(payload.python) == payload.at && payload.python * 1000 < timestamp(1735689600)",
+        ],
+    );
+    for unclear in
+        ["payload.at > timestamp(0)", "payload.python < publish_time", "publish_time - payload.python < 1"]
+    {
+        assert_fails(run(&mut compile(unclear).unwrap(), payload, None), "its unit is unknown");
+    }
+}
+
+#[test]
+fn decimals_are_exact() {
+    let decimal = |scale: u32| json!({ "type": "bytes", "logicalType": "decimal", "scale": scale });
+    let text = json!({ "type": "string", "java-class": "java.math.BigDecimal" });
+    let fields =
+        [("id", decimal(0)), ("price", decimal(18)), ("three", decimal(0)), ("a", text.clone()), ("b", text)];
+    let bytes = |number: i128| [&[32][..], &number.to_be_bytes()].concat();
+    let numbers = [1_234_567_890_123_456_790, 2_049_990_000_000_000_000_000, 3].map(bytes).concat();
+    assert_true(
+        &format("AVRO", &record(&fields)),
+        &[&numbers[..], b"\x069.5\x0810.0"].concat(),
+        &[
+            "payload.id == 1234567890123456790 && payload.id > 1234567890123456789 && payload.id != 1234567890123456791",
+            "int(payload.id) % 100 == 90 && string(payload.id) == '1234567890123456790'",
+            "payload.price == 2049.99 && payload.three / 2 == 1.5",
+            "payload.a < payload.b && payload.a + payload.b == 19.5 && payload.b == 10 && payload.b == '10.0'",
+        ],
+    );
+}
+
+#[test]
+fn nan_is_unordered_and_an_enum_number_is_no_symbol() {
+    let fields =
+        [("java", json!("double")), ("color", json!({ "type": "enum", "name": "C", "symbols": ["red"] }))];
+    let (format, payload) =
+        (format("JSON", &record(&fields)), br#"{"java": "NaN", "python": NaN, "color": 1}"#);
+    let unordered = "[payload.java, payload.python].all(x, !(x < 1) && !(x >= 1.0) && x != 1)";
+    assert_true(&format, payload, &[unordered, "math.isNaN(payload.python) && payload.color == 1"]);
+    assert_fails(
+        run(&mut compile("payload.color == 'red'").unwrap(), payload, Some(&format)),
+        "compare the number",
+    );
+}
+
+#[test]
+fn a_string_is_its_text_and_the_json_in_it() {
+    let format = format("STRING", &Value::Null);
+    assert_true(&format, b"12345", &["payload == '12345' && payload + 1 > 7 && payload_text.size() == 5"]);
+    assert_true(&format, b"disk full", &["payload == 'disk full' && payload.startsWith('disk')"]);
+    assert_true(&format, br#"{"a": 1}"#, &["payload.a == 1"]);
+    assert_fails(run(&mut compile("has(payload.a)").unwrap(), b"disk full", Some(&format)), "not an object");
+}

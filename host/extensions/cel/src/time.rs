@@ -1,0 +1,176 @@
+//! Times. CEL's timestamps and durations meet numbers that are times, such as `publish_time` or an Avro
+//! `timestamp-micros`.
+//!
+//! Two times compare by what they mean. A plain number takes the unit of the time that it meets, which for a timestamp
+//! or duration is the millisecond.
+
+use std::ops::Range;
+
+use cel::ExecutionError;
+use cel::common::types::{CelDouble, CelDuration, CelInt, CelList, CelTimestamp, Kind};
+use cel::common::value::Val;
+use chrono::{DateTime, NaiveDate, TimeDelta, Utc};
+use weir_schema::decode::{NANOS_PER_MILLI, NANOS_PER_SECOND};
+
+use crate::failure::refused;
+use crate::value::{self, Note, noted};
+
+/// The seconds of CEL's timestamps: the years 1 to 9999.
+const TIMESTAMP_SECONDS: Range<i64> = -62_135_596_800..253_402_300_800;
+
+/// As seconds these are the years 1973 to 5138, and as milliseconds the first three years from 1970.
+pub(crate) const LIKELY_SECONDS: Range<f64> = 1e8..1e11;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Moment {
+    /// Since the Unix epoch, or the length.
+    pub(crate) nanos: i128,
+    /// The unit of plain numbers, in nanoseconds.
+    pub(crate) unit: i64,
+    pub(crate) role: Role,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Instant,
+    Span,
+    /// As for `publish_time - payload.n`.
+    Either,
+}
+
+/// Returns whether a value is one of CEL's timestamps or durations.
+#[inline]
+pub(crate) fn is_native(value: &dyn Val) -> bool {
+    matches!(value::kind(value), Kind::Timestamp | Kind::Duration)
+}
+
+impl Moment {
+    pub(crate) fn from_millis(millis: i64) -> Self {
+        Self::instant(i128::from(millis) * i128::from(NANOS_PER_MILLI))
+    }
+
+    pub(crate) fn instant(nanos: i128) -> Self {
+        Self { nanos, unit: NANOS_PER_MILLI, role: Role::Instant }
+    }
+
+    fn at(time: DateTime<Utc>) -> Self {
+        Self::instant(nanos(time.timestamp(), time.timestamp_subsec_nanos().into()))
+    }
+
+    /// Returns the time that a value is.
+    #[inline]
+    pub(crate) fn of(value: &dyn Val) -> Option<Self> {
+        match value::kind(value) {
+            Kind::Timestamp => Some(Self::at(value.downcast_ref::<CelTimestamp>()?.inner().to_utc())),
+            Kind::Duration => {
+                let span = value.downcast_ref::<CelDuration>()?;
+                Some(Self {
+                    role: Role::Span,
+                    ..Self::instant(nanos(span.num_seconds(), span.subsec_nanos().into()))
+                })
+            }
+            _ => match value::note(value)? {
+                Note::Time(moment) => Some(*moment),
+                _ => None,
+            },
+        }
+    }
+
+    /// Returns the point in time that a value spells out: RFC 3339 text, or a list such as `[2025, 6, 1, 12, 0]`,
+    /// which is how Jackson writes a local date and time.
+    pub(crate) fn spelled(value: &dyn Val) -> Option<Self> {
+        if let Some(text) = value::text(value) {
+            return DateTime::parse_from_rfc3339(text).ok().map(|time| Self::at(time.to_utc()));
+        }
+        let items = value.downcast_ref::<CelList>().filter(|items| matches!(items.len(), 3 | 5..=7))?;
+        let mut parts = [0; 7];
+        for (part, item) in parts.iter_mut().zip(items.inner()) {
+            *part = u32::try_from(value::integer(&**item)?).ok()?;
+        }
+        let [year, month, day, hour, minute, second, nanos] = parts;
+        let date = NaiveDate::from_ymd_opt(year.try_into().ok()?, month, day)?;
+        Some(Self::at(date.and_hms_nano_opt(hour, minute, second, nanos)?.and_utc()))
+    }
+
+    /// Parses CEL's notation of a duration, and also days and longer units.
+    pub(crate) fn parse_span(text: &str) -> Option<Self> {
+        let length =
+            humantime::parse_duration(text.strip_prefix(['-', '+']).unwrap_or(text)).ok()?.as_nanos();
+        let sign = if text.starts_with('-') { -1 } else { 1 };
+        Some(Self { role: Role::Span, ..Self::instant(sign * i128::try_from(length).ok()?) })
+    }
+
+    /// Returns the nanoseconds of a plain number in this time's unit.
+    pub(crate) fn scale(self, number: &dyn Val) -> Option<i128> {
+        let whole = |number: i128| number.checked_mul(self.unit.into());
+        match value::double(number) {
+            Some(number) if !number.is_finite() => None,
+            Some(number) => {
+                whole(number as i128)?.checked_add((number.fract() * self.unit as f64).round() as i128)
+            }
+            None => whole(value::integer(number)?),
+        }
+    }
+
+    /// Returns the number of units, with this time as its note. It is an `int` if it is whole and not `as_double`.
+    pub(crate) fn to_number(self, as_double: bool) -> Box<dyn Val> {
+        let unit = i128::from(self.unit);
+        let plain: Box<dyn Val> = match i64::try_from(self.nanos / unit) {
+            Ok(count) if self.nanos % unit == 0 && !as_double => Box::new(CelInt::from(count)),
+            _ => Box::new(CelDouble::from(
+                (self.nanos / unit) as f64 + (self.nanos % unit) as f64 / unit as f64,
+            )),
+        };
+        noted(plain, Note::Time(self))
+    }
+
+    /// Returns the whole milliseconds, which stand for a timestamp or duration where a number is needed.
+    pub(crate) fn to_millis(self) -> Box<dyn Val> {
+        let milli = i128::from(NANOS_PER_MILLI);
+        let rest = if self.role == Role::Span { self.nanos % milli } else { self.nanos.rem_euclid(milli) };
+        Self { nanos: self.nanos - rest, unit: NANOS_PER_MILLI, ..self }.to_number(false)
+    }
+
+    /// Returns a timestamp in UTC, or a duration.
+    pub(crate) fn to_native(self) -> Result<Box<dyn Val>, ExecutionError> {
+        let second = i128::from(NANOS_PER_SECOND);
+        match self.role {
+            Role::Span => {
+                let nanos =
+                    i64::try_from(self.nanos).map_err(|_range| refused("a duration exceeds 292 years"))?;
+                Ok(Box::new(CelDuration::from(TimeDelta::nanoseconds(nanos))))
+            }
+            Role::Instant => {
+                let seconds = i64::try_from(self.nanos.div_euclid(second))
+                    .ok()
+                    .filter(|it| TIMESTAMP_SECONDS.contains(it));
+                let time =
+                    seconds.and_then(|it| DateTime::from_timestamp(it, self.nanos.rem_euclid(second) as u32));
+                let time = time.ok_or_else(|| {
+                    refused("a timestamp is outside the years 1 to 9999; note that timestamp(number) takes seconds")
+                })?;
+                Ok(Box::new(CelTimestamp::from(time.fixed_offset())))
+            }
+            Role::Either => Err(refused(
+                "a time minus a plain number may be a point in time or a length; convert it with timestamp(...) or \
+                 duration(...)",
+            )),
+        }
+    }
+
+    /// Returns whether a plain double that meets this time would be taken as milliseconds since 1970.
+    pub(crate) fn expects_millis(self) -> bool {
+        self.role == Role::Instant && self.unit == NANOS_PER_MILLI
+    }
+}
+
+/// The error for a double that is more likely to be seconds, as Java's and Python's are, than milliseconds.
+pub(crate) fn unknown_unit() -> ExecutionError {
+    refused(
+        "a number with a fraction meets a time, and its unit is unknown; if it is seconds, write timestamp(number)",
+    )
+}
+
+fn nanos(seconds: i64, nanos: i64) -> i128 {
+    i128::from(seconds) * i128::from(NANOS_PER_SECOND) + i128::from(nanos)
+}

@@ -1,0 +1,309 @@
+//! Decoder for Avro's binary encoding.
+//!
+//! Data is read with the writer's schema. The reader's schema adds its defaults, its names for renamed fields, and
+//! its promotions. Unlike a consumer, the result keeps the fields that only the writer has.
+//!
+//! Source: the Avro specification, 1.12.
+
+use std::collections::HashSet;
+
+use super::hints::{Definition, Meaning, Type};
+use super::{Budget, Decoded, Selection, Value, deeper, from_zigzag, take, take_array, take_varint, utf8};
+use crate::avro::{Field, NodeType, Primitive};
+
+/// Data may hold this many values, plus [`VALUES_PER_BYTE`]. Nulls and records take no bytes, so the length
+/// alone does not bound the work.
+const BASE_VALUES: usize = 10_000;
+const VALUES_PER_BYTE: usize = 4;
+
+/// Decodes exactly one value. `reader` is `None` if it is the writer's schema.
+pub(super) fn decode<'a>(
+    (writer, reader): (&'a Definition, Option<&'a Definition>),
+    data: &'a [u8],
+    selection: &Selection,
+    budget: &mut Budget,
+) -> Decoded<Value<'a>> {
+    let mut input = Input { rest: data, values_left: BASE_VALUES + data.len() * VALUES_PER_BYTE, budget };
+    let value = input.value(writer.root(), reader.map(Definition::root), selection, 0)?;
+    match input.rest.len() {
+        0 => Ok(value),
+        bytes => Err(format!("bytes after the end of the value: {bytes}").into()),
+    }
+}
+
+struct Input<'a, 'b> {
+    rest: &'a [u8],
+    values_left: usize,
+    budget: &'b mut Budget,
+}
+
+impl<'a> Input<'a, '_> {
+    fn value(
+        &mut self,
+        writer: Type<'a>,
+        reader: Option<Type<'a>>,
+        selection: &Selection,
+        depth: usize,
+    ) -> Decoded<Value<'a>> {
+        let writer = self.begin(writer)?;
+        let reader = reader.map(|reader| reader.reading(writer, self.budget)).transpose()?.flatten();
+        let read_items = reader.and_then(Type::items);
+        let value = match writer.kind() {
+            NodeType::Array(_) | NodeType::Primitive(Primitive::String | Primitive::Bytes)
+                if !selection.is_whole() =>
+            {
+                self.skip_branch(writer, depth)?;
+                Value::Skipped
+            }
+            NodeType::Primitive(primitive) => self.primitive(*primitive, writer, reader)?,
+            NodeType::Fixed { size, .. } => writer.bytes(take(&mut self.rest, *size)?.into(), self.budget)?,
+            NodeType::Enum { symbols, .. } => self.symbol(symbols, reader)?,
+            NodeType::Array(item) => {
+                let (mut items, depth) = (Vec::new(), deeper(depth)?);
+                self.blocks(|input| {
+                    items.push(input.value(writer.at(*item), read_items, selection, depth)?);
+                    Ok(())
+                })?;
+                Value::List(items)
+            }
+            NodeType::Map(item) => self.map(writer.at(*item), read_items, selection, deeper(depth)?)?,
+            NodeType::Record { .. } => match selection {
+                Selection::Whole => self.whole_record(writer, reader, deeper(depth)?)?,
+                Selection::Fields(wanted) => {
+                    self.record(writer, reader, (selection, wanted), deeper(depth)?)?
+                }
+            },
+            NodeType::Union(_) => unreachable!("a union does not contain another"),
+        };
+        self.budget.keep(value)
+    }
+
+    /// Counts a value, and returns its type, which for a union is the branch that was written.
+    #[inline]
+    fn begin(&mut self, writer: Type<'a>) -> Decoded<Type<'a>> {
+        self.values_left =
+            self.values_left.checked_sub(1).ok_or("the data has too many values for its size")?;
+        match writer.kind() {
+            NodeType::Union(branches) => Ok(writer.at(*self.one_of(branches)?)),
+            _ => Ok(writer),
+        }
+    }
+
+    fn primitive(
+        &mut self,
+        primitive: Primitive,
+        writer: Type<'a>,
+        reader: Option<Type<'a>>,
+    ) -> Decoded<Value<'a>> {
+        let read_as = reader.and_then(|reader| match reader.kind() {
+            NodeType::Primitive(primitive) => Some(*primitive),
+            _ => None,
+        });
+        let meant = reader.filter(|_| writer.meaning() == Meaning::Plain).unwrap_or(writer);
+        Ok(match (primitive, read_as) {
+            (Primitive::Null, _) => Value::Null,
+            (Primitive::Boolean, _) => Value::Bool(take_array(&mut self.rest)? != [0]),
+            (Primitive::Int | Primitive::Long, Some(Primitive::Float | Primitive::Double)) => {
+                Value::Double(self.long()? as f64)
+            }
+            (Primitive::Int | Primitive::Long, _) => meant.integer(self.long()?),
+            (Primitive::Float, _) => Value::float(f32::from_le_bytes(take_array(&mut self.rest)?)),
+            (Primitive::Double, _) => Value::Double(f64::from_le_bytes(take_array(&mut self.rest)?)),
+            (Primitive::Bytes, Some(Primitive::String)) | (Primitive::String, Some(Primitive::Bytes)) => {
+                let bytes = self.bytes()?;
+                match (utf8(bytes), primitive) {
+                    (Ok(text), Primitive::String) => Value::both(Value::text(text), Value::bytes(bytes)),
+                    (Ok(text), _) => Value::both(Value::bytes(bytes), Value::text(text)),
+                    (Err(_not_text), _) => Value::bytes(bytes),
+                }
+            }
+            (Primitive::Bytes, _) => meant.bytes(self.bytes()?.into(), self.budget)?,
+            (Primitive::String, _) => meant.text(utf8(self.bytes()?)?.into()),
+        })
+    }
+
+    fn symbol(&mut self, symbols: &'a [String], reader: Option<Type<'a>>) -> Decoded<Value<'a>> {
+        let symbol = self.one_of(symbols)?;
+        if let Some(NodeType::Enum { symbols: known, default: Some(default), .. }) = reader.map(Type::kind) {
+            self.budget.charge(known.len() / 16)?;
+            if let Some(default) = default.as_str().filter(|_| !known.contains(symbol)) {
+                return Ok(Value::both(Value::text(symbol), Value::text(default)));
+            }
+        }
+        Ok(Value::text(symbol))
+    }
+
+    fn map(
+        &mut self,
+        item: Type<'a>,
+        reader: Option<Type<'a>>,
+        selection: &Selection,
+        depth: usize,
+    ) -> Decoded<Value<'a>> {
+        let Selection::Fields(wanted) = selection else {
+            let mut entries = Vec::new();
+            self.blocks(|input| {
+                let key = Value::text(utf8(input.bytes()?)?);
+                entries.push((input.budget.keep(key)?, input.value(item, reader, selection, depth)?));
+                Ok(())
+            })?;
+            return Ok(Value::Map(entries));
+        };
+        self.budget.charge(wanted.len())?;
+        let mut values = vec![None; wanted.len()];
+        self.blocks(|input| match selection.field(input.bytes()?) {
+            Some((index, part)) => {
+                input.value(item, reader, part, depth).map(|value| values[index] = Some(value))
+            }
+            None => input.skip(item, depth),
+        })?;
+        Ok(Value::Selected(values))
+    }
+
+    fn record(
+        &mut self,
+        writer: Type<'a>,
+        reader: Option<Type<'a>>,
+        (selection, wanted): (&Selection, &[(String, Selection)]),
+        depth: usize,
+    ) -> Decoded<Value<'a>> {
+        self.budget.charge(wanted.len())?;
+        let mut values = vec![None; wanted.len()];
+        for field in writer.fields() {
+            let (start, read) = (self.rest, Counterpart::of(field, writer, reader));
+            let mut is_read = false;
+            for name in [Some(&field.name), read.new_name].into_iter().flatten() {
+                if let Some((index, part)) = selection.field(name.as_bytes()) {
+                    (self.rest, is_read) = (start, true);
+                    values[index] = Some(self.value(writer.at(field.schema), read.read_as, part, depth)?);
+                }
+            }
+            if !is_read {
+                self.skip(writer.at(field.schema), depth)?;
+            }
+        }
+        for (value, (name, _)) in values.iter_mut().zip(wanted).filter(|(value, _)| value.is_none()) {
+            if let Some((reader, field)) = reader.and_then(|reader| Some((reader, reader.field(name)?)))
+                && field.name == *name
+            {
+                *value = reader.default_of(field, depth, self.budget)?;
+            }
+        }
+        Ok(Value::Selected(values))
+    }
+
+    fn whole_record(
+        &mut self,
+        writer: Type<'a>,
+        reader: Option<Type<'a>>,
+        depth: usize,
+    ) -> Decoded<Value<'a>> {
+        let (mut entries, mut renamed) = (Vec::new(), HashSet::new());
+        for field in writer.fields() {
+            let (start, read) = (self.rest, Counterpart::of(field, writer, reader));
+            renamed.extend(read.new_name);
+            for name in [Some(&field.name), read.new_name].into_iter().flatten() {
+                self.rest = start;
+                let value = self.value(writer.at(field.schema), read.read_as, &Selection::Whole, depth)?;
+                entries.push((self.budget.keep(Value::text(name))?, value));
+            }
+        }
+        let Some(reader) = reader else { return Ok(Value::Map(entries)) };
+        for field in reader.fields() {
+            if !has_field(writer, &field.name) && !renamed.contains(&field.name) {
+                let name = self.budget.keep(Value::text(&field.name))?;
+                entries.extend(reader.default_of(field, depth, self.budget)?.map(|default| (name, default)));
+            }
+        }
+        Ok(Value::Map(entries))
+    }
+
+    #[inline]
+    fn skip(&mut self, writer: Type<'a>, depth: usize) -> Decoded<()> {
+        let branch = self.begin(writer)?;
+        self.skip_branch(branch, depth)
+    }
+
+    fn skip_branch(&mut self, writer: Type<'a>, depth: usize) -> Decoded<()> {
+        match writer.kind() {
+            NodeType::Primitive(Primitive::Null) | NodeType::Union(_) => Ok(()),
+            NodeType::Primitive(Primitive::Boolean) => take(&mut self.rest, 1).map(drop),
+            NodeType::Primitive(Primitive::Int | Primitive::Long) => self.long().map(drop),
+            NodeType::Primitive(Primitive::Float) => take(&mut self.rest, 4).map(drop),
+            NodeType::Primitive(Primitive::Double) => take(&mut self.rest, 8).map(drop),
+            NodeType::Primitive(Primitive::Bytes | Primitive::String) => self.bytes().map(drop),
+            NodeType::Fixed { size, .. } => take(&mut self.rest, *size).map(drop),
+            NodeType::Enum { symbols, .. } => self.one_of(symbols).map(drop),
+            NodeType::Array(item) => {
+                let depth = deeper(depth)?;
+                self.blocks(|input| input.skip(writer.at(*item), depth))
+            }
+            NodeType::Map(item) => {
+                let depth = deeper(depth)?;
+                self.blocks(|input| input.bytes().and_then(|_key| input.skip(writer.at(*item), depth)))
+            }
+            NodeType::Record { fields, .. } => {
+                let depth = deeper(depth)?;
+                fields.iter().try_for_each(|field| self.skip(writer.at(field.schema), depth))
+            }
+        }
+    }
+
+    /// Calls `read` for each item of an array or map.
+    fn blocks(&mut self, mut read: impl FnMut(&mut Self) -> Decoded<()>) -> Decoded<()> {
+        loop {
+            let count = self.long()?;
+            if count == 0 {
+                return Ok(());
+            }
+            if count < 0 {
+                let _block_bytes = self.long()?;
+            }
+            (0..count.unsigned_abs()).try_for_each(|_| read(self))?;
+        }
+    }
+
+    #[inline]
+    fn long(&mut self) -> Decoded<i64> {
+        take_varint(&mut self.rest).map(from_zigzag)
+    }
+
+    #[inline]
+    fn bytes(&mut self) -> Decoded<&'a [u8]> {
+        let length = self.long()?;
+        take(&mut self.rest, length)
+    }
+
+    #[inline]
+    fn one_of<T>(&mut self, choices: &'a [T]) -> Decoded<&'a T> {
+        let choice = usize::try_from(self.long()?).ok().and_then(|index| choices.get(index));
+        choice.ok_or_else(|| "the index of a union branch or enum symbol is out of range".into())
+    }
+}
+
+/// What the reader's record makes of a written field.
+#[derive(Default)]
+struct Counterpart<'a> {
+    read_as: Option<Type<'a>>,
+    new_name: Option<&'a String>,
+}
+
+impl<'a> Counterpart<'a> {
+    #[inline]
+    fn of(written: &Field, writer: Type<'_>, reader: Option<Type<'a>>) -> Self {
+        let Some((reader, field)) = reader.and_then(|reader| Some((reader, reader.field(&written.name)?)))
+        else {
+            return Self::default();
+        };
+        let read_as = Some(reader.at(field.schema));
+        match field.name == written.name {
+            true => Self { read_as, new_name: None },
+            false if has_field(writer, &field.name) => Self::default(),
+            false => Self { read_as, new_name: Some(&field.name) },
+        }
+    }
+}
+
+fn has_field(record: Type<'_>, name: &str) -> bool {
+    record.field(name).is_some_and(|field| field.name == name)
+}

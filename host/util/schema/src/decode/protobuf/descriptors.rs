@@ -1,0 +1,277 @@
+//! Protobuf message types, as tables for the decoder.
+
+use std::collections::{BTreeMap, HashMap};
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use prost_reflect::{DescriptorPool, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
+use serde::Deserialize;
+
+use crate::decode::Value;
+
+/// Maximum memory for the types that a root type reaches, and what a field or an enum symbol takes besides its text.
+const MAX_TYPE_BYTES: usize = 16 << 20;
+const MEMBER_BYTES: usize = 160;
+
+/// The types that a root type reaches. It comes first.
+#[derive(Debug, Default)]
+pub(in crate::decode) struct Types {
+    pub(in crate::decode) messages: Vec<Message>,
+    pub(in crate::decode) enums: Vec<BTreeMap<i32, String>>,
+    /// The approximate memory.
+    pub(in crate::decode) bytes: usize,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::decode) struct Message {
+    pub(in crate::decode) special: Option<Special>,
+    /// Sorted by number.
+    pub(in crate::decode) fields: Vec<Field>,
+    /// Indexes into `fields`. A renamed field has two names.
+    pub(in crate::decode) names: BTreeMap<String, usize>,
+    pub(super) oneofs: usize,
+}
+
+/// The well-known types that CEL does not present as messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::decode) enum Special {
+    Timestamp,
+    Duration,
+    /// A wrapper, `Struct` or `ListValue`, which stands for its only field.
+    Wrapper,
+    /// `Value`, which stands for the field that is set.
+    Choice,
+}
+
+#[derive(Debug)]
+pub(in crate::decode) struct Field {
+    pub(super) number: u32,
+    pub(in crate::decode) content: Content,
+    pub(in crate::decode) repetition: Repetition,
+    pub(in crate::decode) has_presence: bool,
+    pub(super) oneof: Option<usize>,
+    /// The value of a scalar that is not set.
+    pub(super) default: Value<'static>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::decode) enum Repetition {
+    Single,
+    List,
+    Map,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::decode) enum Content {
+    Bool,
+    Int32,
+    Int64,
+    Uint32,
+    Uint64,
+    Sint32,
+    Sint64,
+    Fixed32,
+    Fixed64,
+    Sfixed32,
+    Sfixed64,
+    Float,
+    Double,
+    String,
+    Bytes,
+    /// An index into [`Types::enums`].
+    Enum(usize),
+    /// An index into [`Types::messages`].
+    Message(usize),
+}
+
+/// Finds the root type in the definition of a `PROTOBUF_NATIVE` schema.
+pub(in crate::decode) fn native_root(definition: &[u8]) -> Result<MessageDescriptor, String> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Native {
+        file_descriptor_set: String,
+        root_message_type_name: String,
+    }
+    let native: Native = serde_json::from_slice(definition).map_err(|error| error.to_string())?;
+    let set = BASE64_STANDARD.decode(&native.file_descriptor_set).map_err(|error| error.to_string())?;
+    root(&set, &native.root_message_type_name)
+}
+
+/// Finds a type in an encoded `FileDescriptorSet`, which may omit the well-known types.
+pub(in crate::decode) fn root(set: &[u8], name: &str) -> Result<MessageDescriptor, String> {
+    let parse = || {
+        DescriptorPool::decode(set).or_else(|_incomplete| {
+            let mut pool = DescriptorPool::global();
+            pool.decode_file_descriptor_set(set).map(|()| pool)
+        })
+    };
+    // The library trusts a set to come from a compiler.
+    let pool = std::panic::catch_unwind(parse).map_err(|_panicked| "the descriptor set is malformed")?;
+    let pool = pool.map_err(|error| error.to_string())?;
+    pool.get_message_by_name(name).ok_or_else(|| {
+        let own =
+            pool.all_messages().filter(|it| !it.is_map_entry() && it.package_name() != "google.protobuf");
+        let names: Vec<_> = own.take(10).map(|message| message.full_name().to_owned()).collect();
+        format!("the descriptor set has no message type {name:?}; its types include {}", names.join(", "))
+    })
+}
+
+impl Types {
+    /// Combines the reader's types with those of the writer. Fields correspond by number.
+    pub(in crate::decode) fn new(
+        reader: MessageDescriptor,
+        writer: Option<MessageDescriptor>,
+    ) -> Result<Self, String> {
+        let mut builder = Builder::default();
+        builder.message_index(reader, writer);
+        while let Some((reader, writer)) = builder.pairs.get(builder.types.messages.len()).cloned() {
+            let message = builder.message(&reader, writer.as_ref());
+            builder.types.messages.push(message);
+            if builder.types.bytes > MAX_TYPE_BYTES {
+                return Err(format!("its types need more than {} MiB", MAX_TYPE_BYTES >> 20));
+            }
+        }
+        Ok(builder.types)
+    }
+}
+
+#[derive(Default)]
+struct Builder {
+    types: Types,
+    /// The reader's and the writer's type for each of the messages, including those not built yet.
+    pairs: Vec<(MessageDescriptor, Option<MessageDescriptor>)>,
+    /// By the names of both types.
+    indexes: HashMap<(String, Option<String>), usize>,
+}
+
+impl Builder {
+    fn message_index(&mut self, reader: MessageDescriptor, writer: Option<MessageDescriptor>) -> usize {
+        let key =
+            (reader.full_name().to_owned(), writer.as_ref().map(|writer| writer.full_name().to_owned()));
+        *self.indexes.entry(key).or_insert_with(|| {
+            self.pairs.push((reader, writer));
+            self.pairs.len() - 1
+        })
+    }
+
+    fn enum_index(&mut self, reader: &EnumDescriptor, writer: Option<&EnumDescriptor>) -> usize {
+        let key = (reader.full_name().to_owned(), writer.map(|writer| writer.full_name().to_owned()));
+        *self.indexes.entry(key).or_insert_with(|| {
+            let mut symbols = BTreeMap::new();
+            // Of several symbols for one number, a consumer sees the first that is declared.
+            for value in
+                [Some(reader), writer].into_iter().flatten().flat_map(|it| &it.enum_descriptor_proto().value)
+            {
+                symbols.entry(value.number()).or_insert_with(|| value.name().to_owned());
+                self.types.bytes += MEMBER_BYTES + value.name().len();
+            }
+            self.types.enums.push(symbols);
+            self.types.enums.len() - 1
+        })
+    }
+
+    fn message(&mut self, reader: &MessageDescriptor, writer: Option<&MessageDescriptor>) -> Message {
+        let mut message = Message { special: special(reader), ..Message::default() };
+        let removed = writer.into_iter().flat_map(MessageDescriptor::fields);
+        let mut fields: Vec<_> = reader.fields().map(|field| (field, true)).collect();
+        fields
+            .extend(removed.filter(|it| reader.get_field(it.number()).is_none()).map(|field| (field, false)));
+        fields.sort_by_key(|(field, _)| field.number());
+        let mut oneofs = HashMap::new();
+        for (index, (field, is_readers)) in fields.into_iter().enumerate() {
+            let written = writer.and_then(|writer| writer.get_field(field.number()));
+            if is_readers {
+                message.names.insert(field.name().to_owned(), index);
+            }
+            if let Some(written) = &written {
+                message.names.entry(written.name().to_owned()).or_insert(index);
+            }
+            let oneof = field.containing_oneof().filter(|oneof| !oneof.is_synthetic()).map(|oneof| {
+                let next = oneofs.len();
+                *oneofs.entry(oneof.name().to_owned()).or_insert(next)
+            });
+            message.fields.push(self.field(&field, written.as_ref(), oneof));
+        }
+        let texts = message
+            .names
+            .keys()
+            .map(String::len)
+            .chain(message.fields.iter().map(|it| it.default.own_bytes()));
+        self.types.bytes += message.fields.len() * MEMBER_BYTES + texts.sum::<usize>();
+        Message { oneofs: oneofs.len(), ..message }
+    }
+
+    fn field(
+        &mut self,
+        field: &FieldDescriptor,
+        written: Option<&FieldDescriptor>,
+        oneof: Option<usize>,
+    ) -> Field {
+        let written = written.map(FieldDescriptor::kind);
+        let content = match field.kind() {
+            Kind::Bool => Content::Bool,
+            Kind::Int32 => Content::Int32,
+            Kind::Int64 => Content::Int64,
+            Kind::Uint32 => Content::Uint32,
+            Kind::Uint64 => Content::Uint64,
+            Kind::Sint32 => Content::Sint32,
+            Kind::Sint64 => Content::Sint64,
+            Kind::Fixed32 => Content::Fixed32,
+            Kind::Fixed64 => Content::Fixed64,
+            Kind::Sfixed32 => Content::Sfixed32,
+            Kind::Sfixed64 => Content::Sfixed64,
+            Kind::Float => Content::Float,
+            Kind::Double => Content::Double,
+            Kind::String => Content::String,
+            Kind::Bytes => Content::Bytes,
+            Kind::Enum(own) => Content::Enum(self.enum_index(&own, written.as_ref().and_then(Kind::as_enum))),
+            Kind::Message(own) => Content::Message(
+                self.message_index(own, written.as_ref().and_then(Kind::as_message).cloned()),
+            ),
+        };
+        let repetition = match (field.is_map(), field.is_list()) {
+            (true, _) => Repetition::Map,
+            (_, true) => Repetition::List,
+            _ => Repetition::Single,
+        };
+        let default = match content {
+            Content::Message(_) => Value::Null,
+            _ => scalar(field.default_value()),
+        };
+        Field {
+            number: field.number(),
+            content,
+            repetition,
+            has_presence: field.supports_presence(),
+            oneof,
+            default,
+        }
+    }
+}
+
+fn scalar(value: prost_reflect::Value) -> Value<'static> {
+    use prost_reflect::Value as Proto;
+    match value {
+        Proto::Bool(flag) => Value::Bool(flag),
+        Proto::I32(number) | Proto::EnumNumber(number) => Value::Int(number.into()),
+        Proto::I64(number) => Value::Int(number),
+        Proto::U32(number) => Value::Int(number.into()),
+        Proto::U64(number) => Value::unsigned(number),
+        Proto::F32(number) => Value::float(number),
+        Proto::F64(number) => Value::Double(number),
+        Proto::String(text) => Value::Text(text.into()),
+        Proto::Bytes(bytes) => Value::Bytes(bytes.to_vec().into()),
+        Proto::Message(_) | Proto::List(_) | Proto::Map(_) => Value::Null,
+    }
+}
+
+fn special(message: &MessageDescriptor) -> Option<Special> {
+    Some(match message.full_name().strip_prefix("google.protobuf.")? {
+        "Timestamp" => Special::Timestamp,
+        "Duration" => Special::Duration,
+        "Value" => Special::Choice,
+        "Struct" | "ListValue" | "BoolValue" | "BytesValue" | "DoubleValue" | "FloatValue" | "Int32Value"
+        | "Int64Value" | "StringValue" | "UInt32Value" | "UInt64Value" => Special::Wrapper,
+        _ => return None,
+    })
+}

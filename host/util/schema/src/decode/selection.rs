@@ -1,0 +1,50 @@
+//! The parts of a payload that a reader wants.
+
+/// The parts of a value to decode. A decoder may return more.
+#[derive(Debug)]
+pub enum Selection {
+    /// The value with everything in it.
+    Whole,
+    /// Some fields, sorted by name. Without fields, it only matters whether the value is present or null.
+    Fields(Vec<(String, Selection)>),
+}
+
+impl Default for Selection {
+    fn default() -> Self {
+        Self::Fields(Vec::new())
+    }
+}
+
+impl Selection {
+    /// Selects the presence of the value at `path`, and returns the selection that covers it.
+    pub fn add(&mut self, path: &[String]) -> &mut Self {
+        match (self, path) {
+            (Self::Fields(fields), [name, rest @ ..]) => {
+                let found = fields.binary_search_by(|(field, _)| field.cmp(name));
+                let index = found.unwrap_or_else(|index| {
+                    fields.insert(index, (name.clone(), Self::default()));
+                    index
+                });
+                fields[index].1.add(rest)
+            }
+            (covering, _) => covering,
+        }
+    }
+
+    /// Returns the index and the selection of a selected field.
+    #[inline]
+    pub fn field(&self, name: &[u8]) -> Option<(usize, &Self)> {
+        /// A linear search compares lengths first, which is faster up to about this many fields.
+        const MAX_LINEAR: usize = 8;
+        let Self::Fields(fields) = self else { return None };
+        let index = match fields.len() {
+            ..=MAX_LINEAR => fields.iter().position(|(field, _)| field.as_bytes() == name)?,
+            _ => fields.binary_search_by(|(field, _)| field.as_bytes().cmp(name)).ok()?,
+        };
+        Some((index, &fields[index].1))
+    }
+
+    pub(super) fn is_whole(&self) -> bool {
+        matches!(self, Self::Whole)
+    }
+}

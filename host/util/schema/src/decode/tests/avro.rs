@@ -1,0 +1,149 @@
+use serde_json::{Value as Json, json};
+
+use super::{assert_fails, format, schema, selected, whole};
+use crate::SchemaKind;
+use crate::decode::Format;
+
+fn record(name: &str, fields: &[(&str, Json)]) -> Json {
+    let fields: Vec<_> = fields.iter().map(|(name, kind)| json!({ "name": name, "type": kind })).collect();
+    json!({ "type": "record", "name": name, "fields": fields })
+}
+
+fn avro(writer: &Json, latest: &Json) -> Format {
+    let of = |definition: &Json| schema(SchemaKind::Avro, definition.to_string(), &[]);
+    format(of(writer), of(latest))
+}
+
+fn decimal(scale: u32) -> Json {
+    json!({ "type": "bytes", "logicalType": "decimal", "scale": scale })
+}
+
+/// Returns a record with every Avro type, its encoding, and the JSON of each field.
+fn sample() -> (Json, Vec<u8>, Vec<(&'static str, &'static str)>) {
+    let fields: [(&str, Json, &[u8], &str); 18] = [
+        ("flag", json!("boolean"), b"\x01", "true"),
+        ("small", json!("int"), b"\x7f", "-64"),
+        ("large", json!("long"), b"\xfe\xff\xff\xff\xff\xff\xff\xff\xff\x01", "9223372036854775807"),
+        ("single", json!("float"), &0.1_f32.to_le_bytes(), "0.1"),
+        ("wide", json!("double"), &2_f64.to_le_bytes(), "2.0"),
+        ("raw", json!("bytes"), b"\x02a", r#""YQ==""#),
+        ("text", json!(["null", "string"]), b"\x02\x04eu", r#""eu""#),
+        ("unset", json!(["null", "R"]), b"\x00", "null"),
+        ("id", json!({ "type": "fixed", "name": "F", "size": 2 }), b"ab", r#""YWI=""#),
+        ("tier", json!({ "type": "enum", "name": "E", "symbols": ["A", "B"] }), b"\x02", r#""B""#),
+        ("blocks", json!({ "type": "array", "items": "int" }), b"\x03\x04\x02\x04\x02\x06\x00", "[1,2,3]"),
+        ("pairs", json!({ "type": "map", "values": "E" }), b"\x02\x02k\x00\x00", r#"{"k":"A"}"#),
+        ("price", decimal(2), b"\x04\xf8\x31", "-19.99"),
+        ("tiny", decimal(70), b"\x02\x05", "5e-70"),
+        ("own", json!({ "type": "bytes", "logicalType": "big-decimal" }), b"\x06\x02\x05\x06", "0.005"),
+        ("day", json!({ "type": "int", "logicalType": "date" }), b"\x01", r#""1969-12-31""#),
+        (
+            "changed",
+            json!({ "type": "long", "connect.name": "io.debezium.time.MicroTimestamp" }),
+            b"\x02",
+            r#""1970-01-01T00:00:00.000001Z""#,
+        ),
+        ("inner", record("I", &[("n", json!("int"))]), b"\x80\x01", r#"{"n":64}"#),
+    ];
+    let definition = record("R", &fields.clone().map(|(name, kind, ..)| (name, kind)));
+    let expected = fields.iter().map(|(name, .., json)| (*name, *json)).collect();
+    (definition, fields.map(|(_, _, bytes, _)| bytes).concat(), expected)
+}
+
+#[test]
+fn each_type_is_decoded_and_skipped() {
+    let (definition, payload, fields) = sample();
+    let format = avro(&definition, &definition);
+    for (path, expected) in fields.into_iter().chain([("pairs.k", r#""A""#), ("inner.n", "64")]) {
+        assert_eq!(selected(&format, &payload, path).unwrap().as_deref(), Some(expected), "{path}");
+    }
+    (0..payload.len())
+        .for_each(|length| assert_fails(selected(&format, &payload[..length], "flag"), "past the end"));
+}
+
+#[test]
+fn the_latest_schema_adds_defaults_names_and_promotions() {
+    let item = |field: Json| json!({ "type": "array", "items": { "type": "record", "name": "I", "fields": [field] } });
+    let old = record(
+        "R",
+        &[
+            ("amt", json!("int")),
+            ("gone", json!("int")),
+            ("items", item(json!({ "name": "n", "type": "int" }))),
+        ],
+    );
+    let new = json!({ "type": "record", "name": "R", "fields": [
+        { "name": "amount", "aliases": ["amt"], "type": ["null", "double"] },
+        { "name": "items", "type": item(json!({ "name": "gift", "type": "boolean", "default": true })) },
+        { "name": "region", "type": ["null", "string"], "default": "eu" },
+        { "name": "since", "type": { "type": "int", "logicalType": "date" }, "default": 1 },
+        { "name": "limit", "type": decimal(1), "default": "\u{ff}" },
+        { "name": "home", "type": record("H", &[("zip", json!("int"))]), "default": { "zip": 7 } },
+        { "name": "required", "type": "int" },
+    ]});
+    let (format, payload) = (avro(&old, &new), b"\x0a\x02\x02\x04\x00");
+    let expected = json!({
+        "amt": 5.0, "amount": 5.0, "gone": 1, "items": [{ "n": 2, "gift": true }], "region": "eu",
+        "since": "1970-01-02", "limit": -0.1, "home": { "zip": 7 },
+    });
+    assert_eq!(whole(&format, payload).unwrap().parse::<Json>().unwrap(), expected);
+    for (name, value) in expected.as_object().unwrap() {
+        assert_eq!(
+            selected(&format, payload, name).unwrap().unwrap().parse::<Json>().unwrap(),
+            *value,
+            "{name}"
+        );
+    }
+    assert_eq!(selected(&format, payload, "required"), Ok(None));
+}
+
+#[test]
+fn malformed_and_unbounded_data_fails() {
+    let doubling = (1..30).fold(record("R0", &[]), |inner, n| {
+        record(&format!("R{n}"), &[("a", inner), ("b", json!(format!("R{}", n - 1)))])
+    });
+    for (definition, payload, reason) in [
+        (
+            json!({ "type": "array", "items": "null" }),
+            &b"\xfe\xff\xff\xff\xff\x7f\x00"[..],
+            "too many values",
+        ),
+        (doubling, b"", "too many values"),
+        (record("R", &[("a", json!("R"))]), b"", "deeper than 128 levels"),
+        (json!(["null", "int"]), b"\x04", "out of range"),
+        (json!("string"), b"\x01", "past the end"),
+        (json!("long"), &[0xff; 11], "more than 10 bytes"),
+        (json!("int"), b"\x00Secret", "after the end"),
+        (json!("wrong"), b"", "AVRO schema is invalid"),
+    ] {
+        let format = avro(&definition, &definition);
+        assert_fails(whole(&format, payload), reason);
+        assert_fails(selected(&format, payload, "other"), reason);
+    }
+    assert_fails(
+        whole(&avro(&decimal(0), &decimal(0)), &[b"\x82\x08", &[1; 513][..]].concat()),
+        "more than 512 bytes",
+    );
+    let endless =
+        json!({ "type": "record", "name": "R", "fields": [{ "name": "a", "type": "R", "default": {} }] });
+    assert_fails(whole(&avro(&record("R", &[]), &endless), b""), "deeper than 128 levels");
+}
+
+#[test]
+fn fuzz_avro_data_and_readers() {
+    let (definition, payload, fields) = sample();
+    let (own, text) = (avro(&definition, &definition), definition.to_string());
+    let renamed = text.replace(r#""name":"small""#, r#""name":"tall","aliases":["small"],"default":1"#);
+    weir_fuzz::fuzz(&[payload.clone(), renamed.into()], |input, _| {
+        let evolved = format(own.spec().writer.clone(), schema(SchemaKind::Avro, input, &[]));
+        for (format, payload) in [(&own, input), (&evolved, &payload)] {
+            let Ok(Ok(decoded)) = whole(format, payload).map(|json| json.parse::<Json>()) else { continue };
+            for (name, _) in &fields {
+                assert_eq!(
+                    selected(format, payload, name).unwrap().unwrap().parse::<Json>().unwrap(),
+                    decoded[name]
+                );
+            }
+        }
+    });
+}
