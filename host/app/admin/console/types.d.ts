@@ -206,6 +206,11 @@ interface Message {
   payload: string | { base64: string };
   "payload-encoding"?: string;
   "payload-is-cut"?: boolean;
+  "decoded-payload"?: string | null;
+  "decoded-key"?: string | null;
+  "key-is-base64"?: boolean;
+  tombstone?: boolean;
+  undecodable?: string | null;
 }
 
 interface Messages {
@@ -222,6 +227,13 @@ interface Decision {
   reason?: string;
 }
 
+interface Explanation {
+  expression: string;
+  result: string;
+  condition: string | null;
+  values: [string, string][];
+}
+
 interface Diagnosis extends MessageRef {
   state: string;
   reason: string;
@@ -229,6 +241,7 @@ interface Diagnosis extends MessageRef {
   filters: string[];
   decisions: Decision[];
   again?: { decision?: Decision; reason?: string };
+  explanations?: Explanation[];
 }
 
 interface Quarantined extends Required<MessageRef> {

@@ -8,6 +8,7 @@ import { badge, card, code, empty, facts, link, notice, outcome, padded, stat } 
 import { button, checkbox } from "../../ui/controls.js";
 import { confirm } from "../../ui/dialogs.js";
 import { table } from "../../ui/lists.js";
+import { payloadButton } from "../../ui/message.js";
 
 const RECENT = 10;
 
@@ -68,7 +69,7 @@ function summary(diff, side) {
 
 /** @param {Page} page
  * @param {Extension} extension */
-export async function candidateTab({ session }, { class: name, candidate, form }) {
+export async function candidateTab(page, { class: name, candidate, form }) {
   if (!candidate) {
     return empty(
       "extensions",
@@ -79,7 +80,7 @@ export async function candidateTab({ session }, { class: name, candidate, form }
     );
   }
   const diff = await get(`${classPath(name)}/diff`);
-  const disabled = session["read-only"];
+  const disabled = page.session["read-only"];
   const different = diff.messages - diff.agreements;
   return [
     diff.state !== "judging" && notice("warn", diff.state),
@@ -125,6 +126,7 @@ export async function candidateTab({ session }, { class: name, candidate, form }
               ["Subscription", (row) => row.subscription],
               ["Active", (row) => outcome(row["in-force"]), "fit"],
               ["Candidate", (row) => outcome(row.candidate), "fit"],
+              ["Payload", (row) => payloadButton(page, row), "fit"],
             ]),
           )
         : empty(

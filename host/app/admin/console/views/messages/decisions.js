@@ -10,6 +10,7 @@ import { card, code, empty, failure, link, outcome } from "../../ui/content.js";
 import { button, field, queryForm, select } from "../../ui/controls.js";
 import { table } from "../../ui/lists.js";
 import { REFRESH_MS } from "../../ui/live.js";
+import { payloadButton } from "../../ui/message.js";
 import { topicFields } from "../../ui/pickers.js";
 
 /** @typedef {Decision & MessageRef} Trace */
@@ -40,8 +41,9 @@ function decidedBy({ filters }) {
   return objector?.class ?? filters.map((filter) => filter.class).join(" → ");
 }
 
-/** @param {Trace[]} rows */
-const traceTable = (rows) =>
+/** @param {Page} page
+ * @param {Trace[]} rows */
+const traceTable = (page, rows) =>
   table(rows, (row) => whyHref(row) + row.at, [
     ["Message", (row) => link(code(row.id), whyHref(row))],
     ["Time", (row) => time(row.at), "fit"],
@@ -49,10 +51,13 @@ const traceTable = (rows) =>
     ["Topic", (row) => shortTopic(row.topic)],
     ["Subscription", (row) => row.subscription],
     ["Decided by", (row) => [decidedBy(row), h("small", "", row.reason)]],
+    ["Payload", (row) => payloadButton(page, row), "fit"],
   ]);
 
 /** @param {Page} page */
-function feed({ params: { topic, subscription, sample, verdict }, signal }) {
+function feed(page) {
+  const { signal } = page;
+  const { topic, subscription, sample, verdict } = page.params;
   const [status, error, body] = [h("span", "row"), h("div"), h("div")];
   /** @type {Trace[]} */
   let rows = [];
@@ -101,7 +106,7 @@ function feed({ params: { topic, subscription, sample, verdict }, signal }) {
     patch(
       body,
       rows.length
-        ? traceTable(rows.toReversed())
+        ? traceTable(page, rows.toReversed())
         : empty(
             "overview",
             "Waiting for decisions",

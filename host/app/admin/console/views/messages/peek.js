@@ -9,11 +9,17 @@ import { button, field, param, queryForm } from "../../ui/controls.js";
 import { dialog } from "../../ui/dialogs.js";
 import { PAGE_SIZE, table } from "../../ui/lists.js";
 import { live } from "../../ui/live.js";
-import { messageContent } from "../../ui/message.js";
+import { keyOf, messageContent, payloadOf } from "../../ui/message.js";
 import { topicFields } from "../../ui/pickers.js";
 
 const MAX_MESSAGES = 500;
 const EXCERPT_CHARS = 200;
+
+/** @param {Message} message */
+function excerpt(message) {
+  const { text, encoding } = payloadOf(message);
+  return encoding === "base64" ? badge("binary") : h("code", "clamp", text.slice(0, EXCERPT_CHARS));
+}
 
 /** @param {Page} page */
 function results(page) {
@@ -48,15 +54,9 @@ function results(page) {
                 "fit",
               ],
               ["Published", (row) => time(row["publish-time"]), "fit"],
-              ["Key", (row) => h("span", "clamp", row.key ?? "–")],
+              ["Key", (row) => h("span", "clamp", keyOf(row) ?? "–")],
               ["Properties", (row) => chips(row.properties)],
-              [
-                "Payload",
-                (row) =>
-                  typeof row.payload === "string"
-                    ? h("code", "clamp", row.payload.slice(0, EXCERPT_CHARS))
-                    : badge("binary"),
-              ],
+              ["Payload", excerpt],
               ["Delivery", (row) => link("Diagnose", whyHref({ ...row, subscription })), "fit"],
             ])
           : empty(

@@ -4,10 +4,11 @@ import { get } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { buildLabel, time } from "../../lib/format.js";
 import { href } from "../../lib/links.js";
-import { card, empty, failure, link, notice, outcome, padded } from "../../ui/content.js";
+import { card, code, empty, facts, failure, link, notice, outcome, padded } from "../../ui/content.js";
 import { field, param, queryForm } from "../../ui/controls.js";
 import { table } from "../../ui/lists.js";
 import { live } from "../../ui/live.js";
+import { canRead, storedContent } from "../../ui/message.js";
 import { subscriptionNames, topicFields } from "../../ui/pickers.js";
 
 const MAX_SUBSCRIPTIONS = 10;
@@ -26,6 +27,14 @@ const verdicts = ({ filters, reason }) => [
   h("small", "", reason),
 ];
 
+/** @param {Explanation} explanation */
+const explained = ({ expression, result, condition, values }) =>
+  facts({
+    "Current expression": code(expression),
+    [result === "failed" ? "Condition that fails" : "Condition that is false"]: condition && code(condition),
+    Values: values.length > 0 && values.map(([name, value]) => h("div", "", code(`${name} = ${value}`))),
+  });
+
 /** @param {Page} page
  * @param {string} subscription */
 async function diagnosisCard({ params: { topic, message, again }, signal }, subscription) {
@@ -38,6 +47,7 @@ async function diagnosisCard({ params: { topic, message, again }, signal }, subs
     padded(
       h("p", "lead", `Message ${result.id} ${result.reason}.`),
       result.again?.reason && notice("plain", `Not evaluated again: ${result.again.reason}`),
+      result.explanations?.map(explained),
     ),
     decisions.length > 0 &&
       table(decisions, (row) => String(row.at), [
@@ -68,7 +78,7 @@ async function diagnosisCard({ params: { topic, message, again }, signal }, subs
 
 /** @param {Page} page */
 async function diagnoses(page) {
-  const { topic, subscription } = page.params;
+  const { topic, subscription, message: id } = page.params;
   const names = subscription ? [subscription] : await subscriptionNames(topic);
   if (!names.length)
     return empty("topics", "The topic has no subscriptions", "Connect a consumer to create one.");
@@ -80,6 +90,8 @@ async function diagnoses(page) {
         .slice(0, MAX_SUBSCRIPTIONS)
         .map((name) => diagnosisCard(page, name).catch((error) => card(name, null, padded(failure(error))))),
     ),
+    canRead(page, { topic, id }) &&
+      card("Content", null, padded(await storedContent({ topic, id }, page.signal))),
   ];
 }
 
