@@ -114,7 +114,7 @@ LINTED_SHELL := $(SDK_LINTS) $(SDK_INSTALLS) tests/console/install tests/console
 lint: lint-sdks lint-console $(TOOLS)/linters/.ready $(TARGET)/java/5.4.0/.ready pulsar-broker ## lint the non-Rust code
 	$(TOOLS)/linters/bin/ruff check --no-cache --quiet $(LINTED_PYTHON)
 	$(TOOLS)/linters/bin/shellcheck $(LINTED_SHELL)
-	cd tests/pulsar/go && test -z "$$(gofmt -l scan)" && CGO_ENABLED=0 go vet ./scan
+	cd tests/pulsar/go && test -z "$$(gofmt -l */)" && CGO_ENABLED=0 go vet ./*/
 	javac -Xlint:all,-path -Werror -proc:none -cp '$(TARGET)/java/5.4.0/*' -d $(TOOLS)/linters/classes $(LINTED_JAVA)
 	javac -Xlint:all,-path,-classfile -Werror -proc:none -cp "$$(cat $(TARGET)/pulsar/broker/classpath)" \
 		-d $(TOOLS)/linters/classes $(LINTED_PULSAR_JAVA)
@@ -340,9 +340,10 @@ bench-go: guests pulsar-broker ## compare weir with a real Pulsar, through the s
 
 .PHONY: bench-gateway
 bench-gateway: guests python pulsar-broker pulsar-proxy ## compare the gateway with Pulsar Proxy and a broker's entry filter
+	cd tests/pulsar/go && CGO_ENABLED=0 go build -buildvcs=false -o $(abspath $(TARGET)/pulsar/go-orders) ./orders
 	cargo build --locked --release -p weir
-	ulimit -n hard; status=0; cargo bench --locked --workspace $(WITHOUT_GUESTS) --bench gateway || status=$$?; \
-		$(MAKE) --silent bench-flights WEIR_BIN=$(or $(WEIR_BIN),$(TARGET)/release/weir); exit $$status
+	ulimit -n hard; status=0; cargo bench --locked --workspace $(WITHOUT_GUESTS) --bench gateway -- $(ARGS) || status=$$?; \
+		[[ -n "$(ARGS)" ]] || $(MAKE) --silent bench-flights WEIR_BIN=$(or $(WEIR_BIN),$(TARGET)/release/weir); exit $$status
 
 .PHONY: bench-flights
 bench-flights: python pulsar-broker $(if $(WEIR_BIN),,release) ## only the last rows of bench-gateway: the cost of corrupt payloads ([WEIR_BIN=…])

@@ -4,7 +4,11 @@
 //! alternate between them. The first round warms up the JVMs and is not counted. Ratios are medians of the
 //! per-round ratios. CPU time is the proxy's or the gateway's own, over all counted rounds.
 //!
-//! Run with `make bench-gateway`. Prints all results, then exits with 1 if a target was missed.
+//! Run with `make bench-gateway`. Prints all results, then exits with 1 if a target was missed. `ARGS=orders` runs
+//! only the rows of the Go client.
+
+#[path = "gateway/orders.rs"]
+mod orders;
 
 use std::io::{BufRead as _, BufReader};
 use std::net::{SocketAddr, TcpStream};
@@ -127,6 +131,10 @@ fn measure() -> bool {
     let _ = weir.put("/weir/v1/bindings", &binding).ok();
 
     let routes = [(broker.pulsar, broker.pid), (proxy_address, proxy.0.id()), (weir.pulsar, weir.pid())];
+    let are_orders_met = orders::measure(&broker, routes[1], &weir);
+    if std::env::args().any(|argument| argument == "orders") {
+        return are_orders_met;
+    }
     let round = |round| {
         let [direct, proxy, gateway] =
             [0, 1, 2].map(|route| unfiltered(&broker, routes[route], &format!("t-{round}-{route}")));
@@ -182,7 +190,7 @@ fn measure() -> bool {
             ..=few * most as f64 / 1e3,
         ),
     ];
-    !results.contains(&false)
+    are_orders_met && !results.contains(&false)
 }
 
 fn main() -> ExitCode {
