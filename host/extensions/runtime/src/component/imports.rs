@@ -276,17 +276,19 @@ fn fill_random(context: &mut Context<'_>, bytes: &mut [u8]) -> wasmtime::Result<
     Ok(())
 }
 
-/// Adds a hint to the error of a component that called an unavailable clock function. Those that sleep are
-/// named `subscribe-…`.
+/// Explains the error of a component that called an unavailable clock function. Those that sleep are named
+/// `subscribe-…`.
 pub(super) fn with_clock_hint(reason: String) -> String {
     match reason.contains("wasi:clocks/") {
         true if reason.contains("subscribe-") => {
             format!("{reason}; components cannot sleep, regardless of their grants")
         }
-        true => format!(
-            "{reason}; to let the component read the time, add `grants = [\"clock\"]` to its section of the \
-             configuration file"
-        ),
+        true => {
+            "the extension or one of its libraries read the clock; to let the component read the time, add \
+                 `grants = [\"clock\"]` under [extensions.\"CLASS\"] in the server's configuration file, and \
+                 restart the server"
+                .to_owned()
+        }
         false => reason,
     }
 }
