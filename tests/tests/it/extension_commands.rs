@@ -47,7 +47,7 @@ fn builds_of_one_version_are_compiled_once_and_told_apart() {
         output
     };
     check("list", 0, &[&old, &new, "lister (in use)"]);
-    check("diff CLASS", 0, &[&old, &new]);
+    check("diff CLASS", 0, &[&old, &new, "demo.Misbehaving  ", "time per message, mean"]);
     check("promote CLASS", 0, &[&new]);
     check("logs CLASS", 0, &[&old, "told to log"]);
     let shown =
@@ -103,5 +103,28 @@ fn class_that_lacks_its_configuration_is_not_called_active() {
         let output = run(&weir, &format!("extension register {}", file.display()), 0);
         assert!(output.contains(text) && output.contains("active") == (status == "active"), "{output}");
         assert_eq!(weir.extension(class).unwrap()["status"], status);
+    }
+}
+
+#[test]
+fn register_says_what_changed_and_names_the_remedy() {
+    let keys = Secrets::new();
+    let weir = keys.secure(Home::new()).start();
+    let tenant = json!({ "adminRoles": ["alice"], "allowedClusters": ["standalone"] });
+    let _ = weir.put("/admin/v2/tenants/red", &tenant).ok();
+    let file = weir.home().directory().join("a.wasm");
+    std::fs::write(&file, artifacts::accepting("demo.A")).unwrap();
+    for (options, code, expected) in [
+        ("", 1, "registers with --tenant TENANT"),
+        (" --class demo.A", 1, "registers with --tenant TENANT"),
+        (" --tenant red --grant clock", 1, r#"add `grants = ["clock"]` under [extensions."CLASS"]"#),
+        (r#" --tenant red --config {"n":1}"#, 0, "is now active"),
+        (r#" --tenant red --config {"n":1}"#, 0, "was already active; nothing changed"),
+        (r#" --tenant red --config {"n":2}"#, 0, "was already active; its configuration was updated"),
+    ] {
+        let command =
+            format!("extension register {} --token {}{options}", file.display(), keys.token("alice"));
+        let output = run(&weir, &command, code);
+        assert!(output.contains(expected), "{options}: {output}");
     }
 }

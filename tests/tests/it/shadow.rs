@@ -182,7 +182,7 @@ fn candidate_has_no_effect_and_differences_are_reported() {
 
     let table = command(&weir, &["extension", "diff", SWAP], 0);
     for expected in
-        ["evaluated by both", "accept -> reject", "ns per message, p99", "state: running; compared since"]
+        ["evaluated by both", "accept -> reject", "time per message, p99", "state: running; compared since"]
     {
         assert!(table.contains(expected), "{table}");
     }

@@ -2,7 +2,7 @@
 //! or activate it.
 
 use std::path::PathBuf;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::bail;
 use clap::Args;
@@ -91,7 +91,8 @@ pub(super) async fn diff(global: &GlobalOptions, class: &str) -> anyhow::Result<
     ));
     if !diff.last.is_empty() {
         output::paragraph("most recent differences:");
-        diff.last.iter().for_each(print_difference);
+        let mut lines = DifferenceLines::default();
+        diff.last.iter().for_each(|difference| output::line(&lines.format(difference)));
     }
     Ok(())
 }
@@ -118,6 +119,7 @@ impl Replay {
             global.admin()?.replay_with_signature(&class, &options, component, signature.as_deref()).await?;
         let style = ProgressStyle::with_template("{bar:30} {pos} of up to {len} messages, {per_sec}")?;
         let progress = ProgressBar::new(options.count).with_style(style);
+        let mut differences = DifferenceLines::default();
         while let Some(line) = lines.next().await? {
             if let Some(evaluated) = line.judged {
                 progress.set_position(evaluated);
@@ -130,7 +132,7 @@ impl Replay {
             if global.output == Format::Json {
                 progress.suspend(|| output::json_line(&line))?;
             } else if let Some(difference) = &line.difference {
-                progress.suspend(|| print_difference(difference));
+                progress.suspend(|| output::line(&differences.format(difference)));
             }
             if let Some(diff) = line.diff {
                 progress.finish_and_clear();
@@ -163,14 +165,15 @@ fn start_position(from: &str) -> String {
 /// Prints the comparison of the two versions, one row for each measure.
 fn print(diff: &Diff) {
     let Diff { in_force, candidate, in_force_cost, candidate_cost, .. } = diff;
-    let mut table = Table::new(&[&diff.class, "active", "candidate"]);
+    let mut table = Table::new(&["class", "active", "candidate"]).titled(&diff.class);
     let versions = [in_force, candidate].map(|build| build_label(&build.version, &build.sha256));
-    let costs =
-        |field: fn(&Cost) -> u64| [field(in_force_cost).to_string(), field(candidate_cost).to_string()];
+    let costs = |nanos: fn(&Cost) -> u64| {
+        [in_force_cost, candidate_cost].map(|cost| output::format_duration(Duration::from_nanos(nanos(cost))))
+    };
     for (name, [active_value, candidate_value]) in [
         ("version", versions),
-        ("ns per message, mean", costs(|cost| cost.mean_ns)),
-        ("ns per message, p99", costs(|cost| cost.p99_ns)),
+        ("time per message, mean", costs(|cost| cost.mean_ns)),
+        ("time per message, p99", costs(|cost| cost.p99_ns)),
     ] {
         table.row([name.to_owned(), active_value, candidate_value]);
     }
@@ -191,12 +194,23 @@ fn print(diff: &Diff) {
     }
 }
 
-/// Prints a verdict difference on one line.
-fn print_difference(difference: &Difference) {
-    let Difference { topic, subscription, id, in_force, candidate, reason, .. } = difference;
-    let subscription = subscription.as_ref().map(|name| format!(" {name}")).unwrap_or_default();
-    let reason = reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
-    output::line(&format!("{topic}{subscription} {id} {}{reason}", arrow(in_force, candidate)));
+/// Formats verdict differences, one on each line, without repeating the reason of a series of failures.
+#[derive(Default)]
+struct DifferenceLines {
+    last_reason: Option<String>,
+}
+
+impl DifferenceLines {
+    fn format(&mut self, difference: &Difference) -> String {
+        let Difference { topic, subscription, id, in_force, candidate, reason, .. } = difference;
+        let subscription = subscription.as_ref().map(|name| format!(" {name}")).unwrap_or_default();
+        let reason = match reason {
+            None => String::new(),
+            Some(_) if *reason == self.last_reason => " (same reason)".to_owned(),
+            Some(new) => format!(" ({})", self.last_reason.insert(new.clone())),
+        };
+        format!("{topic}{subscription} {id} {}{reason}", arrow(in_force, candidate))
+    }
 }
 
 fn arrow(active: &str, candidate: &str) -> String {
@@ -215,6 +229,18 @@ pub(crate) fn term(value: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reason_is_printed_when_it_changes() {
+        let mut lines = DifferenceLines::default();
+        for (reason, shown) in [("a", "a"), ("a", "same reason"), ("b", "b"), ("a", "a")] {
+            let difference = serde_json::json!({
+                "topic": "t", "id": "1:2", "in-force": "accept", "candidate": "broke", "reason": reason,
+            });
+            let line = lines.format(&serde_json::from_value(difference).unwrap());
+            assert_eq!(line, format!("t 1:2 accept -> failed ({shown})"));
+        }
+    }
 
     #[test]
     fn start_time_is_converted_to_milliseconds() {

@@ -254,6 +254,9 @@ const CREDENTIALS_HINT: &str = "pass a valid token with --token, --token-file or
 const PERMISSION_HINT: &str = "this role lacks a permission; use the credentials of another role, or ask a \
      superuser or the tenant's admin for a grant";
 
+const TENANT_CLASS_HINT: &str = "a class without a tenant belongs to the superusers; a tenant's admin registers \
+     with --tenant TENANT, and names the class CLASS@TENANT in other commands";
+
 /// Hint for a missing namespace. The CLI has no command that creates one.
 const NAMESPACE_HINT: &str = "public/default exists by default; create other namespaces with PUT \
          /admin/v2/namespaces/TENANT/NAMESPACE";
@@ -273,6 +276,11 @@ fn rejection_hint(path: &str, status: u16, reason: &str) -> Option<String> {
             "{CREDENTIALS_HINT}. `weir token create` makes tokens; a server without [auth] prints its admin \
              token on first startup and stores it in the file `token` in its data directory"
         )),
+        (403, ["weir", "v1", route, ..])
+            if route.split('?').next() == Some("extensions") && reason.ends_with("requires a superuser") =>
+        {
+            Some(TENANT_CLASS_HINT.to_owned())
+        }
         (403, _) if reason.contains("is not authorized") => Some(PERMISSION_HINT.to_owned()),
         (429, _) => Some(
             "wait before trying again; the server's auth.failures-per-minute and auth.uploads-per-minute set \
@@ -351,6 +359,12 @@ impl Table {
         Self {
             rows: vec![headings.iter().map(|heading| escape(&heading.to_uppercase()).into_owned()).collect()],
         }
+    }
+
+    /// Replaces the first heading with a name, which keeps its case.
+    pub(super) fn titled(mut self, name: &str) -> Self {
+        self.rows[0][0] = escape(name).into_owned();
+        self
     }
 
     /// Adds a row for each name and its value.

@@ -2,13 +2,14 @@
 
 use std::path::PathBuf;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use clap::Args;
 use http::StatusCode;
+use serde_json::Value;
 use weir_client::Admin;
 use weir_client::admin::UploadOptions;
-use weir_client::admin::model::{Registered, build_label};
+use weir_client::admin::model::{Extension, Registered, build_label};
 use weir_registry::RegisterError;
 
 use crate::artifact::{self, Component};
@@ -40,13 +41,29 @@ pub(crate) struct Register {
     /// Register as a candidate, which runs in shadow mode and does not affect delivery.
     #[arg(long, conflicts_with = "force")]
     shadow: bool,
+    /// Exists to explain that only `weir try` has this option.
+    #[arg(long, hide = true)]
+    grant: Vec<String>,
 }
 
 impl Register {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
+        if !self.grant.is_empty() {
+            bail!(
+                "only weir try takes --grant, because an upload cannot widen its own sandbox: add `grants = {:?}` \
+                 under [extensions.\"CLASS\"] in the server's configuration file, and restart the server",
+                self.grant
+            );
+        }
         let component = artifact::fetch(&self.file, self.signature.as_deref(), global.output).await?;
         let admin = global.admin()?;
-        let registered = self.upload(&admin, component).await?;
+        let config = self.config.as_deref().map(read_config).transpose()?;
+        // The response does not say whether the configuration differs. If this fails, the upload reports why.
+        let before = match config {
+            Some(_) if global.output == Format::Table => admin.extensions().await.unwrap_or_default(),
+            _ => Vec::new(),
+        };
+        let registered = self.upload(&admin, component, config.clone()).await?;
         if global.output == Format::Json {
             return output::json(&registered);
         }
@@ -67,8 +84,12 @@ impl Register {
             output::line(&super::configuration_note(class));
             return Ok(());
         }
+        let had_config = |old: &Extension| {
+            old.class == *class && old.scope.is_none() && old.other.get("config") == config.as_ref()
+        };
+        let is_reconfigured = *configured && !before.iter().any(had_config);
         let status = match (unchanged, replaced) {
-            (true, _) if *configured => "was already active; its configuration was updated",
+            (true, _) if is_reconfigured => "was already active; its configuration was updated",
             (true, _) => "was already active; nothing changed",
             (false, true) => "is now active and replaces the previous version",
             (false, false) => "is now active",
@@ -81,9 +102,10 @@ impl Register {
         &self,
         admin: &Admin,
         Component { bytes, signature }: Component,
+        config: Option<Value>,
     ) -> anyhow::Result<Registered> {
         let (bytes, mut options) = (Bytes::from(bytes), UploadOptions::default());
-        options.config = self.config.as_deref().map(read_config).transpose()?;
+        options.config = config;
         (options.tenant, options.signature) = (self.tenant.clone(), signature);
         (options.force, options.shadow) = (self.force, self.shadow);
         let class = match &self.class {
