@@ -4,7 +4,7 @@ import enum
 import json
 import unittest
 from dataclasses import dataclass, field
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Annotated, Any, Literal
 
 import weir
@@ -97,3 +97,8 @@ class SdkTest(unittest.TestCase):
         topics = {f"t{n:04}": {"odd": str(n % 2)} for n in range(4000)}
         others: dict[str, dict[str, str]] = {"x": {}, "persistent://other/ns/t1": {}}
         self.assertEqual(list_topics(odd, topics | others), list(topics)[1::2])
+
+
+class EnvironmentTest(unittest.TestCase):
+    def test_local_time_is_utc_as_in_the_sandbox(self) -> None:
+        self.assertEqual(datetime.fromtimestamp(0), datetime(1970, 1, 1))

@@ -3,12 +3,13 @@
 import importlib
 import json
 import os
+import sys
 from typing import Any
 
 from componentize_py_types import Err
 from wit_world.imports import host
 
-from . import _columns, _filter, _lister, _sandbox
+from . import _columns, _files, _filter, _lister, _sandbox, _unavailable
 from ._extension import Extension
 from ._message import Message, Slot
 from ._traceback import Formatter
@@ -16,8 +17,9 @@ from ._traceback import Formatter
 _CODES = {"accept": 0, "reject": 1, "reschedule": 2}
 _FAILED = 3
 
-# Where componentize-py mounts the first directory of the Python path.
+# Where componentize-py mounts the directories of the Python path that `weir build` gives it.
 _PROJECT_DIR = "/0"
+_ZONES_DIR = "/4"
 
 _extension: Extension
 _formatter: Formatter
@@ -30,6 +32,10 @@ def load(kind: str) -> None:
     """Imports the author's module, which is named after the kind of extension."""
     global _extension, _formatter, _topics
     _sandbox.redirect_output()
+    sys.path.remove(_ZONES_DIR)
+    _files.install(_ZONES_DIR)
+    # As in a unit test, relative paths start at the project.
+    os.chdir(_PROJECT_DIR)
     try:
         _extension = _find(kind)
     except Exception as error:
@@ -76,6 +82,7 @@ class Meta:
         try:
             _config = _extension.config_type.convert(json.loads(config))
             _slots = _extension.slots(_config) if isinstance(_extension, _filter.Filter) else []
+            _unavailable.check()
             return json.dumps([_declaration(slot) for slot in _slots])
         except BaseException as error:
             raise Err(_report(error)) from None
@@ -93,7 +100,10 @@ class Filter:
         function, config = _extension.function, _config
         accept, reject = _filter.ACCEPT, _filter.REJECT
         response = bytearray([_CODES["reject"]]) * rows
+        unavailable_uses = _unavailable.uses
         for row in range(rows):
+            if unavailable_uses:
+                break
             message._row = row
             try:
                 result = function(message) if config is None else function(message, config)
@@ -107,9 +117,12 @@ class Filter:
                 if verdict.action == "reschedule":
                     response += verdict.delay_ms.to_bytes(4, "little")
             except BaseException as error:
+                _unavailable.acknowledge(error)
                 # The host takes the last warning as the reason for the failure.
                 _sandbox.log(_sandbox.WARN, _report(error))
                 response[row] = _FAILED
+        if unavailable_uses:
+            raise Err(_report(unavailable_uses[0]))
         _sandbox.flush()
         return bytes(response)
 
@@ -120,7 +133,9 @@ class Lister:
         try:
             keys = json.loads(request)
             parsed = _lister.Request(keys["namespace"], keys["mode"], keys["properties"], keys.get("role"))
-            return _extension.answer(parsed, _topics, _config)
+            answer = _extension.answer(parsed, _topics, _config)
+            _unavailable.check()
+            return answer
         except BaseException as error:
             raise Err(_report(error)) from None
         finally:

@@ -1,28 +1,19 @@
 """Adapts the standard library to a component, which has a log but no files and usually no clock."""
 
-import builtins
 import gc
-import importlib
 import io
 import linecache
 import logging
-import os
 import sys
 import time
 from bisect import bisect
-from importlib.machinery import BuiltinImporter, FrozenImporter
 from types import SimpleNamespace
-from typing import NoReturn
 
 from wit_world.imports import host
 
-INFO, WARN, ERROR = 2, 3, 4
+from . import _clock, _files, _imports
 
-# The standard library imports these on first use, when their files are gone.
-_LAZY_MODULES = ["_strptime", "ast", "unicodedata"] + [
-    f"encodings.{name}"
-    for name in ("ascii", "cp1252", "latin_1", "utf_8_sig", "utf_16", "utf_16_be", "utf_16_le", "utf_32")
-]
+INFO, WARN, ERROR = 2, 3, 4
 
 _MAX_LINE_LENGTH = 4096
 
@@ -73,15 +64,6 @@ class _Handler(logging.Handler):
         log(level, self.format(record))
 
 
-class _NoImports:
-    def find_spec(self, name: str, path: object = None, target: object = None) -> NoReturn:
-        raise ModuleNotFoundError(f"{name!r} is not in the component: import it at the top of the file")
-
-
-def _no_files(path: object = ".", *_args: object, **_kwargs: object) -> NoReturn:
-    raise PermissionError(f"cannot access {path!r}: an extension can read files only while it is imported")
-
-
 def redirect_output() -> None:
     """Sends `print` and `logging` to the log."""
     sys.stdout, sys.stderr = _stdout, _stderr
@@ -92,8 +74,9 @@ def redirect_output() -> None:
 
 def finish_build() -> None:
     """Prepares the interpreter for the snapshot from which every instance starts."""
-    for name in _LAZY_MODULES:
-        importlib.import_module(name)
+    _imports.finish_build()
+    _files.finish_build()
+    _clock.find_references()
     flush()
     # Otherwise a full collection would visit the whole snapshot within one message's deadline.
     gc.collect()
@@ -104,10 +87,10 @@ def start_instance() -> None:
     """Switches from the build's environment to the host's."""
     global _building
     _building = False
-    # File access would trap. An exception fails only one message, and has a location.
-    sys.meta_path[:] = [BuiltinImporter, FrozenImporter, _NoImports()]
-    for module, name in (builtins, "open"), (io, "open"), (os, "open"), (os, "stat"), (os, "listdir"):
-        setattr(module, name, _no_files)
+    # Each of these would trap. An exception fails only one message, and has a location.
+    _imports.start_instance()
+    _files.start_instance()
+    _clock.deny_unless_granted()
     # `logging.exception` then shows the source lines that are cached, and looks for no others.
     linecache.checkcache = lambda filename=None: None
     linecache.updatecache = lambda filename, module_globals=None: []

@@ -9,6 +9,8 @@ import os
 import sys
 from traceback import walk_tb
 
+from ._message import Message
+
 # The host truncates a log line at 4 KiB, and a failure's reason at 400 bytes.
 _MAX_FRAMES = 16
 _MAX_CAUSES = 3
@@ -58,4 +60,14 @@ def _frames(error: BaseException) -> list[tuple[str, int, str]]:
 
 def _headline(error: BaseException) -> str:
     name, message = type(error).__name__, str(error)[:_MAX_MESSAGE_LENGTH]
-    return f"{name}: {message}" if message else name
+    return f"{name}: {message}{_advice(error)}" if message else name
+
+
+def _advice(error: BaseException) -> str:
+    if isinstance(error, AttributeError) and isinstance(error.obj, Message):
+        return ": use property(name), number(name), json() or a declared field"
+    if isinstance(error, ModuleNotFoundError) and error.name:
+        if error.name.partition(".")[0] in sys.stdlib_module_names:
+            return ": Python for WebAssembly lacks this part of the standard library"
+        return ": add its package to requirements.txt, and import it at the top of the file"
+    return ""

@@ -1,7 +1,9 @@
 """Runs filters and listers in unit tests, without a component or a server. Exceptions reach the test."""
 
 import json
+import os
 import re
+import time
 from collections.abc import Mapping
 from typing import Any, Self, TypedDict, Unpack
 
@@ -10,6 +12,11 @@ from ._lister import Lister, Mode, Request, TopicSet
 from ._message import SCHEMA_FIELDS, Message, Schema, Slot
 
 __all__ = ["MessageValues", "evaluate", "list_topics"]
+
+# The local time zone of every extension.
+if hasattr(time, "tzset"):
+    os.environ["TZ"] = "UTC"
+    time.tzset()
 
 
 class MessageValues(TypedDict, total=False):

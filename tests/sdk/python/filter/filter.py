@@ -1,11 +1,16 @@
 """The conformance filter, which does what the property `do` says."""
 
+import importlib
 import logging
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, get_args
 
 import weir
+
+# For the cases in interpreter.jsonl.
+for library in "dateutil.parser", "dateutil.tz", "pytz":
+    importlib.import_module(library)
 
 
 @dataclass

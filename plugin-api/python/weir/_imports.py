@@ -1,0 +1,46 @@
+"""Imports after the build, when the modules' files are gone."""
+
+import importlib
+import os
+import sys
+from importlib.machinery import BuiltinImporter, FrozenImporter
+
+from . import _unavailable
+
+# The standard library imports these on first use.
+_LAZY_MODULES = ["_strptime", "ast", "unicodedata"] + [
+    f"encodings.{name}"
+    for name in ("ascii", "cp1252", "latin_1", "utf_8_sig", "utf_16", "utf_16_be", "utf_16_le", "utf_32")
+]
+
+_installed: set[str] = set()
+
+
+class _NoImports:
+    """Fails for a module that a unit test would find. A library can still probe for an optional one."""
+
+    def find_spec(self, name: str, path: object = None, target: object = None) -> None:
+        if name in _installed:
+            _unavailable.fail(f"{name!r} is not in the component: import it at the top of the file")
+
+
+def _list_modules(directory: str, prefix: str = "") -> None:
+    for entry in os.scandir(directory):
+        name = entry.name.removesuffix(".py")
+        is_directory = entry.is_dir(follow_symlinks=False)
+        if name.isidentifier() and (is_directory or name != entry.name):
+            _installed.add(prefix + name)
+            # Importing a package's module starts with the package.
+            if is_directory and prefix + name in sys.modules:
+                _list_modules(entry.path, f"{prefix}{name}.")
+
+
+def finish_build() -> None:
+    for name in _LAZY_MODULES:
+        importlib.import_module(name)
+    for directory in filter(os.path.isdir, sys.path):
+        _list_modules(directory)
+
+
+def start_instance() -> None:
+    sys.meta_path[:] = [BuiltinImporter, FrozenImporter, _NoImports()]
