@@ -194,7 +194,7 @@ export class Cursor {
   }
 }
 
-// The build does not check types, so a misspelled member such as `message.priority` has to fail when it is read.
+// A type error is only a warning, so a misspelled member such as `message.priority` has to fail when it is read.
 Object.setPrototypeOf(
   Cursor.prototype,
   new Proxy(

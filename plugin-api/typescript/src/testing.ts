@@ -12,6 +12,9 @@ import {
 } from "./lister.ts";
 import { Cursor, type Field, type Message, type Slot } from "./message.ts";
 
+// The local time zone of every extension.
+process.env["TZ"] = "UTC";
+
 type Properties = Readonly<Record<string, string>>;
 
 /** The content of a test message. What is left out is missing, except that the payload is empty. */

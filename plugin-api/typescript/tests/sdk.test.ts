@@ -85,3 +85,7 @@ await test("fuzz: TextDecoder agrees with that of Node.js", () => {
     assert.equal(new utf8.TextDecoder().decode(bytes), new TextDecoder().decode(bytes), bytes.join());
   }
 });
+
+await test("local time is UTC, as in the sandbox", () => {
+  assert.equal(new Date(0).getHours(), 0);
+});

@@ -12,3 +12,9 @@ declare module "weir:extension/topics@1.0.0" {
 
 /** For each line of the bundle, its spans `COLUMN,FILE,LINE`, separated by spaces. `FILE` indexes `files`. */
 declare const WEIR_SOURCE_LINES: { files: string[]; lines: string[] };
+
+/** By line number of the bundle, the properties of `globalThis` that the line names. */
+declare const WEIR_GLOBAL_READS: Record<number, string[]>;
+
+/** Defines the globals that come from libraries. */
+declare function weirDefineLibraryGlobals(): void;

@@ -5,8 +5,9 @@ import * as host from "weir:extension/host@1.0.0";
 import { type FilterInstance, toReschedule } from "../filter.ts";
 import { Cursor, type Slot } from "../message.ts";
 import { decode } from "./columns.ts";
-import { LEVELS, log, report } from "./log.ts";
+import { reportFailure, reporting } from "./log.ts";
 import { createMeta, type Load, type Meta } from "./meta.ts";
+import { acknowledge, checkUnsupportedUse, unsupportedUse } from "./unsupported.ts";
 
 const ACCEPT = 0;
 const REJECT = 1;
@@ -44,7 +45,7 @@ function judge({ slots, config, evaluate }: FilterInstance, message: Cursor, bat
   });
   const codes = new Uint8Array(rows).fill(REJECT);
   const delays: number[] = [];
-  for (let row = 0; row < rows; row++) {
+  for (let row = 0; row < rows && !unsupportedUse.error; row++) {
     message.row = row;
     try {
       const result = evaluate(message, config);
@@ -57,12 +58,13 @@ function judge({ slots, config, evaluate }: FilterInstance, message: Cursor, bat
         codes[row] = RESCHEDULE;
       }
     } catch (error) {
-      // The host takes the last warning as the reason for the failure.
-      log(LEVELS.warn, report(error));
+      acknowledge(error);
+      reportFailure(error);
       message.undeclaredRead = undefined;
       codes[row] = FAILED;
     }
   }
+  reporting(checkUnsupportedUse);
   if (delays.length === 0) return codes;
   const response = new Uint8Array(rows + 4 * delays.length);
   response.set(codes);

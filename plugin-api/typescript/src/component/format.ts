@@ -2,6 +2,7 @@
 
 // The host truncates a log line at 4 KiB, and a failure's reason at 400 bytes.
 const MAX_MESSAGE_LENGTH = 300;
+const MAX_SCANNED_LENGTH = 2000;
 const MAX_DEPTH = 3;
 const MAX_ITEMS = 100;
 
@@ -22,19 +23,36 @@ function frames(error: unknown): Frame[] {
   });
 }
 
+/** Returns the error's name and message on one line. It does not call `toString`, which libraries override. */
 function headline(error: unknown): string {
-  return (error instanceof Error ? String(error) : `Uncaught ${inspect(error)}`).slice(0, MAX_MESSAGE_LENGTH);
+  const parts = error instanceof Error ? [error.name, error.message] : [`Uncaught ${inspect(error)}`];
+  const text = parts
+    .filter(Boolean)
+    .join(": ")
+    .slice(0, MAX_SCANNED_LENGTH)
+    .replace(/\s*\n\s*/g, " ");
+  if (text.length <= MAX_MESSAGE_LENGTH) return text;
+  return `${text.slice(0, MAX_MESSAGE_LENGTH).replace(/ \S{0,40}$/, "")} …`;
 }
 
-/** Returns the stack trace, and a summary that ends with the innermost location in the project. */
-export function describeError(error: unknown, depth = 0): { trace: string; summary: string } {
+export interface ErrorDescription {
+  /** The frames and the causes. */
+  details: string;
+  /** The headline, followed by the details. */
+  trace: string;
+  /** The headline, followed by the innermost location in the project. */
+  summary: string;
+}
+
+export function describeError(error: unknown, depth = 0): ErrorDescription {
   const [title, stack] = [headline(error), frames(error)];
-  const lines = [title, ...stack.map(({ name, location }) => `    at ${name} (${location})`)];
+  const lines = stack.map(({ name, location }) => `    at ${name} (${location})`);
   if (error instanceof Error && error.cause !== undefined && depth < MAX_DEPTH) {
     lines.push(`Caused by: ${describeError(error.cause, depth + 1).trace}`);
   }
   const own = stack.find(({ location }) => !location.includes("node_modules/"));
-  return { trace: lines.join("\n"), summary: own ? `${title} (${own.location})` : title };
+  const summary = own ? `${title} (${own.location})` : title;
+  return { details: lines.join("\n"), trace: [title, ...lines].join("\n"), summary };
 }
 
 function inspect(value: unknown, depth = 0): string {

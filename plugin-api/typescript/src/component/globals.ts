@@ -1,17 +1,30 @@
-/** Standard globals that QuickJS lacks. This module is evaluated first. */
+/** Makes the globals of QuickJS behave as those of Node.js, or fail. This module is evaluated first. */
 
-import { format } from "./format.ts";
-import { LEVELS, log } from "./log.ts";
+import { createConsole } from "./console.ts";
+import { alignDate } from "./date.ts";
+import { guardLocales } from "./locale.ts";
+import { watchMissingGlobals } from "./missing-globals.ts";
+import { defineMethods } from "./patch.ts";
+import { unsupported } from "./unsupported.ts";
 import { TextDecoder, TextEncoder } from "./utf8.ts";
 
-const console: Record<string, (...values: unknown[]) => void> = {};
-for (const [name, level] of Object.entries({ ...LEVELS, log: LEVELS.info })) {
-  console[name] = (...values) => {
-    log(level, format(values));
-  };
-}
+const LEGACY_REGEXP =
+  "$1 $2 $3 $4 $5 $6 $7 $8 $9 $_ $& $+ $` $' input lastMatch lastParen leftContext rightContext";
+const PERFORMANCE = "mark measure clearMarks clearMeasures getEntries getEntriesByName getEntriesByType";
 
-Object.assign(globalThis, { console, TextDecoder, TextEncoder });
+Object.assign(globalThis, { console: createConsole(), TextDecoder, TextEncoder });
+weirDefineLibraryGlobals();
+alignDate();
+guardLocales();
+watchMissingGlobals();
+
+for (const name of LEGACY_REGEXP.split(" ")) {
+  const get = () => unsupported(`RegExp.${name}`, "use the result of exec or match");
+  Object.defineProperty(RegExp, name, { get, configurable: true });
+}
+for (const name of PERFORMANCE.split(" ")) {
+  defineMethods(performance, { [name]: () => unsupported(`performance.${name}`) });
+}
 
 // The default of 10 may end inside a library, before the author's frame.
 Error.stackTraceLimit = 32;

@@ -3,6 +3,7 @@
 import * as host from "weir:extension/host@1.0.0";
 
 import { describeError } from "./format.ts";
+import { checkUnsupportedUse } from "./unsupported.ts";
 
 export const LEVELS = { trace: 0, debug: 1, info: 2, warn: 3, error: 4 } as const;
 
@@ -23,18 +24,22 @@ export function connect(): void {
   for (const line of lines) log(...line);
 }
 
-/** Logs an exception's stack trace and returns its summary. */
-export function report(error: unknown): string {
-  const { trace, summary } = describeError(error);
-  log(LEVELS.warn, trace);
-  return summary.toWellFormed();
+/** Logs why a message failed. The host takes the last warning as the reason. */
+export function reportFailure(error: unknown): void {
+  const { details, summary } = describeError(error);
+  if (details) log(LEVELS.warn, `Stack trace:\n${details}`);
+  log(LEVELS.warn, summary);
 }
 
 /** Runs the body of an export. The bindings return an exception's message as the export's error. */
 export function reporting<T>(body: () => T): T {
   try {
-    return body();
+    const result = body();
+    checkUnsupportedUse();
+    return result;
   } catch (error) {
-    throw new Error(report(error), { cause: error });
+    const { trace, summary } = describeError(error);
+    log(LEVELS.warn, trace);
+    throw new Error(summary.toWellFormed(), { cause: error });
   }
 }

@@ -1,5 +1,7 @@
 /** UTF-8 for QuickJS, which has no `TextDecoder`. Built-in functions do the work, because loops are slow. */
 
+import { unsupported } from "./unsupported.ts";
+
 const NON_ASCII = /[\x80-\xff]/;
 
 /** A well-formed sequence, or the longest start of one, or any other byte that is not ASCII. */
@@ -44,15 +46,18 @@ export class TextDecoder {
   readonly encoding = "utf-8";
   readonly fatal: boolean;
   readonly ignoreBOM: boolean;
+  /** Any other encoding, which fails when it is used, because modules create decoders at the top level. */
+  readonly #label: string | undefined;
 
   constructor(label = "utf-8", { fatal = false, ignoreBOM = false } = {}) {
-    if (!/^utf-?8$/i.test(label)) throw new RangeError(`TextDecoder supports only UTF-8, not ${label}`);
+    this.#label = /^utf-?8$/i.test(label) ? undefined : label;
     this.fatal = fatal;
     this.ignoreBOM = ignoreBOM;
   }
 
   decode(input: ArrayBufferView | ArrayBuffer = new Uint8Array(), options?: { stream?: boolean }): string {
-    if (options?.stream) throw new RangeError("TextDecoder does not support streaming");
+    if (this.#label !== undefined) unsupported(`The encoding ${this.#label}`, "TextDecoder reads only UTF-8");
+    if (options?.stream) unsupported("Streaming with TextDecoder");
     const binary = toBinary(asBytes(input));
     if (isAscii(binary)) return binary;
     let text = decodeBinary(binary);
@@ -65,7 +70,16 @@ export class TextDecoder {
 export class TextEncoder {
   readonly encoding = "utf-8";
 
-  encode(text = ""): Uint8Array {
-    return Uint8Array.fromBase64(btoa(unescape(encodeURIComponent(text.toWellFormed()))));
+  encode(text: unknown = ""): Uint8Array {
+    return Uint8Array.fromBase64(btoa(unescape(encodeURIComponent(String(text).toWellFormed()))));
+  }
+
+  encodeInto(text: string, target: Uint8Array): { read: number; written: number } {
+    const bytes = this.encode(text);
+    let written = Math.min(bytes.length, target.length);
+    // Only whole characters are written.
+    while (((bytes[written] ?? 0) & 0xc0) === 0x80) written--;
+    target.set(bytes.subarray(0, written));
+    return { read: decodeBinary(toBinary(bytes.subarray(0, written)))?.length ?? 0, written };
   }
 }

@@ -81,6 +81,13 @@ export default defineFilter(
       case "print":
         console.log("printed:", text);
         return true;
+      case "web":
+        // A component has `URL` and `structuredClone` only if its code mentions them.
+        try {
+          return structuredClone(URL.canParse(text)) && globalThis.crypto.randomUUID().length > 0;
+        } catch {
+          return false;
+        }
       case "eval":
         // For tests of how the interpreter behaves in the sandbox.
         return (globalThis.eval(`(message) => { ${text} }`) as (message: Message) => Verdict)(message);
