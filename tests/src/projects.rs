@@ -77,7 +77,7 @@ impl Project {
         let project = Self::new(&format!("sdk-{guest}"), language, kind);
         let source = workspace().join(format!("tests/sdk/{language}/{guest}/."));
         succeeded(&project.command("cp").arg("-R").arg(source).arg(".").output().expect("cp starts"));
-        succeeded(&project.weir(&["build"]));
+        succeeded(&project.weir(&["build", "--no-samples"]));
         project
     }
 

@@ -19,14 +19,33 @@ fn assert_fails(output: &Output, expected: &str) {
     assert!(!output.status.success() && stderr.contains(expected), "expected {expected:?} in:\n{stderr}");
 }
 
+fn append(project: &Project, file: &str, text: &str) {
+    let old = fs::read_to_string(project.path(file)).unwrap();
+    fs::write(project.path(file), old + text).unwrap();
+}
+
+/// Asserts that a build warns, and that with `--strict` it fails and writes no artifact.
+#[track_caller]
+fn assert_warns(project: &Project, expected: &str) {
+    let built = project.weir(&["build", "-o", "json"]);
+    let result: Value = succeeded(&built).parse().unwrap();
+    assert!(result["warnings"][0].is_string(), "{built:?}");
+    assert!(String::from_utf8_lossy(&built.stderr).contains(expected), "{built:?}");
+    fs::remove_file(project.artifact("wasm")).unwrap();
+    assert_fails(&project.weir(&["build", "--strict"]), expected);
+    assert!(!fs::exists(project.artifact("wasm")).unwrap());
+}
+
 /// Creates a project, reduces it to what a Git clone would contain, then builds and tests it.
 fn build_from_clone(name: &str, language: &str, kind: &str) -> Project {
     let project = Project::new(name, language, kind);
+    // A busy machine can exceed the default deadline.
+    append(&project, "weir.toml", "[samples]\ndeadline = '10s'\n");
     let shell = |script| succeeded(&project.command("sh").args(["-ec", script]).output().unwrap());
     shell("git init -q; git add .; git clean -qfdx");
     assert!(!project.path(".weir").exists());
 
-    let built = project.weir(&["build"]);
+    let built = project.weir(&["build", "--strict"]);
     assert_eq!(succeeded(&built), format!("built ./dist/{name}.wasm\n"));
     assert!(String::from_utf8_lossy(&built.stderr).contains("weir: Compiling"), "{built:?}");
     succeeded(&project.unit_test());
@@ -51,8 +70,28 @@ fn check_filter(language: &str) -> Project {
     let received = [consumer.json(), consumer.json(), consumer.json()];
     assert_eq!(column(&received, "payload"), ["a pump", "a rope", "a boat"]);
 
+    // For Rust, this compiles all dependencies twice.
+    if language != "rust" {
+        check_other_checkout(&project);
+    } else if is_full_run() {
+        let mut clean_build = project.command(binary());
+        clean_build.arg("build").env("CARGO_TARGET_DIR", project.path("target"));
+        succeeded(&clean_build.output().unwrap());
+        check_other_checkout(&project);
+    }
     check_syntax_error(&project);
     project
+}
+
+/// The same sources in another directory build to the same bytes.
+fn check_other_checkout(project: &Project) {
+    let copy = "git add .; git checkout-index -a --prefix=../other/";
+    succeeded(&project.command("sh").args(["-ec", copy]).output().unwrap());
+    let mut build = project.command(binary());
+    build.args(["build", "../other", "--no-samples"]).env("CARGO_TARGET_DIR", project.path("../target"));
+    succeeded(&build.output().unwrap());
+    let other = fs::read(project.path("../other/dist/urgent-orders.wasm")).unwrap();
+    assert!(other == fs::read(project.artifact("wasm")).unwrap());
 }
 
 /// A syntax error fails the build, and the previous component stays.
@@ -98,7 +137,10 @@ fn rust_lister_works() {
 
 #[test]
 fn python_templates_work() {
-    check_filter("python");
+    let project = check_filter("python");
+    fs::write(project.path("filter.py"), "import json\nimport dateutil.tz\n").unwrap();
+    let advice = "filter.py:2: no module named 'dateutil': add its package to requirements.txt";
+    assert_fails(&project.weir(&["build"]), advice);
     if is_full_run() {
         check_lister("python");
     }
@@ -106,7 +148,12 @@ fn python_templates_work() {
 
 #[test]
 fn typescript_templates_work() {
-    check_filter("typescript");
+    let project = check_filter("typescript");
+    append(&project, "filter.ts", "export const sku = (payload: Uint8Array) => payload.sku;\n");
+    // The check needs neither the project's packages nor its configuration.
+    fs::remove_dir_all(project.path("node_modules")).unwrap();
+    fs::remove_file(project.path("tsconfig.json")).unwrap();
+    assert_warns(&project, "filter.ts(15,53): error TS2339: Property 'sku' does not exist");
     if is_full_run() {
         check_lister("typescript");
     }
@@ -120,6 +167,24 @@ fn go_filter_works() {
 #[test]
 fn c_filter_works() {
     check_filter("c");
+}
+
+#[test]
+fn build_runs_the_samples_with_the_options_of_the_manifest() {
+    let project = Project::new("samples", "c", "filter");
+    let manifest = fs::read_to_string(project.path("weir.toml")).unwrap();
+    let configure = |config: &str| {
+        let samples =
+            format!("[samples]\ndeadline = '10s'\nmemory = '32MiB'\ngrants = ['clock']\nconfig = {config}");
+        fs::write(project.path("weir.toml"), format!("{manifest}{samples}")).unwrap();
+    };
+    configure("{ above = 8 }");
+    assert_warns(&project, r#"messages.jsonl:5: expected "accept", but got "reject""#);
+    succeeded(&project.weir(&["build", "--strict", "--no-samples"]));
+    configure("{ colour = 'red' }");
+    assert_warns(&project, "colour");
+    fs::remove_file(project.path("messages.jsonl")).unwrap();
+    succeeded(&project.weir(&["build", "--strict"]));
 }
 
 #[test]

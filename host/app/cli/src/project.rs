@@ -82,15 +82,29 @@ pub(super) struct Build {
     /// the project]
     #[arg(long, value_name = "DIR")]
     tools_dir: Option<PathBuf>,
+    /// Fail on a warning, such as a type error or a sample message with the wrong verdict, and write no artifact.
+    #[arg(long)]
+    strict: bool,
+    /// Do not run the sample messages in `messages.jsonl`.
+    #[arg(long)]
+    no_samples: bool,
 }
 
 impl Build {
     pub(super) fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let tools_dir = self.tools_dir.or_else(|| env_var("WEIR_TOOLS_DIR").map(PathBuf::from));
-        let options = BuildOptions { native: self.native, tools_dir };
+        let sample_runner = (!self.no_samples).then(std::env::current_exe).transpose();
+        let sample_runner = sample_runner.context("cannot find the weir binary, which runs the samples")?;
+        let options = BuildOptions { native: self.native, tools_dir, sample_runner, strict: self.strict };
         let start = Instant::now();
         let artifacts = weir_project::build(&self.dir, &options, &output::note)?;
-        output::note(&format!("Finished in {:.1} s", start.elapsed().as_secs_f64()));
+        let warnings = match artifacts.warnings.len() as u64 {
+            0 => String::new(),
+            count => {
+                format!(" with {}; --strict would fail", output::pluralize(count, "warning", "warnings"))
+            }
+        };
+        output::note(&format!("Finished in {:.1} s{warnings}", start.elapsed().as_secs_f64()));
         output::result(global.output, &artifacts, |artifacts| {
             for path in [&artifacts.component].into_iter().chain(&artifacts.native) {
                 output::line(&format!("built {}", path.display()));

@@ -1,15 +1,19 @@
 //! The context of one build: its directories, progress reports, and the tools that it runs.
 
+use std::cell::RefCell;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::{Error, Kind, files};
+use crate::{Error, Manifest, files};
+
+/// The project's own directory for tools.
+pub(crate) const TOOLS_DIR: &str = ".weir/tools";
 
 /// What a language needs to compile a project. All paths are absolute, and the directories exist.
 pub(crate) struct Build<'a> {
-    pub(crate) kind: Kind,
+    pub(crate) manifest: &'a Manifest,
     /// The project's directory.
     pub(crate) dir: &'a Path,
     /// The project's copy of the SDK.
@@ -18,15 +22,22 @@ pub(crate) struct Build<'a> {
     pub(crate) wit: PathBuf,
     /// A directory for intermediate files, which is kept between builds.
     pub(crate) scratch: PathBuf,
-    /// Where tools are installed if several projects share them.
-    pub(crate) shared_tools: Option<PathBuf>,
+    /// Where tools are installed. Several projects may share it.
+    pub(crate) tools: PathBuf,
     pub(crate) progress: &'a dyn Fn(&str),
+    pub(crate) warnings: RefCell<Vec<String>>,
 }
 
 impl Build<'_> {
     /// Reports the start of a step, such as `Compiling filter.py`.
     pub(crate) fn step(&self, text: &str) {
         (self.progress)(text);
+    }
+
+    /// Reports a problem that fails only a strict build.
+    pub(crate) fn warn(&self, text: String) {
+        self.step(&format!("Warning: {text}"));
+        self.warnings.borrow_mut().push(text);
     }
 
     /// Returns a command that runs in the project's directory, without input.
@@ -61,8 +72,7 @@ impl Build<'_> {
         version: &str,
         install: impl FnOnce(&Path) -> Result<(), Error>,
     ) -> Result<PathBuf, Error> {
-        let own_tools = self.dir.join(".weir/tools");
-        let tools = self.shared_tools.as_ref().unwrap_or(&own_tools);
+        let (tools, own_tools) = (&self.tools, self.dir.join(TOOLS_DIR));
         let dir = tools.join(format!("{name}-{version}"));
         let _lock = self.lock(&tools.join(format!("{name}.lock")))?;
 

@@ -26,7 +26,7 @@ pub(crate) enum DeniedClock {
 pub(crate) fn componentize(build: &Build<'_>, module: &Path, clock: DeniedClock) -> Result<PathBuf, Error> {
     build.step("Linking the component");
     let path = build.scratch.join("component.wasm");
-    files::write(&path, &encode(files::read(module)?, build.kind, clock)?)?;
+    files::write(&path, &encode(files::read(module)?, build.manifest.kind, clock)?)?;
     Ok(path)
 }
 

@@ -26,6 +26,9 @@ pub enum Error {
         /// How it ended.
         status: ExitStatus,
     },
+    /// A strict build had warnings, which it has reported.
+    #[error("--strict allows no warnings, so no artifact was written: {}", .0.join("; "))]
+    Strict(Vec<String>),
     /// A file could not be accessed.
     #[error("cannot {action} {}", path.display())]
     Io {

@@ -13,6 +13,8 @@ mod files;
 mod languages;
 mod manifest;
 mod project;
+mod samples;
+mod snapshots;
 #[cfg(test)]
 mod tests;
 

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde::Deserialize;
 
+use crate::samples::SampleOptions;
 use crate::{Error, Language};
 
 const FILE_NAME: &str = "weir.toml";
@@ -47,6 +48,7 @@ pub struct Manifest {
     pub(crate) name: String,
     pub(crate) language: &'static Language,
     pub(crate) kind: Kind,
+    pub(crate) samples: SampleOptions,
 }
 
 #[derive(Deserialize)]
@@ -56,6 +58,8 @@ struct ManifestFile {
     language: String,
     #[serde(default)]
     kind: Kind,
+    #[serde(default)]
+    samples: SampleOptions,
 }
 
 impl Manifest {
@@ -73,7 +77,7 @@ impl Manifest {
                  {MAX_NAME_LEN} ASCII letters, digits, hyphens and underscores"
             )));
         }
-        Ok(Self { name: name.to_owned(), language, kind })
+        Ok(Self { name: name.to_owned(), language, kind, samples: SampleOptions::default() })
     }
 
     /// Reads the manifest of the project in `dir`.
@@ -93,6 +97,7 @@ impl Manifest {
         })?;
         Language::named(&file.language)
             .and_then(|language| Self::new(&file.name, language, file.kind))
+            .map(|manifest| Self { samples: file.samples, ..manifest })
             .map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))
     }
 

@@ -1,10 +1,12 @@
 //! Creating and building a project.
 
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use crate::build::TOOLS_DIR;
 use crate::files::{self, Tree};
-use crate::{Build, Error, Manifest, WIT, embedded};
+use crate::{Build, Error, Manifest, WIT, embedded, samples};
 
 const SDK_DIR: &str = ".weir/sdk";
 const WIT_DIR: &str = ".weir/wit";
@@ -17,6 +19,10 @@ pub struct BuildOptions {
     pub native: bool,
     /// Where to install build tools, instead of inside the project.
     pub tools_dir: Option<PathBuf>,
+    /// The `weir` binary that runs the project's sample messages. Without it, they are not run.
+    pub sample_runner: Option<PathBuf>,
+    /// Whether a warning fails the build.
+    pub strict: bool,
 }
 
 /// The files that a build wrote.
@@ -26,6 +32,9 @@ pub struct Artifacts {
     pub component: PathBuf,
     /// The native library, if it was requested.
     pub native: Option<PathBuf>,
+    /// What would have failed a strict build.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// Writes a new project into `dir`.
@@ -51,8 +60,8 @@ pub fn create(dir: &Path, manifest: &Manifest) -> Result<(), Error> {
 /// it runs write to standard error.
 ///
 /// # Errors
-/// Fails if the manifest is not valid, a tool is missing, or the source does not compile. An artifact that
-/// could not be built keeps its previous content.
+/// Fails if the manifest is not valid, a tool is missing, the source does not compile, or a strict build has a
+/// warning. The artifacts then keep their previous content.
 pub fn build(dir: &Path, options: &BuildOptions, progress: &dyn Fn(&str)) -> Result<Artifacts, Error> {
     let manifest = Manifest::read(dir)?;
     let language = manifest.language;
@@ -65,24 +74,35 @@ pub fn build(dir: &Path, options: &BuildOptions, progress: &dyn Fn(&str)) -> Res
 
     let absolute = existing_dir(dir)?;
     let build = Build {
-        kind: manifest.kind,
+        manifest: &manifest,
         dir: &absolute,
         sdk: absolute.join(SDK_DIR),
         wit: absolute.join(WIT_DIR),
         scratch: existing_dir(&absolute.join(SCRATCH_DIR))?,
-        shared_tools: options.tools_dir.as_deref().map(existing_dir).transpose()?,
+        tools: existing_dir(options.tools_dir.as_ref().unwrap_or(&absolute.join(TOOLS_DIR)))?,
         progress,
+        warnings: RefCell::default(),
     };
     let _lock = build.lock(&absolute.join(".weir/lock"))?;
     refresh_sdk(dir, &manifest)?;
+
+    let component = (language.component)(&build)?;
+    let native = language.native.filter(|_| options.native).map(|compile| compile(&build)).transpose()?;
+    if let Some(weir) = &options.sample_runner {
+        samples::check(&build, weir, &component)?;
+    }
+    let warnings = build.warnings.take();
+    if options.strict && !warnings.is_empty() {
+        return Err(Error::Strict(warnings));
+    }
 
     let publish = |compiled: PathBuf, extension: &str| {
         let path = dir.join("dist").join(&manifest.name).with_extension(extension);
         files::replace(&path, &files::read(&compiled)?).map(|()| path)
     };
-    let component = publish((language.component)(&build)?, "wasm")?;
-    let native = language.native.filter(|_| options.native).map(|compile| publish(compile(&build)?, "so"));
-    Ok(Artifacts { component, native: native.transpose()? })
+    let component = publish(component, "wasm")?;
+    let native = native.map(|library| publish(library, "so")).transpose()?;
+    Ok(Artifacts { component, native, warnings })
 }
 
 /// Creates a directory if necessary, and returns its canonical path.

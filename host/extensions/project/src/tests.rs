@@ -1,14 +1,20 @@
 //! Tests that need no compiler. The integration tests build projects.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::project::refresh_sdk;
-use crate::{Build, Error, Kind, Language, Manifest, create, embedded};
+use crate::snapshots::{Inputs, reuse_or_compile};
+use crate::{Build, Error, Kind, Language, Manifest, create, embedded, files};
 
 fn rust_filter(name: &str) -> Result<Manifest, Error> {
     Manifest::new(name, Language::named("rust")?, Kind::Filter)
+}
+
+fn build_in<'a>(dir: &'a Path, manifest: &'a Manifest, tools: PathBuf) -> Build<'a> {
+    let [sdk, wit, scratch] = ["sdk", "wit", "build"].map(|name| dir.join(".weir").join(name));
+    Build { manifest, dir, sdk, wit, scratch, tools, progress: &|_| {}, warnings: RefCell::default() }
 }
 
 #[test]
@@ -70,9 +76,8 @@ fn project_tool_is_installed_again_after_a_failure_an_upgrade_or_a_move() {
     let root = tempfile::tempdir().unwrap();
     let installs = |project: &str, version: &str, succeeds: bool| {
         let dir = root.path().join(project);
-        let [sdk, wit, scratch] = Default::default();
-        let build =
-            Build { kind: Kind::Filter, dir: &dir, sdk, wit, scratch, shared_tools: None, progress: &|_| {} };
+        let manifest = rust_filter("a").unwrap();
+        let build = build_in(&dir, &manifest, dir.join(".weir/tools"));
         let was_called = Cell::new(false);
         let result = build.tool("tool", version, |empty| {
             was_called.set(true);
@@ -89,4 +94,36 @@ fn project_tool_is_installed_again_after_a_failure_an_upgrade_or_a_move() {
     assert!(installs("a", "2", true));
     fs::rename(root.path().join("a"), root.path().join("b")).unwrap();
     assert!(installs("b", "2", true));
+}
+
+#[test]
+fn project_snapshot_is_reused_only_for_the_same_inputs() {
+    let (root, manifest) = (tempfile::tempdir().unwrap(), rust_filter("a").unwrap());
+    let compilations = Cell::new(0);
+    // Returns the number of the compilation that made the component.
+    let build = |project: &str, tool: &str, sources: &[(&str, &str)]| {
+        let dir = root.path().join(project);
+        let build = build_in(&dir, &manifest, root.path().join("tools"));
+        files::remove(&dir).unwrap();
+        files::create_dir(&build.sdk).unwrap();
+        sources.iter().for_each(|(name, text)| files::write(&dir.join(name), text.as_bytes()).unwrap());
+        let mut inputs = Inputs::new(&build, tool);
+        inputs.add(&dir, &|path| path.ends_with(".weir"));
+        let component = reuse_or_compile(&build, &inputs, |output| {
+            compilations.update(|count| count + 1);
+            files::write(output, &[compilations.get()])
+        });
+        fs::read(component.unwrap()).unwrap()[0]
+    };
+    assert_eq!(build("a", "1", &[("x/y", "1")]), 1);
+    assert_eq!(build("b", "1", &[("x/y", "1"), (".weir/skipped", "")]), 1);
+    assert_eq!(build("a", "2", &[("x/y", "1")]), 2);
+    assert_eq!(build("a", "1", &[("x/y", "2")]), 3);
+    assert_eq!(build("a", "1", &[("x/z", "1")]), 4);
+    assert_eq!(build("a", "1", &[("x/y", "1"), (".weir/sdk/new", "")]), 5);
+    for tool in 10..20 {
+        assert_eq!(build("a", "1", &[("x/y", "1")]), 1);
+        build("a", &tool.to_string(), &[]);
+    }
+    assert_eq!(fs::read_dir(root.path().join("tools/snapshots/a")).unwrap().count(), 8);
 }

@@ -51,6 +51,9 @@ fn is_supported(version: &str) -> bool {
 /// Warns if the project reads the time. Unlike in other languages, that cannot fail without the grant, because
 /// the host cannot tell it from the garbage collector's own readings.
 fn warn_about_clock(build: &Build<'_>) -> Result<(), Error> {
+    if build.manifest.samples.grants.iter().any(|grant| grant == "clock") {
+        return Ok(());
+    }
     let format = "{{range .GoFiles}}{{$.Dir}}/{{println .}}{{end}}";
     let sources = build.output(go(build).args(["list", "-e", "-find", "-f", format, "./..."]))?;
     for path in sources.lines().map(Path::new) {
@@ -59,9 +62,9 @@ fn warn_about_clock(build: &Build<'_>) -> Result<(), Error> {
         if let Some(call) =
             ["time.Now", "time.Since", "time.Until"].iter().find(|call| source.contains(**call))
         {
-            build.step(&format!(
-                "Warning: {} uses {call}; the time is always 1970-01-01 unless the extension has `grants = \
-                 [\"clock\"]`, or `weir try` has `--grant clock`",
+            build.warn(format!(
+                "{} uses {call}; the time is always 1970-01-01 unless the extension has `grants = [\"clock\"]` \
+                 on the server; if it has, add that line under [samples] in the project's weir.toml",
                 path.strip_prefix(build.dir).unwrap_or(path).display()
             ));
         }

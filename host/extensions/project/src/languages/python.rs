@@ -3,9 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::snapshots::{Inputs, reuse_or_compile};
 use crate::{Build, Error, Kind, Language, files};
 
 const COMPONENTIZE_PY: &str = "0.25.1";
+
+/// The source of the time zone database. The package tzdata has "slim" files, which dateutil misreads.
+const PYTZ: &str = "2026.6";
+
+/// The database within the tools' directory.
+const ZONES_DIR: &str = "zones/pytz/zoneinfo";
 
 /// The version of Python that this version of componentize-py embeds.
 const GUEST_PYTHON: &str = "3.14";
@@ -21,31 +28,56 @@ pub(super) const LANGUAGE: Language = Language {
 };
 
 fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
-    let environment = build.tool("componentize-py", COMPONENTIZE_PY, |dir| install_tools(build, dir))?;
+    let versions = format!("{COMPONENTIZE_PY}+pytz-{PYTZ}");
+    let environment = build.tool("componentize-py", &versions, |dir| install_tools(build, dir))?;
     let packages = install_requirements(build, &environment)?;
 
-    let kind = build.kind.name();
-    let export = match build.kind {
+    let kind = build.manifest.kind.name();
+    let export = match build.manifest.kind {
         Kind::Filter => "Filter",
         Kind::Lister => "Lister",
     };
-    let entry = format!("from weir._component import {export}, Meta, load\nload({kind:?})\n");
-    files::write(&build.scratch.join("weir_entry.py"), entry.as_bytes())?;
+    // Python would take cached bytecode for current if a file changed within a second and kept its size.
+    let entry = format!(
+        "import sys\nsys.dont_write_bytecode = True\n\
+         from weir._component import {export}, Meta, load\nload({kind:?})\n"
+    );
+    let entry_file = build.scratch.join("weir_entry.py");
+    files::write(&entry_file, entry.as_bytes())?;
 
-    build.step(&format!("Compiling {kind}.py"));
-    let output = build.scratch.join("component.wasm");
-    let mut command = build.command(environment.join("bin/python"));
-    command.arg("-I").arg(build.sdk.join("componentize.py"));
-    // Without a virtual environment, the packages of this machine's Python would be importable.
-    command.env("VIRTUAL_ENV", &environment);
-    command.args(["--quiet", "--world", build.kind.world(), "--wit-path"]).arg(&build.wit);
-    command.args(["componentize", "weir_entry", "--output"]).arg(&output);
-    // The SDK expects the project to be first.
-    for path in [build.dir, &build.sdk, &packages, &build.scratch] {
-        command.arg("--python-path").arg(path);
+    // Top-level code can read any file of the project.
+    let mut inputs = Inputs::new(build, &versions);
+    for path in [build.dir, &packages, &entry_file] {
+        inputs.add(path, &|entry| is_generated(build, entry));
     }
-    build.run(&mut command)?;
-    Ok(output)
+    reuse_or_compile(build, &inputs, |output| {
+        build.step(&format!("Compiling {kind}.py"));
+        let python = |script: &str| {
+            let mut command = build.command(environment.join("bin/python"));
+            command.arg("-I").arg(build.sdk.join(script));
+            command
+        };
+        build.run(python("check_imports.py").arg(format!("{kind}.py")).args([&build.sdk, &packages]))?;
+        let mut command = python("componentize.py");
+        // Without a virtual environment, the packages of this machine's Python would be importable.
+        command.env("VIRTUAL_ENV", &environment);
+        command.args(["--quiet", "--world", build.manifest.kind.world(), "--wit-path"]).arg(&build.wit);
+        command.args(["componentize", "weir_entry", "--output"]).arg(output);
+        // The SDK finds the project and the time zones by their positions.
+        for path in [build.dir, &build.sdk, &packages, &build.scratch, &environment.join(ZONES_DIR)] {
+            command.arg("--python-path").arg(path);
+        }
+        build.run(&mut command)
+    })
+}
+
+/// Returns whether Git, weir, Python or a Python tool wrote this file or directory.
+fn is_generated(build: &Build<'_>, path: &Path) -> bool {
+    let is_directory_of_tool = || ["CACHEDIR.TAG", "pyvenv.cfg"].iter().any(|file| path.join(file).exists());
+    [".git", ".weir", ".coverage", "__pycache__"].iter().any(|name| path.ends_with(name))
+        || path == build.dir.join("dist")
+        || path == build.tools
+        || is_directory_of_tool()
 }
 
 fn install_tools(build: &Build<'_>, environment: &Path) -> Result<(), Error> {
@@ -57,7 +89,9 @@ fn install_tools(build: &Build<'_>, environment: &Path) -> Result<(), Error> {
         ));
     }
     build.run(build.command("python3").args(["-I", "-m", "venv"]).arg(environment))?;
-    build.run(pip_install(build, environment).arg(format!("componentize-py=={COMPONENTIZE_PY}")))
+    build.run(pip_install(build, environment).arg(format!("componentize-py=={COMPONENTIZE_PY}")))?;
+    let mut pip = pip_install(build, environment);
+    build.run(pip.arg(format!("pytz=={PYTZ}")).arg("--target").arg(environment.join("zones")))
 }
 
 /// Installs the project's `requirements.txt` if it has changed, and returns the packages' directory.
@@ -70,7 +104,8 @@ fn install_requirements(build: &Build<'_>, environment: &Path) -> Result<PathBuf
     }
     files::remove(&packages)?;
     files::create_dir(&packages)?;
-    if !requirements.is_empty() {
+    let is_requirement = |line: &str| line.trim_start().starts_with(|first| first != '#');
+    if String::from_utf8_lossy(&requirements).lines().any(is_requirement) {
         build.step("Installing requirements.txt (only packages with pure Python wheels can be used)");
         let mut pip = pip_install(build, environment);
         pip.args(["--platform=any", "--no-compile", "--python-version", GUEST_PYTHON]);

@@ -1,12 +1,15 @@
 //! Rust projects. Cargo builds them with the toolchain that their `rust-toolchain.toml` pins.
 
 use std::env::consts::DLL_EXTENSION;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
 
 use serde::Deserialize;
 use toml::{Table, Value};
 
-use crate::{Build, Error, Language};
+use crate::{Build, Error, Language, files};
 
 pub(super) const LANGUAGE: Language = Language {
     name: "rust",
@@ -22,6 +25,15 @@ const TARGET: &str = "wasm32-wasip2";
 
 /// The manifest from which the SDK's crates inherit.
 const WORKSPACE_MANIFEST: &str = include_str!("../../../../../Cargo.toml");
+
+/// Runs rustc so that this machine's paths stay out of the artifact, where panic messages would have them. Flags
+/// in Cargo's environment would replace those of the project's own configuration.
+const RUSTC_WRAPPER: &str = r#"#!/bin/sh
+exec ${WEIR_RUSTC_WRAPPER:+"$WEIR_RUSTC_WRAPPER"} "$@" \
+    ${CARGO_MANIFEST_DIR:+"--remap-path-prefix=$CARGO_MANIFEST_DIR=$CARGO_PKG_NAME-$CARGO_PKG_VERSION"} \
+    ${OUT_DIR:+"--remap-path-prefix=$OUT_DIR=$CARGO_PKG_NAME-$CARGO_PKG_VERSION/out"} \
+    ${WEIR_RUST_SOURCES:+"--remap-path-prefix=$WEIR_RUST_SOURCES"}
+"#;
 
 fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
     ensure_toolchain(build)?;
@@ -53,6 +65,28 @@ fn ensure_toolchain(build: &Build<'_>) -> Result<(), Error> {
     build.run(build.command("rustup").args(["target", "add", TARGET]))
 }
 
+fn cargo(build: &Build<'_>) -> Result<Command, Error> {
+    let wrapper = build.scratch.join("rustc-wrapper");
+    if !files::has_content(&wrapper, RUSTC_WRAPPER.as_bytes()) {
+        files::write(&wrapper, RUSTC_WRAPPER.as_bytes())?;
+    }
+    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).map_err(Error::io("write", &wrapper))?;
+    let mut cargo = build.command("cargo");
+    cargo.env("RUSTC_WRAPPER", wrapper);
+    cargo.env("WEIR_RUSTC_WRAPPER", env::var_os("RUSTC_WRAPPER").unwrap_or_default());
+    cargo.env("WEIR_RUST_SOURCES", standard_library_mapping(build).unwrap_or_default());
+    Ok(cargo)
+}
+
+/// Returns `LOCAL=RELEASED` for the standard library's sources, whose local path rustc uses if `rust-src` is
+/// installed.
+fn standard_library_mapping(build: &Build<'_>) -> Option<String> {
+    let (sysroot, version) =
+        (build.probe("rustc", &["--print", "sysroot"])?, build.probe("rustc", &["-vV"])?);
+    let commit = version.lines().find_map(|line| line.strip_prefix("commit-hash: "))?;
+    Some(format!("{sysroot}/lib/rustlib/src/rust=/rustc/{commit}"))
+}
+
 /// Cargo's report of a compiled crate.
 #[derive(Deserialize)]
 struct CompilerArtifact {
@@ -64,7 +98,7 @@ struct CompilerArtifact {
 /// configuration can move the target directory and rename the library.
 fn cargo_build(build: &Build<'_>, args: &[&str], extension: &str) -> Result<PathBuf, Error> {
     let manifest = build.dir.join("Cargo.toml");
-    let mut cargo = build.command("cargo");
+    let mut cargo = cargo(build)?;
     cargo.args(["build", "--release", "--lib", "--message-format=json-render-diagnostics"]).args(args);
     let reports = build.output(cargo.arg("--manifest-path").arg(&manifest))?;
     // The other lines report build scripts and the end of the build.

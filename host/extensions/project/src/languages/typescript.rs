@@ -1,12 +1,26 @@
-//! TypeScript: the SDK's `build.js` bundles the project with esbuild and embeds it in QuickJS.
+//! TypeScript: the SDK's scripts bundle the project with esbuild and embed it in QuickJS. tsc checks its types.
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 
+use serde_json::json;
+
+use crate::snapshots::{Inputs, reuse_or_compile};
 use crate::{Build, Error, Language, files};
 
-const COMPONENTIZE_QJS: &str = "0.5.0";
-const ESBUILD: &str = "0.28.2";
+/// The packages that determine the component: the compilers, and the libraries behind the globals that QuickJS
+/// lacks, with their dependencies.
+const COMPILERS: [&str; 2] = ["componentize-qjs@0.5.0", "esbuild@0.28.2"];
+const GLOBALS: [&str; 5] =
+    ["whatwg-url@14.2.0", "core-js@3.51.0", "punycode@2.3.1", "tr46@5.1.1", "webidl-conversions@7.0.0"];
+
+/// The versions that a new project's unit test uses.
+const TYPE_CHECKER: [&str; 2] = ["typescript@7.1.2", "@types/node@20.19.43"];
+
 const MIN_NODE: u32 = 20;
+
+/// The compiler options of a project that has no `tsconfig.json`.
+const DEFAULT_TSCONFIG: &[u8] = include_bytes!("../../templates/typescript/common/tsconfig.json");
 
 pub(super) const LANGUAGE: Language = Language {
     name: "typescript",
@@ -19,28 +33,76 @@ pub(super) const LANGUAGE: Language = Language {
 };
 
 fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
-    let missing = || Error::missing_tool(LANGUAGE.requires, "install it from https://nodejs.org/en/download");
     let major = build.probe("node", &["--print", "parseInt(process.versions.node).toString()"]);
     if major.and_then(|major| major.parse().ok()) < Some(MIN_NODE) {
-        return Err(missing());
+        return Err(missing_node());
     }
-    let tools = build.tool("componentize-qjs", &format!("{COMPONENTIZE_QJS}+esbuild-{ESBUILD}"), |dir| {
-        build.probe("npm", &["--version"]).ok_or_else(missing)?;
+    let (compilers, globals) = (install(build, &COMPILERS)?, install(build, &GLOBALS)?);
+    let node = |script: &str| {
+        let mut command = build.command("node");
+        command.arg(build.sdk.join(script)).arg(&compilers).arg(build.manifest.kind.name());
+        command
+    };
+
+    build.step(&format!("Compiling {}", build.manifest.source()));
+    let bundle = build.scratch.join("bundle.js");
+    build.run(node("bundle.js").args([&globals, &bundle]))?;
+    let mut inputs = Inputs::new(build, &COMPILERS.join(" "));
+    inputs.add(&bundle, &|_| false);
+    let component = reuse_or_compile(build, &inputs, |output| {
+        build.run(node("componentize.js").args([&bundle, &build.wit]).arg(output))
+    })?;
+    check_types(build)?;
+    Ok(component)
+}
+
+/// Warns about type errors in the extension and what it imports. Unit tests are left to `npm test`.
+fn check_types(build: &Build<'_>) -> Result<(), Error> {
+    let modules = install(build, &TYPE_CHECKER)?.join("node_modules");
+    build.step("Checking types");
+    let mut base = build.dir.join("tsconfig.json");
+    if !base.exists() {
+        base = build.scratch.join("tsconfig.default.json");
+        let relocated = String::from_utf8_lossy(DEFAULT_TSCONFIG).replace("./.weir/", "../");
+        files::write(&base, relocated.as_bytes())?;
+    }
+    // Paths are relative to the scratch directory. The project's own packages may not be installed.
+    let config = json!({
+        "extends": base.to_string_lossy(),
+        "compilerOptions": {
+            "noEmit": true,
+            "rootDir": "/",
+            "typeRoots": ["../../node_modules/@types", modules.join("@types").to_string_lossy()],
+        },
+        "files": [format!("../../{}", build.manifest.source())],
+        "include": ["../../**/*.d.ts"],
+        "exclude": [build.tools.to_string_lossy()],
+    });
+    let file = build.scratch.join("tsconfig.json");
+    files::write(&file, config.to_string().as_bytes())?;
+
+    let tsc = modules.join(".bin/tsc");
+    let status = build.command(&tsc).arg("--project").arg(file).stdout(io::stderr()).status();
+    if !status.map_err(Error::io("run", &tsc))?.success() {
+        build.warn("the type check failed; see tsc's output above".to_owned());
+    }
+    Ok(())
+}
+
+/// Returns the directory in which these `NAME@VERSION` are installed. It is named after the first.
+fn install(build: &Build<'_>, packages: &[&str]) -> Result<PathBuf, Error> {
+    let label = packages.join("+").replace("+@", "+").replace(['@', '/'], "-");
+    let (name, _) = packages[0].split_once('@').expect("the package has a version");
+    build.tool(name, &label[name.len() + 1..], |dir: &Path| {
+        build.probe("npm", &["--version"]).ok_or_else(missing_node)?;
         // Without a package file, npm would install into the enclosing project.
         files::write(&dir.join("package.json"), b"{}")?;
-        build.run(
-            build
-                .command("npm")
-                .current_dir(dir)
-                .args(["install", "--include=optional", "--ignore-scripts", "--no-audit", "--no-fund"])
-                .arg("--loglevel=error")
-                .args([format!("componentize-qjs@{COMPONENTIZE_QJS}"), format!("esbuild@{ESBUILD}")]),
-        )
-    })?;
+        let mut npm = build.command("npm");
+        npm.args(["install", "--include=optional", "--ignore-scripts", "--no-audit", "--no-fund"]);
+        build.run(npm.arg("--loglevel=error").args(packages).current_dir(dir))
+    })
+}
 
-    let (kind, output) = (build.kind.name(), build.scratch.join("component.wasm"));
-    build.step(&format!("Compiling {kind}.ts"));
-    let script = build.sdk.join("build.js");
-    build.run(build.command("node").args([&script, &tools]).arg(kind).args([&build.wit, &output]))?;
-    Ok(output)
+fn missing_node() -> Error {
+    Error::missing_tool(LANGUAGE.requires, "install it from https://nodejs.org/en/download")
 }

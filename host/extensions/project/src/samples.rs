@@ -1,0 +1,150 @@
+//! The check of a new component against the project's sample messages, which `weir try` runs in the sandbox.
+
+use std::path::Path;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::{Build, Error};
+
+const FILE_NAME: &str = "messages.jsonl";
+
+/// Number of samples that get a warning of their own.
+const MAX_REPORTED: usize = 10;
+
+/// The manifest's table `[samples]`: the options of `weir try`, named as in a class's settings on the server.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct SampleOptions {
+    config: Option<serde_json::Map<String, Value>>,
+    pub(crate) grants: Vec<String>,
+    deadline: Option<String>,
+    memory: Option<String>,
+}
+
+impl SampleOptions {
+    fn arguments(&self) -> Vec<String> {
+        let config = self.config.clone().map(|config| Value::Object(config).to_string());
+        let options = [("config", &config), ("deadline", &self.deadline), ("memory", &self.memory)];
+        let options = options.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
+        let grants = self.grants.iter().map(|grant| ("grant", grant));
+        options.chain(grants).map(|(name, value)| format!("--{name}={value}")).collect()
+    }
+}
+
+/// A line that `weir try -o json` prints.
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct SampleResult {
+    line: u64,
+    verdict: String,
+    batch_verdict: Option<String>,
+    expect: Option<Value>,
+    matches: Option<bool>,
+    topics: Option<Value>,
+    failure: Option<Failure>,
+}
+
+#[derive(Deserialize)]
+struct Failure {
+    reason: String,
+}
+
+impl SampleResult {
+    /// Returns what is wrong. Unlike in `weir try`, a failure is wrong unless the line expects it.
+    fn problem(&self) -> Option<String> {
+        let verdict = &self.verdict;
+        let problem = match (self.matches, &self.failure, &self.batch_verdict) {
+            (Some(true), ..) => return None,
+            (_, _, Some(other)) => format!("the verdict is {verdict} alone, but {other} in a batch"),
+            (_, Some(failure), _) => format!("failed: {}", failure.reason),
+            (None, ..) => return None,
+            (Some(false), ..) => {
+                let expected = self.expect.as_ref().unwrap_or(&Value::Null);
+                let found = self.topics.clone().unwrap_or_else(|| verdict.as_str().into());
+                format!("expected {expected}, but got {found}")
+            }
+        };
+        Some(format!("{FILE_NAME}:{}: {problem}", self.line))
+    }
+}
+
+/// Warns about each sample that fails or misses its expectation, and if the samples cannot be run.
+pub(crate) fn check(build: &Build<'_>, weir: &Path, component: &Path) -> Result<(), Error> {
+    if !build.dir.join(FILE_NAME).metadata().is_ok_and(|file| file.len() > 0) {
+        build.step(&format!("Running no samples, because {FILE_NAME} is missing or empty"));
+        return Ok(());
+    }
+    build.step(&format!("Running {FILE_NAME}"));
+    let mut command = build.command(weir);
+    command.arg("try").arg(component.strip_prefix(build.dir).unwrap_or(component));
+    command.args(["--input", FILE_NAME, "--output", "json"]).args(build.manifest.samples.arguments());
+    let output = command.output().map_err(Error::io("run", weir))?;
+
+    let mut problems = problems(&output.stdout);
+    if problems.is_empty() && !output.status.success() {
+        let cause = error_in(&String::from_utf8_lossy(&output.stderr));
+        let cause = cause.unwrap_or_else(|| format!("weir try failed ({})", output.status));
+        problems.push(format!(
+            "cannot run {FILE_NAME}: {cause} (the build takes config, grants, deadline and memory from [samples] \
+             in the project's weir.toml)"
+        ));
+    }
+    problems.into_iter().for_each(|problem| build.warn(problem));
+    Ok(())
+}
+
+fn problems(results: &[u8]) -> Vec<String> {
+    let results = serde_json::Deserializer::from_slice(results).into_iter::<SampleResult>();
+    let mut problems = Vec::from_iter(results.filter_map(|result| match result {
+        Ok(result) => result.problem(),
+        Err(error) => Some(format!("cannot read the output of weir try: {error}")),
+    }));
+    if problems.len() > MAX_REPORTED {
+        let others = problems.split_off(MAX_REPORTED).len();
+        problems.push(format!("{FILE_NAME}: and {others} more; weir try shows all"));
+    }
+    problems
+}
+
+/// Returns the text of the JSON error that follows a command's notes.
+fn error_in(stderr: &str) -> Option<String> {
+    let json = Vec::from_iter(stderr.lines().skip_while(|line| *line != "{")).concat();
+    Some(serde_json::from_str::<Value>(&json).ok()?["error"].as_str()?.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sample_is_a_problem_if_it_fails_unexpectedly_or_misses_its_expectation() {
+        for (result, expected) in [
+            (r#""verdict": "reject""#, None),
+            (r#""verdict": "fail", "expect": "fail", "matches": true, "failure": {"reason": "r"}"#, None),
+            (r#""verdict": "fail", "failure": {"reason": "r"}"#, Some("failed: r")),
+            (
+                r#""verdict": "reject", "expect": "accept", "matches": false"#,
+                Some(r#"expected "accept", but got "reject""#),
+            ),
+            (
+                r#""verdict": "list", "topics": [], "expect": ["a"], "matches": false"#,
+                Some(r#"expected ["a"], but got []"#),
+            ),
+            (
+                r#""verdict": "accept", "batch-verdict": "reject""#,
+                Some("the verdict is accept alone, but reject in a batch"),
+            ),
+        ] {
+            let expected = Vec::from_iter(expected.map(|text| format!("messages.jsonl:3: {text}")));
+            assert_eq!(problems(format!(r#"{{"line": 3, {result}}}"#).as_bytes()), expected);
+        }
+    }
+
+    #[test]
+    fn many_problems_are_summarized() {
+        let line = r#"{"line": 1, "verdict": "fail", "failure": {"reason": "r"}}"#;
+        let problems = problems(line.repeat(MAX_REPORTED + 2).as_bytes());
+        assert_eq!(problems[MAX_REPORTED..], ["messages.jsonl: and 2 more; weir try shows all"]);
+    }
+}

@@ -1,0 +1,91 @@
+//! The cache of components that are snapshots of an interpreter.
+//!
+//! componentize-py and componentize-qjs let the interpreter read the real clock and random numbers, and have no
+//! option to fix either, so no two snapshots are equal. A build therefore reuses the snapshot of the same inputs.
+
+use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use crate::{Build, Error, WIT, files};
+
+/// Number of snapshots that are kept for each project name.
+const MAX_SNAPSHOTS: usize = 8;
+
+/// A fingerprint of everything that a snapshot is made from. It depends on no absolute path and no file time.
+pub(crate) struct Inputs(DefaultHasher);
+
+impl Inputs {
+    /// Starts with the contract, the SDK and the versions of the tools.
+    pub(crate) fn new(build: &Build<'_>, tool_versions: &str) -> Self {
+        let mut inputs = Self(DefaultHasher::new());
+        (WIT, build.manifest.kind.name(), tool_versions).hash(&mut inputs.0);
+        inputs.add(&build.sdk, &|_| false);
+        inputs
+    }
+
+    /// Adds a file, or a directory without the entries that `skip` selects. A link counts as its target's name.
+    pub(crate) fn add(&mut self, path: &Path, skip: &dyn Fn(&Path) -> bool) {
+        // A compiler could not read it either, and fails only if it needs it.
+        if let Err(error) = self.try_add(path, skip) {
+            error.kind().hash(&mut self.0);
+        }
+    }
+
+    fn try_add(&mut self, path: &Path, skip: &dyn Fn(&Path) -> bool) -> io::Result<()> {
+        let kind = fs::symlink_metadata(path)?.file_type();
+        (kind.is_file(), kind.is_symlink()).hash(&mut self.0);
+        if kind.is_file() {
+            fs::read(path)?.hash(&mut self.0);
+        } else if kind.is_symlink() {
+            fs::read_link(path)?.hash(&mut self.0);
+        } else if kind.is_dir() {
+            let mut entries = list(path)?;
+            entries.retain(|entry| !skip(entry));
+            entries.sort();
+            entries.len().hash(&mut self.0);
+            for entry in entries {
+                entry.file_name().hash(&mut self.0);
+                self.add(&entry, skip);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the path of the component for these inputs. Unless it is cached, `compile` must write it to that path.
+pub(crate) fn reuse_or_compile(
+    build: &Build<'_>,
+    inputs: &Inputs,
+    compile: impl FnOnce(&Path) -> Result<(), Error>,
+) -> Result<PathBuf, Error> {
+    let dir = build.tools.join("snapshots").join(&build.manifest.name);
+    let _lock = build.lock(&dir.with_extension("lock"))?;
+    let cached = dir.join(format!("{:016x}.wasm", inputs.0.finish()));
+    let output = build.scratch.join("component.wasm");
+    if cached.exists() {
+        build.step("Reusing the component of an earlier build, whose sources were the same");
+        files::write(&output, &files::read(&cached)?)?;
+        let mark_used = |file: File| file.set_modified(SystemTime::now());
+        File::open(&cached).and_then(mark_used).map_err(Error::io("write", &cached))?;
+    } else {
+        compile(&output)?;
+        files::replace(&cached, &files::read(&output)?)?;
+        evict(&dir).map_err(Error::io("clean", &dir))?;
+    }
+    Ok(output)
+}
+
+/// Removes the snapshots that were used least recently.
+fn evict(dir: &Path) -> io::Result<()> {
+    let with_time = |path: PathBuf| Ok((path.metadata()?.modified()?, path));
+    let mut snapshots = list(dir)?.into_iter().map(with_time).collect::<io::Result<Vec<_>>>()?;
+    snapshots.sort();
+    snapshots.iter().rev().skip(MAX_SNAPSHOTS).try_for_each(|(_, path)| fs::remove_file(path))
+}
+
+fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect()
+}
