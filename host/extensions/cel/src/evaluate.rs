@@ -3,17 +3,18 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::OnceLock;
 
-use cel::ExecutionError;
 use cel::common::types::{CelBool, CelInt, CelNull, CelOptional, CelString};
 use cel::common::value::CowVal;
 use cel::context::VariableResolver;
+use cel::{ExecutionError, IdedExpr};
 use weir_schema::decode::{Budget, Format, RawMessage, Selection, Undecodable, Value};
 use weir_types::message::ColumnMapping;
 use weir_types::{Cell, Field, Messages};
 
 use crate::functions::CONTEXT;
 use crate::payload::{Decoded, Found};
-use crate::program::{Access, Input, Program, Source};
+use crate::plan::{Evaluated, Inputs};
+use crate::program::{Access, Input, Program, Source, input_index};
 use crate::time::Moment;
 use crate::value::{boolean, is_unset};
 use crate::{budget, failure};
@@ -57,9 +58,7 @@ pub(crate) fn evaluate(program: &Program, message: Message<'_>) -> Result<bool, 
 fn run(program: &Program, message: Message<'_>) -> Result<bool, String> {
     budget::reset();
     let inputs = MessageInputs { program, message, parts: Default::default() };
-    let mut context = CONTEXT.new_inner_scope();
-    context.set_variable_resolver(&inputs);
-    let result = cel::Value::resolve_val(&program.tree, &context);
+    let result = program.plan.evaluate(&inputs);
     // `||` and `&&` can absorb the error of an exhausted budget.
     budget::check().map_err(|exhausted| exhausted.to_string())?;
     match result {
@@ -82,7 +81,32 @@ struct MessageInputs<'a> {
 
 impl VariableResolver for MessageInputs<'_> {
     fn resolve<'b>(&'b self, variable: &str) -> Option<CowVal<'b, 'b>> {
-        let (source, access, is_metered) = match self.program.input(variable)? {
+        self.read(input_index(variable)?)
+    }
+}
+
+impl Inputs for MessageInputs<'_> {
+    #[inline]
+    fn input(&self, index: usize) -> Evaluated<'_> {
+        self.read(index).ok_or_else(|| ExecutionError::UndeclaredReference(format!("@{index}").into()))
+    }
+
+    fn library<'b>(&'b self, tree: &'b IdedExpr) -> Evaluated<'b> {
+        let mut context = CONTEXT.new_inner_scope();
+        context.set_variable_resolver(self);
+        let value = cel::Value::resolve_val(tree, &context)?;
+        if value.is_borrowed() {
+            // It may be a container that has not been paid for, and must now be copied.
+            budget::charge_value(&*value)?;
+        }
+        Ok(CowVal::Owned(value.into_owned()))
+    }
+}
+
+impl<'a> MessageInputs<'a> {
+    #[inline]
+    fn read(&self, index: usize) -> Option<CowVal<'_, '_>> {
+        let (source, access, is_metered) = match self.program.inputs.get(index)? {
             Input::Constant(value) => {
                 return budget::charge_value(&**value).ok().map(|_| CowVal::Borrowed(&**value));
             }
@@ -113,9 +137,7 @@ impl VariableResolver for MessageInputs<'_> {
             }
         }
     }
-}
 
-impl<'a> MessageInputs<'a> {
     /// Returns the value of a field, and whether it is set.
     fn field(&self, index: usize) -> (Option<CowVal<'a, 'a>>, bool) {
         let value = match (self.message.cell(index), &self.program.fields[index]) {
@@ -144,7 +166,9 @@ impl<'a> MessageInputs<'a> {
     }
 
     fn why_missing(&self, variable: &str) -> String {
-        let Some(Input::Read { source, .. }) = self.program.input(variable) else {
+        let Some(Input::Read { source, .. }) =
+            input_index(variable).and_then(|index| self.program.inputs.get(index))
+        else {
             return format!("`{variable}` does not support the types of its operands");
         };
         let name = self.program.name_of(source);

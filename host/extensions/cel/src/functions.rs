@@ -92,6 +92,11 @@ static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
 pub(crate) static CONTEXT: LazyLock<Context<'static, 'static>> =
     LazyLock::new(|| Context::with_env(Arc::clone(&ENV)));
 
+/// Returns the function with one of these names.
+pub(crate) fn own(name: &str) -> Option<Function> {
+    OWN.into_iter().find(|(own, ..)| *own == name).map(|(.., function)| function)
+}
+
 /// Returns the function that replaces an operator or a function of the library, if there is one.
 pub(crate) fn replacement(name: &str) -> Option<&'static str> {
     OWN.into_iter().map(|(own, ..)| own).find(|own| own[1..] == *name)

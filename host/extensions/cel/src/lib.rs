@@ -11,7 +11,7 @@
 //! | `value`, `time` | What a value means beyond its CEL type: a unit, exact digits, a second reading |
 //! | `functions`, `pattern` | The operations that the rewritten tree calls, which are metered and respect that meaning |
 //! | `payload` | The decoded parts of a payload, as CEL values |
-//! | `program` | A compiled expression and its inputs |
+//! | `plan`, `program` | A compiled expression and its inputs |
 //! | `check`, `rewrite`, `compile` | Turn text into a program |
 //! | `evaluate`, `failure` | Run a program on one message, and describe why it failed |
 //! | `explain`, `lint` | Find the condition that is false, and mistakes that a schema reveals |
@@ -28,6 +28,7 @@ mod functions;
 mod lint;
 mod pattern;
 mod payload;
+mod plan;
 mod program;
 mod rewrite;
 #[cfg(test)]

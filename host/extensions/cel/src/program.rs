@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use cel::IdedExpr;
 use cel::common::ast::Expr;
 use cel::common::value::Val;
 use weir_schema::decode::Selection;
 use weir_types::Field;
 
 use crate::check::VARIABLES;
+use crate::plan::Plan;
 
 #[derive(Debug, Default)]
 pub(crate) struct Program {
     /// The rewritten syntax tree, in which the variable `@N` stands for input N.
-    pub(crate) tree: IdedExpr,
+    pub(crate) plan: Plan,
     pub(crate) inputs: Vec<Input>,
     /// The distinct message fields that the inputs need.
     pub(crate) fields: Vec<Field>,
@@ -59,12 +59,6 @@ pub(crate) enum Access {
 }
 
 impl Program {
-    /// Returns the input that a variable of the tree stands for.
-    #[inline]
-    pub(crate) fn input(&self, variable: &str) -> Option<&Input> {
-        self.inputs.get(variable.strip_prefix('@')?.parse::<usize>().ok()?)
-    }
-
     /// Returns a source as an expression names it, such as `payload.a.b`.
     pub(crate) fn name_of(&self, source: &Source) -> String {
         match source {
@@ -114,6 +108,11 @@ impl Program {
         self.inputs.push(input);
         Expr::Ident(format!("@{}", self.inputs.len() - 1))
     }
+}
+
+/// Returns the index of the input that a variable of the tree stands for.
+pub(crate) fn input_index(variable: &str) -> Option<usize> {
+    variable.strip_prefix('@')?.parse().ok()
 }
 
 /// Returns `root.name`, or `root["other name"]`.

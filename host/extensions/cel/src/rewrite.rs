@@ -19,6 +19,7 @@ use self::tree::{call, literal, literal_type, metered, string};
 use crate::budget::{BYTES_PER_STEP, own_cost};
 use crate::check::StaticType;
 use crate::functions;
+use crate::plan::Plan;
 use crate::program::Program;
 
 /// Maximum depth of the syntax tree, which is evaluated and dropped recursively.
@@ -45,7 +46,7 @@ type Rewritten = Result<(Expr, StaticType), Invalid>;
 pub(crate) fn rewrite(mut tree: IdedExpr) -> Result<Program, Invalid> {
     let mut rewriter = Rewriter::default();
     rewriter.visit(&mut tree)?.expect_condition()?;
-    rewriter.program.tree = tree;
+    rewriter.program.plan = Plan::new(tree);
     Ok(rewriter.program)
 }
 

@@ -85,7 +85,7 @@ func newOrder(number int, random *rand.Rand) order {
 	if number%10 == 0 {
 		result.Priority = 7
 	}
-	for range 4 {
+	for range 5 {
 		article := random.IntN(100_000)
 		result.Items = append(result.Items, item{
 			SKU:      fmt.Sprintf("SKU-%06d", article),

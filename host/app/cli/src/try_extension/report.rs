@@ -46,7 +46,10 @@ pub(super) fn print_details(logs: &[CapturedLine], failure: Option<&Failure>) {
     if let Some(Failure { kind, reason }) = failure {
         print_detail(&format!("failure ({kind})"), reason);
         if reason.contains(r#"grants = ["clock"]"#) {
-            print_detail("hint", "weir try takes this grant as --grant clock");
+            print_detail(
+                "hint",
+                r#"weir try takes this grant as --grant clock, and weir build as grants = ["clock"] under [samples] in the project's weir.toml"#,
+            );
         }
     }
 }

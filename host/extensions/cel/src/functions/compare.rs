@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use cel::ExecutionError;
-use cel::common::types::{CelList, CelMap, CelOptional, Kind};
+use cel::common::types::{CelInt, CelList, CelMap, CelOptional, Kind};
 use cel::common::value::{CowVal, Val};
 
 use super::{Args, CallResult, wrong_types};
@@ -63,6 +63,9 @@ pub(super) fn extreme<'b, 'v, const IS_LEAST: bool>(args: Args<'b, 'v>) -> CallR
 
 /// Takes time that is linear in the smaller operand.
 pub(super) fn equal<'v>(left: &(dyn Val + 'v), right: &(dyn Val + 'v)) -> Result<bool, ExecutionError> {
+    if let Some(order) = plain_order(left, right) {
+        return Ok(order.is_eq());
+    }
     if let (Some(left), Some(right)) = (left.downcast_ref::<CelList>(), right.downcast_ref::<CelList>()) {
         let pairs = left.iter().zip(right.inner()).map(|(left, right)| equal(&**left, &**right));
         return if left.len() == right.len() { all(pairs) } else { Ok(false) };
@@ -98,7 +101,22 @@ fn all(mut results: impl Iterator<Item = Result<bool, ExecutionError>>) -> Resul
     results.find(|result| !matches!(result, Ok(true))).unwrap_or(Ok(true))
 }
 
+/// Orders two strings or two integers without notes, which is the usual case.
+#[inline]
+fn plain_order(left: &dyn Val, right: &dyn Val) -> Option<Ordering> {
+    if left.as_indexer().is_some() || right.as_indexer().is_some() {
+        return None;
+    }
+    match value::text(left) {
+        Some(left) => Some(left.cmp(value::text(right)?)),
+        None => Some(left.downcast_ref::<CelInt>()?.cmp(right.downcast_ref::<CelInt>()?)),
+    }
+}
+
 fn relate<'v>(left: &(dyn Val + 'v), right: &(dyn Val + 'v)) -> Result<Relation, ExecutionError> {
+    if let Some(order) = plain_order(left, right) {
+        return Ok(Relation::Ordered(order));
+    }
     let (left, right) = readings(left, right);
     let by_time = match (Moment::of(left), Moment::of(right)) {
         (Some(_), Some(_))

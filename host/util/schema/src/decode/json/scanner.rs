@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use crate::decode::{Decoded, Undecodable, Value};
 
 /// A position in a JSON text. Each method first skips white space.
+#[derive(Clone, Copy)]
 pub(super) struct Scanner<'a> {
     text: &'a str,
     at: usize,
@@ -20,6 +21,7 @@ impl<'a> Scanner<'a> {
     pub(super) fn peek(&mut self) -> u8 {
         loop {
             match self.byte() {
+                byte @ b'!'.. => return byte,
                 b' ' | b'\n' | b'\t' | b'\r' => self.at += 1,
                 byte => return byte,
             }
@@ -98,23 +100,22 @@ impl<'a> Scanner<'a> {
                 self.at += 1;
                 return Ok(has_escape);
             }
-            self.skip_escape()?;
+            self.at += self.escape_length()?;
             has_escape = true;
         }
     }
 
-    fn skip_escape(&mut self) -> Decoded<()> {
-        self.at += match &self.text.as_bytes()[self.at..] {
+    fn escape_length(self) -> Decoded<usize> {
+        Ok(match &self.text.as_bytes()[self.at..] {
             [b'\\', b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't', ..] => 2,
             [b'\\', b'u', a, b, c, d, ..] if [a, b, c, d].into_iter().all(u8::is_ascii_hexdigit) => 6,
             [b'\\', ..] => return Err(self.expected("a valid escape")),
             _ => return Err(self.expected("the end of the string")),
-        };
-        Ok(())
+        })
     }
 
     /// Returns the value that is written as a word, if one follows.
-    #[inline]
+    #[inline(always)]
     pub(super) fn word(&mut self) -> Option<Value<'a>> {
         let (word, value) = match self.peek() {
             b'n' => ("null", Value::Null),
@@ -159,7 +160,17 @@ impl<'a> Scanner<'a> {
     }
 
     /// Passes a value of any depth.
+    #[inline(always)]
     pub(super) fn skip(&mut self) -> Decoded<()> {
+        if self.byte() == b'"' {
+            return self.skip_string().map(drop);
+        }
+        self.at = self.end_of_value()?;
+        Ok(())
+    }
+
+    /// Takes a copy, so that the position can stay in a register.
+    fn end_of_value(mut self) -> Decoded<usize> {
         let mut open = Brackets::default();
         loop {
             let mut has_item = match self.peek() {
@@ -177,7 +188,7 @@ impl<'a> Scanner<'a> {
             };
             while !has_item {
                 if open.depth == 0 {
-                    return Ok(());
+                    return Ok(self.at);
                 }
                 has_item = self.next(if open.is_object() { b'}' } else { b']' })?;
                 if !has_item {
@@ -192,7 +203,7 @@ impl<'a> Scanner<'a> {
     }
 
     #[cold]
-    fn expected(&self, what: &str) -> Undecodable {
+    fn expected(self, what: &str) -> Undecodable {
         match self.at < self.text.len() {
             true => format!("expected {what} at byte {}", self.at + 1).into(),
             false => format!("expected {what} at the end, after {} bytes", self.at).into(),
@@ -232,6 +243,7 @@ impl Brackets {
 }
 
 /// Returns the number of bytes before the first quote, backslash or control character. It tests eight at a time.
+/// Vector instructions are no faster on the short strings of typical messages.
 #[inline(always)]
 fn plain_length(bytes: &[u8]) -> usize {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
