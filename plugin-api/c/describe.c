@@ -31,6 +31,8 @@ static const struct {
     KIND(WEIR_SCHEMA_TYPE, "schema-type"),
     KIND(WEIR_SCHEMA_DEFINITION, "schema-definition"),
     KIND(WEIR_SCHEMA_VERSION, "schema-version"),
+    KIND(WEIR_DECODED_PAYLOAD, "decoded-payload"),
+    KIND(WEIR_DECODED_KEY, "decoded-key"),
 };
 
 static const char *const TYPE_SCHEMAS[] = {

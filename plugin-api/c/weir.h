@@ -61,6 +61,8 @@ typedef enum {
     WEIR_SCHEMA_TYPE,
     WEIR_SCHEMA_DEFINITION,
     WEIR_SCHEMA_VERSION,
+    WEIR_DECODED_PAYLOAD,
+    WEIR_DECODED_KEY,
 } weir_field_kind;
 
 /// A field, such as `{WEIR_PROPERTY, "region"}` or `{WEIR_PAYLOAD, NULL}`.
@@ -85,6 +87,10 @@ typedef struct weir_message weir_message;
 #define weir_consumer(m) weir_text_at(m, WEIR_CONSUMER, NULL, WEIR_HERE)
 #define weir_role(m) weir_text_at(m, WEIR_ROLE, NULL, WEIR_HERE)
 #define weir_schema_type(m) weir_text_at(m, WEIR_SCHEMA_TYPE, NULL, WEIR_HERE)
+
+// These return a `weir_text` of JSON, which weir decodes with the message's schema.
+#define weir_decoded_payload(m) weir_text_at(m, WEIR_DECODED_PAYLOAD, NULL, WEIR_HERE)
+#define weir_decoded_key(m) weir_text_at(m, WEIR_DECODED_KEY, NULL, WEIR_HERE)
 
 // These return a `weir_integer`. A property that is not a 64-bit decimal integer counts as missing. Times are
 // in milliseconds since the Unix epoch.

@@ -40,6 +40,8 @@ var (
 	SchemaType       = fixed("SchemaType", "schema-type")
 	SchemaDefinition = fixed("SchemaDefinition", "schema-definition")
 	SchemaVersion    = fixed("SchemaVersion", "schema-version")
+	DecodedPayload   = fixed("DecodedPayload", "decoded-payload")
+	DecodedKey       = fixed("DecodedKey", "decoded-key")
 )
 
 func fixed(identifier, name string) Field { return Field{&fieldKind{identifier, fixedKey}, name} }

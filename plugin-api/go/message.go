@@ -99,6 +99,21 @@ func (m *Message) JSON(target any) error {
 	return nil
 }
 
+// DecodedPayload reads the payload into target, from the JSON that weir decodes it to with its schema. A time is
+// RFC 3339 text, bytes are base64, an enum is its symbol, and a tombstone is null.
+func (m *Message) DecodedPayload(target any) error { return m.decoded(DecodedPayload, target) }
+
+// DecodedKey reads the key of a key/value schema likewise. Any other key is a string, or null.
+func (m *Message) DecodedKey(target any) error { return m.decoded(DecodedKey, target) }
+
+func (m *Message) decoded(field Field, target any) error {
+	text, _ := m.bytes(field)
+	if err := json.Unmarshal(text, target); err != nil {
+		return Errorf("%s does not fit the filter's type: %w", field.name, err)
+	}
+	return nil
+}
+
 func (m *Message) slot(field Field) int {
 	slot := slices.Index(m.fields, field)
 	if slot < 0 {

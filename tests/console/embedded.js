@@ -54,6 +54,9 @@ await step(
     }
     await see("100%", page.getByRole("group", { name: "Different verdict" }));
     await look("candidate");
+    await row("reject").first().getByRole("button", { name: "Show" }).click();
+    await see(/#1[12];/, dialog);
+    await page.keyboard.press("Escape");
     await button("Promote").click();
     await confirm("Promote");
     await publish(topic, numbered(14, 15));

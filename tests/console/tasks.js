@@ -83,6 +83,9 @@ export async function filterTopic(namespace, className) {
     await see(className, row("rejected").first());
     await see("weir.Cel", row("rejected").last());
     await look("decisions");
+    await row("rejected").first().getByRole("button", { name: "Show" }).click();
+    await see(`${MARKUP} #5;`, dialog);
+    await page.keyboard.press("Escape");
     await page.goBack();
     await see("80% pass");
     await see("75% pass");
@@ -106,7 +109,14 @@ export async function filterTopic(namespace, className) {
     await page.reload();
     await see(/^rejected$/, region(SUBSCRIPTION).locator("header"));
     await see(className, row("dry run"));
+    await see(`${MARKUP} #5;`, region("Content"));
     await look("why");
+    await follow("Peek");
+    await field("Payload contains").fill("#4;");
+    await page.keyboard.press("Enter");
+    await see("2 shown");
+    await row(MARKUP).first().getByRole("link", { name: "Diagnose" }).click();
+    await see('properties.n = "4"', region(SUBSCRIPTION));
   });
 
   return { topic, receives };

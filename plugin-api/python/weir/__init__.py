@@ -2,11 +2,12 @@
 
 from ._filter import ACCEPT, REJECT, Filter, Verdict, filter, reschedule
 from ._lister import Lister, Mode, Request, Topics, TopicSet, lister
-from ._message import Field, Message, Schema, UndeclaredFieldError
+from ._message import DecodedField, Field, Message, Schema, UndeclaredFieldError
 
 __all__ = [
     "ACCEPT",
     "REJECT",
+    "DecodedField",
     "Field",
     "Filter",
     "Lister",

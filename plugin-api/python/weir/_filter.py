@@ -6,7 +6,7 @@ from datetime import timedelta
 from typing import Any, Literal, TypeAlias, TypeVar, get_args
 
 from ._extension import Extension
-from ._message import SCHEMA_FIELDS, Field, Message, Slot
+from ._message import SCHEMA_FIELDS, DecodedField, Field, Message, Slot
 
 _MAX_DELAY_MS = 2**32 - 1
 
@@ -74,10 +74,10 @@ class Filter(Extension):
 def _slots(group: str, names: Iterable[str]) -> list[Slot]:
     if isinstance(names, str):
         raise TypeError(f"{group} must be a list of names, such as [{names!r}]")
-    slots = []
+    slots, known = [], get_args(Field) + get_args(DecodedField)
     for name in names:
-        if group == "fields" and name not in get_args(Field):
-            raise ValueError(f"unknown field {name!r}; expected one of {', '.join(get_args(Field))}")
+        if group == "fields" and name not in known:
+            raise ValueError(f"unknown field {name!r}; expected one of {', '.join(known)}")
         parts = SCHEMA_FIELDS if (group, name) == ("fields", "schema") else (name,)
         slots += [Slot(group, part) for part in parts]
     return slots
@@ -89,7 +89,7 @@ def filter(
     version: str = "0.1.0",
     properties: Names[str] = (),
     numbers: Names[str] = (),
-    fields: Names[Field] = (),
+    fields: Names[Field | DecodedField] = (),
     subscription_properties: Names[str] = (),
     consumer_properties: Names[str] = (),
 ) -> Callable[[Function], Filter]:

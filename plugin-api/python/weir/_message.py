@@ -23,6 +23,9 @@ Field = Literal[
     "redelivery_count",
 ]
 
+# Not part of `Field`, because a filter that declares one of these fails on messages that cannot be decoded.
+DecodedField = Literal["decoded_payload", "decoded_key"]
+
 SCHEMA_FIELDS = ("schema_type", "schema_definition", "schema_version")
 
 _decode_json = json.JSONDecoder().decode
@@ -113,6 +116,14 @@ class Message:
     def json(self) -> Any:
         """Returns the parsed payload. Raises `ValueError` if it is not JSON."""
         return _decode_json(self.payload.decode())
+
+    def decoded_payload(self) -> Any:
+        """Returns the payload as weir decodes it with its schema, in JSON's types. A tombstone is `None`."""
+        return _decode_json(self._field("decoded_payload") or "null")
+
+    def decoded_key(self) -> Any:
+        """Returns the key of a key/value schema likewise. Any other key is text, or `None`."""
+        return _decode_json(self._field("decoded_key") or "null")
 
     @builtins.property
     def schema(self) -> Schema | None:

@@ -27,6 +27,10 @@ class MessageValues(TypedDict, total=False):
     consumer_properties: Mapping[str, str]
     payload: object
     """Bytes, text, or any other value, which is written as JSON."""
+    decoded_payload: object
+    """Any value that JSON can hold. By default it is the payload, read as JSON."""
+    decoded_key: object
+    """Likewise. By default it is the key."""
     schema: Schema
     key: str
     ordering_key: bytes
@@ -48,6 +52,11 @@ def evaluate(filter: Filter, config: object = None, **values: Unpack[MessageValu
     config = filter.config_type.convert({}) if config is None else config
     payload = _to_bytes(values.get("payload", b""))
     cells: dict[str, Any] = {**values, "payload": payload}
+    is_decoded = "decoded_payload" in values
+    cells["decoded_payload"] = (
+        json.dumps(values["decoded_payload"]) if is_decoded else payload.decode(errors="replace")
+    )
+    cells["decoded_key"] = json.dumps(values.get("decoded_key", values.get("key")))
     if "schema" in values:
         cells.update(zip(SCHEMA_FIELDS, values["schema"], strict=True))
     message = Message([(slot, [_cell(slot, cells)]) for slot in filter.slots(config)], lambda _: payload)

@@ -2,7 +2,17 @@
 
 import type { ConfigOf, Settings } from "./config.ts";
 import { defineExtension, type Extension, type Options, typeName } from "./extension.ts";
-import { type Field, FIELDS, type Group, GROUPS, type Message, SCHEMA_FIELDS, type Slot } from "./message.ts";
+import {
+  DECODED_FIELDS,
+  type DecodedField,
+  type Field,
+  FIELDS,
+  type Group,
+  GROUPS,
+  type Message,
+  SCHEMA_FIELDS,
+  type Slot,
+} from "./message.ts";
 
 const MAX_DELAY_MS = 2 ** 32 - 1;
 
@@ -33,7 +43,7 @@ export interface FilterOptions<S extends Settings, C> extends Options<S, C> {
   properties?: Names<C>;
   /** Properties that are read as integers. */
   numbers?: Names<C>;
-  fields?: Names<C, Field>;
+  fields?: Names<C, Field | DecodedField>;
   subscriptionProperties?: Names<C>;
   consumerProperties?: Names<C>;
 }
@@ -69,8 +79,9 @@ function toSlots(group: Group, names: readonly string[]): Slot[] {
   if (!Array.isArray(names)) throw new TypeError(`${group} must be an array, not ${typeName(names)}`);
   return [...new Set<string>(names)].flatMap((name): Slot[] => {
     if (group !== "fields") return [{ group, name }];
-    if (!FIELDS.some((field) => field === name)) {
-      throw new RangeError(`unknown field "${name}"; expected one of ${FIELDS.join(", ")}`);
+    const known: readonly string[] = [...FIELDS, ...DECODED_FIELDS];
+    if (!known.includes(name)) {
+      throw new RangeError(`unknown field "${name}"; expected one of ${known.join(", ")}`);
     }
     return (name === "schema" ? SCHEMA_FIELDS : [name]).map((part) => ({ group, name: part }));
   });

@@ -1,5 +1,7 @@
 /** The filter's view of one message, limited to the fields that the filter declared. */
 
+import { parseExact } from "./json.ts";
+
 export const FIELDS = [
   "payload",
   "schema",
@@ -17,6 +19,11 @@ export const FIELDS = [
 ] as const;
 
 export type Field = (typeof FIELDS)[number];
+
+/** Not part of `Field`, because a filter that declares one of these fails on messages that cannot be decoded. */
+export const DECODED_FIELDS = ["decodedPayload", "decodedKey"] as const;
+
+export type DecodedField = (typeof DECODED_FIELDS)[number];
 
 export const SCHEMA_FIELDS = ["schemaType", "schemaDefinition", "schemaVersion"] as const;
 
@@ -118,6 +125,19 @@ export class Cursor {
   /** Returns the parsed payload. Throws if it is not JSON. */
   json(): unknown {
     return JSON.parse(this.text());
+  }
+
+  /**
+   * Returns the payload as weir decodes it with its schema, in JSON's types. A tombstone is `null`, and an integer
+   * beyond 2^53 is a `bigint`.
+   */
+  decodedPayload(): unknown {
+    return parseExact(this.field("decodedPayload") as string);
+  }
+
+  /** Returns the key of a key/value schema likewise. Any other key is a string, or `null`. */
+  decodedKey(): unknown {
+    return parseExact(this.field("decodedKey") as string);
   }
 
   /** The schema that the producer used, or `undefined` if it used none. */

@@ -24,6 +24,10 @@ export interface MessageValues extends Partial<Pick<Message, Exclude<Field, "pay
   consumerProperties?: Properties;
   /** Bytes, text, or any other value, which is written as JSON. */
   payload?: unknown;
+  /** Any value that JSON can hold. By default it is the payload, read as JSON. */
+  decodedPayload?: unknown;
+  /** Likewise. By default it is the key. */
+  decodedKey?: unknown;
 }
 
 /** Returns the verdict on one message. */
@@ -50,6 +54,11 @@ function cell({ group, name }: Slot, values: MessageValues): unknown {
     const fields: Record<string, unknown> = {
       ...values,
       payload: toBytes(values.payload),
+      decodedPayload:
+        values.decodedPayload === undefined
+          ? new TextDecoder().decode(toBytes(values.payload))
+          : stringifyExact(values.decodedPayload),
+      decodedKey: stringifyExact(values.decodedKey === undefined ? (values.key ?? null) : values.decodedKey),
       schemaType: values.schema?.type,
       schemaDefinition: values.schema?.definition,
       schemaVersion: values.schema?.version,

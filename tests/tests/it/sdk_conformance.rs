@@ -89,6 +89,33 @@ fn schema_cases() -> Vec<Value> {
     cases
 }
 
+/// Checks the decoded fields, with an undecodable message between others.
+fn check_decoded(project: &Project) {
+    let avro = |payload| json!({"schema-type": "AVRO", "schema-definition": {"type": "long"}, "payload-base64": payload});
+    let pair = json!({
+        "schema-type": "KEY_VALUE", "schema-definition-base64": "AAAAAAAAAAA=", "key-base64": "AAABAg==", "payload": "7",
+        "schema-properties": {"kv.encoding.type": "SEPARATED", "key.schema.type": "INT32", "value.schema.type": "JSON"},
+    });
+    let cases = [
+        json!({"payload": "not JSON", "properties": {"do": "accept"}, "expect": "fail"}),
+        reads("decoded-payload", avro("/v//////////AQ=="), &i64::MAX.to_string()),
+        reads("decoded-payload", pair.clone(), "7"),
+        reads("decoded-key", pair, "258"),
+        json!({"schema-type": "PROTOBUF", "properties": {"do": "accept"}, "expect": "fail"}),
+        reads("decoded-payload", json!({"tombstone": true}), "missing"),
+        reads("decoded-key", avro("Ag=="), "missing"),
+        reads("text", json!({"payload": "1", "properties": {"text": TEXT}}), TEXT),
+        reads("number", json!({"payload": "1", "properties": {"number": "-3"}}), "-3"),
+        reads("payload", json!({"payload": "1"}), &checksum(b"1")),
+    ];
+    let results = run(project, &cases, &json!({"label": "decoded"}));
+    assert!(
+        results[0]["failure"]["reason"].to_string().contains("cannot decode the payload as JSON"),
+        "{}",
+        results[0]
+    );
+}
+
 /// Cases for the fields of the delivery, whose columns are constant.
 fn delivery_cases() -> Vec<Value> {
     let topic = "persistent://shop/eu/orders";
@@ -144,6 +171,7 @@ fn check_filter(language: &str) -> Project {
     if matches!(language, "python" | "typescript") {
         check_interpreter(&project);
     }
+    check_decoded(&project);
     check_filter_in_server(&project);
     project
 }

@@ -36,6 +36,10 @@ static weir_verdict check_bytes(weir_message *m, weir_bytes got) {
     return check_text(m, (weir_text){got.data ? text : NULL, strlen(text)});
 }
 
+static weir_verdict check_json(weir_message *m, weir_text got) {
+    return check_text(m, weir_equals(got, "null") ? (weir_text){NULL, 0} : got);
+}
+
 static weir_verdict check_value(weir_message *m, weir_text name) {
     if (weir_equals(name, "label")) {
         return check_text(m, (weir_text){label, strlen(label)});
@@ -93,6 +97,12 @@ static weir_verdict check_value(weir_message *m, weir_text name) {
     }
     if (weir_equals(name, "redelivery-count")) {
         return check_integer(m, weir_redelivery_count(m));
+    }
+    if (weir_equals(name, "decoded-payload")) {
+        return check_json(m, weir_decoded_payload(m));
+    }
+    if (weir_equals(name, "decoded-key")) {
+        return check_json(m, weir_decoded_key(m));
     }
     if (weir_equals(name, "schema-type")) {
         return check_text(m, weir_schema_type(m));
@@ -160,6 +170,10 @@ static weir_verdict judge(weir_message *m) {
 static const char *configure(void) {
     weir_read(WEIR_PROPERTY, "größe");
     weir_read(WEIR_PROPERTY, "do");
+    if (strcmp(label, "decoded") == 0) {
+        weir_read(WEIR_DECODED_PAYLOAD, NULL);
+        weir_read(WEIR_DECODED_KEY, NULL);
+    }
     return limit < 0 ? "limit must not be negative" : NULL;
 }
 

@@ -32,6 +32,9 @@ var filter = weir.Filter[config]{
 		if c.Limit < 0 {
 			return nil, errors.New("limit must not be negative")
 		}
+		if c.Label == "decoded" {
+			return []weir.Field{weir.DecodedPayload, weir.DecodedKey}, nil
+		}
 		return []weir.Field{weir.Property("größe"), weir.Property("do")}, nil
 	},
 	Judge: judge,
@@ -117,6 +120,16 @@ func value(c *config, m *weir.Message, name string) (rendered string, known bool
 		return render(m.Role()), true
 	case "redelivery-count":
 		return render(m.RedeliveryCount()), true
+	case "decoded-payload", "decoded-key":
+		var number *int64
+		read := map[string]func(any) error{"decoded-payload": m.DecodedPayload, "decoded-key": m.DecodedKey}[name]
+		if err := read(&number); err != nil {
+			return err.Error(), true
+		}
+		if number == nil {
+			return render(0, false), true
+		}
+		return render(*number, true), true
 	case "schema-type":
 		return render(m.SchemaType()), true
 	case "schema-definition":

@@ -25,7 +25,10 @@ class Config:
 
 def values(message: weir.Message, config: Config) -> dict[str, str | int | bytes | None]:
     schema = message.schema
+    is_decoded = config.label == "decoded"
     return {
+        "decoded-payload": message.decoded_payload() if is_decoded else None,
+        "decoded-key": message.decoded_key() if is_decoded else None,
         "label": config.label,
         "limit": config.limit,
         "text": message.property("text"),
@@ -63,7 +66,9 @@ def render(value: str | int | bytes | None) -> str:
     numbers=["number"],
     subscription_properties=["tier"],
     consumer_properties=["zone"],
-    fields=get_args(weir.Field),
+    fields=lambda config: (
+        get_args(weir.Field) + (get_args(weir.DecodedField) if config.label == "decoded" else ())
+    ),
 )
 def conform(message: weir.Message, config: Config) -> bool | weir.Verdict:
     text = message.property("text")

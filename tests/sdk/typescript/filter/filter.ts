@@ -2,7 +2,7 @@
 
 import { defineFilter, type Message, reschedule, type Verdict } from "weir";
 
-type Value = string | number | Uint8Array | undefined;
+type Value = string | number | bigint | Uint8Array | null | undefined;
 
 function values(message: Message): Record<string, Value> {
   return {
@@ -47,7 +47,8 @@ export default defineFilter(
     numbers: ["number"],
     subscriptionProperties: ["tier"],
     consumerProperties: ["zone"],
-    fields: [
+    fields: (config) => [
+      ...(config.label === "decoded" ? (["decodedPayload", "decodedKey"] as const) : []),
       "payload",
       "schema",
       "key",
@@ -93,6 +94,10 @@ export default defineFilter(
         return (globalThis.eval(`(message) => { ${text} }`) as (message: Message) => Verdict)(message);
     }
     const known: Record<string, Value> = { ...config, ...values(message) };
+    if (config.label === "decoded") {
+      known["decoded-payload"] = message.decodedPayload() as Value;
+      known["decoded-key"] = message.decodedKey() as Value;
+    }
     if (!Object.hasOwn(known, action)) return false;
     const got = render(known[action]);
     if (got !== message.property("want")) throw new Error(`got ${got}`);

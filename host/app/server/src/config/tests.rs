@@ -608,6 +608,22 @@ fn valid_log_filters_are_accepted() {
 }
 
 #[test]
+fn invalid_payload_settings_are_rejected() {
+    for (entry, reason) in [
+        ("topic = 'a'", "payloads[0] needs both descriptor-set and message-type, or byte-order"),
+        ("byte-order = 'big'", "needs exactly one of topic, pattern and rocketmq-topic"),
+        ("topic = 'a'\nbyte-order = 'middle'", "line 3: payloads[0].byte-order"),
+        ("topic = 'a'\nbyteorder = 'big'", "did you mean `byte-order`?"),
+        ("topic = 'a-partition-1'\nbyte-order = 'big'", "names a single partition"),
+        ("pattern = '('\nbyte-order = 'big'", "unclosed group"),
+        ("topic = 'a'\ndescriptor-set = 'missing.binpb'\nmessage-type = 'A'", "cannot read missing.binpb"),
+        ("topic = 'a'\ndescriptor-set = 'Cargo.toml'\nmessage-type = 'A'", "--descriptor_set_out"),
+    ] {
+        assert_rejected(&format!("[[payloads]]\n{entry}"), &[], &[reason]);
+    }
+}
+
+#[test]
 fn invalid_bindings_are_rejected() {
     let binding = |text: &str| format!("[[bindings]]\nfilters = ['demo.A']\n{text}\n");
     let pattern = binding("pattern = 'public/default/('");

@@ -44,6 +44,8 @@ impl Filter {
             "schema-type" => show(message.schema().map(|schema| schema.kind)),
             "schema-definition" => show(message.schema().map(|schema| checksum(schema.definition))),
             "schema-version" => show(message.schema().and_then(|schema| schema.version)),
+            "decoded-payload" => show(message.decoded_payload::<Option<i64>>()?),
+            "decoded-key" => show(message.decoded_key::<Option<i64>>()?),
             _ => return Ok(Verdict::Reject),
         };
         if message.property("want") != Some(&rendered) {
@@ -82,6 +84,14 @@ impl MessageFilter for Filter {
             return Err(Error::new("limit must not be negative"));
         }
         Ok(config)
+    }
+
+    fn reads(&self) -> Fields {
+        if self.label == "decoded" {
+            Self::READS.and_decoded_payload().and_decoded_key()
+        } else {
+            Self::READS
+        }
     }
 
     #[expect(clippy::print_stdout, reason = "the suite checks where printed text goes")]

@@ -1,0 +1,27 @@
+/** JSON whose large integers stay exact. */
+
+/** The only key of an object that stands for a `bigint` while the text is parsed or written. */
+const BIGINT = "\u0000bigint";
+
+const STRING_OR_NUMBER = /"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*/g;
+
+/** Like `JSON.parse`, but an integer that a number would round becomes a `bigint`. */
+export function parseExact(text: string): unknown {
+  if (!/\d{16}/.test(text)) return JSON.parse(text);
+  const marked = text.replace(STRING_OR_NUMBER, (token) =>
+    /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token))
+      ? JSON.stringify({ [BIGINT]: token })
+      : token,
+  );
+  return JSON.parse(marked, (_key, value: unknown) => {
+    const digits = (value as Partial<Record<string, unknown>> | null)?.[BIGINT];
+    return typeof digits === "string" ? BigInt(digits) : value;
+  });
+}
+
+/** Like `JSON.stringify`, but it writes a `bigint` as an integer. */
+export function stringifyExact(value: unknown): string {
+  const mark = (_key: string, item: unknown) =>
+    typeof item === "bigint" ? { [BIGINT]: String(item) } : item;
+  return JSON.stringify(value, mark).replace(/\{"\\u0000bigint":"(-?\d+)"\}/g, "$1");
+}
