@@ -101,9 +101,13 @@ soak: guests python $(TARGET)/pulsar/java-4.1.1/.ready pulsar-broker build-for-t
 
 # The other test drivers in Python, Go and Java are not linted.
 LINTED_PYTHON := tests/python/rocketmq_client.py tests/python/packaged.py $(wildcard tests/python/gateway_*.py) \
-	tests/python/servers.py tests/python/differential
+	tests/python/servers.py tests/python/differential $(wildcard tests/python/payload_*.py)
 LINTED_JAVA := tests/java/Secured.java tests/java/Traced.java
 LINTED_PULSAR_JAVA := tests/pulsar/broker/Storage.java
+LINTED_PAYLOADS_JAVA := $(wildcard tests/pulsar/java/payloads/*.java)
+# What the payload test's drivers are built into, and what its Java driver is compiled against.
+PAYLOADS := $(TARGET)/pulsar/payloads
+PAYLOADS_CLASS_PATH := $(PAYLOADS)/protobuf/classes:$(PAYLOADS)/protobuf/*:$(TARGET)/pulsar/java-4.2.4/*
 SDK_LINTS := $(wildcard tests/sdk/*/lint)
 SDK_INSTALLS := $(wildcard tests/sdk/*/install)
 LINTED_SHELL := $(SDK_LINTS) $(SDK_INSTALLS) tests/console/install tests/console/lint \
@@ -111,6 +115,7 @@ LINTED_SHELL := $(SDK_LINTS) $(SDK_INSTALLS) tests/console/install tests/console
 	tests/install-tool tests/steps tests/pulsar/proxy/start $(addprefix tests/pulsar/broker/,common.sh start start-cluster)
 
 .PHONY: lint
+lint: $(PAYLOADS)/protobuf/.ready $(TARGET)/pulsar/java-4.2.4/.ready
 lint: lint-sdks lint-console $(TOOLS)/linters/.ready $(TARGET)/java/5.4.0/.ready pulsar-broker ## lint the non-Rust code
 	$(TOOLS)/linters/bin/ruff check --no-cache --quiet $(LINTED_PYTHON)
 	$(TOOLS)/linters/bin/shellcheck $(LINTED_SHELL)
@@ -118,6 +123,8 @@ lint: lint-sdks lint-console $(TOOLS)/linters/.ready $(TARGET)/java/5.4.0/.ready
 	javac -Xlint:all,-path -Werror -proc:none -cp '$(TARGET)/java/5.4.0/*' -d $(TOOLS)/linters/classes $(LINTED_JAVA)
 	javac -Xlint:all,-path,-classfile -Werror -proc:none -cp "$$(cat $(TARGET)/pulsar/broker/classpath)" \
 		-d $(TOOLS)/linters/classes $(LINTED_PULSAR_JAVA)
+	javac -Xlint:all,-path,-classfile -Werror -proc:none -encoding UTF-8 -cp '$(PAYLOADS_CLASS_PATH)' \
+		-d $(TOOLS)/linters/classes $(LINTED_PAYLOADS_JAVA)
 
 .PHONY: lint-sdks
 lint-sdks: guest-target compilers $(TOOLS)/linters/.ready ## lint and type-check the SDKs, templates and guests in other languages
@@ -249,7 +256,7 @@ $(TOOLS)/kubernetes/.ready:
 PULSAR_CLIENTS := $(patsubst %,java-%/.ready,4.2.4 4.1.1 4.0.9 2.10.6) go rust tools-4.0.8/.ready tools-5.0.1/.ready
 
 .PHONY: pulsar-clients
-pulsar-clients: python $(PULSAR_CLIENTS:%=$(TARGET)/pulsar/%) ## install the stock Pulsar clients for all languages
+pulsar-clients: python payload-drivers $(PULSAR_CLIENTS:%=$(TARGET)/pulsar/%) ## install the stock Pulsar clients for all languages
 
 # Schemas and the admin client are tested only with the newest Java client.
 $(TARGET)/pulsar/java-%/.ready: tests/pulsar/java/pom.xml $(wildcard tests/pulsar/java/*.java)
@@ -267,6 +274,37 @@ $(TARGET)/pulsar/tools-%/.ready: tests/pulsar/tools/pom.xml tests/pulsar/tools/T
 
 $(TARGET)/pulsar/go: $(wildcard tests/pulsar/go/*.*)
 	cd tests/pulsar/go && CGO_ENABLED=0 go build -buildvcs=false -o $(abspath $@) .
+
+# The drivers of the payload test, with the descriptor sets and sample orders that they share.
+.PHONY: payload-drivers
+payload-drivers: $(addprefix $(PAYLOADS)/,java/.ready go v1.binpb v2.binpb v1.txt v2.txt)
+
+$(PAYLOADS)/%.binpb: tests/pulsar/protobuf/%/order.proto $(wildcard tests/pulsar/protobuf/*.proto) $(TARGET)/python/.ready
+	mkdir -p $(@D)
+	$(TARGET)/python/bin/python-grpc-tools-protoc -I$(<D) -Itests/pulsar/protobuf --include_imports \
+		--descriptor_set_out=$@ order.proto legacy.proto
+
+$(PAYLOADS)/%.txt: tests/pulsar/protobuf/%/orders.txt
+	install -D -m 644 $< $@
+
+# Python's protoc cannot write Java.
+$(PAYLOADS)/protobuf/.ready: tests/pulsar/java/payloads/pom.xml $(PAYLOADS)/v1.binpb $(PAYLOADS)/v2.binpb
+	rm -rf $(@D)
+	mvn -q -B -f $< dependency:copy-dependencies -DoutputDirectory=$(abspath $(@D))
+	install $(@D)/protoc-*.exe $(@D)/protoc
+	mkdir $(@D)/sources
+	$(@D)/protoc --descriptor_set_in=$(PAYLOADS)/v1.binpb --java_out=$(@D)/sources order.proto money.proto legacy.proto
+	$(@D)/protoc --descriptor_set_in=$(PAYLOADS)/v2.binpb --java_out=$(@D)/sources order.proto
+	javac -nowarn -proc:none -cp '$(@D)/*' -d $(@D)/classes $$(find $(@D)/sources -name '*.java')
+	touch $@
+
+$(PAYLOADS)/java/.ready: $(wildcard tests/pulsar/java/payloads/*.java) $(PAYLOADS)/protobuf/.ready $(TARGET)/pulsar/java-4.2.4/.ready
+	rm -rf $(@D)
+	javac -nowarn -proc:none -encoding UTF-8 -cp '$(PAYLOADS_CLASS_PATH)' -d $(@D) $(filter %.java,$^)
+	touch $@
+
+$(PAYLOADS)/go: $(wildcard tests/pulsar/go/go.* tests/pulsar/go/payloads/*.go)
+	cd tests/pulsar/go && CGO_ENABLED=0 go build -buildvcs=false -o $(abspath $@) ./payloads
 
 # The build needs protoc, which the Python packages provide.
 $(TARGET)/pulsar/rust: $(wildcard tests/pulsar/rust/Cargo.* tests/pulsar/rust/src/*) $(TARGET)/python/.ready

@@ -18,7 +18,12 @@ from concurrent.futures import ThreadPoolExecutor, as_completed
 
 import common
 import pulsar
-from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
+from google.protobuf import (
+    descriptor_pb2,
+    descriptor_pool,
+    message_factory,
+    text_format,
+)
 from pulsar import schema as schemas
 
 CONCURRENT_ROWS = 4
@@ -180,7 +185,10 @@ def logical_types():
     schema = defined(
         {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}},
         {"name": "day", "type": ["null", {"type": "int", "logicalType": "date"}]},
-        {"name": "price", "type": {"type": "fixed", "name": "P", "size": 8, "logicalType": "decimal", "precision": 9, "scale": 2}},
+        {
+            "name": "price",
+            "type": {"type": "fixed", "name": "P", "size": 8, "logicalType": "decimal", "precision": 9, "scale": 2},
+        },
         {"name": "either", "type": ["long", "string", "bytes"]},
     )
     later = NOON + datetime.timedelta(milliseconds=1)

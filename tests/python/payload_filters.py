@@ -29,6 +29,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pulsar
 import servers
+from pulsar.schema import AvroSchema
 
 CONCURRENT_CHECKS = 12
 TIME = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d+))?(Z|[+-]\d\d:\d\d)")
@@ -74,6 +75,16 @@ def differences(path, decoded, shown, evolves):
         yield f"{path} is {shown!r}, but the consumer has {decoded!r}"
 
 
+def filtered(expression):
+    """Returns the properties of a consumer with this filter, which also passes the end marker."""
+    return {"weir.filter": f"cel:properties.n == 'end' || ({expression})"}
+
+
+def until_end(consumer):
+    while (message := consumer.receive(servers.TIMEOUT_SECONDS * 1000)).properties()["n"] != "end":
+        yield message
+
+
 class Checker(servers.Server):
     """Compares weir with the rows of the drivers. Each check returns its disagreements."""
 
@@ -86,29 +97,46 @@ class Checker(servers.Server):
         found = {}
         for expected in row["messages"]:
             message, problems = peeked[expected["n"]], []
-            if "undecodable" in expected and expected["undecodable"] not in message.get("undecodable", ""):
+            if "undecodable" in expected and expected["undecodable"] not in (message.get("undecodable") or ""):
                 problems.append(f"no reason names {expected['undecodable']}: {message}")
             for part in expected.keys() & {"decoded-payload", "decoded-key"}:
-                if "undecodable" in message:
+                if message.get("undecodable"):
                     problems.append(message["undecodable"])
                 else:
-                    problems += differences(part, expected[part], parse(message.get(part, "null")), row["evolves"])
+                    problems += differences(part, expected[part], parse(message.get(part) or "null"), row["evolves"])
             for problem in set(problems):
                 found.setdefault(problem, []).append(int(expected["n"]))
         return [f"peek of {numbers}: {problem}" for problem, numbers in found.items()]
 
+    def subscribe(self, topic, name, **options):
+        consumer = self.client.subscribe(topic, name, initial_position=pulsar.InitialPosition.Earliest, **options)
+        return contextlib.closing(consumer)
+
     def check_condition(self, row, name, condition):
-        consumer = self.client.subscribe(
-            row["topic"],
-            name,
-            initial_position=pulsar.InitialPosition.Earliest,
-            properties={"weir.filter": f"cel:properties.n == 'end' || ({condition['filter']})"},
-        )
-        with contextlib.closing(consumer):
-            numbers = iter(lambda: consumer.receive(servers.TIMEOUT_SECONDS * 1000).properties()["n"], "end")
-            delivered = [int(number) for number in numbers]
+        with self.subscribe(row["topic"], name, properties=filtered(condition["filter"])) as consumer:
+            delivered = [int(message.properties()["n"]) for message in until_end(consumer)]
             reasons = self.quarantined(row["topic"], name, len(row["messages"]) + 1)
         return [f"{condition['filter']}: {problem}" for problem in judge(row, condition, delivered, reasons)]
+
+    def check_new_schema(self, row):
+        """Registers a schema with a new default while a filter runs. The old producer goes on writing."""
+        topic, expression = row["topic"], "has(payload.region) && payload.region == 'eu' && payload.amount > 7"
+        fields = [{"name": "amount", "type": "int"}, {"name": "region", "type": "string", "default": "eu"}]
+        older, newer = (AvroSchema(None, {"type": "record", "name": "Account", "fields": fields[:n]}) for n in (1, 2))
+        producer = self.client.create_producer(topic, schema=older)
+        with self.subscribe(topic, "s", properties=filtered(expression)) as consumer:
+            producer.send({"amount": 1}, properties={"n": "0"})
+            self.quarantined(topic, "s", 1)
+            self.client.create_producer(topic, schema=newer).close()
+            for number, amount in ("1", 8), ("2", 2), ("end", 0):
+                producer.send({"amount": amount}, properties={"n": number})
+            delivered = [int(message.properties()["n"]) for message in until_end(consumer)]
+            reasons = self.quarantined(topic, "s", 4)
+        with self.subscribe(topic, "typed", schema=newer) as consumer:
+            values = [message.value() for message in until_end(consumer)]
+        written = {"messages": [{"n": number} for number in range(len(values))]}
+        condition = {"matches": [value["region"] == "eu" and value["amount"] > 7 for value in values]}
+        return [f"{expression}: {problem}" for problem in judge(written, condition, delivered, reasons)]
 
     def quarantined(self, topic, name, count):
         """Waits until each of `count` messages has a verdict or is in quarantine, and returns the latter's reasons."""
@@ -169,8 +197,12 @@ def main():
     parser.add_argument("url", help="weir's service URL")
     parser.add_argument("admin", help="weir's admin URL")
     parser.add_argument("namespace", help="one without these topics, whose schemas need only be backward compatible")
-    parser.add_argument("--target", type=pathlib.Path, default=servers.WORKSPACE / "target", help="Cargo's target directory")
-    parser.add_argument("--client", action="append", choices=["java", "go", "python"], help="run only this client's rows")
+    parser.add_argument(
+        "--target", type=pathlib.Path, default=servers.WORKSPACE / "target", help="Cargo's target directory"
+    )
+    parser.add_argument(
+        "--client", action="append", choices=["java", "go", "python"], help="run only this client's rows"
+    )
     arguments = parser.parse_args()
     checker = Checker(*(urllib.parse.urlsplit(url).netloc for url in (arguments.url, arguments.admin)))
     commands = drivers(arguments.target)
@@ -180,7 +212,9 @@ def main():
             where = [arguments.url, f"persistent://{arguments.namespace}/{name}-", arguments.target / "pulsar/payloads"]
             return run_client(name, commands[name] + where, checker, threads)
 
-        results = list(clients.map(run, arguments.client or commands))
+        live = {"topic": f"persistent://{arguments.namespace}/new-schema"}
+        new_schema = threads.submit(attempt, checker.check_new_schema, live)
+        results = [*clients.map(run, arguments.client or commands), ("a new schema: 1 row", new_schema.result())]
     checker.client.close()
     for summary, problems in results:
         print(summary, *sorted(problems), sep="\n  ")

@@ -55,6 +55,7 @@ mod operator_commands;
 mod packages;
 mod pattern_watch;
 mod patterns;
+mod payloads;
 mod plugin_directory;
 mod producers;
 mod projects;

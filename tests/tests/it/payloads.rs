@@ -1,0 +1,60 @@
+//! Filters agree with what a stock consumer decodes, for each schema type of the Java, Go and Python clients.
+//!
+//! `tests/python/payload_filters.py` runs the clients' tables, and prints every disagreement.
+
+use std::process::Command;
+
+use serde_json::json;
+use weir_tests::pulsar_cluster::PulsarCluster;
+use weir_tests::weir::Home;
+use weir_tests::{python, require, target, workspace};
+
+/// Runs all rows against a weir with these settings, in a namespace that allows backward-compatible schemas.
+fn check(home: Home, namespace: &str) {
+    let built = target().join("pulsar/payloads");
+    for name in ["java/.ready", "go", "v1.binpb"] {
+        require(&built.join(name), "payload-drivers");
+    }
+    let descriptor_set = json!(built.join("v1.binpb"));
+    let config = format!(
+        r#"
+        [[payloads]]
+        pattern = ".*-described"
+        descriptor-set = {descriptor_set}
+        message-type = "shop.Order"
+
+        [[payloads]]
+        pattern = ".*-big-endian"
+        byte-order = "big"
+
+        [[payloads]]
+        pattern = ".*-little-endian"
+        byte-order = "little"
+        "#
+    );
+    let home = home.config(&config);
+    let weir = home.set("broker.withhold-initial-backoff=20ms").set("broker.quarantine-after=2").start();
+
+    let mut command = Command::new(python::interpreter());
+    command.arg(workspace().join("tests/python/payload_filters.py")).arg("--target").arg(target());
+    command.arg(weir.service_url()).arg(format!("http://{}", weir.admin)).arg(namespace);
+    let output = command.output().unwrap();
+    let printed = [output.stderr, output.stdout].concat();
+    assert!(output.status.success(), "{}\n{}", output.status, String::from_utf8_lossy(&printed));
+}
+
+#[test]
+fn embedded_broker_filters_what_stock_consumers_decode() {
+    check(Home::new().set("broker.schema-compatibility=BACKWARD"), "public/default");
+}
+
+#[test]
+fn gateway_filters_what_stock_consumers_decode() {
+    let cluster = PulsarCluster::shared();
+    let namespace = cluster.create_namespace("payloads");
+    let path = format!("/admin/v2/namespaces/{namespace}");
+    let _ = cluster.call("PUT", &format!("{path}/schemaCompatibilityStrategy"), &json!("BACKWARD")).ok();
+    check(cluster.gateway(), &namespace);
+    // The other tests share the brokers' small heaps with these topics.
+    let _ = cluster.call("PUT", &format!("{path}/unload"), &json!(null)).ok();
+}
