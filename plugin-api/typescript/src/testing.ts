@@ -1,6 +1,7 @@
 /** Runs filters and listers in unit tests, without a component or a server. Exceptions reach the test. */
 
 import { type Filter, toReschedule, type Verdict } from "./filter.ts";
+import { stringifyExact } from "./json.ts";
 import {
   decodeNames,
   encodeNames,

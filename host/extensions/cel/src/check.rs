@@ -255,3 +255,9 @@ pub(crate) fn unknown_variable(name: &str) -> String {
          variables are payload_text, decoded_key, {others}"
     )
 }
+
+/// Returns whether a function is a method of strings only.
+pub(crate) fn takes_text(name: &str) -> bool {
+    let prefix = format!("text.{name}(");
+    name != "size" && FUNCTIONS.iter().any(|(usage, _)| usage.starts_with(&prefix))
+}

@@ -36,7 +36,7 @@ pub(crate) fn compile(text: &str) -> Result<Program, CelError> {
     }
     let work = || {
         let tree = parse(text).map_err(|errors| syntax_error(text, &errors))?;
-        rewrite(tree).map_err(|Invalid { node, reason }| {
+        rewrite(text, tree).map_err(|Invalid { node, reason }| {
             error_at(text, node.and_then(|node| offset_of(text, node)).unwrap_or(0), reason)
         })
     };

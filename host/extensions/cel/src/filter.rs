@@ -89,6 +89,10 @@ impl MessageFilter for CelFilter {
     }
 
     fn warnings(&self, format: &Format) -> Vec<String> {
-        lint(&self.expression, &self.program, format)
+        lint(&self.expression, &self.program, format).warnings
+    }
+
+    fn reads_unknown_field(&self, format: &Format) -> bool {
+        lint(&self.expression, &self.program, format).has_unknown_field
     }
 }

@@ -28,6 +28,8 @@ pub(crate) const HAS: &str = "@has";
 pub(crate) const LOOKUP: &str = "@_[_]";
 /// `(value, key)`: the same, as an optional.
 pub(crate) const OPTIONAL_LOOKUP: &str = "@_[?_]";
+/// `(value)`: the string on which a string method is called, which may be a second reading.
+pub(crate) const TEXT: &str = "@text";
 /// `(text, pattern)`: `matches` with a compiled pattern.
 pub(crate) const MATCHES: &str = "@matches";
 /// `(name, target, arguments...)`: a string method whose cost is not linear in its operands.
@@ -39,12 +41,13 @@ type Args<'b, 'v> = Vec<CowVal<'b, 'v>>;
 type CallResult<'b, 'v> = Result<CowVal<'b, 'v>, ExecutionError>;
 
 /// Names and numbers of arguments. A name such as `@_+_` or `@int` replaces the library's operator or function.
-const OWN: [(&str, &[usize], Function); 31] = [
+const OWN: [(&str, &[usize], Function); 32] = [
     (METER, &[1], meter),
     (LOOP, &[2], begin_loop),
     (HAS, &[2], lookup::has),
     (LOOKUP, &[2], lookup::lookup::<false>),
     (OPTIONAL_LOOKUP, &[2], lookup::lookup::<true>),
+    (TEXT, &[1], strings::as_text),
     (MATCHES, &[2], strings::matches),
     (METHOD, &[2, 3, 4, 5], strings::metered_method),
     (CALENDAR, &[1], convert::calendar),

@@ -13,10 +13,18 @@ use crate::rewrite::tree::{is_lookup, literal, named_field, string_literal, vari
 const MAX_LISTED: usize = 20;
 const MAX_CANDIDATES: usize = 1000;
 
-/// Returns the warnings about a compiled expression.
-pub(crate) fn lint(expression: &str, program: &Program, format: &Format) -> Vec<String> {
+/// What the check of an expression has found.
+#[derive(Default)]
+pub(crate) struct Findings {
+    pub(crate) warnings: Vec<String>,
+    /// Whether the expression reads a field that a later version of the schema could add.
+    pub(crate) has_unknown_field: bool,
+}
+
+/// Checks a compiled expression.
+pub(crate) fn lint(expression: &str, program: &Program, format: &Format) -> Findings {
     let [payload, key] = format.shapes();
-    let mut linter = Linter { variables: Vec::new(), warnings: Vec::new() };
+    let mut linter = Linter { variables: Vec::new(), found: Findings::default() };
     for (name, shapes) in [("payload", &payload), ("decoded_key", &key)] {
         let typed = shapes.as_ref().map(|shapes| Typed { shapes, index: shapes.root, name: name.to_owned() });
         linter.variables.push((name.to_owned(), typed));
@@ -32,7 +40,7 @@ pub(crate) fn lint(expression: &str, program: &Program, format: &Format) -> Vec<
     if let Ok(tree) = parse(expression) {
         linter.visit(&tree.expr);
     }
-    linter.warnings
+    linter.found
 }
 
 /// A subexpression whose type the schema gives.
@@ -71,13 +79,13 @@ impl<'a> Typed<'a> {
 struct Linter<'a> {
     /// Innermost last.
     variables: Vec<(String, Option<Typed<'a>>)>,
-    warnings: Vec<String>,
+    found: Findings,
 }
 
 impl<'a> Linter<'a> {
     fn warn(&mut self, warning: String) {
-        if !self.warnings.contains(&warning) {
-            self.warnings.push(warning);
+        if !self.found.warnings.contains(&warning) {
+            self.found.warnings.push(warning);
         }
     }
 
@@ -169,10 +177,11 @@ impl<'a> Linter<'a> {
                 Some(&ShapeField { shape, hides_default }) => {
                     return Some((Typed { index: shape, name, ..*parent }, hides_default));
                 }
-                None => format!(
-                    "{name} is not in the topic's latest schema{}",
-                    advice(field, fields.keys(), "fields")
-                ),
+                None => {
+                    self.found.has_unknown_field = true;
+                    let advice = advice(field, fields.keys(), "fields");
+                    format!("{name} is not in the topic's latest schema{advice}")
+                }
             },
             _ => format!(
                 "{name} does not exist, because {} is {} in the topic's schema",

@@ -9,11 +9,8 @@ use cel::common::value::Val;
 use weir_schema::decode::{NANOS_PER_SECOND, Selection, Time, Value, Written};
 
 use crate::functions::{field, has_fields};
-use crate::time::{LIKELY_SECONDS, Moment, Role};
-use crate::value::{self, Digits, Note, noted};
-
-/// A double holds every decimal number with this many digits.
-const SAFE_DIGITS: usize = 15;
+use crate::time::{LIKELY_SECONDS, Moment};
+use crate::value::{self, Digits, Note, Origin, noted};
 
 /// The selected parts of a value.
 pub(crate) enum Decoded<'a> {
@@ -87,12 +84,12 @@ pub(crate) fn to_cel<'a>(value: Value<'a>) -> Box<dyn Val + 'a> {
         Value::Int(number) => Box::new(CelInt::from(number)),
         Value::UInt(number) => Box::new(CelUInt::from(number)),
         // The note tells such a double from one that the expression has computed.
-        Value::Double(number) if LIKELY_SECONDS.contains(&number) => exact(number, &number.to_string()),
+        Value::Double(number) if LIKELY_SECONDS.contains(&number) => {
+            exact(&number.to_string(), Origin::Message)
+        }
         Value::Double(number) => Box::new(CelDouble::from(number)),
-        Value::Decimal(digits) => match digits.parse().unwrap_or(f64::NAN) {
-            number if digits.len() > SAFE_DIGITS || digits.contains(['e', 'E']) => exact(number, &digits),
-            number => to_cel(Value::Double(number)),
-        },
+        Value::Decimal(digits) => exact(&digits, Origin::Decimal),
+        Value::LongNumber(digits) => exact(&digits, Origin::Message),
         Value::Text(text) => Box::new(CelString::from(text)),
         Value::Bytes(bytes) => match bytes {
             std::borrow::Cow::Borrowed(bytes) => Box::new(CelBytes::from(bytes)),
@@ -102,13 +99,11 @@ pub(crate) fn to_cel<'a>(value: Value<'a>) -> Box<dyn Val + 'a> {
         Value::UnnamedMember(number) => noted(Box::new(CelInt::from(number)), Note::UnnamedMember),
         Value::Both(both) => {
             let [first, second] = *both;
+            let also = Note::Also(to_cel(second.into_owned()).into());
             match first {
                 // The text `null` is no tombstone, but released versions read it as null.
-                Value::Null => noted(
-                    Box::new(CelNull),
-                    Note::Unset(Some(Box::new(Note::Also(to_cel(second.into_owned()))))),
-                ),
-                first => noted(to_cel(first), Note::Also(to_cel(second.into_owned()))),
+                Value::Null => noted(Box::new(CelNull), Note::Unset(Some(Box::new(also)))),
+                first => noted(to_cel(first), also),
             }
         }
         Value::Unset { default, .. } => value::unset(to_cel(*default)),
@@ -120,13 +115,14 @@ pub(crate) fn to_cel<'a>(value: Value<'a>) -> Box<dyn Val + 'a> {
     }
 }
 
-fn exact(number: f64, digits: &str) -> Box<dyn Val> {
-    noted(Box::new(CelDouble::from(number)), Note::Exact(Digits::new(digits)))
+fn exact(digits: &str, origin: Origin) -> Box<dyn Val> {
+    let number = digits.parse().unwrap_or(f64::NAN);
+    noted(Box::new(CelDouble::from(number)), Note::Exact(Digits::new(digits), origin))
 }
 
-fn to_time(Time { nanos, is_span, written }: Time) -> Box<dyn Val> {
-    let moment = Moment { role: if is_span { Role::Span } else { Role::Instant }, ..Moment::instant(nanos) };
-    match written {
+fn to_time(time: Time) -> Box<dyn Val> {
+    let moment = Moment::from(time);
+    match time.written {
         Written::Count { count, unit } => {
             noted(Box::new(CelInt::from(count)), Note::Time(Moment { unit, ..moment }))
         }

@@ -4,6 +4,7 @@
 //! result can be large become calls to weir's [`functions`].
 
 mod calls;
+mod literals;
 mod reads;
 pub(crate) mod tree;
 
@@ -15,6 +16,7 @@ use cel::common::ast::{
 };
 use cel::common::types::CelList;
 
+use self::literals::Literals;
 use self::tree::{call, literal, literal_type, metered, string};
 use crate::budget::{BYTES_PER_STEP, own_cost};
 use crate::check::StaticType;
@@ -43,8 +45,9 @@ impl<T: Into<String>> From<T> for Invalid {
 
 type Rewritten = Result<(Expr, StaticType), Invalid>;
 
-pub(crate) fn rewrite(mut tree: IdedExpr) -> Result<Program, Invalid> {
-    let mut rewriter = Rewriter::default();
+/// Rewrites the tree of an expression, or a part of it.
+pub(crate) fn rewrite(expression: &str, mut tree: IdedExpr) -> Result<Program, Invalid> {
+    let mut rewriter = Rewriter { literals: Literals::of(expression), ..Rewriter::default() };
     rewriter.visit(&mut tree)?.expect_condition()?;
     rewriter.program.plan = Plan::new(tree);
     Ok(rewriter.program)
@@ -66,6 +69,7 @@ enum Use {
 #[derive(Default)]
 struct Rewriter {
     program: Program,
+    literals: Literals,
     /// The variables of the enclosing loops and bindings.
     locals: Vec<String>,
     depth: u16,
@@ -114,6 +118,9 @@ impl Rewriter {
             return read;
         }
         match expr {
+            Expr::Literal(literal @ LiteralValue::Double(_)) => {
+                Ok((self.program.constant(self.literals.value(&literal)), StaticType::Number))
+            }
             Expr::Literal(literal) => {
                 self.steps += own_cost(&*literal.to_val()) - 1;
                 let static_type = literal_type(&literal);
@@ -144,7 +151,7 @@ impl Rewriter {
     }
 
     fn list(&mut self, mut list: ListExpr) -> Rewritten {
-        let value = |item| Some(literal(item)?.to_val().into_owned());
+        let value = |item| Some(self.literals.value(literal(item)?));
         if let Some(values) = list.elements.iter().map(value).collect::<Option<Vec<_>>>()
             && list.optional_indices.is_empty()
         {

@@ -9,8 +9,8 @@ use std::ops::Range;
 use cel::ExecutionError;
 use cel::common::types::{CelDouble, CelDuration, CelInt, CelList, CelTimestamp, Kind};
 use cel::common::value::Val;
-use chrono::{DateTime, NaiveDate, TimeDelta, Utc};
-use weir_schema::decode::{NANOS_PER_MILLI, NANOS_PER_SECOND};
+use chrono::{DateTime, TimeDelta, Utc};
+use weir_schema::decode::{NANOS_PER_MILLI, NANOS_PER_SECOND, Time};
 
 use crate::failure::refused;
 use crate::value::{self, Note, noted};
@@ -42,6 +42,12 @@ pub(crate) enum Role {
 #[inline]
 pub(crate) fn is_native(value: &dyn Val) -> bool {
     matches!(value::kind(value), Kind::Timestamp | Kind::Duration)
+}
+
+impl From<Time> for Moment {
+    fn from(time: Time) -> Self {
+        Self { role: if time.is_span { Role::Span } else { Role::Instant }, ..Self::instant(time.nanos) }
+    }
 }
 
 impl Moment {
@@ -76,20 +82,13 @@ impl Moment {
         }
     }
 
-    /// Returns the point in time that a value spells out: RFC 3339 text, or a list such as `[2025, 6, 1, 12, 0]`,
-    /// which is how Jackson writes a local date and time.
+    /// Returns the time that a value spells out: RFC 3339 text, or one of [Jackson's lists](Time::from_parts).
     pub(crate) fn spelled(value: &dyn Val) -> Option<Self> {
         if let Some(text) = value::text(value) {
             return DateTime::parse_from_rfc3339(text).ok().map(|time| Self::at(time.to_utc()));
         }
-        let items = value.downcast_ref::<CelList>().filter(|items| matches!(items.len(), 3 | 5..=7))?;
-        let mut parts = [0; 7];
-        for (part, item) in parts.iter_mut().zip(items.inner()) {
-            *part = u32::try_from(value::integer(&**item)?).ok()?;
-        }
-        let [year, month, day, hour, minute, second, nanos] = parts;
-        let date = NaiveDate::from_ymd_opt(year.try_into().ok()?, month, day)?;
-        Some(Self::at(date.and_hms_nano_opt(hour, minute, second, nanos)?.and_utc()))
+        let items = value.downcast_ref::<CelList>()?.inner().iter();
+        Time::from_parts(items.map(|item| value::integer(&**item)?.try_into().ok())).map(Self::from)
     }
 
     /// Parses CEL's notation of a duration, and also days and longer units.

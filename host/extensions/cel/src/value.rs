@@ -5,6 +5,7 @@
 
 use std::any::Any;
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use cel::ExecutionError;
 use cel::common::traits::{
@@ -20,14 +21,24 @@ use crate::time::Moment;
 pub(crate) enum Note {
     /// The number is a time.
     Time(Moment),
-    /// The double stands for this number from the message.
-    Exact(Digits),
+    /// The double stands for this number.
+    Exact(Digits, Origin),
     /// The number is an enum member whose symbol is unknown.
     UnnamedMember,
     /// The value can also be read as this one.
-    Also(Box<dyn Val>),
+    Also(Arc<dyn Val>),
     /// The field is null or has its default because it is not set, so `has` is false.
     Unset(Option<Box<Note>>),
+}
+
+/// Where the digits of a double come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// A number in the message that its schema declares to be exact.
+    Decimal,
+    /// Any other number in the message. It equals the literal that rounds to the same double.
+    Message,
+    Literal,
 }
 
 #[derive(Clone, Debug)]
@@ -69,6 +80,10 @@ pub(crate) fn note<'b>(value: &'b (dyn Val + '_)) -> Option<&'b Note> {
     }
 }
 
+pub(crate) fn origin(value: &dyn Val) -> Option<Origin> {
+    if let Note::Exact(_, origin) = note(value)? { Some(*origin) } else { None }
+}
+
 pub(crate) fn is_unset(value: &dyn Val) -> bool {
     matches!(outer_note(value), Some(Note::Unset(_)))
 }
@@ -77,6 +92,19 @@ pub(crate) fn is_unset(value: &dyn Val) -> bool {
 #[inline]
 pub(crate) fn alternative<'b>(value: &'b (dyn Val + '_)) -> Option<&'b (dyn Val + 'static)> {
     if let Note::Also(other) = note(value)? { Some(&**other) } else { None }
+}
+
+/// Returns the second reading of any value. For a map, it may be a map of the null fields that the producer left out.
+pub(crate) fn any_alternative<'b>(value: &'b (dyn Val + '_)) -> Option<&'b (dyn Val + 'static)> {
+    if let Some(Note::Also(other)) = outer_note(value) { Some(&**other) } else { alternative(value) }
+}
+
+/// Returns the reading of a value that is a string, or else the value.
+pub(crate) fn as_text<'b, 'v>(value: &'b (dyn Val + 'v)) -> &'b (dyn Val + 'v) {
+    match any_alternative(value) {
+        Some(second) if kind(second) == Kind::String && kind(value) != Kind::String => second,
+        _ => value,
+    }
 }
 
 /// Returns the readings in which two operands meet: a second reading replaces one that does not fit the other operand.

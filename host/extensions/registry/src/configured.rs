@@ -113,6 +113,10 @@ impl MessageFilter for CountedInstance<dyn MessageFilter> {
     fn warnings(&self, format: &Format) -> Vec<String> {
         self.instance.warnings(format)
     }
+
+    fn reads_unknown_field(&self, format: &Format) -> bool {
+        self.instance.reads_unknown_field(format)
+    }
 }
 
 impl TopicLister for CountedInstance<dyn TopicLister> {

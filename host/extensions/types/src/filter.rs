@@ -64,6 +64,11 @@ pub trait MessageFilter: Send {
     fn warnings(&self, _format: &Format) -> Vec<String> {
         Vec::new()
     }
+
+    /// Returns whether the filter is known to read a field that the schema of this format lacks.
+    fn reads_unknown_field(&self, _format: &Format) -> bool {
+        false
+    }
 }
 
 /// A failed call into an extension. It must never be treated as a reject or as an empty listing.

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
-use weir_filter::PayloadRules;
+use weir_filter::{PayloadRules, Pinned};
 use weir_pipeline::{SchemaSource, Schemas};
 use weir_pulsar_common::RequestError;
-use weir_schema::decode::FormatSpec;
+use weir_schema::decode::{Format, FormatSpec};
 use weir_schema::{Schema, SchemaKind};
 use weir_types::{Field, TopicName};
 use weir_wire::pulsar::ServerError;
@@ -45,6 +45,8 @@ pub(super) struct SchemaCache {
     rules: Arc<PayloadRules>,
     cached: Mutex<BTreeMap<u64, Arc<Schema>>>,
     latest: Mutex<Option<Latest>>,
+    /// The connection of the last fetch, while every batch needs one.
+    kept: Mutex<Option<SideConnection>>,
 }
 
 struct Latest {
@@ -52,6 +54,15 @@ struct Latest {
     fetched: Instant,
     /// The fields of the filters that it was fetched for. Other filters have another list, and may read a new field.
     reads: Arc<[Field]>,
+    /// Whether those filters read a field that it lacks, once that is known. A new version could give the field a
+    /// default at any moment, so every batch then fetches the schema again.
+    lacks_field: Option<bool>,
+}
+
+impl Latest {
+    fn is(&self, schema: Option<&Arc<Schema>>, reads: &Arc<[Field]>) -> bool {
+        self.schema.as_ref() == schema && Arc::ptr_eq(&self.reads, reads)
+    }
 }
 
 impl SchemaCache {
@@ -63,12 +74,36 @@ impl SchemaCache {
             rules: Arc::clone(gateway.bindings.payload_rules()),
             cached: Mutex::default(),
             latest: Mutex::default(),
+            kept: Mutex::default(),
         })
     }
 
-    /// Returns these versions, and the latest if `reads` needs it. Delivery fetches them ahead, so that no filter
+    /// Returns what a chain needs for messages of these versions. Delivery fetches that ahead, so that no filter
     /// worker waits for the cluster.
-    pub(super) async fn fetch(
+    pub(super) async fn fetch_for(
+        &self,
+        topic: &TopicName,
+        versions: BTreeSet<u64>,
+        chain: &Pinned,
+    ) -> Result<Schemas, String> {
+        let schemas = self.fetch(topic, versions, chain.reads()).await?;
+        let is_unchecked = self.latest.lock().as_ref().is_some_and(|latest| latest.lacks_field.is_none());
+        if is_unchecked && schemas.latest.is_some() {
+            let (spec, pinned) = (schemas.latest(topic)?, chain.clone());
+            let check =
+                tokio::task::spawn_blocking(move || pinned.reads_unknown_field(&Format::cached(spec)));
+            let lacks_field = check.await.ok();
+            if let Some(latest) =
+                self.latest.lock().as_mut().filter(|it| it.is(schemas.latest.as_ref(), chain.reads()))
+            {
+                latest.lacks_field = lacks_field;
+            }
+        }
+        Ok(schemas)
+    }
+
+    /// Returns these versions, and the latest if `reads` needs it.
+    async fn fetch(
         &self,
         topic: &TopicName,
         versions: BTreeSet<u64>,
@@ -105,8 +140,11 @@ impl SchemaCache {
     }
 
     fn current_latest(&self, reads: &Arc<[Field]>) -> Option<Option<Arc<Schema>>> {
-        let is_current =
-            |latest: &&Latest| Arc::ptr_eq(&latest.reads, reads) && latest.fetched.elapsed() < MAX_LATEST_AGE;
+        let is_current = |latest: &&Latest| {
+            Arc::ptr_eq(&latest.reads, reads)
+                && latest.fetched.elapsed() < MAX_LATEST_AGE
+                && latest.lacks_field != Some(true)
+        };
         self.latest.lock().as_ref().filter(is_current).map(|latest| latest.schema.clone())
     }
 
@@ -119,14 +157,24 @@ impl SchemaCache {
         schemas: &mut Schemas,
     ) -> Result<(), RequestError> {
         let _permit = self.fetches.acquire().await;
-        let credentials = self.cluster.own_credentials().await?;
-        let mut connection = SideConnection::to_any(&self.cluster, &credentials).await?;
+        let mut connection = self.kept.lock().take();
+        let mut keeps_connection = false;
         for version in wanted {
-            match (version, request(&mut connection, topic, version).await?.map(Arc::new)) {
+            match (version, self.request(&mut connection, topic, version).await?.map(Arc::new)) {
                 (None, schema) => {
                     schemas.latest.clone_from(&schema);
-                    *self.latest.lock() =
-                        Some(Latest { schema, fetched: Instant::now(), reads: Arc::clone(reads) });
+                    let mut latest = self.latest.lock();
+                    let lacks_field = latest
+                        .take()
+                        .filter(|old| old.is(schema.as_ref(), reads))
+                        .and_then(|old| old.lacks_field);
+                    keeps_connection = lacks_field == Some(true);
+                    *latest = Some(Latest {
+                        schema,
+                        fetched: Instant::now(),
+                        reads: Arc::clone(reads),
+                        lacks_field,
+                    });
                 }
                 (Some(version), Some(schema)) => {
                     let mut cached = self.cached.lock();
@@ -139,7 +187,25 @@ impl SchemaCache {
                 (Some(_), None) => {}
             }
         }
+        *self.kept.lock() = connection.filter(|_| keeps_connection);
         Ok(())
+    }
+
+    /// Makes a request on `connection`, or on a new one if that fails. A broker closes an idle connection.
+    async fn request(
+        &self,
+        connection: &mut Option<SideConnection>,
+        topic: &TopicName,
+        version: Option<u64>,
+    ) -> Result<Option<Schema>, RequestError> {
+        if let Some(open) = connection
+            && let Ok(schema) = request(open, topic, version).await
+        {
+            return Ok(schema);
+        }
+        let credentials = self.cluster.own_credentials().await?;
+        let new = SideConnection::to_any(&self.cluster, &credentials).await?;
+        request(connection.insert(new), topic, version).await
     }
 }
 

@@ -64,7 +64,8 @@ final class PrimitiveRows {
                 stringsThatAreJsonContainers(),
                 charset("utf-16", StandardCharsets.UTF_16),
                 charset("latin-1", StandardCharsets.ISO_8859_1),
-                charset("windows-1252", Charset.forName("windows-1252")),
+                new Row<>("string-windows-1252", new StringSchema(Charset.forName("windows-1252"))).values("zoë", "zoe")
+                        .undecodable("payload == 'zoë'", "character set"),
                 keys());
     }
 
@@ -73,8 +74,9 @@ final class PrimitiveRows {
                 .values("42", "42.0", "true", "null", "\"apple\"", "apple", "NaN")
                 .where("payload == '42'", "42"::equals)
                 .where("payload in ['true', 'null', 'NaN']", List.of("true", "null", "NaN")::contains)
-                .where("payload == 'apple'", "apple"::equals)
-                .where("payload.startsWith('4') || payload.endsWith('\"')",
+                // As released, a JSON string is read as what it holds.
+                .where("payload == 'apple'", List.of("apple", "\"apple\"")::contains)
+                .where("payload.startsWith('4') || payload_text.endsWith('\"')",
                         it -> it.startsWith("4") || it.endsWith("\""))
                 .where("size(payload) == 4", it -> it.length() == 4)
                 .where("payload_text == 'apple' || payload_text == 'null'",

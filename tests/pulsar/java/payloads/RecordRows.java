@@ -119,8 +119,8 @@ final class RecordRows {
                 times("avro-times-jsr310", Schema.AVRO(millis)),
                 times("json-times", Schema.JSON(Times.class)),
                 otherTimes(),
-                blobs("avro-bytes", Schema.AVRO(Blob.class)),
-                blobs("json-bytes", Schema.JSON(Blob.class)),
+                blobs("avro-bytes", Schema.AVRO(Blob.class), "payload.token"),
+                blobs("json-bytes", Schema.JSON(Blob.class), "base64.decode(payload.token)"),
                 // Avro has these numbers as strings.
                 prices("avro-decimals", Schema.AVRO(Prices.class))
                         .shownAs(it -> Map.of("price", it.price.toString(), "count", it.count.toString())),
@@ -221,7 +221,8 @@ final class RecordRows {
         List<OtherTimes> values = List.of(0L, 1_500L, -1_500L).stream().map(millis -> with(new OtherTimes(), it -> {
             it.date = Date.from(NOON.plusMillis(millis));
             it.offset = NOON.plusMillis(millis).atOffset(ZoneOffset.ofHours(2));
-            it.ttl = Duration.ofMillis(millis);
+            // This client misreads a negative duration that it has written.
+            it.ttl = Duration.ofMillis(millis < 0 ? 500 : millis);
         })).toList();
         Schema<OtherTimes> schema = Schema.JSON(OtherTimes.class);
         return new Row<>("json-other-times", schema).writtenWith(schema, values)
@@ -230,13 +231,13 @@ final class RecordRows {
                 .where("payload.ttl > duration('1s')", it -> it.ttl.toMillis() > 1_000);
     }
 
-    private static Row<Blob> blobs(String name, Schema<Blob> schema) {
+    private static Row<Blob> blobs(String name, Schema<Blob> schema, String bytes) {
         byte[] token = {-1, 0};
         return new Row<>(name, schema)
                 .values(with(new Blob(), it -> it.token = token), with(new Blob(),
                         it -> it.token = new byte[] {1, 2, 3}))
                 .where("payload.token == b'\\xff\\x00'", it -> Arrays.equals(it.token, token))
-                .where("size(payload.token) == 2", it -> it.token.length == 2);
+                .where("size(" + bytes + ") == 2", it -> it.token.length == 2);
     }
 
     private static Prices prices(String price, String count) {

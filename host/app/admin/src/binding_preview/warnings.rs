@@ -65,7 +65,9 @@ pub(super) fn verdict_warning(chain: &Pinned, messages: &[Evaluated]) -> Option<
     let all = format!("all of the recent messages ({})", counts.messages);
     Some(match outcomes().filter_map(StepVerdict::failure).next_back() {
         None => format!("the binding rejects {all}"),
-        Some(reason) if counts.rejected == 0 => format!("the binding fails on {all}: {reason}"),
+        Some(reason) if counts.rejected == 0 => {
+            format!("the binding fails on {all}; the last failure: {reason}")
+        }
         Some(reason) => format!("the binding rejects or fails on {all}; the last failure: {reason}"),
     })
 }

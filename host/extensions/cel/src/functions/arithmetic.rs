@@ -14,7 +14,7 @@ use super::{Args, CallResult, library, wrong_types};
 use crate::budget;
 use crate::failure::refused;
 use crate::time::{self, LIKELY_SECONDS, Moment, Role};
-use crate::value::{self, Note, kind, noted, readings};
+use crate::value::{self, Note, Origin, kind, noted, readings};
 
 type Computed<'v> = Result<Box<dyn Val + 'v>, ExecutionError>;
 
@@ -68,6 +68,10 @@ fn plain<'v>(operator: char, left: &(dyn Val + 'v), right: &(dyn Val + 'v)) -> C
     match (kind(left), kind(right), as_double(left), as_double(right)) {
         (Kind::Double, _, _, Some(right)) if operator != '%' => return plain(operator, left, &right),
         (_, Kind::Double, Some(left), _) if operator != '%' => return plain(operator, &left, right),
+        // Released versions read a whole number in JSON as an integer, even if the schema declares a double.
+        (Kind::Double, Kind::Int, ..) if value::double(left).is_some_and(|it| it.fract() == 0.0) => {
+            return plain(operator, &*library("int", left)?, right);
+        }
         _ => {}
     }
     let result = match operator {
@@ -116,7 +120,7 @@ fn with_time<'v>(
             }
             (None, None) => return Err(wrong_types()),
         };
-    let is_from_message = matches!(value::note(number), Some(Note::Exact(_)));
+    let is_from_message = value::origin(number).is_some_and(|origin| origin != Origin::Literal);
     if operator == '-'
         && moment.expects_millis()
         && is_from_message

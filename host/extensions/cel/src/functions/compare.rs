@@ -13,7 +13,7 @@ use super::{Args, CallResult, wrong_types};
 use crate::budget::{self, BYTES_PER_STEP};
 use crate::failure::refused;
 use crate::time::{self, LIKELY_SECONDS, Moment, Role};
-use crate::value::{self, Digits, Note, alternative, boolean, class, kind, note, readings};
+use crate::value::{self, Digits, Note, Origin, any_alternative, boolean, class, kind, note, readings};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Relation {
@@ -92,7 +92,7 @@ pub(super) fn equal<'v>(left: &(dyn Val + 'v), right: &(dyn Val + 'v)) -> Result
         Relation::Unrelated => kind(left) == kind(right) && left.equals(right),
     };
     let is_second = |own: &dyn Val, other: &dyn Val| {
-        alternative(own).is_some_and(|second| kind(second) == Kind::String && second.equals(other))
+        kind(other) == Kind::String && any_alternative(own).is_some_and(|second| second.equals(other))
     };
     Ok(is_equal || is_second(left, right) || is_second(right, left))
 }
@@ -132,6 +132,9 @@ fn relate<'v>(left: &(dyn Val + 'v), right: &(dyn Val + 'v)) -> Result<Relation,
                 other => other,
             })
         }
+        (None, None) if kind(left) == Kind::List && kind(right) == Kind::List => {
+            Moment::spelled(left).map(|left| relate_time(left, false, right)).transpose()?.flatten()
+        }
         (None, None) => None,
     };
     if let Some(relation) = by_time {
@@ -169,30 +172,33 @@ fn relate_time(moment: Moment, is_native: bool, other: &dyn Val) -> Result<Optio
             Ok(Some(0.0.partial_cmp(&number).map_or(Relation::Unordered, Relation::Ordered)))
         }
         _ if value::is_number(other) => Ok(moment.scale(other).map(ordered)),
-        _ if moment.role == Role::Span => Ok(None),
+        _ if moment.role == Role::Span && kind(other) == Kind::String => Ok(None),
         _ => match Moment::spelled(other) {
             None if is_native && kind(other) == Kind::String => {
                 Err(refused("a string that is compared with a timestamp is not an RFC 3339 time"))
             }
-            spelled => Ok(spelled.map(|spelled| ordered(spelled.nanos))),
+            spelled => {
+                let fits = |spelled: &Moment| moment.role == spelled.role || moment.role == Role::Either;
+                Ok(spelled.filter(fits).map(|spelled| ordered(spelled.nanos)))
+            }
         },
     }
 }
 
 /// Orders two numbers that are equal as doubles.
 fn compare_digits(left: &dyn Val, right: &dyn Val) -> Result<Ordering, ExecutionError> {
-    fn exact<'b>(number: &'b (dyn Val + '_)) -> Option<&'b Digits> {
-        if let Note::Exact(digits) = note(number)? { Some(digits) } else { None }
-    }
     fn digits<'b>(number: &'b (dyn Val + '_)) -> Option<Cow<'b, Digits>> {
-        exact(number)
-            .map(Cow::Borrowed)
-            .or_else(|| Some(Cow::Owned(Digits::new(&value::integer(number)?.to_string()))))
+        match note(number) {
+            Some(Note::Exact(digits, _)) => Some(Cow::Borrowed(digits)),
+            _ => Some(Cow::Owned(Digits::new(&value::integer(number)?.to_string()))),
+        }
     }
-    if exact(left).or(exact(right)).is_none() {
+    let origins = [left, right].map(value::origin);
+    let has = |origin| origins.contains(&Some(origin));
+    let is_exact = has(Origin::Decimal) || (has(Origin::Message) && !has(Origin::Literal));
+    let Some((left, right)) = is_exact.then(|| digits(left).zip(digits(right))).flatten() else {
         return Ok(Ordering::Equal);
-    }
-    let Some((left, right)) = digits(left).zip(digits(right)) else { return Ok(Ordering::Equal) };
+    };
     budget::charge(left.len().min(right.len()) / BYTES_PER_STEP)?;
     Ok(left.compare(&right))
 }

@@ -11,7 +11,7 @@ use super::{Args, CallResult, library, wrong_types};
 use crate::budget;
 use crate::failure::refused;
 use crate::time::{self, Moment, Role};
-use crate::value::{self, Note, alternative, kind, noted};
+use crate::value::{self, Note, Origin, alternative, kind, noted};
 
 /// `int`, `uint` or `double`. A time stays one.
 pub(super) fn number<'b, 'v>(name: &str, operand: &(dyn Val + 'v)) -> CallResult<'b, 'v> {
@@ -31,14 +31,11 @@ pub(super) fn number<'b, 'v>(name: &str, operand: &(dyn Val + 'v)) -> CallResult
 
 pub(super) fn string<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
     let operand = &*args[0];
-    let text =
-        alternative(operand).filter(|second| kind(*second) == Kind::String && kind(operand) != Kind::String);
-    let integer = exact_integer(operand);
-    let text = library("string", text.or(integer.as_deref()).unwrap_or(operand))?;
+    let text = library("string", exact_integer(operand).as_deref().unwrap_or(value::as_text(operand)))?;
     budget::charge_value(&*text)?;
     Ok(CowVal::Owned(match Moment::of(operand).filter(|_| time::is_native(operand)) {
         // Released versions gave the milliseconds, which an expression may compare with a property.
-        Some(moment) => noted(text, Note::Also(library("string", &*moment.to_millis())?)),
+        Some(moment) => noted(text, Note::Also(library("string", &*moment.to_millis())?.into())),
         None => text,
     }))
 }
@@ -58,7 +55,8 @@ pub(crate) fn to_timestamp(operand: &dyn Val) -> Result<Box<dyn Val>, ExecutionE
 
 /// `duration`.
 pub(crate) fn to_duration(operand: &dyn Val) -> Result<Box<dyn Val>, ExecutionError> {
-    match (Moment::of(operand), value::text(operand).map(Moment::parse_span)) {
+    let listed = || Moment::spelled(operand).filter(|moment| moment.role == Role::Span);
+    match (Moment::of(operand).or_else(listed), value::text(operand).map(Moment::parse_span)) {
         (Some(moment), _) if moment.role != Role::Instant => {
             Moment { role: Role::Span, ..moment }.to_native()
         }
@@ -84,5 +82,8 @@ pub(super) fn calendar<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
 
 /// Returns the integer that a double has rounded.
 fn exact_integer(operand: &dyn Val) -> Option<Box<dyn Val>> {
-    if let Note::Exact(digits) = value::note(operand)? { digits.to_integer() } else { None }
+    match value::note(operand)? {
+        Note::Exact(digits, Origin::Decimal | Origin::Message) => digits.to_integer(),
+        _ => None,
+    }
 }

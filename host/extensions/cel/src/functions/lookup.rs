@@ -12,13 +12,14 @@ use super::compare::equal;
 use super::{Args, CallResult, wrong_types};
 use crate::budget;
 use crate::failure::refused;
-use crate::value::{self, alternative, boolean, is_null, is_unset, kind};
+use crate::value::{self, alternative, any_alternative, boolean, is_null, is_unset, kind};
 
 type Found<'b, 'v> = Result<Option<&'b (dyn Val + 'v)>, ExecutionError>;
 
 /// Returns a field of a value, or `None` if the value is not a map or lacks the field.
 pub(crate) fn field<'a>(value: &'a (dyn Val + 'a), name: &'a str) -> Option<&'a (dyn Val + 'a)> {
-    value.downcast_ref::<CelMap>()?.inner().get(&CelMapKey::from(name)).map(|field| &**field)
+    let get = |map: &'a (dyn Val + 'a)| map.downcast_ref::<CelMap>()?.inner().get(&CelMapKey::from(name));
+    get(value).or_else(|| get(any_alternative(value)?)).map(|field| &**field)
 }
 
 /// Returns whether it makes sense to ask a value for a field. A null in a message has none, and is no error.
@@ -69,8 +70,9 @@ pub(super) fn member<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
 }
 
 pub(super) fn size<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
-    budget::charge(budget::own_cost(&*args[0]))?;
-    Ok(CowVal::owned(args[0].as_sizer().ok_or_else(|| wrong_types("size", &[&*args[0]]))?.size()))
+    let value = if args[0].as_sizer().is_some() { &*args[0] } else { value::as_text(&*args[0]) };
+    budget::charge(budget::own_cost(value))?;
+    Ok(CowVal::owned(value.as_sizer().ok_or_else(|| wrong_types("size", &[value]))?.size()))
 }
 
 /// Returns the content of an optional or else the value itself, and whether it is an optional.
@@ -82,7 +84,8 @@ fn require<'b, 'v>(
     container: &'b (dyn Val + 'v),
     key: &dyn Val,
 ) -> Result<&'b (dyn Val + 'v), ExecutionError> {
-    find(container, key)?.ok_or_else(|| match kind(container) {
+    let omitted = || find(any_alternative(container)?, key).ok()?;
+    find(container, key)?.or_else(omitted).ok_or_else(|| match kind(container) {
         Kind::List => refused("a list index is out of range"),
         _ => ExecutionError::NoSuchKey(Arc::new(value::text(key).unwrap_or_default().to_owned())),
     })

@@ -15,6 +15,15 @@ use crate::value::{self, boolean};
 /// The cost of formatting one value, which for a double can take 400 digits.
 const FORMAT_STEPS: usize = 16;
 
+pub(super) fn as_text<'b, 'v>(mut args: Args<'b, 'v>) -> CallResult<'b, 'v> {
+    if value::text(&*args[0]).is_some() {
+        return Ok(args.swap_remove(0));
+    }
+    let text = value::as_text(&*args[0]);
+    budget::charge_value(text)?;
+    Ok(CowVal::Owned(text.clone_as_boxed()))
+}
+
 pub(super) fn matches<'b, 'v>(args: Args<'b, 'v>) -> CallResult<'b, 'v> {
     match (value::text(&*args[0]), args[1].downcast_ref::<Pattern>()) {
         (Some(text), Some(pattern)) => Ok(boolean(pattern.is_match(text)?)),

@@ -1,5 +1,7 @@
 //! Operators, functions, and the macros that the parser does not expand.
 
+use std::mem::take;
+
 use cel::IdedExpr;
 use cel::common::ast::{CallExpr, Expr, ListExpr, operators};
 use cel::common::types::{CelInt, CelString};
@@ -77,6 +79,9 @@ impl Rewriter {
         let types: Vec<_> =
             operands.iter_mut().map(|it| self.visit_as(it, usage)).collect::<Result<_, _>>()?;
         self.program.converts_timestamp |= name == "int" && types == [StaticType::Time] && !is_duration;
+        if types.first() == Some(&StaticType::Unknown) && check::takes_text(name) {
+            operands[0].expr = call(functions::TEXT, [take(&mut operands[0].expr)]);
+        }
         let literal = operands.last().and_then(string_literal).map(|text| CelString::from(text.to_owned()));
         let invalid = |error| Invalid::from(failure::describe(&error, &self.program));
         let mut operands = operands.into_iter().map(|operand| operand.expr);

@@ -107,6 +107,8 @@ fn decimals_are_exact() {
             "payload.id == 1234567890123456790 && payload.id > 1234567890123456789 && payload.id != 1234567890123456791",
             "int(payload.id) % 100 == 90 && string(payload.id) == '1234567890123456790'",
             "payload.price == 2049.99 && payload.three / 2 == 1.5",
+            "payload.price < 2049.990000000000000001 && payload.id in [0.5, 1234567890123456790.0]",
+            "payload.id != 1234567890123456790.5 && -payload.three == -3.0",
             "payload.a < payload.b && payload.a + payload.b == 19.5 && payload.b == 10 && payload.b == '10.0'",
         ],
     );
@@ -131,6 +133,33 @@ fn a_string_is_its_text_and_the_json_in_it() {
     let format = format("STRING", &Value::Null);
     assert_true(&format, b"12345", &["payload == '12345' && payload + 1 > 7 && payload_text.size() == 5"]);
     assert_true(&format, b"disk full", &["payload == 'disk full' && payload.startsWith('disk')"]);
-    assert_true(&format, br#"{"a": 1}"#, &["payload.a == 1"]);
+    assert_true(
+        &format,
+        br#"{"a": 1}"#,
+        &["payload.a == 1 && payload == '{\"a\": 1}' && payload.contains('1')"],
+    );
+    assert_true(&format, b"42", &["payload.startsWith('4') && size(payload) == 2"]);
     assert_fails(run(&mut compile("has(payload.a)").unwrap(), b"disk full", Some(&format)), "not an object");
+}
+
+#[test]
+fn json_values_have_their_declared_types() {
+    let note = json!({ "name": "note", "type": ["null", "string"], "default": null });
+    let line = json!({ "type": "record", "name": "Line", "fields": [note] });
+    let fields = [
+        ("ratio", json!("double")),
+        ("token", json!("bytes")),
+        ("lines", json!({ "type": "array", "items": line })),
+    ];
+    assert_true(
+        &format("JSON", &record(&fields)),
+        br#"{"ratio": 7, "token": "/wA=", "lines": [{}], "opens": [9, 1, 1], "long": 19.98999999999999843681}"#,
+        &[
+            "payload.ratio / 2 == 3.5 && payload.ratio % 2 == 1 && string(payload.ratio) == '7'",
+            r"payload.token == b'\xff\x00' && payload.token == '/wA='",
+            "payload.lines.all(line, line.note == null && !has(line.note) && !('note' in line) && line == {})",
+            "payload.opens == duration('9h1m1s') && payload.opens - duration('1m1s') == duration('9h')",
+            "payload.long == 19.99",
+        ],
+    );
 }

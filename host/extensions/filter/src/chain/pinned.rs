@@ -8,7 +8,7 @@ use parking_lot::MutexGuard;
 use weir_registry::{ConfiguredExtension, Unavailable};
 use weir_runtime::LogContext;
 use weir_schema::decode::Format;
-use weir_types::{ClassName, Field, Messages};
+use weir_types::{ClassName, Field, MessageFilter, Messages};
 
 use super::outcome::{PauseReason, Paused};
 use super::{CallableFilter, Chain, ChainCounts, FilterVersion, MAX_HUNG_CALLS, ResolvedFilters};
@@ -88,10 +88,17 @@ impl Pinned {
 
     /// Returns likely mistakes in the built-in filters, for a topic whose latest schema has this format. Blocks.
     pub fn warnings(&self, format: &Format) -> Vec<String> {
+        self.built_in().flat_map(|instance| instance.warnings(format)).collect()
+    }
+
+    /// Returns whether a built-in filter reads a field that the schema of this format lacks. Blocks.
+    pub fn reads_unknown_field(&self, format: &Format) -> bool {
+        self.built_in().any(|instance| instance.reads_unknown_field(format))
+    }
+
+    fn built_in(&self) -> impl Iterator<Item = impl MessageFilter> {
         let filters = self.resolved.filters.iter().flatten().map(|called| &called.filter);
-        let instances =
-            filters.filter(|filter| filter.is_built_in()).filter_map(|filter| filter.filter().ok());
-        instances.flat_map(|instance| instance.warnings(format)).collect()
+        filters.filter(|filter| filter.is_built_in()).filter_map(|filter| filter.filter().ok())
     }
 
     /// Returns the subscription name.

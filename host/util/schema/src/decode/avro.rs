@@ -16,14 +16,16 @@ use crate::avro::{Field, NodeType, Primitive};
 const BASE_VALUES: usize = 10_000;
 const VALUES_PER_BYTE: usize = 4;
 
-/// Decodes exactly one value. `reader` is `None` if it is the writer's schema.
+/// Decodes exactly one value. `reader` is `None` if it is the writer's schema. With `may_end_early`, the data may
+/// lack the last fields of the outermost record, if they have defaults.
 pub(super) fn decode<'a>(
     (writer, reader): (&'a Definition, Option<&'a Definition>),
-    data: &'a [u8],
+    (data, may_end_early): (&'a [u8], bool),
     selection: &Selection,
     budget: &mut Budget,
 ) -> Decoded<Value<'a>> {
-    let mut input = Input { rest: data, values_left: BASE_VALUES + data.len() * VALUES_PER_BYTE, budget };
+    let values_left = BASE_VALUES + data.len() * VALUES_PER_BYTE;
+    let mut input = Input { rest: data, values_left, may_end_early, budget };
     let value = input.value(writer.root(), reader.map(Definition::root), selection, 0)?;
     match input.rest.len() {
         0 => Ok(value),
@@ -34,6 +36,7 @@ pub(super) fn decode<'a>(
 struct Input<'a, 'b> {
     rest: &'a [u8],
     values_left: usize,
+    may_end_early: bool,
     budget: &'b mut Budget,
 }
 
@@ -163,13 +166,17 @@ impl<'a> Input<'a, '_> {
     fn record(
         &mut self,
         writer: Type<'a>,
-        reader: Option<Type<'a>>,
+        mut reader: Option<Type<'a>>,
         (selection, wanted): (&Selection, &[(String, Selection)]),
         depth: usize,
     ) -> Decoded<Value<'a>> {
         self.budget.charge(wanted.len())?;
         let mut values = vec![None; wanted.len()];
         for field in writer.fields() {
+            if self.lacks(field, depth) {
+                reader = Some(writer);
+                continue;
+            }
             let (start, read) = (self.rest, Counterpart::of(field, writer, reader));
             let mut is_read = false;
             for name in [Some(&field.name), read.new_name].into_iter().flatten() {
@@ -200,6 +207,11 @@ impl<'a> Input<'a, '_> {
     ) -> Decoded<Value<'a>> {
         let (mut entries, mut renamed) = (Vec::new(), HashSet::new());
         for field in writer.fields() {
+            if self.lacks(field, depth) {
+                let name = self.budget.keep(Value::text(&field.name))?;
+                entries.extend(writer.default_of(field, depth, self.budget)?.map(|default| (name, default)));
+                continue;
+            }
             let (start, read) = (self.rest, Counterpart::of(field, writer, reader));
             renamed.extend(read.new_name);
             for name in [Some(&field.name), read.new_name].into_iter().flatten() {
@@ -216,6 +228,12 @@ impl<'a> Input<'a, '_> {
             }
         }
         Ok(Value::Map(entries))
+    }
+
+    /// Returns whether the data was written before this field was added.
+    #[inline]
+    fn lacks(&self, field: &Field, depth: usize) -> bool {
+        self.may_end_early && self.rest.is_empty() && depth == 1 && field.default.is_some()
     }
 
     #[inline]

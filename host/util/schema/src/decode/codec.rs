@@ -21,6 +21,8 @@ pub(super) enum Codec {
         reader: Option<Definition>,
         /// The length of a header, which Debezium's Avro converter writes.
         offset: usize,
+        /// Whether `writer` is only assumed, so that the data may lack fields that were added at the end.
+        may_be_older: bool,
     },
     Protobuf(Types),
     Primitive(SchemaKind, Option<ByteOrder>),
@@ -51,7 +53,8 @@ impl Codec {
                 let offset =
                     writer.properties.get("__AVRO_READ_OFFSET__").map_or(Ok(0), |offset| offset.parse());
                 let offset = offset.map_err(|_invalid| "__AVRO_READ_OFFSET__ is not a number")?;
-                Ok(Self::Avro { writer: parsed, reader: reader.map(definition).transpose()?, offset })
+                let reader = reader.map(definition).transpose()?;
+                Ok(Self::Avro { writer: parsed, reader, offset, may_be_older: false })
             }),
             (SchemaKind::ProtobufNative, _) => native_types(writer, reader).map(Self::Protobuf),
             (kind @ (SchemaKind::KeyValue | SchemaKind::AutoConsume | SchemaKind::External), _) => {
@@ -78,9 +81,10 @@ impl Codec {
                 ("JSON", json::decode((writer.as_ref(), reader.as_ref()), data, selection, budget))
             }
             Self::Text(charset) => ("text", decode_text(charset.as_deref(), data, selection, budget)),
-            Self::Avro { writer, reader, offset } => {
+            Self::Avro { writer, reader, offset, may_be_older } => {
                 let data = data.get(*offset..).unwrap_or_default();
-                ("Avro", avro::decode((writer, reader.as_ref()), data, selection, budget))
+                let may_end_early = *may_be_older && !data.is_empty() && !is_json_container(data);
+                ("Avro", avro::decode((writer, reader.as_ref()), (data, may_end_early), selection, budget))
             }
             Self::Protobuf(types) => ("Protobuf", protobuf::decode(types, data, selection, budget)),
             Self::Primitive(kind, order) => (kind.name(), primitive::decode(*kind, *order, data)),
@@ -112,7 +116,7 @@ fn native_types(writer: &Schema, reader: Option<&Schema>) -> Result<Types, Strin
     }
 }
 
-/// A `STRING` often holds JSON. An object or list is read as one, and any other JSON value also as its text.
+/// A `STRING` often holds JSON. It is read as that, and also as its text.
 fn decode_text<'a>(
     charset: Option<&str>,
     data: &'a [u8],
@@ -131,7 +135,7 @@ fn decode_text<'a>(
         Err(error) if text.trim_start().starts_with('{') => {
             Err(format!("{error}; payload_text has the text").into())
         }
-        Ok(value) if !selection.is_whole() || is_json_container(text.as_bytes()) => Ok(value),
+        Ok(value) if !selection.is_whole() => Ok(value),
         Ok(value) => budget.keep(Value::both(value, Value::Text(text))),
         Err(_not_json) => budget.keep(Value::Text(text)),
     }

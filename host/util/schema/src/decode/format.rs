@@ -106,7 +106,7 @@ impl Format {
         let settings = spec.settings.as_deref().unwrap_or(&no_settings);
         let writer = spec.writer.as_deref().or(spec.latest.as_deref()).unwrap_or(&none);
         let reader = spec.latest.as_deref().filter(|latest| latest.kind == writer.kind && *latest != writer);
-        let (value, key) = match (writer.kind == SchemaKind::KeyValue).then(|| key_value::split(writer)) {
+        let (mut value, key) = match (writer.kind == SchemaKind::KeyValue).then(|| key_value::split(writer)) {
             None => (Codec::new(writer, reader, settings), None),
             Some(Err(invalid)) => {
                 let unusable = || Codec::Unusable(invalid.to_string());
@@ -123,6 +123,9 @@ impl Format {
                 (Codec::new(&value, read_value.as_ref(), &for_value), Some((key, is_inline)))
             }
         };
+        if let Codec::Avro { may_be_older, .. } = &mut value {
+            *may_be_older = spec.writer.is_none();
+        }
         Self { spec, value, key }
     }
 

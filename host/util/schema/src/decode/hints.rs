@@ -95,7 +95,9 @@ fn meaning(node: &Node) -> Meaning {
     let name = name.unwrap_or_default();
     match name.strip_prefix("local-").unwrap_or(name) {
         "date" | "io.debezium.time.Date" => time(NANOS_PER_DAY, false),
-        "timestamp-millis" | "io.debezium.time.Timestamp" => time(NANOS_PER_MILLI, false),
+        "timestamp-millis" | "io.debezium.time.Timestamp" | "java.util.Date" | "java.sql.Timestamp" => {
+            time(NANOS_PER_MILLI, false)
+        }
         "timestamp-micros" | "io.debezium.time.MicroTimestamp" => time(1_000, false),
         "timestamp-nanos" | "io.debezium.time.NanoTimestamp" => time(1, false),
         "time-millis" | "io.debezium.time.Time" => time(NANOS_PER_MILLI, true),

@@ -10,6 +10,9 @@ mod scanner;
 
 use std::borrow::Cow;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+
 use self::scanner::Scanner;
 use super::hints::{Definition, Meaning, Type};
 use super::{Budget, Decoded, NANOS_PER_SECOND, Selection, Time, Value, Written, deeper, utf8};
@@ -71,13 +74,13 @@ impl<'a> Input<'a, '_> {
             (b'{', Selection::Fields(wanted)) => self.object(hint, (selection, wanted), deeper(depth)?)?,
             (b'[' | b'"', Selection::Fields(_)) => self.scanner.skip().map(|()| Value::Skipped)?,
             (b'[', Selection::Whole) => {
-                let (mut items, hint, depth) = (Vec::new(), hint.map(Type::items), deeper(depth)?);
+                let (mut items, item, depth) = (Vec::new(), hint.map(Type::items), deeper(depth)?);
                 let mut has_more = self.scanner.open(b']');
                 while has_more {
-                    items.push(self.value(hint, selection, depth)?);
+                    items.push(self.value(item, selection, depth)?);
                     has_more = self.scanner.next(b']')?;
                 }
-                Value::List(items)
+                list(items, hint.writer)
             }
             (b'"', Selection::Whole) => text(self.scanner.string()?, hint.writer),
             _ => match self.scanner.word() {
@@ -125,18 +128,32 @@ impl<'a> Input<'a, '_> {
         }
         let Some(reader) = hint.reader else { return Ok(Value::Map(entries)) };
         self.budget.charge(reader.fields().len() / 16)?;
-        // Java gives every reference a null default, and omits nulls. Adding those would change `in` and `size`.
-        for field in
-            reader.fields().iter().filter(|field| field.default.as_ref().is_some_and(|it| !it.is_null()))
-        {
+        let mut nulls = Vec::new();
+        for field in reader.fields() {
             self.budget.charge(entries.len() / 16)?;
             let name = Value::text(&field.name);
-            if entries.iter().all(|(key, _)| *key != name) {
-                let name = self.budget.keep(name)?;
-                entries.extend(reader.default_of(field, depth, self.budget)?.map(|default| (name, default)));
+            if entries.iter().all(|(key, _)| *key != name)
+                && let Some(default) = reader.default_of(field, depth, self.budget)?
+            {
+                let added = if default == Value::Null { &mut nulls } else { &mut entries };
+                added.push((self.budget.keep(name)?, default));
             }
         }
-        Ok(Value::Map(entries))
+        // Java gives every reference a null default, and omits nulls. As entries, they would change `in` and `size`.
+        Ok(if nulls.is_empty() {
+            Value::Map(entries)
+        } else {
+            Value::both(Value::Map(entries), Value::Map(nulls))
+        })
+    }
+}
+
+fn list<'a>(items: Vec<Value<'a>>, declared: Option<Type<'a>>) -> Value<'a> {
+    let part = |item: &Value<'_>| if let Value::Int(part) = item { (*part).try_into().ok() } else { None };
+    let is_time = declared.is_some_and(|it| matches!(it.meaning(), Meaning::Time { .. }));
+    match is_time.then(|| Time::from_parts(items.iter().map(part))).flatten() {
+        Some(time) => Value::both(Value::List(items), Value::Time(Box::new(time))),
+        None => Value::List(items),
     }
 }
 
@@ -150,12 +167,20 @@ fn text<'a>(text: Cow<'a, str>, declared: Option<Type<'a>>) -> Value<'a> {
             let number = Value::Double(text.parse().unwrap_or(f64::NAN));
             Value::both(Value::Text(text), number)
         }
+        // Java and Go write bytes in base64. Python writes them as text, so that stays the first reading.
+        (Some(NodeType::Primitive(Primitive::Bytes)), _) => match BASE64_STANDARD.decode(&*text) {
+            Ok(bytes) => Value::both(Value::Text(text), Value::Bytes(bytes.into())),
+            Err(_not_base64) => Value::Text(text),
+        },
         _ => Value::Text(text),
     }
 }
 
 fn number<'a>(digits: &'a str, declared: Option<Type<'a>>) -> Decoded<Value<'a>> {
-    if let Ok(integer) = digits.parse::<i64>() {
+    // Go and Python write a whole double without a fraction.
+    let is_double =
+        matches!(declared.map(Type::kind), Some(NodeType::Primitive(Primitive::Float | Primitive::Double)));
+    if !is_double && let Ok(integer) = digits.parse::<i64>() {
         return Ok(match declared {
             // Python writes the number of an enum member, and registers only the symbols.
             Some(declared) if matches!(declared.kind(), NodeType::Enum { .. }) => {
@@ -165,26 +190,33 @@ fn number<'a>(digits: &'a str, declared: Option<Type<'a>>) -> Decoded<Value<'a>>
             None => Value::Int(integer),
         });
     }
-    if let Ok(integer) = digits.parse::<u64>() {
+    if !is_double && let Ok(integer) = digits.parse::<u64>() {
         return Ok(Value::UInt(integer));
     }
     let double =
         digits.parse::<f64>().ok().filter(|double| double.is_finite()).ok_or("a number is out of range")?;
     // Jackson writes an `Instant` as seconds with nine decimals, whichever unit the definition names.
     if let Some(Meaning::Time { is_span, .. } | Meaning::JavaTime { is_span }) = declared.map(Type::meaning)
-        && let Some(nanos) = jackson_nanos(digits)
+        && let Some(nanos) = jackson_nanos(digits, is_span)
     {
         return Ok(Value::Time(Box::new(Time { nanos, is_span, written: Written::Seconds(double) })));
     }
     let mantissa = digits.split(['e', 'E']).next().unwrap_or(digits).trim_start_matches(['-', '0', '.']);
-    let is_exact = mantissa.bytes().filter(u8::is_ascii_digit).count() > MAX_DOUBLE_DIGITS;
-    Ok(if is_exact { Value::Decimal(digits.into()) } else { Value::Double(double) })
+    let is_long = mantissa.bytes().filter(u8::is_ascii_digit).count() > MAX_DOUBLE_DIGITS;
+    Ok(match declared.map(Type::meaning) {
+        Some(Meaning::Decimal { .. } | Meaning::BigDecimal | Meaning::NumberText) => {
+            Value::Decimal(digits.into())
+        }
+        _ if is_long => Value::LongNumber(digits.into()),
+        _ => Value::Double(double),
+    })
 }
 
-fn jackson_nanos(digits: &str) -> Option<i128> {
+fn jackson_nanos(digits: &str, is_span: bool) -> Option<i128> {
     let (seconds, fraction) =
         digits.split_once('.').filter(|(_, fraction)| fraction.len() == 9 || digits == "0.0")?;
     let (seconds, fraction) = (seconds.parse::<i64>().ok()?, fraction.parse::<i32>().ok()?);
-    let sign = if digits.starts_with('-') { -1 } else { 1 };
+    // For an instant before 1970, it writes the seconds rounded down, and the nanoseconds after them.
+    let sign = if is_span && digits.starts_with('-') { -1 } else { 1 };
     Some(i128::from(seconds) * i128::from(NANOS_PER_SECOND) + i128::from(sign * fraction))
 }

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use chrono::{DateTime, NaiveDate, NaiveTime};
+
 /// Nanoseconds in a millisecond.
 pub const NANOS_PER_MILLI: i64 = 1_000_000;
 /// Nanoseconds in a second.
@@ -21,8 +23,10 @@ pub enum Value<'a> {
     UInt(u64),
     /// A floating-point number.
     Double(f64),
-    /// An exact number, in JSON's notation.
+    /// A number that the schema declares to be exact, in JSON's notation.
     Decimal(Cow<'a, str>),
+    /// A JSON number with more digits than a double has. Some consumers keep them, and others round them.
+    LongNumber(Cow<'a, str>),
     /// A string, or the symbol of an Avro enum.
     Text(Cow<'a, str>),
     /// Bytes.
@@ -77,6 +81,33 @@ pub enum Written {
     Parts,
 }
 
+impl Time {
+    /// Reads a list as Jackson writes local times: `[2025, 6, 1]`, `[2025, 6, 1, 12, 0]` or `[12, 0]`. Seconds and
+    /// nanoseconds may follow. An item is `None` if it is no such number.
+    pub fn from_parts(items: impl ExactSizeIterator<Item = Option<u32>>) -> Option<Self> {
+        let (mut parts, count) = ([0; 7], items.len());
+        for (part, item) in parts.iter_mut().zip(items) {
+            *part = item?;
+        }
+        let clock = |parts: &[u32]| {
+            let time = NaiveTime::from_hms_nano_opt(parts[0], parts[1], parts[2], parts[3])?;
+            (time - NaiveTime::MIN).num_nanoseconds().map(i128::from)
+        };
+        if (2..=4).contains(&count) && parts[0] < 24 {
+            return Some(Self { nanos: clock(&parts)?, is_span: true, written: Written::Parts });
+        }
+        let date = NaiveDate::from_ymd_opt(parts[0].try_into().ok()?, parts[1], parts[2])?;
+        let days = (date - DateTime::UNIX_EPOCH.date_naive()).num_days();
+        let written = match count {
+            3 => Written::Count { count: days, unit: NANOS_PER_DAY },
+            5..=7 => Written::Parts,
+            _ => return None,
+        };
+        let nanos = i128::from(days) * i128::from(NANOS_PER_DAY) + clock(&parts[3..])?;
+        Some(Self { nanos, is_span: false, written })
+    }
+}
+
 impl<'a> Value<'a> {
     pub(super) fn text(text: &'a str) -> Self {
         Self::Text(Cow::Borrowed(text))
@@ -114,7 +145,7 @@ impl<'a> Value<'a> {
     #[inline]
     pub(super) fn own_bytes(&self) -> usize {
         match self {
-            Self::Text(text) | Self::Decimal(text) => text.len(),
+            Self::Text(text) | Self::Decimal(text) | Self::LongNumber(text) => text.len(),
             Self::Bytes(bytes) => bytes.len(),
             Self::Both(both) => both.iter().map(Self::own_bytes).sum(),
             _ => 0,
@@ -130,6 +161,7 @@ impl<'a> Value<'a> {
             Self::UInt(number) => Value::UInt(number),
             Self::Double(number) => Value::Double(number),
             Self::Decimal(text) => Value::Decimal(text.into_owned().into()),
+            Self::LongNumber(text) => Value::LongNumber(text.into_owned().into()),
             Self::Text(text) => Value::Text(text.into_owned().into()),
             Self::Bytes(bytes) => Value::Bytes(bytes.into_owned().into()),
             Self::Time(time) => Value::Time(time),

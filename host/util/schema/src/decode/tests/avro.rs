@@ -147,3 +147,15 @@ fn fuzz_avro_data_and_readers() {
         }
     });
 }
+
+#[test]
+fn data_without_a_version_may_lack_fields_that_were_added_at_the_end() {
+    let latest = json!({ "type": "record", "name": "R", "fields": [
+        { "name": "amount", "type": "int" }, { "name": "region", "type": "string", "default": "eu" },
+    ]});
+    let assumed = format(None, schema(SchemaKind::Avro, latest.to_string(), &[]));
+    assert_eq!(whole(&assumed, b"\x10").unwrap(), r#"{"amount":8,"region":"eu"}"#);
+    assert_eq!(selected(&assumed, b"\x10", "region").unwrap().unwrap(), r#""eu""#);
+    assert_fails(whole(&assumed, b"\x10\x04u"), "as Avro");
+    assert_fails(whole(&avro(&latest, &latest), b"\x10"), "as Avro");
+}
