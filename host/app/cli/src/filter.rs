@@ -184,7 +184,7 @@ impl Bind {
         if self.strict && (!warnings.is_empty() || !missing.is_empty()) {
             warn(&warnings);
             missing.iter().for_each(|class| {
-                warn(&[format!("{class} is not registered{}", suggestion(class, &registered))])
+                warn(&[format!("{class} is not registered{}", suggestion(class, &registered))]);
             });
             anyhow::bail!("the binding was not set, because of --strict");
         }

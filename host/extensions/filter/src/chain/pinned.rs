@@ -96,7 +96,7 @@ impl Pinned {
         self.built_in().any(|instance| instance.reads_unknown_field(format))
     }
 
-    fn built_in(&self) -> impl Iterator<Item = impl MessageFilter> {
+    fn built_in(&self) -> impl Iterator<Item = Box<dyn MessageFilter>> {
         let filters = self.resolved.filters.iter().flatten().map(|called| &called.filter);
         filters.filter(|filter| filter.is_built_in()).filter_map(|filter| filter.filter().ok())
     }

@@ -134,8 +134,8 @@ impl Format {
         // With so few items expected, the cache has one shard, and so can hold a large format.
         static FORMATS: LazyLock<Cache<FormatSpec, Arc<Format>, FormatWeighter>> =
             LazyLock::new(|| Cache::with_weighter(32, CACHE_BYTES, FormatWeighter));
-        let new = || Ok::<_, Infallible>(Arc::new(Self::new(spec.clone())));
-        let Ok(format) = FORMATS.get_or_insert_with(&spec, new);
+        let Ok(format) =
+            FORMATS.get_or_insert_with(&spec.clone(), || Ok::<_, Infallible>(Arc::new(Self::new(spec))));
         format
     }
 

@@ -189,7 +189,7 @@ impl<'a> Input<'a, '_> {
         for record in records {
             match (content, record.wire) {
                 (Content::Message(index), _) => {
-                    items.push(self.message(index, &[*record], &Selection::Whole, depth)?)
+                    items.push(self.message(index, &[*record], &Selection::Whole, depth)?);
                 }
                 (_, Wire::Bytes(mut rest)) if !record.wire.holds(content) => {
                     while !rest.is_empty() {
