@@ -1,6 +1,5 @@
 //! Filters on payloads with stock clients: `weir.Cel`, and the Avro helper of the Rust SDK.
 
-use std::net::SocketAddr;
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -86,8 +85,8 @@ fn check_avro(weir: &Weir, topic: &str, class: &str, config: &Value) {
 }
 
 /// Checks the warnings, the explanations and the decoded payloads that an operator sees, and that a connected consumer's
-/// filter gets the default of a field that is added later. `registry` has the schemas.
-fn check_tools(weir: &Weir, registry: SocketAddr, namespace: &str) {
+/// filter gets the default of a field that is added later. `post` sends a request to the admin API that has the schemas.
+fn check_tools(weir: &Weir, post: impl Fn(&str, &Value), namespace: &str) {
     let topic = &format!("persistent://{namespace}/tools");
     let bind = |options: &[&str], expression| {
         weir.command(
@@ -125,7 +124,7 @@ fn check_tools(weir: &Weir, registry: SocketAddr, namespace: &str) {
         .unwrap()
         .push(json!({ "name": "region", "type": "string", "default": "eu" }));
     let schema = json!({ "type": "AVRO", "schema": definition.to_string(), "properties": {} });
-    http::send(registry, "POST", &format!("/admin/v2/schemas/{namespace}/tools/schema"), &schema);
+    post(&format!("/admin/v2/schemas/{namespace}/tools/schema"), &schema);
     assert!(bind(&["--strict"], "has(payload.region) && payload.region == 'eu'").status.success());
     send(35);
     // Avro writes 35 as the byte 70.
@@ -175,7 +174,7 @@ fn class_consumer_bodies(weir: &Weir, count: usize) -> Vec<String> {
 #[test]
 fn embedded_broker_filters_json_and_avro() {
     let weir = start(Home::new());
-    check_tools(&weir, weir.admin, "public/default");
+    check_tools(&weir, |path, body| http::send(weir.admin, "POST", path, body), "public/default");
     check_avro(&weir, "avro", CEL, &json!({ "expression": LARGE_ORDERS }));
     check_json(&weir, "json");
 
@@ -198,7 +197,7 @@ fn gateway_filters_json_and_avro() {
     let (weir, namespace) = (start(cluster.gateway()), cluster.create_namespace("cel"));
     check_avro(&weir, &format!("persistent://{namespace}/avro"), CEL, &json!({ "expression": LARGE_ORDERS }));
     check_json(&weir, &format!("persistent://{namespace}/json"));
-    check_tools(&weir, cluster.brokers[0].admin, &namespace);
+    check_tools(&weir, |path, body| drop(cluster.call("POST", path, body).ok()), &namespace);
 }
 
 #[test]

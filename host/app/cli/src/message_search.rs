@@ -65,13 +65,10 @@ fn print(found: &DecodedMessages) {
     }
     // Text without a schema need not be JSON.
     if found.latest_schema.is_some() || found.payload_settings.is_some() {
-        found
-            .messages
-            .iter()
-            .rev()
-            .find_map(|it| it.undecodable.as_deref())
-            .into_iter()
-            .for_each(output::note);
+        for message in &found.messages {
+            let Some(reason) = &message.undecodable else { continue };
+            output::note(&format!("{} is shown as it is stored: {reason}", message.stored.id));
+        }
     }
     if found.unreadable > 0 {
         output::note(&format!(

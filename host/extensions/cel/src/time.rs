@@ -9,7 +9,7 @@ use std::ops::Range;
 use cel::ExecutionError;
 use cel::common::types::{CelDouble, CelDuration, CelInt, CelList, CelTimestamp, Kind};
 use cel::common::value::Val;
-use chrono::{DateTime, TimeDelta, Utc};
+use chrono::{DateTime, NaiveDate, NaiveTime, TimeDelta, Utc};
 use weir_schema::decode::{NANOS_PER_MILLI, NANOS_PER_SECOND, Time};
 
 use crate::failure::refused;
@@ -89,6 +89,11 @@ impl Moment {
         }
         let items = value.downcast_ref::<CelList>()?.inner().iter();
         Time::from_parts(items.map(|item| value::integer(&**item)?.try_into().ok())).map(Self::from)
+    }
+
+    /// Parses a date such as `2025-06-01`, as its start in UTC.
+    pub(crate) fn parse_date(text: &str) -> Option<Self> {
+        Some(Self::at(NaiveDate::parse_from_str(text, "%Y-%m-%d").ok()?.and_time(NaiveTime::MIN).and_utc()))
     }
 
     /// Parses CEL's notation of a duration, and also days and longer units.

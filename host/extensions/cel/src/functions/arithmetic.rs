@@ -121,8 +121,9 @@ fn with_time<'v>(
             (None, None) => return Err(wrong_types()),
         };
     let is_from_message = value::origin(number).is_some_and(|origin| origin != Origin::Literal);
-    if operator == '-'
-        && moment.expects_millis()
+    // A number that is added to a point in time is a length.
+    if moment.unit == NANOS_PER_MILLI
+        && (operator == '-' || moment.role == Role::Span)
         && is_from_message
         && value::double(number).is_some_and(|it| LIKELY_SECONDS.contains(&it))
     {

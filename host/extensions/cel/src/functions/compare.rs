@@ -4,9 +4,10 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::iter::successors;
 
 use cel::ExecutionError;
-use cel::common::types::{CelInt, CelList, CelMap, CelOptional, Kind};
+use cel::common::types::{CelBytes, CelInt, CelList, CelMap, CelOptional, Kind};
 use cel::common::value::{CowVal, Val};
 
 use super::{Args, CallResult, wrong_types};
@@ -91,10 +92,22 @@ pub(super) fn equal<'v>(left: &(dyn Val + 'v), right: &(dyn Val + 'v)) -> Result
         Relation::Unordered => false,
         Relation::Unrelated => kind(left) == kind(right) && left.equals(right),
     };
-    let is_second = |own: &dyn Val, other: &dyn Val| {
-        kind(other) == Kind::String && any_alternative(own).is_some_and(|second| second.equals(other))
-    };
-    Ok(is_equal || is_second(left, right) || is_second(right, left))
+    Ok(is_equal || is_other_reading(left, right) || is_other_reading(right, left))
+}
+
+/// Returns whether `other` is a further reading of `own`, as a string or as bytes.
+fn is_other_reading(own: &dyn Val, other: &dyn Val) -> bool {
+    match other.downcast_ref::<CelBytes>() {
+        // Python writes bytes in JSON as text, which may happen to be valid base64.
+        Some(bytes) => {
+            any_alternative(own).is_some_and(|second| kind(second) == Kind::Bytes)
+                && value::text(own).is_some_and(|text| text.as_bytes() == bytes.inner())
+        }
+        None if kind(other) == Kind::String => {
+            successors(any_alternative(own), |reading| any_alternative(*reading)).any(|it| it.equals(other))
+        }
+        None => false,
+    }
 }
 
 fn all(mut results: impl Iterator<Item = Result<bool, ExecutionError>>) -> Result<bool, ExecutionError> {
@@ -172,16 +185,24 @@ fn relate_time(moment: Moment, is_native: bool, other: &dyn Val) -> Result<Optio
             Ok(Some(0.0.partial_cmp(&number).map_or(Relation::Unordered, Relation::Ordered)))
         }
         _ if value::is_number(other) => Ok(moment.scale(other).map(ordered)),
-        _ if moment.role == Role::Span && kind(other) == Kind::String => Ok(None),
-        _ => match Moment::spelled(other) {
-            None if is_native && kind(other) == Kind::String => {
-                Err(refused("a string that is compared with a timestamp is not an RFC 3339 time"))
+        _ => {
+            let text = value::text(other);
+            let fits = |spelled: &Moment| moment.role == spelled.role || moment.role == Role::Either;
+            let short =
+                || text.and_then(|text| Moment::parse_date(text).or_else(|| Moment::parse_span(text)));
+            // Another string, such as "" or "n/a", is simply not that number.
+            let is_meant = |text: &str| is_native || text.starts_with(|first: char| first.is_ascii_digit());
+            match (Moment::spelled(other).or_else(short).filter(fits), moment.role) {
+                (Some(spelled), _) => Ok(Some(ordered(spelled.nanos))),
+                (None, _) if !text.is_some_and(is_meant) => Ok(None),
+                (None, Role::Span) => {
+                    Err(refused("a string that is compared with a duration is not one, such as \"1.5s\""))
+                }
+                (None, _) => Err(refused(
+                    "a string that is compared with a timestamp is not an RFC 3339 time or a date",
+                )),
             }
-            spelled => {
-                let fits = |spelled: &Moment| moment.role == spelled.role || moment.role == Role::Either;
-                Ok(spelled.filter(fits).map(|spelled| ordered(spelled.nanos)))
-            }
-        },
+        }
     }
 }
 

@@ -55,6 +55,7 @@ fn times_compare_by_their_unit_and_stay_numbers() {
             "payload.at + duration('1m') > publish_time && payload.at > publish_time - 60000",
             "payload.at.getDayOfWeek('+01:00') == 3 && timestamp(payload.day).getFullYear() == 2025",
             "[payload].all(p, p.at < publish_time) && payload.?at.value() < publish_time",
+            "payload.day == '2025-01-01' && payload.day < '2025-01-02' && payload.clock == '3600s' && payload.at != ''",
             // These gave the right verdict before times had units.
             "payload.at == 1735689540000500 && payload.day == 20089 && payload.at % 1000 == 500 && type(payload.at) == int",
             "payload.at / 1000 < publish_time && payload.at < timestamp('2025-01-01T00:00:00Z') * 1000",
@@ -85,9 +86,14 @@ fn json_times_are_read_as_their_producers_write_them() {
             "timestamp(payload.python) == payload.at && payload.python * 1000 < timestamp(1735689600)",
         ],
     );
-    for unclear in
-        ["payload.at > timestamp(0)", "payload.python < publish_time", "publish_time - payload.python < 1"]
-    {
+    let local = &mut compile("payload.at == '2024-12-31T23:59:00.5'").unwrap();
+    assert_fails(run(local, payload, Some(&format("JSON", &record(&fields)))), "not an RFC 3339 time");
+    for unclear in [
+        "payload.at > timestamp(0)",
+        "payload.python < publish_time",
+        "publish_time - payload.python < 1",
+        "payload.python + duration('1h') > publish_time",
+    ] {
         assert_fails(run(&mut compile(unclear).unwrap(), payload, None), "its unit is unknown");
     }
 }
@@ -138,6 +144,10 @@ fn a_string_is_its_text_and_the_json_in_it() {
         br#"{"a": 1}"#,
         &["payload.a == 1 && payload == '{\"a\": 1}' && payload.contains('1')"],
     );
+    assert_fails(
+        run(&mut compile("size(payload) == 2").unwrap(), br#"[{"a":2},{"#, Some(&format)),
+        "payload_text",
+    );
     assert_true(&format, b"42", &["payload.startsWith('4') && size(payload) == 2"]);
     assert_fails(run(&mut compile("has(payload.a)").unwrap(), b"disk full", Some(&format)), "not an object");
 }
@@ -149,17 +159,21 @@ fn json_values_have_their_declared_types() {
     let fields = [
         ("ratio", json!("double")),
         ("token", json!("bytes")),
+        ("python", json!("bytes")),
+        ("at", json!(["null", logical("long", "timestamp-micros"), "string"])),
+        ("price", json!({ "type": "string", "java-class": "java.math.BigDecimal" })),
         ("lines", json!({ "type": "array", "items": line })),
     ];
     assert_true(
         &format("JSON", &record(&fields)),
-        br#"{"ratio": 7, "token": "/wA=", "lines": [{}], "opens": [9, 1, 1], "long": 19.98999999999999843681}"#,
+        br#"{"ratio": 7, "token": "/wA=", "lines": [{}], "opens": [9, 1, 1], "long": 19.98999999999999843681,
+            "python": "abcd", "at": 1000000, "price": "12.5"}"#,
         &[
             "payload.ratio / 2 == 3.5 && payload.ratio % 2 == 1 && string(payload.ratio) == '7'",
             r"payload.token == b'\xff\x00' && payload.token == '/wA='",
             "payload.lines.all(line, line.note == null && !has(line.note) && !('note' in line) && line == {})",
             "payload.opens == duration('9h1m1s') && payload.opens - duration('1m1s') == duration('9h')",
-            "payload.long == 19.99",
+            "payload.long == 19.99 && payload.python == b'abcd' && payload.at == timestamp(1) && payload.price == 12.5",
         ],
     );
 }

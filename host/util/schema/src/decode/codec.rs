@@ -132,11 +132,16 @@ fn decode_text<'a>(
     };
     match parsed {
         // Most likely this is damaged JSON, which must not get the verdict of a text.
-        Err(error) if text.trim_start().starts_with('{') => {
-            Err(format!("{error}; payload_text has the text").into())
-        }
+        Err(error) if starts_like_json(&text) => Err(format!("{error}; payload_text has the text").into()),
         Ok(value) if !selection.is_whole() => Ok(value),
         Ok(value) => budget.keep(Value::both(value, Value::Text(text))),
         Err(_not_json) => budget.keep(Value::Text(text)),
     }
+}
+
+/// Returns whether a text starts with an object, or with a list of objects, lists or strings. A log line such as
+/// `[12:00] started` does not.
+fn starts_like_json(text: &str) -> bool {
+    let mut start = text.chars().filter(|next| !next.is_whitespace() && *next != '\u{feff}');
+    matches!([start.next(), start.next()], [Some('{'), _] | [Some('['), Some('{' | '[' | '"')])
 }

@@ -150,6 +150,25 @@ impl<'a> Type<'a> {
         others.next().filter(|_| others.next().is_none())
     }
 
+    /// Returns the only branch that a JSON value with this first byte can have.
+    pub(super) fn for_json(self, first: u8) -> Option<Self> {
+        /// Nothing is paid for the search.
+        const MAX_BRANCHES: usize = 32;
+        let fits = |branch: &Self| match branch.kind() {
+            NodeType::Primitive(Primitive::Null | Primitive::Boolean) | NodeType::Union(_) => false,
+            NodeType::Primitive(Primitive::Int | Primitive::Long | Primitive::Float | Primitive::Double) => {
+                matches!(first, b'-' | b'0'..=b'9')
+            }
+            NodeType::Primitive(_) | NodeType::Fixed { .. } | NodeType::Enum { .. } => first == b'"',
+            NodeType::Array(_) => first == b'[',
+            NodeType::Map(_) | NodeType::Record { .. } => first == b'{',
+        };
+        self.without_null().or_else(|| {
+            let mut fitting = self.branches().take(MAX_BRANCHES).filter(fits);
+            fitting.next().filter(|_| fitting.next().is_none() && self.branches().nth(MAX_BRANCHES).is_none())
+        })
+    }
+
     pub(super) fn fields(self) -> &'a [Field] {
         if let NodeType::Record { fields, .. } = self.kind() { fields } else { &[] }
     }

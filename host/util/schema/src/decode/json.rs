@@ -68,8 +68,9 @@ struct Input<'a, 'b> {
 
 impl<'a> Input<'a, '_> {
     fn value(&mut self, hint: Hint<'a>, selection: &Selection, depth: usize) -> Decoded<Value<'a>> {
-        let hint = hint.map(Type::without_null);
-        let value = match (self.scanner.peek(), selection) {
+        let first = self.scanner.peek();
+        let hint = hint.map(|declared| declared.for_json(first));
+        let value = match (first, selection) {
             (b'{', Selection::Whole) => self.whole_object(hint, deeper(depth)?)?,
             (b'{', Selection::Fields(wanted)) => self.object(hint, (selection, wanted), deeper(depth)?)?,
             (b'[' | b'"', Selection::Fields(_)) => self.scanner.skip().map(|()| Value::Skipped)?,
@@ -82,7 +83,7 @@ impl<'a> Input<'a, '_> {
                 }
                 list(items, hint.writer)
             }
-            (b'"', Selection::Whole) => text(self.scanner.string()?, hint.writer),
+            (b'"', Selection::Whole) => text(self.scanner.string()?, hint.writer)?,
             _ => match self.scanner.word() {
                 Some(word) => word,
                 None => number(self.scanner.number()?, hint.writer)?,
@@ -157,23 +158,23 @@ fn list<'a>(items: Vec<Value<'a>>, declared: Option<Type<'a>>) -> Value<'a> {
     }
 }
 
-fn text<'a>(text: Cow<'a, str>, declared: Option<Type<'a>>) -> Value<'a> {
-    match (declared.map(Type::kind), &*text) {
+fn text<'a>(text: Cow<'a, str>, declared: Option<Type<'a>>) -> Decoded<Value<'a>> {
+    let Some(declared) = declared else { return Ok(Value::Text(text)) };
+    let second = match (declared.kind(), declared.meaning(), &*text) {
         // Jackson writes these doubles as strings.
-        (
-            Some(NodeType::Primitive(Primitive::Float | Primitive::Double)),
-            "NaN" | "Infinity" | "-Infinity",
-        ) => {
-            let number = Value::Double(text.parse().unwrap_or(f64::NAN));
-            Value::both(Value::Text(text), number)
+        (NodeType::Primitive(Primitive::Float | Primitive::Double), _, "NaN" | "Infinity" | "-Infinity") => {
+            Value::Double(text.parse().unwrap_or(f64::NAN))
         }
+        (_, Meaning::Decimal { .. } | Meaning::BigDecimal, _) => number_in(&text)
+            .filter(|_| BASE64_STANDARD.decode(&*text).is_err())
+            .ok_or("a decimal is written as a string that may be base64; write it as a number")?,
         // Java and Go write bytes in base64. Python writes them as text, so that stays the first reading.
-        (Some(NodeType::Primitive(Primitive::Bytes)), _) => match BASE64_STANDARD.decode(&*text) {
-            Ok(bytes) => Value::both(Value::Text(text), Value::Bytes(bytes.into())),
-            Err(_not_base64) => Value::Text(text),
-        },
-        _ => Value::Text(text),
-    }
+        (NodeType::Primitive(Primitive::Bytes), ..) => Value::Bytes(
+            BASE64_STANDARD.decode(&*text).unwrap_or_else(|_plain| text.as_bytes().into()).into(),
+        ),
+        _ => return Ok(declared.text(text)),
+    };
+    Ok(Value::both(Value::Text(text), second))
 }
 
 fn number<'a>(digits: &'a str, declared: Option<Type<'a>>) -> Decoded<Value<'a>> {

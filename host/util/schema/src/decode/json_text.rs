@@ -31,6 +31,7 @@ impl Display for Value<'_> {
                 [_, time @ Self::Time(_)] => time.fmt(f),
                 [container @ (Self::List(_) | Self::Map(_)), _] => container.fmt(f),
                 [_, text @ Self::Text(_)] => text.fmt(f),
+                [_, Self::Both(symbols)] => symbols[0].fmt(f),
                 [first, _] => first.fmt(f),
             },
             Self::Unset { default, .. } => default.fmt(f),

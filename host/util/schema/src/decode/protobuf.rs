@@ -111,6 +111,9 @@ impl<'a> Input<'a, '_> {
                         format!("field {number} does not have the type that the schema gives it").into()
                     );
                 }
+                if self.is_ignored(field.content, wire) {
+                    continue;
+                }
                 if let Some(oneof) = field.oneof.filter(|oneof| chosen[*oneof].0 != index) {
                     chosen[oneof] = (index, records.len());
                 }
@@ -137,6 +140,12 @@ impl<'a> Input<'a, '_> {
         selection: &Selection,
         depth: usize,
     ) -> Decoded<Value<'a>> {
+        if field.is_renamed {
+            // Skipping is free only because each byte is skipped once.
+            let length =
+                |record: &Record<'_>| if let Wire::Bytes(bytes) = record.wire { bytes.len() } else { 0 };
+            self.budget.charge(records.iter().map(length).sum::<usize>() / BYTES_PER_STEP)?;
+        }
         let (value, is_set) = match (field.repetition, field.content, records.last()) {
             (Repetition::Map, Content::Message(entry), _) => (
                 self.map(&self.types.messages[entry], records, selection, deeper(depth)?)?,
@@ -193,8 +202,9 @@ impl<'a> Input<'a, '_> {
                 }
                 (_, Wire::Bytes(mut rest)) if !record.wire.holds(content) => {
                     while !rest.is_empty() {
-                        let item = self.named(content, scalar(content, wire::packed(&mut rest, content)?)?);
-                        items.push(self.budget.keep(item)?);
+                        let wire = wire::packed(&mut rest, content)?;
+                        let item = self.budget.keep(self.named(content, scalar(content, wire)?))?;
+                        items.extend(Some(item).filter(|_| !self.is_ignored(content, wire)));
                     }
                 }
                 (_, wire) => items.push(self.budget.keep(self.named(content, scalar(content, wire)?))?),
@@ -264,10 +274,17 @@ impl<'a> Input<'a, '_> {
     /// Adds the symbol to the number of an enum member.
     fn named(&self, content: Content, value: Value<'a>) -> Value<'a> {
         let (Content::Enum(index), Value::Int(number)) = (content, &value) else { return value };
-        match self.types.enums[index].get(&(*number as i32)) {
-            Some(symbol) => Value::both(value, Value::text(symbol)),
+        let symbols = self.types.enums[index].symbols.get(&(*number as i32)).into_iter().flatten();
+        match symbols.rev().map(|symbol| Value::text(symbol)).reduce(|rest, symbol| Value::both(symbol, rest))
+        {
+            Some(symbols) => Value::both(value, symbols),
             None => value,
         }
+    }
+
+    /// Returns whether a consumer takes a value for an unknown field.
+    fn is_ignored(&self, content: Content, wire: Wire<'_>) -> bool {
+        matches!((content, wire), (Content::Enum(index), Wire::Varint(n)) if self.types.enums[index].ignores(n as i32))
     }
 }
 

@@ -74,7 +74,7 @@ impl Shapes {
     pub(super) fn of_protobuf(types: &Types) -> Self {
         let mut all = vec![Shape::Unknown; types.messages.len()];
         let first_enum = all.len();
-        let symbols = types.enums.iter().map(|symbols| symbols.values().cloned().collect());
+        let symbols = types.enums.iter().map(|it| it.symbols.values().flatten().cloned().collect());
         all.extend(symbols.map(|symbols| Shape::Enum { symbols, has_numbers: true }));
         let add = |all: &mut Vec<Shape>, shape| {
             all.push(shape);

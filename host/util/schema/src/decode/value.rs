@@ -35,7 +35,8 @@ pub enum Value<'a> {
     Time(Box<Time>),
     /// The number of an enum member whose symbol the schema cannot give.
     UnnamedMember(i64),
-    /// A value that can be read in two ways, such as the number and the symbol of a Protobuf enum.
+    /// A value that can be read in two ways, such as the number and the symbol of a Protobuf enum. If that has
+    /// several symbols, they are the second reading.
     Both(Box<[Value<'a>; 2]>),
     /// A Protobuf field that is not set.
     Unset {

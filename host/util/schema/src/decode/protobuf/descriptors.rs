@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use prost_reflect::{DescriptorPool, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{DescriptorPool, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor, Syntax};
 use serde::Deserialize;
 
 use crate::decode::Value;
@@ -13,13 +13,30 @@ use crate::decode::Value;
 const MAX_TYPE_BYTES: usize = 16 << 20;
 const MEMBER_BYTES: usize = 160;
 
+/// Maximum number of symbols that are kept for one number of an enum.
+const MAX_ALIASES: usize = 16;
+
 /// The types that a root type reaches. It comes first.
 #[derive(Debug, Default)]
 pub(in crate::decode) struct Types {
     pub(in crate::decode) messages: Vec<Message>,
-    pub(in crate::decode) enums: Vec<BTreeMap<i32, String>>,
+    pub(in crate::decode) enums: Vec<Enum>,
     /// The approximate memory.
     pub(in crate::decode) bytes: usize,
+}
+
+#[derive(Debug)]
+pub(in crate::decode) struct Enum {
+    /// A consumer sees the first symbol of a number. The others are aliases, or the writer's.
+    pub(in crate::decode) symbols: BTreeMap<i32, Vec<String>>,
+    /// Whether a consumer ignores an unknown number, as in proto2.
+    is_closed: bool,
+}
+
+impl Enum {
+    pub(super) fn ignores(&self, number: i32) -> bool {
+        self.is_closed && !self.symbols.contains_key(&number)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -50,6 +67,8 @@ pub(in crate::decode) struct Field {
     pub(in crate::decode) repetition: Repetition,
     pub(in crate::decode) has_presence: bool,
     pub(super) oneof: Option<usize>,
+    /// Whether it has two names, and so may be decoded twice.
+    pub(super) is_renamed: bool,
     /// The value of a scalar that is not set.
     pub(super) default: Value<'static>,
 }
@@ -112,7 +131,13 @@ pub(in crate::decode) fn root(set: &[u8], name: &str) -> Result<MessageDescripto
         let own =
             pool.all_messages().filter(|it| !it.is_map_entry() && it.package_name() != "google.protobuf");
         let names: Vec<_> = own.take(10).map(|message| message.full_name().to_owned()).collect();
-        format!("the descriptor set has no message type {name:?}; its types include {}", names.join(", "))
+        match names.is_empty() {
+            true => "the descriptor set has no message types".to_owned(),
+            false => format!(
+                "the descriptor set has no message type {name:?}; its types include {}",
+                names.join(", ")
+            ),
+        }
     })
 }
 
@@ -157,15 +182,19 @@ impl Builder {
     fn enum_index(&mut self, reader: &EnumDescriptor, writer: Option<&EnumDescriptor>) -> usize {
         let key = (reader.full_name().to_owned(), writer.map(|writer| writer.full_name().to_owned()));
         *self.indexes.entry(key).or_insert_with(|| {
-            let mut symbols = BTreeMap::new();
-            // Of several symbols for one number, a consumer sees the first that is declared.
+            let mut symbols = BTreeMap::<_, Vec<_>>::new();
             for value in
                 [Some(reader), writer].into_iter().flatten().flat_map(|it| &it.enum_descriptor_proto().value)
             {
-                symbols.entry(value.number()).or_insert_with(|| value.name().to_owned());
+                let known = symbols.entry(value.number()).or_default();
+                if known.len() < MAX_ALIASES && !known.iter().any(|known| known == value.name()) {
+                    known.push(value.name().to_owned());
+                }
                 self.types.bytes += MEMBER_BYTES + value.name().len();
             }
-            self.types.enums.push(symbols);
+            self.types
+                .enums
+                .push(Enum { symbols, is_closed: reader.parent_file().syntax() == Syntax::Proto2 });
             self.types.enums.len() - 1
         })
     }
@@ -207,6 +236,7 @@ impl Builder {
         written: Option<&FieldDescriptor>,
         oneof: Option<usize>,
     ) -> Field {
+        let is_renamed = written.is_some_and(|written| written.name() != field.name());
         let written = written.map(FieldDescriptor::kind);
         let content = match field.kind() {
             Kind::Bool => Content::Bool,
@@ -244,6 +274,7 @@ impl Builder {
             repetition,
             has_presence: field.supports_presence(),
             oneof,
+            is_renamed,
             default,
         }
     }

@@ -189,3 +189,24 @@ fn fuzz_descriptor_sets() {
         drop(format.shapes());
     });
 }
+
+#[test]
+fn a_closed_enum_ignores_unknown_numbers_and_renamed_fields_are_paid_for() {
+    let version = |symbol: &str, field: &str| {
+        native(&descriptor_set(&format!(
+            "syntax = 'proto2'; package shop; enum S {{ NONE = 0; {symbol} = 1; }}
+            message Order {{ optional Order {field} = 1; optional S s = 2; repeated S all = 3 [packed = true]; }}"
+        )))
+    };
+    let format = format(version("PAID", "next"), version("SETTLED", "child"));
+    let decoded = parsed(whole(&format, b"\x10\x07\x1a\x03\x01\x07\x00"));
+    assert_eq!([&decoded["s"], &decoded["all"]], [&Json::Null, &json!(["SETTLED", "NONE"])]);
+
+    let mut nested = b"\x78\x00".repeat(10_000);
+    for _ in 0..12 {
+        let mut outer = vec![0x0a];
+        prost_reflect::prost::encode_length_delimiter(nested.len(), &mut outer).unwrap();
+        nested = [outer, nested].concat();
+    }
+    assert_fails(whole(&format, &nested), "steps");
+}
