@@ -33,6 +33,12 @@ static const struct {
     KIND(WEIR_SCHEMA_VERSION, "schema-version"),
     KIND(WEIR_DECODED_PAYLOAD, "decoded-payload"),
     KIND(WEIR_DECODED_KEY, "decoded-key"),
+    KIND(WEIR_PROPERTIES, "properties"),
+    KIND(WEIR_SUBSCRIPTION_PROPERTIES, "subscription-properties"),
+    KIND(WEIR_CONSUMER_PROPERTIES, "consumer-properties"),
+    KIND(WEIR_ROCKETMQ_MESSAGE_ID, "rocketmq-message-id"),
+    KIND(WEIR_ROCKETMQ_QUEUE, "rocketmq-queue"),
+    KIND(WEIR_ROCKETMQ_OFFSET, "rocketmq-offset"),
 };
 
 static const char *const TYPE_SCHEMAS[] = {

@@ -63,6 +63,12 @@ typedef enum {
     WEIR_SCHEMA_VERSION,
     WEIR_DECODED_PAYLOAD,
     WEIR_DECODED_KEY,
+    WEIR_PROPERTIES,
+    WEIR_SUBSCRIPTION_PROPERTIES,
+    WEIR_CONSUMER_PROPERTIES,
+    WEIR_ROCKETMQ_MESSAGE_ID,
+    WEIR_ROCKETMQ_QUEUE,
+    WEIR_ROCKETMQ_OFFSET,
 } weir_field_kind;
 
 /// A field, such as `{WEIR_PROPERTY, "region"}` or `{WEIR_PAYLOAD, NULL}`.
@@ -87,10 +93,16 @@ typedef struct weir_message weir_message;
 #define weir_consumer(m) weir_text_at(m, WEIR_CONSUMER, NULL, WEIR_HERE)
 #define weir_role(m) weir_text_at(m, WEIR_ROLE, NULL, WEIR_HERE)
 #define weir_schema_type(m) weir_text_at(m, WEIR_SCHEMA_TYPE, NULL, WEIR_HERE)
+#define weir_rocketmq_message_id(m) weir_text_at(m, WEIR_ROCKETMQ_MESSAGE_ID, NULL, WEIR_HERE)
 
 // These return a `weir_text` of JSON, which weir decodes with the message's schema.
 #define weir_decoded_payload(m) weir_text_at(m, WEIR_DECODED_PAYLOAD, NULL, WEIR_HERE)
 #define weir_decoded_key(m) weir_text_at(m, WEIR_DECODED_KEY, NULL, WEIR_HERE)
+
+// These return a `weir_text` with all properties, as a JSON object of strings.
+#define weir_properties(m) weir_text_at(m, WEIR_PROPERTIES, NULL, WEIR_HERE)
+#define weir_subscription_properties(m) weir_text_at(m, WEIR_SUBSCRIPTION_PROPERTIES, NULL, WEIR_HERE)
+#define weir_consumer_properties(m) weir_text_at(m, WEIR_CONSUMER_PROPERTIES, NULL, WEIR_HERE)
 
 // These return a `weir_integer`. A property that is not a 64-bit decimal integer counts as missing. Times are
 // in milliseconds since the Unix epoch.
@@ -100,6 +112,8 @@ typedef struct weir_message weir_message;
 #define weir_sequence_id(m) weir_integer_at(m, WEIR_SEQUENCE_ID, NULL, WEIR_HERE)
 #define weir_redelivery_count(m) weir_integer_at(m, WEIR_REDELIVERY_COUNT, NULL, WEIR_HERE)
 #define weir_schema_version(m) weir_integer_at(m, WEIR_SCHEMA_VERSION, NULL, WEIR_HERE)
+#define weir_rocketmq_queue(m) weir_integer_at(m, WEIR_ROCKETMQ_QUEUE, NULL, WEIR_HERE)
+#define weir_rocketmq_offset(m) weir_integer_at(m, WEIR_ROCKETMQ_OFFSET, NULL, WEIR_HERE)
 
 // These return a `weir_bytes`. A large payload is copied from the host when it is first read.
 #define weir_payload(m) weir_bytes_at(m, WEIR_PAYLOAD, NULL, WEIR_HERE)

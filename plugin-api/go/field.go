@@ -42,6 +42,14 @@ var (
 	SchemaVersion    = fixed("SchemaVersion", "schema-version")
 	DecodedPayload   = fixed("DecodedPayload", "decoded-payload")
 	DecodedKey       = fixed("DecodedKey", "decoded-key")
+
+	Properties             = fixed("Properties", "properties")
+	SubscriptionProperties = fixed("SubscriptionProperties", "subscription-properties")
+	ConsumerProperties     = fixed("ConsumerProperties", "consumer-properties")
+
+	RocketMQMessageID = fixed("RocketMQMessageID", "rocketmq-message-id")
+	RocketMQQueue     = fixed("RocketMQQueue", "rocketmq-queue")
+	RocketMQOffset    = fixed("RocketMQOffset", "rocketmq-offset")
 )
 
 func fixed(identifier, name string) Field { return Field{&fieldKind{identifier, fixedKey}, name} }

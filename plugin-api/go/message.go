@@ -114,6 +114,38 @@ func (m *Message) decoded(field Field, target any) error {
 	return nil
 }
 
+// Properties returns all properties. One that is declared by name is much cheaper.
+func (m *Message) Properties() (map[string]string, bool) { return m.all(Properties) }
+
+// SubscriptionProperties returns all properties of the subscription.
+func (m *Message) SubscriptionProperties() (map[string]string, bool) {
+	return m.all(SubscriptionProperties)
+}
+
+// ConsumerProperties returns all properties of the consumer, if there is one.
+func (m *Message) ConsumerProperties() (map[string]string, bool) { return m.all(ConsumerProperties) }
+
+// RocketMQMessageID returns the id of a RocketMQ message, as its consumer sees it.
+func (m *Message) RocketMQMessageID() (string, bool) { return m.text(RocketMQMessageID) }
+
+// RocketMQQueue returns the number of a RocketMQ message's queue.
+func (m *Message) RocketMQQueue() (int64, bool) { return m.number(RocketMQQueue) }
+
+// RocketMQOffset returns the offset of a RocketMQ message in its queue.
+func (m *Message) RocketMQOffset() (int64, bool) { return m.number(RocketMQOffset) }
+
+func (m *Message) all(field Field) (map[string]string, bool) {
+	text, ok := m.bytes(field)
+	if !ok {
+		return nil, false
+	}
+	var entries map[string]string
+	if err := json.Unmarshal(text, &entries); err != nil {
+		panic(field.name + " is not a JSON object of strings")
+	}
+	return entries, true
+}
+
 func (m *Message) slot(field Field) int {
 	slot := slices.Index(m.fields, field)
 	if slot < 0 {

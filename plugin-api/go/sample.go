@@ -3,7 +3,8 @@ package weir
 import "strconv"
 
 // Sample is a message for a unit test. Numbers are decimal, and times are milliseconds since the Unix epoch.
-// [Property] and [Number] name the same value. Other fields are missing, except that the payload is empty.
+// [Property] and [Number] name the same value, and [Properties] is JSON. Other fields are missing, except that the
+// payload is empty.
 type Sample map[Field]string
 
 // Test evaluates one message without a component. It returns a panic as an error.

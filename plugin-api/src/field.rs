@@ -2,8 +2,30 @@
 
 use crate::schema::SCHEMA_FIELDS;
 
-/// The names of the decoded payload and the decoded key in the contract.
-const DECODED_FIELDS: [&str; 2] = ["decoded-payload", "decoded-key"];
+/// The fields that have the last slots, in this order.
+#[derive(Clone, Copy)]
+pub(crate) enum Extra {
+    DecodedPayload,
+    DecodedKey,
+    Properties,
+    SubscriptionProperties,
+    ConsumerProperties,
+    RocketmqMessageId,
+    RocketmqQueue,
+    RocketmqOffset,
+}
+
+/// Their names in the contract.
+const EXTRA_FIELDS: [&str; 8] = [
+    "decoded-payload",
+    "decoded-key",
+    "properties",
+    "subscription-properties",
+    "consumer-properties",
+    "rocketmq-message-id",
+    "rocketmq-queue",
+    "rocketmq-offset",
+];
 
 /// A message field that a filter can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,8 +169,8 @@ pub struct Fields {
     role: bool,
     /// Whether the schema is read, in the next three slots.
     schema: bool,
-    /// Whether each of the [`DECODED_FIELDS`] is read, in the last slots.
-    decoded: [bool; 2],
+    /// One bit for each [`Extra`] field that is read.
+    extra: u32,
 }
 
 impl Fields {
@@ -163,7 +185,7 @@ impl Fields {
         configured: Vec::new(),
         role: false,
         schema: false,
-        decoded: [false; 2],
+        extra: 0,
     };
 
     /// Creates a list with one property, read as text.
@@ -229,16 +251,48 @@ impl Fields {
     /// Adds the payload as the host decodes it, which [`Message::decoded_payload`](crate::Message::decoded_payload)
     /// returns. A message whose payload cannot be decoded fails, and does not reach the filter.
     #[must_use]
-    pub const fn and_decoded_payload(mut self) -> Self {
-        self.decoded[0] = true;
-        self
+    pub const fn and_decoded_payload(self) -> Self {
+        self.with_extra(Extra::DecodedPayload)
     }
 
     /// Like [`and_decoded_payload`](Self::and_decoded_payload), for
     /// [`Message::decoded_key`](crate::Message::decoded_key).
     #[must_use]
-    pub const fn and_decoded_key(mut self) -> Self {
-        self.decoded[1] = true;
+    pub const fn and_decoded_key(self) -> Self {
+        self.with_extra(Extra::DecodedKey)
+    }
+
+    /// Adds all properties of the message, which [`Message::all_properties`](crate::Message::all_properties)
+    /// returns. A property that is declared by name is much cheaper.
+    #[must_use]
+    pub const fn and_all_properties(self) -> Self {
+        self.with_extra(Extra::Properties)
+    }
+
+    /// Like [`and_all_properties`](Self::and_all_properties), for the subscription.
+    #[must_use]
+    pub const fn and_all_subscription_properties(self) -> Self {
+        self.with_extra(Extra::SubscriptionProperties)
+    }
+
+    /// Like [`and_all_properties`](Self::and_all_properties), for the consumer. As with [`Field::Consumer`], the
+    /// filter is then called on every delivery attempt.
+    #[must_use]
+    pub const fn and_all_consumer_properties(self) -> Self {
+        self.with_extra(Extra::ConsumerProperties)
+    }
+
+    /// Adds the id, queue and offset of a RocketMQ message, which [`Message::rocketmq`](crate::Message::rocketmq)
+    /// returns.
+    #[must_use]
+    pub const fn and_rocketmq(self) -> Self {
+        self.with_extra(Extra::RocketmqMessageId)
+            .with_extra(Extra::RocketmqQueue)
+            .with_extra(Extra::RocketmqOffset)
+    }
+
+    const fn with_extra(mut self, field: Extra) -> Self {
+        self.extra |= 1 << field as u32;
         self
     }
 
@@ -279,33 +333,28 @@ impl Fields {
             && self.configured.starts_with(&others.configured)
             && (self.role || !others.role)
             && (self.schema || !others.schema)
-            && self.decoded.into_iter().zip(others.decoded).all(|(own, other)| own || !other)
+            && others.extra & !self.extra == 0
     }
 
     /// Returns the number of fields.
     #[cfg(any(target_family = "wasm", test))]
     pub(crate) fn len(&self) -> usize {
-        self.before_decoded() + usize::from(self.decoded[0]) + usize::from(self.decoded[1])
+        self.before_extra() + self.extra.count_ones() as usize
     }
 
     #[inline(always)]
-    fn before_decoded(&self) -> usize {
+    fn before_extra(&self) -> usize {
         self.len
             + self.configured.len()
             + usize::from(self.role)
             + usize::from(self.schema) * SCHEMA_FIELDS.len()
     }
 
-    /// Returns the slot of the decoded payload.
     #[inline(always)]
-    pub(crate) fn slot_of_decoded_payload(&self) -> Option<usize> {
-        self.decoded[0].then_some(self.before_decoded())
-    }
-
-    /// Returns the slot of the decoded key.
-    #[inline(always)]
-    pub(crate) fn slot_of_decoded_key(&self) -> Option<usize> {
-        self.decoded[1].then_some(self.before_decoded() + usize::from(self.decoded[0]))
+    pub(crate) fn slot_of_extra(&self, field: Extra) -> Option<usize> {
+        let bit = 1 << field as u32;
+        (self.extra & bit != 0)
+            .then_some(self.before_extra() + (self.extra & (bit - 1)).count_ones() as usize)
     }
 
     /// Returns the number of declared fields, which have the first slots.
@@ -374,7 +423,7 @@ impl Fields {
                 push_pair(&mut json, "field", name, "}");
             }
         }
-        for (name, _) in DECODED_FIELDS.into_iter().zip(self.decoded).filter(|(_, is_read)| *is_read) {
+        for (name, _) in EXTRA_FIELDS.into_iter().zip(0..).filter(|(_, bit)| self.extra >> bit & 1 != 0) {
             push_pair(&mut json, "field", name, "}");
         }
         json.push(']');

@@ -71,7 +71,7 @@ pub use config::Config;
 pub use field::{Field, Fields};
 pub use filter::MessageFilter;
 pub use lister::{Mode, Request, Set, TopicLister, Topics};
-pub use message::Message;
+pub use message::{Message, RocketmqMessage};
 pub use schema::MessageSchema;
 pub use verdict::{Error, Verdict};
 pub use weir_plugin_derive::Config;

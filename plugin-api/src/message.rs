@@ -1,12 +1,13 @@
 //! The filter's view of one message, limited to the fields that the filter declared.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::field::{Field, Fields, Named, Place};
+use crate::field::{Extra, Field, Fields, Named, Place};
 use crate::schema::MessageSchema;
 use crate::verdict::Error;
 
@@ -190,7 +191,9 @@ impl<'a> Message<'a> {
     /// Panics if it is not declared with [`Fields::and_decoded_payload`].
     #[track_caller]
     pub fn decoded_payload<T: Deserialize<'a>>(&self) -> Result<T, Error> {
-        let Some(slot) = self.reads.slot_of_decoded_payload() else { undeclared("and_decoded_payload()") };
+        let Some(slot) = self.reads.slot_of_extra(Extra::DecodedPayload) else {
+            undeclared("and_decoded_payload()")
+        };
         self.decoded(slot, "payload")
     }
 
@@ -204,7 +207,7 @@ impl<'a> Message<'a> {
     /// Panics if it is not declared with [`Fields::and_decoded_key`].
     #[track_caller]
     pub fn decoded_key<T: Deserialize<'a>>(&self) -> Result<T, Error> {
-        let Some(slot) = self.reads.slot_of_decoded_key() else { undeclared("and_decoded_key()") };
+        let Some(slot) = self.reads.slot_of_extra(Extra::DecodedKey) else { undeclared("and_decoded_key()") };
         self.decoded(slot, "key")
     }
 
@@ -323,6 +326,57 @@ impl<'a> Message<'a> {
         self.row.number(self.place(Field::RedeliveryCount))
     }
 
+    /// Returns all properties of the message.
+    ///
+    /// # Panics
+    /// Panics if they are not declared with [`Fields::and_all_properties`].
+    #[track_caller]
+    pub fn all_properties(&self) -> BTreeMap<String, String> {
+        self.map(Extra::Properties, "and_all_properties()").unwrap_or_default()
+    }
+
+    /// Returns all properties of the subscription.
+    ///
+    /// # Panics
+    /// Panics if they are not declared with [`Fields::and_all_subscription_properties`].
+    #[track_caller]
+    pub fn all_subscription_properties(&self) -> BTreeMap<String, String> {
+        self.map(Extra::SubscriptionProperties, "and_all_subscription_properties()").unwrap_or_default()
+    }
+
+    /// Returns all metadata properties of the consumer, or `None` if there is no consumer.
+    ///
+    /// # Panics
+    /// Panics if they are not declared with [`Fields::and_all_consumer_properties`].
+    #[track_caller]
+    pub fn all_consumer_properties(&self) -> Option<BTreeMap<String, String>> {
+        self.map(Extra::ConsumerProperties, "and_all_consumer_properties()")
+    }
+
+    /// Returns where a RocketMQ message is stored, or `None` for a Pulsar message. Its group is the
+    /// [subscription](Self::subscription).
+    ///
+    /// # Panics
+    /// Panics if that is not declared with [`Fields::and_rocketmq`].
+    #[track_caller]
+    pub fn rocketmq(&self) -> Option<RocketmqMessage<'a>> {
+        let Some(slot) = self.reads.slot_of_extra(Extra::RocketmqMessageId) else {
+            undeclared("and_rocketmq()")
+        };
+        Some(RocketmqMessage {
+            id: self.row.text(Place::Added(slot))?,
+            queue: self.row.number(Place::Added(slot + 1))?,
+            offset: self.row.number(Place::Added(slot + 2))?,
+        })
+    }
+
+    #[track_caller]
+    fn map(&self, field: Extra, declared_as: &str) -> Option<BTreeMap<String, String>> {
+        let Some(slot) = self.reads.slot_of_extra(field) else { undeclared(declared_as) };
+        let json = self.row.text(Place::Added(slot))?;
+        Some(serde_json::from_str(json).expect("the host writes an object of strings"))
+    }
+
     #[inline(always)]
     #[track_caller]
     fn named(&self, named: Named, name: &str) -> Place {
@@ -361,6 +415,18 @@ impl<'a> Message<'a> {
             None => undeclared(&format!("Field::{field:?}")),
         }
     }
+}
+
+/// What only a RocketMQ message has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RocketmqMessage<'a> {
+    /// The message id, as a consumer sees it.
+    pub id: &'a str,
+    /// The number of its queue.
+    pub queue: i64,
+    /// Its offset in that queue.
+    pub offset: i64,
 }
 
 /// Parses `text` out of line, to keep the loop over messages small.

@@ -8,7 +8,7 @@ use std::{env, fs, io};
 const RUST_SDK: [&str; 4] = ["Cargo.toml", "README.md", "src", "derive"];
 
 /// The SDKs that are subdirectories of `plugin-api`.
-const OTHER_SDKS: [&str; 4] = ["python", "typescript", "go", "c"];
+const OTHER_SDKS: [&str; 5] = ["python", "typescript", "go", "c", "java"];
 
 /// Returns whether a tool or an editor left this file or directory behind.
 fn is_generated(name: &str) -> bool {

@@ -21,6 +21,12 @@ Field = Literal[
     "consumer",
     "role",
     "redelivery_count",
+    "properties",
+    "subscription_properties",
+    "consumer_properties",
+    "rocketmq_message_id",
+    "rocketmq_queue",
+    "rocketmq_offset",
 ]
 
 # Not part of `Field`, because a filter that declares one of these fails on messages that cannot be decoded.
@@ -187,6 +193,40 @@ class Message:
     def redelivery_count(self) -> int | None:
         """How often a consumer has received the message and requested redelivery."""
         return self._field("redelivery_count")
+
+    @builtins.property
+    def properties(self) -> dict[str, str]:
+        """All properties. One that is declared by name is much cheaper."""
+        return self._map("properties") or {}
+
+    @builtins.property
+    def subscription_properties(self) -> dict[str, str]:
+        """All properties of the subscription."""
+        return self._map("subscription_properties") or {}
+
+    @builtins.property
+    def consumer_properties(self) -> dict[str, str] | None:
+        """All properties of the consumer, or `None` if there is no consumer."""
+        return self._map("consumer_properties")
+
+    @builtins.property
+    def rocketmq_message_id(self) -> str | None:
+        """The id of a RocketMQ message, as its consumer sees it."""
+        return self._field("rocketmq_message_id")
+
+    @builtins.property
+    def rocketmq_queue(self) -> int | None:
+        """The number of a RocketMQ message's queue."""
+        return self._field("rocketmq_queue")
+
+    @builtins.property
+    def rocketmq_offset(self) -> int | None:
+        """The offset of a RocketMQ message in its queue."""
+        return self._field("rocketmq_offset")
+
+    def _map(self, name: str) -> dict[str, str] | None:
+        entries: dict[str, str] | None = _decode_json(self._field(name) or "null")
+        return entries
 
     def _field(self, name: str) -> Any | None:
         try:

@@ -43,6 +43,9 @@ class MessageValues(TypedDict, total=False):
     consumer: str
     role: str
     redelivery_count: int
+    rocketmq_message_id: str
+    rocketmq_queue: int
+    rocketmq_offset: int
 
 
 def evaluate(filter: Filter, config: object = None, **values: Unpack[MessageValues]) -> Verdict:
@@ -70,6 +73,9 @@ def _to_bytes(payload: object) -> bytes:
 
 
 def _cell(slot: Slot, cells: Mapping[str, Any]) -> object:
+    if slot.group == "fields" and slot.name.endswith("properties"):
+        has_owner = slot.name != "consumer_properties" or slot.name in cells or "consumer" in cells
+        return json.dumps(dict(cells.get(slot.name, {}))) if has_owner else None
     if slot.group == "fields":
         return cells.get(slot.name)
     if slot.group != "numbers":

@@ -39,7 +39,8 @@ impl TestMessage {
     pub fn evaluate<F: MessageFilter>(&self, filter: &mut F) -> Result<Verdict, Error> {
         let reads = Ready::checked_reads(&*filter)?;
         let requests: Vec<BTreeMap<String, String>> = serde_json::from_str(&reads.to_json())?;
-        let slots: Vec<_> = requests.into_iter().map(|request| self.slot(request)).collect();
+        let complete = self.with_maps();
+        let slots: Vec<_> = requests.into_iter().map(|request| complete.slot(request)).collect();
         let columns: Vec<_> = slots.iter().map(RSlice::from_ref).collect();
         let batch = Batch::new(&columns, &[0], &EmptyPayload);
         let declared = batch.declared(Ready::<F>::READS.n_declared());
@@ -137,6 +138,32 @@ impl TestMessage {
     /// Sets the decoded key, as JSON text.
     pub fn decoded_key(self, json: &str) -> Self {
         self.with("field", "decoded-key", Cell::Text(json.to_owned()))
+    }
+
+    /// Sets the id, queue and offset of a RocketMQ message.
+    pub fn rocketmq(self, id: &str, queue: i64, offset: i64) -> Self {
+        self.with("field", "rocketmq-message-id", Cell::Text(id.to_owned()))
+            .with("field", "rocketmq-queue", Cell::Number(queue))
+            .with("field", "rocketmq-offset", Cell::Number(offset))
+    }
+
+    /// Adds the fields that have all properties of one kind.
+    fn with_maps(&self) -> Self {
+        let has_consumer = self
+            .cells
+            .keys()
+            .any(|(kind, name)| kind == "consumer-property" || (kind == "field" && name == "consumer"));
+        let prefixes = ["", "subscription-", "consumer-"].into_iter().take(2 + usize::from(has_consumer));
+        prefixes.fold(self.clone(), |message, prefix| {
+            let entries = self.cells.iter().filter_map(|((kind, name), cell)| match cell {
+                Cell::Text(text) if *kind == format!("{prefix}property") => {
+                    Some((name.clone(), text.as_str().into()))
+                }
+                _ => None,
+            });
+            let json = serde_json::Value::Object(entries.collect()).to_string();
+            message.with("field", &format!("{prefix}properties"), Cell::Text(json))
+        })
     }
 
     fn with(mut self, kind: &str, name: &str, cell: Cell) -> Self {

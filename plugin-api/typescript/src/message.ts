@@ -16,6 +16,12 @@ export const FIELDS = [
   "consumer",
   "role",
   "redeliveryCount",
+  "properties",
+  "subscriptionProperties",
+  "consumerProperties",
+  "rocketmqMessageId",
+  "rocketmqQueue",
+  "rocketmqOffset",
 ] as const;
 
 export type Field = (typeof FIELDS)[number];
@@ -43,6 +49,8 @@ export interface Slot {
   readonly group: Group;
   readonly name: string;
 }
+
+export type Properties = Readonly<Record<string, string>>;
 
 /** The values of one field, by row. */
 export type Column = (row: number) => unknown;
@@ -200,6 +208,42 @@ export class Cursor {
   /** How often a consumer has received the message and requested redelivery. */
   get redeliveryCount(): number | undefined {
     return this.field("redeliveryCount") as number | undefined;
+  }
+
+  /** All properties. One that is declared by name is much cheaper. */
+  get properties(): Properties {
+    return this.map("properties") ?? {};
+  }
+
+  /** All properties of the subscription. */
+  get subscriptionProperties(): Properties {
+    return this.map("subscriptionProperties") ?? {};
+  }
+
+  /** All properties of the consumer, or `undefined` if there is no consumer. */
+  get consumerProperties(): Properties | undefined {
+    return this.map("consumerProperties");
+  }
+
+  /** The id of a RocketMQ message, as its consumer sees it. */
+  get rocketmqMessageId(): string | undefined {
+    return this.field("rocketmqMessageId") as string | undefined;
+  }
+
+  /** The number of a RocketMQ message's queue. */
+  get rocketmqQueue(): number | undefined {
+    return this.field("rocketmqQueue") as number | undefined;
+  }
+
+  /** The offset of a RocketMQ message in its queue. */
+  get rocketmqOffset(): number | undefined {
+    return this.field("rocketmqOffset") as number | undefined;
+  }
+
+  /** Has no prototype, so that a name such as `constructor` is found only if it is a property. */
+  private map(name: string): Properties | undefined {
+    const json = this.field(name) as string | undefined;
+    return json === undefined ? undefined : (Object.setPrototypeOf(JSON.parse(json), null) as Properties);
   }
 
   private field(name: string): unknown {

@@ -16,13 +16,8 @@ import { Cursor, type Field, type Message, type Slot } from "./message.ts";
 // The local time zone of every extension.
 process.env["TZ"] = "UTC";
 
-type Properties = Readonly<Record<string, string>>;
-
 /** The content of a test message. What is left out is missing, except that the payload is empty. */
 export interface MessageValues extends Partial<Pick<Message, Exclude<Field, "payload">>> {
-  properties?: Properties;
-  subscriptionProperties?: Properties;
-  consumerProperties?: Properties;
   /** Bytes, text, or any other value, which is written as JSON. */
   payload?: unknown;
   /** Any value that JSON can hold. By default it is the payload, read as JSON. */
@@ -60,6 +55,9 @@ function cell({ group, name }: Slot, values: MessageValues): unknown {
           ? new TextDecoder().decode(toBytes(values.payload))
           : stringifyExact(values.decodedPayload),
       decodedKey: stringifyExact(values.decodedKey === undefined ? (values.key ?? null) : values.decodedKey),
+      properties: JSON.stringify(values.properties ?? {}),
+      subscriptionProperties: JSON.stringify(values.subscriptionProperties ?? {}),
+      consumerProperties: JSON.stringify(values.consumerProperties ?? (values.consumer === undefined ? undefined : {})),
       schemaType: values.schema?.type,
       schemaDefinition: values.schema?.definition,
       schemaVersion: values.schema?.version,

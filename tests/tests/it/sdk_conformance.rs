@@ -137,6 +137,21 @@ fn delivery_cases() -> Vec<Value> {
     cases
 }
 
+/// Cases for the maps of all properties, and for RocketMQ's fields.
+fn map_and_rocketmq_cases() -> Vec<Value> {
+    let mut cases = vec![reads("consumer-properties", json!({}), "missing")];
+    for name in ["properties", "subscription-properties", "consumer-properties"] {
+        cases.push(reads(name, json!({name: {"b": "東京", "a b": "1"}}), "a b=1,b=東京"));
+        cases.push(reads(name, json!({"consumer": "c"}), ""));
+    }
+    let stored = json!({"rocketmq-message-id": "7F01", "rocketmq-queue": 3, "rocketmq-offset": MAX_INTEGER});
+    for (name, value) in stored.as_object().unwrap() {
+        cases.push(reads(name, stored.clone(), value.to_string().trim_matches('"')));
+        cases.push(reads(name, json!({}), "missing"));
+    }
+    cases
+}
+
 fn check_filter(language: &str) -> Project {
     let project = Project::guest(language, "filter");
     let actions = vec![
@@ -152,7 +167,8 @@ fn check_filter(language: &str) -> Project {
         reads("label", json!({}), TEXT),
         reads("limit", json!({}), "0"),
     ];
-    let cases = [actions, message_cases(), schema_cases(), delivery_cases()].concat();
+    let cases =
+        [actions, message_cases(), schema_cases(), delivery_cases(), map_and_rocketmq_cases()].concat();
     let results = run(&project, &cases, &json!({"label": TEXT, "limit": 0}));
     let [delayed, thrown, logged, printed, longest, mismatch, ..] = &results[..] else { unreachable!() };
 

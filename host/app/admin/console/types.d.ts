@@ -149,6 +149,7 @@ type Target = Partial<Record<"topic" | "pattern" | "group" | "subscription", str
 interface Binding extends Target {
   filters: Filter[];
   "on-failure": string;
+  "all-consumers"?: boolean;
   origin?: string;
 }
 

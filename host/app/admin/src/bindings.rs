@@ -48,6 +48,9 @@ pub(super) struct BindingRequest {
     filters: Vec<FilterRef>,
     #[serde(default)]
     on_failure: OnFailure,
+    /// Whether the binding of a RocketMQ group also applies after a consumer's own expression or class.
+    #[serde(default)]
+    all_consumers: bool,
 }
 
 async fn list(access: Access) -> ApiResult<Json<Vec<Binding>>> {
@@ -115,6 +118,7 @@ pub(super) async fn read(access: &Access, body: &[u8]) -> ApiResult<Binding> {
         subscription: request.subscription,
         filters: request.filters,
         on_failure: request.on_failure,
+        all_consumers: request.all_consumers,
         origin: Origin::Rest,
     };
     check(access, &binding).await?;

@@ -160,6 +160,7 @@ pub(crate) mod tests {
             subscription: Some("s".to_owned()),
             filters: vec![FilterRef { class: ClassName::new("weir.Tag").unwrap(), config }],
             on_failure: OnFailure::Discard,
+            all_consumers: false,
             origin: Origin::Rest,
         }
     }

@@ -127,7 +127,7 @@ async fn set(
     let (subscription, on_failure, origin) = (None, OnFailure::default(), Origin::Rest);
     bindings::check(
         &admin.access,
-        &Binding { target: target.clone(), subscription, filters, on_failure, origin },
+        &Binding { target: target.clone(), subscription, filters, on_failure, all_consumers: false, origin },
     )
     .await?;
     let record = AuditRecord { sha256: audit::digest(&body), ..bindings::record((&target, None), &classes) };
@@ -175,7 +175,14 @@ fn replacement(bindings: &Bindings, target: Target, names: &str) -> Result<Bindi
         return Err(BindingError::NoEntryFilter);
     }
     let on_failure = before.map_or_else(OnFailure::default, |before| before.on_failure);
-    Ok(Binding { target, subscription: None, filters, on_failure, origin: Origin::Rest })
+    Ok(Binding {
+        target,
+        subscription: None,
+        filters,
+        on_failure,
+        all_consumers: false,
+        origin: Origin::Rest,
+    })
 }
 
 #[cfg(test)]

@@ -155,8 +155,20 @@ async fn show(
             .into_iter()
             .find(|info| info.key.class == class && info.summary.scope == scope),
     };
-    info.map(|info| Json(view(&access, info)))
-        .ok_or_else(|| ApiError::not_found(format!("{class} is not registered")))
+    let Some(info) = info else {
+        let may_see_groups = access.require_owner(None).await.is_ok();
+        let own = |info: ExtensionInfo| info.summary.scope.filter(|_| info.key.class == class);
+        let registered = admin.extensions.list().into_iter().find_map(own).filter(|_| scope.is_none());
+        let detail = match (admin.extensions.unbuilt(&class, scope.as_deref()), registered) {
+            (Some((group, reason)), _) if may_see_groups => format!("; the upload of {group}: {reason}"),
+            (_, Some(group)) if may_see_groups => {
+                format!(" for everyone; a group has its own, in the scope {group}")
+            }
+            _ => String::new(),
+        };
+        return Err(ApiError::not_found(format!("{class} is not registered{detail}")));
+    };
+    Ok(Json(view(&access, info)))
 }
 
 /// Registers the component in the request body. Returns 201 for a new class, and 200 if a version was

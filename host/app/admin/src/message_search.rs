@@ -109,7 +109,8 @@ struct Search {
 
 impl Search {
     fn select(&self, batch: &ReplayBatch) -> Result<Vec<Item<Found>>, BrokerError> {
-        let fields = Field::NAMED.into_iter().map(|(_, field)| field).chain([Field::Encoding]).collect();
+        let named = Field::NAMED.into_iter().map(|(_, field)| field);
+        let fields = named.filter(|field| *field != Field::Properties).chain([Field::Encoding]).collect();
         with_view(batch, &fields, |view| {
             let rows =
                 (0..).zip(batch.properties()).map(|(index, properties)| Row { view, index, properties });

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 use weir_client::admin::model::{
-    Binding, BindingPreview, Extension, Filter as FilterSpec, PreviewFailure, VerdictCounts,
+    Binding, BindingDetails, BindingPreview, Extension, Filter as FilterSpec, PreviewFailure, VerdictCounts,
 };
 use weir_text::{nearest, needs_escape};
 
@@ -57,7 +57,8 @@ struct Target {
     /// All topics whose full name (tenant/namespace/topic) matches this regular expression.
     #[arg(long, value_name = "REGEX")]
     pattern: Option<String>,
-    /// A RocketMQ topic and a consumer group whose consumers use a class filter but do not upload one.
+    /// A RocketMQ topic and a consumer group. The binding applies to consumers that name a class and have no filter of
+    /// their own, or with --all-consumers to all.
     #[arg(long, value_name = "TOPIC@GROUP", conflicts_with = "subscription")]
     group: Option<String>,
 }
@@ -79,6 +80,9 @@ pub(super) struct Bind {
     /// What to do with a message that a filter fails on.
     #[arg(long, value_enum, default_value_t = FailurePolicy::Withhold)]
     on_failure: FailurePolicy,
+    /// With --group: apply the filters to every consumer, after its own tags, SQL92 expression or class.
+    #[arg(long, conflicts_with_all = ["topic", "pattern"])]
+    all_consumers: bool,
     /// Replace an existing binding even if the new classes are not registered yet.
     #[arg(long)]
     force: bool,
@@ -116,7 +120,9 @@ impl Filter {
     pub(super) async fn run(self, global: &GlobalOptions) -> anyhow::Result<()> {
         let admin = global.admin()?;
         match self {
-            Self::List => output::result(global.output, &admin.bindings().await?, |bindings| print(bindings)),
+            Self::List => {
+                output::result(global.output, &admin.binding_details().await?, |bindings| print(bindings))
+            }
             Self::Trace(trace) => trace.run(global).await,
             Self::Bind(bind) => bind.run(global).await,
             Self::Unbind(which) => {
@@ -188,8 +194,11 @@ impl Bind {
             });
             anyhow::bail!("the binding was not set, because of --strict");
         }
-        admin.put_binding(&binding).await?;
+        let mut details = BindingDetails::from(binding.clone());
+        details.all_consumers = self.all_consumers;
+        admin.put_binding_details(&details).await?;
         let scope = match &binding.group {
+            Some(group) if self.all_consumers => format!("all consumers of {group}"),
             Some(group) => format!("class filter consumers of {group}"),
             None => describe_scope(&binding),
         };
@@ -199,6 +208,11 @@ impl Bind {
             );
         }
         confirm(global.output, &format!("{scope}: filtered by {}", classes.join(", then ")))?;
+        if binding.group.is_some() && !self.all_consumers {
+            output::note(
+                "consumers with tags, SQL92 or a filter of their own bypass it; --all-consumers covers them",
+            );
+        }
         warn(&warnings);
         Ok(())
     }
@@ -331,14 +345,17 @@ fn with_config(filter: &FilterSpec) -> String {
     }
 }
 
-fn print(bindings: &[Binding]) {
+fn print(bindings: &[BindingDetails]) {
     let mut table =
         Table::new(&["topic, pattern or group", "subscription", "filters", "on failure", "set by"]);
-    for binding in bindings {
+    for BindingDetails { binding, all_consumers, .. } in bindings {
         let filters: Vec<String> = binding.filters.iter().map(with_config).collect();
         table.row([
             target(binding),
-            binding.subscription.clone().unwrap_or_else(|| "(all)".into()),
+            binding
+                .subscription
+                .clone()
+                .unwrap_or_else(|| if *all_consumers { "(all consumers)" } else { "(all)" }.into()),
             filters.join(", "),
             binding.on_failure.clone().unwrap_or_default(),
             binding.origin.clone().unwrap_or_default(),

@@ -16,6 +16,7 @@ mod demo;
 mod extension;
 mod filter;
 mod gateway;
+mod java;
 mod key_value;
 mod listing;
 mod logging;
@@ -131,6 +132,9 @@ enum Command {
     /// Inspect RocketMQ topics.
     #[command(subcommand)]
     Rocketmq(rocketmq::Rocketmq),
+    /// Install the compiler for the Java source that RocketMQ consumers upload.
+    #[command(subcommand)]
+    Java(java::Java),
     /// Publish one message for each line of standard input or a file.
     Produce(produce::Produce),
     /// Receive and print messages.
@@ -179,6 +183,7 @@ pub fn main(version: &'static str) -> ExitCode {
             | Command::Demo(_)
             | Command::New(_)
             | Command::Build(_)
+            | Command::Java(_)
             | Command::Config(_)
             | Command::Token(_)
             | Command::Completions { .. }
@@ -200,6 +205,7 @@ pub fn main(version: &'static str) -> ExitCode {
         Command::Demo(demo) => demo.run(&global),
         Command::New(new) => new.run(&global),
         Command::Build(build) => build.run(&global),
+        Command::Java(java) => java.run(&global),
         Command::Try(command) => on_runtime(command.run(&global)),
         Command::Config(config) => config.run(&global),
         Command::Object(object) => object.run(&global),

@@ -386,6 +386,9 @@ pub(crate) struct BindingEntry {
     /// Policy for a message that a filter fails on.
     #[serde(default)]
     pub(crate) on_failure: OnFailure,
+    /// Whether the binding of a RocketMQ group also applies after a consumer's own expression or class.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) all_consumers: bool,
 }
 
 /// Writes a filter without a configuration as its bare class name, such as `"demo.LateFlights"`.
@@ -577,6 +580,7 @@ impl BindingEntry {
             subscription: self.subscription.clone(),
             filters: self.filters.clone(),
             on_failure: self.on_failure,
+            all_consumers: self.all_consumers,
             origin: Origin::File,
         })
     }

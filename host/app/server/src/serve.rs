@@ -9,6 +9,7 @@ mod credentials;
 mod endpoint;
 mod fd_limit;
 mod gateway;
+mod group_filters;
 pub mod object_store;
 mod offload;
 mod pulsar_broker;

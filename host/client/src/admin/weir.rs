@@ -6,8 +6,8 @@ use serde_json::Value;
 
 use super::json_lines::Lines;
 use super::model::{
-    Binding, Extension, GatewayDetails, GatewayInit, GatewayStatus, LogEntry, LogLine, MissingClass,
-    RefusedFile, Registered, RocketmqTopic, RolledBack,
+    Binding, BindingDetails, Extension, GatewayDetails, GatewayInit, GatewayStatus, LogEntry, LogLine,
+    MissingClass, RefusedFile, Registered, RocketmqTopic, RolledBack,
 };
 use super::pulsar::namespace;
 use super::{Admin, AdminError, Call, REGISTER_TIMEOUT};
@@ -298,6 +298,22 @@ impl Admin {
     /// 409 if the server's configuration file defines that binding. 422 if the binding is invalid. See
     /// [`AdminError`].
     pub async fn put_binding(&self, binding: &Binding) -> Result<(), AdminError> {
+        self.execute(self.call(Method::PUT, &["weir", "v1", "bindings"], &[]).json(binding)).await
+    }
+
+    /// Like [`bindings`](Self::bindings), with all options.
+    ///
+    /// # Errors
+    /// See [`AdminError`].
+    pub async fn binding_details(&self) -> Result<Vec<BindingDetails>, AdminError> {
+        self.fetch_json(self.call(Method::GET, &["weir", "v1", "bindings"], &[])).await
+    }
+
+    /// Like [`put_binding`](Self::put_binding), with all options.
+    ///
+    /// # Errors
+    /// As `put_binding`.
+    pub async fn put_binding_details(&self, binding: &BindingDetails) -> Result<(), AdminError> {
         self.execute(self.call(Method::PUT, &["weir", "v1", "bindings"], &[]).json(binding)).await
     }
 

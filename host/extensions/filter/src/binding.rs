@@ -87,7 +87,7 @@ pub enum Origin {
 /// it as it is, and its JSON must stay readable as that type.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-#[schemars(inline, with = "weir_model::Binding")]
+#[schemars(inline, with = "weir_model::BindingDetails")]
 pub struct Binding {
     /// The covered topics, serialized as a `topic`, `pattern` or `group` field.
     #[serde(flatten)]
@@ -100,6 +100,9 @@ pub struct Binding {
     /// The policy for messages on which a filter fails.
     #[serde(default)]
     pub on_failure: OnFailure,
+    /// Whether the binding of a RocketMQ group also applies after a consumer's own expression or class.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_consumers: bool,
     /// Where the binding was defined.
     pub origin: Origin,
 }
@@ -166,6 +169,10 @@ impl Binding {
 
     fn check_scope(&self) -> Result<(), String> {
         match &self.target {
+            Target::Topic(_) | Target::Pattern(_) if self.all_consumers => {
+                Err("all-consumers is for a RocketMQ group; a Pulsar binding always covers every consumer"
+                    .to_owned())
+            }
             Target::Topic(topic) if topic.is_system() => {
                 Err(format!("{topic} is a system topic; filters do not apply to system topics"))
             }

@@ -245,6 +245,7 @@ impl Bindings {
             subscription: Some(subscription.to_owned()),
             filters: Vec::new(),
             on_failure: OnFailure::default(),
+            all_consumers: false,
             origin: Origin::Rest,
         };
         let (mut binding, entry) = match found {

@@ -53,8 +53,9 @@ pub struct Chain {
     /// See [`LinkedBinding`].
     entry: Option<Weak<dyn Send + Sync>>,
     pub(crate) extensions: Arc<Registry>,
-    /// The scope whose own extensions take precedence over installed ones.
-    scope: Scope,
+    /// The scope whose own extensions take precedence over installed ones, for the first filter. A group's upload must
+    /// not take the place of a class in its binding.
+    pub(crate) scope: Scope,
     subscription: String,
     /// The tenant whose share of the workers the chain uses. A RocketMQ group has none.
     pub(crate) tenant: Option<Arc<str>>,
@@ -236,7 +237,7 @@ impl Chain {
         let generation = self.extensions.generation();
         let cached = self.resolved.load_full().filter(|cached| cached.generation == generation);
         let Some(resolved) = cached else {
-            let mut filters = self.binding.filters.iter();
+            let mut filters = self.binding.filters.iter().enumerate();
             let unavailable = filters.find_map(|filter| {
                 let (key, config) = self.locate(filter);
                 self.extensions.check_key_available(&key, Kind::Filter, config.as_ref()).err()
@@ -269,8 +270,9 @@ impl Chain {
         Pinned::new(self, self.resolve(now), now)
     }
 
-    fn locate(&self, filter: &FilterRef) -> (Key, Option<Value>) {
-        self.extensions.locate(&self.scope, &filter.class, filter.config.as_ref())
+    fn locate(&self, (index, filter): (usize, &FilterRef)) -> (Key, Option<Value>) {
+        let scope = if index == 0 { &self.scope } else { &Scope::Installed };
+        self.extensions.locate(scope, &filter.class, filter.config.as_ref())
     }
 
     /// Returns the cached filters if they are still current.
@@ -286,7 +288,7 @@ impl Chain {
         if let Some(cached) = self.cached(generation, now) {
             return cached;
         }
-        let resolve_filter = |filter: &FilterRef| {
+        let resolve_filter = |filter| {
             let (key, config) = self.locate(filter);
             let found = self.extensions.configured_with_trial_by_key(&key, Kind::Filter, config.as_ref());
             let shadow = match key.scope {
@@ -296,7 +298,7 @@ impl Chain {
             found.map(|(filter, trial)| CallableFilter { filter, trial, shadow, is_waived: false })
         };
         let mut filters: Vec<_> = match self.blocked {
-            None => self.binding.filters.iter().map(resolve_filter).collect(),
+            None => self.binding.filters.iter().enumerate().map(resolve_filter).collect(),
             Some(_) => Vec::new(),
         };
         // A client's configuration must not roll back a version for everyone, or stop its candidate.

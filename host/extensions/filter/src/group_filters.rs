@@ -2,14 +2,13 @@
 //!
 //! A consumer resends its filter to its filter server every 30 seconds (request 302). `body` parses the
 //! upload. `members` handles group members that send different versions during a rolling deployment. The
-//! result is registered through [`Registry::register`], under the group's own key.
-//!
-//! The filter for a group on a topic is, in order of precedence: the one that the group registered; the
-//! installed extension with the class name that its consumers specify; the group's binding. While there is
-//! none, nothing is delivered.
+//! result is registered through [`Registry::register`], under the group's own key. `builds` compiles Java source
+//! first. `selection` chooses the filters for a pull.
 
 mod body;
+mod builds;
 mod members;
+mod selection;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,20 +20,21 @@ use tokio::sync::watch;
 use tracing::warn;
 use weir_model::Registered;
 use weir_registry::{
-    GroupRegistration, MAX_GROUPS, Reference, RegisterError, Registry, Source, Unavailable, digest_of,
+    GroupRegistration, MAX_GROUPS, Reference, RegisterError, Registry, Source, digest_of, source_digest,
 };
 use weir_runtime::NameLocks;
-use weir_types::{ClassName, Kind, Scope};
+use weir_types::{ClassName, Key, Scope};
 
 pub use body::BodyError;
+use body::{Content, MAX_SOURCE_BYTES};
+use builds::Builds;
+pub use builds::{BuildError, SourceCompiler};
 pub use members::MEMBER_TIMEOUT;
 use members::Members;
+use selection::Selections;
+pub use selection::{NoGroupFilter, Selector};
 
-use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
 use crate::bindings::Bindings;
-use crate::chain::{Chain, LinkedBinding};
-
-const NOT_UPLOADED: &str = "its consumers have not uploaded one yet";
 
 /// The filters of all RocketMQ consumer groups.
 pub struct GroupFilters {
@@ -47,12 +47,11 @@ pub struct GroupFilters {
     /// version is active. Without the lock, uploads that were admitted at the same time would replace each other in
     /// the order in which their compilations end.
     locks: NameLocks,
-    /// Cached chains, by `topic@group`. Held briefly.
-    chains: Mutex<HashMap<String, CachedChain>>,
+    /// Set if Java source is compiled.
+    builds: Option<Builds>,
+    selections: Selections,
     /// The last rejected upload, by `topic@group`. Held briefly.
     rejections: Mutex<HashMap<String, Rejection>>,
-    /// Missing classes that have already been logged, by `topic@group`. Held briefly.
-    missing: Mutex<HashMap<String, ClassName>>,
     /// Notifies waiting pulls that a filter may have become available.
     changed: watch::Sender<()>,
 }
@@ -87,6 +86,7 @@ impl RetryRule {
         match error {
             GroupError::Class(_)
             | GroupError::Body(_)
+            | GroupError::Build(BuildError::Invalid(_))
             | GroupError::PreviouslyRejected(_)
             | GroupError::Register(
                 RegisterError::NotAnArtifact(_)
@@ -96,10 +96,10 @@ impl RetryRule {
                 | RegisterError::TooLarge { .. },
             ) => Self::Never,
             // The cause may be a temporary lack of time, memory or disk space.
-            GroupError::Register(RegisterError::Rejected(_)) => {
+            GroupError::Register(RegisterError::Rejected(_)) | GroupError::Build(BuildError::Failed(_)) => {
                 Self::After(now + (took * BACKOFF_FACTOR).max(MIN_BACKOFF))
             }
-            GroupError::Register(_) | GroupError::Limited(_) => Self::Always,
+            GroupError::Register(_) | GroupError::Build(_) | GroupError::Limited(_) => Self::Always,
         }
     }
 
@@ -110,13 +110,6 @@ impl RetryRule {
             Self::After(retry_at) => now >= retry_at,
         }
     }
-}
-
-/// A cached chain and the inputs that selected it.
-struct CachedChain {
-    generations: (u64, u64),
-    named: Option<ClassName>,
-    chain: Arc<Chain>,
 }
 
 /// A consumer's filter registration request.
@@ -158,6 +151,9 @@ pub enum GroupError {
     /// The body has no supported format.
     #[error(transparent)]
     Body(#[from] BodyError),
+    /// The Java source has no component, or none yet.
+    #[error(transparent)]
+    Build(#[from] BuildError),
     /// The extension registry rejected the artifact.
     #[error(transparent)]
     Register(#[from] RegisterError),
@@ -169,22 +165,27 @@ pub enum GroupError {
     Limited(String),
 }
 
-/// A group has no filter, so nothing is delivered to it.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no filter is available for {group}: {reason}")]
-pub struct NoGroupFilter {
-    /// `topic@group`.
-    pub group: String,
-    /// The cause, as far as it is known.
-    pub reason: String,
-    /// A delay after which a filter may apply even if nothing changes.
-    pub retry_after: Option<Duration>,
+impl GroupError {
+    /// Returns whether the same upload may be accepted soon.
+    pub fn is_busy(&self) -> bool {
+        matches!(self, Self::Limited(_) | Self::Build(BuildError::InProgress | BuildError::QueueFull))
+    }
 }
 
 impl GroupFilters {
     /// Creates the group filters of one broker. Unless `allow_uploads` is set,
     /// consumers can only refer to installed extensions.
     pub fn new(bindings: Arc<Bindings>, allow_uploads: bool) -> Arc<Self> {
+        Self::with_compiler(bindings, allow_uploads, None)
+    }
+
+    /// Like [`new`](Self::new), with a compiler for uploaded Java source.
+    pub fn with_compiler(
+        bindings: Arc<Bindings>,
+        allow_uploads: bool,
+        compiler: Option<Box<dyn SourceCompiler>>,
+    ) -> Arc<Self> {
+        let compiler = compiler.filter(|_| allow_uploads && !bindings.extensions().requires_signatures());
         let changed = watch::Sender::new(());
         let notify = changed.clone();
         bindings.extensions().on_change(move || notify.send_modify(|()| {}));
@@ -193,9 +194,9 @@ impl GroupFilters {
             allow_uploads,
             members: Mutex::new(Members::new(Instant::now())),
             locks: NameLocks::default(),
-            chains: Mutex::default(),
+            builds: compiler.map(Builds::new),
+            selections: Selections::default(),
             rejections: Mutex::default(),
-            missing: Mutex::default(),
             changed,
         })
     }
@@ -230,14 +231,17 @@ impl GroupFilters {
         let scope = Scope::of_group(&upload.topic, &upload.group);
         let name = scope.group().unwrap_or_default();
         let class = ClassName::new(&upload.class).map_err(GroupError::Class)?;
-        let read = match self.allow_uploads {
-            true => body::artifact(&upload.body, &class).map_err(GroupError::from),
-            false => Ok(body::reference(&upload.body, &class)),
+        let key = Key { scope: scope.clone(), class: class.clone() };
+        let read = self.read(&key, &upload.body);
+        let digest = match &read {
+            Ok(Content::Artifact(bytes)) => {
+                source_digest(bytes).map_or_else(|| digest_of(bytes), str::to_owned)
+            }
+            Ok(Content::Source(_)) | Err(_) => digest_of(&upload.body),
         };
-        let read = read.and_then(|bytes| check_no_tenant_class(&class, &bytes).map(|()| bytes));
-        let version = format!("{class} {}", digest_of(read.as_ref().unwrap_or(&upload.body)));
+        let version = format!("{class} {digest}");
         // A reference is always retried, because its target may have been installed since.
-        let is_reference = read.as_ref().is_ok_and(|bytes| Reference::is_reference(bytes));
+        let is_reference = matches!(&read, Ok(Content::Artifact(bytes)) if Reference::is_reference(bytes));
         let is_blocked = |active: Option<&GroupRegistration>| {
             !may_replace && active.is_some_and(|active| members::name(active) != version)
         };
@@ -258,14 +262,19 @@ impl GroupFilters {
         if read.is_ok() && !record_upload() {
             return Ok(UploadOutcome::Superseded);
         }
+        let builds = self.builds.as_ref().filter(|_| matches!(read, Ok(Content::Source(_))));
+        let ticket = builds.map(|builds| builds.enqueue(name, &version)).transpose()?;
         let _guard = match (self.locks.try_lock(name), &read) {
             (Some(guard), _) => Some(guard),
             (None, Err(_)) => None,
+            (None, Ok(Content::Source(_))) => Some(self.locks.lock(name)),
             // Members that resend the active version do not wait for another member's compilation.
-            (None, Ok(bytes)) => match self.extensions().already_registered(&scope, &class, bytes) {
-                Some(registered) => return Ok(UploadOutcome::Active(registered)),
-                None => Some(self.locks.lock(name)),
-            },
+            (None, Ok(Content::Artifact(bytes))) => {
+                match self.extensions().already_registered(&scope, &class, bytes) {
+                    Some(registered) => return Ok(UploadOutcome::Active(registered)),
+                    None => Some(self.locks.lock(name)),
+                }
+            }
         };
 
         // Another member may have registered a version since the checks above.
@@ -281,32 +290,99 @@ impl GroupFilters {
         if !is_resent {
             admit().map_err(GroupError::Limited)?;
         }
-        let outcome = read.and_then(|bytes| {
+        let outcome = read.and_then(|content| {
+            let bytes = match (content, &ticket) {
+                (Content::Artifact(bytes), _) => bytes,
+                (Content::Source(text), Some(ticket)) => {
+                    if active.is_none() {
+                        self.extensions()
+                            .record_unbuilt(&key, "the Java source is being compiled".to_owned());
+                    }
+                    ticket.build(&class, &text, &digest)?
+                }
+                (Content::Source(_), None) => unreachable!("source is read only if there is a compiler"),
+            };
             let source = Source::Group { group: scope.clone(), class, bytes, from: from.clone() };
             Ok(UploadOutcome::Active(self.extensions().register(source)?))
         });
-        if let Err(error) = &outcome {
-            let reason = error.to_string();
-            let mut rejections = self.rejections.lock();
-            let cached = rejections
-                .get(name)
-                .is_some_and(|cached| cached.version == version && cached.reason == reason);
-            if !cached {
-                let consequence = match self.extensions().group_registration(&scope) {
-                    Some(_) => "the active version is unchanged",
-                    None => "the group's pulls wait unless another filter applies to it",
-                };
-                warn!(group = name, from = upload.from, reason, "filter upload rejected; {consequence}");
-            }
-            if rejections.len() < MAX_GROUPS || rejections.contains_key(name) {
+        match &outcome {
+            Ok(_) => self.extensions().forget_unbuilt(&key),
+            Err(error) => {
                 let retry = match is_reference {
                     true => RetryRule::Always,
                     false => RetryRule::for_error(error, start.elapsed(), Instant::now()),
                 };
-                rejections.insert(name.to_owned(), Rejection { version, reason, retry });
+                if ticket.is_some() || matches!(error, GroupError::Body(_)) {
+                    self.extensions().record_unbuilt(&key, error.to_string());
+                }
+                self.record_rejection(&scope, from, Rejection { version, reason: error.to_string(), retry });
             }
         }
         outcome
+    }
+
+    /// Returns what a body holds. Source that is stored as a component is that component.
+    fn read(&self, key: &Key, body: &Bytes) -> Result<Content, GroupError> {
+        let class = &key.class;
+        let content = match self.allow_uploads {
+            true => body::parse(body, class)?,
+            false => Content::Artifact(body::reference(body, class)),
+        };
+        let text = match content {
+            Content::Artifact(bytes) => {
+                return check_no_tenant_class(class, &bytes).map(|()| Content::Artifact(bytes));
+            }
+            Content::Source(text) => check_no_tenant_class(class, &[]).map(|()| text)?,
+        };
+        if self.extensions().requires_signatures() {
+            return Err(BodyError::UnsignedSource { class: class.clone() }.into());
+        }
+        if let Some(builds) = &self.builds {
+            builds.record_source(key.scope.group().unwrap_or_default());
+        }
+        match (self.extensions().built_from(key, &digest_of(body)), &self.builds) {
+            (Some(component), _) => Ok(Content::Artifact(component)),
+            (None, None) => Err(BodyError::NoCompiler { class: class.clone() }.into()),
+            (None, _) if text.len() > MAX_SOURCE_BYTES => {
+                Err(BodyError::SourceTooLarge { size: text.len() }.into())
+            }
+            (None, Some(_)) => Ok(Content::Source(text)),
+        }
+    }
+
+    /// Logs a rejection unless it repeats the last one, and caches it.
+    fn record_rejection(&self, group: &Scope, from: &str, rejection: Rejection) {
+        let (name, Rejection { version, reason, .. }) = (group.group().unwrap_or_default(), &rejection);
+        let mut rejections = self.rejections.lock();
+        if rejections.get(name).is_none_or(|cached| cached.version != *version || cached.reason != *reason) {
+            let consequence = match self.extensions().group_registration(group) {
+                Some(_) => "the active version is unchanged",
+                None => "the group's pulls wait unless another filter applies to it",
+            };
+            warn!(group = name, from, reason, "filter upload rejected; {consequence}");
+        }
+        if rejections.len() < MAX_GROUPS || rejections.contains_key(name) {
+            rejections.insert(name.to_owned(), rejection);
+        }
+    }
+
+    /// Returns whether uploaded Java source is compiled.
+    pub fn compiles_source(&self) -> bool {
+        self.builds.is_some()
+    }
+
+    /// Returns whether Java source of the group is being built, or waits for that.
+    pub fn is_building(&self, topic: &str, group: &str) -> bool {
+        self.builds.as_ref().is_some_and(|builds| builds.is_building(&format!("{topic}@{group}")))
+    }
+
+    /// Returns the stored component that was built from an upload, if that is Java source. Blocks.
+    pub fn built_from(&self, upload: &Upload) -> Option<Bytes> {
+        let key = Key {
+            scope: Scope::of_group(&upload.topic, &upload.group),
+            class: ClassName::new(&upload.class).ok()?,
+        };
+        self.extensions().built_from(&key, &digest_of(&upload.body))
     }
 
     /// With shared state, tells the other instances that a member sends `version`. If that is not the active version,
@@ -383,126 +459,6 @@ impl GroupFilters {
     /// Returns a receiver that is notified when the filter of any group may have changed.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
-    }
-
-    /// Returns the chain for a group on a topic. `named` is the class that its consumers specify, if known.
-    ///
-    /// Costs two atomic loads and a lookup while nothing changes.
-    ///
-    /// # Errors
-    /// If the group has no filter. Delivery must wait.
-    pub fn chain(
-        &self,
-        topic: &str,
-        group: &str,
-        named: Option<&ClassName>,
-    ) -> Result<Arc<Chain>, NoGroupFilter> {
-        // Read the generations first, so that the next call detects a concurrent change.
-        let generations = self.bindings.generations();
-        let scope = Scope::of_group(topic, group);
-        let name = scope.group().unwrap_or_default();
-        let cached =
-            |cached: &&CachedChain| cached.generations == generations && cached.named.as_ref() == named;
-        if let Some(cached) = self.chains.lock().get(name).filter(cached) {
-            return Ok(Arc::clone(&cached.chain));
-        }
-        let (binding, entry) = self.binding(&scope, name, named)?;
-        let mut chains = self.chains.lock();
-        let is_same = |cached: &&CachedChain| **cached.chain.binding() == *binding && cached.chain.is_bound();
-        let chain = match chains.get(name).filter(is_same) {
-            // Reuse the chain to keep its circuit breaker state.
-            Some(cached) => Arc::clone(&cached.chain),
-            None => {
-                let log_context = format!("RocketMQ topic {topic}, group {group}");
-                let mut chain =
-                    Chain::new((binding, entry), self.bindings.shadows(), scope.clone(), group, &log_context);
-                chain.rocketmq_format = self.bindings.payload_rules().rocketmq_format(topic);
-                self.bindings.live.add((Target::Group(name.to_owned()), String::new()), chain)
-            }
-        };
-        if chains.len() >= MAX_GROUPS && !chains.contains_key(name) {
-            // Chains are rebuilt on demand.
-            chains.clear();
-        }
-        let cached = CachedChain { generations, named: named.cloned(), chain: Arc::clone(&chain) };
-        chains.insert(name.to_owned(), cached);
-        Ok(chain)
-    }
-
-    /// Like [`chain`](Self::chain), for a pull from a consumer that uploads its filter. `upload_wait` is the
-    /// time for which the upload may still arrive. Until then, only the group's own registration applies.
-    ///
-    /// # Errors
-    /// If the group has no filter yet. Delivery must wait.
-    pub fn chain_for_pull(
-        &self,
-        topic: &str,
-        group: &str,
-        named: Option<&ClassName>,
-        upload_wait: Option<Duration>,
-    ) -> Result<Arc<Chain>, NoGroupFilter> {
-        if upload_wait.is_some() && !self.has_registration(topic, group) {
-            let (group, reason) = (format!("{topic}@{group}"), NOT_UPLOADED.to_owned());
-            return Err(NoGroupFilter { group, reason, retry_after: upload_wait });
-        }
-        self.chain(topic, group, named)
-    }
-
-    /// Logs once per group that the class its consumers specify is missing. The consumers get no error and
-    /// keep waiting.
-    fn log_missing_class(&self, name: &str, class: &ClassName) {
-        let mut missing = self.missing.lock();
-        if missing.get(name) == Some(class) || missing.len() >= MAX_GROUPS {
-            return;
-        }
-        missing.insert(name.to_owned(), class.clone());
-        warn!(group = name, %class, "delivery to the group is paused: the filter class that its consumers specify is not \
-             installed for everyone");
-    }
-
-    fn binding(
-        &self,
-        scope: &Scope,
-        name: &str,
-        named: Option<&ClassName>,
-    ) -> Result<LinkedBinding, NoGroupFilter> {
-        let single_filter_binding = |class: &ClassName| {
-            Arc::new(Binding {
-                target: Target::Group(name.to_owned()),
-                subscription: None,
-                filters: vec![FilterRef { class: class.clone(), config: None }],
-                on_failure: OnFailure::Withhold,
-                origin: Origin::Rest,
-            })
-        };
-        if let Some(own) = self.extensions().group_registration(scope) {
-            return Ok((single_filter_binding(&own.key.class), None));
-        }
-        let is_installed = |class: &&ClassName| {
-            let status = self.extensions().check_available(class, Kind::Filter, None);
-            class.tenant().is_none() && !matches!(status, Err(Unavailable::Missing { .. }))
-        };
-        // A tenant's class is not for RocketMQ groups.
-        if let Some(installed) = named.filter(is_installed) {
-            return Ok((single_filter_binding(installed), None));
-        }
-        self.bindings.for_group(name).ok_or_else(|| {
-            let rejection = self.rejections.lock().get(name).map(|rejection| rejection.reason.clone());
-            let reason = match (rejection, named) {
-                (Some(rejection), _) => format!("the upload from its consumers was rejected: {rejection}"),
-                (None, Some(class)) => {
-                    self.log_missing_class(name, class);
-                    match class.tenant() {
-                        Some(_) => tenant_class_reason(class),
-                        None => {
-                            format!("{NOT_UPLOADED}, and the class they specify, {class}, is not installed")
-                        }
-                    }
-                }
-                (None, None) => NOT_UPLOADED.to_owned(),
-            };
-            NoGroupFilter { group: name.to_owned(), reason, retry_after: None }
-        })
     }
 }
 

@@ -24,11 +24,9 @@ pub(crate) fn is_named_by(target: &Target) -> bool {
 
 /// Returns whether some client's copy can differ from its original in this field.
 pub(crate) fn differs_in_copy(field: &Field) -> bool {
-    use Field::{
-        Consumer, ConsumerProperty, Key, Number, Payload, Property, RedeliveryCount, Role, Subscription,
-    };
-    let is_copied = matches!(field, Property(_) | Number(_) | Key | Payload);
-    !is_copied && !matches!(field, Subscription | Consumer | ConsumerProperty(_) | Role | RedeliveryCount)
+    use Field::{Key, Number, Payload, Property, Subscription};
+    // `Field::Properties` differs, because a client adds properties of its own.
+    !matches!(field, Property(_) | Number(_) | Key | Payload | Subscription) && !field.is_per_attempt()
 }
 
 #[cfg(test)]

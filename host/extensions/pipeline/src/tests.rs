@@ -149,7 +149,14 @@ fn run(on_failure: Option<OnFailure>, tasks: Vec<EntryTask<usize>>) -> Run {
     let bindings = Bindings::new(Registry::with_builtins(vec![words]));
     if let Some(on_failure) = on_failure {
         let (target, filters) = (Target::Topic(topic.clone()), vec![FilterRef { class, config: None }]);
-        let binding = Binding { target, subscription: None, filters, on_failure, origin: Origin::Rest };
+        let binding = Binding {
+            target,
+            subscription: None,
+            filters,
+            on_failure,
+            all_consumers: false,
+            origin: Origin::Rest,
+        };
         bindings.put(binding, vec![topic.clone()]).unwrap();
     }
     let chain = bindings.chain(&topic, "s").map(|chain| chain.pin());

@@ -30,7 +30,7 @@ pub(crate) fn componentize(build: &Build<'_>, module: &Path, clock: DeniedClock)
     Ok(path)
 }
 
-fn encode(module: Vec<u8>, kind: Kind, clock: DeniedClock) -> Result<Vec<u8>, Error> {
+pub(crate) fn encode(module: Vec<u8>, kind: Kind, clock: DeniedClock) -> Result<Vec<u8>, Error> {
     ComponentEncoder::default()
         .validate(true)
         .module(&with_world(module, WIT, kind.world()))

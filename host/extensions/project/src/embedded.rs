@@ -37,7 +37,7 @@ pub(crate) fn template(manifest: &Manifest) -> Result<Tree, Error> {
 
     // A value may contain the placeholders that follow it.
     let placeholders = [
-        ("{{source}}", language.source),
+        ("{{source}}", &*manifest.source()),
         ("{{test}}", language.test),
         ("{{requires}}", language.requires),
         ("{{ignore}}", &[&["/.weir/", "/dist/"], language.ignore].concat().join("\n")),

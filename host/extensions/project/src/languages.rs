@@ -2,6 +2,7 @@
 
 mod c;
 mod go;
+pub(crate) mod java;
 mod python;
 mod rust;
 mod typescript;
@@ -20,7 +21,8 @@ pub(crate) type Compile = fn(&Build<'_>) -> Result<PathBuf, Error>;
 pub struct Language {
     /// The name on the command line and in the manifest, and of the SDK's and templates' directories.
     pub name: &'static str,
-    /// The file that the author edits. `{{kind}}` stands for `filter` or `lister`.
+    /// The file that the author edits. `{{kind}}` stands for `filter` or `lister`, and `{{Kind}}` for the same
+    /// with a capital.
     pub(crate) source: &'static str,
     /// The shell command that runs a project's unit test. It may contain `{{kind}}`.
     pub(crate) test: &'static str,
@@ -36,8 +38,14 @@ pub struct Language {
 
 impl Language {
     /// All languages.
-    pub const ALL: [&'static Self; 5] =
-        [&rust::LANGUAGE, &python::LANGUAGE, &typescript::LANGUAGE, &go::LANGUAGE, &c::LANGUAGE];
+    pub const ALL: [&'static Self; 6] = [
+        &rust::LANGUAGE,
+        &python::LANGUAGE,
+        &typescript::LANGUAGE,
+        &go::LANGUAGE,
+        &c::LANGUAGE,
+        &java::LANGUAGE,
+    ];
 
     /// Returns the language with this name.
     ///

@@ -10,6 +10,7 @@ mod componentize;
 mod embedded;
 mod error;
 mod files;
+pub mod java;
 mod languages;
 mod manifest;
 mod project;

@@ -48,6 +48,8 @@ pub struct Manifest {
     pub(crate) name: String,
     pub(crate) language: &'static Language,
     pub(crate) kind: Kind,
+    /// In a Java project with several extensions, the one to build.
+    pub(crate) class: Option<String>,
     pub(crate) samples: SampleOptions,
 }
 
@@ -58,6 +60,7 @@ struct ManifestFile {
     language: String,
     #[serde(default)]
     kind: Kind,
+    class: Option<String>,
     #[serde(default)]
     samples: SampleOptions,
 }
@@ -77,7 +80,7 @@ impl Manifest {
                  {MAX_NAME_LEN} ASCII letters, digits, hyphens and underscores"
             )));
         }
-        Ok(Self { name: name.to_owned(), language, kind, samples: SampleOptions::default() })
+        Ok(Self { name: name.to_owned(), language, kind, class: None, samples: SampleOptions::default() })
     }
 
     /// Reads the manifest of the project in `dir`.
@@ -97,7 +100,10 @@ impl Manifest {
         })?;
         Language::named(&file.language)
             .and_then(|language| Self::new(&file.name, language, file.kind))
-            .map(|manifest| Self { samples: file.samples, ..manifest })
+            .and_then(|manifest| match (&file.class, manifest.language.name) {
+                (None, _) | (_, "java") => Ok(Self { class: file.class, samples: file.samples, ..manifest }),
+                _ => Err(Error::Invalid("only a Java project has the key `class`".to_owned())),
+            })
             .map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))
     }
 
@@ -111,6 +117,10 @@ impl Manifest {
     /// Returns the source file of a new project, relative to its directory.
     #[must_use]
     pub fn source(&self) -> String {
-        self.language.source.replace("{{kind}}", self.kind.name())
+        let capitalised = match self.kind {
+            Kind::Filter => "Filter",
+            Kind::Lister => "Lister",
+        };
+        self.language.source.replace("{{kind}}", self.kind.name()).replace("{{Kind}}", capitalised)
     }
 }

@@ -30,7 +30,8 @@ fn project_name_is_validated_and_becomes_the_class() {
 #[test]
 fn every_project_template_is_complete() {
     let filters = Language::ALL.map(|language| (language, Kind::Filter));
-    let listers = ["rust", "python", "typescript"].map(|name| (Language::named(name).unwrap(), Kind::Lister));
+    let listers =
+        ["rust", "python", "typescript", "java"].map(|name| (Language::named(name).unwrap(), Kind::Lister));
     for (language, kind) in filters.into_iter().chain(listers) {
         let (dir, manifest) = (tempfile::tempdir().unwrap(), Manifest::new("a-b", language, kind).unwrap());
         create(dir.path(), &manifest).unwrap();

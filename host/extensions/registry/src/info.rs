@@ -214,7 +214,7 @@ pub struct GroupRegistration {
     pub key: Key,
     /// The target, if the registration is a reference.
     pub refers_to: Option<Reference>,
-    /// SHA-256 of the artifact, in lower-case hex.
+    /// SHA-256 of the artifact, or of its source if weir has built it, in lower-case hex.
     pub sha256: String,
     /// Activation time.
     pub since: SystemTime,

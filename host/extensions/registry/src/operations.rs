@@ -26,6 +26,7 @@ pub(crate) mod relocate;
 pub(crate) mod remove;
 pub(crate) mod restore;
 pub(crate) mod rollback;
+mod sources;
 pub(crate) mod status;
 
 /// Maximum number of validation attempts if the active version or the class configuration keeps changing.

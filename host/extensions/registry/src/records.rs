@@ -47,6 +47,10 @@ pub(crate) struct VersionRecord {
     /// by then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signature: Option<Arc<str>>,
+    /// The [digest of its source](crate::source_digest), if weir has built it. An earlier release drops this, which
+    /// costs another build.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_digest: Option<String>,
     /// Set for a previous version.
     #[serde(rename = "left", default, skip_serializing_if = "Option::is_none")]
     pub deactivation: Option<Deactivation>,
@@ -218,8 +222,14 @@ impl VersionRecord {
             kinds: description.kinds.clone(),
             contract: description.contract.clone(),
             signature: None,
+            source_digest: None,
             deactivation: None,
         }
+    }
+
+    /// Returns the digest of what was uploaded: the source, or else the artifact.
+    pub(crate) fn upload_digest(&self) -> &String {
+        self.source_digest.as_ref().unwrap_or(&self.checksums.sha256)
     }
 
     pub(crate) fn is_upload(&self) -> bool {

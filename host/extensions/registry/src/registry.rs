@@ -37,7 +37,7 @@ use crate::version_metrics::VersionTotals;
 /// The registry of extensions. Artifacts enter through [`register`](Self::register), and callers look up the
 /// active version with [`configured`](Self::configured).
 pub struct Registry {
-    state: State,
+    pub(crate) state: State,
 }
 
 impl Registry {

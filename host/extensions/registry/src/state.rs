@@ -1,5 +1,6 @@
 //! The state that all operations share, and the writer lock under which they change it.
 
+use std::collections::HashMap;
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -56,6 +57,8 @@ pub(crate) struct State {
     usage: OnceLock<Box<UsageFn>>,
     /// Set if the registry shares its state with other instances.
     pub sharing: OnceLock<Sharing>,
+    /// Why the classes that groups have uploaded as source are not registered.
+    pub unbuilt: Mutex<HashMap<Key, String>>,
 }
 
 /// The current table. A reader needs one atomic load and never blocks. Only a [`Writer`] can replace it.
@@ -123,6 +126,7 @@ impl State {
             writer: Mutex::new(WriterState { configs, files, crashes: Crashes::default() }),
             usage: OnceLock::new(),
             sharing: OnceLock::new(),
+            unbuilt: Mutex::default(),
         }
     }
 

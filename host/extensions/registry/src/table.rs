@@ -78,9 +78,9 @@ impl Table {
         Some(GroupRegistration {
             key: key.clone(),
             refers_to: entry.refers_to().cloned(),
-            sha256: active.checksums.sha256.clone(),
+            sha256: active.upload_digest().clone(),
             since: active.since,
-            previous_digests: previous.iter().map(|previous| previous.checksums.sha256.clone()).collect(),
+            previous_digests: previous.iter().map(|previous| previous.upload_digest().clone()).collect(),
         })
     }
 

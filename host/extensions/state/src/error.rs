@@ -32,7 +32,7 @@ pub(crate) enum StateError {
     Uninitialized,
     #[error(
         "instance {0} runs an earlier release, which would stop following the state if a binding had the failure \
-         policy pause; upgrade all instances first"
+         policy pause or covered all consumers; upgrade all instances first"
     )]
     NotUpgraded(String),
     #[error("the state would have {size} bytes; the limit is {limit}")]

@@ -15,8 +15,9 @@ use crate::error::StateError;
 /// writes the next generation.
 const FORMAT: u64 = 4;
 
-/// The format of a generation without the failure policy `pause`, which release 33351de would call corrupt.
-const FORMAT_WITHOUT_PAUSE: u64 = 3;
+/// The format of a generation without the failure policy `pause`, which release 33351de would call corrupt, and
+/// without `all-consumers`, which it would ignore.
+const RELEASED_FORMAT: u64 = 3;
 
 /// The format of a generation without a lister too. Instances that have not been upgraded can still follow it.
 const FORMAT_WITHOUT_LISTER: u64 = 2;
@@ -103,15 +104,15 @@ impl Manifest {
             manifest: &'a Manifest,
         }
         let format = match self.lister {
-            _ if self.uses_pause() => FORMAT,
-            Some(_) => FORMAT_WITHOUT_PAUSE,
+            _ if self.needs_newest_format() => FORMAT,
+            Some(_) => RELEASED_FORMAT,
             None => FORMAT_WITHOUT_LISTER,
         };
         serde_json::to_vec(&Stored { format, manifest: self }).expect("a manifest has only string keys")
     }
 
-    pub(crate) fn uses_pause(&self) -> bool {
-        self.bindings.iter().any(|binding| binding.on_failure == OnFailure::Pause)
+    pub(crate) fn needs_newest_format(&self) -> bool {
+        self.bindings.iter().any(|binding| binding.on_failure == OnFailure::Pause || binding.all_consumers)
     }
 
     /// Makes this the next generation.

@@ -334,10 +334,10 @@ impl Replica {
             ExtensionStore::refresh(self)?;
         }
         let stored = self.generations.update(|manifest| {
-            let used_pause = manifest.uses_pause();
+            let needed_it = manifest.needs_newest_format();
             change(manifest);
-            if !used_pause
-                && manifest.uses_pause()
+            if !needed_it
+                && manifest.needs_newest_format()
                 && let Some(old) =
                     self.survey()?.into_iter().find(|peer| peer.is_live() && peer.details.is_none())
             {

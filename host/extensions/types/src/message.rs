@@ -7,7 +7,7 @@
 //! `projection.rs` extracts properties, `delivery_context.rs` adds subscription and consumer fields, and
 //! `column.rs` stores cells. `mapping.rs` locates a filter's columns, and `shared.rs` shares extracted
 //! columns between subscriptions. `encoded.rs` has what a payload's decoder needs, and `decoding.rs` passes
-//! decoded payloads to extensions.
+//! decoded payloads to extensions. `built.rs` has the fields whose text is not in the message.
 
 use std::iter::once;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use weir_plugin_api::native::Slot;
 
+mod built;
 mod column;
 mod decoding;
 mod delivery_context;
@@ -108,7 +109,10 @@ pub struct Row<'m, 'a> {
 impl<'a> Messages<'a> {
     /// Creates an empty batch with borrowed cells. If a field occurs twice, only its first column is filled.
     pub fn new(fields: Arc<[Field]>) -> Self {
-        let columns = fields.iter().map(|_| Column::Slots(Vec::new())).collect();
+        let column = |field: &Field| {
+            if field.is_built() { Column::Built(Vec::new()) } else { Column::Slots(Vec::new()) }
+        };
+        let columns = fields.iter().map(column).collect();
         let projection = Box::new(Projection::new(&fields));
         Self { fields, rows: 0, columns, payloads: Vec::new(), encodings: Vec::new(), projection }
     }
@@ -319,7 +323,7 @@ impl<'a> Messages<'a> {
         let (_, column) = self.projection.dense.iter().find(|(other, _)| other == field)?;
         match &mut self.columns[*column] {
             Column::Slots(slots) => Some(slots),
-            Column::Texts(_) | Column::Numbers(_) => None,
+            Column::Texts(_) | Column::Numbers(_) | Column::Built(_) => None,
         }
     }
 }

@@ -160,6 +160,7 @@ impl DecodedMessages for DecodedEntry {
         if !view.reads_more_than_properties() {
             return;
         }
+        view.fill_all_properties(first, messages().map(|message| message.properties()));
         view.fill_text(&Field::Topic, first, topic.as_str());
         view.fill_text(&Field::Producer, first, any.producer_name());
         view.fill_texts(&Field::Key, first, messages().map(|message| message.key()));

@@ -123,8 +123,7 @@ impl Gateway {
             Ok(chain) => chain,
             Err(error) => return Ok(Reevaluation::Paused(Panicked::from(error).to_string())),
         };
-        let reads_properties =
-            chain.reads().iter().any(|field| matches!(field, Field::SubscriptionProperty(_)));
+        let reads_properties = chain.reads().iter().any(Field::needs_subscription_properties);
         let context = self.tool_context(topic, Some(subscription), reads_properties).await?;
         self.evaluator().reevaluate(context, chain, entries, location).await
     }

@@ -163,7 +163,7 @@ impl Evaluator {
         }
         let properties = match &self.own_properties {
             Some(properties) => Arc::clone(properties),
-            None if chain.reads().iter().any(|field| matches!(field, Field::SubscriptionProperty(_))) => {
+            None if chain.reads().iter().any(Field::needs_subscription_properties) => {
                 self.stored_properties().await?
             }
             None => Arc::default(),

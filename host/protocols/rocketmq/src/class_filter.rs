@@ -1,11 +1,14 @@
 //! Class filter registration (request 302), used by both weir's own broker and the gateway.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use tokio::sync::Semaphore;
+use tokio::task::JoinError;
 use tracing::info;
 use weir_filter::GroupFilters;
-use weir_filter::group_filters::{GroupError, Upload, UploadOutcome};
+use weir_filter::group_filters::{BuildError, GroupError, Upload, UploadOutcome};
 use weir_model::AuditRecord;
 use weir_wire::rocketmq::crc31;
 use weir_wire::rocketmq::header::RegisterFilterClass;
@@ -20,12 +23,25 @@ pub(crate) const MAX_CONCURRENT_REGISTRATIONS: usize = 32;
 /// filter at the same time, so either request may arrive first.
 const UPLOAD_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
+/// That period if Java source is compiled. After a restart of weir, the source comes with the next heartbeat, and no
+/// other filter may take its place until then.
+const SOURCE_GRACE_PERIOD: Duration = Duration::from_secs(40);
+
+/// Time after which an upload of Java source gets a response while its build goes on. The client waits five seconds,
+/// and meanwhile sends no heartbeats.
+const BUILD_RESPONSE_DELAY: Duration = Duration::from_secs(3);
+
 /// Returns how much longer to wait for the filter of a consumer that started at `started_at`. `version` is
 /// the client version in its frames.
-pub(crate) fn remaining_grace_period(version: i32, started_at: Instant) -> Option<Duration> {
+pub(crate) fn remaining_grace_period(
+    filters: &GroupFilters,
+    version: i32,
+    started_at: Instant,
+) -> Option<Duration> {
     /// The first client version that never uploads filters: 5.1.1.
     const FIRST_VERSION_WITHOUT_UPLOAD: i32 = 435;
-    let remaining = UPLOAD_GRACE_PERIOD.checked_sub(started_at.elapsed())?;
+    let period = if filters.compiles_source() { SOURCE_GRACE_PERIOD } else { UPLOAD_GRACE_PERIOD };
+    let remaining = period.checked_sub(started_at.elapsed())?;
     (version < FIRST_VERSION_WITHOUT_UPLOAD && !remaining.is_zero()).then_some(remaining)
 }
 
@@ -40,6 +56,24 @@ pub(crate) fn to_upload(header: RegisterFilterClass, body: Bytes, member: u64, f
         member,
         from: format!("RocketMQ client {}", from.address),
         predecessors: Vec::new(),
+    }
+}
+
+/// Runs `work`, which [registers](register) the upload, on a blocking thread. It goes on after a response that says
+/// that Java source is still being compiled.
+pub(crate) async fn run_registration(
+    filters: &GroupFilters,
+    permits: &Arc<Semaphore>,
+    upload: Upload,
+    work: impl FnOnce(&Upload) -> Result<bool, GroupError> + Send + 'static,
+) -> Result<Result<bool, GroupError>, JoinError> {
+    let (topic, group) = (upload.topic.clone(), upload.group.clone());
+    let permit = Arc::clone(permits).acquire_owned().await;
+    let mut task = tokio::task::spawn_blocking(move || (work(&upload), permit).0);
+    match tokio::time::timeout(BUILD_RESPONSE_DELAY, &mut task).await {
+        Ok(registered) => registered,
+        Err(_elapsed) if filters.is_building(&topic, &group) => Ok(Err(BuildError::InProgress.into())),
+        Err(_elapsed) => task.await,
     }
 }
 

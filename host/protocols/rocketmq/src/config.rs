@@ -1,5 +1,6 @@
 //! The `[rocketmq]` section of the configuration.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -19,6 +20,9 @@ pub struct RocketmqConfig {
     /// Whether consumers may upload their own filters. Otherwise they can only name installed classes.
     /// Default: "loopback", which allows uploads if RocketMQ is served only on loopback.
     pub upload: UploadPolicy,
+    /// Directory that `weir java install` has written. If set, Java source that consumers upload is compiled, which
+    /// needs a JDK.
+    pub java_compiler: PathBuf,
     /// Delay of each delay level, starting at level 1, for delayed and retried messages. RocketMQ:
     /// `messageDelayLevel`.
     pub delay_levels: DelayLevels,
@@ -39,6 +43,7 @@ impl Default for RocketmqConfig {
             default_queues: 8,
             max_queues: queues.max_queues,
             upload: UploadPolicy::Loopback,
+            java_compiler: PathBuf::new(),
             delay_levels: DelayLevels::default(),
             retention_time: queues.retention.time,
             retention_size: queues.retention.size.map(ByteSize),

@@ -1,6 +1,8 @@
 //! Evaluation of stored RocketMQ messages with a group's filter, used by both weir's own broker and the
 //! gateway.
 
+mod fields;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,8 +11,8 @@ use weir_filter::{
     Chain, Evaluation, Failure, FilterVersion, OnFailure, Outcome, Panicked, Paused, Pinned, Worker, Workers,
 };
 use weir_types::{Field, Messages};
+use weir_wire::rocketmq::Message;
 use weir_wire::rocketmq::compression::decompress;
-use weir_wire::rocketmq::{Message, properties};
 
 /// A batch ends once its decompressed bodies have this many bytes. Only filter threads decompress, one batch each.
 const MAX_DECOMPRESSED_BYTES: usize = 8 * 1024 * 1024;
@@ -85,6 +87,11 @@ pub(crate) fn probe(worker: &mut Worker, chain: &Pinned, messages: &Messages<'_>
 /// A stored message in encoded form.
 pub(crate) trait Encoded: Send + 'static {
     fn bytes(&self) -> &Bytes;
+
+    /// Returns its queue offset and physical offset, unless they are in the bytes.
+    fn offsets(&self) -> Option<(i64, i64)> {
+        None
+    }
 }
 
 impl Encoded for Bytes {
@@ -117,8 +124,7 @@ impl Evaluator {
         };
         let (chain, topic, limit) = (pinned.clone(), topic.to_owned(), self.max_decompressed_size);
         let work = move |worker: &mut Worker| {
-            let stored: Vec<&Bytes> = messages.iter().map(M::bytes).collect();
-            let (dispositions, verdicts) = evaluate(worker, evaluate_fn, &chain, &topic, &stored, limit)?;
+            let (dispositions, verdicts) = evaluate(worker, evaluate_fn, &chain, &topic, &messages, limit)?;
             Ok(EvaluatedBatch { messages, dispositions, verdicts })
         };
         let job = self.workers.evaluate(&pinned, work).await;
@@ -158,14 +164,15 @@ impl Evaluator {
     }
 
     /// Evaluates a message that is due for a retry, and passes the verdict to `record`. While the filter is
-    /// paused, the message is rescheduled.
+    /// paused, the message is rescheduled. Without a chain, it is accepted.
     pub(crate) async fn reevaluate(
         &self,
-        chain: Arc<Chain>,
+        chain: Option<Arc<Chain>>,
         topic: &str,
         message: &Bytes,
         record: impl FnOnce(&Verdicts),
     ) -> Result<Disposition, Panicked> {
+        let Some(chain) = chain else { return Ok(Disposition::Deliver) };
         // The message has left its queue, so `pause` can only keep it out of the dead-letter queue.
         let keeps_failures = chain.on_failure() == OnFailure::Pause;
         Ok(match self.evaluate(Worker::evaluate_retry_slice, chain, topic, vec![message.clone()]).await? {
@@ -190,9 +197,10 @@ pub(crate) fn evaluate(
     evaluate_fn: EvaluateFn,
     chain: &Pinned,
     topic: &str,
-    stored: &[&Bytes],
+    encoded: &[impl Encoded],
     limit: usize,
 ) -> Result<(Vec<Disposition>, Verdicts), Paused> {
+    let stored: Vec<&Bytes> = encoded.iter().map(Encoded::bytes).collect();
     let mut dispositions = vec![Disposition::NotEvaluated; stored.len()];
     let mut verdicts = vec![None; stored.len()];
     let (mut indices, mut texts) = (Vec::with_capacity(stored.len()), Vec::with_capacity(stored.len()));
@@ -233,13 +241,14 @@ pub(crate) fn evaluate(
         indices.push(index);
         texts.push(text);
     }
-    let messages = || indices.iter().map(|index| stored[*index]);
     let mut view = worker.view(chain);
     let first = view.append(indices.len());
-    view.look_up_properties(first, &texts, properties::get);
-    view.fill_text(&Field::Topic, first, topic);
-    view.fill_texts(&Field::Key, first, texts.iter().map(|text| properties::get(text, properties::KEYS)));
-    view.fill_numbers(&Field::PublishTime, first, messages().map(|bytes| Message::born_timestamp_of(bytes)));
+    fields::fill(
+        &mut view,
+        (topic, chain.subscription()),
+        &texts,
+        indices.iter().map(|index| &encoded[*index]),
+    );
     view.fill_payloads(first, payloads.into_iter());
     let format = chain.rocketmq_format().map(|format| &**format);
     view.encodings_mut(first).iter_mut().for_each(|encoding| encoding.format = format);

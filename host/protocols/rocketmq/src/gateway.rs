@@ -127,7 +127,7 @@ pub struct Gateway {
     shared: Option<SharedRegistrations>,
     acceptor: Acceptor,
     oversized_permits: Arc<Semaphore>,
-    registration_permits: Semaphore,
+    registration_permits: Arc<Semaphore>,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -156,7 +156,7 @@ impl Gateway {
                 client_id,
                 proxies,
                 oversized_permits: Arc::new(Semaphore::new(frames::MAX_CONCURRENT_OVERSIZED)),
-                registration_permits: Semaphore::new(class_filter::MAX_CONCURRENT_REGISTRATIONS),
+                registration_permits: Arc::new(Semaphore::new(class_filter::MAX_CONCURRENT_REGISTRATIONS)),
                 tasks: TaskTracker::new(),
                 stop: stop.clone(),
             });

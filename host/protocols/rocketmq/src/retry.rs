@@ -3,20 +3,40 @@
 
 use std::time::Duration;
 
+use weir_filter::group_filters::Selector;
 use weir_filter::retry::{Backoff, RetryCause, RetryPolicy};
 use weir_types::ClassName;
+use weir_wire::rocketmq::body::ConsumeType;
 use weir_wire::rocketmq::{Message, properties};
 
 use crate::evaluate::Disposition;
-use crate::retry_properties::{CLASS, attempts, for_dead_letter, with_attempts, with_property, with_source};
+use crate::retry_properties::{
+    BY_EXPRESSION, CLASS, attempts, for_dead_letter, with_attempts, with_property, with_source,
+};
 
 /// A consumer group's subscription to a topic.
 #[derive(Clone, Copy)]
 pub(crate) struct Subscriber<'a> {
     pub(crate) topic: &'a str,
     pub(crate) group: &'a str,
-    /// The filter class that the consumers name, if known.
-    pub(crate) class: Option<&'a ClassName>,
+    pub(crate) selector: Selector<'a>,
+}
+
+impl Subscriber<'_> {
+    /// Returns whether its library fetches the messages, and so also those of the retry topic. `reported` is from the
+    /// group's heartbeats. Only push consumers have a class.
+    pub(crate) fn is_push_consumer(&self, reported: Option<ConsumeType>) -> bool {
+        self.selector != Selector::Expression || reported == Some(ConsumeType::Push)
+    }
+}
+
+/// Returns the selector that [`divert`] has recorded in a retry copy. `class` is the class to use if it has one.
+pub(crate) fn selector_of<'a>(text: &str, class: Option<&'a ClassName>) -> Selector<'a> {
+    if properties::get(text, CLASS) == Some(BY_EXPRESSION) {
+        Selector::Expression
+    } else {
+        Selector::Class(class)
+    }
 }
 
 /// The destination of a message that leaves its queue without a final verdict.
@@ -32,12 +52,12 @@ pub(crate) fn policy(max_attempts: u32, levels: &[Duration]) -> RetryPolicy<'_> 
     RetryPolicy::new(max_attempts, Backoff::Levels(levels))
 }
 
-/// Returns where to store a message and with which properties, or `None` if it has a final verdict. If the
-/// group `broadcasts`, nothing is redelivered to it, so the message is dead-lettered instead of retried.
+/// Returns where to store a message and with which properties, or `None` if it has a final verdict. Unless the
+/// subscriber `has_retries`, nothing is redelivered to it, so the message is dead-lettered instead of retried.
 pub(crate) fn divert(
     policy: RetryPolicy<'_>,
     subscriber: Subscriber<'_>,
-    broadcasts: bool,
+    has_retries: bool,
     message: &Message<'_>,
     disposition: &Disposition,
 ) -> Option<(Destination, String)> {
@@ -49,14 +69,16 @@ pub(crate) fn divert(
         Disposition::Unreadable(_) => RetryCause::Unreadable,
     };
     let decision = policy.decide(Some(attempts(message.properties)), cause);
-    if decision.quarantine || broadcasts {
+    if decision.quarantine || !has_retries {
         let text = for_dead_letter(message.properties, &dead_letter_reason(disposition));
         return Some((Destination::DeadLetter, text));
     }
     let text = with_attempts(message.properties, decision.attempts);
-    let mut text = with_source(&text, subscriber.topic, message.physical_offset);
-    if let Some(class) = subscriber.class {
-        text = with_property(&text, CLASS, class.as_str());
+    let mut text = with_source(&text, subscriber.topic, message);
+    match subscriber.selector {
+        Selector::Class(None) => {}
+        Selector::Class(Some(class)) => text = with_property(&text, CLASS, class.as_str()),
+        Selector::Expression => text = with_property(&text, CLASS, BY_EXPRESSION),
     }
     if properties::get(&text, properties::RETRY_TOPIC).is_none() {
         properties::push(&mut text, properties::RETRY_TOPIC, subscriber.topic);
@@ -72,7 +94,7 @@ pub(crate) fn dead_letter_reason(disposition: &Disposition) -> String {
         Disposition::Reschedule(_) => "the filter rescheduled the message",
         _ => "the message could not be evaluated",
     };
-    format!("{cause}, but a broadcasting group does not support redelivery")
+    format!("{cause}, but broadcasting, pull and POP consumers get no retries from weir")
 }
 
 #[cfg(test)]
@@ -102,9 +124,11 @@ mod tests {
 
     /// Diverts a message with these properties, allowing three attempts.
     fn diverted(properties: &str, broadcasts: bool, disposition: &Disposition) -> (Destination, String) {
-        let subscriber = Subscriber { topic: "T", group: "G", class: Some(&class()) };
-        let message = Message { properties, physical_offset: 7, ..message(b"") };
-        divert(policy(3, &LEVELS), subscriber, broadcasts, &message, disposition).unwrap()
+        let class = class();
+        let subscriber = Subscriber { topic: "T", group: "G", selector: Selector::Class(Some(&class)) };
+        let message =
+            Message { properties, physical_offset: 7, queue_id: 1, queue_offset: 2, ..message(b"") };
+        divert(policy(3, &LEVELS), subscriber, !broadcasts, &message, disposition).unwrap()
     }
 
     fn dead_letter(reason: &str) -> (Destination, String) {
@@ -117,7 +141,7 @@ mod tests {
         let readable = text.replace('\u{1}', "=").replace('\u{2}', " ");
         assert_eq!(
             readable,
-            "a=1 WEIR_BROKE=1 WEIR_JUDGED_IN=T WEIR_ORIGIN=7 WEIR_CLASS=demo.Bad RETRY_TOPIC=T "
+            "a=1 WEIR_BROKE=1 WEIR_JUDGED_IN=T WEIR_ORIGIN=7 WEIR_POSITION=1:2 WEIR_CLASS=demo.Bad RETRY_TOPIC=T "
         );
         let (rescheduled, text) = diverted(&text, false, &Disposition::Reschedule(secs(6)));
         let (second, text) = diverted(&text, false, &failed());
@@ -143,7 +167,8 @@ mod tests {
 
     #[test]
     fn message_that_cannot_be_retried_is_dead_lettered_with_a_reason() {
-        let no_redelivery = |cause| format!("{cause}, but a broadcasting group does not support redelivery");
+        let no_redelivery =
+            |cause| format!("{cause}, but broadcasting, pull and POP consumers get no retries from weir");
         for (broadcasts, disposition, reason) in [
             (false, Disposition::Unreadable("corrupt".into()), "corrupt".to_owned()),
             (true, failed(), Failure::Hung { class: class() }.to_string()),

@@ -80,7 +80,7 @@ pub struct Service {
     filters: Arc<GroupFilters>,
     evaluator: Evaluator,
     expression_cache: ExpressionCache,
-    registration_permits: Semaphore,
+    registration_permits: Arc<Semaphore>,
     oversized_permits: Arc<Semaphore>,
     query_permits: Semaphore,
     /// Delayed and retried messages.
@@ -131,7 +131,7 @@ impl Service {
             filters,
             evaluator: Evaluator { workers, max_decompressed_size },
             expression_cache: ExpressionCache::default(),
-            registration_permits: Semaphore::new(class_filter::MAX_CONCURRENT_REGISTRATIONS),
+            registration_permits: Arc::new(Semaphore::new(class_filter::MAX_CONCURRENT_REGISTRATIONS)),
             oversized_permits: Arc::new(Semaphore::new(frames::MAX_CONCURRENT_OVERSIZED)),
             query_permits: Semaphore::new(query_message::MAX_CONCURRENT_QUERIES),
             groups: Groups::default(),

@@ -32,6 +32,26 @@ pub struct Binding {
     pub origin: Option<String>,
 }
 
+/// A binding with the options that [`Binding`] lacks.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct BindingDetails {
+    /// The target, the filters and the failure policy.
+    #[serde(flatten)]
+    pub binding: Binding,
+    /// Whether the binding of a RocketMQ group also applies after a consumer's own expression or class.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_consumers: bool,
+}
+
+impl From<Binding> for BindingDetails {
+    fn from(binding: Binding) -> Self {
+        Self { binding, ..Self::default() }
+    }
+}
+
 /// A filter in a binding.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]

@@ -24,7 +24,7 @@ mod subscription;
 use std::time::SystemTime;
 
 pub use audit::AuditRecord;
-pub use binding::{Binding, Filter};
+pub use binding::{Binding, BindingDetails, Filter};
 pub use candidate::{ComparedVersion, Cost, Diff, Difference, FailureKind, ReplayEvent, VerdictDifference};
 pub use decoded::{
     DecodedMessage, DecodedMessages, ExplainedDiagnosis, Explanation, PayloadSettings, SchemaWithProperties,

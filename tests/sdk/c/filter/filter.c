@@ -40,6 +40,23 @@ static weir_verdict check_json(weir_message *m, weir_text got) {
     return check_text(m, weir_equals(got, "null") ? (weir_text){NULL, 0} : got);
 }
 
+// Renders a JSON object whose strings are sorted and have no escapes.
+static weir_verdict check_pairs(weir_message *m, weir_text json) {
+    char text[256] = "";
+    char name[64];
+    char value[64];
+    char copy[512];
+    snprintf(copy, sizeof copy, "%.*s", WEIR_PRINT(json));
+    int length = 0;
+    for (const char *at = copy; sscanf(at, "%*c\"%63[^\"]\":\"%63[^\"]\"%n", name, value, &length) == 2; at += length) {
+        if (strcmp(name, "do") != 0 && strcmp(name, "want") != 0) {
+            size_t used = strlen(text);
+            snprintf(text + used, sizeof text - used, "%s%s=%s", used ? "," : "", name, value);
+        }
+    }
+    return check_text(m, (weir_text){json.data ? text : NULL, strlen(text)});
+}
+
 static weir_verdict check_value(weir_message *m, weir_text name) {
     if (weir_equals(name, "label")) {
         return check_text(m, (weir_text){label, strlen(label)});
@@ -103,6 +120,24 @@ static weir_verdict check_value(weir_message *m, weir_text name) {
     }
     if (weir_equals(name, "decoded-key")) {
         return check_json(m, weir_decoded_key(m));
+    }
+    if (weir_equals(name, "properties")) {
+        return check_pairs(m, weir_properties(m));
+    }
+    if (weir_equals(name, "subscription-properties")) {
+        return check_pairs(m, weir_subscription_properties(m));
+    }
+    if (weir_equals(name, "consumer-properties")) {
+        return check_pairs(m, weir_consumer_properties(m));
+    }
+    if (weir_equals(name, "rocketmq-message-id")) {
+        return check_text(m, weir_rocketmq_message_id(m));
+    }
+    if (weir_equals(name, "rocketmq-queue")) {
+        return check_integer(m, weir_rocketmq_queue(m));
+    }
+    if (weir_equals(name, "rocketmq-offset")) {
+        return check_integer(m, weir_rocketmq_offset(m));
     }
     if (weir_equals(name, "schema-type")) {
         return check_text(m, weir_schema_type(m));
@@ -170,6 +205,12 @@ static weir_verdict judge(weir_message *m) {
 static const char *configure(void) {
     weir_read(WEIR_PROPERTY, "größe");
     weir_read(WEIR_PROPERTY, "do");
+    weir_read(WEIR_PROPERTIES, NULL);
+    weir_read(WEIR_SUBSCRIPTION_PROPERTIES, NULL);
+    weir_read(WEIR_CONSUMER_PROPERTIES, NULL);
+    weir_read(WEIR_ROCKETMQ_MESSAGE_ID, NULL);
+    weir_read(WEIR_ROCKETMQ_QUEUE, NULL);
+    weir_read(WEIR_ROCKETMQ_OFFSET, NULL);
     if (strcmp(label, "decoded") == 0) {
         weir_read(WEIR_DECODED_PAYLOAD, NULL);
         weir_read(WEIR_DECODED_KEY, NULL);

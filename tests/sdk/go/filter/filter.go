@@ -6,7 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"maps"
 	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"weir"
@@ -27,6 +30,8 @@ var filter = weir.Filter[config]{
 		weir.Key, weir.OrderingKey, weir.Topic, weir.Producer, weir.PublishTime, weir.EventTime, weir.SequenceID,
 		weir.Payload, weir.Subscription, weir.Consumer, weir.Role, weir.RedeliveryCount,
 		weir.SchemaType, weir.SchemaDefinition, weir.SchemaVersion,
+		weir.Properties, weir.SubscriptionProperties, weir.ConsumerProperties,
+		weir.RocketMQMessageID, weir.RocketMQQueue, weir.RocketMQOffset,
 	},
 	Configure: func(c *config) ([]weir.Field, error) {
 		if c.Limit < 0 {
@@ -38,6 +43,16 @@ var filter = weir.Filter[config]{
 		return []weir.Field{weir.Property("größe"), weir.Property("do")}, nil
 	},
 	Judge: judge,
+}
+
+func pairs(all map[string]string, present bool) (string, bool) {
+	var shown []string
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if name != "do" && name != "want" {
+			shown = append(shown, name+"="+all[name])
+		}
+	}
+	return strings.Join(shown, ","), present
 }
 
 func judge(c *config, m *weir.Message) (weir.Verdict, error) {
@@ -130,6 +145,18 @@ func value(c *config, m *weir.Message, name string) (rendered string, known bool
 			return render(0, false), true
 		}
 		return render(*number, true), true
+	case "properties":
+		return render(pairs(m.Properties())), true
+	case "subscription-properties":
+		return render(pairs(m.SubscriptionProperties())), true
+	case "consumer-properties":
+		return render(pairs(m.ConsumerProperties())), true
+	case "rocketmq-message-id":
+		return render(m.RocketMQMessageID()), true
+	case "rocketmq-queue":
+		return render(m.RocketMQQueue()), true
+	case "rocketmq-offset":
+		return render(m.RocketMQOffset()), true
 	case "schema-type":
 		return render(m.SchemaType()), true
 	case "schema-definition":

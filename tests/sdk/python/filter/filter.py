@@ -51,7 +51,19 @@ def values(message: weir.Message, config: Config) -> dict[str, str | int | bytes
         "schema-type": schema.type if schema else None,
         "schema-definition": schema.definition if schema else None,
         "schema-version": schema.version if schema else None,
+        "properties": pairs(message.properties),
+        "subscription-properties": pairs(message.subscription_properties),
+        "consumer-properties": pairs(message.consumer_properties),
+        "rocketmq-message-id": message.rocketmq_message_id,
+        "rocketmq-queue": message.rocketmq_queue,
+        "rocketmq-offset": message.rocketmq_offset,
     }
+
+
+def pairs(entries: dict[str, str] | None) -> str | None:
+    if entries is None:
+        return None
+    return ",".join(f"{name}={entries[name]}" for name in sorted(entries.keys() - {"do", "want"}))
 
 
 def render(value: str | int | bytes | None) -> str:

@@ -26,7 +26,19 @@ function values(message: Message): Record<string, Value> {
     "schema-type": message.schema?.type,
     "schema-definition": message.schema?.definition,
     "schema-version": message.schema?.version,
+    properties: pairs(message.properties),
+    "subscription-properties": pairs(message.subscriptionProperties),
+    "consumer-properties": pairs(message.consumerProperties),
+    "rocketmq-message-id": message.rocketmqMessageId,
+    "rocketmq-queue": message.rocketmqQueue,
+    "rocketmq-offset": message.rocketmqOffset,
   };
+}
+
+function pairs(all: Message["consumerProperties"]): string | undefined {
+  if (!all) return undefined;
+  const shown = Object.entries(all).filter(([name]) => name !== "do" && name !== "want");
+  return shown.sort(([one], [other]) => (one < other ? -1 : 1)).map((pair) => pair.join("=")).join(",");
 }
 
 function render(value: Value): string {
@@ -51,6 +63,12 @@ export default defineFilter(
       ...(config.label === "decoded" ? (["decodedPayload", "decodedKey"] as const) : []),
       "payload",
       "schema",
+      "properties",
+      "subscriptionProperties",
+      "consumerProperties",
+      "rocketmqMessageId",
+      "rocketmqQueue",
+      "rocketmqOffset",
       "key",
       "orderingKey",
       "topic",

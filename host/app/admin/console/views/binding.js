@@ -172,7 +172,12 @@ export async function bindingView(page) {
   const target = targetEditor(page, !!existing);
   const filters = filtersEditor(extensions, existing?.filters);
   const policy = select(POLICIES, { value: existing?.["on-failure"] });
-  const read = () => ({ ...target.read(), filters: filters.read(), "on-failure": policy.value });
+  const read = () => ({
+    ...target.read(),
+    filters: filters.read(),
+    "on-failure": policy.value,
+    ...(existing?.["all-consumers"] && { "all-consumers": true }),
+  });
   const trial = previewCard(read);
   const form = actionForm(
     () => save(page, read()),

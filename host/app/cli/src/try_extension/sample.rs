@@ -1,6 +1,7 @@
 //! Sample messages, from input lines or from a topic.
 
 use std::collections::BTreeMap;
+use std::iter::once;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -77,6 +78,14 @@ pub(super) struct Sample {
     is_null: bool,
     key_is_base64: bool,
     delivery: Delivery,
+    rocketmq: Rocketmq,
+}
+
+#[derive(Debug, Default)]
+struct Rocketmq {
+    message_id: Option<Arc<str>>,
+    queue: Option<i64>,
+    offset: Option<i64>,
 }
 
 #[derive(Debug, Default)]
@@ -119,6 +128,9 @@ struct SampleLine {
     consumer_properties: BTreeMap<String, String>,
     role: Option<String>,
     redelivery_count: u32,
+    rocketmq_message_id: Option<Arc<str>>,
+    rocketmq_queue: Option<i64>,
+    rocketmq_offset: Option<i64>,
     /// Accepted so that the output of `weir consume -o json` is valid input.
     #[serde(rename = "id")]
     _id: IgnoredAny,
@@ -205,6 +217,11 @@ fn parse_line(
             role: line.role,
             redelivery_count: line.redelivery_count,
         },
+        rocketmq: Rocketmq {
+            message_id: line.rocketmq_message_id,
+            queue: line.rocketmq_queue,
+            offset: line.rocketmq_offset,
+        },
     })
 }
 
@@ -255,6 +272,7 @@ pub(super) async fn fetch(
             is_null: tombstone,
             key_is_base64,
             delivery: Delivery { subscription: subscription.to_owned(), ..Delivery::default() },
+            rocketmq: Rocketmq::default(),
         },
     );
     Ok(samples.collect())
@@ -290,6 +308,13 @@ impl Sample {
             row.bytes(&Field::SchemaDefinition, data);
             row.number(&Field::SchemaVersion, self.schema_version);
         }
+        self.rocketmq.queue.iter().for_each(|queue| row.number(&Field::RocketmqQueue, *queue));
+        self.rocketmq.offset.iter().for_each(|offset| row.number(&Field::RocketmqOffset, *offset));
+        messages.fill_built(&Field::RocketmqMessageId, index, once(self.rocketmq.message_id.clone()));
+        messages.fill_all_properties(
+            index,
+            once(self.properties.iter().map(|(name, value)| (&**name, &**value))),
+        );
         let Self { is_null, key_is_base64, .. } = *self;
         messages.encodings_mut(index).fill(Encoding { format: Some(&self.format), is_null, key_is_base64 });
         let delivery = &self.delivery;
@@ -313,7 +338,8 @@ mod tests {
     const FULL: &str = r#"{"payload-base64": "/wA=", "properties": {"p": "7"}, "key": "k", "ordering-key": "o",
         "topic": "t", "producer": "pr", "publish-time": 1, "event-time": 2, "sequence-id": 3, "subscription": "s",
         "subscription-properties": {"p": "sp"}, "consumer": "c", "consumer-properties": {"p": "cp"}, "role": "r",
-        "redelivery-count": 4, "schema-type": "AVRO", "schema-definition": {"type": "int"}, "schema-version": 5}"#;
+        "redelivery-count": 4, "schema-type": "AVRO", "schema-definition": {"type": "int"}, "schema-version": 5,
+        "rocketmq-message-id": "AB", "rocketmq-queue": 6, "rocketmq-offset": 7}"#;
 
     fn sample(text: &str) -> anyhow::Result<Sample> {
         Ok(parse(&[InputLine { number: 9, text: text.to_owned() }], "try", None)?.remove(0))
@@ -341,6 +367,12 @@ mod tests {
             (Field::SchemaType, Cell::Text("AVRO")),
             (Field::SchemaDefinition, Cell::Bytes(br#"{"type":"int"}"#)),
             (Field::SchemaVersion, Cell::Number(5)),
+            (Field::Properties, Cell::Text(r#"{"p":"7"}"#)),
+            (Field::SubscriptionProperties, Cell::Text(r#"{"p":"sp"}"#)),
+            (Field::ConsumerProperties, Cell::Text(r#"{"p":"cp"}"#)),
+            (Field::RocketmqMessageId, Cell::Text("AB")),
+            (Field::RocketmqQueue, Cell::Number(6)),
+            (Field::RocketmqOffset, Cell::Number(7)),
         ];
         let samples = ["{}", FULL].map(|text| sample(text).unwrap());
         let mut messages = Messages::new(expected.iter().map(|(field, _)| field.clone()).collect());

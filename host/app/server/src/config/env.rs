@@ -8,7 +8,7 @@ use super::document::defaults;
 use super::renamed::RENAMED;
 
 /// Variables that the CLI reads. They are not configuration keys.
-pub(crate) const CLI_VARIABLES: [&str; 9] = [
+pub(crate) const CLI_VARIABLES: [&str; 10] = [
     "WEIR_CONFIG",
     "WEIR_URL",
     "WEIR_SERVICE_URL",
@@ -18,6 +18,7 @@ pub(crate) const CLI_VARIABLES: [&str; 9] = [
     "WEIR_CLIENT_TLS_CERT_FILE",
     "WEIR_CLIENT_TLS_KEY_FILE",
     "WEIR_TOOLS_DIR",
+    "WEIR_MAVEN_REPOSITORY",
 ];
 
 /// Prefix of all of weir's variables.

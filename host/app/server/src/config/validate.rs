@@ -90,6 +90,13 @@ pub(super) fn problems(config: &Config) -> Vec<(String, String)> {
 
     let rocketmq = &config.rocketmq;
     findings.name("rocketmq.broker-name", &rocketmq.broker_name);
+    let compiler = &rocketmq.java_compiler;
+    findings.require("rocketmq.java-compiler", compiler.as_os_str().is_empty() || compiler.is_dir(), || {
+        format!(
+            "is {:?}, expected a directory that `weir java install` has written",
+            compiler.to_string_lossy()
+        )
+    });
     findings.range("rocketmq.max-queues", rocketmq.max_queues, 1..=65_536);
     let levels = &rocketmq.delay_levels.0;
     findings.range("rocketmq.delay-levels", levels.len(), 1..=100);

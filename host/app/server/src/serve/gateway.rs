@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
-use weir_filter::GroupFilters;
 use weir_rocketmq::gateway::{Connector, Gateway, Limits, Listeners, Options};
 
 use super::server::Server;
@@ -47,8 +46,7 @@ pub(super) fn serve(
     listeners: Listeners,
     stop: CancellationToken,
 ) -> impl Future<Output = ()> + Send + 'static {
-    let uploads = config.rocketmq.upload.is_allowed(listeners.are_loopback());
-    let filters = GroupFilters::new(Arc::clone(&server.bindings), uploads);
+    let filters = super::group_filters::open(&server.bindings, config, listeners.are_loopback());
     let (limits, advertised) = (&config.limits, advertised.clone());
     let max_message_size = limits.max_message_size.bytes();
     let tls = server.security.client_tls.clone().filter(|_| config.gateway.rocketmq_tls);

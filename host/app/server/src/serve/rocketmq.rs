@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use weir_filter::GroupFilters;
 use weir_net::AdvertisedAddress;
 use weir_rocketmq::server as rocketmq;
 
@@ -38,7 +37,6 @@ pub(super) fn service(
     let port = listeners.broker()?.port();
     let advertised = advertised.with_port(port);
     let filter_server = listeners.filter_server()?;
-    let uploads = config.rocketmq.upload.is_allowed(listeners.are_loopback()?);
     let options = rocketmq::ServiceOptions {
         filter_server: filter_server.map(|address| advertised.with_port(address.port())),
         max_attempts: config.broker.quarantine_after,
@@ -53,7 +51,7 @@ pub(super) fn service(
         decisions: server.pulsar.inspector().group_decisions(),
         security: server.security.for_rocketmq(config, &server.audit),
     };
-    let filters = GroupFilters::new(Arc::clone(&server.bindings), uploads);
+    let filters = super::group_filters::open(&server.bindings, config, listeners.are_loopback()?);
     let (queues, workers) = (Arc::clone(&server.queues), Arc::clone(&server.workers));
     Ok(Arc::new(rocketmq::Service::new(queues, filters, workers, options)))
 }

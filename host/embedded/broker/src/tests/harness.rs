@@ -475,6 +475,7 @@ pub(super) fn binding(topic: &str, class: &str, on_failure: OnFailure) -> Bindin
         subscription: Some("s".to_owned()),
         filters: vec![FilterRef { class: ClassName::new(class).unwrap(), config: None }],
         on_failure,
+        all_consumers: false,
         origin: Origin::Rest,
     }
 }

@@ -59,13 +59,13 @@ impl Bindings {
             }
         };
         let own = self.extensions().group_registration(&Scope::of_group(topic, group));
-        let (binding, filters) = match own.map(|own| own.key.class).or_else(named) {
-            Some(class) => (None, vec![FilterRef { class, config: None }]),
-            None => {
-                let (binding, _) = self.for_group(&name)?;
-                (Some(Arc::clone(&binding)), binding.filters.clone())
-            }
-        };
+        let own = own.map(|own| own.key.class).or_else(named).map(|class| FilterRef { class, config: None });
+        let binding =
+            self.for_group(&name).map(|(binding, _)| binding).filter(|it| it.all_consumers || own.is_none());
+        let filters = Vec::from_iter(own.into_iter().chain(binding.iter().flat_map(|it| it.filters.clone())));
+        if filters.is_empty() {
+            return None;
+        }
         chains.retain(|chain| chain.is_bound() && chain.binding().filters == filters);
         Some(ChainActivity::new(binding, filters, &chains))
     }

@@ -41,6 +41,7 @@ fn binding(target: Target, subscription: Option<&str>, name: &str) -> Binding {
         subscription: subscription.map(str::to_owned),
         filters: vec![FilterRef { class: class(name), config: None }],
         on_failure: OnFailure::Withhold,
+        all_consumers: false,
         origin: Origin::Rest,
     }
 }
@@ -274,8 +275,14 @@ fn binding_serde_round_trip() {
         FilterRef { class: class("demo.B"), config },
     ];
     let target = pattern("public/default/.*");
-    let expected =
-        Binding { target, subscription: None, filters, on_failure: OnFailure::Discard, origin: Origin::File };
+    let expected = Binding {
+        target,
+        subscription: None,
+        filters,
+        on_failure: OnFailure::Discard,
+        all_consumers: false,
+        origin: Origin::File,
+    };
     assert_eq!(read, expected);
     let written = serde_json::to_value(&read).unwrap();
     assert_eq!(serde_json::from_value::<Binding>(written).unwrap(), expected);

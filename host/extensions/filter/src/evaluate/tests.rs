@@ -116,6 +116,7 @@ fn fixture(policy: OnFailure, filters: usize, capacity: usize) -> Fixture {
         subscription: None,
         filters,
         on_failure: policy,
+        all_consumers: false,
         origin: Origin::Rest,
     };
     bindings.put(binding, []).unwrap();

@@ -7,8 +7,7 @@
 //! | `\0asm` | a binary component |
 //! | `(` | a component in the WebAssembly text format |
 //! | anything else without a brace | a component in base64, with optional line breaks |
-//!
-//! RocketMQ clients were designed to upload Java source, which weir never runs.
+//! | anything else | Java source |
 
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
@@ -27,6 +26,9 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// Maximum size of a component in text format, which is parsed in this process.
 const MAX_TEXT_BYTES: usize = 16 << 20;
 
+/// Maximum size of Java source.
+pub(super) const MAX_SOURCE_BYTES: usize = 256 << 10;
+
 const SQL92_PREFIX: &str = "sql92:";
 
 /// Reason for rejecting an upload body.
@@ -34,8 +36,19 @@ const SQL92_PREFIX: &str = "sql92:";
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the messages describe the variants and their fields")]
 pub enum BodyError {
-    #[error("the upload is Java source, which weir does not run; {}", remedy(class))]
-    Java { class: ClassName },
+    #[error(
+        "the upload is Java source, and this server has no compiler; run `weir java install DIR` and set \
+         rocketmq.java-compiler = \"DIR\", or {}",
+        remedy(class)
+    )]
+    NoCompiler { class: ClassName },
+    #[error(
+        "the upload is Java source, which cannot be signed, and plugins.trusted-keys is set; build {class} with \
+         `weir build`, sign it and install it"
+    )]
+    UnsignedSource { class: ClassName },
+    #[error("the Java source has {size} bytes; the limit is {MAX_SOURCE_BYTES}")]
+    SourceTooLarge { size: usize },
     #[error("the upload is not a filter: {reason}; {}", remedy(class))]
     Unknown { class: ClassName, reason: String },
 }
@@ -48,18 +61,26 @@ fn remedy(class: &ClassName) -> String {
     )
 }
 
-/// Converts a body to the bytes that the registry accepts. An empty body refers to the installed extension
-/// with the same class name.
-pub(super) fn artifact(body: &Bytes, class: &ClassName) -> Result<Bytes, BodyError> {
+/// What a body holds.
+#[derive(Clone, Debug)]
+pub(super) enum Content {
+    /// Bytes that the registry accepts.
+    Artifact(Bytes),
+    /// Java source.
+    Source(String),
+}
+
+/// Parses a body. An empty one refers to the installed extension with the same class name.
+pub(super) fn parse(body: &Bytes, class: &ClassName) -> Result<Content, BodyError> {
     let unknown = |reason: String| BodyError::Unknown { class: class.clone(), reason };
     if body.starts_with(b"\0asm") {
-        return Ok(body.clone());
+        return Ok(Content::Artifact(body.clone()));
     }
-    let text = weir_text::decode(body)
+    let whole = weir_text::decode(body)
         .map_err(|error| unknown(format!("it is neither a component nor text: {error}")))?;
-    let text = text.trim();
+    let text = whole.trim();
     if text.is_empty() || text.starts_with(SQL92_PREFIX) || Reference::is_reference(text.as_bytes()) {
-        return Ok(reference(body, class));
+        return Ok(Content::Artifact(reference(body, class)));
     }
     if text.starts_with(['(', ';']) {
         if text.len() > MAX_TEXT_BYTES {
@@ -69,19 +90,20 @@ pub(super) fn artifact(body: &Bytes, class: &ClassName) -> Result<Bytes, BodyErr
             )));
         }
         let component = wat::parse_str(text);
-        return component.map(Into::into).map_err(|error| {
+        return component.map(|bytes| Content::Artifact(bytes.into())).map_err(|error| {
             let error = error.to_string();
             unknown(format!("invalid WebAssembly text: {}", error.lines().next().unwrap_or_default()))
         });
     }
     if text.contains('{') {
-        return Err(BodyError::Java { class: class.clone() });
+        // Untrimmed, so that the compiler reports the right lines.
+        return Ok(Content::Source(whole.to_string()));
     }
     let encoded: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
     let artifact = BASE64.decode(encoded).map_err(|_error| {
         unknown(format!("it does not start with {SQL92_PREFIX} or weir:class=, and is not base64"))
     })?;
-    Ok(artifact.into())
+    Ok(Content::Artifact(artifact.into()))
 }
 
 /// Converts a body to a reference, for when artifacts are not accepted. A body that is not a reference refers
@@ -110,7 +132,9 @@ mod tests {
 
     #[track_caller]
     fn check(body: &[u8], expected: &[u8]) {
-        let artifact = artifact(&Bytes::copy_from_slice(body), &class()).unwrap();
+        let Ok(Content::Artifact(artifact)) = parse(&Bytes::copy_from_slice(body), &class()) else {
+            panic!("not an artifact")
+        };
         assert_eq!(String::from_utf8_lossy(&artifact), String::from_utf8_lossy(expected));
     }
 
@@ -129,22 +153,19 @@ mod tests {
         check(b"weir:class=demo.G {\"n\": 1}\n", b"weir:class=demo.G {\"n\": 1}");
         check(b"sql92: n > 5 ", b"weir:class=weir.Sql92 {\"expression\":\"n > 5\"}");
         check(b"", b"weir:class=demo.F");
+        let java = parse(&"// (comment)\nclass F { }".into(), &class());
+        assert!(matches!(java, Ok(Content::Source(_))), "{java:?}");
     }
 
     #[track_caller]
     fn assert_rejected(body: &[u8], reason: &str) {
-        let error = artifact(&Bytes::copy_from_slice(body), &class()).unwrap_err().to_string();
+        let error = parse(&Bytes::copy_from_slice(body), &class()).unwrap_err().to_string();
         assert!(error.starts_with(reason), "{error}");
         assert!(error.contains("send a WebAssembly component in base64") && error.contains("install demo.F"));
     }
 
     #[test]
     fn invalid_body_error_lists_supported_formats() {
-        assert_rejected(
-            b"package p;\npublic class F implements MessageFilter {}",
-            "the upload is Java source",
-        );
-        assert_rejected(b"// (comment)\nclass F { }", "the upload is Java source");
         assert_rejected(b"(component", "the upload is not a filter: invalid WebAssembly text");
         assert_rejected(
             b"n > 5",

@@ -9,6 +9,7 @@ use weir_runtime::Limits;
 use weir_types::{Field, MessageFilter, Messages, Verdict};
 
 use super::*;
+use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
 use crate::chain::{Evaluation, Outcome};
 use crate::evaluate::Worker;
 
@@ -131,7 +132,7 @@ fn rejected_upload_keeps_active_version() {
     let filters = open(dir.path(), true);
     let rejection_for = |body: &str| filters.register(&upload("G", "p.F", body)).unwrap_err().to_string();
     for (body, reason) in [
-        ("public class F { }", "the upload is Java source, which weir does not run"),
+        ("public class F { }", "the upload is Java source, and this server has no compiler"),
         ("weir:class=demo.C", "demo.C is not registered"),
         ("weir:class=weir.Tag", "\"expression\" is a required property"),
         ("sql92:a >", "expected a name, a literal or `(`"),
@@ -185,6 +186,7 @@ fn group_without_upload_uses_installed_class_or_binding() {
             config: Some(json!({ "letter": "ab" })),
         }],
         on_failure: OnFailure::Withhold,
+        all_consumers: false,
         origin: Origin::Rest,
     };
     filters.bindings.put(binding.clone(), []).unwrap();

@@ -112,6 +112,7 @@ impl Fixture {
             subscription: None,
             filters: vec![FilterRef { class: class(), config: None }],
             on_failure,
+            all_consumers: false,
             origin: Origin::Rest,
         };
         bindings.put(binding, []).unwrap();
@@ -263,6 +264,7 @@ fn candidate_uses_the_configuration_it_would_have_when_active() {
         subscription: None,
         filters: vec![FilterRef { class: class(), config: Some(json!({ "reject": true })) }],
         on_failure: OnFailure::Withhold,
+        all_consumers: false,
         origin: Origin::Rest,
     };
     fixture.bindings.put(binding, []).unwrap();

@@ -42,6 +42,7 @@ fn blocking_chain_on(topic: &str) -> (Sender<()>, Pinned) {
         subscription: None,
         filters: vec![FilterRef { class, config: None }],
         on_failure: OnFailure::Withhold,
+        all_consumers: false,
         origin: Origin::Rest,
     };
     bindings.put(binding, []).unwrap();

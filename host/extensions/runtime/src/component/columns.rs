@@ -78,6 +78,8 @@ impl BatchEncoder {
                 | Field::SubscriptionProperty(_)
                 | Field::Consumer
                 | Field::ConsumerProperty(_)
+                | Field::SubscriptionProperties
+                | Field::ConsumerProperties
                 | Field::Role
                 | Field::SchemaType
                 | Field::SchemaDefinition => CellSource::Shared,
@@ -154,7 +156,9 @@ impl Column {
         match cells {
             Cells::Texts(texts) if texts.ends().len() == n => column_size(n, texts.data().len()),
             Cells::Numbers(_) => presence_len(n) + 8 * n,
-            Cells::Texts(_) | Cells::Slots(_) => column_size(n, n.saturating_mul(self.row_estimate.max(8))),
+            Cells::Texts(_) | Cells::Slots(_) | Cells::Built(_) => {
+                column_size(n, n.saturating_mul(self.row_estimate.max(8)))
+            }
         }
     }
 
@@ -209,6 +213,13 @@ impl Column {
             }
             (_, Cells::Numbers(numbers)) => {
                 write_numbers(buffer, at, n, rows.iter().map(|row| numbers.get(*row as usize)))
+            }
+            (source, built @ Cells::Built(_)) => {
+                let cells = rows.iter().map(|row| cell_bytes(built, *row));
+                match shared(cells.clone()).filter(|_| source == CellSource::Shared) {
+                    Some(shared) => write_constant(buffer, at, shared)?,
+                    None => write_bytes(buffer, at, n, cells)?,
+                }
             }
             (_, Cells::Slots(slots)) if all && slots.len() == n => {
                 self.write_slots(buffer, at, n, slots.iter())?
@@ -293,6 +304,7 @@ fn cell_bytes<'c>(cells: &'c Cells<'c>, row: u32) -> Option<&'c [u8]> {
     match cells {
         Cells::Slots(slots) => slots.get(row as usize).and_then(bytes),
         Cells::Texts(texts) => texts.get(row as usize),
+        Cells::Built(texts) => texts.get(row as usize)?.as_deref().map(str::as_bytes),
         Cells::Numbers(_) => None,
     }
 }

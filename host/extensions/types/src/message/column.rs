@@ -4,6 +4,8 @@
 //! are copied directly into the layout of `filter.judge` in `wit/weir.wit`, so that a batch is assembled from
 //! whole columns.
 
+use std::sync::Arc;
+
 use weir_plugin_api::native::{Slot, Value};
 
 use super::Cell;
@@ -17,6 +19,8 @@ pub enum Column<'a> {
     Texts(TextColumn),
     /// A property parsed as a number.
     Numbers(NumberColumn),
+    /// Text that was built for the batch. Rows may share it.
+    Built(Vec<Option<Arc<str>>>),
 }
 
 /// Concatenated text values and their end offsets.
@@ -84,6 +88,7 @@ impl<'a> Column<'a> {
                 numbers.absent.bits.clear();
                 Column::Numbers(numbers)
             }
+            Self::Built(_) => Column::Built(Vec::new()),
         }
     }
 
@@ -93,6 +98,7 @@ impl<'a> Column<'a> {
             Self::Slots(slots) => slots.len(),
             Self::Texts(texts) => texts.ends.len(),
             Self::Numbers(numbers) => numbers.data.len(),
+            Self::Built(texts) => texts.len(),
         }
     }
 
@@ -101,6 +107,7 @@ impl<'a> Column<'a> {
         match self {
             Self::Slots(slots) => slots.truncate(n),
             Self::Texts(texts) => texts.truncate(n),
+            Self::Built(texts) => texts.truncate(n),
             Self::Numbers(numbers) => {
                 numbers.data.truncate(n);
                 numbers.absent.truncate(n);
@@ -115,6 +122,7 @@ impl<'a> Column<'a> {
             Self::Slots(_) => {}
             Self::Texts(texts) => texts.extend_to(n),
             Self::Numbers(numbers) => numbers.extend_to(n),
+            Self::Built(texts) => texts.resize(n.max(texts.len()), None),
         }
     }
 
@@ -127,6 +135,7 @@ impl<'a> Column<'a> {
             Self::Slots(slots) => slots.push(Slot::text(value)),
             Self::Texts(texts) => texts.push(value),
             Self::Numbers(numbers) => numbers.push(parse_integer(value)),
+            Self::Built(texts) => texts.push(Some(value.into())),
         }
     }
 
@@ -139,7 +148,7 @@ impl<'a> Column<'a> {
                 Some(FrozenColumn::Texts { data, ends: texts.ends.clone(), absent: texts.absent.clone() })
             }
             Self::Numbers(numbers) => Some(FrozenColumn::Numbers(numbers.clone())),
-            Self::Texts(_) | Self::Slots(_) => None,
+            Self::Texts(_) | Self::Slots(_) | Self::Built(_) => None,
         }
     }
 
@@ -165,12 +174,15 @@ impl<'a> Column<'a> {
             (Self::Numbers(numbers), FrozenColumn::Numbers(more)) => {
                 numbers.data.extend_from_slice(&more.data);
             }
-            (Self::Texts(_) | Self::Numbers(_), _) => unreachable!("all cells of a field have the same kind"),
+            (Self::Texts(_) | Self::Numbers(_) | Self::Built(_), _) => {
+                unreachable!("all cells of a field have the same kind")
+            }
         }
         let (FrozenColumn::Texts { absent, .. } | FrozenColumn::Numbers(NumberColumn { absent, .. })) = cells;
         for row in absent.rows().map(|row| first + row) {
             match self {
                 Self::Slots(slots) => slots[row] = Slot::MISSING,
+                Self::Built(texts) => texts[row] = None,
                 Self::Texts(TextColumn { absent, .. }) | Self::Numbers(NumberColumn { absent, .. }) => {
                     absent.add(row);
                 }
@@ -192,6 +204,7 @@ impl<'a> Column<'a> {
                 Cell::Text(std::str::from_utf8(text).expect("the bytes were copied from a str"))
             }),
             Self::Numbers(numbers) => numbers.get(row).map_or(Cell::Missing, Cell::Number),
+            Self::Built(texts) => texts.get(row).and_then(Option::as_deref).map_or(Cell::Missing, Cell::Text),
         }
     }
 }

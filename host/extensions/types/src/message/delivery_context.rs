@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use weir_plugin_api::native::Slot;
 
+use super::built::to_json;
 use super::{Column, Field, Messages};
 
 /// The subscription and consumer for which messages are evaluated.
@@ -32,6 +33,14 @@ impl<'a> Messages<'a> {
             properties.get(name).map(|text| Slot::text(text))
         };
         for (field, column) in &self.projection.dense {
+            let all = match field {
+                Field::SubscriptionProperties => Some(context.properties),
+                Field::ConsumerProperties => context.consumer.map(|(_, all)| all),
+                _ => None,
+            };
+            if let (Some(all), Column::Built(cells)) = (all, &mut self.columns[*column]) {
+                cells[rows.clone()].fill(Some(to_json(all.iter().map(|(name, value)| (&**name, &**value)))));
+            }
             let cell = match field {
                 Field::Subscription => context.subscription.map(Slot::text),
                 Field::SubscriptionProperty(name) => property(context.properties, name),

@@ -48,6 +48,18 @@ pub enum Field {
     DecodedPayload,
     /// The key as JSON, likewise.
     DecodedKey,
+    /// All properties of the message, as a JSON object. Text.
+    Properties,
+    /// All properties of the subscription, likewise.
+    SubscriptionProperties,
+    /// All properties of the consumer, likewise; missing if there is none.
+    ConsumerProperties,
+    /// The id of a RocketMQ message, as its consumer sees it. Text; missing for Pulsar, like the next two.
+    RocketmqMessageId,
+    /// The number of its queue. i64.
+    RocketmqQueue,
+    /// Its offset in that queue. i64.
+    RocketmqOffset,
     /// What [`Messages::encoded`](super::Messages::encoded) needs besides the payload and the key. It has no
     /// cells, and is not in the contract.
     Encoding,
@@ -70,7 +82,7 @@ impl std::fmt::Display for Field {
 
 impl Field {
     /// The non-property fields and their names in the contract.
-    pub const NAMED: [(&'static str, Self); 17] = [
+    pub const NAMED: [(&'static str, Self); 23] = [
         ("key", Self::Key),
         ("ordering-key", Self::OrderingKey),
         ("topic", Self::Topic),
@@ -88,6 +100,12 @@ impl Field {
         ("schema-version", Self::SchemaVersion),
         ("decoded-payload", Self::DecodedPayload),
         ("decoded-key", Self::DecodedKey),
+        ("properties", Self::Properties),
+        ("subscription-properties", Self::SubscriptionProperties),
+        ("consumer-properties", Self::ConsumerProperties),
+        ("rocketmq-message-id", Self::RocketmqMessageId),
+        ("rocketmq-queue", Self::RocketmqQueue),
+        ("rocketmq-offset", Self::RocketmqOffset),
     ];
 
     /// Returns the distinct fields of several filters, in order of first use.
@@ -114,12 +132,23 @@ impl Field {
 
     /// Returns whether the field comes from the [`DeliveryContext`](super::DeliveryContext) and not from the message.
     pub(super) fn is_in_delivery_context(&self) -> bool {
-        self.is_per_attempt() || matches!(self, Self::Subscription | Self::SubscriptionProperty(_))
+        self.is_per_attempt() || *self == Self::Subscription || self.needs_subscription_properties()
+    }
+
+    /// Returns whether the field comes from the subscription's properties.
+    pub fn needs_subscription_properties(&self) -> bool {
+        matches!(self, Self::SubscriptionProperty(_) | Self::SubscriptionProperties)
+    }
+
+    /// Returns whether the field's text is not in the message, and so has to be built.
+    pub(super) fn is_built(&self) -> bool {
+        use Field::{ConsumerProperties, Properties, RocketmqMessageId, SubscriptionProperties};
+        matches!(self, Properties | SubscriptionProperties | ConsumerProperties | RocketmqMessageId)
     }
 
     /// Returns whether the field describes the target consumer.
     pub fn is_consumer_field(&self) -> bool {
-        matches!(self, Self::Consumer | Self::ConsumerProperty(_) | Self::Role)
+        matches!(self, Self::Consumer | Self::ConsumerProperty(_) | Self::ConsumerProperties | Self::Role)
     }
 
     /// Returns whether the field needs the message's schema.
@@ -141,13 +170,19 @@ impl Field {
             | Self::Role
             | Self::SchemaType
             | Self::DecodedPayload
-            | Self::DecodedKey => CellKind::Text,
+            | Self::DecodedKey
+            | Self::Properties
+            | Self::SubscriptionProperties
+            | Self::ConsumerProperties
+            | Self::RocketmqMessageId => CellKind::Text,
             Self::Number(_)
             | Self::PublishTime
             | Self::EventTime
             | Self::SequenceId
             | Self::RedeliveryCount
-            | Self::SchemaVersion => CellKind::Number,
+            | Self::SchemaVersion
+            | Self::RocketmqQueue
+            | Self::RocketmqOffset => CellKind::Number,
             Self::OrderingKey | Self::Payload | Self::SchemaDefinition | Self::Encoding => CellKind::Bytes,
         }
     }

@@ -127,6 +127,7 @@ impl ProjectedProperty {
                 }
             }
             Column::Numbers(numbers) => self.fill_numbers::<N, WORDS, P>(numbers, n, lists),
+            Column::Built(_) => unreachable!("a property is not built"),
         }
     }
 
@@ -156,6 +157,7 @@ impl ProjectedProperty {
                 _ => {}
             },
             Column::Numbers(numbers) => numbers.extend_uniform(n, lists, value),
+            Column::Built(_) => {}
         }
     }
 

@@ -82,6 +82,7 @@ impl Pipeline {
             subscription: None,
             filters,
             on_failure: OnFailure::Withhold,
+            all_consumers: false,
             origin: Origin::Rest,
         };
         bindings.put(binding, []).unwrap();

@@ -265,8 +265,14 @@ impl Script {
 
     pub(super) fn bind(&self, class: &str, on_failure: OnFailure) {
         let filters = vec![FilterRef { class: ClassName::new(class).unwrap(), config: None }];
-        let binding =
-            Binding { target: target(), subscription: None, filters, on_failure, origin: Origin::Rest };
+        let binding = Binding {
+            target: target(),
+            subscription: None,
+            filters,
+            on_failure,
+            all_consumers: false,
+            origin: Origin::Rest,
+        };
         self.gateway.bindings.put(binding, []).unwrap();
     }
 

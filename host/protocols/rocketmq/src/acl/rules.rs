@@ -97,6 +97,8 @@ pub(super) fn rule(code: i32) -> Rule {
         | Code::GetSystemTopicListFromBroker
         | Code::QueryTopicConsumeByWho
         | Code::ViewBrokerStatsData
+        | Code::PopMessage
+        | Code::AckMessage
         | Code::NotifyConsumerIdsChanged
         | Code::ResetConsumerClientOffset => Rule::Admin,
     }

@@ -68,6 +68,7 @@ impl Fixture {
                 subscription: None,
                 filters: vec![FilterRef { class: class.clone(), config: None }],
                 on_failure,
+                all_consumers: false,
                 origin: Origin::Rest,
             };
             bindings.put(binding, []).unwrap();

@@ -1,51 +1,45 @@
 //! Relay between a client connection and its upstream connection to a name server or broker.
 //!
 //! Frames are forwarded unchanged and in order in both directions, because brokers identify clients by their
-//! connections and send requests over them. Three kinds of request are intercepted: filter registrations,
-//! pulls with a class filter, and route queries, whose responses must contain weir's addresses.
+//! connections and send requests over them. Four kinds of request are intercepted: filter registrations,
+//! pulls with a class filter, POP for a filtered group, and route queries, whose responses must contain weir's
+//! addresses. The response to any other pull or POP is filtered if the group has a binding for all consumers by then.
 //!
 //! With accounts, weir checks each request first. Forwarded requests keep their client's signature.
 
+mod forwarded;
+mod heartbeats;
+mod pop;
 mod pull;
 mod queue_hints;
 mod route;
 
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
-use weir_filter::group_filters::GroupError;
 use weir_net::Incoming;
 use weir_net::outbox::{Closed, OutboundFrame, Outbox, outbox};
-use weir_types::ClassName;
-use weir_wire::rocketmq::body::Heartbeat;
 use weir_wire::rocketmq::frame::{DecodeError, encode_head};
 use weir_wire::rocketmq::header::{Header, PullMessage, RegisterFilterClass};
-use weir_wire::rocketmq::json::from_body;
 use weir_wire::rocketmq::{Decoder, Frame, RequestCode, ResponseCode};
 
+use self::forwarded::Forwarded;
+use self::heartbeats::Heartbeats;
 use self::queue_hints::QueueHints;
 use super::Gateway;
 use super::broker_proxies::{BrokerProxy, Target};
 use super::upstream::{Upstream, UpstreamReader};
 use crate::acl::{Guard, Refusal, Requester};
-use crate::class_filter::{register, remark, to_upload};
+use crate::class_filter::{register, remark, run_registration, to_upload};
 use crate::frames::{FrameReader, OversizedRequest, RawFrame, ReadError, try_decode};
-
-/// Maximum number of class filter subscriptions tracked per connection. Further ones are ignored.
-const MAX_CLASS_SUBSCRIPTIONS: usize = 10_000;
-
-/// Maximum length in bytes of a topic or group name that brokers accept.
-const MAX_NAME_BYTES: usize = 255;
 
 /// An intercepted request takes one extra permit for each this many bytes that it retains.
 const BYTES_PER_PERMIT: usize = 1024;
@@ -63,6 +57,7 @@ enum Intercepted {
     Register,
     Route(RequestCode),
     Pull(Arc<BrokerProxy>),
+    Pop(Arc<BrokerProxy>),
 }
 
 /// State shared by the requests of one connection.
@@ -83,9 +78,8 @@ struct Relay {
     id: u64,
     client: Outbox,
     peer: SocketAddr,
-    /// The filter class that the client's heartbeats name, and the time when it first appeared, by topic and
-    /// group. Locked only briefly.
-    filter_classes: Mutex<HashMap<(String, String), (ClassName, Instant)>>,
+    heartbeats: Heartbeats,
+    forwarded: Forwarded,
     /// Limits the number of intercepted requests in progress.
     request_permits: Arc<Semaphore>,
     requests: TaskTracker,
@@ -123,7 +117,8 @@ pub(super) async fn run(
         local,
         peer,
         client,
-        filter_classes: Mutex::default(),
+        heartbeats: Heartbeats::default(),
+        forwarded: Forwarded::default(),
         request_permits: Arc::new(Semaphore::new(limits.pulls.min(Semaphore::MAX_PERMITS))),
         prefetch_permits: Semaphore::new(MAX_PREFETCHING_PULLS),
         queue_hints: QueueHints::default(),
@@ -222,9 +217,14 @@ impl Relay {
             Ok(requester) => requester,
             Err(refusal) => return send(&self.client, &request, refusal_response(&request, &refusal)).await,
         };
-        let Some(intercepted) = self.intercept(&request) else { return self.forward(&request, bytes).await };
+        let Some(intercepted) = self.intercept(&request) else {
+            return match self.forwarded.record(&request, self.gateway.options.limits.pulls) {
+                Ok(()) => self.forward(&request, bytes).await,
+                Err(remark) => send(&self.client, &request, error_response(&request, remark)).await,
+            };
+        };
         let mut retained = bytes.len();
-        if let Intercepted::Pull(_) = intercepted {
+        if let Intercepted::Pull(_) | Intercepted::Pop(_) = intercepted {
             // The pull may wait a long time, so drop its body.
             retained -= request.body.len();
             request.body = Bytes::new();
@@ -271,8 +271,11 @@ impl Relay {
         let _closed = send(&self.client, &request, response).await;
     }
 
-    async fn read_upstream(&self, mut upstream_reader: UpstreamReader) -> Result<(), ReadError> {
-        while let Some(frame) = upstream_reader.next().await? {
+    async fn read_upstream(self: &Arc<Self>, mut upstream_reader: UpstreamReader) -> Result<(), ReadError> {
+        while let Some((frame, request_id)) = upstream_reader.next().await? {
+            if request_id.is_some_and(|id| self.filter_response(id, &frame)) {
+                continue;
+            }
             if self.client.send(frame).await.is_err() {
                 break;
             }
@@ -296,44 +299,13 @@ impl Relay {
                 let is_filtered = flags.is_ok_and(|flags| flags & PullMessage::CLASS_FILTER != 0);
                 is_filtered.then(|| Intercepted::Pull(Arc::clone(proxy)))
             }
+            RequestCode::PopMessage => self.filters_pop(request).then(|| Intercepted::Pop(Arc::clone(proxy))),
             RequestCode::HeartBeat => {
-                self.record_heartbeat(request);
+                self.heartbeats.record(request);
                 None
             }
             _ => None,
         }
-    }
-
-    /// Records the filter classes named in a heartbeat. Consumers from 5.1.1 on upload no filter, so this is
-    /// the only source of the class name.
-    fn record_heartbeat(&self, request: &Frame) {
-        // The broker reports malformed heartbeats.
-        let Ok(heartbeat) = from_body::<Heartbeat>(&request.body) else { return };
-        let mut previous = self.filter_classes.lock();
-        let mut filter_classes = HashMap::new();
-        for group in heartbeat.consumer_data_set {
-            for subscription in group.subscription_data_set {
-                if subscription.class_filter_mode
-                    && filter_classes.len() < MAX_CLASS_SUBSCRIPTIONS
-                    && subscription.topic.len().max(group.group_name.len()) <= MAX_NAME_BYTES
-                    && let Ok(class) = ClassName::new(&subscription.sub_string)
-                {
-                    let key = (subscription.topic, group.group_name.clone());
-                    let since = previous.get(&key).map_or_else(Instant::now, |(_, since)| *since);
-                    filter_classes.insert(key, (class, since));
-                }
-            }
-        }
-        *previous = filter_classes;
-    }
-
-    /// Returns the filter class that the client's heartbeats name, and the time when it first appeared.
-    fn filter_class(&self, topic: &str, group: &str) -> Option<(ClassName, Instant)> {
-        let filter_class = self.filter_classes.lock();
-        if filter_class.is_empty() {
-            return None;
-        }
-        filter_class.get(&(topic.to_owned(), group.to_owned())).cloned()
     }
 
     fn start(
@@ -349,6 +321,7 @@ impl Relay {
                 Intercepted::Register => relay.register(&request, requester).await,
                 Intercepted::Route(code) => relay.route(code, &request).await,
                 Intercepted::Pull(proxy) => relay.pull(&proxy, &request).await,
+                Intercepted::Pop(proxy) => relay.pop(&proxy, &request, None).await,
             };
             // If the client has disconnected, the response is not needed.
             let _closed = send(&relay.client, &request, response).await;
@@ -362,20 +335,26 @@ impl Relay {
             Ok(header) => header,
             Err(error) => return error_response(request, error.to_string()),
         };
-        let _permit = self.gateway.registration_permits.acquire().await;
         let (gateway, declared) = (Arc::clone(&self.gateway), header.class_crc);
         let upload = to_upload(header, request.body.clone(), self.id, &requester);
-        let registered = tokio::task::spawn_blocking(move || {
-            let is_active =
-                register(&gateway.filters, &gateway.options.security, &requester, &upload, declared)?;
-            if let Some(shared) = gateway.shared.as_ref().filter(|_| is_active) {
-                shared.put(&upload, &gateway.filters);
-            }
-            Ok::<_, GroupError>(is_active)
-        });
+        let registered = run_registration(
+            &self.gateway.filters,
+            &self.gateway.registration_permits,
+            upload,
+            move |upload| {
+                let is_active =
+                    register(&gateway.filters, &gateway.options.security, &requester, upload, declared)?;
+                if let Some(shared) = gateway.shared.as_ref().filter(|_| is_active) {
+                    shared.put(upload, &gateway.filters);
+                }
+                Ok(is_active)
+            },
+        );
         match registered.await {
             Ok(Ok(is_active)) => request.response(ResponseCode::Success, remark(is_active)),
-            Ok(Err(GroupError::Limited(remark))) => request.response(ResponseCode::SystemBusy, Some(remark)),
+            Ok(Err(error)) if error.is_busy() => {
+                request.response(ResponseCode::SystemBusy, Some(error.to_string()))
+            }
             Ok(Err(error)) => error_response(request, error.to_string()),
             Err(panicked) => error_response(request, format!("the request was aborted: {panicked}")),
         }

@@ -7,7 +7,7 @@
 //! dead-lettered.
 //!
 //! All pending retries are therefore stored in the broker, and any instance can continue them. A message may
-//! be duplicated if the broker goes down while it is being retried. Broadcasting groups do not read a retry
+//! be duplicated if the broker goes down while it is being retried. Broadcasting, pull and POP consumers do not read that
 //! topic, so a message that their filter does not decide immediately is dead-lettered.
 
 mod broker;
@@ -25,13 +25,13 @@ use weir_wire::rocketmq::header::{Header, PullResult};
 use weir_wire::rocketmq::message::split_messages;
 use weir_wire::rocketmq::{Message, ResponseCode, properties};
 
-use self::broker::{GROUP_PROPERTY, StoreError, commit, committed_offset, pull};
+use self::broker::{StoreError, commit, committed_offset, pull};
 use super::Gateway;
 use super::broker_proxies::BrokerProxy;
 use super::upstream::Upstream;
 use crate::evaluate::Disposition;
 use crate::retry::{self, Destination, Subscriber};
-use crate::retry_properties::{CLASS, EVALUATED_TOPIC};
+use crate::retry_properties::{CLASS, EVALUATED_TOPIC, GROUP};
 
 /// Delay before checking the retry queue again when another instance owns it or it does not exist yet.
 const OWNERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -45,13 +45,13 @@ impl Gateway {
         &self,
         proxy: &BrokerProxy,
         subscriber: Subscriber<'_>,
-        broadcasts: bool,
+        has_retries: bool,
         stored: &[u8],
         disposition: &Disposition,
     ) -> Result<(), StoreError> {
         let message = Message::decode(&mut &*stored)?;
         let policy = retry::policy(self.options.max_attempts, &self.options.delay_levels);
-        match retry::divert(policy, subscriber, broadcasts, &message, disposition) {
+        match retry::divert(policy, subscriber, has_retries, &message, disposition) {
             None => Ok(()),
             Some((Destination::Level(level), text)) => {
                 proxy.schedule_retry(subscriber, &message, &text, level).await
@@ -161,23 +161,26 @@ impl Gateway {
         let log = |error: &_| error!(%error, "cannot decode a rescheduled message; skipping it");
         let Ok(message) = Message::decode(&mut &stored[..]).inspect_err(log) else { return Ok(()) };
         let property = |name| properties::get(message.properties, name);
-        let (Some(topic), Some(group)) = (property(EVALUATED_TOPIC), property(GROUP_PROPERTY)) else {
+        let (Some(topic), Some(group)) = (property(EVALUATED_TOPIC), property(GROUP)) else {
             warn!(topic = message.topic, "skipping a message in the retry queue that no filter rescheduled");
             return Ok(());
         };
         let class = property(CLASS).and_then(|name| ClassName::new(name).ok());
-        let subscriber = Subscriber { topic, group, class: class.as_ref() };
-        let postpone = || self.divert(proxy, subscriber, false, stored, &Disposition::NotEvaluated);
+        let subscriber =
+            Subscriber { topic, group, selector: retry::selector_of(message.properties, class.as_ref()) };
+        let postpone = || self.divert(proxy, subscriber, true, stored, &Disposition::NotEvaluated);
         if (self.options.stale_reason)().is_some() {
             return postpone().await;
         }
-        let Ok(chain) = self.filters.chain(topic, group, subscriber.class) else { return postpone().await };
+        let Ok(chain) = self.filters.chain_for(topic, group, subscriber.selector) else {
+            return postpone().await;
+        };
         let record = |verdicts: &_| (self.options.on_verdicts)(topic, group, from_ref(stored), verdicts);
         let disposition = self.evaluator.reevaluate(chain, topic, stored, record).await;
         // A panic has already been logged.
         let sent = match disposition.unwrap_or(Disposition::NotEvaluated) {
             Disposition::Deliver => proxy.redeliver(subscriber, &message).await,
-            other => self.divert(proxy, subscriber, false, stored, &other).await,
+            other => self.divert(proxy, subscriber, true, stored, &other).await,
         };
         match sent {
             // The destination topic may reject writes while the retry topic still accepts them.

@@ -24,7 +24,7 @@ use tracing::{info, warn};
 use weir_files::{Readers, Staged, if_found};
 use weir_filter::GroupFilters;
 use weir_filter::group_filters::Upload;
-use weir_registry::digest_of;
+use weir_registry::{digest_of, source_digest};
 
 /// Interval between scans of the directory.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -97,7 +97,8 @@ impl SharedRegistrations {
             topic: topic.clone(),
             group: group.clone(),
             class: class.clone(),
-            body: BASE64_STANDARD.encode(body),
+            // The other instances need no build, and no compiler.
+            body: BASE64_STANDARD.encode(filters.built_from(upload).as_ref().unwrap_or(body)),
             before: filters.predecessors(topic, group),
         };
         match self.write(&name, &stored) {
@@ -230,7 +231,7 @@ fn file_name(topic: &str, group: &str) -> String {
 }
 
 fn digest(class: &str, body: &[u8]) -> String {
-    format!("{class} {}", digest_of(body))
+    format!("{class} {}", source_digest(body).map_or_else(|| digest_of(body), str::to_owned))
 }
 
 fn stamp_of(metadata: &fs::Metadata) -> io::Result<FileStamp> {

@@ -222,19 +222,19 @@ pub(super) struct DedicatedConnection {
 }
 
 impl UpstreamReader {
-    /// Returns the next frame to forward to the client, or `None` at the end of the stream. Responses to
-    /// pending requests are routed to their callers.
-    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, ReadError> {
+    /// Returns the next frame to forward to the client, with its request ID if it is a response, or `None` at the end
+    /// of the stream. Responses to pending requests are routed to their callers.
+    pub(super) async fn next(&mut self) -> Result<Option<(Bytes, Option<i32>)>, ReadError> {
         while let Some(raw) = self.frames.next().await? {
             let Some(mut frame) = try_decode(&raw.bytes).filter(Frame::is_response) else {
-                return Ok(Some(raw.into_bytes()));
+                return Ok(Some((raw.into_bytes(), None)));
             };
             let Some(slot) = self.upstream.pending.lock().remove(&frame.opaque) else {
                 // A late response to one of weir's own requests must not reach the client.
                 if frame.opaque < 0 {
                     continue;
                 }
-                return Ok(Some(raw.into_bytes()));
+                return Ok(Some((raw.into_bytes(), Some(frame.opaque))));
             };
             if frame.opaque < 0 {
                 self.upstream.connector.report_refusal(&frame);

@@ -95,15 +95,16 @@ impl DelayService {
     pub(super) fn divert(
         &self,
         subscriber: Subscriber<'_>,
+        is_push_consumer: bool,
         message: &Message<'_>,
         disposition: &Disposition,
     ) -> Result<Option<DivertedMessage>, RequestError> {
         let Subscriber { topic, group, .. } = subscriber;
-        let broadcasts = self.broadcasts(group);
-        let diverted = retry::divert(self.policy(), subscriber, broadcasts, message, disposition);
+        let has_retries = is_push_consumer && !self.broadcasts(group);
+        let diverted = retry::divert(self.policy(), subscriber, has_retries, message, disposition);
         let Some((destination, properties)) = diverted else { return Ok(None) };
         match disposition {
-            Disposition::Failed(failure) if destination == Destination::DeadLetter && !broadcasts => {
+            Disposition::Failed(failure) if destination == Destination::DeadLetter && has_retries => {
                 warn!(topic, group, %failure, "the filter failed repeatedly on a message; dead-lettering it");
             }
             Disposition::Unreadable(reason) => {
@@ -209,6 +210,7 @@ fn encode_copy(
 mod tests {
     use weir_broker::queues::QueueOptions;
     use weir_filter::Failure;
+    use weir_filter::group_filters::Selector;
     use weir_store::{Options, Store};
     use weir_types::ClassName;
     use weir_wire::rocketmq::properties;
@@ -231,8 +233,8 @@ mod tests {
                 ("clustering", (Destination::Level(1), "%RETRY%clustering", None)),
                 ("broadcasting", (Destination::DeadLetter, "%DLQ%broadcasting", Some(&*reason))),
             ] {
-                let subscriber = Subscriber { topic: "T", group, class: None };
-                let diverted = delay.divert(subscriber, &message(b"x"), &disposition).unwrap().unwrap();
+                let subscriber = Subscriber { topic: "T", group, selector: Selector::Class(None) };
+                let diverted = delay.divert(subscriber, true, &message(b"x"), &disposition).unwrap().unwrap();
                 let stored = Message::decode(&mut &diverted.message[..]).unwrap();
                 let reason = properties::get(stored.properties, "WEIR_REASON");
                 assert_eq!((diverted.destination, stored.topic, reason), expected);

@@ -1,10 +1,11 @@
 //! Delivery diagnosis for one message and one group, as reported by `weir message why`.
 
+use std::slice::from_ref;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use weir_broker::BrokerError;
-use weir_broker::queues::{Queue, QueueTopic};
+use weir_broker::queues::{Queue, QueueEntry, QueueTopic};
 use weir_filter::{Chain, FilterVersion, Worker};
 use weir_inspect::OutcomeKind::{Accepted, Discarded, Rejected, Rescheduled, Withheld};
 use weir_inspect::{Decision, Diagnosis, Reevaluation};
@@ -15,7 +16,7 @@ use super::Service;
 use super::delay;
 use super::errors::RequestError;
 use super::message_selector::{CompiledExpression, MessageSelector};
-use super::storage::{blocking, now};
+use super::storage::{LocatedEntry, blocking, now};
 use super::verdicts::to_batch_record;
 use crate::evaluate::evaluate;
 use crate::retry_properties::{DLQ_PREFIX, RETRY_PREFIX};
@@ -62,7 +63,7 @@ impl Service {
         })?;
         let locator = stored.queue.locator(stored.offset);
         let (decisions, log_start) = self.options.decisions.find(topic, group, locator);
-        let selector = self.selector(topic, group);
+        let selector = self.selector(topic, group, &stored.bytes);
         let is_unknown = matches!(selector, GroupSelector::Unknown) && log_start.is_none();
         if is_unknown && !self.queues.topics_of(group).contains(topic) {
             return Err(BrokerError::SubscriptionNotFound(format!("{group} of the RocketMQ topic {topic}")));
@@ -74,8 +75,10 @@ impl Service {
             }
             _ => Vec::new(),
         };
+        let located =
+            LocatedEntry { entry: QueueEntry { offset: stored.offset, bytes: stored.bytes }, locator };
         let reevaluation =
-            if reevaluate { Some(self.dry_run(topic, stored.bytes, selector).await?) } else { None };
+            if reevaluate { Some(self.dry_run(topic, located, selector).await?) } else { None };
         Ok(Diagnosis {
             index: None,
             state,
@@ -134,10 +137,15 @@ impl Service {
         self.queues.offset(group, &stored.queue).is_some_and(|committed| committed > stored.offset)
     }
 
-    fn selector(&self, topic: &str, group: &str) -> GroupSelector {
+    /// Returns what decides about a message.
+    fn selector(&self, topic: &str, group: &str, message: &[u8]) -> GroupSelector {
         let subscription = self.groups.subscription(group, topic).ok();
         let class = match subscription.map(|subscription| subscription.for_version(i64::MIN)) {
-            Some(Ok(MessageSelector::Expression(selection))) => return GroupSelector::Expression(selection),
+            Some(Ok(MessageSelector::Expression(selection))) => {
+                let chain =
+                    self.filters.chain_after_expression(topic, group).filter(|_| selection.matches(message));
+                return chain.map_or(GroupSelector::Expression(selection), GroupSelector::Class);
+            }
             Some(Err(error)) => return GroupSelector::Missing(error.remark),
             Some(Ok(MessageSelector::Class(class))) => class,
             None => None,
@@ -220,13 +228,16 @@ impl Service {
     async fn dry_run(
         &self,
         topic: &str,
-        message: Bytes,
+        message: LocatedEntry,
         selector: GroupSelector,
     ) -> Result<Reevaluation, BrokerError> {
         let chain = match selector {
             GroupSelector::Class(chain) => chain,
             GroupSelector::Expression(selection) => {
-                return Ok(Reevaluation::Evaluated(decision_of(&selection, &message), Vec::new()));
+                return Ok(Reevaluation::Evaluated(
+                    decision_of(&selection, &message.entry.bytes),
+                    Vec::new(),
+                ));
             }
             GroupSelector::Missing(reason) => return Ok(Reevaluation::Paused(reason)),
             GroupSelector::Unknown => {
@@ -239,9 +250,9 @@ impl Service {
             let dry_run = |worker: &mut Worker, chain: &_, messages: &weir_types::Messages<'_>, _first| {
                 worker.evaluate_dry_run(chain, messages)
             };
-            match worker
-                .explaining(|worker| evaluate(worker, dry_run, &chain.pin(), &topic, &[&message], limit))
-            {
+            match worker.explaining(|worker| {
+                evaluate(worker, dry_run, &chain.pin(), &topic, from_ref(&message), limit)
+            }) {
                 (Ok((_, verdicts)), explanations) => {
                     to_batch_record(&verdicts, [0]).find(0).map_or(Reevaluation::Deleted, |decision| {
                         Reevaluation::Evaluated(decision, explanations)

@@ -116,8 +116,10 @@ impl From<Refusal> for RequestError {
 
 impl From<GroupError> for RequestError {
     fn from(error: GroupError) -> Self {
-        let is_limited = matches!(error, GroupError::Limited(_));
-        Self::new(if is_limited { ErrorKind::Busy } else { ErrorKind::InvalidRequest }, error.to_string())
+        Self::new(
+            if error.is_busy() { ErrorKind::Busy } else { ErrorKind::InvalidRequest },
+            error.to_string(),
+        )
     }
 }
 

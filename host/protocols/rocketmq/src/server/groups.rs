@@ -14,7 +14,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use weir_types::ClassName;
 use weir_wire::rocketmq::RequestCode;
-use weir_wire::rocketmq::body::{ConsumerData, SubscriptionData};
+use weir_wire::rocketmq::body::{ConsumeType, ConsumerData, SubscriptionData};
 use weir_wire::rocketmq::header::Group as GroupHeader;
 
 use super::errors::{ErrorKind, RequestError};
@@ -258,6 +258,11 @@ impl Groups {
     pub(super) fn members(&self, name: &str) -> Vec<String> {
         let state = self.state.lock();
         state.groups.get(name).map_or_else(Vec::new, |group| group.members.keys().cloned().collect())
+    }
+
+    /// Returns the consumer type of a group's latest heartbeat.
+    pub(super) fn consume_type(&self, name: &str) -> Option<ConsumeType> {
+        Some(self.state.lock().groups.get(name)?.last_heartbeat.as_ref()?.consume_type)
     }
 
     /// Returns the groups that have members and subscribe to a topic. Scans all groups.

@@ -20,7 +20,7 @@ use super::errors::{ErrorKind, RequestError};
 use super::message_selector::CompiledExpression;
 use super::peer::{CLIENT_REQUEST_TIMEOUT, Peer, Response};
 use crate::acl::Requester;
-use crate::class_filter::{register, remark, to_upload};
+use crate::class_filter::{register, remark, run_registration, to_upload};
 use crate::retry_properties::RETRY_PREFIX;
 
 /// Maximum number of groups per client.
@@ -132,12 +132,14 @@ impl Peer {
         let header = RegisterFilterClass::read(&frame.fields)?;
         check_topic_name(&header.topic)?;
         check_group_name(&header.consumer_group)?;
-        let _permit = self.service.registration_permits.acquire().await;
         let (service, declared) = (Arc::clone(&self.service), header.class_crc);
         let upload = to_upload(header, frame.body.clone(), self.id, &requester);
-        let registered = tokio::task::spawn_blocking(move || {
-            register(&service.filters, &service.options.security, &requester, &upload, declared)
-        });
+        let registered = run_registration(
+            &self.service.filters,
+            &self.service.registration_permits,
+            upload,
+            move |upload| register(&service.filters, &service.options.security, &requester, upload, declared),
+        );
         let is_active = registered.await.map_err(|panicked| RequestError::internal(&panicked))??;
         Ok(Response { remark: remark(is_active), ..Response::success() })
     }

@@ -110,8 +110,13 @@ impl Peer {
                 return Err(RequestError::topic_not_found(&pull.topic));
             }
             let scanned = match &pull.selector {
-                MessageSelector::Expression(expression) => self.select(&pull, expression, offset).await?,
-                MessageSelector::Class(class) => self.scan_with_filter(&pull, class.as_ref(), offset).await?,
+                MessageSelector::Expression(expression) => {
+                    match service.filters.chain_after_expression(&pull.topic, &pull.group) {
+                        Some(chain) => self.scan_with_filter(&pull, chain, offset).await?,
+                        None => self.select(&pull, expression, offset).await?,
+                    }
+                }
+                MessageSelector::Class(class) => self.scan_by_class(&pull, class.as_ref(), offset).await?,
             };
             offset = scanned.next;
             if scanned.messages > 0 {
@@ -187,7 +192,7 @@ impl Peer {
         let (max, max_bytes) = (pull.max_messages, pull.max_bytes);
         let (entries, next) = blocking(move || scan(&queue, &expression, from, max, max_bytes)).await?;
         let dispositions = vec![Disposition::Deliver; entries.len()];
-        if !self.collect(pull, None, &mut scanned, entries, dispositions, reservation).await? {
+        if !self.collect(pull, &mut scanned, entries, dispositions, reservation).await? {
             scanned.next = next;
         }
         Ok(scanned)

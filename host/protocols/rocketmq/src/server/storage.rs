@@ -11,12 +11,6 @@ use weir_wire::rocketmq::Message;
 use super::errors::{ErrorKind, RequestError};
 use crate::evaluate::Encoded;
 
-impl Encoded for QueueEntry {
-    fn bytes(&self) -> &Bytes {
-        &self.bytes
-    }
-}
-
 /// Runs disk I/O on a blocking thread.
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BrokerError> + Send + 'static,
@@ -40,6 +34,28 @@ pub(super) fn encode(message: &Message<'_>) -> Result<Bytes, RequestError> {
     let mut out = BytesMut::with_capacity(message.encoded_len());
     message.encode(&mut out)?;
     Ok(out.freeze())
+}
+
+/// A stored message with its physical offset.
+pub(super) struct LocatedEntry {
+    pub(super) entry: QueueEntry,
+    pub(super) locator: i64,
+}
+
+impl LocatedEntry {
+    pub(super) fn all(queue: &Queue, entries: Vec<QueueEntry>) -> Vec<Self> {
+        entries.into_iter().map(|entry| Self { locator: queue.locator(entry.offset), entry }).collect()
+    }
+}
+
+impl Encoded for LocatedEntry {
+    fn bytes(&self) -> &Bytes {
+        &self.entry.bytes
+    }
+
+    fn offsets(&self) -> Option<(i64, i64)> {
+        Some((signed(self.entry.offset), self.locator))
+    }
 }
 
 /// Appends a stored message in wire format, filling in the offsets that were unknown when it was stored.

@@ -33,6 +33,7 @@ pub struct ConsumerList {
 #[serde(rename_all = "camelCase")]
 pub struct ConsumerConnection {
     pub message_model: MessageModel,
+    pub consume_type: Option<ConsumeType>,
 }
 
 /// A queue of a topic on a broker.

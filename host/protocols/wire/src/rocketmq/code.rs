@@ -116,6 +116,8 @@ codes! {
         GetSubscriptionGroupConfig = 352,
         /// The `PullMessage` request of the 5.x lite pull consumer.
         LitePullMessage = 361,
+        PopMessage = 200_050,
+        AckMessage = 200_051,
     }
 }
 
@@ -149,5 +151,7 @@ codes! {
         /// The group's expression is invalid.
         FilterDataNotExist = 27,
         ConsumerNotOnline = 206,
+        /// A POP found no message.
+        PollingTimeout = 210,
     }
 }

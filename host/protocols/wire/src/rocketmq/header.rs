@@ -12,10 +12,12 @@
 )]
 
 mod admin;
+mod pop;
 mod pull;
 mod send;
 
 pub use admin::{Cluster, DeleteGroup, NamedGroup, ProducerGroup, ViewStats};
+pub use pop::{AckMessage, PopMessage, PopResult};
 pub use pull::{PullMessage, PullResult};
 pub use send::{SendMessage, SendResult};
 

@@ -214,6 +214,21 @@ impl<'a> Message<'a> {
         i64_at(bytes, Self::QUEUE_OFFSET_AT)
     }
 
+    /// Reads only the queue ID of an encoded message. Returns `None` if the message is truncated.
+    pub fn queue_id_of(bytes: &[u8]) -> Option<i32> {
+        // The flag is between the two.
+        bytes.get(Self::QUEUE_OFFSET_AT - 8..)?.first_chunk().map(|bytes| i32::from_be_bytes(*bytes))
+    }
+
+    /// Reads only the number of earlier deliveries of an encoded message. Returns `None` if it is truncated.
+    pub fn reconsume_times_of(bytes: &[u8]) -> Option<i32> {
+        let host = if Self::sys_flag_of(bytes)? & sys_flag::STORE_HOST_V6 != 0 { 20 } else { 8 };
+        bytes
+            .get(Self::store_timestamp_at(bytes)? + 8 + host..)?
+            .first_chunk()
+            .map(|it| i32::from_be_bytes(*it))
+    }
+
     /// Reads only the ID of an encoded message. Returns `None` if the message is truncated.
     pub fn id_of(bytes: &[u8]) -> Option<MessageId> {
         let physical_offset = i64_at(bytes, Self::QUEUE_OFFSET_AT + 8)?;

@@ -36,6 +36,8 @@ pub const ORIGIN_MESSAGE_ID: &str = "ORIGIN_MESSAGE_ID";
 pub const REAL_TOPIC: &str = "REAL_TOPIC";
 /// The destination queue of a delayed message.
 pub const REAL_QUEUE_ID: &str = "REAL_QID";
+/// The receipt of a message that was popped from a retry topic.
+pub const POP_RECEIPT: &str = "POP_CK";
 
 /// Iterates over the name-value pairs in order. Skips malformed pairs: a name without a value, an empty
 /// value, or a value that contains [`NAME_END`].

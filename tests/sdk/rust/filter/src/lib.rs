@@ -1,5 +1,6 @@
 //! The conformance filter. `tests/sdk/README.md` specifies it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use weir_plugin_api::{Config, Error, Field, Fields, Message, MessageFilter, Verdict, export, log};
@@ -18,6 +19,11 @@ fn show(value: Option<impl ToString>) -> String {
 
 fn checksum(bytes: &[u8]) -> String {
     format!("{}:{}", bytes.len(), bytes.iter().copied().map(u64::from).sum::<u64>())
+}
+
+fn pairs(all: &BTreeMap<String, String>) -> String {
+    let shown = all.iter().filter(|(name, _)| !["do", "want"].contains(&name.as_str()));
+    Vec::from_iter(shown.map(|(name, value)| format!("{name}={value}"))).join(",")
 }
 
 impl Filter {
@@ -46,6 +52,12 @@ impl Filter {
             "schema-version" => show(message.schema().and_then(|schema| schema.version)),
             "decoded-payload" => show(message.decoded_payload::<Option<i64>>()?),
             "decoded-key" => show(message.decoded_key::<Option<i64>>()?),
+            "properties" => pairs(&message.all_properties()),
+            "subscription-properties" => pairs(&message.all_subscription_properties()),
+            "consumer-properties" => show(message.all_consumer_properties().as_ref().map(pairs)),
+            "rocketmq-message-id" => show(message.rocketmq().map(|it| it.id)),
+            "rocketmq-queue" => show(message.rocketmq().map(|it| it.queue)),
+            "rocketmq-offset" => show(message.rocketmq().map(|it| it.offset)),
             _ => return Ok(Verdict::Reject),
         };
         if message.property("want") != Some(&rendered) {
@@ -77,7 +89,11 @@ impl MessageFilter for Filter {
         .and(Field::Consumer)
         .and(Field::RedeliveryCount)
         .and_role()
-        .and_schema();
+        .and_schema()
+        .and_all_properties()
+        .and_all_subscription_properties()
+        .and_all_consumer_properties()
+        .and_rocketmq();
 
     fn new(config: Self) -> Result<Self, Error> {
         if config.limit < 0 {

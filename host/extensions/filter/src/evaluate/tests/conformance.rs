@@ -100,6 +100,7 @@ fn batch_outcomes(
         subscription: None,
         filters: vec![filter],
         on_failure: policy,
+        all_consumers: false,
         origin: Origin::Rest,
     };
     bindings.put(binding, []).unwrap();

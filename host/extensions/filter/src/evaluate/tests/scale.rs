@@ -74,6 +74,7 @@ fn bind(bindings: &Bindings, topic: &TopicName) {
         subscription: None,
         filters: vec![FilterRef { class: class(), config: None }],
         on_failure: OnFailure::Withhold,
+        all_consumers: false,
         origin: Origin::Rest,
     };
     bindings.put(binding, []).unwrap();

@@ -88,6 +88,7 @@ fn two_chains(control: &Arc<FilterControl>, per_message: Duration) -> [BoundChai
         subscription: None,
         filters: vec![FilterRef { class, config: None }],
         on_failure: OnFailure::Discard,
+        all_consumers: false,
         origin: Origin::Rest,
     };
     bindings.put(binding, []).unwrap();

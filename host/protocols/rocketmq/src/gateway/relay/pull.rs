@@ -15,6 +15,7 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 use weir_filter::Chain;
+use weir_filter::group_filters::Selector;
 use weir_net::GaugeGuard;
 use weir_net::memory::with_guard;
 use weir_types::ClassName;
@@ -56,6 +57,8 @@ struct Pull<'a> {
     header: PullMessage,
     /// The filter class that the consumer names, if known.
     class: Option<ClassName>,
+    /// Whether the consumer subscribes by class. If not, the broker has applied its expression.
+    is_by_class: bool,
     max_messages: usize,
     /// The size limit of the response, except for its first message.
     max_bytes: usize,
@@ -104,14 +107,14 @@ impl Relay {
             (pull.offset_range.1, pull.batch_size) = (hint.end.max(pull.next), hint.batch_size);
         }
         let (topic, group) = (pull.header.topic.clone(), pull.header.consumer_group.clone());
-        let named = self.filter_class(&topic, &group);
+        let named = self.heartbeats.class(&topic, &group);
         // Consumers in one process may share a connection and start at different times.
         let started_at = named.as_ref().map_or(self.connected_at, |(_, since)| self.connected_at.max(*since));
         pull.class = named.map(|(class, _)| class);
         let mut changes = self.gateway.filters.changes();
         loop {
             changes.mark_unchanged();
-            let grace_period = remaining_grace_period(request.version, started_at);
+            let grace_period = remaining_grace_period(&self.gateway.filters, request.version, started_at);
             let chain =
                 self.gateway.filters.chain_for_pull(&topic, &group, pull.class.as_ref(), grace_period);
             let (pause, unfiltered) = match chain {
@@ -160,45 +163,13 @@ impl Relay {
             Ok(fetched) => fetched,
             Err(response) => return ScanResult::Done(response),
         };
-        if let Some(reason) = (self.gateway.options.stale_reason)() {
-            return ScanResult::Done(error_response(pull.request, reason));
-        }
         // The filter may have changed during the long poll.
         let current =
             self.gateway.filters.chain(&pull.header.topic, &pull.header.consumer_group, pull.class.as_ref());
         let Ok(chain) = current else { return ScanResult::Blocked(Duration::ZERO) };
-        let (evaluator, PullMessage { topic, queue_id, .. }) = (&self.gateway.evaluator, &pull.header);
-        if chain.needs_probe()
-            && let Some(probe_messages) = self.fetch_newest(pull).await
-        {
-            // An error here recurs in the evaluation below, which handles it.
-            let _ = evaluator.evaluate(probe, Arc::clone(&chain), topic, probe_messages).await;
-        }
-        let locate = || format!("offset {} of {topic}, queue {queue_id} on {}", pull.next, proxy.broker.0);
-        let evaluated = evaluator.evaluate_pull(&chain, topic, fetched.messages, locate).await;
-        let EvaluatedBatch { messages, dispositions, verdicts } = match evaluated {
-            Ok(Ok(evaluated)) => evaluated,
-            Ok(Err(paused)) => return ScanResult::Blocked(paused.retry_after),
-            Err(panicked) => {
-                let remark = format!("the request was aborted: {panicked}");
-                return ScanResult::Done(error_response(pull.request, remark));
-            }
-        };
-        let passed = dispositions.iter().filter(|disposition| matches!(disposition, Disposition::Deliver));
-        let reached =
-            dispositions.iter().filter(|disposition| !matches!(disposition, Disposition::NotEvaluated));
-        chain.record_pass_rate(passed.count(), reached.count());
         let had_scanned = pull.has_scanned();
-        let applied = self.apply_dispositions(pull, &messages, dispositions, proxy).await;
-        let is_handled =
-            |message: &Bytes| Message::queue_offset_of(message).is_some_and(|offset| offset < pull.next);
-        let (topic, group) = (&pull.header.topic, &pull.header.consumer_group);
-        let handled = &messages[..messages.partition_point(is_handled)];
-        (self.gateway.options.on_verdicts)(topic, group, handled, &verdicts);
-        match applied {
-            Ok(true) => pull.next = pull.next.max(fetched.next),
-            Ok(false) => return ScanResult::Done(self.build_response(pull)),
-            Err(pause) => return ScanResult::Blocked(pause),
+        if let Err(ended) = self.evaluate(pull, &chain, fetched, proxy).await {
+            return ended;
         }
         if !had_scanned && pull.has_scanned() {
             pull.deadline =
@@ -211,6 +182,96 @@ impl Relay {
             pull.prefetch_permit = self.prefetch_permits.try_acquire().ok();
         }
         if pull.is_complete() { ScanResult::Done(self.build_response(pull)) } else { ScanResult::Continue }
+    }
+
+    /// Filters the broker's response to a pull that was forwarded.
+    pub(super) async fn filter_pulled(
+        &self,
+        proxy: &BrokerProxy,
+        request: &Frame,
+        response: Frame,
+        chain: Arc<Chain>,
+    ) -> Frame {
+        let read = || -> Result<_, Box<dyn Error>> {
+            let delta = response.fields.read::<Option<i64>>("offsetDelta")?.unwrap_or(0);
+            Ok((
+                Pull::new(request)?,
+                PullResult::read(&response.fields)?,
+                split_messages(response.body.clone())?,
+                delta,
+            ))
+        };
+        let (mut pull, result, messages, delta) = match read() {
+            Ok(read) => read,
+            Err(error) => {
+                return error_response(request, format!("cannot filter the broker's response: {error}"));
+            }
+        };
+        // The messages of a static topic have the offsets of another queue, which differ from the client's by `delta`.
+        pull.header.queue_offset = pull.header.queue_offset.saturating_sub(delta);
+        (pull.next, pull.offset_range) = (pull.header.queue_offset, (result.min_offset, result.max_offset));
+        pull.fetched.push(response.body);
+        let fetched = FetchedBatch { messages, next: result.next_begin_offset.saturating_sub(delta) };
+        let filtered = match self.evaluate(&mut pull, &chain, fetched, proxy).await {
+            Err(ScanResult::Done(filtered)) => filtered,
+            Err(ScanResult::Blocked(pause)) if !pull.has_scanned() && pull.deadline.is_some() => {
+                pull.fetched.clear();
+                self.closed
+                    .run_until_cancelled(tokio::time::sleep(pause.min(MAX_PROGRESS_REPORT_DELAY)))
+                    .await;
+                self.build_response(&mut pull)
+            }
+            _ => self.build_response(&mut pull),
+        };
+        let mut fields = response.fields;
+        fields.set("nextBeginOffset", pull.next.saturating_add(delta));
+        Frame { fields, ..filtered }
+    }
+
+    /// Evaluates fetched messages and applies their verdicts. Fails if the pull cannot go on after all of them.
+    async fn evaluate(
+        &self,
+        pull: &mut Pull<'_>,
+        chain: &Arc<Chain>,
+        fetched: FetchedBatch,
+        proxy: &BrokerProxy,
+    ) -> Result<(), ScanResult> {
+        if let Some(reason) = (self.gateway.options.stale_reason)() {
+            return Err(ScanResult::Done(error_response(pull.request, reason)));
+        }
+        let (evaluator, PullMessage { topic, queue_id, .. }) = (&self.gateway.evaluator, &pull.header);
+        if chain.needs_probe()
+            && let Some(probe_messages) = self.fetch_newest(pull).await
+        {
+            // An error here recurs in the evaluation below, which handles it.
+            let _ = evaluator.evaluate(probe, Arc::clone(chain), topic, probe_messages).await;
+        }
+        let locate = || format!("offset {} of {topic}, queue {queue_id} on {}", pull.next, proxy.broker.0);
+        let evaluated = evaluator.evaluate_pull(chain, topic, fetched.messages, locate).await;
+        let EvaluatedBatch { messages, dispositions, verdicts } = match evaluated {
+            Ok(Ok(evaluated)) => evaluated,
+            Ok(Err(paused)) => return Err(ScanResult::Blocked(paused.retry_after)),
+            Err(panicked) => {
+                let remark = format!("the request was aborted: {panicked}");
+                return Err(ScanResult::Done(error_response(pull.request, remark)));
+            }
+        };
+        let passed = dispositions.iter().filter(|disposition| matches!(disposition, Disposition::Deliver));
+        let reached =
+            dispositions.iter().filter(|disposition| !matches!(disposition, Disposition::NotEvaluated));
+        chain.record_pass_rate(passed.count(), reached.count());
+        let applied = self.apply_dispositions(pull, &messages, dispositions, proxy).await;
+        let is_handled =
+            |message: &Bytes| Message::queue_offset_of(message).is_some_and(|offset| offset < pull.next);
+        let (topic, group) = (&pull.header.topic, &pull.header.consumer_group);
+        let handled = &messages[..messages.partition_point(is_handled)];
+        (self.gateway.options.on_verdicts)(topic, group, handled, &verdicts);
+        match applied {
+            Ok(true) => pull.next = pull.next.max(fetched.next),
+            Ok(false) => return Err(ScanResult::Done(self.build_response(pull))),
+            Err(pause) => return Err(ScanResult::Blocked(pause)),
+        }
+        Ok(())
     }
 
     /// Fetches the last known message of the queue and any newer ones, as probe messages. Returns `None` if
@@ -299,8 +360,10 @@ impl Relay {
         let is_undecided = |disposition: &Disposition| {
             matches!(disposition, Disposition::Reschedule(_) | Disposition::Failed(_))
         };
-        let broadcasts = dispositions.iter().any(is_undecided) && proxy.broadcasts(group).await;
-        let subscriber = Subscriber { topic, group, class: pull.class.as_ref() };
+        let selector =
+            if pull.is_by_class { Selector::Class(pull.class.as_ref()) } else { Selector::Expression };
+        let subscriber = Subscriber { topic, group, selector };
+        let has_retries = dispositions.iter().any(is_undecided) && proxy.has_retries(subscriber).await;
         for (message, disposition) in messages.iter().zip(dispositions) {
             if pull.messages >= pull.max_messages {
                 return Ok(false);
@@ -319,7 +382,7 @@ impl Relay {
                 Disposition::FilterOut => Ok(()),
                 Disposition::NotEvaluated => return Err(Duration::ZERO),
                 Disposition::Reschedule(_) | Disposition::Failed(_) | Disposition::Unreadable(_) => {
-                    self.gateway.divert(proxy, subscriber, broadcasts, message, &disposition).await
+                    self.gateway.divert(proxy, subscriber, has_retries, message, &disposition).await
                 }
             };
             if let Err(reason) = result {
@@ -361,6 +424,7 @@ impl<'a> Pull<'a> {
         Ok(Self {
             request,
             class: None,
+            is_by_class: header.has(PullMessage::CLASS_FILTER),
             max_messages: max_messages(&header)?,
             max_bytes: header.max_bytes(MAX_BYTES),
             fetched: Vec::new(),

@@ -17,11 +17,9 @@ use crate::gateway::broker_proxies::BrokerProxy;
 use crate::gateway::upstream::{RequestError, Upstream};
 use crate::retry::Subscriber;
 use crate::retry_properties::{
-    GATEWAY_GROUP as GROUP, GATEWAY_RETRY_TOPIC, RETRY_PREFIX, strip, with_property, without_all,
+    GATEWAY_GROUP as GROUP, GATEWAY_RETRY_TOPIC, GROUP as GROUP_PROPERTY, RETRY_PREFIX, strip, with_property,
+    without_all,
 };
-
-/// Property that names the group whose filter must evaluate the message again.
-pub(super) const GROUP_PROPERTY: &str = "WEIR_GROUP";
 
 /// Timeout for a broker request other than a long poll.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -176,15 +174,18 @@ impl BrokerProxy {
         Ok(locked.is_ok_and(|response| !response.locked.is_empty()))
     }
 
-    /// Returns whether the group uses broadcasting, as its members reported to the broker.
-    pub(in crate::gateway) async fn broadcasts(&self, group: &str) -> bool {
-        let Some(upstream) = self.session() else { return false };
-        let header = Group { consumer_group: group.to_owned() };
-        let response = call(&upstream, RequestCode::GetConsumerConnectionList, header.write()).await;
+    /// Returns whether a subscriber reads its group's retry topic, from what the members reported to the broker.
+    pub(in crate::gateway) async fn has_retries(&self, subscriber: Subscriber<'_>) -> bool {
+        let describe = async {
+            let header = Group { consumer_group: subscriber.group.to_owned() };
+            let response =
+                call(&*self.session()?, RequestCode::GetConsumerConnectionList, header.write()).await;
+            from_body::<ConsumerConnection>(&response.ok()?.body).ok()
+        };
         // Without an answer, the group has no member at this broker. Assume clustering, which is the default.
-        let connections =
-            response.ok().and_then(|response| from_body::<ConsumerConnection>(&response.body).ok());
-        connections.is_some_and(|connections| connections.message_model == MessageModel::Broadcasting)
+        let members = describe.await;
+        let broadcasts = members.as_ref().is_some_and(|it| it.message_model == MessageModel::Broadcasting);
+        !broadcasts && subscriber.is_push_consumer(members.and_then(|it| it.consume_type))
     }
 }
 

@@ -72,7 +72,7 @@ async fn routes_responses_to_callers_and_forwards_other_frames() {
     })
     .await;
     let forwarded = tokio::spawn(async move {
-        let first = upstream_reader.next().await.unwrap();
+        let first = upstream_reader.next().await.unwrap().map(|(bytes, _)| bytes);
         let _end = upstream_reader.next().await;
         first
     });

@@ -21,7 +21,7 @@ use super::super::groups::Subscription;
 use super::super::storage::{blocking, encode, now};
 use super::{GROUP, TOPIC, encode_copy, timer};
 use crate::evaluate::Disposition;
-use crate::retry::Subscriber;
+use crate::retry::{Subscriber, selector_of};
 use crate::retry_properties::{CLASS, EVALUATED_TOPIC, GATEWAY_RETRY_TOPIC, RETRY_PREFIX, origin, strip};
 
 /// Maximum number of messages, and of bytes, per read.
@@ -216,13 +216,14 @@ impl Service {
         // If the consumers have disconnected, use the class that was stored with the message.
         let stored_class = || ClassName::new(properties::get(message.properties, CLASS)?).ok();
         let class = class.or_else(stored_class);
-        let subscriber = Subscriber { group, topic, class: class.as_ref() };
+        let subscriber =
+            Subscriber { group, topic, selector: selector_of(message.properties, class.as_ref()) };
         let record = |verdicts: &_| {
             if let Some(origin) = origin(message.properties) {
                 self.record(topic, group, verdicts, message.store_host, [origin]);
             }
         };
-        let disposition = match self.filters.chain(topic, group, subscriber.class) {
+        let disposition = match self.filters.chain_for(topic, group, subscriber.selector) {
             // Like the group's pulls, the message waits until the group has a filter.
             Err(_) => Disposition::NotEvaluated,
             Ok(chain) => self.evaluator.reevaluate(chain, topic, stored, record).await?,
@@ -231,7 +232,7 @@ impl Service {
             let properties = strip(message.properties);
             return encode_copy(&message, message.topic, &properties, message.reconsume_times).map(Some);
         }
-        let diverted = self.delay.divert(subscriber, &message, &disposition)?;
+        let diverted = self.delay.divert(subscriber, true, &message, &disposition)?;
         self.store_diverted(group, Vec::from_iter(diverted)).await.map(|()| None)
     }
 

@@ -2,8 +2,8 @@
 
 use bytes::BytesMut;
 use weir_broker::queues::QueueEntry;
+use weir_filter::group_filters::Selector;
 use weir_net::memory::Reservation;
-use weir_types::ClassName;
 use weir_wire::rocketmq::{Message, legacy};
 
 use super::{BlockReason, Pull};
@@ -11,6 +11,7 @@ use crate::evaluate::Disposition;
 use crate::retry::Subscriber;
 use crate::retry_properties::{DLQ_PREFIX, GATEWAY_GROUP};
 use crate::server::errors::RequestError;
+use crate::server::message_selector::MessageSelector;
 use crate::server::peer::Peer;
 use crate::server::storage::{append_message, signed};
 
@@ -64,12 +65,10 @@ impl Peer {
     /// Applies the dispositions in order: appends accepted messages, diverts rescheduled and failed ones, and
     /// skips the rest. Returns whether the response is full or a message must stay in its queue for now.
     ///
-    /// `class` is the filter class that the consumer names. `reservation` covers the read that returned the
-    /// entries.
+    /// `reservation` covers the read that returned the entries.
     pub(super) async fn collect(
         &self,
         pull: &Pull,
-        class: Option<&ClassName>,
         scan: &mut ScanResult,
         entries: Vec<QueueEntry>,
         dispositions: Vec<Disposition>,
@@ -84,7 +83,11 @@ impl Peer {
             let limit = service.evaluator.max_decompressed_size;
             messages = service.decompress(move || convert(messages, version, max, max_bytes, limit)).await?;
         }
-        let subscriber = Subscriber { group: &pull.group, topic: &pull.topic, class };
+        let selector = match &pull.selector {
+            MessageSelector::Class(class) => Selector::Class(class.as_ref()),
+            MessageSelector::Expression(_) => Selector::Expression,
+        };
+        let subscriber = Subscriber { group: &pull.group, topic: &pull.topic, selector };
         let (mut diverted, mut is_complete, before) = (Vec::new(), false, scan.body.len());
         for (entry, disposition) in messages {
             match disposition {
@@ -105,7 +108,14 @@ impl Peer {
                         physical_offset: pull.queue.locator(entry.offset),
                         ..Message::decode(&mut &entry.bytes[..])?
                     };
-                    diverted.extend(service.delay.divert(subscriber, &message, &disposition)?);
+                    let is_push_consumer =
+                        subscriber.is_push_consumer(service.groups.consume_type(&pull.group));
+                    diverted.extend(service.delay.divert(
+                        subscriber,
+                        is_push_consumer,
+                        &message,
+                        &disposition,
+                    )?);
                 }
             }
             if !is_complete {

@@ -1,7 +1,10 @@
-//! The scan of a pull that subscribes by class: messages are evaluated with the group's filter.
+//! The scan of a pull that subscribes by class, or whose group has a binding for all consumers: messages are
+//! evaluated with the group's filter.
 
+use std::sync::Arc;
 use std::time::Instant;
 
+use weir_filter::Chain;
 use weir_types::ClassName;
 use weir_wire::rocketmq::Message;
 
@@ -9,10 +12,11 @@ use super::collect::ScanResult;
 use super::{BlockReason, Pull};
 use crate::class_filter::remaining_grace_period;
 use crate::evaluate::{EvaluatedBatch, probe};
-use crate::pull::{MAX_SCAN_TIME, MAX_SCANNED};
+use crate::pull::{MAX_BYTES, MAX_SCAN_TIME, MAX_SCANNED};
 use crate::server::errors::RequestError;
+use crate::server::message_selector::MessageSelector;
 use crate::server::peer::Peer;
-use crate::server::storage::blocking;
+use crate::server::storage::{LocatedEntry, blocking};
 
 /// Maximum number of messages per filter call.
 const MAX_BATCH_MESSAGES: usize = 1_024;
@@ -21,28 +25,36 @@ const MAX_BATCH_MESSAGES: usize = 1_024;
 const MAX_BATCH_BYTES: usize = 4 * 1024 * 1024;
 
 impl Peer {
-    /// Scans the queue from offset `from`, like a pull with an expression, and evaluates the messages with
-    /// the group's filter.
-    pub(super) async fn scan_with_filter(
+    /// Scans the queue from offset `from` with the filter of a consumer that names a class.
+    pub(super) async fn scan_by_class(
         &self,
         pull: &Pull,
         class: Option<&ClassName>,
         from: u64,
     ) -> Result<ScanResult, RequestError> {
         let service = &self.service;
-        let mut scan = ScanResult::from(from);
         // Consumers in one process may share a connection and start at different times.
         let subscription = service.groups.subscription(&pull.group, &pull.topic);
         let started_at =
             subscription.map_or(self.connected_at, |subscription| subscription.since.max(self.connected_at));
-        let grace_period = remaining_grace_period(pull.version, started_at);
-        let chain = match service.filters.chain_for_pull(&pull.topic, &pull.group, class, grace_period) {
-            Ok(chain) => chain,
-            Err(unfiltered) => {
-                scan.blocked = Some(BlockReason::Unfiltered(unfiltered));
-                return Ok(scan);
-            }
-        };
+        let grace_period = remaining_grace_period(&service.filters, pull.version, started_at);
+        match service.filters.chain_for_pull(&pull.topic, &pull.group, class, grace_period) {
+            Ok(chain) => self.scan_with_filter(pull, chain, from).await,
+            Err(unfiltered) => Ok(ScanResult {
+                blocked: Some(BlockReason::Unfiltered(unfiltered)),
+                ..ScanResult::from(from)
+            }),
+        }
+    }
+
+    /// Scans the queue from offset `from`, and evaluates the messages that the pull's expression selects, or all.
+    pub(super) async fn scan_with_filter(
+        &self,
+        pull: &Pull,
+        chain: Arc<Chain>,
+        from: u64,
+    ) -> Result<ScanResult, RequestError> {
+        let (service, mut scan) = (&self.service, ScanResult::from(from));
         let start = Instant::now();
         // Messages that are evaluated but not sent are evaluated again by the next pull. Start with the
         // smallest batch that may suffice, and grow it if it does not.
@@ -57,8 +69,19 @@ impl Peer {
                 if scan.messages == 0 { Some(self.reserve_read().await?) } else { self.try_reserve_read() };
             let Some(mut reservation) = reservation else { break };
             let (queue, at) = (pull.queue.clone(), scan.next);
-            let entries = blocking(move || queue.read(at, batch_size, MAX_BATCH_BYTES)).await?;
-            let Some(first) = entries.first().map(|entry| entry.offset) else { break };
+            // The second value is the offset after the messages that an expression has skipped.
+            let (entries, skipped_to) = match pull.selector.clone() {
+                MessageSelector::Class(_) => {
+                    (blocking(move || queue.read(at, batch_size, MAX_BATCH_BYTES)).await?, at)
+                }
+                MessageSelector::Expression(expression) => {
+                    blocking(move || super::scan(&queue, &expression, at, batch_size, MAX_BYTES)).await?
+                }
+            };
+            let Some(first) = entries.first().map(|entry| entry.offset) else {
+                scan.next = skipped_to;
+                break;
+            };
             if !entries.iter().any(|entry| pull.needs_conversion(entry)) {
                 // Release the excess now, because the filter may be slow.
                 reservation.shrink(entries.iter().map(|entry| entry.bytes.len()).sum());
@@ -67,10 +90,12 @@ impl Peer {
                 let queue = pull.queue.clone();
                 let newest =
                     blocking(move || queue.read(queue.end().saturating_sub(1), 1, MAX_BATCH_BYTES)).await?;
+                let newest = LocatedEntry::all(&pull.queue, newest);
                 // An error here recurs in the evaluation below, which handles it.
                 let _ = service.evaluator.evaluate(probe, chain.clone(), &pull.topic, newest).await;
             }
             let locate = || format!("offset {first} of {}, queue {}", pull.topic, pull.queue_id);
+            let entries = LocatedEntry::all(&pull.queue, entries);
             let evaluated = service.evaluator.evaluate_pull(&chain, &pull.topic, entries, locate).await?;
             let EvaluatedBatch { messages, dispositions, verdicts } = match evaluated {
                 Ok(evaluated) => evaluated,
@@ -79,11 +104,16 @@ impl Peer {
                     return Ok(scan);
                 }
             };
-            let store_host = Message::id_of(&messages[0].bytes).map_or(self.store_host(), |id| id.store_host);
-            let has_enough =
-                self.collect(pull, class, &mut scan, messages, dispositions, reservation).await?;
+            let entries = Vec::from_iter(messages.into_iter().map(|located| located.entry));
+            let store_host = Message::id_of(&entries[0].bytes).map_or(self.store_host(), |id| id.store_host);
+            let offsets = Vec::from_iter(entries.iter().map(|entry| entry.offset));
+            let has_enough = self.collect(pull, &mut scan, entries, dispositions, reservation).await?;
+            if !has_enough {
+                scan.next = scan.next.max(skipped_to);
+            }
             // Record only the handled messages. The next pull evaluates the rest again.
-            let handled = (first..scan.next).map(|offset| pull.queue.locator(offset));
+            let handled = offsets.into_iter().take_while(|offset| *offset < scan.next);
+            let handled = handled.map(|offset| pull.queue.locator(offset));
             service.record(&pull.topic, &pull.group, &verdicts, store_host, handled);
             let n = usize::try_from(scan.next - from).unwrap_or(usize::MAX);
             chain.record_pass_rate(scan.messages, n);

@@ -72,7 +72,7 @@ impl<'de> Deserialize<'de> for MessageModel {
     }
 }
 
-/// The consumer type, push or pull. The broker only reports it to admin tools.
+/// The consumer type, push or pull.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub enum ConsumeType {
     /// The application fetches messages.
@@ -87,7 +87,7 @@ pub enum ConsumeType {
 impl<'de> Deserialize<'de> for ConsumeType {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let values = [("CONSUME_ACTIVELY", Self::Pull), ("CONSUME_PASSIVELY", Self::Push)];
-        // The value is only displayed, so an unknown one must not keep a consumer out of its group.
+        // An unknown value must not keep a consumer out of its group.
         Ok(Scalar::deserialize(deserializer)?.one_of("consumeType", &values).unwrap_or_default())
     }
 }

@@ -1,0 +1,271 @@
+//! The choice of filters for the consumers of a group.
+//!
+//! A consumer that names a class gets the first of these: the filter that the group registered, the installed
+//! extension of that name, the group's binding. While there is none, nothing is delivered. A binding for all consumers
+//! always applies, after the consumer's own class or expression.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tracing::warn;
+use weir_registry::{MAX_GROUPS, Unavailable};
+use weir_types::{ClassName, Kind, Scope};
+
+use super::{BuildError, GroupFilters, MEMBER_TIMEOUT, tenant_class_reason};
+use crate::binding::{Binding, FilterRef, OnFailure, Origin, Target};
+use crate::chain::{Chain, LinkedBinding};
+
+const NOT_UPLOADED: &str = "its consumers have not uploaded one yet";
+
+/// How a consumer selects its messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Selector<'a> {
+    /// By a filter class, whose name may not be known yet.
+    Class(Option<&'a ClassName>),
+    /// By tags or an SQL92 expression, which the broker applies.
+    Expression,
+}
+
+/// A group has no filter, so nothing is delivered to it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("no filter is available for {group}: {reason}")]
+pub struct NoGroupFilter {
+    /// `topic@group`.
+    pub group: String,
+    /// The cause, as far as it is known.
+    pub reason: String,
+    /// A delay after which a filter may apply even if nothing changes.
+    pub retry_after: Option<Duration>,
+}
+
+/// What has been selected and logged for each `topic@group`. The locks are held briefly.
+#[derive(Default)]
+pub(super) struct Selections {
+    /// The flag is set for the chain of consumers with an expression.
+    chains: Mutex<HashMap<(String, bool), CachedChain>>,
+    /// Missing classes that have been logged.
+    missing: Mutex<HashMap<String, ClassName>>,
+    /// Bindings whose bypass has been logged.
+    bypassed: Mutex<HashMap<String, Arc<Binding>>>,
+}
+
+/// A cached chain and the inputs that selected it.
+struct CachedChain {
+    generations: (u64, u64),
+    named: Option<ClassName>,
+    chain: Arc<Chain>,
+}
+
+impl GroupFilters {
+    /// Returns the chain for a group on a topic. `named` is the class that its consumers specify, if known.
+    ///
+    /// Costs two atomic loads and a lookup while nothing changes.
+    ///
+    /// # Errors
+    /// If the group has no filter. Delivery must wait.
+    pub fn chain(
+        &self,
+        topic: &str,
+        group: &str,
+        named: Option<&ClassName>,
+    ) -> Result<Arc<Chain>, NoGroupFilter> {
+        let name = format!("{topic}@{group}");
+        if let Some(builds) = &self.builds
+            && builds.sends_source(&name)
+            && !self.has_registration(topic, group)
+        {
+            let rejection = self.rejection(&name).filter(|_| !builds.is_building(&name));
+            let reason = rejection.unwrap_or_else(|| BuildError::InProgress.to_string());
+            return Err(NoGroupFilter { group: name, reason, retry_after: Some(MEMBER_TIMEOUT) });
+        }
+        self.cached(topic, group, Selector::Class(named), || self.for_class(topic, group, named))
+    }
+
+    /// Like [`chain`](Self::chain), for a pull from a consumer that uploads its filter. `upload_wait` is the
+    /// time for which the upload may still arrive. Until then, only the group's own registration applies.
+    ///
+    /// # Errors
+    /// If the group has no filter yet. Delivery must wait.
+    pub fn chain_for_pull(
+        &self,
+        topic: &str,
+        group: &str,
+        named: Option<&ClassName>,
+        upload_wait: Option<Duration>,
+    ) -> Result<Arc<Chain>, NoGroupFilter> {
+        if upload_wait.is_some() && !self.has_registration(topic, group) {
+            let (group, reason) = (format!("{topic}@{group}"), NOT_UPLOADED.to_owned());
+            return Err(NoGroupFilter { group, reason, retry_after: upload_wait });
+        }
+        self.chain(topic, group, named)
+    }
+
+    /// Returns the chain that applies after a consumer's tags or SQL92 expression, if the group's binding covers all
+    /// consumers.
+    pub fn chain_after_expression(&self, topic: &str, group: &str) -> Option<Arc<Chain>> {
+        let name = format!("{topic}@{group}");
+        let (binding, _) = self.bindings.for_group(&name)?;
+        if !binding.all_consumers {
+            self.log_bypass(&name, &binding, "tags or an SQL92 expression");
+            return None;
+        }
+        let select = || self.bindings.for_group(&name).map(|bound| (bound, Scope::Installed)).ok_or(());
+        self.cached(topic, group, Selector::Expression, select).ok()
+    }
+
+    /// Returns the chain for either kind of consumer, or `None` if its expression alone decides.
+    ///
+    /// # Errors
+    /// As [`chain`](Self::chain).
+    pub fn chain_for(
+        &self,
+        topic: &str,
+        group: &str,
+        selector: Selector<'_>,
+    ) -> Result<Option<Arc<Chain>>, NoGroupFilter> {
+        match selector {
+            Selector::Class(named) => self.chain(topic, group, named).map(Some),
+            Selector::Expression => Ok(self.chain_after_expression(topic, group)),
+        }
+    }
+
+    /// Returns whether a class of this name is the group's own, or is installed for it.
+    pub fn knows_class(&self, topic: &str, group: &str, class: &ClassName) -> bool {
+        let own = self.extensions().group_registration(&Scope::of_group(topic, group));
+        own.is_some_and(|own| own.key.class == *class) || self.is_installed(class)
+    }
+
+    /// `select` returns the filters, and the scope in which the first one is looked up.
+    fn cached<E>(
+        &self,
+        topic: &str,
+        group: &str,
+        selector: Selector<'_>,
+        select: impl FnOnce() -> Result<(LinkedBinding, Scope), E>,
+    ) -> Result<Arc<Chain>, E> {
+        // Read the generations first, so that the next call detects a concurrent change.
+        let generations = self.bindings.generations();
+        let key = (format!("{topic}@{group}"), selector == Selector::Expression);
+        let named = if let Selector::Class(named) = selector { named } else { None };
+        let is_current =
+            |cached: &&CachedChain| cached.generations == generations && cached.named.as_ref() == named;
+        if let Some(cached) = self.selections.chains.lock().get(&key).filter(is_current) {
+            return Ok(Arc::clone(&cached.chain));
+        }
+        let ((binding, entry), scope) = select()?;
+        let mut chains = self.selections.chains.lock();
+        let is_same = |CachedChain { chain, .. }: &&CachedChain| {
+            **chain.binding() == *binding && chain.scope == scope && chain.is_bound()
+        };
+        let chain = match chains.get(&key).filter(is_same) {
+            // Reuse the chain to keep its circuit breaker state.
+            Some(cached) => Arc::clone(&cached.chain),
+            None => {
+                let log_context = format!("RocketMQ topic {topic}, group {group}");
+                let mut chain =
+                    Chain::new((binding, entry), self.bindings.shadows(), scope, group, &log_context);
+                chain.rocketmq_format = self.bindings.payload_rules().rocketmq_format(topic);
+                self.bindings.live.add((Target::Group(key.0.clone()), String::new()), chain)
+            }
+        };
+        if chains.len() >= MAX_GROUPS && !chains.contains_key(&key) {
+            // Chains are rebuilt on demand.
+            chains.clear();
+        }
+        chains.insert(key, CachedChain { generations, named: named.cloned(), chain: Arc::clone(&chain) });
+        Ok(chain)
+    }
+
+    fn for_class(
+        &self,
+        topic: &str,
+        group: &str,
+        named: Option<&ClassName>,
+    ) -> Result<(LinkedBinding, Scope), NoGroupFilter> {
+        let (scope, name) = (Scope::of_group(topic, group), format!("{topic}@{group}"));
+        let bound = self.bindings.for_group(&name);
+        let covering = bound.as_ref().filter(|(binding, _)| binding.all_consumers);
+        // The binding may give the installed class a configuration, which is then the only one.
+        let is_bound =
+            |class: &ClassName| covering.iter().any(|(it, _)| it.filters.iter().any(|it| it.class == *class));
+        let own = self.extensions().group_registration(&scope).map(|own| own.key.class);
+        let own = own.or_else(|| named.filter(|class| self.is_installed(class) && !is_bound(class)).cloned());
+        let Some(class) = own else {
+            return bound.map(|bound| (bound, Scope::Installed)).ok_or_else(|| self.no_filter(name, named));
+        };
+        let own = FilterRef { class, config: None };
+        if let Some((binding, entry)) = covering {
+            let filters = [own].into_iter().chain(binding.filters.iter().cloned()).collect();
+            return Ok(((Arc::new(Binding { filters, ..Binding::clone(binding) }), entry.clone()), scope));
+        }
+        if let Some((binding, _)) = &bound {
+            self.log_bypass(&name, binding, "a class that is uploaded or installed");
+        }
+        let binding = Binding {
+            target: Target::Group(name),
+            subscription: None,
+            filters: vec![own],
+            on_failure: OnFailure::Withhold,
+            all_consumers: false,
+            origin: Origin::Rest,
+        };
+        Ok(((Arc::new(binding), None), scope))
+    }
+
+    /// A tenant's class is not for RocketMQ groups.
+    fn is_installed(&self, class: &ClassName) -> bool {
+        let status = self.extensions().check_available(class, Kind::Filter, None);
+        class.tenant().is_none() && !matches!(status, Err(Unavailable::Missing { .. }))
+    }
+
+    fn rejection(&self, name: &str) -> Option<String> {
+        let rejections = self.rejections.lock();
+        rejections.get(name).map(|it| format!("the upload from its consumers was rejected: {}", it.reason))
+    }
+
+    fn no_filter(&self, name: String, named: Option<&ClassName>) -> NoGroupFilter {
+        let reason = match (self.rejection(&name), named) {
+            (Some(rejection), _) => rejection,
+            (None, Some(class)) => {
+                self.log_missing_class(&name, class);
+                match class.tenant() {
+                    Some(_) => tenant_class_reason(class),
+                    None => format!("{NOT_UPLOADED}, and the class they specify, {class}, is not installed"),
+                }
+            }
+            (None, None) => NOT_UPLOADED.to_owned(),
+        };
+        NoGroupFilter { group: name, reason, retry_after: None }
+    }
+
+    /// Logs once per group that the class its consumers specify is missing. The consumers get no error and
+    /// keep waiting.
+    fn log_missing_class(&self, name: &str, class: &ClassName) {
+        let mut missing = self.selections.missing.lock();
+        if missing.get(name) == Some(class) || missing.len() >= MAX_GROUPS {
+            return;
+        }
+        missing.insert(name.to_owned(), class.clone());
+        warn!(group = name, %class, "delivery to the group is paused: the filter class that its consumers specify is not \
+             installed for everyone");
+    }
+
+    /// Logs once per binding that it does not apply to a consumer.
+    fn log_bypass(&self, name: &str, binding: &Arc<Binding>, selects_by: &str) {
+        let mut bypassed = self.selections.bypassed.lock();
+        if bypassed.get(name).is_some_and(|logged| Arc::ptr_eq(logged, binding)) {
+            return;
+        }
+        if bypassed.len() >= MAX_GROUPS {
+            bypassed.clear();
+        }
+        bypassed.insert(name.to_owned(), Arc::clone(binding));
+        warn!(
+            group = name,
+            "a consumer bypasses the group's binding, because it subscribes with {selects_by}; bind with \
+             --all-consumers to cover it"
+        );
+    }
+}

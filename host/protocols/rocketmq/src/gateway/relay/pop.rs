@@ -1,0 +1,254 @@
+//! Filtered POP. weir pops for the consumer, acknowledges the messages that the filters reject, and passes on the rest.
+//!
+//! A message without a verdict is dead-lettered at once. If it were left to reappear, the broker would count that as a
+//! failed delivery, and a client drops a message with too many of those. For the same reason, weir pops nothing while
+//! the filters cannot be called.
+
+mod popped;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+use weir_filter::group_filters::Selector;
+use weir_filter::{Chain, OnFailure, Worker};
+use weir_net::memory::with_guard;
+use weir_types::ClassName;
+use weir_wire::rocketmq::header::{Header, PopMessage};
+use weir_wire::rocketmq::{Frame, RequestCode, ResponseCode};
+
+use self::popped::Popped;
+use super::{Relay, error_response};
+use crate::class_filter::remaining_grace_period;
+use crate::evaluate::Disposition;
+use crate::gateway::broker_proxies::BrokerProxy;
+use crate::retry::Subscriber;
+
+/// Time allowed for a broker response beyond the long-poll timeout, and for an acknowledgement.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Cap on the requested long-poll timeout.
+const MAX_POLL_TIME: Duration = Duration::from_secs(60);
+
+/// Interval at which a POP checks whether its filters can be called again.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Time within which a consumer sends a heartbeat on a new connection.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(35);
+
+/// What applies to a POP at the moment.
+enum Filters {
+    /// The chain, if there is one, and the class that the consumer names.
+    Ready(Option<Arc<Chain>>, Option<ClassName>),
+    /// The reason why nothing can be popped yet.
+    Blocked(String),
+}
+
+impl Relay {
+    /// Returns whether a POP needs more than forwarding.
+    pub(super) fn filters_pop(&self, request: &Frame) -> bool {
+        let Ok(header) = PopMessage::read(&request.fields) else { return false };
+        let PopMessage { topic, consumer_group: group, .. } = &header;
+        self.heartbeats.class(topic, group).is_some()
+            || self.may_name_class(&header)
+            || self.gateway.filters.chain_after_expression(topic, group).is_some()
+    }
+
+    /// Returns whether the expression may be a class that a heartbeat has yet to name. As a tag it would match nothing,
+    /// and the broker would skip every message.
+    fn may_name_class(&self, PopMessage { topic, consumer_group, expression, .. }: &PopMessage) -> bool {
+        let is_class = |class: ClassName| {
+            class.as_str().rsplit_once('.').is_some_and(|(_, name)| name.starts_with(char::is_uppercase))
+                || self.gateway.filters.knows_class(topic, consumer_group, &class)
+        };
+        !self.heartbeats.has_arrived()
+            && self.connected_at.elapsed() < HEARTBEAT_TIMEOUT
+            && expression.as_deref().and_then(|name| ClassName::new(name).ok()).is_some_and(is_class)
+    }
+
+    /// Serves a POP. `response` is set if the request has been forwarded, and has popped these messages.
+    pub(super) async fn pop(&self, proxy: &BrokerProxy, request: &Frame, response: Option<Frame>) -> Frame {
+        let served = self.closed.run_until_cancelled(self.serve_pop(proxy, request, response)).await;
+        let served = served.unwrap_or_else(|| Err("the connection is being closed".to_owned()));
+        served.unwrap_or_else(|remark| error_response(request, remark))
+    }
+
+    async fn serve_pop(
+        &self,
+        proxy: &BrokerProxy,
+        request: &Frame,
+        mut forwarded: Option<Frame>,
+    ) -> Result<Frame, String> {
+        let header = PopMessage::read(&request.fields).map_err(|error| error.to_string())?;
+        let poll_time = Duration::from_millis(header.poll_time.try_into().unwrap_or(0)).min(MAX_POLL_TIME);
+        let deadline = Instant::now() + if forwarded.is_some() { Duration::ZERO } else { poll_time };
+        loop {
+            let response = match forwarded.take() {
+                Some(response) => response,
+                None => {
+                    let class = self.wait_for_filters(request, &header, deadline).await?;
+                    self.pop_upstream(request, &header, class.is_some(), deadline).await?
+                }
+            };
+            if response.code != ResponseCode::Success.number() {
+                return Ok(Frame { opaque: request.opaque, ..response });
+            }
+            let popped = Popped::new(&header, &proxy.broker.0, &response);
+            let popped = popped.map_err(|error| format!("invalid response from the broker: {error}"))?;
+            let accepted = self.decide(proxy, request, &header, &popped).await?;
+            let (result, mut fields) = (popped.result_for(&accepted), response.fields);
+            fields.set_all(&result.write());
+            if accepted.is_empty() && Instant::now() < deadline {
+                continue;
+            }
+            let body = Vec::from_iter(accepted.iter().map(|index| &popped.messages[*index][..])).concat();
+            self.gateway.options.metrics.delivered_messages.inc_by(accepted.len() as u64);
+            self.gateway.options.metrics.delivered_bytes.inc_by(body.len() as u64);
+            let code = if accepted.is_empty() { ResponseCode::PollingTimeout } else { ResponseCode::Success };
+            let body = with_guard(Bytes::from(body), response.body);
+            return Ok(Frame { fields, body, ..request.response(code, response.remark) });
+        }
+    }
+
+    /// Sends the client's request. The broker ends the long poll at the time that is in it, so it can be repeated.
+    async fn pop_upstream(
+        &self,
+        request: &Frame,
+        header: &PopMessage,
+        is_by_class: bool,
+        deadline: Instant,
+    ) -> Result<Frame, String> {
+        let timeout = deadline.saturating_duration_since(Instant::now()) + RESPONSE_TIMEOUT;
+        let response = async {
+            if !is_by_class {
+                return self.upstream.call(request, timeout).await;
+            }
+            let (mut request, mut header) = (request.clone(), header.clone());
+            (header.expression_type, header.expression) = (Some("TAG".to_owned()), Some("*".to_owned()));
+            request.fields.set_all(&header.write());
+            self.upstream.send_own(&mut request, false).await?.response(timeout).await
+        };
+        response.await.map_err(|error| format!("the broker request failed: {error}"))
+    }
+
+    /// Returns the class that the consumer names, once the filters can be called.
+    async fn wait_for_filters(
+        &self,
+        request: &Frame,
+        header: &PopMessage,
+        deadline: Instant,
+    ) -> Result<Option<ClassName>, String> {
+        loop {
+            match self.filters_of(request, header).await? {
+                Filters::Ready(_, class) => return Ok(class),
+                Filters::Blocked(reason) if Instant::now() >= deadline => return Err(reason),
+                Filters::Blocked(_) => sleep(RECHECK_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Fails if the group cannot use POP.
+    async fn filters_of(&self, request: &Frame, header: &PopMessage) -> Result<Filters, String> {
+        let (filters, PopMessage { topic, consumer_group: group, .. }) = (&self.gateway.filters, header);
+        if let Some(reason) = (self.gateway.options.stale_reason)() {
+            return Ok(Filters::Blocked(reason));
+        }
+        let (chain, class) = match self.heartbeats.class(topic, group) {
+            Some((class, since)) => {
+                let grace_period = remaining_grace_period(filters, request.version, since);
+                match filters.chain_for_pull(topic, group, Some(&class), grace_period) {
+                    Ok(chain) => (chain, Some(class)),
+                    Err(unfiltered) => return Ok(Filters::Blocked(unfiltered.to_string())),
+                }
+            }
+            None if self.may_name_class(header) => {
+                return Ok(Filters::Blocked(
+                    "no heartbeat has said yet whether the expression is a class".to_owned(),
+                ));
+            }
+            None => match filters.chain_after_expression(topic, group) {
+                Some(chain) => (chain, None),
+                None => return Ok(Filters::Ready(None, None)),
+            },
+        };
+        let unsupported = match chain.on_failure() {
+            OnFailure::Pause => Some("the failure policy pause, because later messages would overtake"),
+            _ => topic.starts_with("%LMQ%").then_some("a filter on a light message queue"),
+        };
+        if let Some(unsupported) = unsupported {
+            warn!(topic, group, "refusing POP, which does not support {unsupported}");
+            return Err(format!("weir does not support POP with {unsupported}; use pull mode"));
+        }
+        let pinned = Arc::clone(&chain).pin_async().await.map_err(|panicked| panicked.to_string())?;
+        Ok(match pinned.check_abandoned().map(|pinned| pinned.paused().cloned()) {
+            Ok(None) => Filters::Ready(Some(chain), class),
+            Ok(Some(paused)) | Err(paused) => Filters::Blocked(paused.reason.to_string()),
+        })
+    }
+
+    /// Returns the indexes of the accepted messages, and settles the others. If the filters stop working, the rest
+    /// reappears when its invisible time ends.
+    async fn decide(
+        &self,
+        proxy: &BrokerProxy,
+        request: &Frame,
+        header: &PopMessage,
+        popped: &Popped,
+    ) -> Result<Vec<usize>, String> {
+        let PopMessage { topic, consumer_group: group, .. } = header;
+        let (mut accepted, mut settled, mut done) = (Vec::new(), Vec::new(), 0);
+        while done < popped.messages.len() {
+            // The filters may have changed during the long poll.
+            let (chain, class) = match self.filters_of(request, header).await {
+                Ok(Filters::Ready(Some(chain), class)) => (chain, class),
+                Ok(Filters::Ready(None, _)) => {
+                    accepted.extend(done..popped.messages.len());
+                    break;
+                }
+                Ok(Filters::Blocked(reason)) | Err(reason) if done == 0 => return Err(reason),
+                _ => break,
+            };
+            let rest = popped.messages[done..].to_vec();
+            let evaluated = self.gateway.evaluator.evaluate(Worker::evaluate_slice, chain, topic, rest).await;
+            let Ok(Ok(batch)) = evaluated else { break };
+            let count =
+                batch.dispositions.iter().take_while(|it| !matches!(it, Disposition::NotEvaluated)).count();
+            let selector = class.as_ref().map_or(Selector::Expression, |class| Selector::Class(Some(class)));
+            let subscriber = Subscriber { topic, group, selector };
+            for (disposition, message) in batch.dispositions[..count].iter().zip(&batch.messages) {
+                match disposition {
+                    Disposition::Deliver => accepted.push(done),
+                    _ => match self.gateway.divert(proxy, subscriber, false, message, disposition).await {
+                        Ok(()) => settled.push(done),
+                        Err(reason) => {
+                            warn!(topic, group, %reason, "cannot dead-letter a popped message; it will reappear");
+                        }
+                    },
+                }
+                done += 1;
+            }
+            (self.gateway.options.on_verdicts)(topic, group, &batch.messages[..count], &batch.verdicts);
+            if count == 0 {
+                break;
+            }
+        }
+        join_all(settled.into_iter().map(|index| self.acknowledge(popped, index))).await;
+        Ok(accepted)
+    }
+
+    async fn acknowledge(&self, popped: &Popped, index: usize) {
+        let header = &popped.acknowledgements[index];
+        let response =
+            self.upstream.request(RequestCode::AckMessage, header.write(), Bytes::new(), RESPONSE_TIMEOUT);
+        let reason = match response.await {
+            Ok(response) if response.code == ResponseCode::Success.number() => return,
+            Ok(response) => response.remark.unwrap_or_else(|| format!("code {}", response.code)),
+            Err(error) => error.to_string(),
+        };
+        let (topic, group) = (&header.topic, &header.consumer_group);
+        warn!(topic, group, reason, "cannot acknowledge a rejected message; it will be evaluated again");
+    }
+}
