@@ -3,6 +3,7 @@ import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
@@ -71,7 +72,9 @@ public final class Setup {
             manifest.getMainAttributes().putValue("Main-Class", "weir.compiler.Main");
             manifest.getMainAttributes().putValue("Class-Path", "guest.jar " + relative(compilerJars));
             manifest.getMainAttributes().putValue("Upload-Libraries", relative(uploadJars));
-            pack(scratch.resolve("compiler"), manifest, out.resolve("compiler.jar"));
+            pack(scratch.resolve("compiler"), manifest, scratch.resolve("compiler.jar"));
+            // weir takes the jar to mean that the compiler is complete.
+            Files.move(scratch.resolve("compiler.jar"), out.resolve("compiler.jar"), StandardCopyOption.ATOMIC_MOVE);
 
             buildSample(scratch);
         } finally {

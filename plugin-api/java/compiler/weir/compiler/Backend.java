@@ -37,6 +37,7 @@ final class Backend {
         vm.add(columns);
         vm.add(places);
         vm.add(new HostLog());
+        vm.add(new MissingResources());
         Library.install(vm);
         vm.setOptimizationLevel(TeaVMOptimizationLevel.ADVANCED);
         vm.setEntryPoint("weir.runtime.Exports");

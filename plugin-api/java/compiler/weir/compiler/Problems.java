@@ -26,8 +26,8 @@ import org.teavm.vm.TeaVM;
 /** Explains what TeaVM cannot compile, with the author's class and line that needs it. */
 final class Problems {
     private static final int MAX_SHOWN = 6;
-    private static final String ADVICE = "weir supports only a part of the JDK and of RocketMQ's and Pulsar's classes, "
-            + "and no dependency whose scope is provided. See README.md and LIBRARY.md in its Java SDK.";
+    private static final String ADVICE = "weir supports only a part of the JDK and of RocketMQ's and Pulsar's classes: "
+            + "see README.md and LIBRARY.md in its Java SDK";
 
     private final TeaVM vm;
     private final OwnClasses own;
@@ -80,7 +80,8 @@ final class Problems {
                         + (finding.callee() == null ? "" : " (through " + signature(finding.callee()) + ")"))
                 .toList();
         String more = lines.size() > MAX_SHOWN ? "and " + (lines.size() - MAX_SHOWN) + " more places\n" : "";
-        throw new Refusal(String.join("\n", lines.subList(0, Math.min(lines.size(), MAX_SHOWN))) + "\n" + more + ADVICE);
+        String shown = String.join("\n", lines.subList(0, Math.min(lines.size(), MAX_SHOWN)));
+        throw new Refusal(shown + "\n" + more + ADVICE);
     }
 
     private String place(Finding finding) {
@@ -88,7 +89,8 @@ final class Problems {
             return "";
         }
         String className = finding.caller().getClassName();
-        return own.sourceFile(className) + (finding.line() > 0 ? ":" + finding.line() : "") + ": in " + className + ": ";
+        String line = finding.line() > 0 ? ":" + finding.line() : "";
+        return own.sourceFile(className) + line + ": in " + className + ": ";
     }
 
     /** Searches the callers, breadth first, for the nearest method of the author. */

@@ -48,7 +48,7 @@ final class TreeParser {
     /** Returns whether the text starts with something that no value of fastjson starts with. */
     private boolean isPlainText() {
         for (String word : new String[] {"true", "false", "null", "new", "undefined", "NaN", "Set", "TreeSet"}) {
-            if (text.startsWith(word, at)) {
+            if (text.regionMatches(true, at, word, 0, word.length())) {
                 return false;
             }
         }

@@ -1,0 +1,29 @@
+package my;
+
+import java.util.OptionalLong;
+import weir.Default;
+import weir.Description;
+import weir.Extension;
+import weir.Filter;
+import weir.Message;
+import weir.Verdict;
+
+/** Accepts messages whose property {@code priority} is above a threshold. */
+@Extension(name = "{{class}}", version = "0.1.0")
+public final class MyFilter implements Filter {
+    private final Config config;
+
+    /** The configuration, from which weir derives a JSON Schema. */
+    public record Config(@Default("5") @Description("The highest priority that is rejected.") long above) {
+    }
+
+    public MyFilter(Config config) {
+        this.config = config;
+    }
+
+    @Override
+    public Verdict evaluate(Message message) {
+        OptionalLong priority = message.number("priority");
+        return Verdict.acceptIf(priority.isPresent() && priority.getAsLong() > config.above());
+    }
+}

@@ -1,0 +1,22 @@
+package my;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import org.junit.jupiter.api.Test;
+import weir.Verdict;
+import weir.testing.TestMessage;
+
+class MyFilterTest {
+    private final MyFilter filter = new MyFilter(new MyFilter.Config(5));
+
+    @Test
+    void acceptsOnlyPrioritiesAboveTheThreshold() {
+        assertEquals(Verdict.ACCEPT, filter.evaluate(new TestMessage().withProperty("priority", "6")));
+        assertEquals(Verdict.REJECT, filter.evaluate(new TestMessage().withProperty("priority", "5")));
+    }
+
+    @Test
+    void rejectsAMessageWithoutAPriority() {
+        assertEquals(Verdict.REJECT, filter.evaluate(new TestMessage()));
+    }
+}

@@ -1,0 +1,142 @@
+package my;
+
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.OptionalLong;
+import java.util.TreeMap;
+import weir.Default;
+import weir.Extension;
+import weir.Field;
+import weir.Filter;
+import weir.Json;
+import weir.Log;
+import weir.Message;
+import weir.Verdict;
+
+/** The conformance filter, which does what the property {@code do} says. */
+@Extension(name = "conformance.Filter")
+public final class MyFilter implements Filter {
+    private static final String MISSING = "missing";
+
+    private final Config config;
+
+    /** The configuration. */
+    public record Config(@Default("none") String label, @Default("5") int limit) {
+        public Config {
+            if (limit < 0) {
+                throw new IllegalArgumentException("limit must not be negative");
+            }
+        }
+    }
+
+    public MyFilter(Config config) {
+        this.config = config;
+    }
+
+    @Override
+    public boolean reads(Field field) {
+        return field != Field.DECODED_PAYLOAD && field != Field.DECODED_KEY || config.label().equals("decoded");
+    }
+
+    @Override
+    public Verdict evaluate(Message message) {
+        String action = String.valueOf(message.property("do"));
+        String text = message.property("text");
+        switch (action) {
+            case "accept" -> { }
+            case "reschedule" -> {
+                return Verdict.reschedule(Duration.ofMillis(message.number("number").orElse(0)));
+            }
+            case "throw" -> throw new IllegalStateException("thrown on purpose");
+            case "log" -> {
+                Log.info("info: " + text);
+                Log.warn("warn: " + text);
+                Log.error("error: " + text);
+            }
+            case "print" -> System.out.println("printed: " + text);
+            default -> {
+                String got = value(action, message);
+                if (got != null && !got.equals(message.property("want"))) {
+                    throw new IllegalStateException("got " + got);
+                }
+                return Verdict.acceptIf(got != null);
+            }
+        }
+        return Verdict.ACCEPT;
+    }
+
+    /** Returns the rendered value with a name, or null if there is no such name. */
+    private String value(String name, Message message) {
+        return switch (name) {
+            case "label" -> config.label();
+            case "limit" -> Integer.toString(config.limit());
+            case "text" -> render(message.property("text"));
+            case "größe" -> render(message.property("größe"));
+            case "number" -> render(message.number("number"));
+            case "tier" -> render(message.subscriptionProperty("tier"));
+            case "zone" -> render(message.consumerProperty("zone"));
+            case "properties" -> render(message.properties());
+            case "subscription-properties" -> render(message.subscriptionProperties());
+            case "consumer-properties" -> render(message.consumerProperties());
+            case "key" -> render(message.key());
+            case "ordering-key" -> render(message.orderingKey());
+            case "topic" -> render(message.topic());
+            case "producer" -> render(message.producer());
+            case "publish-time" -> render(message.publishTime());
+            case "event-time" -> render(message.eventTime());
+            case "sequence-id" -> render(message.sequenceId());
+            case "payload" -> render(message.payload());
+            case "decoded-payload" -> render(message.decodedPayload());
+            case "decoded-key" -> render(message.decodedKey());
+            case "schema-type" -> render(message.schemaType());
+            case "schema-definition" -> render(message.schemaDefinition());
+            case "schema-version" -> render(message.schemaVersion());
+            case "subscription" -> render(message.subscription());
+            case "consumer" -> render(message.consumer());
+            case "role" -> render(message.role());
+            case "redelivery-count" -> render(message.redeliveryCount());
+            case "rocketmq-message-id" -> render(message.rocketmqMessageId());
+            case "rocketmq-queue" -> render(message.rocketmqQueue());
+            case "rocketmq-offset" -> render(message.rocketmqOffset());
+            default -> null;
+        };
+    }
+
+    private static String render(String text) {
+        return text == null ? MISSING : text;
+    }
+
+    private static String render(OptionalLong number) {
+        return number.isPresent() ? Long.toString(number.getAsLong()) : MISSING;
+    }
+
+    private static String render(Json number) {
+        return number.isPresent() ? Long.toString(number.asLong()) : MISSING;
+    }
+
+    private static String render(byte[] bytes) {
+        if (bytes == null) {
+            return MISSING;
+        }
+        long sum = 0;
+        for (byte b : bytes) {
+            sum += b & 0xff;
+        }
+        return bytes.length + ":" + sum;
+    }
+
+    private static String render(Map<String, String> properties) {
+        if (properties == null) {
+            return MISSING;
+        }
+        List<String> pairs = new ArrayList<>();
+        new TreeMap<>(properties).forEach((name, value) -> {
+            if (!name.equals("do") && !name.equals("want")) {
+                pairs.add(name + "=" + value);
+            }
+        });
+        return String.join(",", pairs);
+    }
+}
