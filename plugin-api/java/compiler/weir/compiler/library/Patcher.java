@@ -1,88 +1,113 @@
 package weir.compiler.library;
 
-import java.util.ArrayList;
-import java.util.HashSet;
 import java.util.List;
-import java.util.Map;
-import java.util.Set;
-import org.teavm.model.*;
-import org.teavm.model.emit.ProgramEmitter;
-import org.teavm.model.emit.ValueEmitter;
-import org.teavm.model.instructions.*;
+import org.teavm.asm.Opcodes;
+import org.teavm.asm.tree.AnnotationNode;
+import org.teavm.asm.tree.ClassNode;
+import org.teavm.asm.tree.MethodNode;
 
-/** Replaces the library methods that need JavaScript or differ from the JDK, and makes division by zero throw. */
-final class Patcher implements ClassHolderTransformer {
-    private static final String PATCHES = "weir.library.Patches";
-    private static final Map<String, Set<String>> REPLACED = Map.of(
-            "java.lang.Throwable", Set.of("fillInStackTrace", "ensureStackTrace"),
-            "java.lang.Thread", Set.of("setCurrentThread"),
-            "java.lang.System", Set.of("currentTimeMillis", "nanoTime"),
-            "java.lang.Math", Set.of("random", "log", "exp", "pow", "round", "rint"),
-            "java.lang.Integer", Set.of("decodeDigit"),
-            "java.lang.Long", Set.of("decodeDigit"),
-            "java.lang.String", Set.of("isBlank"),
-            "org.teavm.runtime.heap.Heap", Set.of("init"),
-            "org.teavm.backend.wasm.runtime.WasmGCSupport", Set.of("putCharStdout", "putCharStderr"));
+/** Changes the methods of one library class. The package {@code weir.library} describes how a patch is written. */
+final class Patcher {
+    private static final String ORIGINAL = "Original";
 
-    @Override
-    public void transformClass(ClassHolder type, ClassHolderTransformerContext context) {
-        for (var method : type.getMethods()) {
-            if (REPLACED.getOrDefault(type.getName(), Set.of()).contains(method.getName())) {
-                forward(method, PATCHES, context);
-            } else if (method.getProgram() != null && !type.getName().equals(PATCHES) && !type.getName().startsWith("org.teavm.")) {
-                revealImplicitExceptions(method.getProgram());
-                checkDivisions(method.getProgram());
+    private final String name;
+    private final ClassNode type;
+
+    /** {@code name} is the name in a component, which differs from that of {@code type} for TeaVM's classes. */
+    Patcher(String name, ClassNode type) {
+        this.name = name;
+        this.type = type;
+    }
+
+    static boolean isStandIn(ClassNode patch) {
+        return find(patch.invisibleAnnotations, "Lweir/library/StandIn;") != null;
+    }
+
+    ClassNode result() {
+        return type;
+    }
+
+    /** Applies {@link Catalog#REMOVED}. */
+    void remove() {
+        type.methods.removeIf(method -> Catalog.REMOVED.contains(name + "." + finalName(method)));
+    }
+
+    void apply(ClassNode patch) {
+        for (var field : patch.fields) {
+            if (find(field.invisibleAnnotations, "Lweir/library/Added;") != null) {
+                type.fields.add(field);
+            }
+        }
+        for (var method : patch.methods) {
+            if (isDeclaration(method) && method.name.endsWith(ORIGINAL)) {
+                keepOriginal(method);
+            }
+        }
+        patch.methods.stream().filter(method -> !isDeclaration(method)).forEach(this::put);
+    }
+
+    /** Applies {@link Catalog#BORROWED}. */
+    void borrow(ClassNode jdk) {
+        // In a class with this mark, TeaVM would drop a call that is made only to see whether it throws.
+        if (type.visibleAnnotations != null) {
+            type.visibleAnnotations.remove(find(type.visibleAnnotations, "Lorg/teavm/interop/NoSideEffects;"));
+        }
+        for (var method : jdk.methods) {
+            if (Catalog.BORROWED.contains(name + "." + method.name)) {
+                borrowWithHelpers(jdk, method);
             }
         }
     }
 
-    /** Makes a method call the static method of the same name in another class. */
-    private static void forward(MethodHolder method, String to, ClassHolderTransformerContext context) {
-        method.getModifiers().remove(ElementModifier.NATIVE);
-        for (var name : List.of("Import", "Intrinsified", "DelegateTo", "Unmanaged", "NoSideEffects")) {
-            var annotation = "org.teavm.interop." + name;
-            if (method.getAnnotations().get(annotation) != null) method.getAnnotations().remove(annotation);
-        }
-        var code = ProgramEmitter.create(method, context.getHierarchy());
-        var arguments = new ArrayList<ValueEmitter>();
-        if (!method.hasModifier(ElementModifier.STATIC)) arguments.add(code.var(0, ValueType.object(method.getOwnerName())));
-        for (int i = 0; i < method.parameterCount(); i++) arguments.add(code.var(i + 1, method.parameterType(i)));
-        var result = code.invoke(to, method.getName(), method.getResultType(), arguments.toArray(ValueEmitter[]::new));
-        if (method.getResultType() == ValueType.VOID) code.exit();
-        else result.returnValue();
-    }
-
-    /** TeaVM's type analysis misses the exceptions of its own checks, so a handler that uses one would trap. */
-    private static void revealImplicitExceptions(Program program) {
-        var seen = new HashSet<List<BasicBlock>>();
-        for (var block : program.getBasicBlocks()) {
-            var handlers = block.getTryCatchBlocks().stream().map(TryCatchBlock::getHandler).toList();
-            if (handlers.isEmpty() || !seen.add(handlers)) continue;
-            var call = new InvokeInstruction();
-            call.setType(InvocationType.SPECIAL);
-            call.setMethod(new MethodReference(PATCHES, "seemToThrow", ValueType.VOID));
-            block.addFirst(call);
-        }
-    }
-
-    private static void checkDivisions(Program program) {
-        var positive = new HashSet<Variable>();
-        for (var block : program.getBasicBlocks()) {
-            for (var instruction : block) {
-                if (instruction instanceof IntegerConstantInstruction c && c.getConstant() > 0) positive.add(c.getReceiver());
-                if (instruction instanceof LongConstantInstruction c && c.getConstant() > 0) positive.add(c.getReceiver());
-                if (!(instruction instanceof BinaryInstruction binary) || positive.contains(binary.getSecondOperand())) continue;
-                var name = switch (binary.getOperation()) { case DIVIDE -> "divide"; case MODULO -> "remainder"; default -> null; };
-                var type = switch (binary.getOperandType()) { case INT -> ValueType.INTEGER; case LONG -> ValueType.LONG; default -> null; };
-                if (name == null || type == null) continue;
-                var call = new InvokeInstruction();
-                call.setType(InvocationType.SPECIAL);
-                call.setMethod(new MethodReference(PATCHES, name, type, type, type));
-                call.setArguments(binary.getFirstOperand(), binary.getSecondOperand());
-                call.setReceiver(binary.getReceiver());
-                call.setLocation(binary.getLocation());
-                binary.replace(call);
+    private void borrowWithHelpers(ClassNode jdk, MethodNode method) {
+        put(method);
+        for (var instruction : method.instructions) {
+            for (var used : Member.usedBy(instruction)) {
+                if (used.owner().equals(name) && get(type, used.name(), used.descriptor()) == null) {
+                    var helper = get(jdk, used.name(), used.descriptor());
+                    if (helper != null) {
+                        borrowWithHelpers(jdk, helper);
+                    }
+                }
             }
         }
+    }
+
+    private void keepOriginal(MethodNode declaration) {
+        var originalName = declaration.name.substring(0, declaration.name.length() - ORIGINAL.length());
+        var original = get(type, originalName, declaration.desc);
+        if (original == null) {
+            throw new IllegalStateException("this JDK is not supported: it lacks " + name + "." + originalName);
+        }
+        original.name = declaration.name;
+    }
+
+    private void put(MethodNode method) {
+        type.methods.removeIf(other -> matches(other, method.name, method.desc));
+        type.methods.add(method);
+    }
+
+    private static boolean isDeclaration(MethodNode method) {
+        return method.name.equals("<init>") ? (method.access & Opcodes.ACC_PUBLIC) == 0
+                : (method.access & (Opcodes.ACC_NATIVE | Opcodes.ACC_ABSTRACT)) != 0;
+    }
+
+    private static MethodNode get(ClassNode type, String name, String descriptor) {
+        return type.methods.stream().filter(method -> matches(method, name, descriptor)).findFirst().orElse(null);
+    }
+
+    private static boolean matches(MethodNode method, String name, String descriptor) {
+        return finalName(method).equals(name) && Names.TO_LIBRARY.mapMethodDesc(method.desc).equals(descriptor);
+    }
+
+    /** TeaVM renames the methods that javac would not let it declare. */
+    private static String finalName(MethodNode method) {
+        var rename = find(method.visibleAnnotations, "Lorg/teavm/interop/Rename;");
+        return rename == null ? method.name : (String) rename.values.get(1);
+    }
+
+    private static AnnotationNode find(List<AnnotationNode> annotations, String descriptor) {
+        return annotations == null ? null
+                : annotations.stream().filter(each -> each.desc.equals(descriptor)).findFirst().orElse(null);
     }
 }

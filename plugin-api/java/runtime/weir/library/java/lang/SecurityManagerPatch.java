@@ -1,0 +1,5 @@
+package weir.library.java.lang;
+
+/** Names the class, which later JDKs deprecate. */
+final class SecurityManagerPatch {
+}

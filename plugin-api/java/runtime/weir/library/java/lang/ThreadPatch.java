@@ -1,0 +1,7 @@
+package weir.library.java.lang;
+
+/** There is only the main thread. */
+final class ThreadPatch {
+    static void setCurrentThread(Thread thread) {
+    }
+}

@@ -1,0 +1,5 @@
+package weir.library.java.time.zone;
+
+/** Declares the constructor. */
+final class TzdbZoneRulesProviderPatch {
+}

@@ -1,0 +1,5 @@
+package weir.library.jdk.internal.access;
+
+/** Names the interface. */
+interface JavaNetUriAccessPatch {
+}

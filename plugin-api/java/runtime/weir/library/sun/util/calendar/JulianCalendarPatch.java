@@ -1,0 +1,5 @@
+package weir.library.sun.util.calendar;
+
+/** Declares the constructor. */
+final class JulianCalendarPatch extends CalendarSystemPatch {
+}
