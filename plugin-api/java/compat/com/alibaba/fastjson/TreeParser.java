@@ -10,13 +10,16 @@ import weir.runtime.Host;
  * Parses JSON into fastjson's tree, also with single quotes, bare names and surplus commas.
  *
  * <p>fastjson accepts much else that is not JSON, and a filter may catch JSONException and reject the message. So this
- * throws that exception only where fastjson is known to: on plain text, and on text that ends too soon. Any other
- * invalid text fails the message.
+ * throws that exception only where fastjson is known to: on plain text, and on text that ends too soon or continues
+ * after its value. Any other invalid text fails the message.
  */
 final class TreeParser {
     private static final int END = -1;
     private static final char END_OF_INPUT = 0x1a;
     private static final int MAX_LONG_DIGITS = 18;
+
+    /** The characters that can continue one of fastjson's numbers where JSON's ends. */
+    private static final String NUMBER_SUFFIXES = "0123456789BSLFD";
 
     private final String text;
     private int at;
@@ -29,20 +32,27 @@ final class TreeParser {
         if (text.indexOf(END_OF_INPUT) >= 0) {
             throw unsupported("the character U+001A");
         }
-        if (text.startsWith("\ufeff")) {
-            at++;
-        } else if (next() == END) {
+        boolean hasByteOrderMark = text.startsWith("\ufeff");
+        at = hasByteOrderMark ? 1 : 0;
+        if (next() == END) {
+            if (hasByteOrderMark) {
+                throw unsupported("a byte order mark without a value");
+            }
             return null;
         }
-        next();
         if (isPlainText()) {
             throw new JSONException("syntax error, pos " + at);
         }
         Object value = value(0);
-        if (next() != END) {
+        if (value instanceof Number && NUMBER_SUFFIXES.indexOf(peek()) >= 0) {
             throw invalid();
         }
-        return value;
+        if (next() == END) {
+            return value;
+        }
+        // fastjson skips comments and control characters, and has other exceptions for broken strings.
+        boolean isCertain = peek() > ' ' && "/\"'\u007f".indexOf(peek()) < 0;
+        throw isCertain ? new JSONException("not close json text, pos " + at) : invalid();
     }
 
     /** Returns whether the text starts with something that no value of fastjson starts with. */
