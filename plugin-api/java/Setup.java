@@ -117,7 +117,7 @@ public final class Setup {
         }
     }
 
-    /** Tests the compiler, and saves the classes that the JVM loads, which takes a third off each later build. */
+    /** Tests the compiler, and saves the classes that the JVM loads, which speeds up each later build. */
     private void buildSample(Path scratch) throws IOException, InterruptedException {
         Files.writeString(scratch.resolve("Sample.java"), """
                 import org.apache.rocketmq.common.filter.FilterContext;

@@ -57,6 +57,7 @@ final class OwnClasses {
                 String file = directory.relativize(path).toString().replace(File.separatorChar, '/');
                 // Another version of javac can number the SDK's inner classes differently.
                 boolean isSdk = file.startsWith("weir/") && guest.getEntry(file.replaceAll("\\$.*", ".class")) != null;
+                // A hyphen marks module-info, package-info and META-INF.
                 if (file.endsWith(".class") && !file.contains("-") && !isSdk) {
                     files.put(file.substring(0, file.length() - ".class".length()), Files.readAllBytes(path));
                 }
