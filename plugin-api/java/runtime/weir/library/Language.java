@@ -92,6 +92,10 @@ public final class Language {
         }
     }
 
+    static boolean orArray(Object value, boolean isInstance) {
+        return isInstance || value != null && value.getClass().isArray();
+    }
+
     /** An instance has one thread, so all that is left of {@code synchronized} is the check for null. */
     static void lock(Object monitor) {
         if (monitor == null) {

@@ -13,7 +13,7 @@ public final class Messages {
     }
 
     /** Stands in for {@link String#format} where the JDK builds a message. It ignores flags and widths. */
-    static String format(String format, Object... arguments) {
+    public static String format(String format, Object... arguments) {
         var text = new StringBuilder();
         int next = 0;
         for (int i = 0; i < format.length(); i++) {

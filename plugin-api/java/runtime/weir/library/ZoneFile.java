@@ -10,10 +10,6 @@ final class ZoneFile {
     ZoneFile(String directory, String name) {
     }
 
-    static String javaHome() {
-        return "";
-    }
-
     static String getProperty(String name, String fallback) {
         return fallback;
     }

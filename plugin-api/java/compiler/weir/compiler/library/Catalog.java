@@ -11,6 +11,7 @@ final class Catalog {
     /** The classes that are read from the JDK. TeaVM supplies the others, as far as it has them. */
     static final Pattern FROM_JDK = classes(
             "java/(?!lang/NullPointerException).*(Exception|Error)",
+            "java/io/(ByteArray|Sequence|)InputStream",
             "java/lang/(Appendable|CharSequence|Character|CharacterData\\w*|FdLibm|Iterable|Math|Number|StrictMath)",
             "java/lang/(Byte|Long|Short)\\$\\w+Cache",
             "java/(math|text|time|time/\\w+|nio/charset)/\\w+",
@@ -18,10 +19,11 @@ final class Catalog {
             "java/util/(?!ServiceLoader)\\w+",
             "java/util/(function|random|regex|stream)/\\w+",
             "java/util/concurrent/(ConcurrentMap|CopyOnWrite\\w+|TimeUnit)",
+            "java/util/zip/(Checked|GZIP|Inflater)InputStream",
             "jdk/internal/access/JavaNetUriAccess",
             "jdk/internal/math/\\w+",
-            "jdk/internal/util/(ArraysSupport|DateTimeHelper|DecimalDigits|NullableKeyValueHolder|random/\\w+)",
-            "jdk/internal/util/regex/EmojiData",
+            "jdk/internal/util/(ArraysSupport|DateTimeHelper|DecimalDigits|HexDigits|ImmutableBitSetPredicate)",
+            "jdk/internal/util/(NullableKeyValueHolder|random/\\w+|regex/EmojiData)",
             "sun/nio/cs/(ISO_8859_1|US_ASCII|UTF_\\w+|Unicode\\w*|Surrogate|HistoricallyNamedCharset)",
             "sun/security/action/Get(Boolean|Integer|Property)Action",
             "sun/util/calendar/(?!LocalGregorian)\\w+");
@@ -37,6 +39,7 @@ final class Catalog {
             "java/util/(ArrayPrefixHelpers|ArraysParallelSortHelpers|Currency|JapaneseImperialCalendar|Timer)",
             "java/util/(\\w*ResourceBundle|DualPivotQuicksort\\$(Sorter|\\w*Merger)|Locale\\$(?!Category)\\w+)",
             "java/util/(random/RandomGeneratorFactory|regex/Grapheme|(stream/)?Tripwire)",
+            "java/util/concurrent/(ArrayBlockingQueue|LinkedBlockingDeque)",
             "java/util/stream/[\\w$]*(Task|GathererOp|Gatherers)");
 
     /** What applications may use, but the JDK's classes would only use to reach parts of the JDK that are absent. */
@@ -51,6 +54,7 @@ final class Catalog {
             Map.entry("java/lang/Math", "<clinit>"),
             Map.entry("java/lang/Object", "wait notify notifyAll"),
             Map.entry("java/lang/Thread", "start join sleep holdsLock"),
+            Map.entry("java/math/BigInteger$RecursiveOp", "<clinit> fork"),
             Map.entry("java/nio/ByteBuffer", "allocateDirect"),
             Map.entry("java/nio/charset/Charset", "<clinit> availableCharsets"),
             Map.entry("java/text/DateFormat", "getInstance getDateInstance getTimeInstance getDateTimeInstance"),
@@ -86,6 +90,7 @@ final class Catalog {
             "java/lang/Math.negativeZeroDoubleBits", Double.doubleToRawLongBits(-0d),
             "java/lang/Math.twoToTheDoubleScaleUp", 0x1p512,
             "java/lang/Math.twoToTheDoubleScaleDown", 0x1p-512,
+            "java/lang/Throwable.jfrTracing", 0,
             "java/util/Tripwire.ENABLED", 0,
             "java/util/stream/Tripwire.ENABLED", 0);
 
@@ -101,8 +106,7 @@ final class Catalog {
     static final Map<String, String> ZONE_ALIASES = Map.of(
             "java/io/File", "weir/library/ZoneFile",
             "java/io/FileInputStream", "weir/library/ZoneFile$Input",
-            "java/lang/System", "weir/library/ZoneFile",
-            "jdk/internal/util/StaticProperty", "weir/library/ZoneFile");
+            "java/lang/System", "weir/library/ZoneFile");
 
     private static final List<String> PLATFORM_PACKAGES = List.of("java/", "jdk/", "sun/");
 

@@ -15,6 +15,7 @@ import org.teavm.asm.tree.MethodInsnNode;
 import org.teavm.asm.tree.MethodNode;
 import org.teavm.asm.tree.MultiANewArrayInsnNode;
 import org.teavm.asm.tree.TryCatchBlockNode;
+import org.teavm.asm.tree.TypeInsnNode;
 import org.teavm.asm.tree.VarInsnNode;
 
 /** Rewrites the instructions that TeaVM translates with other results than a JVM's, before it optimizes them. */
@@ -90,6 +91,7 @@ final class LanguageRules {
             case Opcodes.MONITOREXIT -> code.set(instruction, new InsnNode(Opcodes.POP));
             case Opcodes.GETSTATIC -> readStatic((FieldInsnNode) instruction);
             case Opcodes.INVOKEVIRTUAL -> PlainSplits.rewrite(code, (MethodInsnNode) instruction);
+            case Opcodes.INSTANCEOF -> includeArrays((TypeInsnNode) instruction);
             case Opcodes.INVOKESTATIC -> checkCopy((MethodInsnNode) instruction);
             default -> {
                 if (application && mayThrowImplicitly(instruction.getOpcode())) {
@@ -102,6 +104,14 @@ final class LanguageRules {
     private void multiply(AbstractInsnNode instruction, Object factor, int opcode) {
         code.insertBefore(instruction, new LdcInsnNode(factor));
         code.set(instruction, new InsnNode(opcode));
+    }
+
+    /** TeaVM's arrays implement no interface. */
+    private void includeArrays(TypeInsnNode test) {
+        if (application && (test.desc.equals("java/io/Serializable") || test.desc.equals("java/lang/Cloneable"))) {
+            code.insertBefore(test, new InsnNode(Opcodes.DUP));
+            code.insert(test, call("orArray", "(Ljava/lang/Object;Z)Z"));
+        }
     }
 
     /** Apart from the application, only {@code toArray} and its helper copy into an array of an unknown type. */

@@ -33,6 +33,8 @@ final class Patcher {
     }
 
     void apply(ClassNode patch) {
+        var implemented = type.interfaces.stream().map(Names.TO_LIBRARY::map).toList();
+        patch.interfaces.stream().filter(each -> !implemented.contains(each)).forEach(type.interfaces::add);
         for (var field : patch.fields) {
             if (find(field.invisibleAnnotations, "Lweir/library/Added;") != null) {
                 type.fields.add(field);

@@ -1,7 +1,12 @@
 package weir.library.java.lang;
 
-/** Adds methods that later JDKs use themselves. */
-final class StringBuilderPatch {
+/** Adds the order, and methods that later JDKs use themselves. */
+final class StringBuilderPatch implements Comparable<StringBuilder> {
+    @Override
+    public int compareTo(StringBuilder other) {
+        return CharSequence.compare((StringBuilder) (Object) this, other);
+    }
+
     public StringBuilder repeat(int codePoint, int count) {
         return repeat(Character.toString(codePoint), count);
     }

@@ -124,6 +124,12 @@ public abstract class StringPatch implements CharSequence {
         return indexOfOriginal(text, Math.min(from, length()));
     }
 
+    /** Searches a range. Later JDKs have this method, and use it themselves. */
+    public int indexOf(String text, int start, int end) {
+        checkRange(start, end, length());
+        return substring(0, end).indexOf(text, start);
+    }
+
     /** See {@link String#lastIndexOf(int, int)}. */
     public int lastIndexOf(int codePoint, int from) {
         if (!Character.isValidCodePoint(codePoint)) {

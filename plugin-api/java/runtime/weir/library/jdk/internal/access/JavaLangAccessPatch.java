@@ -26,6 +26,23 @@ final class JavaLangAccessPatch {
         return newStringNoRepl(bytes, charset);
     }
 
+    public char getUTF16Char(byte[] bytes, int index) {
+        return (char) (bytes[2 * index] & 0xff | bytes[2 * index + 1] << 8);
+    }
+
+    public char uncheckedGetUTF16Char(byte[] bytes, int index) {
+        return getUTF16Char(bytes, index);
+    }
+
+    public void putCharUTF16(byte[] bytes, int index, int c) {
+        bytes[2 * index] = (byte) c;
+        bytes[2 * index + 1] = (byte) (c >> 8);
+    }
+
+    public void uncheckedPutCharUTF16(byte[] bytes, int index, int c) {
+        putCharUTF16(bytes, index, c);
+    }
+
     public void inflateBytesToChars(byte[] source, int sourceStart, char[] target, int targetStart, int count) {
         for (int i = 0; i < count; i++) {
             target[targetStart + i] = (char) (source[sourceStart + i] & 0xff);

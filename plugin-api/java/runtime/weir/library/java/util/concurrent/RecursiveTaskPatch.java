@@ -1,0 +1,20 @@
+package weir.library.java.util.concurrent;
+
+import weir.library.StandIn;
+
+/** A task that cannot fork. {@code BigInteger} multiplies with these from JDK 19 on. */
+@StandIn
+abstract class RecursiveTaskPatch<V> {
+    private V result;
+
+    public final V invoke() {
+        result = compute();
+        return result;
+    }
+
+    public final V join() {
+        return result;
+    }
+
+    protected abstract V compute();
+}
