@@ -71,6 +71,14 @@ final class Catalog {
             Map.entry("sun/util/locale/provider/CalendarDataUtility",
                     "retrieveJavaTimeFieldValueName retrieveJavaTimeFieldValueNames")));
 
+    /**
+     * Methods for which TeaVM would answer that there is nothing. A call fails the message and not the build, because
+     * many libraries have a path to one that they rarely take.
+     */
+    static final Set<String> REFLECTION = members(Map.of("java/lang/Class", "forName newInstance getGenericInterfaces "
+            + "getField getFields getDeclaredField getDeclaredFields getMethod getMethods getDeclaredMethod "
+            + "getDeclaredMethods getConstructor getConstructors getDeclaredConstructor getDeclaredConstructors"));
+
     /** Methods of the JDK that replace or complete those of a class that does not come from the JDK. */
     static final Set<String> BORROWED = members(Map.of(
             "java/lang/Byte", "parseByte decode valueOf compare compareTo compareUnsigned toUnsignedInt toUnsignedLong",

@@ -63,6 +63,10 @@ final class LanguageRules {
             removeAssertionStatus();
         }
         for (var instruction : code.toArray()) {
+            if (application) {
+                Member.usedBy(instruction).stream().map(Member::key).filter(Catalog.REFLECTION::contains)
+                        .forEach(reflection -> Pruner.failBefore(code, instruction, reflection));
+            }
             rewrite(instruction);
         }
         if (initializer && (application || callsMethods())) {

@@ -25,8 +25,6 @@ import weir.compiler.library.ClassFiles.Origin;
 final class Pruner {
     private static final Set<String> SERIALIZATION = Set.of(
             "readObject", "readObjectNoData", "readResolve", "writeObject", "writeReplace", "$deserializeLambda$");
-    private static final Set<String> REFLECTION = Set.of("java/lang/Class.forName", "java/lang/Class.newInstance",
-            "java/lang/Class.getClassLoader", "java/lang/Class.getGenericInterfaces");
 
     private final ClassFiles files;
     private final Map<String, Boolean> absence = new HashMap<>();
@@ -57,6 +55,14 @@ final class Pruner {
         return type;
     }
 
+    /** Inserts code that fails the message, and names the class or member that is missing. */
+    static void failBefore(InsnList code, AbstractInsnNode instruction, String missing) {
+        code.insertBefore(instruction, new LdcInsnNode(missing.replace('/', '.')));
+        code.insertBefore(instruction, new MethodInsnNode(Opcodes.INVOKESTATIC, "weir/library/Messages", "missing",
+                "(Ljava/lang/String;)Ljava/lang/RuntimeException;"));
+        code.insertBefore(instruction, new InsnNode(Opcodes.ATHROW));
+    }
+
     private void prune(InsnList code, AbstractInsnNode instruction) {
         if (instruction instanceof FieldInsnNode field && constant(field) != null) {
             code.set(field, new LdcInsnNode(constant(field)));
@@ -72,10 +78,7 @@ final class Pruner {
         } else {
             var missing = missing(instruction);
             if (missing != null) {
-                code.insertBefore(instruction, new LdcInsnNode(missing.replace('/', '.')));
-                code.insertBefore(instruction, new MethodInsnNode(Opcodes.INVOKESTATIC, "weir/library/Messages",
-                        "missing", "(Ljava/lang/String;)Ljava/lang/RuntimeException;"));
-                code.insertBefore(instruction, new InsnNode(Opcodes.ATHROW));
+                failBefore(code, instruction, missing);
             }
         }
     }
@@ -107,7 +110,8 @@ final class Pruner {
             return isAbsent(type.getInternalName()) ? type.getInternalName() : null;
         }
         for (var used : Member.usedBy(instruction)) {
-            if (isAbsent(used.owner()) || Catalog.REMOVED.contains(used.key()) || REFLECTION.contains(used.key())) {
+            if (isAbsent(used.owner()) || Catalog.REMOVED.contains(used.key())
+                    || Catalog.REFLECTION.contains(used.key())) {
                 return used.key();
             }
         }
