@@ -101,26 +101,28 @@ soak: guests python $(TARGET)/pulsar/java-4.1.1/.ready pulsar-broker build-for-t
 
 # The other test drivers in Python, Go and Java are not linted.
 LINTED_PYTHON := tests/python/rocketmq_client.py tests/python/packaged.py $(wildcard tests/python/gateway_*.py) \
-	tests/python/servers.py tests/python/differential $(wildcard tests/python/payload_*.py)
-LINTED_JAVA := tests/java/Secured.java tests/java/Traced.java
-LINTED_PULSAR_JAVA := tests/pulsar/broker/Storage.java
+	tests/python/servers.py tests/python/differential $(wildcard tests/python/payload_*.py) tests/sdk/java/differential/run
+LINTED_JAVA := $(addprefix tests/java/,Secured.java Traced.java Popping.java grpc/Receiving.java)
+LINTED_PULSAR_JAVA := tests/pulsar/broker/Storage.java tests/pulsar/broker/Routing.java
 LINTED_PAYLOADS_JAVA := $(wildcard tests/pulsar/java/payloads/*.java)
 # What the payload test's drivers are built into, and what its Java driver is compiled against.
 PAYLOADS := $(TARGET)/pulsar/payloads
 PAYLOADS_CLASS_PATH := $(PAYLOADS)/protobuf/classes:$(PAYLOADS)/protobuf/*:$(TARGET)/pulsar/java-4.2.4/*
 SDK_LINTS := $(wildcard tests/sdk/*/lint)
 SDK_INSTALLS := $(wildcard tests/sdk/*/install)
-LINTED_SHELL := $(SDK_LINTS) $(SDK_INSTALLS) tests/console/install tests/console/lint \
+LINTED_SHELL := $(SDK_LINTS) $(SDK_INSTALLS) tests/console/install tests/console/lint tests/sdk/java/fetch-jars tests/sdk/java/fuzz \
 	$(addprefix packaging/,common.sh dist image debian/postinst debian/postrm debian/prerm) \
 	tests/install-tool tests/steps tests/pulsar/proxy/start $(addprefix tests/pulsar/broker/,common.sh start start-cluster)
 
 .PHONY: lint
 lint: $(PAYLOADS)/protobuf/.ready $(TARGET)/pulsar/java-4.2.4/.ready
-lint: lint-sdks lint-console $(TOOLS)/linters/.ready $(TARGET)/java/5.4.0/.ready pulsar-broker ## lint the non-Rust code
+lint: lint-sdks lint-console $(TOOLS)/linters/.ready java pulsar-broker ## lint the non-Rust code
 	$(TOOLS)/linters/bin/ruff check --no-cache --quiet $(LINTED_PYTHON)
 	$(TOOLS)/linters/bin/shellcheck $(LINTED_SHELL)
 	cd tests/pulsar/go && test -z "$$(gofmt -l */)" && CGO_ENABLED=0 go vet ./*/
-	javac -Xlint:all,-path -Werror -proc:none -cp '$(TARGET)/java/5.4.0/*' -d $(TOOLS)/linters/classes $(LINTED_JAVA)
+	javac -Xlint:all,-path -Werror -proc:none -cp '$(TARGET)/java/5.4.0/*:$(TARGET)/java/grpc/*' \
+		-d $(TOOLS)/linters/classes $(LINTED_JAVA)
+	javac -Xlint:all,-path -Werror -proc:none -cp '$(TARGET)/java/4.2.0/*' -d $(TOOLS)/linters/classes tests/java/filters/*.java
 	javac -Xlint:all,-path,-classfile -Werror -proc:none -cp "$$(cat $(TARGET)/pulsar/broker/classpath)" \
 		-d $(TOOLS)/linters/classes $(LINTED_PULSAR_JAVA)
 	javac -Xlint:all,-path,-classfile -Werror -proc:none -encoding UTF-8 -cp '$(PAYLOADS_CLASS_PATH)' \
@@ -175,6 +177,7 @@ $(addprefix $(TOOLS)/bin/,cargo-deny cosign docker-registry helm promtool):
 .PHONY: fuzz
 fuzz: guests ## fuzz the decoders of untrusted input, each for FUZZ_SECONDS=60
 	WEIR_FUZZ_SECONDS=$(or $(FUZZ_SECONDS),60) cargo test --locked --workspace $(WITHOUT_GUESTS) $(FOR_TESTS) --lib -- fuzz
+	tests/sdk/java/fuzz $(or $(FUZZ_SECONDS),60)
 
 # --- real clients and real data ---------------------------------------------------------------------
 
@@ -192,7 +195,7 @@ $(TARGET)/python/.ready: tests/python/requirements.txt
 ROCKETMQ_CLIENTS := 4.2.0 4.9.8 5.1.0 5.4.0
 
 .PHONY: java
-java: $(ROCKETMQ_CLIENTS:%=$(TARGET)/java/%/.ready) ## install the stock RocketMQ Java clients
+java: $(ROCKETMQ_CLIENTS:%=$(TARGET)/java/%/.ready) $(TARGET)/java/grpc/.ready ## install the stock RocketMQ Java clients
 
 $(TARGET)/java/%/.ready: tests/java/pom.xml tests/java/Client.java
 	rm -rf $(@D)
@@ -200,15 +203,25 @@ $(TARGET)/java/%/.ready: tests/java/pom.xml tests/java/Client.java
 	javac -nowarn -proc:none -cp '$(@D)/*' -d $(@D)/classes tests/java/Client.java
 	touch $@
 
+$(TARGET)/java/grpc/.ready: tests/java/grpc/pom.xml
+	rm -rf $(@D)
+	mvn -q -B -f $< -Dpart=client-java -Drocketmq=5.0.8 dependency:copy-dependencies -DoutputDirectory=$(abspath $(@D))
+	touch $@
+
 # Real RocketMQ brokers: the last version with its own filter server, and the newest.
 ROCKETMQ_BROKERS := 4.2.0 5.4.0
 
 .PHONY: rocketmq
-rocketmq: $(ROCKETMQ_BROKERS:%=$(TARGET)/rocketmq/%/.ready) ## install real RocketMQ brokers, to test weir as their filter server and proxy
+rocketmq: $(ROCKETMQ_BROKERS:%=$(TARGET)/rocketmq/%/.ready) $(TARGET)/rocketmq/proxy/.ready ## install real RocketMQ brokers, to test weir as their filter server and proxy
 
 $(TARGET)/rocketmq/%/.ready: tests/rocketmq/pom.xml
 	rm -rf $(@D)
 	mvn -q -B -f $< -Drocketmq=$* dependency:copy-dependencies -DoutputDirectory=$(abspath $(@D))
+	touch $@
+
+$(TARGET)/rocketmq/proxy/.ready: tests/java/grpc/pom.xml
+	rm -rf $(@D)
+	mvn -q -B -f $< -Dpart=proxy -Drocketmq=5.4.0 dependency:copy-dependencies -DoutputDirectory=$(abspath $(@D))
 	touch $@
 
 .PHONY: go

@@ -1,8 +1,8 @@
 //! Benchmark of weir against RocketMQ's filter server (4.2.0).
 //!
 //! Both serve as filter servers for one broker, with the same topic and the same pull requests. The filter
-//! passes one message in ten; weir runs it as a component and RocketMQ as Java source. The benchmark also
-//! scans the same messages in weir's embedded broker, compares SQL92 filtering with RocketMQ's broker, and
+//! passes one message in ten. Both compile it from the same Java source, and weir also runs a Rust component. The
+//! benchmark also scans the same messages in weir's embedded broker, compares SQL92 filtering with RocketMQ's broker, and
 //! measures how soon a new version of a class takes effect.
 //!
 //! Rounds alternate between the servers. The first round warms up the JVM and is not counted. Rates are
@@ -13,7 +13,7 @@
 
 use std::io::{BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::thread;
 use std::time::Instant;
 
@@ -21,8 +21,9 @@ use base64::Engine as _;
 use serde_json::{Value, json};
 use weir_tests::artifacts::{self, Form};
 use weir_tests::cluster::Cluster;
-use weir_tests::java::NameServer;
+use weir_tests::java::{NameServer, compiler};
 use weir_tests::rocketmq::{Remoting, Response, frame, record};
+use weir_tests::security::setting;
 use weir_tests::wait::until;
 use weir_tests::weir::{Home, Weir};
 
@@ -34,6 +35,12 @@ const BATCH: usize = 500;
 
 /// Maximum ratio of weir's CPU time to that of RocketMQ's filter server.
 const CPU_TARGET: f64 = 0.1;
+/// The same with the Java source.
+const JAVA_CPU_TARGET: f64 = 0.5;
+/// Maximum memory of one instance of the Java filter, in MiB.
+const JAVA_MEMORY_TARGET: f64 = 10.0;
+/// Maximum ratio of the time from an upload of source until it is active, to the time of javac alone.
+const JAVA_BUILD_TARGET: f64 = 5.0;
 /// Minimum ratio of the scan rate of weir's embedded broker to that of RocketMQ's filter server.
 const EMBEDDED_TARGET: f64 = 10.0;
 /// Minimum ratio of weir's SQL92 scan rate to that of RocketMQ's broker.
@@ -81,11 +88,7 @@ struct Server {
 
 impl Server {
     fn new(name: &'static str, address: SocketAddr, process: u32, body: &[u8]) -> Self {
-        let fields = json!({
-            "consumerGroup": "G", "topic": "T", "className": "demo.UrgentWest", "classCRC": "1",
-        });
-        let registered = Remoting::connect(address).request(302, &fields, body);
-        assert_eq!(registered.code, 0, "{name}: {registered:?}");
+        upload(address, body);
         Self { filter_kind: FilterKind::Class, ..Self::by_expression(name, address, process) }
     }
 
@@ -117,6 +120,51 @@ impl Server {
     fn cpu_per_million(&self) -> f64 {
         self.cpu * 1e6 / float(total() * self.rates.len())
     }
+}
+
+/// Uploads a class filter, and waits until it is active.
+fn upload(server: SocketAddr, body: &[u8]) {
+    let fields =
+        json!({ "consumerGroup": "G", "topic": "T", "className": "demo.UrgentWest", "classCRC": "1" });
+    let mut connection = Remoting::connect(server);
+    until("the class to be compiled", || match connection.request(302, &fields, body) {
+        registered if registered.code == 0 => Ok(()),
+        refused => Err(refused.remark),
+    });
+}
+
+/// Returns the median seconds that javac takes for the source, and that weir takes to make it active.
+fn measure_builds(server: SocketAddr) -> [f64; 2] {
+    let directory = tempfile::tempdir().expect("the directory is created");
+    let file = directory.path().join("UrgentWest.java");
+    let jars = weir_tests::target().join("rocketmq/4.2.0/*");
+    let mut times = [Vec::new(), Vec::new()];
+    for round in 0..5 {
+        // Another constant gives another component, which is in no cache.
+        let source = SOURCE.replace("> 3", &format!("> {}", 100 + round));
+        std::fs::write(&file, &source).expect("the source is written");
+        let start = Instant::now();
+        let javac = Command::new("javac").args(["-proc:none", "-cp"]).arg(&jars).arg(&file).status();
+        assert!(javac.expect("javac starts").success());
+        times[0].push(start.elapsed().as_secs_f64());
+        let start = Instant::now();
+        upload(server, source.as_bytes());
+        times[1].push(start.elapsed().as_secs_f64());
+    }
+    times.map(|mut times| {
+        times.sort_by(f64::total_cmp);
+        times[times.len() / 2]
+    })
+}
+
+/// Returns the MiB of one instance of the filter.
+fn instance_memory(weir: &Weir) -> f64 {
+    let metrics = String::from_utf8_lossy(&weir.call("GET", "/metrics", b"").body).into_owned();
+    let value = |name: &str| {
+        let line = metrics.lines().find(|line| line.starts_with(name) && line.contains("demo.UrgentWest"));
+        line.and_then(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).expect("the class has the metric")
+    };
+    value("weir_extension_memory_bytes") / value("weir_extension_instances") / f64::from(1 << 20)
 }
 
 fn total() -> usize {
@@ -194,14 +242,8 @@ fn pull(connection: &mut Remoting, queue: i64, from: i64, filter_kind: FilterKin
 /// Returns the median time in milliseconds from uploading a new class version until it has evaluated a
 /// message. Every upload has unique bytes, so none is found in the compile cache.
 fn measure_update(server: SocketAddr, component: &[u8]) -> f64 {
-    let mut connection = Remoting::connect(server);
-    let mut register = |artifact: &[u8]| {
-        let fields =
-            json!({ "consumerGroup": "G", "topic": "T", "className": "demo.UrgentWest", "classCRC": "1" });
-        let registered =
-            connection.request(302, &fields, base64::prelude::BASE64_STANDARD.encode(artifact).as_bytes());
-        assert_eq!(registered.code, 0, "{registered:?}");
-    };
+    let register =
+        |artifact: &[u8]| upload(server, base64::prelude::BASE64_STANDARD.encode(artifact).as_bytes());
     let accepting = artifacts::accepting("demo.UrgentWest");
     let mut pull_connection = Remoting::connect(server);
     // One version passes every tenth message, starting with the first. The other passes all messages.
@@ -250,9 +292,9 @@ fn publish(broker: SocketAddr) {
     }
 }
 
-/// Waits until the name server lists two filter servers and returns their addresses.
+/// Waits until the name server lists three filter servers and returns their addresses.
 fn filter_servers(cluster: &mut Cluster) -> Vec<SocketAddr> {
-    until("both filter servers in the route", || {
+    until("all filter servers in the route", || {
         // The broker reports its filter servers when a topic is created.
         cluster.force_registration();
         let route = Remoting::connect(cluster.name_server()).request(105, &json!({ "topic": "T" }), b"");
@@ -261,7 +303,7 @@ fn filter_servers(cluster: &mut Cluster) -> Vec<SocketAddr> {
             text.split("\"filterServerTable\":{").nth(1).and_then(|rest| rest.split(['[', ']']).nth(1));
         let found = table.unwrap_or_default().split(',').filter_map(|one| one.trim_matches('"').parse().ok());
         let found: Vec<SocketAddr> = found.collect();
-        if found.len() == 2 { Ok(found) } else { Err(text) }
+        if found.len() == 3 { Ok(found) } else { Err(text) }
     })
 }
 
@@ -270,6 +312,7 @@ fn start_as_filter_server(cluster: &Cluster) -> (Weir, SocketAddr) {
     let weir = Home::new()
         .set(&format!("gateway.rocketmq-name-servers=['{}']", cluster.name_server()))
         .set("listen.rocketmq-name-server=")
+        .set(&setting("rocketmq.java-compiler", compiler()))
         .set(&format!("listen.rocketmq-filter-server={free}"))
         .start();
     (weir, free)
@@ -283,7 +326,9 @@ fn main() -> ExitCode {
     publish(cluster.broker);
     cluster.start_filter_server();
     let (weir, at) = start_as_filter_server(&cluster);
-    let rocketmq_address = filter_servers(&mut cluster).into_iter().find(|address| *address != at);
+    let (java, java_at) = start_as_filter_server(&cluster);
+    let rocketmq_address =
+        filter_servers(&mut cluster).into_iter().find(|address| ![at, java_at].contains(address));
     let rocketmq_address = rocketmq_address.expect("RocketMQ's filter server is registered");
     let embedded = Home::new().start();
     let broker = embedded_broker(&embedded);
@@ -292,7 +337,8 @@ fn main() -> ExitCode {
     let [broker_pid, process] = cluster.pids();
     let mut servers = [
         Server::new("RocketMQ's filter server", rocketmq_address, process, SOURCE.as_bytes()),
-        Server::new("weir as filter server", at, weir.pid(), component.as_bytes()),
+        Server::new("weir as filter server, Java", java_at, java.pid(), SOURCE.as_bytes()),
+        Server::new("weir as filter server, Rust", at, weir.pid(), component.as_bytes()),
         Server::new("weir's embedded broker", broker, embedded.pid(), component.as_bytes()),
         Server::by_expression("RocketMQ's broker, SQL92", cluster.broker, broker_pid),
         Server::by_expression("weir's broker, SQL92", broker, embedded.pid()),
@@ -309,7 +355,7 @@ fn main() -> ExitCode {
         let (rate, cpu) = (server.rate(), server.cpu_per_million());
         println!("{:<28}{rate:>18.0}{cpu:>18.2}", server.name);
     }
-    let [rocketmq_server, weir_server, weir_broker, rocketmq_sql, weir_sql] = &mut servers;
+    let [rocketmq_server, java_server, weir_server, weir_broker, rocketmq_sql, weir_sql] = &mut servers;
     let (cpu, rate) = (
         weir_server.cpu_per_million() / rocketmq_server.cpu_per_million(),
         weir_broker.rate() / rocketmq_server.rate(),
@@ -332,7 +378,22 @@ fn main() -> ExitCode {
              in the embedded broker; target {UPDATE_TARGET_MS} ms {}",
         outcome(met[3])
     );
-    if met == [true; 4] { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let (java_cpu, memory) =
+        (java_server.cpu_per_million() / rocketmq_server.cpu_per_million(), instance_memory(&java));
+    let [javac, build] = measure_builds(java_at);
+    let java_met =
+        [java_cpu <= JAVA_CPU_TARGET, memory <= JAVA_MEMORY_TARGET, build / javac <= JAVA_BUILD_TARGET];
+    println!(
+        "Java: CPU time as filter server {java_cpu:.2}x  target {JAVA_CPU_TARGET}x {}",
+        outcome(java_met[0])
+    );
+    println!("Java: an instance {memory:.1} MiB  target {JAVA_MEMORY_TARGET} MiB {}", outcome(java_met[1]));
+    println!(
+        "Java: a build {build:.2} s, javac alone {javac:.2} s: {:.1}x  target {JAVA_BUILD_TARGET}x {}",
+        build / javac,
+        outcome(java_met[2])
+    );
+    if met == [true; 4] && java_met == [true; 3] { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Queries weir's name server for the address of the embedded broker.

@@ -20,6 +20,7 @@ const NAME_SERVER: &str = "namesrv";
 const BROKER: &str = "broker";
 const SECOND_BROKER: &str = "second";
 const FILTER_SERVER: &str = "filtersrv";
+const PROXY: &str = "proxy";
 
 /// JVM options for a small heap and fast startup, since a test runs several JVMs.
 const SMALL_JVM_OPTIONS: &[&str] = &["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xms64m", "-Xmx512m"];
@@ -237,6 +238,23 @@ impl Cluster {
         self.run(FILTER_SERVER, "filtersrv.FiltersrvStartup", &config);
     }
 
+    /// Starts RocketMQ's proxy with this name server, and returns its gRPC address.
+    ///
+    /// # Panics
+    /// Panics if it fails to start.
+    pub fn start_proxy(&mut self, name_server: SocketAddr) -> SocketAddr {
+        let address = free();
+        let config = json!({
+            "rocketMQClusterName": "real", "namesrvAddr": name_server, "localServeAddr": "127.0.0.1",
+            "grpcServerPort": address.port(), "remotingListenPort": address.port() + 1,
+        });
+        self.run(PROXY, "proxy.ProxyStartup", &config.to_string());
+        until("the proxy to start", || {
+            let log = fs::read_to_string(self.directory.path().join("proxy.log")).unwrap_or_default();
+            if log.contains("startup successfully") { Ok(address) } else { Err(log) }
+        })
+    }
+
     /// Returns the process IDs of the broker and the filter server.
     ///
     /// # Panics
@@ -275,6 +293,10 @@ impl Cluster {
         fs::write(conf.join(format!("logback_{process_name}.xml")), quiet)
             .expect("the logging configuration is written");
         let log = fs::File::create(&logs).expect("the log file is created");
+        let (jars, option) = match process_name {
+            PROXY => (&self.jars.with_file_name(PROXY), "-pc"),
+            _ => (&self.jars, "-c"),
+        };
         let mut command = Command::new("java");
         command.args(&self.options);
         for package in ["java.nio", "sun.nio.ch", "jdk.internal.ref"] {
@@ -289,9 +311,9 @@ impl Cluster {
             // By default, the broker rejects messages when the disk is 90% full, regardless of its size.
             .arg("-Drocketmq.broker.diskSpaceWarningLevelRatio=0.99")
             .arg("-cp")
-            .arg(self.jars.join("*"))
+            .arg(jars.join("*"))
             .arg(format!("org.apache.rocketmq.{class}"))
-            .arg("-c")
+            .arg(option)
             .arg(file)
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("the log file handle is cloned"))

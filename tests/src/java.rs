@@ -2,15 +2,16 @@
 //! `tests/go/main.go`.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 
 use serde_json::json;
 
 use crate::python::Script;
 use crate::rocketmq::Remoting;
 use crate::wait;
-use crate::weir::Weir;
+use crate::weir::{Weir, binary, isolated};
 
 /// Pseudo-version that selects the Go client.
 pub const GO: &str = "go";
@@ -55,6 +56,21 @@ pub fn start_java(version: &str, main: &str, arguments: &[&str]) -> Script {
         .arg(main)
         .args(arguments);
     Script::spawn(&format!("the Java client {version}"), command)
+}
+
+/// Returns the directory of weir's Java compiler, which it installs on first use. Projects use the same one.
+///
+/// # Panics
+/// Panics if the installation fails.
+#[must_use]
+pub fn compiler() -> &'static Path {
+    static DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
+    DIRECTORY.get_or_init(|| {
+        let directory = crate::target().join("tools/projects/java");
+        let installed = isolated(binary()).args(["java", "install"]).arg(&directory).output();
+        crate::projects::succeeded(&installed.expect("weir starts"));
+        directory
+    })
 }
 
 /// Returns the class path of a driver: its own classes and the client jars.

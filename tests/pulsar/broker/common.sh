@@ -17,6 +17,16 @@ print(*(server.getsockname()[1] for server in bound))
 END
 }
 
+# package_filter NAME CLASS CLASSPATH
+# Writes filters/NAME.nar from CLASS.java. Pulsar loads each entry filter from its own archive.
+package_filter() {
+    mkdir -p "filters/$1/META-INF/services"
+    javac -J-XX:TieredStopAtLevel=1 -nowarn -proc:none -cp "$3" -d "filters/$1" "${here:?}/$2.java" >&2
+    printf '%s\n' "name: $1" "description: a test filter" "entryFilterClass: $2" \
+        > "filters/$1/META-INF/services/entry_filter.yaml"
+    jar --create --file "filters/$1.nar" -C "filters/$1" .
+}
+
 # JVM options of every Pulsar process.
 pulsar_options=(-XX:TieredStopAtLevel=1 -Dio.netty.tryReflectionSetAccessible=true -Dbookkeeper.tcnative=disabled
     -Dlog4j2.configurationFile="${here:?}/log4j2.properties")

@@ -20,7 +20,7 @@ use weir_tests::weir::{Home, Weir};
 use crate::instances::{name, run, wait_for_readiness};
 
 /// Writes the class source that a client uploads to a file, and returns the driver argument for it.
-fn source(directory: &Path, name: &str, text: &str) -> String {
+pub(super) fn source(directory: &Path, name: &str, text: &str) -> String {
     let path = directory.join(name);
     std::fs::write(&path, text).unwrap();
     format!("source={}", path.display())
@@ -32,7 +32,7 @@ fn component(directory: &Path, name: &str) -> String {
     source(directory, name, &base64::prelude::BASE64_STANDARD.encode(component))
 }
 
-fn gateway_to(cluster: &Cluster) -> Home {
+pub(super) fn gateway_to(cluster: &Cluster) -> Home {
     Home::new()
         .set(&format!("gateway.rocketmq-name-servers=['{}']", cluster.name_server()))
         // With several clients running, a thread may be descheduled for longer than the default filter
@@ -79,7 +79,7 @@ fn wait_for_group_filters(weir: &Weir, groups: &[&str]) {
 }
 
 /// Returns the number of messages written to the first queue of a topic.
-fn messages(cluster: &Cluster, topic: &str) -> i64 {
+pub(super) fn messages(cluster: &Cluster, topic: &str) -> i64 {
     let queue = json!({ "topic": topic, "queueId": "0" });
     Remoting::connect(cluster.broker).request(30, &queue, b"").number("offset")
 }
@@ -127,7 +127,7 @@ fn weir_serves_as_filter_server_for_real_broker() {
 
 /// Sends messages directly to the broker, which avoids the startup time of a producer.
 #[track_caller]
-fn send(cluster: &Cluster, numbers: Range<u32>) {
+pub(super) fn send(cluster: &Cluster, numbers: Range<u32>) {
     send_to(cluster.broker, numbers);
 }
 

@@ -160,6 +160,19 @@ fn typescript_templates_work() {
 }
 
 #[test]
+fn java_templates_work() {
+    let project = check_filter("java");
+    // A constant name needs only its own column.
+    let component = String::from_utf8_lossy(&fs::read(project.artifact("wasm")).unwrap()).into_owned();
+    assert!(
+        component.contains(r#"{"property":"priority","as":"i64"}"#) && !component.contains(r#"{"field":"#)
+    );
+    if is_full_run() {
+        check_lister("java");
+    }
+}
+
+#[test]
 fn go_filter_works() {
     check_filter("go");
 }
@@ -189,9 +202,14 @@ fn build_runs_the_samples_with_the_options_of_the_manifest() {
 
 #[test]
 fn missing_toolchain_is_named() {
-    for (language, tool) in
-        [("rust", "rustup"), ("python", "Python"), ("typescript", "Node.js"), ("go", "Go"), ("c", "clang")]
-    {
+    for (language, tool) in [
+        ("rust", "rustup"),
+        ("python", "Python"),
+        ("typescript", "Node.js"),
+        ("java", "Maven"),
+        ("go", "Go"),
+        ("c", "clang"),
+    ] {
         let project = Project::new("bare", language, "filter");
         let mut build = project.command(binary());
         let output = build.arg("build").env_clear().env("PATH", project.path("nowhere")).output().unwrap();
@@ -207,7 +225,7 @@ fn mistakes_are_explained_and_change_nothing() {
         ("new . --lang rust", ". is not empty"),
         ("new README.md --name x --lang rust", "cannot create a project in README.md"),
         ("new 2nd --lang rust", "choose another with --name"),
-        ("new other --lang java", "rust, python, typescript, go, c"),
+        ("new other --lang ruby", "rust, python, typescript, go, c, java"),
         ("new other --lang c --kind lister", "does not support listers: use one of rust, python, typescript"),
         ("build other", "other/weir.toml does not exist"),
         ("build --native", "a python project has no native form"),
@@ -216,7 +234,7 @@ fn mistakes_are_explained_and_change_nothing() {
     }
     for (manifest, expected) in [
         ("name = 'a'\nlang = 'go'", "weir.toml:2: unknown field `lang`"),
-        ("\u{feff}name = 'a'\r\nlanguage = 'java'\r\n", "weir.toml: unknown language \"java\""),
+        ("\u{feff}name = 'a'\r\nlanguage = 'ruby'\r\n", "weir.toml: unknown language \"ruby\""),
         ("name = '../a'\nlanguage = 'go'", "weir.toml: invalid project name"),
     ] {
         fs::write(project.path("weir.toml"), manifest).unwrap();

@@ -5,6 +5,7 @@
 mod bad_messages;
 mod credentials;
 mod delivery;
+mod entry_filters;
 mod filtering;
 mod index_acks;
 mod lifecycle;

@@ -3,6 +3,7 @@
 //! `weir try` evaluates each case alone and in a batch, and fails unless both verdicts are as expected.
 
 mod compiled;
+mod java;
 
 use std::fs;
 
@@ -304,6 +305,16 @@ fn typescript_filter_conforms() {
 #[test]
 fn typescript_lister_conforms() {
     check_lister("typescript");
+}
+
+#[test]
+fn java_filter_conforms() {
+    check_filter("java");
+}
+
+#[test]
+fn java_lister_conforms() {
+    check_lister("java");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The context of one build: its directories, progress reports, and the tools that it runs.
 
 use std::cell::RefCell;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -96,18 +96,7 @@ impl Build<'_> {
 
     /// Excludes other builds until the returned file is dropped.
     pub(crate) fn lock(&self, path: &Path) -> Result<File, Error> {
-        files::create_parent(path)?;
-        let file = File::create(path).map_err(Error::io("create", path))?;
-        match file.try_lock() {
-            Ok(()) => Ok(()),
-            Err(fs::TryLockError::WouldBlock) => {
-                self.step("Waiting for another build");
-                file.lock()
-            }
-            Err(fs::TryLockError::Error(error)) => Err(error),
-        }
-        .map_err(Error::io("lock", path))?;
-        Ok(file)
+        files::lock(path, || self.step("Waiting for another build"))
     }
 }
 

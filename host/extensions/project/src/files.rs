@@ -33,6 +33,22 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<(), Error> {
     Staged::at(&path.with_extension("tmp")).and_then(replace).map(drop).map_err(Error::io("write", path))
 }
 
+/// Excludes other processes until the returned file is dropped.
+pub(crate) fn lock(path: &Path, on_wait: impl FnOnce()) -> Result<fs::File, Error> {
+    create_parent(path)?;
+    let file = fs::File::create(path).map_err(Error::io("create", path))?;
+    match file.try_lock() {
+        Ok(()) => Ok(()),
+        Err(fs::TryLockError::WouldBlock) => {
+            on_wait();
+            file.lock()
+        }
+        Err(fs::TryLockError::Error(error)) => Err(error),
+    }
+    .map_err(Error::io("lock", path))?;
+    Ok(file)
+}
+
 pub(crate) fn create_dir(path: &Path) -> Result<(), Error> {
     fs::create_dir_all(path).map_err(Error::io("create", path))
 }

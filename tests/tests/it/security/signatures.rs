@@ -198,6 +198,9 @@ fn files_and_uploads_need_a_bundle() {
     let upload = json!({ "consumerGroup": "G", "topic": "T", "className": CLASS, "classCRC": 0 });
     let refused = consumer.request(302, &upload, &version(2));
     assert!(refused.code != 0 && refused.remark.contains("the artifact is not signed"), "{refused:?}");
+    let source =
+        consumer.request(302, &upload, b"package demo; public class Swap implements MessageFilter { }");
+    assert!(source.code != 0 && source.remark.contains("Java source, which cannot be signed"), "{source:?}");
     let reference = consumer.request(302, &upload, b"weir:class=demo.Swap");
     assert_eq!(reference.code, 0, "{reference:?}");
 }

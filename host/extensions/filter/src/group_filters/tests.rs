@@ -1,6 +1,8 @@
 //! Tests of group registrations that use references and SQL92 conditions. Components take the same path and
 //! are tested where they are compiled.
 
+mod source;
+
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -41,10 +43,14 @@ fn letter(class: &str, letter: &'static str) -> Builtin {
 }
 
 fn open(dir: &Path, uploads: bool) -> Arc<GroupFilters> {
+    GroupFilters::new(bindings(dir), uploads)
+}
+
+fn bindings(dir: &Path) -> Arc<Bindings> {
     let mut builtins = crate::builtins();
     builtins.extend([letter("demo.A", "a"), letter("demo.B", "b"), letter("demo.A@acme", "a")]);
     let extensions = Registry::open(Options::new(dir.to_owned(), Limits::default()), builtins).unwrap();
-    GroupFilters::new(Arc::new(Bindings::new(extensions)), uploads)
+    Arc::new(Bindings::new(extensions))
 }
 
 fn upload(group: &str, class: &str, body: &str) -> Upload {
@@ -197,6 +203,31 @@ fn group_without_upload_uses_installed_class_or_binding() {
     filters.bindings.put(binding, []).unwrap();
     assert!(filters.chain("T", "G", None).unwrap().is_bound());
     assert_eq!(received_keys(&filters, "G", Some("demo.B")), "b");
+}
+
+#[test]
+fn binding_for_all_consumers_follows_their_own_filter() {
+    let dir = tempfile::tempdir().unwrap();
+    let filters = open(dir.path(), true);
+    let bind = |all_consumers| {
+        let filter = FilterRef { class: ClassName::new("demo.A").unwrap(), config: None };
+        let binding = Binding {
+            target: Target::Group("T@G".to_owned()),
+            subscription: None,
+            filters: vec![filter],
+            on_failure: OnFailure::Withhold,
+            all_consumers,
+            origin: Origin::Rest,
+        };
+        filters.bindings.put(binding, []).unwrap();
+    };
+    filters.register(&upload("G", "p.F", "sql92:key <> 'a'")).unwrap();
+    for (all_consumers, received) in [(false, "b ab"), (true, "ab"), (false, "b ab")] {
+        bind(all_consumers);
+        assert_eq!(received_keys(&filters, "G", None), received);
+        assert_eq!(filters.chain_after_expression("T", "G").is_some(), all_consumers);
+        assert!(filters.chain_after_expression("T", "other").is_none());
+    }
 }
 
 #[test]

@@ -40,6 +40,7 @@ impl Compiler {
     pub fn install(directory: &Path, repository: &str, progress: &dyn Fn(&str)) -> Result<Self, Error> {
         let compiler = Self::at(directory)?;
         let (lib, parent) = (compiler.own.with_file_name("lib"), compiler.own.with_file_name(""));
+        let _lock = files::lock(&parent.join("lock"), || progress("Waiting for another installation"))?;
         let sdk = embedded::sdk(&LANGUAGE);
         let jars = String::from_utf8_lossy(&sdk[Path::new(JARS)]);
         for (checksum, path) in

@@ -27,11 +27,8 @@ fn component(build: &Build<'_>) -> Result<PathBuf, Error> {
     }
     // The jars outlive a version of weir, so they are not in a directory of `Build::tool`.
     let directory = build.tools.join("java");
-    let compiler = {
-        let _lock = build.lock(&build.tools.join("java.lock"))?;
-        Compiler::open(&directory)
-            .or_else(|_missing| Compiler::install(&directory, &java::repository(), build.progress))?
-    };
+    let compiler = Compiler::open(&directory)
+        .or_else(|_missing| Compiler::install(&directory, &java::repository(), build.progress))?;
 
     build.step("Compiling with Maven");
     let (dependencies, module) = (build.scratch.join("classpath"), build.scratch.join("module.wasm"));
