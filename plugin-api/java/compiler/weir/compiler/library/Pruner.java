@@ -38,6 +38,8 @@ final class Pruner {
                 ? ClassFiles.rename(original, new SimpleRemapper(Opcodes.ASM9, Catalog.ZONE_ALIASES)) : original;
         type.interfaces.removeIf(this::isAbsent);
         type.methods.removeIf(method -> SERIALIZATION.contains(method.name));
+        // TeaVM's error for a missing method is clearer than that for a native one.
+        type.methods.removeIf(method -> (method.access & Opcodes.ACC_NATIVE) != 0);
         // Annotations and generic signatures only cost time, and name further classes.
         type.signature = null;
         type.visibleAnnotations = null;
