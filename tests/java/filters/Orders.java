@@ -12,7 +12,7 @@ import org.apache.rocketmq.common.message.MessageExt;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
-/** A class filter for RocketMQ's own filter server: large orders from some regions. */
+/** Accepts large orders from some regions. RocketMQ's own filter server also runs it. */
 public class Orders implements MessageFilter {
     private static final Logger LOG = LoggerFactory.getLogger(Orders.class);
     private static final Pattern REGION = Pattern.compile("(?i)(eu|us)-\\w+");

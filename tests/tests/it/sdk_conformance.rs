@@ -178,7 +178,9 @@ fn check_filter(language: &str) -> Project {
     assert!(thrown["failure"]["reason"].to_string().contains("thrown on purpose"), "{thrown}");
     let source = fs::read_to_string(project.path(&project.source)).unwrap();
     let line = source.lines().position(|line| line.contains("thrown on purpose")).unwrap() + 1;
-    assert!(thrown["logs"].to_string().contains(&format!("{}:{line}", project.source)), "{thrown}");
+    // A class file has the name of its source without the directory.
+    let file = project.source.trim_start_matches("src/main/java/my/");
+    assert!(thrown["logs"].to_string().contains(&format!("{file}:{line}")), "{thrown}");
     assert!(mismatch["failure"]["reason"].to_string().contains("got this"), "{mismatch}");
     let lines =
         ["info", "warn", "error"].map(|level| json!({"level": level, "text": format!("{level}: {TEXT}")}));
