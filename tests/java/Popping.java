@@ -20,6 +20,9 @@ public class Popping {
             consumer.setMqClientApiTimeout(60000);
             consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
             consumer.setClientRebalance(false);
+            // Later heartbeats then omit the subscriptions.
+            consumer.setUseHeartbeatV2(true);
+            consumer.setHeartbeatBrokerInterval(1000);
             switch (arguments[i + 1]) {
                 case "CLASS" -> consumer.subscribe(arguments[1], arguments[i + 2], "");
                 case "SQL92" -> consumer.subscribe(arguments[1], MessageSelector.bySql(arguments[i + 2]));

@@ -79,6 +79,8 @@ fn binding_covers_every_consumer_of_the_gateway() {
     assert_eq!(broker.request(CREATE_TOPIC, &topic, b"").code, 0);
     let weir = gateway_to(&cluster).with_long_deadline("weir.Cel").start();
     check_pulls(&weir);
+    let refusal = run(&weir, "filter bind --group %LMQ%x@G --cel true --all-consumers").unwrap_err();
+    assert!(refusal.contains("light message queue"), "{refusal}");
 
     for (group, flag) in [("pop", " --all-consumers"), ("pop-sql", " --all-consumers"), ("pop-class", "")] {
         bind(&weir, group, flag);
@@ -87,7 +89,7 @@ fn binding_covers_every_consumer_of_the_gateway() {
     }
     let name_server = weir.name_server().to_string();
     let arguments =
-        [&name_server, "T", "pop", "TAG", "*", "pop-sql", "SQL92", "n < 8", "pop-class", "CLASS", "my.Large"];
+        [&name_server, "T", "pop", "TAG", "*", "pop-sql", "SQL92", "n < 8", "pop-class", "CLASS", "Large"];
     let popping = start_java("5.4.0", &driver("Popping.java"), &arguments);
     expect(&popping, &[("pop", &[6, 7, 8, 9]), ("pop-sql", &[6, 7]), ("pop-class", &[6, 7, 8, 9])]);
 

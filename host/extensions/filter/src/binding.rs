@@ -185,6 +185,9 @@ impl Binding {
             Target::Pattern(_) => Ok(()),
             Target::Group(names) => {
                 let (topic, group) = names.split_once('@').unwrap_or((names, ""));
+                if self.all_consumers && topic.starts_with("%LMQ%") {
+                    return Err(format!("{topic} is a light message queue, which weir cannot filter"));
+                }
                 check_rocketmq_name("topic", topic, MAX_ROCKETMQ_TOPIC_BYTES)?;
                 check_rocketmq_name("group", group, MAX_ROCKETMQ_GROUP_BYTES)
             }

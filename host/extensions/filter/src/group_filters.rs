@@ -79,6 +79,8 @@ enum RetryRule {
 const BACKOFF_FACTOR: u32 = 10;
 /// Minimum backoff after a failed load, because every member of the group sends the same upload.
 const MIN_BACKOFF: Duration = Duration::from_secs(60);
+/// The time of an attempt includes its wait for the builds of other groups.
+const MAX_BACKOFF: Duration = Duration::from_secs(600);
 
 impl RetryRule {
     /// Returns the retry rule for an attempt that lasted `took` and ended at `now`.
@@ -97,7 +99,7 @@ impl RetryRule {
             ) => Self::Never,
             // The cause may be a temporary lack of time, memory or disk space.
             GroupError::Register(RegisterError::Rejected(_)) | GroupError::Build(BuildError::Failed(_)) => {
-                Self::After(now + (took * BACKOFF_FACTOR).max(MIN_BACKOFF))
+                Self::After(now + (took * BACKOFF_FACTOR).clamp(MIN_BACKOFF, MAX_BACKOFF))
             }
             GroupError::Register(_) | GroupError::Build(_) | GroupError::Limited(_) => Self::Always,
         }
@@ -298,7 +300,13 @@ impl GroupFilters {
                         self.extensions()
                             .record_unbuilt(&key, "the Java source is being compiled".to_owned());
                     }
-                    ticket.build(&class, &text, &digest)?
+                    let component = ticket.build(&class, &text, &digest)?;
+                    // Building and loading take seconds, in which the consumer may go back to its earlier source.
+                    self.extensions().precompile(&component);
+                    if self.members.lock().is_withdrawn(&scope, &version, Instant::now()) {
+                        return Ok(UploadOutcome::Superseded);
+                    }
+                    component
                 }
                 (Content::Source(_), None) => unreachable!("source is read only if there is a compiler"),
             };

@@ -516,6 +516,14 @@ impl Registry {
         inspect::class_of(&self.state, upload, tenant)
     }
 
+    /// Compiles a component into the cache, so that its registration is quick. That reports any error. Blocks.
+    pub fn precompile(&self, component: &[u8]) {
+        if let Some(loader) = &self.state.loader {
+            let (_permit, sha256) = (loader.permits.acquire(), Checksums::of(component).sha256);
+            drop(loader.opener.describe(None, component, &sha256, loader.options.widest_limits(None)));
+        }
+    }
+
     /// Activates an artifact in a temporary registry, without storing it or checking its signature. Fails like
     /// [`inspect`](Self::inspect).
     pub fn activate_unstored(&self, path: &Path, config: &Value) -> Result<ClassName, RegisterError> {

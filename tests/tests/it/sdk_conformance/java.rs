@@ -22,7 +22,7 @@ fn uploaded_source_behaves_as_specified_or_is_refused() {
         match (compiler.compile_upload(case["class"].as_str().unwrap(), &read(file)), case["error"].as_str())
         {
             (Err(UploadError::Invalid(message)), Some(error)) => {
-                assert!(message.contains(error), "{file}: {message}")
+                assert!(message.contains(error), "{file}: {message}");
             }
             (Ok(component), None) => {
                 fs::write(project.artifact("wasm"), component).unwrap();

@@ -77,7 +77,7 @@ pub(super) fn parse(body: &Bytes, class: &ClassName) -> Result<Content, BodyErro
         return Ok(Content::Artifact(body.clone()));
     }
     let whole = weir_text::decode(body)
-        .map_err(|error| unknown(format!("it is neither a component nor text: {error}")))?;
+        .map_err(|error| unknown(format!("it is neither a component nor text in Unicode: {error}")))?;
     let text = whole.trim();
     if text.is_empty() || text.starts_with(SQL92_PREFIX) || Reference::is_reference(text.as_bytes()) {
         return Ok(Content::Artifact(reference(body, class)));
@@ -172,7 +172,10 @@ mod tests {
             "the upload is not a filter: it does not start with sql92: or weir:class=, and is not \
                  base64",
         );
-        assert_rejected(b"\xff\xfd", "the upload is not a filter: it is neither a component nor text");
+        assert_rejected(
+            b"\xff\xfd",
+            "the upload is not a filter: it is neither a component nor text in Unicode",
+        );
     }
 
     #[test]

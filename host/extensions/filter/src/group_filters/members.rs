@@ -163,6 +163,13 @@ impl Members {
         versions.is_some_and(|versions| is_superseded(versions, version, active, now))
     }
 
+    /// Returns whether the members that sent `version` now send another.
+    pub(super) fn is_withdrawn(&self, group: &Scope, version: &str, now: Instant) -> bool {
+        let versions = self.groups.get(group.group().unwrap_or_default()).into_iter().flatten();
+        let mut sent = versions.filter(|known| known.has_live_sender(now)).peekable();
+        sent.peek().is_some() && sent.all(|known| known.name != version)
+    }
+
     /// Returns the recently sent versions that the active version superseded.
     pub(super) fn predecessors(&self, group: &Scope, active: &GroupRegistration) -> Vec<String> {
         let versions = self.groups.get(group.group().unwrap_or_default());

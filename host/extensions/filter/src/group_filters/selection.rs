@@ -131,10 +131,11 @@ impl GroupFilters {
         }
     }
 
-    /// Returns whether a class of this name is the group's own, or is installed for it.
-    pub fn knows_class(&self, topic: &str, group: &str, class: &ClassName) -> bool {
-        let own = self.extensions().group_registration(&Scope::of_group(topic, group));
-        own.is_some_and(|own| own.key.class == *class) || self.is_installed(class)
+    /// Returns whether a consumer of the group that names this class could have a filter.
+    pub fn may_serve_class(&self, topic: &str, group: &str, class: &ClassName) -> bool {
+        self.has_registration(topic, group)
+            || self.is_installed(class)
+            || self.bindings.for_group(&format!("{topic}@{group}")).is_some()
     }
 
     /// `select` returns the filters, and the scope in which the first one is looked up.

@@ -16,13 +16,15 @@ use super::Compiler;
 use crate::Kind;
 use crate::componentize::{DeniedClock, encode};
 
-/// CPU time of a build. It also ends a process that has outlived weir.
+/// CPU time of a build.
 const MAX_CPU_SECONDS: u64 = 120;
 
 /// Time allowed for a build on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-const MEMORY_FLAGS: [&str; 3] = ["-Xmx512m", "-XX:MaxMetaspaceSize=192m", "-XX:+ExitOnOutOfMemoryError"];
+/// With the last one, the compiler removes its directory and ends when weir does, which closes its input.
+const UPLOAD_FLAGS: [&str; 4] =
+    ["-Xmx512m", "-XX:MaxMetaspaceSize=192m", "-XX:+ExitOnOutOfMemoryError", "-Dweir.supervised=true"];
 
 /// Maximum size of a file that a build writes.
 const MAX_FILE_BYTES: u64 = 64 << 20;
@@ -79,10 +81,13 @@ impl Compiler {
 
     /// Runs the compiler on the files in `directory`. Returns `None` if it timed out.
     fn run_limited(&self, directory: &Path, class: &str) -> io::Result<Option<ExitStatus>> {
-        let mut command = self.command(directory, &MEMORY_FLAGS);
+        let mut command = self.command(directory, &UPLOAD_FLAGS);
         command.args(["upload", class]).args(["source", "module"].map(|name| directory.join(name)));
-        let mut child =
-            command.stdout(Stdio::null()).stderr(File::create(directory.join("errors"))?).spawn()?;
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(File::create(directory.join("errors"))?)
+            .spawn()?;
         // A JVM takes far longer to reach the source than these calls take. The soft limit on CPU time comes first.
         let limits =
             [(Resource::Cpu, MAX_CPU_SECONDS), (Resource::Fsize, MAX_FILE_BYTES), (Resource::Core, 0)];

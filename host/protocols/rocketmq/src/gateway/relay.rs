@@ -55,6 +55,8 @@ static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(1);
 /// A request that the gateway handles instead of forwarding it.
 enum Intercepted {
     Register,
+    /// A heartbeat without the subscriptions, which this connection has never had.
+    ReducedHeartbeat,
     Route(RequestCode),
     Pull(Arc<BrokerProxy>),
     Pop(Arc<BrokerProxy>),
@@ -301,8 +303,7 @@ impl Relay {
             }
             RequestCode::PopMessage => self.filters_pop(request).then(|| Intercepted::Pop(Arc::clone(proxy))),
             RequestCode::HeartBeat => {
-                self.heartbeats.record(request);
-                None
+                (!self.heartbeats.record(request)).then_some(Intercepted::ReducedHeartbeat)
             }
             _ => None,
         }
@@ -319,6 +320,7 @@ impl Relay {
         self.requests.spawn(async move {
             let response = match intercepted {
                 Intercepted::Register => relay.register(&request, requester).await,
+                Intercepted::ReducedHeartbeat => heartbeats::ask_for_subscriptions(&request),
                 Intercepted::Route(code) => relay.route(code, &request).await,
                 Intercepted::Pull(proxy) => relay.pull(&proxy, &request).await,
                 Intercepted::Pop(proxy) => relay.pop(&proxy, &request, None).await,

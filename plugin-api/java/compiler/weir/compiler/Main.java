@@ -28,6 +28,9 @@ public final class Main {
     public static void main(String[] args) {
         PrintStream errors = new PrintStream(System.err, true, StandardCharsets.UTF_8);
         int status = 1;
+        if (Boolean.getBoolean("weir.supervised")) {
+            Supervision.start();
+        }
         try {
             if (args.length == 4 && args[0].equals("upload")) {
                 Files.write(Path.of(args[3]), upload(args[1], Path.of(args[2])));

@@ -7,7 +7,7 @@ use super::*;
 
 const SOURCE: &str = "package demo; public class A implements MessageFilter { }";
 
-/// Refuses all source, once `gate` is free.
+/// Refuses all source but that of `demo.Late`, once `gate` is free.
 #[derive(Clone, Default)]
 struct Refusing {
     gate: Arc<Mutex<()>>,
@@ -15,10 +15,12 @@ struct Refusing {
 }
 
 impl SourceCompiler for Refusing {
-    fn compile(&self, _: &ClassName, _: &str) -> Result<Vec<u8>, BuildError> {
+    fn compile(&self, class: &ClassName, _: &str) -> Result<Vec<u8>, BuildError> {
         self.calls.fetch_add(1, Ordering::Relaxed);
         drop(self.gate.lock());
-        Err(BuildError::Invalid("A.java:1: error".to_owned()))
+        (class.as_str() == "demo.Late")
+            .then(Vec::new)
+            .ok_or(BuildError::Invalid("A.java:1: error".to_owned()))
     }
 }
 
@@ -64,4 +66,22 @@ fn source_is_not_compiled_if_too_large_or_not_allowed() {
         assert!(error.contains(reason), "{error}");
         assert_eq!(compiler.calls.load(Ordering::Relaxed), 0);
     }
+}
+
+#[test]
+fn source_that_is_withdrawn_during_its_build_is_not_registered() {
+    let (dir, compiler) = (tempfile::tempdir().unwrap(), Refusing::default());
+    let filters = GroupFilters::with_compiler(bindings(dir.path()), true, Some(Box::new(compiler.clone())));
+    let earlier = upload("G", "demo.Late", "weir:class=demo.A");
+    filters.register(&earlier).unwrap();
+    thread::scope(|scope| {
+        let closed = compiler.gate.lock();
+        let building = scope.spawn(|| filters.register(&upload("G", "demo.Late", SOURCE)));
+        while compiler.calls.load(Ordering::Relaxed) == 0 {
+            thread::yield_now();
+        }
+        filters.register(&earlier).unwrap();
+        drop(closed);
+        assert_eq!(building.join().unwrap().unwrap(), UploadOutcome::Superseded);
+    });
 }

@@ -1,61 +1,139 @@
-//! The filter classes that a client's heartbeats name. Consumers from 5.1.1 on upload no filter, and a POP does not say
+//! The subscriptions that a client's heartbeats report. Consumers from 5.1.1 on upload no filter, and a POP does not say
 //! that its expression is a class, so there is no other source.
 
 use std::collections::HashMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use weir_types::ClassName;
-use weir_wire::rocketmq::Frame;
-use weir_wire::rocketmq::body::Heartbeat;
+use weir_wire::rocketmq::body::{ConsumeType, Heartbeat};
 use weir_wire::rocketmq::json::from_body;
+use weir_wire::rocketmq::{Frame, ResponseCode};
 
-/// Maximum number of class filter subscriptions tracked per connection. Further ones are ignored.
-const MAX_CLASS_SUBSCRIPTIONS: usize = 10_000;
+/// Maximum number of subscriptions tracked per connection. Further ones are ignored.
+const MAX_SUBSCRIPTIONS_PER_CONNECTION: usize = 10_000;
 
 /// Maximum length in bytes of a topic or group name that brokers accept.
 const MAX_NAME_BYTES: usize = 255;
 
-/// A class and the time when it first appeared, by topic and group.
-type Classes = HashMap<(String, String), (ClassName, Instant)>;
+/// Time within which a consumer sends a heartbeat on a new connection.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(35);
 
-/// `None` until the first heartbeat. Locked only briefly.
-#[derive(Default)]
-pub(super) struct Heartbeats(Mutex<Option<Classes>>);
+#[derive(Clone)]
+struct Subscription {
+    /// The class, and the time when it first appeared.
+    class: Option<(ClassName, Instant)>,
+    consume_type: ConsumeType,
+}
+
+pub(super) struct Heartbeats {
+    connected_at: Instant,
+    /// By topic and group. `None` until the first heartbeat. Locked only briefly.
+    subscriptions: Mutex<Option<HashMap<(String, String), Subscription>>>,
+}
+
+impl Default for Heartbeats {
+    fn default() -> Self {
+        Self { connected_at: Instant::now(), subscriptions: Mutex::default() }
+    }
+}
 
 impl Heartbeats {
-    pub(super) fn record(&self, request: &Frame) {
+    /// Returns false if the heartbeat omits subscriptions that the client has not sent on this connection.
+    pub(super) fn record(&self, request: &Frame) -> bool {
         // The broker reports malformed heartbeats.
-        let Ok(heartbeat) = from_body::<Heartbeat>(&request.body) else { return };
-        let mut known = self.0.lock();
-        let (previous, mut classes) = (known.take().unwrap_or_default(), HashMap::new());
+        let Ok(heartbeat) = from_body::<Heartbeat>(&request.body) else { return true };
+        let mut known = self.subscriptions.lock();
+        if heartbeat.without_sub {
+            return heartbeat.consumer_data_set.is_empty() || !known.get_or_insert_default().is_empty();
+        }
+        let (previous, mut all) = (known.take().unwrap_or_default(), HashMap::new());
         for group in heartbeat.consumer_data_set {
             for subscription in group.subscription_data_set {
-                if subscription.class_filter_mode
-                    && classes.len() < MAX_CLASS_SUBSCRIPTIONS
+                if all.len() < MAX_SUBSCRIPTIONS_PER_CONNECTION
                     && subscription.topic.len().max(group.group_name.len()) <= MAX_NAME_BYTES
-                    && let Ok(class) = ClassName::new(&subscription.sub_string)
                 {
                     let key = (subscription.topic, group.group_name.clone());
-                    let since = previous.get(&key).map_or_else(Instant::now, |(_, since)| *since);
-                    classes.insert(key, (class, since));
+                    let since = previous
+                        .get(&key)
+                        .and_then(|it| it.class.as_ref())
+                        .map_or_else(Instant::now, |it| it.1);
+                    let class = ClassName::new(&subscription.sub_string)
+                        .ok()
+                        .filter(|_| subscription.class_filter_mode);
+                    all.insert(
+                        key,
+                        Subscription {
+                            class: class.map(|class| (class, since)),
+                            consume_type: group.consume_type,
+                        },
+                    );
                 }
             }
         }
-        *known = Some(classes);
+        *known = Some(all);
+        true
     }
 
-    pub(super) fn has_arrived(&self) -> bool {
-        self.0.lock().is_some()
+    fn get(&self, topic: &str, group: &str) -> Option<Subscription> {
+        let known = self.subscriptions.lock();
+        known.as_ref()?.get(&(topic.to_owned(), group.to_owned())).cloned()
+    }
+
+    /// Returns whether a heartbeat that reports this subscription may still come. RocketMQ's proxy sends none.
+    pub(super) fn is_awaited(&self, topic: &str, group: &str) -> bool {
+        self.get(topic, group).is_none() && (self.is_new() || self.subscriptions.lock().is_some())
+    }
+
+    /// Returns whether the connection is too new to have had a heartbeat.
+    pub(super) fn is_new(&self) -> bool {
+        self.connected_at.elapsed() < HEARTBEAT_TIMEOUT
     }
 
     /// Returns the class that a group's consumer names, and the time when it first appeared.
     pub(super) fn class(&self, topic: &str, group: &str) -> Option<(ClassName, Instant)> {
-        let known = self.0.lock();
-        known
-            .as_ref()
-            .filter(|classes| !classes.is_empty())?
-            .get(&(topic.to_owned(), group.to_owned()))
-            .cloned()
+        self.get(topic, group)?.class
+    }
+
+    pub(super) fn consume_type(&self, topic: &str, group: &str) -> Option<ConsumeType> {
+        Some(self.get(topic, group)?.consume_type)
+    }
+}
+
+/// Returns the response after which a client's next heartbeat has its subscriptions.
+///
+/// Source: RocketMQ `MQClientInstance.sendHeartbeatToBrokerV2`.
+pub(super) fn ask_for_subscriptions(request: &Frame) -> Frame {
+    let mut response = request.response(ResponseCode::Success, None);
+    for name in ["IS_SUPPORT_HEART_BEAT_V2", "IS_SUB_CHANGE"] {
+        response.fields.push(name, "true");
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use weir_wire::rocketmq::{Fields, RequestCode};
+
+    use super::*;
+
+    fn heartbeat(group: &str, without_sub: bool) -> Frame {
+        let subscription = json!({ "topic": "T", "subString": "Large", "classFilterMode": true });
+        let subscriptions = Vec::from_iter((!without_sub).then_some(subscription));
+        let consumer = json!({ "groupName": group, "subscriptionDataSet": subscriptions });
+        let body = json!({ "clientID": "c", "consumerDataSet": [consumer], "withoutSub": without_sub });
+        Frame { body: body.to_string().into(), ..Frame::request(RequestCode::HeartBeat, 1, Fields::new()) }
+    }
+
+    #[test]
+    fn only_a_full_heartbeat_of_its_group_settles_a_subscription() {
+        let heartbeats = Heartbeats::default();
+        assert!(!heartbeats.record(&heartbeat("G", true)));
+        assert!(heartbeats.record(&heartbeat("other", false)) && heartbeats.is_awaited("T", "G"));
+        for without_sub in [false, true] {
+            assert!(heartbeats.record(&heartbeat("G", without_sub)) && !heartbeats.is_awaited("T", "G"));
+            assert_eq!(heartbeats.class("T", "G").unwrap().0.as_str(), "Large");
+        }
     }
 }

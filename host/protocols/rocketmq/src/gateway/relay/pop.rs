@@ -17,15 +17,18 @@ use weir_filter::group_filters::Selector;
 use weir_filter::{Chain, OnFailure, Worker};
 use weir_net::memory::with_guard;
 use weir_types::ClassName;
-use weir_wire::rocketmq::header::{Header, PopMessage};
+use weir_wire::rocketmq::header::{Header, PopMessage, PullMessage, PullResult};
+use weir_wire::rocketmq::message::split_messages;
 use weir_wire::rocketmq::{Frame, RequestCode, ResponseCode};
 
 use self::popped::Popped;
+use super::pull::check_filterable;
 use super::{Relay, error_response};
 use crate::class_filter::remaining_grace_period;
-use crate::evaluate::Disposition;
+use crate::evaluate::{Disposition, probe};
 use crate::gateway::broker_proxies::BrokerProxy;
 use crate::retry::Subscriber;
+use crate::retry_properties::GATEWAY_GROUP;
 
 /// Time allowed for a broker response beyond the long-poll timeout, and for an acknowledgement.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,8 +39,8 @@ const MAX_POLL_TIME: Duration = Duration::from_secs(60);
 /// Interval at which a POP checks whether its filters can be called again.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Time within which a consumer sends a heartbeat on a new connection.
-const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(35);
+/// A message in the retry topic has another position, and was usually accepted before, so a reject must not lose it.
+const REJECTED_RETRY: &str = "a filter rejected a message that had been popped before";
 
 /// What applies to a POP at the moment.
 enum Filters {
@@ -62,10 +65,9 @@ impl Relay {
     fn may_name_class(&self, PopMessage { topic, consumer_group, expression, .. }: &PopMessage) -> bool {
         let is_class = |class: ClassName| {
             class.as_str().rsplit_once('.').is_some_and(|(_, name)| name.starts_with(char::is_uppercase))
-                || self.gateway.filters.knows_class(topic, consumer_group, &class)
+                || self.gateway.filters.may_serve_class(topic, consumer_group, &class)
         };
-        !self.heartbeats.has_arrived()
-            && self.connected_at.elapsed() < HEARTBEAT_TIMEOUT
+        self.heartbeats.is_awaited(topic, consumer_group)
             && expression.as_deref().and_then(|name| ClassName::new(name).ok()).is_some_and(is_class)
     }
 
@@ -174,11 +176,9 @@ impl Relay {
                 None => return Ok(Filters::Ready(None, None)),
             },
         };
-        let unsupported = match chain.on_failure() {
-            OnFailure::Pause => Some("the failure policy pause, because later messages would overtake"),
-            _ => topic.starts_with("%LMQ%").then_some("a filter on a light message queue"),
-        };
-        if let Some(unsupported) = unsupported {
+        check_filterable(topic)?;
+        if chain.on_failure() == OnFailure::Pause {
+            let unsupported = "the failure policy pause, because later messages would overtake";
             warn!(topic, group, "refusing POP, which does not support {unsupported}");
             return Err(format!("weir does not support POP with {unsupported}; use pull mode"));
         }
@@ -211,6 +211,12 @@ impl Relay {
                 Ok(Filters::Blocked(reason)) | Err(reason) if done == 0 => return Err(reason),
                 _ => break,
             };
+            if chain.needs_probe()
+                && let Some(newest) = self.newest_of(topic, popped.acknowledgements[done].queue_id).await
+            {
+                // An error here recurs in the evaluation below.
+                let _ = self.gateway.evaluator.evaluate(probe, Arc::clone(&chain), topic, newest).await;
+            }
             let rest = popped.messages[done..].to_vec();
             let evaluated = self.gateway.evaluator.evaluate(Worker::evaluate_slice, chain, topic, rest).await;
             let Ok(Ok(batch)) = evaluated else { break };
@@ -219,6 +225,12 @@ impl Relay {
             let selector = class.as_ref().map_or(Selector::Expression, |class| Selector::Class(Some(class)));
             let subscriber = Subscriber { topic, group, selector };
             for (disposition, message) in batch.dispositions[..count].iter().zip(&batch.messages) {
+                let disposition = match disposition {
+                    Disposition::FilterOut if popped.acknowledgements[done].topic != *topic => {
+                        &Disposition::Unreadable(REJECTED_RETRY.into())
+                    }
+                    other => other,
+                };
                 match disposition {
                     Disposition::Deliver => accepted.push(done),
                     _ => match self.gateway.divert(proxy, subscriber, false, message, disposition).await {
@@ -237,6 +249,26 @@ impl Relay {
         }
         join_all(settled.into_iter().map(|index| self.acknowledge(popped, index))).await;
         Ok(accepted)
+    }
+
+    /// Fetches the last message of a queue, which shows whether failing filters work at all.
+    async fn newest_of(&self, topic: &str, queue_id: i32) -> Option<Vec<Bytes>> {
+        let pull = |queue_offset| {
+            let header = PullMessage {
+                consumer_group: GATEWAY_GROUP.to_owned(),
+                topic: topic.to_owned(),
+                queue_id,
+                queue_offset,
+                max_msg_nums: 1,
+                sys_flag: PullMessage::SUBSCRIPTION,
+                subscription: Some("*".to_owned()),
+                expression_type: Some("TAG".to_owned()),
+                ..PullMessage::default()
+            };
+            self.upstream.request(RequestCode::PullMessage, header.write(), Bytes::new(), RESPONSE_TIMEOUT)
+        };
+        let end = PullResult::read(&pull(0).await.ok()?.fields).ok()?.max_offset;
+        split_messages(pull(end - 1).await.ok()?.body).ok()
     }
 
     async fn acknowledge(&self, popped: &Popped, index: usize) {

@@ -236,7 +236,9 @@ impl Relay {
         fetched: FetchedBatch,
         proxy: &BrokerProxy,
     ) -> Result<(), ScanResult> {
-        if let Some(reason) = (self.gateway.options.stale_reason)() {
+        if let Some(reason) =
+            (self.gateway.options.stale_reason)().or(check_filterable(&pull.header.topic).err())
+        {
             return Err(ScanResult::Done(error_response(pull.request, reason)));
         }
         let (evaluator, PullMessage { topic, queue_id, .. }) = (&self.gateway.evaluator, &pull.header);
@@ -363,7 +365,12 @@ impl Relay {
         let selector =
             if pull.is_by_class { Selector::Class(pull.class.as_ref()) } else { Selector::Expression };
         let subscriber = Subscriber { topic, group, selector };
-        let has_retries = dispositions.iter().any(is_undecided) && proxy.has_retries(subscriber).await;
+        let has_retries = match dispositions.iter().any(is_undecided) {
+            true => proxy.has_retries(subscriber, self.heartbeats.consume_type(topic, group)).await,
+            false => Some(false),
+        };
+        // A push consumer that has just reconnected must not have its messages dead-lettered.
+        let has_retries = has_retries.or((!self.heartbeats.is_new()).then_some(false));
         for (message, disposition) in messages.iter().zip(dispositions) {
             if pull.messages >= pull.max_messages {
                 return Ok(false);
@@ -382,6 +389,7 @@ impl Relay {
                 Disposition::FilterOut => Ok(()),
                 Disposition::NotEvaluated => return Err(Duration::ZERO),
                 Disposition::Reschedule(_) | Disposition::Failed(_) | Disposition::Unreadable(_) => {
+                    let has_retries = has_retries.ok_or(RESEND_DELAY)?;
                     self.gateway.divert(proxy, subscriber, has_retries, message, &disposition).await
                 }
             };
@@ -414,6 +422,14 @@ impl Relay {
             body: with_guard(pull.body.split().freeze(), fetched),
             ..pull.request.response(code, Some(remark.to_owned()))
         }
+    }
+}
+
+/// The messages of a light message queue have the offsets of their parent queue, so filtering would skip some.
+pub(super) fn check_filterable(topic: &str) -> Result<(), String> {
+    match topic.starts_with("%LMQ%") {
+        true => Err(format!("weir cannot filter {topic}, because it is a light message queue")),
+        false => Ok(()),
     }
 }
 

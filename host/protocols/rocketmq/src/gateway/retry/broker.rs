@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tracing::error;
-use weir_wire::rocketmq::body::{ConsumerConnection, LockRequest, LockResponse, MessageModel, MessageQueue};
+use weir_wire::rocketmq::body::{
+    ConsumeType, ConsumerConnection, LockRequest, LockResponse, MessageModel, MessageQueue,
+};
 use weir_wire::rocketmq::header::{
     Group, Header, Offset, PullMessage, QueryConsumerOffset, SendMessage, UpdateConsumerOffset,
 };
@@ -174,8 +176,13 @@ impl BrokerProxy {
         Ok(locked.is_ok_and(|response| !response.locked.is_empty()))
     }
 
-    /// Returns whether a subscriber reads its group's retry topic, from what the members reported to the broker.
-    pub(in crate::gateway) async fn has_retries(&self, subscriber: Subscriber<'_>) -> bool {
+    /// Returns whether a subscriber reads its group's retry topic, from what the members reported to the broker,
+    /// or `None` if that is unknown. `own_type` is what the subscriber has reported to this instance.
+    pub(in crate::gateway) async fn has_retries(
+        &self,
+        subscriber: Subscriber<'_>,
+        own_type: Option<ConsumeType>,
+    ) -> Option<bool> {
         let describe = async {
             let header = Group { consumer_group: subscriber.group.to_owned() };
             let response =
@@ -185,7 +192,9 @@ impl BrokerProxy {
         // Without an answer, the group has no member at this broker. Assume clustering, which is the default.
         let members = describe.await;
         let broadcasts = members.as_ref().is_some_and(|it| it.message_model == MessageModel::Broadcasting);
-        !broadcasts && subscriber.is_push_consumer(members.and_then(|it| it.consume_type))
+        let reported = own_type.or(members.and_then(|it| it.consume_type));
+        let is_push_consumer = subscriber.is_push_consumer(reported);
+        (is_push_consumer || reported.is_some()).then_some(is_push_consumer && !broadcasts)
     }
 }
 
