@@ -159,12 +159,9 @@ fn measure_builds(server: SocketAddr) -> [f64; 2] {
 
 /// Returns the MiB of one instance of the filter.
 fn instance_memory(weir: &Weir) -> f64 {
-    let metrics = String::from_utf8_lossy(&weir.call("GET", "/metrics", b"").body).into_owned();
-    let value = |name: &str| {
-        let line = metrics.lines().find(|line| line.starts_with(name) && line.contains("demo.UrgentWest"));
-        line.and_then(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).expect("the class has the metric")
-    };
-    value("weir_extension_memory_bytes") / value("weir_extension_instances") / f64::from(1 << 20)
+    let extension = weir.get("/weir/v1/extensions/demo.UrgentWest?scope=T@G");
+    let value = |name: &str| extension["counts"][name].as_f64().expect("the extension has the count");
+    value("memory") / value("instances") / f64::from(1 << 20)
 }
 
 fn total() -> usize {

@@ -57,6 +57,28 @@ static weir_verdict check_pairs(weir_message *m, weir_text json) {
     return check_text(m, (weir_text){json.data ? text : NULL, strlen(text)});
 }
 
+static weir_verdict check_broker_field(weir_message *m, weir_text name) {
+    if (weir_equals(name, "rocketmq-message-id")) {
+        return check_text(m, weir_rocketmq_message_id(m));
+    }
+    if (weir_equals(name, "rocketmq-queue")) {
+        return check_integer(m, weir_rocketmq_queue(m));
+    }
+    if (weir_equals(name, "rocketmq-offset")) {
+        return check_integer(m, weir_rocketmq_offset(m));
+    }
+    if (weir_equals(name, "schema-type")) {
+        return check_text(m, weir_schema_type(m));
+    }
+    if (weir_equals(name, "schema-definition")) {
+        return check_bytes(m, weir_schema_definition(m));
+    }
+    if (weir_equals(name, "schema-version")) {
+        return check_integer(m, weir_schema_version(m));
+    }
+    return weir_reject();
+}
+
 static weir_verdict check_value(weir_message *m, weir_text name) {
     if (weir_equals(name, "label")) {
         return check_text(m, (weir_text){label, strlen(label)});
@@ -130,25 +152,7 @@ static weir_verdict check_value(weir_message *m, weir_text name) {
     if (weir_equals(name, "consumer-properties")) {
         return check_pairs(m, weir_consumer_properties(m));
     }
-    if (weir_equals(name, "rocketmq-message-id")) {
-        return check_text(m, weir_rocketmq_message_id(m));
-    }
-    if (weir_equals(name, "rocketmq-queue")) {
-        return check_integer(m, weir_rocketmq_queue(m));
-    }
-    if (weir_equals(name, "rocketmq-offset")) {
-        return check_integer(m, weir_rocketmq_offset(m));
-    }
-    if (weir_equals(name, "schema-type")) {
-        return check_text(m, weir_schema_type(m));
-    }
-    if (weir_equals(name, "schema-definition")) {
-        return check_bytes(m, weir_schema_definition(m));
-    }
-    if (weir_equals(name, "schema-version")) {
-        return check_integer(m, weir_schema_version(m));
-    }
-    return weir_reject();
+    return check_broker_field(m, name);
 }
 
 static weir_verdict print_random(weir_message *m) {

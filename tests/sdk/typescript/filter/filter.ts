@@ -38,7 +38,10 @@ function values(message: Message): Record<string, Value> {
 function pairs(all: Message["consumerProperties"]): string | undefined {
   if (!all) return undefined;
   const shown = Object.entries(all).filter(([name]) => name !== "do" && name !== "want");
-  return shown.sort(([one], [other]) => (one < other ? -1 : 1)).map((pair) => pair.join("=")).join(",");
+  return shown
+    .sort(([one], [other]) => (one < other ? -1 : 1))
+    .map((pair) => pair.join("="))
+    .join(",");
 }
 
 function render(value: Value): string {
