@@ -11,14 +11,13 @@ import {
   type Request,
   TopicSet,
 } from "./lister.ts";
-import { Cursor, type Field, type Message, type Slot } from "./message.ts";
+import { Cursor, type Field, type Message, type Properties, type Slot } from "./message.ts";
 
 // The local time zone of every extension.
 process.env["TZ"] = "UTC";
 
 /** The content of a test message. What is left out is missing, except that the payload is empty. */
-export interface MessageValues
-  extends Partial<Pick<Message, Exclude<Field, "payload">>> {
+export interface MessageValues extends Partial<Pick<Message, Exclude<Field, "payload">>> {
   /** Bytes, text, or any other value, which is written as JSON. */
   payload?: unknown;
   /** Any value that JSON can hold. By default it is the payload, read as JSON. */
@@ -35,8 +34,7 @@ export function evaluate<Config>(
 ): Verdict {
   const instance = filter.instantiate(config);
   const message = new Cursor(() => toBytes(values.payload));
-  for (const slot of instance.slots)
-    message.setColumn(slot, () => cell(slot, values));
+  for (const slot of instance.slots) message.setColumn(slot, () => cell(slot, values));
   const result = instance.evaluate(message, instance.config);
   if (message.undeclaredRead) throw message.undeclaredRead;
   return typeof result === "boolean" ? result : toReschedule(result);
@@ -44,9 +42,7 @@ export function evaluate<Config>(
 
 function toBytes(payload: unknown = ""): Uint8Array {
   if (payload instanceof Uint8Array) return payload;
-  return new TextEncoder().encode(
-    typeof payload === "string" ? payload : JSON.stringify(payload),
-  );
+  return new TextEncoder().encode(typeof payload === "string" ? payload : JSON.stringify(payload));
 }
 
 function cell({ group, name }: Slot, values: MessageValues): unknown {
@@ -58,18 +54,11 @@ function cell({ group, name }: Slot, values: MessageValues): unknown {
         values.decodedPayload === undefined
           ? new TextDecoder().decode(toBytes(values.payload))
           : stringifyExact(values.decodedPayload),
-      decodedKey: stringifyExact(
-        values.decodedKey === undefined
-          ? (values.key ?? null)
-          : values.decodedKey,
-      ),
+      decodedKey: stringifyExact(values.decodedKey === undefined ? (values.key ?? null) : values.decodedKey),
       properties: JSON.stringify(values.properties ?? {}),
-      subscriptionProperties: JSON.stringify(
-        values.subscriptionProperties ?? {},
-      ),
+      subscriptionProperties: JSON.stringify(values.subscriptionProperties ?? {}),
       consumerProperties: JSON.stringify(
-        values.consumerProperties ??
-          (values.consumer === undefined ? undefined : {}),
+        values.consumerProperties ?? (values.consumer === undefined ? undefined : {}),
       ),
       schemaType: values.schema?.type,
       schemaDefinition: values.schema?.definition,
@@ -79,8 +68,7 @@ function cell({ group, name }: Slot, values: MessageValues): unknown {
   }
   if (group !== "numbers") return values[group]?.[name];
   const text = values.properties?.[name] ?? "";
-  return /^[+-]?\d+$/.test(text) &&
-    BigInt.asIntN(64, BigInt(text)) === BigInt(text)
+  return /^[+-]?\d+$/.test(text) && BigInt.asIntN(64, BigInt(text)) === BigInt(text)
     ? Number(text)
     : undefined;
 }
@@ -95,41 +83,26 @@ export function listTopics<Config>(
   request: Partial<Request> = {},
   config: Partial<NoInfer<Config>> = {},
 ): string[] {
-  const {
-    namespace = "public/default",
-    mode = "PERSISTENT",
-    properties = {},
-  } = request;
+  const { namespace = "public/default", mode = "PERSISTENT", properties = {} } = request;
   const prefix = `${mode === "NON_PERSISTENT" ? "non-" : ""}persistent://${namespace}/`;
   const inScope = (full: string) =>
-    full.startsWith(prefix) ||
-    (mode === "ALL" && full.startsWith(`non-${prefix}`));
+    full.startsWith(prefix) || (mode === "ALL" && full.startsWith(`non-${prefix}`));
   const given = new Map(
-    Object.keys(topics).map((name) => [
-      name.includes("://") ? name : prefix + name,
-      name,
-    ]),
+    Object.keys(topics).map((name) => [name.includes("://") ? name : prefix + name, name]),
   );
   const asGiven = (full: string) => given.get(full) ?? full;
   const all = new Names([...given.keys()].filter(inScope));
   const host: Host = {
     all: () => all,
-    withProperty: (key, value) =>
-      all.where((full) => topics[asGiven(full)]?.[key] === value),
+    withProperty: (key, value) => all.where((full) => topics[asGiven(full)]?.[key] === value),
     matching(pattern) {
       const expression = new RegExp(`^(?:${pattern})$`);
-      return all.where((full) =>
-        expression.test(full.replace(/^.*?:\/\//, "")),
-      );
+      return all.where((full) => expression.test(full.replace(/^.*?:\/\//, "")));
     },
     named: (names) => new Names(decodeNames(names)),
-    names: (of: Names, start, limit) =>
-      encodeNames([...of].sort().slice(start, start + limit)),
+    names: (of: Names, start, limit) => encodeNames([...of].sort().slice(start, start + limit)),
   };
-  const answer = lister.instantiate(config)(
-    { ...request, namespace, mode, properties },
-    host,
-  );
+  const answer = lister.instantiate(config)({ ...request, namespace, mode, properties }, host);
   return [...new TopicSet(host, answer)].filter(inScope).map(asGiven).sort();
 }
 

@@ -44,7 +44,12 @@ export const bindingsView = (page) => [
             row.group && badge("RocketMQ"),
           ],
         ],
-        ["Subscription", (row) => row.subscription ?? h("span", "muted", row.group ? (row["all-consumers"] ? "All consumers" : "–") : "All")],
+        [
+          "Subscription",
+          (row) =>
+            row.subscription ??
+            h("span", "muted", row.group ? (row["all-consumers"] ? "All consumers" : "–") : "All"),
+        ],
         [
           "Filters",
           (row) => row.filters.map((filter) => h("div", "row", filter.class, configSummary(filter.config))),
