@@ -13,7 +13,10 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("object_store", &["weir-bucket"]),
     ("prost", &["weir-wire"]),
     ("axum", &["weir-admin"]),
-    ("reqwest", &["weir-auth", "weir-bucket", "weir-client", "weir-oci", "weir-pulsar-gateway"]),
+    (
+        "reqwest",
+        &["weir-auth", "weir-bucket", "weir-client", "weir-oci", "weir-project", "weir-pulsar-gateway"],
+    ),
 ];
 
 /// Crates that are synchronous, so that a caller can run them on any thread.

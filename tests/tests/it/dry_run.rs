@@ -49,9 +49,14 @@ fn check(site: &Site) {
         (format!("filter bind --topic {topic}x {cel}"), "ordersx does not exist\n"),
         (
             format!("{bind} {}", sql("regoin='eu'")),
-            "\"regoin\", but none of the recent messages (12) has it\n",
+            "\"regoin\", but none of the recent messages (12) has it\n\
+             weir: warning: the binding rejects all of the recent messages (12)\n",
         ),
-        (format!("{bind} {}", sql("priority>7")), "weir.Cel (--cel) reads as payload.priority\n"),
+        (
+            format!("{bind} {}", sql("priority>7")),
+            "weir.Cel (--cel) reads as payload.priority\n\
+             weir: warning: the binding rejects all of the recent messages (12)\n",
+        ),
     ] {
         // On a busy machine, the command may stop waiting for the check.
         wait::until(warning, || match warnings(site, &line) {
@@ -92,7 +97,8 @@ fn bind_succeeds_if_its_check_gets_no_answer() {
         .start();
     let output = weir.command(&["filter", "bind", "--topic", "t", "--cel", "true"]);
     assert!(
-        output.status.success() && output.stderr.starts_with(b"weir: recent messages could not be checked"),
+        output.status.success()
+            && output.stderr.starts_with(b"weir: warning: recent messages could not be checked"),
         "{output:?}"
     );
     assert_eq!(weir.get("/weir/v1/bindings")[0]["filters"][0]["class"], "weir.Cel");

@@ -120,7 +120,7 @@ fn check_messages(site: &Site) {
         (&found["messages"][0]["schema-version"], &found["schemas"][0]["type"]),
         (&json!(0), &json!("AVRO"))
     );
-    assert!(site.run(&format!("message peek {typed}"), 0).contains(r#"{"amount": 7}"#));
+    assert!(site.run(&format!("message peek {typed}"), 0).contains(r#"{"amount":7}"#));
 }
 
 fn check_subscriptions(site: &Site) {

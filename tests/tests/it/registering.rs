@@ -143,7 +143,7 @@ fn rejected_upload_is_explained_and_pulls_wait() {
         (
             "p.F",
             &java[..],
-            "the upload is Java source, which weir does not run; send a WebAssembly component in base64",
+            "the upload is Java source, and this server has no compiler; run `weir java install DIR`",
         ),
         (
             "demo.Other",

@@ -4,9 +4,9 @@ use axum::Json;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use weir_inspect::{Decision, Diagnosis, Reevaluation};
-use weir_model::{ExplainedDiagnosis, FilterVerdict, MessageDiagnosis};
+use weir_model::{ExplainedDiagnosis, Explanation, FilterVerdict, MessageDiagnosis};
 use weir_rocketmq::server::is_message_id as is_rocketmq_id;
-use weir_types::{Explanation, TopicName};
+use weir_types::TopicName;
 
 use super::access::Access;
 use super::errors::{ApiError, ApiResult};

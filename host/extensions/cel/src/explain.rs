@@ -2,9 +2,10 @@
 
 mod conditions;
 
+use weir_model::Explanation;
 use weir_schema::decode::{Budget, Selection, Value};
 use weir_types::message::ColumnMapping;
-use weir_types::{Cell, Explanation, Field, Messages};
+use weir_types::{Cell, Field, Messages};
 
 use crate::compile::compile;
 use crate::evaluate::{Message, evaluate};

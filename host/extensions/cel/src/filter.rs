@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use weir_model::Explanation;
 use weir_schema::decode::Format;
 use weir_types::clock::Stopwatch;
 use weir_types::message::ColumnMapping;
 use weir_types::{
-    CallFailure, CallFailureKind, Explanation, Field, MessageFilter, Messages, Verdict, YIELD_INTERVAL,
-    yield_cpu,
+    CallFailure, CallFailureKind, Field, MessageFilter, Messages, Verdict, YIELD_INTERVAL, yield_cpu,
 };
 
 use crate::compile::{CelError, compile};

@@ -14,9 +14,10 @@ mod tests;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use weir_model::Explanation;
 use weir_registry::Unavailable;
+use weir_types::Messages;
 use weir_types::clock::Stopwatch;
-use weir_types::{Explanation, Messages};
 
 use crate::call::{FilterCaller, RowResult};
 use crate::chain::{CallableFilter, Evaluation, PauseReason, Paused, Pinned};

@@ -1,7 +1,8 @@
 //! The answer to why a message was not delivered.
 
 use weir_filter::Paused;
-use weir_types::{ClassName, Explanation, MessagePosition, Position, TopicName};
+use weir_model::Explanation;
+use weir_types::{ClassName, MessagePosition, Position, TopicName};
 
 use crate::decisions::{BatchRecord, Decision};
 use crate::error::ToolError;

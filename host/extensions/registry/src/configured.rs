@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use weir_model::Explanation;
 use weir_runtime::{Limits, LoadedArtifact, log_failure};
 use weir_schema::decode::Format;
 use weir_types::clock::Stopwatch;
 use weir_types::message::Decoding;
 use weir_types::{
-    CallFailure, ClassName, Explanation, Field, ListRequest, MessageFilter, Messages, TopicLister, TopicSet,
-    Topics, Verdict,
+    CallFailure, ClassName, Field, ListRequest, MessageFilter, Messages, TopicLister, TopicSet, Topics,
+    Verdict,
 };
 
 use crate::stats::{BatchStats, VersionCounters};

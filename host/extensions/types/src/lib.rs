@@ -36,4 +36,3 @@ pub use position::{MessagePosition, Position, SeekTo, StoredEntry};
 pub use quarantine::QuarantineRow;
 pub use recent::{ACTIVITY_WINDOW, Recent};
 pub use ref_counter::RefCounter;
-pub use weir_model::Explanation;

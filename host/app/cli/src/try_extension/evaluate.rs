@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::sync::watch;
+use weir_model::Explanation;
 use weir_registry::ConfiguredExtension;
 use weir_runtime::{CapturedLine, LogCapture, take_last_warning};
 use weir_types::clock::Stopwatch;
-use weir_types::{CallFailure, CallFailureKind, Explanation, MessageFilter, Messages, Verdict};
+use weir_types::{CallFailure, CallFailureKind, MessageFilter, Messages, Verdict};
 
 use super::sample::Sample;
 

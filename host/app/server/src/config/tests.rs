@@ -127,14 +127,15 @@ fn every_key_in_sample_file_has_a_comment() {
 #[test]
 fn examples_in_sample_file_are_valid() {
     let start = SAMPLE_FILE.find("# [extensions.").unwrap();
-    let example: String = SAMPLE_FILE[start..]
-        .lines()
-        .filter_map(|line| line.strip_prefix("# "))
-        .filter(|l| !l.contains("None by"))
-        .fold(String::new(), |text, line| text + line + "\n");
+    let tables = SAMPLE_FILE[start..].split("\n\n").map(|example| &example[example.find("# [").unwrap()..]);
+    let descriptors = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&descriptors, b"\x0a\x18\x0a\x07a.proto\x12\x04shop\x22\x07\x0a\x05Order").unwrap();
+    let example = Vec::from_iter(tables.flat_map(str::lines).filter_map(|line| line.strip_prefix("# ")))
+        .join("\n")
+        .replace("orders.binpb", descriptors.path().to_str().unwrap());
     let config = load(&example, &[], &[]).unwrap();
     assert_eq!(config.bindings().unwrap().len(), 1);
-    assert_eq!(config.extensions.len(), 1);
+    assert_eq!((config.extensions.len(), config.payloads.len()), (1, 1));
 }
 
 #[test]
@@ -314,6 +315,10 @@ const INVALID_SETTINGS: &[(&str, &str)] = &[
     ("broker.max-quarantined=0", "broker.max-quarantined is 0, expected at least 1"),
     ("listen.rocketmq-filter-server=10921", "listen.rocketmq-filter-server is \"10921\", expected host:port"),
     ("rocketmq.upload=maybe", "rocketmq.upload is invalid: \"maybe\" is not true, false or \"loopback\""),
+    (
+        "rocketmq.java-compiler=/no/such/directory",
+        "expected a directory that `weir java install` has written",
+    ),
     ("rocketmq.delay-levels=1s 5", "is not a list of durations"),
     ("rocketmq.delay-levels=0s", "rocketmq.delay-levels is 0s, expected at least 1ms"),
     ("rocketmq.retention-time=3", "\"3\" is not a duration"),

@@ -4,9 +4,10 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use weir_model::Explanation;
 use weir_registry::ConfiguredExtension;
 use weir_runtime::in_shadow_mode;
-use weir_types::{Explanation, Messages};
+use weir_types::Messages;
 
 use super::Worker;
 use super::batch::Batch;

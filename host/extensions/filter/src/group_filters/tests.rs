@@ -167,7 +167,7 @@ fn only_permanent_errors_are_never_retried() {
     let no_artifact = error(RegisterError::NotAnArtifact("it is a page".to_owned()));
     assert_eq!(RetryRule::for_error(&no_artifact, second, now), RetryRule::Never);
     let too_large = error(RegisterError::Rejected("compiling it took longer than 120 s".to_owned()));
-    for (took, backoff) in [(1, 60), (120, 1200)] {
+    for (took, backoff) in [(1, 60), (30, 300), (120, 600)] {
         let retry = RetryRule::for_error(&too_large, took * second, now);
         assert!(
             !retry.is_due(now + (backoff - 1) * second) && retry.is_due(now + backoff * second),
