@@ -2,8 +2,11 @@
 
 import { ApiError, events, get, token } from "./lib/api.js";
 import { fill, h } from "./lib/dom.js";
+import { dropDraft } from "./lib/draft.js";
 import { reasonOf } from "./lib/format.js";
+import { completeSignIn } from "./lib/issuer.js";
 import { Rates } from "./lib/rates.js";
+import { isViewer, lacksToken } from "./lib/session.js";
 import { route } from "./router.js";
 import { sidebar } from "./sidebar.js";
 import { restoreTheme } from "./theme.js";
@@ -20,27 +23,35 @@ function open(session) {
   const rates = new Rates();
   const main = h("main", { class: "stack", tabindex: -1 });
 
-  /** @param {string} [reason] */
-  function signIn(reason) {
+  /** @param {import("./views/sign-in.js").Options} options */
+  function signIn(options) {
     lifetime.abort();
     token.clear();
-    fill(
-      document.body,
-      signInView(open, { reason, cancel: session.authentication === "on" ? undefined : start }),
-    );
+    const cancel = session.authentication === "on" ? undefined : () => start();
+    fill(document.body, signInView(open, { ...options, cancel }));
   }
 
-  events.addEventListener("unauthorized", () => signIn("weir no longer accepts your credentials."), {
-    signal,
-  });
+  function expire() {
+    events.dispatchEvent(new Event("expiring"));
+    signIn({ reason: "weir no longer accepts your credentials.", renews: token.isRenewable() });
+  }
+
+  function signOut() {
+    dropDraft();
+    signIn({ asksAgain: true });
+  }
+
+  events.addEventListener("unauthorized", expire, { signal });
   fill(
     document.body,
     button("Skip to content", () => main.focus(), { style: "skip" }),
-    sidebar(session, signal, rates, () => signIn()),
+    sidebar(session, signal, rates, signOut),
     h(
       "div",
       "page stack",
-      session["read-only"] &&
+      isViewer(session) &&
+        notice("plain", "Your role is read-only. It cannot make changes or read messages."),
+      lacksToken(session) &&
         notice("plain", "This console is read-only. Sign in with the admin token to make changes."),
       main,
     ),
@@ -49,19 +60,28 @@ function open(session) {
   route(main, session, signal, rates);
 }
 
-async function start() {
+/** @param {boolean} [isFresh] The token has just come from the issuer. Renewing it would loop. */
+async function start(isFresh) {
   try {
     open(await get("session"));
   } catch (error) {
     if (error instanceof ApiError && error.status === 401) {
       const reason = token.get() ? error.message : undefined;
+      const renews = token.isRenewable() && !isFresh;
       token.clear();
-      fill(document.body, signInView(open, { reason }));
+      fill(document.body, signInView(open, { reason, renews }));
     } else {
       fill(document.body, h("main", "centered", empty("alert", "Waiting for weir", reasonOf(error))));
-      setTimeout(start, REFRESH_MS);
+      setTimeout(start, REFRESH_MS, isFresh);
     }
   }
+}
+
+/** @param {unknown} error */
+function signInFailed(error) {
+  // A stray answer, such as one from the browser's history, does not end a session.
+  if (token.get()) return start();
+  fill(document.body, signInView(open, { reason: reasonOf(error), asksAgain: true }));
 }
 
 addEventListener("keydown", (event) => {
@@ -74,7 +94,7 @@ addEventListener("keydown", (event) => {
 
 restoreTheme();
 // Without raw JSON values, saving a configuration would round its 64-bit integers.
-if ("rawJSON" in JSON) void start();
+if ("rawJSON" in JSON) void completeSignIn().then(start, signInFailed);
 else
   fill(
     document.body,

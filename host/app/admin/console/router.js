@@ -4,8 +4,10 @@ import { fill } from "./lib/dom.js";
 import { currentRoute, href } from "./lib/links.js";
 import { empty, failure, heading, link } from "./ui/content.js";
 import { loading } from "./ui/live.js";
+import { auditView } from "./views/audit.js";
 import { bindingView } from "./views/binding.js";
 import { bindingsView } from "./views/bindings.js";
+import { consumersView } from "./views/consumers.js";
 import { extensionView } from "./views/extension.js";
 import { extensionsView } from "./views/extensions.js";
 import { groupsView } from "./views/groups.js";
@@ -22,6 +24,7 @@ const VIEWS = {
   "": overviewView,
   topics: topicsView,
   topic: topicView,
+  consumers: consumersView,
   groups: groupsView,
   bindings: bindingsView,
   binding: bindingView,
@@ -29,6 +32,7 @@ const VIEWS = {
   extension: extensionView,
   messages: messagesView,
   listing: listingView,
+  audit: auditView,
 };
 
 /** @param {Page} page

@@ -15,12 +15,13 @@ import { REFRESH_MS } from "./ui/live.js";
 /** @type {[label: string, icon: import("./ui/icons.js").Icon, ...views: string[]][]} */
 const SECTIONS = [
   ["Overview", "overview", ""],
-  ["Topics", "topics", "topics", "topic"],
+  ["Topics", "topics", "topics", "topic", "consumers"],
   ["RocketMQ groups", "groups", "groups"],
   ["Messages", "messages", "messages"],
   ["Extensions", "extensions", "extensions", "extension"],
   ["Bindings", "bindings", "bindings", "binding"],
   ["Listing", "listing", "listing"],
+  ["Audit log", "history", "audit"],
 ];
 
 /** @param {Session} session

@@ -30,7 +30,24 @@ interface Session {
   authentication: "off" | "admin-token" | "on";
   role: string | null;
   superuser: boolean;
+  "sees-all": boolean;
   "read-only": boolean;
+}
+
+interface Issuer {
+  "authorization-endpoint": string;
+  "client-id": string;
+  scope: string;
+}
+
+interface AuditRecord {
+  time: number;
+  role: string | null;
+  source: string;
+  action: string;
+  target: string;
+  sha256: string | null;
+  detail: string | null;
 }
 
 interface Tenant {
@@ -151,6 +168,27 @@ interface Binding extends Target {
   "on-failure": string;
   "all-consumers"?: boolean;
   origin?: string;
+  revision?: string;
+}
+
+interface Saved {
+  outcome: "created" | "replaced" | "unchanged";
+  overrides: Binding[];
+}
+
+interface BindingChange {
+  number: number;
+  time: number;
+  role: string | null;
+  source: string;
+  before: Binding | null;
+  after: Binding | null;
+}
+
+interface Rollback {
+  since: number;
+  rewinds: { topic: string; subscription: string; oldest: number | null }[];
+  warnings: string[];
 }
 
 interface Step extends Filter, Counts {
@@ -175,11 +213,17 @@ interface Topic {
   activity: Record<"backlog" | "subscriptions" | "rate-in" | "storage-bytes", number> | null;
 }
 
+interface Consumer extends Record<"name" | "address" | "client-version" | "connected-since", string> {
+  unacknowledged: number;
+  partition: number | null;
+}
+
 interface Subscription {
   name: string;
   type: string;
   backlog: number;
   consumers: number;
+  connected: Consumer[];
   paused: string | null;
   quarantined: number | null;
   chain: Chain | null;
@@ -263,11 +307,14 @@ interface Listing {
 /** Responses to GET by path below `/weir/v1`. */
 interface Responses {
   session: Session;
+  "sign-in": Issuer;
+  audit: AuditRecord[];
   tenants: Tenant[];
   overview: Overview;
   gateway: Gateway;
   extensions: Extension[];
   bindings: Binding[];
+  "bindings/history": BindingChange[];
   topics: { total: number; topics: Topic[] };
   subscriptions: Subscription[];
   "rocketmq/groups": { total: number; groups: Group[] };

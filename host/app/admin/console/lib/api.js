@@ -4,9 +4,10 @@ import { parse } from "./json.js";
 import { queryString } from "./links.js";
 
 const TOKEN_KEY = "weir.token";
+const RENEWABLE_KEY = "weir.renewable";
 
-/** Emits `changed` after the user changed something, `warning` if that may not be in effect on all instances, and
- * `unauthorized` when weir refuses the credentials. */
+/** Emits `changed` after the user changed something, `warning` if that may not be in effect on all instances,
+ * `unauthorized` when weir refuses the credentials, and `expiring` just before that closes the view. */
 export const events = new EventTarget();
 
 export class ApiError extends Error {
@@ -20,8 +21,15 @@ export class ApiError extends Error {
 
 export const token = {
   get: () => sessionStorage.getItem(TOKEN_KEY),
-  set: (/** @type {string} */ value) => sessionStorage.setItem(TOKEN_KEY, value),
-  clear: () => sessionStorage.removeItem(TOKEN_KEY),
+  /** @param {string} value
+   * @param {{ isRenewable?: boolean }} options The issuer can replace a token that came from it. */
+  set(value, { isRenewable } = {}) {
+    token.clear();
+    sessionStorage.setItem(TOKEN_KEY, value);
+    if (isRenewable) sessionStorage.setItem(RENEWABLE_KEY, "true");
+  },
+  isRenewable: () => sessionStorage.getItem(RENEWABLE_KEY) !== null,
+  clear: () => [TOKEN_KEY, RENEWABLE_KEY].forEach((key) => sessionStorage.removeItem(key)),
 };
 
 /** @param {string} path
@@ -64,9 +72,10 @@ export const get = (path, query, signal) => call("GET", path, query, { signal })
 
 /** @param {string} method
  * @param {string} path
- * @param {unknown} value */
-export const sendJson = (method, path, value) =>
-  call(method, path, {}, { body: JSON.stringify(value), headers: { "Content-Type": "application/json" } });
+ * @param {unknown} value
+ * @param {Query} [query] */
+export const sendJson = (method, path, value, query) =>
+  call(method, path, query, { body: JSON.stringify(value), headers: { "Content-Type": "application/json" } });
 
 /** Yields the JSON lines of a response, in the groups in which they arrive. A keep-alive yields an empty group.
  * @param {string} path

@@ -4,6 +4,7 @@ import { h, svg } from "../lib/dom.js";
 import { count, percent, plural, shortTopic } from "../lib/format.js";
 import { isObject, plain } from "../lib/json.js";
 import { href, targetOf } from "../lib/links.js";
+import { isViewer } from "../lib/session.js";
 import { drawing, legend } from "./charts.js";
 import { badge, card, link, notice, padded } from "./content.js";
 
@@ -38,15 +39,16 @@ function stream(counts, total) {
   );
 }
 
-/** @param {unknown} config */
-export function configSummary(config) {
+/** @param {unknown} config
+ * @param {"clamp" | "whole"} extent */
+export function configSummary(config, extent = "clamp") {
   if (config == null) return null;
   const text = isObject(config)
     ? Object.entries(config)
         .map(([name, value]) => (name === "expression" ? plain(value) : `${name}: ${plain(value)}`))
         .join(", ")
     : plain(config);
-  return text && h("code", { class: "clamp muted", title: text }, text);
+  return text && h("code", extent === "clamp" ? { class: "clamp muted", title: text } : "muted", text);
 }
 
 /** @param {Counts} totals
@@ -108,10 +110,11 @@ export function describeTarget({ topic, pattern, group, subscription }) {
 }
 
 /** The card of a subscription or a RocketMQ group.
+ * @param {Session} session
  * @param {string} title
  * @param {Subscription | Group} consumer
  * @param {{ target: Target, badges?: Child, links: Child }} parts */
-export function chainCard(title, { backlog, paused, chain }, { target, badges, links }) {
+export function chainCard(session, title, { backlog, paused, chain }, { target, badges, links }) {
   const binding = chain?.binding;
   const isShared = binding && !binding.group && (binding.pattern || !binding.subscription);
   const note = chain
@@ -119,6 +122,7 @@ export function chainCard(title, { backlog, paused, chain }, { target, badges, l
     : target.group
       ? "No class filter."
       : "No filters. Consumers get every message.";
+  const action = isViewer(session) ? binding && "Show binding" : binding ? "Edit binding" : "Bind a filter";
   return card(
     title,
     [
@@ -140,11 +144,7 @@ export function chainCard(title, { backlog, paused, chain }, { target, badges, l
         "div",
         "row",
         links,
-        link(
-          binding ? "Edit binding" : "Bind a filter",
-          href("binding", targetOf(binding ?? target)),
-          "button small",
-        ),
+        action && link(action, href("binding", targetOf(binding ?? target)), "button small"),
       ),
     ),
   );

@@ -126,6 +126,9 @@ export const notice = (tone, ...content) =>
 /** @param {unknown} error */
 export const failure = (error) => notice("bad", reasonOf(error));
 
+export const draftNotice = () =>
+  notice("plain", "This is your unsaved input from before you signed in again.");
+
 /** An empty state, which says what to do next.
  * @param {import("./icons.js").Icon} symbol
  * @param {string} title
@@ -135,6 +138,18 @@ export const empty = (symbol, title, ...advice) =>
 
 /** @param {string} purpose */
 export const needsToken = (purpose) => empty("lock", "The admin token is required", `Sign in to ${purpose}.`);
+
+/** @param {string} subject */
+export const needsContent = (subject) =>
+  empty(
+    "lock",
+    `Your role cannot see ${subject}`,
+    "A read-only role has no access to the content of messages.",
+  );
+
+/** The role that made a change, and where the change came from.
+ * @param {{ role: string | null, source: string }} change */
+export const author = ({ role, source }) => (role ? [role, h("small", "", source)] : source);
 
 /** @param {Record<string, string>} labels
  * @param {string} current

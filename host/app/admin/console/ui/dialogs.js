@@ -9,19 +9,28 @@ const TOAST_MS = 5000;
 
 export const toasts = h("div", { class: "toasts", role: "status" });
 
-// A warning stays until it is dismissed, also if the change leads to another page.
-events.addEventListener("warning", (event) => {
+/** A notification that stays until it is dismissed, also if the change leads to another page.
+ * @param {string} text
+ * @param {string} style */
+function lastingToast(text, style = "") {
   const dismiss = iconButton("close", "Dismiss", () => toast.remove());
-  const toast = h("div", "toast warning", `Warning: ${/** @type {CustomEvent} */ (event).detail}`, dismiss);
-  toasts.replaceChildren(toast);
-});
+  const toast = h("div", `toast lasting ${style}`, text, dismiss);
+  return toast;
+}
+
+events.addEventListener("warning", (event) =>
+  toasts.replaceChildren(lastingToast(`Warning: ${/** @type {CustomEvent} */ (event).detail}`, "warning")),
+);
+
+/** @typedef {string | { lasting: string }} Announcement */
 
 /** Announces a completed change, and refreshes the view.
- * @param {string} text */
+ * @param {Announcement} text */
 export function changed(text) {
-  const toast = h("div", "toast", icon("check"), text);
+  const isBrief = typeof text === "string";
+  const toast = isBrief ? h("div", "toast", icon("check"), text) : lastingToast(text.lasting);
   toasts.replaceChildren(...toasts.querySelectorAll(".warning"), toast);
-  setTimeout(() => toast.remove(), TOAST_MS);
+  if (isBrief) setTimeout(() => toast.remove(), TOAST_MS);
   events.dispatchEvent(new Event("changed"));
 }
 
@@ -46,16 +55,16 @@ export function dialog(title, ...content) {
 
 /** Asks before a change. The dialog stays open if the change fails.
  * @param {{ title: string, body: Child, label: string, style?: string }} question
- * @param {() => Promise<string>} action Makes the change and returns the announcement. */
+ * @param {() => Promise<Announcement | null>} action Makes the change. It returns null if it has shown why it did not. */
 export function confirm({ title, body, label, style = "destructive" }, action) {
   const run = async () => {
     const result = await action().catch((error) => {
-      // The user may have closed the dialog while the request was under way.
-      if (!node.open) document.body.appendChild(node).showModal();
+      // The user may have closed the dialog while the request was under way. The sign-in page has no toasts.
+      if (!node.open && toasts.isConnected) document.body.appendChild(node).showModal();
       throw error;
     });
     node.close();
-    changed(result);
+    if (result) changed(result);
   };
   const node = dialog(
     title,

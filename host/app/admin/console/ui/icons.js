@@ -11,6 +11,7 @@ const PATHS = {
   bindings: "M3 4h14l-5.5 6.5V15l-3 2v-6.5z",
   messages: "M2.5 4.5h15v11h-15zM3 5.5l7 5.5 7-5.5",
   listing: "M7 5h10M7 10h10M7 15h10M3 5h.5M3 10h.5M3 15h.5",
+  history: `${CIRCLE}M10 6v4l2.5 2`,
   search: "M3 8.5a5.5 5.5 0 1 0 11 0a5.5 5.5 0 1 0-11 0M12.5 12.5L17 17",
   upload: "M10 13V3M6 7l4-4 4 4M3 13v4h14v-4",
   check: `${CIRCLE}M7 10.5l2 2 4-5`,

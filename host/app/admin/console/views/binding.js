@@ -2,15 +2,29 @@
 
 import { call, get, sendJson } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
-import { count, fullTopic, plural, reasonOf } from "../lib/format.js";
+import { keepDraft, takeDraft } from "../lib/draft.js";
+import { count, plural, reasonOf } from "../lib/format.js";
 import { go, href, targetOf } from "../lib/links.js";
+import { isViewer, lacksToken } from "../lib/session.js";
 import { GROUP_RULE, chainDiagram, describeTarget } from "../ui/chain.js";
-import { card, failure, heading, needsToken, notice, padded } from "../ui/content.js";
+import { card, draftNotice, failure, heading, needsToken, notice, padded } from "../ui/content.js";
 import { actionForm, button, field, select, submit } from "../ui/controls.js";
 import { confirm } from "../ui/dialogs.js";
 import { loading } from "../ui/live.js";
+import { conflictGuard } from "./binding/conflict.js";
 import { filtersEditor } from "./binding/filters.js";
+import { historyView } from "./binding/history.js";
+import {
+  addressedTarget,
+  bindingSummary,
+  bindingTabs,
+  findBinding,
+  isStale,
+  revisionOf,
+} from "./binding/stored.js";
 import { targetEditor } from "./binding/target.js";
+
+/** @typedef {ReturnType<typeof conflictGuard>} Guard */
 
 const POLICIES = [
   ["withhold", "Withhold: retry, then quarantine"],
@@ -19,9 +33,7 @@ const POLICIES = [
   ["pause", "Pause: stop delivery and retry it"],
 ];
 
-/** @param {Target} target */
-const findBinding = async (target) =>
-  (await get("bindings")).find((binding) => describeTarget(binding) === describeTarget(target));
+const PRECEDENCE = "It takes the place of any less specific binding, and yields to a more specific one.";
 
 /** @param {Binding} binding
  * @returns {Promise<{ diagram?: Child, findings: Child }>} */
@@ -88,40 +100,39 @@ function previewCard(read) {
   return { node: card("Preview", button("Run preview", run), body), reset };
 }
 
-/** Says how a binding interacts with others, because only the most specific one applies to a subscription.
- * @param {Binding} binding
- * @returns {Promise<Child>} */
-async function precedence({ topic, group, subscription }) {
-  if (group) return notice("plain", GROUP_RULE);
-  const rule = h(
-    "small",
-    "",
-    "It takes the place of any less specific binding, and yields to a more specific one.",
+/** @param {Saved} saved
+ * @returns {import("../ui/dialogs.js").Announcement} */
+function announce({ outcome, overrides }) {
+  const text = `Binding ${outcome}`;
+  const names = overrides.map(
+    (binding) => `${binding.filters.map((filter) => filter.class).join(", ")} on ${describeTarget(binding)}`,
   );
-  // The topic may not exist yet, which the preview reports.
-  const all = topic ? await get("subscriptions", { topic }).catch(() => []) : [];
-  const displaced = all.flatMap(({ name, chain }) => {
-    const current = chain?.binding;
-    const isOutranked = subscription
-      ? name === subscription && !(current?.topic && current.subscription)
-      : !current?.topic;
-    return chain && isOutranked ? chain.steps.filter(({ source }) => source === "binding") : [];
-  });
-  const classes = [...new Set(displaced.map((step) => step.class))].join(", ");
-  return classes
-    ? notice("warn", `These filters of a less specific binding stop applying here: ${classes}.`)
-    : rule;
+  return names.length ? { lasting: `${text}. It overrides ${names.join("; ")}.` } : text;
+}
+
+/** Sends a change that weir makes only if the user has seen the active binding. Returns null after a conflict.
+ * @template T
+ * @param {Guard} guard
+ * @param {Target} target
+ * @param {(expect: string) => Promise<T>} send */
+async function guarded(guard, target, send) {
+  try {
+    return await send(revisionOf(guard.seenAt(target)));
+  } catch (error) {
+    if (!isStale(error) || (await guard.check(target))) throw error;
+    return null;
+  }
 }
 
 /** @param {Page} page
+ * @param {Guard} guard
  * @param {Binding} binding */
-async function save(page, binding) {
-  const [replaced, overlap, { findings }] = await Promise.all([
-    findBinding(binding),
-    precedence(binding),
-    // A binding can be valid although its messages cannot be read.
-    preview(binding).catch((error) => ({ findings: notice("warn", `No preview: ${reasonOf(error)}`) })),
-  ]);
+async function save(page, guard, binding) {
+  if (!(await guard.check(binding))) return;
+  // A binding can be valid although its messages cannot be read.
+  const { findings } = await preview(binding).catch((error) => ({
+    findings: notice("warn", `No preview: ${reasonOf(error)}`),
+  }));
   if (page.signal.aborted) return;
   const body = [
     h(
@@ -129,59 +140,69 @@ async function save(page, binding) {
       "",
       `It applies at once to ${describeTarget(binding)}. Messages that it rejects are acknowledged permanently.`,
     ),
-    overlap,
+    binding.group ? notice("plain", GROUP_RULE) : h("small", "", PRECEDENCE),
     findings,
   ];
-  confirm(
-    {
-      title: replaced ? "Replace the existing binding?" : "Save this binding?",
-      body,
-      label: "Save",
-      style: "primary",
-    },
-    async () => {
-      await sendJson("PUT", "bindings", binding);
+  const title = guard.seenAt(binding) ? "Replace the existing binding?" : "Save this binding?";
+  confirm({ title, body, label: "Save", style: "primary" }, () =>
+    guarded(guard, binding, async (expect) => {
+      const saved = await sendJson("POST", "bindings", binding, { expect });
       const { topic, from } = page.params;
       go(
         topic && topic === binding.topic && from !== "bindings" ? href("topic", { topic }) : href("bindings"),
       );
-      return "Binding saved";
-    },
+      return announce(saved);
+    }),
   );
 }
 
-/** @param {Binding} binding */
-function remove(binding) {
-  const body = `Its filters no longer apply to ${describeTarget(binding)}. Unless another binding matches, consumers get every message.`;
-  confirm({ title: "Delete this binding?", body, label: "Delete" }, async () => {
-    await call("DELETE", "bindings", targetOf(binding));
-    go(href("bindings"));
-    return "Binding deleted";
-  });
+/** @param {Guard} guard
+ * @param {Binding} binding */
+function remove(guard, binding) {
+  const body = `Its filters no longer apply to ${describeTarget(binding)}. Unless another binding matches, consumers get every message. You can restore it from its history.`;
+  confirm({ title: "Delete this binding?", body, label: "Delete" }, () =>
+    guarded(guard, binding, async (expect) => {
+      await call("DELETE", "bindings", { ...targetOf(binding), expect });
+      go(href("bindings"));
+      return "Binding deleted";
+    }),
+  );
 }
 
-/** @param {Page} page */
-export async function bindingView(page) {
-  if (page.session["read-only"])
-    return [heading("Binding", null), needsToken("see and edit a binding's configuration")];
-  const [existing, extensions] = await Promise.all([
-    findBinding({ ...page.params, topic: page.params.topic && fullTopic(page.params.topic) }),
-    get("extensions"),
-  ]);
+/** @param {Page} page
+ * @param {Binding | undefined} existing
+ * @param {Extension[]} extensions */
+function editor(page, existing, extensions) {
+  /** @type {{ binding: Binding, base?: Binding } | undefined} */
+  const draft = takeDraft(page);
+  const initial = draft?.binding ?? existing;
+  const guard = conflictGuard(page, draft ? draft.base : existing);
+  const target = targetEditor(draft?.binding ?? page.params, !!existing);
+  const filters = filtersEditor(extensions, initial?.filters);
+  const policy = select(POLICIES, { value: initial?.["on-failure"] });
+
+  function read() {
+    const chosen = target.read();
+    return {
+      ...chosen,
+      filters: filters.read(),
+      "on-failure": policy.value,
+      // The form has no field for it.
+      ...(guard.seenAt(chosen)?.["all-consumers"] && { "all-consumers": true }),
+    };
+  }
+
   const isFixed = existing?.origin === "file";
-  const target = targetEditor(page, !!existing);
-  const filters = filtersEditor(extensions, existing?.filters);
-  const policy = select(POLICIES, { value: existing?.["on-failure"] });
-  const read = () => ({
-    ...target.read(),
-    filters: filters.read(),
-    "on-failure": policy.value,
-    ...(existing?.["all-consumers"] && { "all-consumers": true }),
-  });
   const trial = previewCard(read);
   const form = actionForm(
-    () => save(page, read()),
+    () => save(page, guard, read()),
     [
+      isFixed &&
+        notice(
+          "plain",
+          "This binding is in the configuration file. You can preview a change here, but must make it there.",
+        ),
+      draft && draftNotice(),
       h(
         "div",
         "columns editor",
@@ -189,20 +210,37 @@ export async function bindingView(page) {
         filters.node,
       ),
       trial.node,
+      guard.node,
     ],
     !isFixed && [
-      existing && button("Delete binding", () => remove(existing), { style: "danger" }),
+      existing && button("Delete binding", () => remove(guard, existing), { style: "danger" }),
       submit("Save binding"),
     ],
   );
   form.oninput = trial.reset;
+  keepDraft(page, form, () => ({ binding: read(), base: guard.base() }), !!draft);
+  return form;
+}
+
+/** @param {Page} page */
+export async function bindingView(page) {
+  if (page.path === "binding/history") return historyView(page);
+  if (lacksToken(page.session))
+    return [heading("Binding", null), needsToken("see and edit a binding's configuration")];
+  const target = addressedTarget(page);
+  const [existing, extensions] = await Promise.all([target && findBinding(target), get("extensions")]);
+  const sections = target && bindingTabs(page, target);
+  if (isViewer(page.session)) {
+    const origin = existing?.origin === "file" && "From the configuration file";
+    return [
+      heading("Binding", target && `For ${describeTarget(target)}.`),
+      sections,
+      card("Filters", origin, padded(bindingSummary(existing))),
+    ];
+  }
   return [
     heading(existing ? "Edit binding" : "New binding", "A message is delivered if every filter accepts it."),
-    isFixed &&
-      notice(
-        "plain",
-        "This binding is in the configuration file. You can preview a change here, but must make it there.",
-      ),
-    form,
+    sections,
+    editor(page, existing, extensions),
   ];
 }

@@ -4,6 +4,7 @@ import { get } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { shortTopic } from "../lib/format.js";
 import { href, targetOf } from "../lib/links.js";
+import { isViewer } from "../lib/session.js";
 import { configSummary, describeTarget } from "../ui/chain.js";
 import { badge, empty, heading, link } from "../ui/content.js";
 import { pagedList, sliceOf, table } from "../ui/lists.js";
@@ -17,7 +18,8 @@ export const bindingsView = (page) => [
   heading(
     "Bindings",
     "A binding attaches a chain of filters to subscriptions.",
-    link("New binding", href("binding"), "button primary"),
+    link("Look up a history", href("binding/history"), "button"),
+    !isViewer(page.session) && link("New binding", href("binding"), "button primary"),
   ),
   pagedList(page, {
     noun: "bindings",
@@ -27,8 +29,12 @@ export const bindingsView = (page) => [
       empty(
         "bindings",
         "No bindings yet",
-        link("Create one", href("binding")),
-        " with a built-in filter such as weir.Cel. You can preview it before you save it.",
+        isViewer(page.session)
+          ? "Consumers get every message, unless they state a filter."
+          : [
+              link("Create one", href("binding")),
+              " with a built-in filter such as weir.Cel. You can preview it before you save it.",
+            ],
       ),
     render: (rows) =>
       table(rows, describeTarget, [
@@ -56,6 +62,11 @@ export const bindingsView = (page) => [
         ],
         ["On failure", (row) => badge(row["on-failure"]), "fit"],
         ["Set by", (row) => (row.origin === "file" ? "File" : "API"), "fit"],
+        [
+          "Changes",
+          (row) => link("History", href("binding/history", { ...targetOf(row), from: "bindings" })),
+          "fit",
+        ],
       ]),
   }),
 ];

@@ -2,7 +2,8 @@
 
 import { call, classPath } from "../lib/api.js";
 import { href } from "../lib/links.js";
-import { heading, link, notice, tabs } from "../ui/content.js";
+import { isViewer } from "../lib/session.js";
+import { heading, link, needsContent, notice, tabs } from "../ui/content.js";
 import { live } from "../ui/live.js";
 import { candidateTab } from "./extension/candidate.js";
 import { configTab } from "./extension/config.js";
@@ -10,7 +11,7 @@ import { logsTab } from "./extension/logs.js";
 import { describeKind, statusTab } from "./extension/status.js";
 import { dropZone } from "./extension/upload.js";
 
-const TABS = { status: "Status", config: "Configuration", candidate: "Candidate", logs: "Logs" };
+const TABS = { status: "Status", config: "Configuration", candidate: "Candidate" };
 
 /** @param {Page} page */
 export async function extensionView(page) {
@@ -39,7 +40,7 @@ export async function extensionView(page) {
 
   function content() {
     if (tab === "config") return configTab(page, extension);
-    if (tab === "logs") return logsTab(page, name);
+    if (tab === "logs") return isViewer(page.session) ? needsContent("logs") : logsTab(page, name);
     const upload = extension.form === "component" && dropZone(page, { name, shadow: tab === "candidate" });
     return [
       tab === "candidate" ? live(page, async () => candidateTab(page, await load())) : status(),
@@ -47,5 +48,6 @@ export async function extensionView(page) {
     ];
   }
 
-  return [title, tabs(TABS, tab, (to) => href("extension", { class: name, tab: to })), await content()];
+  const labels = isViewer(page.session) ? TABS : { ...TABS, logs: "Logs" };
+  return [title, tabs(labels, tab, (to) => href("extension", { class: name, tab: to })), await content()];
 }

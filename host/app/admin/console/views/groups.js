@@ -2,24 +2,26 @@
 
 import { get } from "../lib/api.js";
 import { href } from "../lib/links.js";
+import { isViewer } from "../lib/session.js";
 import { chainCard } from "../ui/chain.js";
 import { empty, heading, link } from "../ui/content.js";
 import { pagedList } from "../ui/lists.js";
 
-/** @param {Group} row */
-function groupCard(row) {
+/** @param {Session} session
+ * @param {Group} row */
+function groupCard(session, row) {
   const group = `${row.topic}@${row.group}`;
   const decisions = href("messages/decisions", { topic: row.topic, subscription: row.group });
-  return chainCard(group, row, {
+  return chainCard(session, group, row, {
     target: { group },
-    links: row.chain && link("Live decisions", decisions, "button small"),
+    links: row.chain && !isViewer(session) && link("Live decisions", decisions, "button small"),
   });
 }
 
 /** @param {Page} page */
 export const groupsView = (page) => [
   heading("RocketMQ groups", "The backlog and the filters of each consumer group, by topic."),
-  page.session.superuser
+  page.session["sees-all"]
     ? pagedList(page, {
         noun: "groups",
         load: (slice) =>
@@ -28,11 +30,15 @@ export const groupsView = (page) => [
           empty(
             "groups",
             "No RocketMQ groups yet",
-            "Point a RocketMQ consumer at weir's name server, or ",
-            link("bind a filter", href("binding", { kind: "group" })),
-            " to its group first.",
+            "Point a RocketMQ consumer at weir's name server",
+            !isViewer(page.session) && [
+              ", or ",
+              link("bind a filter", href("binding", { kind: "group" })),
+              " to its group first",
+            ],
+            ".",
           ),
-        render: (rows) => rows.map(groupCard),
+        render: (rows) => rows.map((row) => groupCard(page.session, row)),
       })
     : empty(
         "lock",

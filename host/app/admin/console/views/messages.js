@@ -1,6 +1,7 @@
 // The message tools. The chosen topic and subscription carry over from tab to tab.
 
 import { href } from "../lib/links.js";
+import { isViewer } from "../lib/session.js";
 import { heading, tabs } from "../ui/content.js";
 import { decisionsTab } from "./messages/decisions.js";
 import { peekTab } from "./messages/peek.js";
@@ -24,8 +25,18 @@ const TABS = {
 /** @param {Page} page */
 export function messagesView(page) {
   const { topic, subscription } = page.params;
+  const title = heading("Messages", "What was published, and what the filters decided.");
+  if (isViewer(page.session)) {
+    // Only the quarantine's list is free of message content.
+    const path = "messages/quarantine";
+    return [
+      title,
+      tabs({ [path]: LABELS[path] }, path, () => href(path, { topic, subscription })),
+      quarantineTab({ ...page, path }),
+    ];
+  }
   return [
-    heading("Messages", "What was published, and what the filters decided."),
+    title,
     tabs(LABELS, page.path, (path) => href(path, { topic, subscription })),
     (TABS[page.path] ?? peekTab)(page),
   ];

@@ -4,6 +4,7 @@ import { get } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { bytes, compact, count, micros, plural, shortTopic, time } from "../lib/format.js";
 import { href } from "../lib/links.js";
+import { isViewer } from "../lib/session.js";
 import { SERIES, legend, rateChart, share, sparkline } from "../ui/charts.js";
 import { badge, card, code, empty, facts, heading, link, notice, padded, stat } from "../ui/content.js";
 import { table } from "../ui/lists.js";
@@ -64,8 +65,9 @@ function attentionCard({ attention, "attention-total": total }) {
   );
 }
 
-/** @param {Extension[]} extensions */
-function busiestCard(extensions) {
+/** @param {Session} session
+ * @param {Extension[]} extensions */
+function busiestCard(session, extensions) {
   const used = extensions.flatMap(({ class: name, scope, counts }) =>
     counts?.messages ? [{ name, scope, ...counts }] : [],
   );
@@ -87,8 +89,9 @@ function busiestCard(extensions) {
       : empty(
           "bindings",
           "None of your filters has run yet",
-          link("Bind a filter", href("binding")),
-          " to a subscription, then connect a consumer.",
+          isViewer(session)
+            ? "A filter runs when a bound subscription has a consumer."
+            : [link("Bind a filter", href("binding")), " to a subscription, then connect a consumer."],
         ),
   );
 }
@@ -115,10 +118,10 @@ const gatewayCard = (gateway) =>
 /** @param {Page} page
  * @param {import("../lib/rates.js").Rates} rates */
 export function overviewView(page, rates) {
-  const { mode, cluster, superuser } = page.session;
+  const { mode, cluster, "sees-all": seesAll } = page.session;
   const instance = mode === "gateway" ? "This gateway instance" : `Embedded broker · ${cluster}`;
   return [
-    heading("Overview", superuser ? instance : `${instance} · your tenants only`),
+    heading("Overview", seesAll ? instance : `${instance} · your tenants only`),
     live(page, async () => {
       const [overview, extensions] = await Promise.all([get("overview"), get("extensions")]);
       rates.record(overview);
@@ -147,11 +150,11 @@ export function overviewView(page, rates) {
           SERIES.map(({ tone, label }) => legend(tone, label)),
           padded(rateChart(rates.samples)),
         ),
-        h("div", "columns", attentionCard(overview), busiestCard(extensions)),
+        h("div", "columns", attentionCard(overview), busiestCard(page.session, extensions)),
       ];
     }),
     mode === "gateway" &&
-      superuser &&
+      seesAll &&
       live(page, async () => gatewayCard(await get("gateway")), GATEWAY_REFRESH_MS),
   ];
 }

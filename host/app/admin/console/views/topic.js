@@ -3,16 +3,20 @@
 import { get } from "../lib/api.js";
 import { count, fullTopic, plural, splitTopic } from "../lib/format.js";
 import { href } from "../lib/links.js";
+import { isViewer } from "../lib/session.js";
 import { chainCard } from "../ui/chain.js";
 import { badge, empty, heading, link } from "../ui/content.js";
+import { button } from "../ui/controls.js";
 import { pagedList, sliceOf } from "../ui/lists.js";
+import { rewind } from "../ui/rewind.js";
 
-/** @param {string} topic
+/** @param {Session} session
+ * @param {string} topic
  * @param {Subscription} subscription */
-function subscriptionCard(topic, subscription) {
+function subscriptionCard(session, topic, subscription) {
   const { name, type, consumers, quarantined, chain } = subscription;
   const target = { topic, subscription: name };
-  return chainCard(name, subscription, {
+  return chainCard(session, name, subscription, {
     target,
     badges: [
       !!quarantined && badge(`${count(quarantined)} quarantined`, "warn"),
@@ -21,7 +25,13 @@ function subscriptionCard(topic, subscription) {
     ],
     links: [
       quarantined !== 0 && link("Quarantine", href("messages/quarantine", target), "button small"),
-      chain && link("Live decisions", href("messages/decisions", target), "button small"),
+      chain &&
+        !isViewer(session) &&
+        link("Live decisions", href("messages/decisions", target), "button small"),
+      link("Consumers", href("consumers", target), "button small"),
+      !session["read-only"] &&
+        topic.startsWith("persistent:") &&
+        button("Rewind", () => rewind(target), { style: "small" }),
     ],
   });
 }
@@ -34,8 +44,10 @@ export function topicView(page) {
     heading(
       local,
       ["Topic in ", link(namespace, href("topics", { namespace }))],
-      link("Peek at messages", href("messages", { topic }), "button"),
-      link("Filter this topic", href("binding", { topic }), "button primary"),
+      !isViewer(page.session) && [
+        link("Peek at messages", href("messages", { topic }), "button"),
+        link("Filter this topic", href("binding", { topic }), "button primary"),
+      ],
     ),
     pagedList(page, {
       noun: "subscriptions",
@@ -45,11 +57,14 @@ export function topicView(page) {
         empty(
           "topics",
           "No subscriptions yet",
-          "Connect a consumer to create one. You can ",
-          link("bind a filter", href("binding", { topic })),
-          " before that.",
+          "Connect a consumer to create one.",
+          !isViewer(page.session) && [
+            " You can ",
+            link("bind a filter", href("binding", { topic })),
+            " before that.",
+          ],
         ),
-      render: (rows) => rows.map((row) => subscriptionCard(topic, row)),
+      render: (rows) => rows.map((row) => subscriptionCard(page.session, topic, row)),
     }),
   ];
 }

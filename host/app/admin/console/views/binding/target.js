@@ -6,6 +6,7 @@ import { GROUP_RULE } from "../../ui/chain.js";
 import { field, input, select } from "../../ui/controls.js";
 import { subscriptionNames, suggesting, topicSuggestions } from "../../ui/pickers.js";
 
+/** @type {[kind: "topic" | "pattern" | "group", label: string, example: string][]} */
 const KINDS = [
   ["topic", "A topic", "persistent://public/default/orders"],
   ["pattern", "Topics that match a pattern", "persistent://public/default/orders-.*"],
@@ -15,10 +16,10 @@ const KINDS = [
 const PRECEDENCE =
   "A subscription uses one binding: a topic's before a pattern's, and then its own before one for all.";
 
-/** @param {Page} page
+/** @param {Target & { kind?: string }} params The initial values.
  * @param {boolean} isFixed The target identifies a binding, so an existing one keeps it.
  * @returns {Editor<Target>} */
-export function targetEditor({ params }, isFixed) {
+export function targetEditor(params, isFixed) {
   const [initial] = KINDS.find(([name]) => params[name] || params.kind === name) ?? KINDS[0];
   const kind = select(KINDS, { value: initial, disabled: isFixed, onchange: adapt });
   const name = input({ value: params[initial], required: true, readonly: isFixed });

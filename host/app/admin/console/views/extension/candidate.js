@@ -4,7 +4,20 @@ import { call, classPath, get } from "../../lib/api.js";
 import { h, rolling } from "../../lib/dom.js";
 import { buildLabel, count, nanos, percent, plural, shortTopic, time } from "../../lib/format.js";
 import { go, href, whyHref } from "../../lib/links.js";
-import { badge, card, code, empty, facts, link, notice, outcome, padded, stat } from "../../ui/content.js";
+import { isViewer } from "../../lib/session.js";
+import {
+  badge,
+  card,
+  code,
+  empty,
+  facts,
+  link,
+  needsContent,
+  notice,
+  outcome,
+  padded,
+  stat,
+} from "../../ui/content.js";
 import { button, checkbox } from "../../ui/controls.js";
 import { confirm } from "../../ui/dialogs.js";
 import { table } from "../../ui/lists.js";
@@ -76,8 +89,22 @@ export async function candidateTab(page, { class: name, candidate, form }) {
       "No candidate",
       form === "built-in"
         ? "A built-in class has no other versions. To try another configuration, preview it in a binding."
-        : "Upload a new version in shadow mode to compare its verdicts with the active version's. It does not affect delivery.",
+        : isViewer(page.session)
+          ? "A candidate is a new version that runs in shadow mode. It does not affect delivery."
+          : "Upload a new version in shadow mode to compare its verdicts with the active version's. It does not affect delivery.",
     );
+  }
+  if (isViewer(page.session)) {
+    const details = {
+      Version: code(buildLabel(candidate)),
+      Since: time(candidate.since),
+      Source: candidate.source,
+    };
+    return [
+      candidate.state !== "judging" && notice("warn", candidate.state),
+      card("Candidate", null, padded(facts(details))),
+      needsContent("the comparison"),
+    ];
   }
   const diff = await get(`${classPath(name)}/diff`);
   const disabled = page.session["read-only"];

@@ -2,9 +2,11 @@
 
 import { call, classPath, get, sendJson } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
+import { keepDraft, takeDraft } from "../../lib/draft.js";
 import { pretty } from "../../lib/json.js";
 import { go } from "../../lib/links.js";
-import { card, needsToken, padded } from "../../ui/content.js";
+import { isViewer, lacksToken } from "../../lib/session.js";
+import { card, draftNotice, needsToken, padded } from "../../ui/content.js";
 import { actionForm, button, submit } from "../../ui/controls.js";
 import { confirm } from "../../ui/dialogs.js";
 import { configEditor } from "../../ui/schema-form.js";
@@ -12,10 +14,11 @@ import { configEditor } from "../../ui/schema-form.js";
 /** @param {Page} page
  * @param {Extension} extension */
 export async function configTab(page, { class: name, kinds, config, "config-set-by": origin }) {
-  if (page.session["read-only"]) return needsToken("see and edit the configuration");
+  if (lacksToken(page.session)) return needsToken("see and edit the configuration");
   const path = classPath(name);
   const schema = await get(`${path}/schema`);
-  const editor = configEditor(schema, config);
+  const draft = takeDraft(page);
+  const editor = configEditor(schema, draft ?? config);
 
   function save() {
     const value = editor.read();
@@ -42,6 +45,13 @@ export async function configTab(page, { class: name, kinds, config, "config-set-
     );
   }
 
+  const form = actionForm(
+    save,
+    [draft !== undefined && draftNotice(), editor.node],
+    origin === "rest" && button("Reset", reset, { style: "danger" }),
+    submit("Save configuration"),
+  );
+  keepDraft(page, form, editor.read, draft !== undefined);
   return h(
     "div",
     "columns settings",
@@ -50,14 +60,7 @@ export async function configTab(page, { class: name, kinds, config, "config-set-
       origin === "file"
         ? "From the configuration file"
         : kinds.includes("filter") && "Used unless a binding has its own",
-      padded(
-        actionForm(
-          save,
-          editor.node,
-          origin === "rest" && button("Reset", reset, { style: "danger" }),
-          submit("Save configuration"),
-        ),
-      ),
+      padded(isViewer(page.session) ? h("pre", "", pretty(config ?? {})) : form),
     ),
     card("Schema", null, padded(h("pre", "", pretty(schema)))),
   );

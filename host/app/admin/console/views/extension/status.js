@@ -4,6 +4,7 @@ import { call, classPath } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { buildLabel, bytes, count, micros, percent, plural, time } from "../../lib/format.js";
 import { go, href } from "../../lib/links.js";
+import { isViewer } from "../../lib/session.js";
 import { badge, card, code, facts, notice, padded, stat } from "../../ui/content.js";
 import { button, checkbox } from "../../ui/controls.js";
 import { confirm } from "../../ui/dialogs.js";
@@ -73,14 +74,14 @@ function versionsCard({ session }, extension) {
     ...(candidate
       ? [{ ...candidate, role: badge("candidate", "info"), at: candidate.since, reason: candidate.source }]
       : []),
-    { ...extension, role: badge("current", "good"), at: extension.since, reason: extension.source },
+    { ...extension, role: badge("active", "good"), at: extension.since, reason: extension.source },
     ...kept.map((build) => ({ ...build, role: badge("previous"), at: build.until ?? build.since })),
     ...rolledBack.map((build) => ({ ...build, role: badge("rolled back", "bad") })),
   ];
   const disabled = session["read-only"];
   return card(
     "Versions",
-    [
+    !isViewer(session) && [
       !extension.scope &&
         button("Roll back", () => rollBack(extension), {
           style: "small",

@@ -4,6 +4,7 @@ import { call, get } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { count, plural, shortTopic, time } from "../../lib/format.js";
 import { href, whyHref } from "../../lib/links.js";
+import { isViewer } from "../../lib/session.js";
 import { card, code, empty, link, notice } from "../../ui/content.js";
 import { button, queryForm } from "../../ui/controls.js";
 import { confirm, dialog } from "../../ui/dialogs.js";
@@ -84,20 +85,27 @@ async function list(page) {
     page.signal,
   );
   const address = (/** @type {Query} */ changes) => href(page.path, { topic, subscription, ...changes });
+  const isOperator = !isViewer(page.session);
   return [
     messages.length
       ? card(
           "Quarantined messages",
-          subscription
-            ? actions(page.session, { topic, subscription })
-            : "Choose a subscription to act on all its messages",
+          isOperator &&
+            (subscription
+              ? actions(page.session, { topic, subscription })
+              : "Choose a subscription to act on all its messages"),
           table(messages, whyHref, [
-            ["Message", (row) => button(row.id, () => inspect(page, row), { style: "text mono" }), "fit"],
+            [
+              "Message",
+              (row) =>
+                isOperator ? button(row.id, () => inspect(page, row), { style: "text mono" }) : code(row.id),
+              "fit",
+            ],
             ["Subscription", (row) => link(row.subscription, address({ subscription: row.subscription }))],
             ["Since", (row) => time(row["quarantined-at"]), "fit"],
             ["Failure", (row) => [row.class, h("small", "clamp", row.reason)]],
             ["Attempts", (row) => count(row.times), "number"],
-            ["Actions", (row) => h("div", "row", actions(page.session, row)), "fit"],
+            isOperator && ["Actions", (row) => h("div", "row", actions(page.session, row)), "fit"],
           ]),
         )
       : empty(

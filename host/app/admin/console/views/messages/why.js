@@ -30,7 +30,7 @@ const verdicts = ({ filters, reason }) => [
 /** @param {Explanation} explanation */
 const explained = ({ expression, result, condition, values }) =>
   facts({
-    "Current expression": code(expression),
+    "Active expression": code(expression),
     [result === "failed" ? "Condition that fails" : "Condition that is false"]: condition && code(condition),
     Values: values.length > 0 && values.map(([name, value]) => h("div", "", code(`${name} = ${value}`))),
   });

@@ -1,0 +1,60 @@
+// The dialog that rewinds a subscription.
+
+import { call } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { shortTopic } from "../lib/format.js";
+import { checkbox, field, input, select } from "./controls.js";
+import { confirm } from "./dialogs.js";
+
+const POSITIONS = [
+  ["time", "A publish time"],
+  ["message", "A message"],
+  ["earliest", "The earliest stored message"],
+];
+
+/** Returns a time as the value of a `datetime-local` input.
+ * @param {number} millis */
+const localValue = (millis) =>
+  new Date(millis - new Date(millis).getTimezoneOffset() * 60_000).toISOString().slice(0, -1);
+
+/** @param {{ topic: string, subscription: string }} target
+ * @param {number} [since] The publish time to propose. */
+export function rewind({ topic, subscription }, since) {
+  const kind = select(POSITIONS, { onchange: adapt });
+  const time = input({
+    type: "datetime-local",
+    step: "any",
+    required: true,
+    value: since && localValue(since),
+  });
+  const proposed = time.value;
+  // The pattern keeps out `latest` and times, which the same parameter accepts.
+  const id = input({ required: true, pattern: "\\d+:.+", placeholder: "ledger:entry:partition" });
+  const [timeField, idField] = [field("Time", time, "In your time zone."), field("Message id", id)];
+  const force = checkbox("Even if this skips unacknowledged messages");
+
+  function adapt() {
+    timeField.hidden = time.disabled = kind.value !== "time";
+    idField.hidden = id.disabled = kind.value !== "message";
+    force.node.hidden = kind.value === "earliest";
+  }
+
+  function position() {
+    if (kind.value !== "time") return kind.value === "message" ? id.value : kind.value;
+    // A local time is ambiguous in the hour that repeats when the clocks go back.
+    return String(time.value === proposed ? since : Math.max(0, new Date(time.value).getTime()));
+  }
+
+  adapt();
+  const effect = `The subscription ${subscription} of ${shortTopic(topic)} gets the stored messages from this position again, including those that it has acknowledged. The active filters evaluate them, and its consumers reconnect.`;
+  const body = [h("p", "", effect), field("Rewind to", kind), timeField, idField, force.node];
+  confirm({ title: "Rewind this subscription?", body, label: "Rewind" }, async () => {
+    await call("POST", "subscriptions/rewind", {
+      topic,
+      subscription,
+      position: position(),
+      force: force.read(),
+    });
+    return `Subscription ${subscription} rewound`;
+  });
+}

@@ -1,0 +1,56 @@
+// A binding as weir stores it: how to find it, and how to show it.
+
+import { ApiError, get } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { fullTopic } from "../../lib/format.js";
+import { href, targetOf } from "../../lib/links.js";
+import { configSummary } from "../../ui/chain.js";
+import { tabs } from "../../ui/content.js";
+
+/** Returns the target that the address names, if any.
+ * @param {Page} page
+ * @returns {Target | undefined} */
+export const addressedTarget = ({ params }) =>
+  params.topic || params.pattern || params.group
+    ? targetOf({ ...params, topic: params.topic && fullTopic(params.topic) })
+    : undefined;
+
+/** @param {Target} a
+ * @param {Target} b */
+export const isSameTarget = (a, b) => href("", targetOf(a)) === href("", targetOf(b));
+
+/** @param {Target} target */
+export const findBinding = async (target) =>
+  (await get("bindings")).find((binding) => isSameTarget(binding, target));
+
+/** Returns the value of `expect` that makes weir refuse a change unless this is still the active binding.
+ * @param {Binding | undefined} binding */
+export const revisionOf = (binding) => binding?.revision ?? "none";
+
+/** Returns whether weir refused a change because of `expect`.
+ * @param {unknown} error */
+export const isStale = (error) => error instanceof ApiError && error.status === 412;
+
+/** The filters of a binding with their whole configurations.
+ * @param {Binding | null | undefined} binding */
+export const bindingSummary = (binding) =>
+  binding
+    ? h(
+        "div",
+        "",
+        binding.filters.map((filter) => h("div", "row", filter.class, configSummary(filter.config, "whole"))),
+        h(
+          "small",
+          "",
+          `On failure: ${binding["on-failure"]}`,
+          binding["all-consumers"] && " · all consumers",
+        ),
+      )
+    : h("span", "muted", "No binding");
+
+/** @param {Page} page
+ * @param {Target} target */
+export const bindingTabs = (page, target) =>
+  tabs({ binding: "Settings", "binding/history": "History" }, page.path, (path) =>
+    href(path, { ...target, from: page.params.from }),
+  );
