@@ -3,7 +3,9 @@
   {{- $items := list }}
   {{- if kindIs "map" . }}
     {{- range $key, $value := . }}
-      {{- $items = append $items (printf "%s = %s" (toJson $key) (include "weir.tomlValue" $value)) }}
+      {{- if not (kindIs "invalid" $value) }}
+        {{- $items = append $items (printf "%s = %s" (toJson $key) (include "weir.tomlValue" $value)) }}
+      {{- end }}
     {{- end }}
     {{- printf "{ %s }" (join ", " $items) }}
   {{- else if kindIs "slice" . }}
@@ -14,14 +16,16 @@
   {{- end }}
 {{- end }}
 
-{{/* A TOML document whose top level has tables and arrays of tables. */}}
+{{/* A TOML document whose top level has tables and arrays of tables. TOML has no null, so such keys are omitted. */}}
 {{- define "weir.toml" }}
   {{- range $name, $section := . }}
     {{- $isArray := kindIs "slice" $section }}
     {{- range ternary $section (list $section) $isArray }}
       {{- printf (ternary "[[%s]]\n" "[%s]\n" $isArray) $name }}
       {{- range $key, $value := . }}
-        {{- printf "%s = %s\n" (toJson $key) (include "weir.tomlValue" $value) }}
+        {{- if not (kindIs "invalid" $value) }}
+          {{- printf "%s = %s\n" (toJson $key) (include "weir.tomlValue" $value) }}
+        {{- end }}
       {{- end }}
     {{- end }}
   {{- end }}
@@ -64,6 +68,11 @@
   {{- end }}
   {{- $_ := set $config.listen (print "pulsar" $suffix) (print "0.0.0.0:" (include "weir.pulsarPort" .)) }}
   {{- $_ := set $config.listen (print "admin" $suffix) (print "0.0.0.0:" (include "weir.adminPort" .)) }}
+  {{- if (.Values.ingress).enabled }}
+    {{- /* Otherwise the console's requests count as cross-site if the controller changes the Host header. */}}
+    {{- $hosts := append (get $config.listen "allowed-hosts" | default list) .Values.ingress.host }}
+    {{- $_ := set $config.listen "allowed-hosts" (uniq $hosts) }}
+  {{- end }}
 
   {{- $keys := dict
       "adminToken" "listen.token-file"
@@ -79,8 +88,7 @@
       {{- $_ := set (get $config (first $key)) (last $key) (printf "/run/weir/%s/%s" (kebabcase $name) $secret.key) }}
     {{- end }}
   {{- end }}
-  {{- $credentials := coalesce (get $config.listen "token-file") (get $config.tls "client-ca-file")
-      (get $config.auth "token-public-key") (get $config.auth "token-secret-key") (get $config.auth "oidc-issuers") }}
+  {{- $credentials := or (get $config.listen "token-file") (include "weir.authenticates" .) }}
   {{- $_ := required "set secrets.adminToken.secretName or turn on authentication; otherwise each replica generates its own admin token" $credentials }}
 
   {{- include "weir.toml" $config }}

@@ -9,14 +9,17 @@
 
 {{/* What the pods of the deployment and the job have in common. */}}
 {{- define "weir.pod" }}
-automountServiceAccountToken: false
+{{- $verifiesWithToken := get (.Values.config.auth | default dict) "kubernetes-service-account" }}
+automountServiceAccountToken: {{ or .Values.automountServiceAccountToken $verifiesWithToken | empty | not }}
 enableServiceLinks: false
 terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
 securityContext:
   {{- toYaml .Values.podSecurityContext | nindent 2 }}
-{{- range list "serviceAccountName" "imagePullSecrets" "nodeSelector" "tolerations" "affinity" }}
-{{- if get $.Values . }}{{ pick $.Values . | toYaml | nindent 0 }}{{ end }}
+{{- with include "weir.serviceAccount" . }}
+serviceAccountName: {{ quote . }}
 {{- end }}
+{{- include "weir.copy" (list .Values "imagePullSecrets" "nodeSelector" "tolerations" "affinity" "priorityClassName"
+    "runtimeClassName" "schedulerName" "dnsPolicy" "dnsConfig" "hostAliases" "initContainers") }}
 volumes:
   - name: config
     configMap: { name: {{ include "weir.name" . }} }
@@ -39,11 +42,9 @@ volumes:
 {{- end }}
 
 {{- define "weir.container" }}
-image: "{{ required "image.repository is required" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+image: "{{ required "image.repository is required" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ with .Values.image.digest }}@{{ . }}{{ end }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-{{- range list "securityContext" "resources" "env" "envFrom" }}
-{{- if get $.Values . }}{{ pick $.Values . | toYaml | nindent 0 }}{{ end }}
-{{- end }}
+{{- include "weir.copy" (list .Values "securityContext" "resources" "env" "envFrom") }}
 volumeMounts:
   - { name: config, mountPath: /etc/weir, readOnly: true }
   - { name: data, mountPath: /var/lib/weir }

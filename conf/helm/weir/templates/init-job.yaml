@@ -13,8 +13,8 @@ spec:
     metadata:
       {{- /* Another name keeps the pod out of the services. */}}
       labels:
-        {{- merge (dict "app.kubernetes.io/name" "weir-init") (include "weir.labels" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
-      {{- with .Values.podAnnotations }}
+        {{- merge (dict "app.kubernetes.io/name" (print (include "weir.app" .) "-init")) (include "weir.labels" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      {{- with merge (dict) (.Values.initPodAnnotations | default dict) (.Values.podAnnotations | default dict) }}
       annotations:
         {{- toYaml . | nindent 8 }}
       {{- end }}

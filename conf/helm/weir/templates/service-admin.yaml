@@ -1,10 +1,10 @@
+{{- $own := dict "labels" (dict "app.kubernetes.io/component" "admin") -}}
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "weir.name" . }}-admin
   namespace: {{ quote .Release.Namespace }}
-  labels:
-    {{- include "weir.labels" . | nindent 4 }}
+  {{- include "weir.metadata" (list . (merge $own (.Values.adminService | default dict))) | nindent 2 }}
 spec:
   # Counters, traces and logs belong to one replica, so a console should stay with it.
   sessionAffinity: ClientIP
@@ -16,3 +16,6 @@ spec:
     - name: admin
       port: {{ include "weir.adminPort" . }}
       targetPort: admin
+      {{- if (.Values.ingress).enabled }}
+      appProtocol: {{ include "weir.adminScheme" . }}
+      {{- end }}
