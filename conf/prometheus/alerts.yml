@@ -39,6 +39,44 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is at its connection limit"
 
+  - name: weir-security
+    rules:
+      - alert: WeirCertificateExpiring
+        expr: weir_certificate_expiry_timestamp_seconds - time() < 14 * 86400 >= 2 * 86400
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A certificate in {{ $labels.key }} of {{ $labels.instance }} expires within 14 days"
+      - alert: WeirCertificateExpiryImminent
+        expr: weir_certificate_expiry_timestamp_seconds - time() < 2 * 86400
+        labels:
+          severity: critical
+        annotations:
+          summary: "A certificate in {{ $labels.key }} of {{ $labels.instance }} has expired or expires within two days"
+      # Requests without credentials are normal: some clients send theirs only after a refusal.
+      - alert: WeirAuthenticationFailing
+        expr: rate(weir_authentication_failures_total{reason=~"invalid|unacceptable"}[5m]) > 0.1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing {{ $labels.reason }} credentials"
+      - alert: WeirAuthenticationLimited
+        expr: rate(weir_authentication_failures_total{reason="limited"}[5m]) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} limits an address that presents wrong credentials"
+      - alert: WeirAuthenticationUnavailable
+        expr: rate(weir_authentication_failures_total{reason="unavailable"}[5m]) > 0
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot verify credentials"
+
   - name: weir-extensions
     rules:
       - alert: WeirSubscriptionPaused

@@ -295,3 +295,66 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: weir, instance: bad}
             exp_annotations: {summary: "bad cannot read or apply the shared state"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_certificate_expiry_timestamp_seconds{job="weir",instance="bad",key="tls.cert-file"}'
+        values: 1209600+0x60
+      - series: 'weir_certificate_expiry_timestamp_seconds{job="weir",instance="bad",key="tls.client-ca-file"}'
+        values: 172800+0x60
+      - series: 'weir_certificate_expiry_timestamp_seconds{job="weir",instance="bad",key="gateway.tls-ca-file"}'
+        values: 60+0x60
+      - series: 'weir_certificate_expiry_timestamp_seconds{job="weir",instance="good",key="tls.cert-file"}'
+        values: 1296000+0x60
+      - series: 'weir_certificate_expiry_timestamp_seconds{job="weir",instance="good",key="gateway.tls-cert-file"}'
+        values: 86400+0x30 7776000+0x30
+    alert_rule_test:
+      - alertname: WeirCertificateExpiring
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad, key: tls.cert-file}
+            exp_annotations: {summary: "A certificate in tls.cert-file of bad expires within 14 days"}
+      - alertname: WeirCertificateExpiryImminent
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: weir, instance: bad, key: tls.client-ca-file}
+            exp_annotations: {summary: "A certificate in tls.client-ca-file of bad has expired or expires within two days"}
+          - exp_labels: {severity: critical, job: weir, instance: bad, key: gateway.tls-ca-file}
+            exp_annotations: {summary: "A certificate in gateway.tls-ca-file of bad has expired or expires within two days"}
+
+  - interval: 1m
+    input_series:
+      - series: 'weir_authentication_failures_total{job="weir",instance="bad",reason="invalid"}'
+        values: 0+10x60
+      - series: 'weir_authentication_failures_total{job="weir",instance="bad",reason="unacceptable"}'
+        values: 0+10x60
+      - series: 'weir_authentication_failures_total{job="weir",instance="bad",reason="limited"}'
+        values: 0+1x60
+      - series: 'weir_authentication_failures_total{job="weir",instance="bad",reason="unavailable"}'
+        values: 0+1x60
+      - series: 'weir_authentication_failures_total{job="weir",instance="good",reason="missing"}'
+        values: 0+100x60
+      - series: 'weir_authentication_failures_total{job="weir",instance="good",reason="invalid"}'
+        values: 0+1x60
+      - series: 'weir_authentication_failures_total{job="weir",instance="good",reason="limited"}'
+        values: 5+0x60
+      - series: 'weir_authentication_failures_total{job="weir",instance="good",reason="unavailable"}'
+        values: 0+0x41 3+0x18
+    alert_rule_test:
+      - alertname: WeirAuthenticationFailing
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad, reason: invalid}
+            exp_annotations: {summary: "bad keeps refusing invalid credentials"}
+          - exp_labels: {severity: warning, job: weir, instance: bad, reason: unacceptable}
+            exp_annotations: {summary: "bad keeps refusing unacceptable credentials"}
+      - alertname: WeirAuthenticationLimited
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: weir, instance: bad, reason: limited}
+            exp_annotations: {summary: "bad limits an address that presents wrong credentials"}
+      - alertname: WeirAuthenticationUnavailable
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: weir, instance: bad, reason: unavailable}
+            exp_annotations: {summary: "bad cannot verify credentials"}

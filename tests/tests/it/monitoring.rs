@@ -7,6 +7,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 use weir_tests::pulsar_cluster::{PulsarCluster, topic_path};
 use weir_tests::python::{self, Script};
+use weir_tests::security::Secrets;
 use weir_tests::weir::{Home, Weir};
 use weir_tests::{http, java, wait, workspace};
 
@@ -278,7 +279,16 @@ fn every_alert_fires_and_is_documented() {
 #[test]
 fn dashboard_and_rules_use_series_that_exist() {
     let (weir, _consumers) = busy_broker();
-    let (samples, dashboard) = (scrape(&weir), read("conf/grafana/weir.json"));
+    let (mut samples, dashboard) = (scrape(&weir), read("conf/grafana/weir.json"));
+    for reason in ["missing", "invalid", "unacceptable", "unavailable", "limited"] {
+        let series = format!(r#"weir_authentication_failures_total{{reason="{reason}"}}"#);
+        assert!(samples.contains_key(&series), "{series} is not served");
+    }
+    // Only a configured certificate has an expiry.
+    let secrets = Secrets::new();
+    let with_tls = secrets.with_tls(Home::new()).start();
+    let expiry = r#"weir_certificate_expiry_timestamp_seconds{key="tls.cert-file"}"#;
+    samples.insert(expiry.to_owned(), wait_until_positive(&with_tls, expiry)[expiry]);
     let names: BTreeSet<_> = samples.keys().filter_map(|series| series.split('{').next()).collect();
     for word in (read(RULES) + &dashboard).split(|c: char| !c.is_alphanumeric() && c != '_') {
         let is_metric = ["weir_", "pulsar_", "rocketmq_"].iter().any(|prefix| word.starts_with(prefix));
