@@ -21,7 +21,8 @@ page.on("console", (message) => {
   if (message.type() === "error") problems.push(`${message.text()} ${message.location().url}`);
 });
 page.on("request", (request) => {
-  if (!request.url().startsWith(`${setup.admin}/`)) problems.push(`request to ${request.url()}`);
+  if (![setup.admin, setup.issuer].includes(new URL(request.url()).origin))
+    problems.push(`request to ${request.url()}`);
 });
 await page.addInitScript(() =>
   addEventListener("securitypolicyviolation", (event) => console.error(`CSP: ${event.violatedDirective}`)),

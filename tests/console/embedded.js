@@ -21,6 +21,7 @@ import {
   step,
 } from "./browser.js";
 import { dropFile, dropFromQuarantine, filterTopic } from "./tasks.js";
+import { undoMistake } from "./undo.js";
 import { MARKUP, guestPath, numbered, publish, register, rest, rocketmq, setup } from "./weir.js";
 
 await step("read-only until the admin token is entered", async () => {
@@ -31,6 +32,9 @@ await step("read-only until the admin token is entered", async () => {
   await page.keyboard.press("Tab");
   await page.keyboard.press("Enter");
   await page.locator("main:focus").waitFor();
+  await follow("Audit log");
+  await see("Sign in to read the audit log");
+  await page.goBack();
   await follow("Bind a filter");
   await see("The admin token is required");
   await button("Sign in").click();
@@ -62,6 +66,7 @@ await step(
     await publish(topic, numbered(14, 15));
     await receives(numbered(15));
     await see(/^2 of/, region("Trial"));
+    await see(/^active$/, region("Versions"));
     await look("extension");
     await button("Roll back").click();
     await confirm("Roll back");
@@ -82,7 +87,7 @@ await step("attention, logs, drop and release", async () => {
   await open("binding", { topic: "invoices", subscription: "billing" });
   await field("expression").fill("true");
   await button("Save binding").click();
-  await see("stop applying here: demo.Misbehaving", dialog);
+  await see(/demo\.Misbehaving/, dialog);
   await page.goBack();
   await follow("Show bindings");
   await follow("public/default/invoices");
@@ -203,6 +208,8 @@ await step("configure a lister, and list as a client", async () => {
   await row("sensor-12").waitFor();
   await look("listing");
 });
+
+await undoMistake("public/default");
 
 await step("bind a RocketMQ group", async () => {
   await follow("RocketMQ groups");

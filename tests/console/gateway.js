@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { button, confirm, finish, look, open, region, row, see, step } from "./browser.js";
 import { TOPIC, dropFile, dropFromQuarantine, filterTopic } from "./tasks.js";
+import { undoMistake } from "./undo.js";
 import { guestPath, rest, setup } from "./weir.js";
 
 const { namespace } = setup;
@@ -32,6 +33,8 @@ await step("drop works, and release is explained", async () => {
   await see("A gateway cannot release messages");
   assert.equal(await button("Release").count(), 0);
 });
+
+await undoMistake(namespace);
 
 await step("listing and groups", async () => {
   await open("listing", { namespace });

@@ -25,7 +25,7 @@ await step(
     assert.deepEqual(await field("Namespace").locator("option").allTextContents(), ["acme/shop"]);
     assert.equal(await page.evaluate(() => localStorage.length + document.cookie.length), 0);
   },
-  /status of 401.*session/,
+  /status of 401.*session|status of 404.*sign-in/,
 );
 
 await filterTopic("acme/shop", "demo.Swap@acme");
@@ -36,6 +36,9 @@ await step("what belongs to others is left out or explained", async () => {
   await follow("Bindings");
   await row("acme/shop").waitFor();
   assert.equal(await row("").count(), 1);
+  await follow("Audit log");
+  await see(/^alice/, row("binding.set"));
+  assert.equal(await row("secret").count(), 0);
   await follow("RocketMQ groups");
   await see("Only superusers");
   await follow("Extensions");
@@ -53,10 +56,14 @@ await step(
   /status of 403.*messages/,
 );
 
-await step("sign out", async () => {
-  await button("Sign out").click();
-  await field("Token").waitFor();
-  assert.equal(await page.evaluate(() => sessionStorage.length), 0);
-});
+await step(
+  "sign out",
+  async () => {
+    await button("Sign out").click();
+    await field("Token").waitFor();
+    assert.equal(await page.evaluate(() => sessionStorage.length), 0);
+  },
+  /status of 404.*sign-in/,
+);
 
 await finish();

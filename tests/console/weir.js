@@ -29,6 +29,15 @@ export async function rest(method, path, body) {
 export const register = (name) => rest("POST", "/weir/v1/extensions", readFileSync(guestPath(name)));
 export const bindings = async () => JSON.parse(await rest("GET", "/weir/v1/bindings"));
 
+export const bindCel = (selector, expression) =>
+  rest("PUT", "/weir/v1/bindings", { ...selector, filters: [{ class: "weir.Cel", config: { expression } }] });
+
+/** Returns the expression of a binding that `bindCel` could have made, if there is one. */
+export async function expressionOf({ topic, subscription }) {
+  const binding = (await bindings()).find((it) => it.topic === topic && it.subscription === subscription);
+  return binding?.filters[0].config.expression;
+}
+
 const children = [];
 process.on("exit", () => children.forEach((child) => child.kill("SIGKILL")));
 

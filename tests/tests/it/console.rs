@@ -1,6 +1,8 @@
 //! The web console in Chromium. Each test starts weir and runs a scenario of `tests/console` against it.
 
-use std::process::Command;
+use std::net::TcpListener;
+use std::os::fd::OwnedFd;
+use std::process::{Command, Stdio};
 
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -13,7 +15,11 @@ use weir_tests::{python, require, target, workspace};
 /// A browser keeps several processors busy, so only one runs at a time.
 static BROWSER: Mutex<()> = Mutex::new(());
 
-fn run(scenario: &str, home: Home, mut setup: Value) {
+fn run(scenario: &str, home: Home, setup: Value) {
+    run_with_input(scenario, home, setup, Stdio::null());
+}
+
+fn run_with_input(scenario: &str, home: Home, mut setup: Value, input: Stdio) {
     let python = python::interpreter();
     require(&target().join("tools/console/.ready"), "browser");
     require(&artifacts::path("even", Form::Component), "guests");
@@ -31,6 +37,7 @@ fn run(scenario: &str, home: Home, mut setup: Value) {
         .arg(setup.to_string())
         .current_dir(workspace())
         .env("CARGO_TARGET_DIR", target())
+        .stdin(input)
         .output()
         .expect("Node.js is installed");
     let [steps, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
@@ -54,6 +61,29 @@ fn a_tenant_admin_sees_and_changes_only_its_tenant() {
         "clientTokenFile": secrets.token_login("alice").token_file,
     });
     run("tenant", secrets.secure(Home::new()), setup);
+}
+
+#[test]
+fn a_superuser_and_a_read_only_role_sign_in_through_an_issuer() {
+    const CLIENT_ID: &str = "weir-console";
+    // weir needs the issuer's address at startup, so the scenario's provider inherits a bound socket.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let issuer = format!("http://{}", listener.local_addr().unwrap());
+    let secrets = Secrets::new();
+    let home = secrets
+        .secure(Home::new())
+        .set(&format!("auth.oidc-issuers=[\"{issuer}\"]"))
+        .set(&format!("auth.oidc-audiences=[\"{CLIENT_ID}\"]"))
+        .set("auth.oidc-role-claim=role")
+        .set(&format!("auth.console-client-id={CLIENT_ID}"))
+        .set("auth.read-only-roles=[\"auditor\"]");
+    let setup = json!({
+        "issuer": issuer,
+        "clientId": CLIENT_ID,
+        "token": secrets.token(SUPERUSER),
+        "clientTokenFile": secrets.token_login(SUPERUSER).token_file,
+    });
+    run_with_input("issuer", home, setup, OwnedFd::from(listener).into());
 }
 
 #[test]
